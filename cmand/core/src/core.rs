@@ -14,6 +14,7 @@
 mod absent;
 mod accept;
 mod change;
+mod detector;
 mod dropped;
 mod evidence;
 mod hear;

@@ -1,9 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! What a core knows of another node: which life of it is heard, and how long ago.
-//!
-//! A life is *heard* when a heartbeat of it carried back the time of a recent
-//! heartbeat of ours: it was made by a node that lives and hears us now, not
-//! recorded earlier, nor kept in a queue while one of us slept.
+//! The rules for that are in `core/detector.rs`.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -75,20 +72,6 @@ impl Life {
     /// What is known of a link to it.
     pub(crate) fn link(&mut self, link: LinkId) -> &mut Link {
         self.links.entry(link).or_default()
-    }
-
-    /// It is proven to be alive. Answers how long it had been silent, as far as that was not this
-    /// node's own pause.
-    pub(crate) fn hear(&mut self, now: Instant, detection_ms: u64) -> u64 {
-        let heard_at = self.heard_at.filter(|_| !self.has_grace);
-        let silent_ms = heard_at.map_or(0, |at| now.since(at));
-        self.met_at.get_or_insert(now);
-        self.heard_at = Some(now);
-        self.has_grace = false;
-        if silent_ms < detection_ms {
-            self.longest_silent_ms = self.longest_silent_ms.max(silent_ms);
-        }
-        silent_ms
     }
 }
 
@@ -191,20 +174,6 @@ impl Peer {
         let rival = self.rival.as_ref().map(|rival| &rival.life);
         let mut known = self.life.iter().chain(rival);
         known.find(|life| life.incarnation == incarnation)
-    }
-
-    /// Milliseconds since it was last proven alive.
-    pub(crate) fn silent_ms(&self, now: Instant) -> Option<u64> {
-        let heard_at = self.life.as_ref()?.heard_at?;
-        Some(now.since(heard_at))
-    }
-
-    /// The life that is heard now, with its newest heartbeat.
-    pub(crate) fn heard(&self, now: Instant, detection_ms: u64) -> Option<(&Life, &Heartbeat)> {
-        let life = self.life.as_ref()?;
-        let silent = now.since(life.heard_at?);
-        let beat = life.beat.as_ref()?;
-        (silent < detection_ms && !life.has_ended).then_some((life, beat))
     }
 
     /// Puts the rival in the place of the known life. A life that was alive has

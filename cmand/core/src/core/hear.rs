@@ -185,13 +185,6 @@ impl Core {
         Some(life.incarnation)
     }
 
-    /// Whether a heartbeat was made after a recent heartbeat of this life of ours.
-    pub(super) fn proves_life(&self, now: Instant, beat: &Heartbeat) -> bool {
-        let (incarnation, time) = beat.echo;
-        incarnation == self.config.incarnation
-            && now.since(Instant(time)) < self.config.detection_ms
-    }
-
     /// Tells a node at a wrong address why nobody answers it, unless it is heard from a right one
     /// within two heartbeats: then one of its links is not as in this node's file.
     fn refuse_address(&mut self, now: Instant, header: &Header, from: Endpoint, fx: &mut dyn Sink) {
@@ -462,45 +455,6 @@ impl Core {
         if probes && let Some(size) = link.sizes.probe(self.beats) {
             beat.pad(size - HEADER - TAG);
         }
-    }
-
-    /// When this node itself was not scheduled, nobody is accused for the time it
-    /// did not listen: everybody gets as long again as makes a node late. Most often
-    /// a host has paused several nodes, and they do not go on at the same moment.
-    pub(super) fn notice_pause(&mut self, now: Instant, fx: &mut dyn Sink) {
-        let paused = now.since(self.input_at);
-        self.input_at = now;
-        self.note_late(now, paused);
-        let detection_ms = self.config.detection_ms;
-        self.longest_pause_ms = self.longest_pause_ms.max(now.since(self.beat_at));
-        if paused < detection_ms / 2 {
-            return;
-        }
-        self.count("pauses");
-        log(
-            fx,
-            Level::Warn,
-            format!("this node was not scheduled: paused_ms={paused}"),
-        );
-        let grace = Instant((now.0 + self.config.late_ms()).saturating_sub(detection_ms));
-        for peer in self.peers.values_mut() {
-            let heard = peer.was_heard;
-            if let Some(life) = peer.life.as_mut().filter(|_| heard) {
-                life.blocked_since = life.blocked_since.map(|_| now);
-                // Once: a node that pauses again and again finds out in the end, too.
-                if !std::mem::replace(&mut life.has_grace, true) {
-                    life.heard_at = life.heard_at.map(|at| at.max(grace));
-                    let since = Instant(now.0.saturating_sub(paused + detection_ms));
-                    let links = life.links.values_mut();
-                    links.for_each(|link| link.give_grace(since, grace));
-                }
-            }
-        }
-        self.begin_probes_again(now);
-        self.acceptor.promised_at = now;
-        self.settling = None;
-        self.outvoted_since = None;
-        self.proposer.begin_again(now);
     }
 
     /// Forgets what lives proved to the life of this node that ends.

@@ -281,24 +281,6 @@ impl Core {
         }
     }
 
-    fn log_heard(&mut self, now: Instant, fx: &mut dyn Sink) {
-        let detection_ms = self.config.detection_ms;
-        for (node, peer) in &mut self.peers {
-            let heard = peer.heard(now, detection_ms).is_some();
-            if heard == peer.was_heard {
-                continue;
-            }
-            peer.was_heard = heard;
-            let silent = peer.silent_ms(now).unwrap_or(0);
-            let text = if heard {
-                format!("node heard: node={node}")
-            } else {
-                format!("node silent: node={node} silent_ms={silent}")
-            };
-            log(fx, Level::Info, text);
-        }
-    }
-
     /// Tells the quorum state, if it changed.
     pub(super) fn tell_quorum(&mut self, now: Instant, fx: &mut dyn Sink) {
         if self.standing.is_end() {

@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The failure detector: which nodes are heard, and which are silent.
+//!
+//! A packet shows only that its sender ran once. It may be a recording, or may have waited in a
+//! queue. So each heartbeat carries back the time of the last heartbeat from its receiver. If that
+//! time is recent, the sender runs now and hears this node: the heartbeat is a *proof*. A node is
+//! *heard* for one detection time after each proof, and *silent* from then on.
+//!
+//! Silence says something about the other node only while this one listens. After a pause of its
+//! own, this node has sent no recent heartbeat, and nobody can prove anything. Then every node gets
+//! a *grace* of half a detection time.
+//!
+//! The detector may be wrong in both directions, and that costs only availability. Silence leads
+//! to a view without the node (`plan.rs`), and only fencing lets others have its locks.
+
+use super::Core;
+use super::log;
+use crate::Instant;
+use crate::Level;
+use crate::Sink;
+use crate::peer::Life;
+use crate::peer::Peer;
+use crate::wire::Heartbeat;
+
+impl Life {
+    /// It is proven to be alive. Answers how long it had been silent, as far as that was not this
+    /// node's own pause.
+    pub(crate) fn hear(&mut self, now: Instant, detection_ms: u64) -> u64 {
+        let heard_at = self.heard_at.filter(|_| !self.has_grace);
+        let silent_ms = heard_at.map_or(0, |at| now.since(at));
+        self.met_at.get_or_insert(now);
+        self.heard_at = Some(now);
+        self.has_grace = false;
+        if silent_ms < detection_ms {
+            self.longest_silent_ms = self.longest_silent_ms.max(silent_ms);
+        }
+        silent_ms
+    }
+}
+
+impl Peer {
+    /// Milliseconds since it was last proven alive.
+    pub(crate) fn silent_ms(&self, now: Instant) -> Option<u64> {
+        let heard_at = self.life.as_ref()?.heard_at?;
+        Some(now.since(heard_at))
+    }
+
+    /// The life that is heard now, with its newest heartbeat.
+    pub(crate) fn heard(&self, now: Instant, detection_ms: u64) -> Option<(&Life, &Heartbeat)> {
+        let life = self.life.as_ref()?;
+        let silent = now.since(life.heard_at?);
+        let beat = life.beat.as_ref()?;
+        (silent < detection_ms && !life.has_ended).then_some((life, beat))
+    }
+}
+
+impl Core {
+    /// Whether a heartbeat was made after a recent heartbeat of this life of ours.
+    pub(super) fn proves_life(&self, now: Instant, beat: &Heartbeat) -> bool {
+        let (incarnation, time) = beat.echo;
+        incarnation == self.config.incarnation
+            && now.since(Instant(time)) < self.config.detection_ms
+    }
+
+    /// When this node itself was not scheduled, nobody is accused for the time it
+    /// did not listen: everybody gets as long again as makes a node late. Most often
+    /// a host has paused several nodes, and they do not go on at the same moment.
+    pub(super) fn notice_pause(&mut self, now: Instant, fx: &mut dyn Sink) {
+        let paused = now.since(self.input_at);
+        self.input_at = now;
+        self.note_late(now, paused);
+        let detection_ms = self.config.detection_ms;
+        self.longest_pause_ms = self.longest_pause_ms.max(now.since(self.beat_at));
+        if paused < detection_ms / 2 {
+            return;
+        }
+        self.count("pauses");
+        log(
+            fx,
+            Level::Warn,
+            format!("this node was not scheduled: paused_ms={paused}"),
+        );
+        let grace = Instant((now.0 + self.config.late_ms()).saturating_sub(detection_ms));
+        for peer in self.peers.values_mut() {
+            let heard = peer.was_heard;
+            if let Some(life) = peer.life.as_mut().filter(|_| heard) {
+                life.blocked_since = life.blocked_since.map(|_| now);
+                // Once: a node that pauses again and again finds out in the end, too.
+                if !std::mem::replace(&mut life.has_grace, true) {
+                    life.heard_at = life.heard_at.map(|at| at.max(grace));
+                    let since = Instant(now.0.saturating_sub(paused + detection_ms));
+                    let links = life.links.values_mut();
+                    links.for_each(|link| link.give_grace(since, grace));
+                }
+            }
+        }
+        self.begin_probes_again(now);
+        self.acceptor.promised_at = now;
+        self.settling = None;
+        self.outvoted_since = None;
+        self.proposer.begin_again(now);
+    }
+
+    pub(super) fn log_heard(&mut self, now: Instant, fx: &mut dyn Sink) {
+        let detection_ms = self.config.detection_ms;
+        for (node, peer) in &mut self.peers {
+            let heard = peer.heard(now, detection_ms).is_some();
+            if heard == peer.was_heard {
+                continue;
+            }
+            peer.was_heard = heard;
+            let silent = peer.silent_ms(now).unwrap_or(0);
+            let text = if heard {
+                format!("node heard: node={node}")
+            } else {
+                format!("node silent: node={node} silent_ms={silent}")
+            };
+            log(fx, Level::Info, text);
+        }
+    }
+}

@@ -33,6 +33,12 @@ module! {
     license: "GPL",
     // MODULE_ALIAS_GENL_FAMILY("dlm")
     alias: ["net-pf-16-proto-16-family-dlm"],
+    params: {
+        extensions: u32 {
+            default: 1,
+            description: "0: announce no extensions of lock protocol 3.2 to other nodes",
+        },
+    },
 }
 
 /// What the transport reaches up to.
@@ -46,6 +52,7 @@ static TRANSPORT_HOOKS: transport::Hooks = transport::Hooks {
 /// What lockspaces ask of the doors and tell them.
 static LOCKSPACE_HOOKS: lockspace::Hooks = lockspace::Hooks {
     local: controller::local,
+    has_extensions: || *module_parameters::extensions.value() != 0,
     has_controller: controller::has_controller,
     ask_join: controller::ask_join,
     ask_leave: controller::ask_leave,

@@ -828,7 +828,9 @@ fn is_of_member(packet: &[u8]) -> bool {
         | RcomKind::Lookup
         | RcomKind::LookupReply
         | RcomKind::Lock
-        | RcomKind::LockReply => false,
+        | RcomKind::LockReply
+        | RcomKind::Batch
+        | RcomKind::BatchReply => false,
     })
 }
 

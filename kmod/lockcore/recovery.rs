@@ -25,7 +25,7 @@
 use super::fault::{fault, Fault};
 use super::members::{Member, Members, NodeId};
 use super::shard::Stop;
-use super::wire::rcom::{self, Config, Rcom, RcomKind, RcomLock, SlotOf};
+use super::wire::rcom::{self, Config, Rcom, RcomKind, SlotOf};
 use crate::platform::code::{EBUSY, EINVAL};
 use crate::platform::{Arc, KVec, Result, GFP};
 
@@ -35,8 +35,10 @@ mod effects;
 mod images;
 mod lookups;
 mod names;
+mod outbox;
 mod phase;
 mod poll;
+mod records;
 mod remaster;
 mod steps;
 #[cfg(test)]
@@ -44,6 +46,7 @@ mod tests;
 
 pub use effects::{Done, RecoveryEffects, Shards};
 
+use outbox::Outbox;
 use phase::{Phase, Status};
 use poll::Poll;
 
@@ -93,6 +96,10 @@ struct Known {
     /// Slot it was last confirmed to have; 0: none yet.
     slot: u16,
     poll: Poll,
+    outbox: Outbox,
+    /// The batch of this member in which memory ran out (kind, recovery, id), and how many of its
+    /// records were handled.
+    begun: Option<((RcomKind, u64, u64), usize)>,
 }
 
 /// See the module's head.
@@ -102,6 +109,8 @@ pub struct Recovery {
     id: u32,
     lvb_len: u32,
     flags: u32,
+    /// Extensions of the protocol that this node announces and uses.
+    extensions: u32,
     state: State,
     /// Of the last stop or start. Other nodes' numbers mean nothing here.
     seq: u64,
@@ -150,6 +159,7 @@ impl Recovery {
             id: 0,
             lvb_len,
             flags,
+            extensions: rcom::BATCHES,
             state: State::New,
             seq: 0,
             status: Status::NONE,
@@ -171,6 +181,14 @@ impl Recovery {
             retry_ms: None,
             quorate: true,
             is_closed: false,
+        }
+    }
+
+    /// The same for a node that speaks protocol 3.2 only, as an in-tree one does.
+    pub fn without_extensions(self) -> Self {
+        Self {
+            extensions: 0,
+            ..self
         }
     }
 
@@ -339,8 +357,8 @@ impl Recovery {
         self.is_done = false;
     }
 
-    /// A recovery message. An error means that it makes no sense, or that there was no memory and
-    /// nothing changed: then it must be delivered again.
+    /// A recovery message. An error means that it makes no sense, or that there was no memory:
+    /// then it must be delivered again.
     pub fn handle_packet<S: Shards, R: RecoveryEffects>(
         &mut self,
         now_ms: u64,
@@ -353,16 +371,20 @@ impl Recovery {
         if rcom.kind != RcomKind::Status && !self.may_take(from, &rcom) {
             return Ok(());
         }
-        match rcom.kind {
+        let handled = match rcom.kind {
             RcomKind::Status => self.answer_status(from, &rcom, fx),
             RcomKind::StatusReply => self.take_status(now_ms, from, &rcom, fx),
             RcomKind::Names => self.answer_names(from, &rcom, shards, fx),
             RcomKind::NamesReply => self.take_names(now_ms, from, &rcom, shards),
-            RcomKind::Lookup => self.answer_lookup(from, &rcom, shards, fx),
-            RcomKind::LookupReply => self.take_lookup(now_ms, from, &rcom, shards),
-            RcomKind::Lock => self.answer_lock(now_ms, from, &rcom, shards, fx),
-            RcomKind::LockReply => self.take_lock(now_ms, from, &rcom, shards),
-        }
+            RcomKind::Lookup | RcomKind::LookupReply | RcomKind::Lock | RcomKind::LockReply => {
+                self.handle_single(now_ms, from, &rcom, shards, fx)
+            }
+            RcomKind::Batch | RcomKind::BatchReply => {
+                self.handle_batch(now_ms, from, &rcom, shards, fx)
+            }
+        };
+        self.flush(fx);
+        handled
     }
 
     /// Whether a message other than STATUS is for the recovery under way.
@@ -375,6 +397,9 @@ impl Recovery {
             RcomKind::Names | RcomKind::NamesReply => self.status.has(phase::NODES),
             RcomKind::Lookup | RcomKind::LookupReply | RcomKind::Lock | RcomKind::LockReply => {
                 self.status.has(phase::DIR)
+            }
+            RcomKind::Batch | RcomKind::BatchReply => {
+                self.status.has(phase::DIR) && self.extensions & rcom::BATCHES != 0
             }
         };
         under_way && current && known && reached
@@ -399,6 +424,7 @@ impl Recovery {
                 0
             },
             generation: self.generation,
+            extensions: self.extensions,
         };
         let mut payload = KVec::new();
         payload.extend_from_slice(&config.encode(), GFP)?;
@@ -493,23 +519,6 @@ impl Recovery {
     /// Whether masters may have changed, so that locks must be made known to new ones.
     fn changes_masters(&self) -> bool {
         self.nodir || !self.gone.is_empty()
-    }
-
-    /// A lock for its new master, which is this node; or from an attempt that was given up.
-    fn answer_lock<S: Shards, R: RecoveryEffects>(
-        &mut self,
-        now_ms: u64,
-        from: NodeId,
-        rcom: &Rcom<'_>,
-        shards: &S,
-        fx: &mut R,
-    ) -> Result {
-        let mut lock = RcomLock::decode(rcom.payload).ok_or(EINVAL)?;
-        let index = self.shard_of_name(&lock.name, shards);
-        let rebuilt = shards.with(index, |shard, _| shard.rebuild(now_ms, from, &lock));
-        (lock.remid, lock.result) = rebuilt?;
-        lock.lvb = &[];
-        self.reply(from, rcom, RcomKind::LockReply, 0, &lock.encode(), fx)
     }
 }
 

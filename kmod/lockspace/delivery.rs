@@ -33,7 +33,6 @@ use crate::lockcore::wire::message::{
     Message,
     Route, //
 };
-use crate::lockcore::wire::rcom::Rcom;
 use crate::transport::Delivered;
 
 /// One packet of a peer: a lock message or a recovery message, its header checked.
@@ -84,13 +83,19 @@ impl Lockspace {
     }
 
     fn deliver_rcom(&self, from: NodeId, packet: &[u8]) -> Delivered {
-        let delivered = {
+        let (delivered, is_sooner) = {
             let _memory = NoReclaim::enter();
             let mut recovery = self.recovery.lock();
-            recovery.handle_packet(now_ms(), from, packet, &Reach(self), &mut Outside(self))
+            let before = recovery.next_timeout().unwrap_or(u64::MAX);
+            let delivered =
+                recovery.handle_packet(now_ms(), from, packet, &Reach(self), &mut Outside(self));
+            (
+                delivered,
+                recovery.next_timeout().is_some_and(|due| due < before),
+            )
         };
-        // A question is answered by now; only an answer may take recovery on.
-        if Rcom::decode(packet).is_some_and(|rcom| rcom.kind.is_reply()) {
+        // The thread knows what was due before.
+        if is_sooner {
             self.wake_recoverd();
         }
         match delivered {

@@ -89,6 +89,8 @@ pub(crate) struct Outlet {
 pub(crate) struct Hooks {
     /// This node, if the controller has named it.
     pub(crate) local: fn() -> Option<Local>,
+    /// Whether lockspaces announce and use extensions of the lock protocol.
+    pub(crate) has_extensions: fn() -> bool,
     /// Whether there is a controller that answers.
     pub(crate) has_controller: fn() -> bool,
     /// Asks to make this node a member of the lockspace with this name and these `LSFL_*`;
@@ -136,6 +138,7 @@ const NOTHING: Outlet = Outlet {
 
 static NO_DOORS: Hooks = Hooks {
     local: || None,
+    has_extensions: || false,
     has_controller: || false,
     ask_join: |_name, _flags| nobody(),
     ask_leave: |_name, _recover| nobody(),

@@ -193,7 +193,10 @@ impl Lockspace {
             let shard = memory::persist(|| Shard::new(config, members.clone()))?;
             shards.push(ShardCell::new(shard)?, GFP_KERNEL)?;
         }
-        let recovery = Recovery::new(own, args.lvblen, args.flags.shared());
+        let mut recovery = Recovery::new(own, args.lvblen, args.flags.shared());
+        if !(hooks().has_extensions)() {
+            recovery = recovery.without_extensions();
+        }
         Arc::pin_init(
             try_pin_init!(Self {
                 name,

@@ -259,7 +259,11 @@ impl Space {
             let shard = Shard::new(config, members.clone());
             RefCell::new(shard.expect("no allocation is made to fail here"))
         };
-        let recovery = Recovery::new(NodeId(own), LVB_LEN as u32, 0);
+        let mut recovery = Recovery::new(NodeId(own), LVB_LEN as u32, 0);
+        // One node in three is of an earlier version; the seed says which.
+        if (own + toss_ms).is_multiple_of(3) {
+            recovery = recovery.without_extensions();
+        }
         let list = List::default();
         Self {
             recovery,

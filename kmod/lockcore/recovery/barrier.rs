@@ -200,6 +200,7 @@ impl Recovery {
         }
         known.poll.own_slot = config.own_slot;
         known.poll.generation = config.generation;
+        known.poll.extensions = config.extensions;
         let satisfied = Status::from_raw(rcom.result).has(hoped_for);
         known.poll.is_satisfied = satisfied;
         if takes_slots && satisfied {

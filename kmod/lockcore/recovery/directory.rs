@@ -4,7 +4,6 @@
 
 use super::super::arena::Walk;
 use super::super::fault::{fault, Fault};
-use super::super::hash::name_hash;
 use super::super::members::NodeId;
 use super::super::name::ResourceName;
 use super::super::wire::names::{End, Reader, Writer};
@@ -129,24 +128,5 @@ impl Recovery {
         }
         let payload = block.finish(end);
         self.reply(from, rcom, RcomKind::NamesReply, 0, &payload, fx)
-    }
-
-    /// Who is the new master of a name, says its directory node: who asks first.
-    pub(super) fn answer_lookup<S: Shards, R: RecoveryEffects>(
-        &mut self,
-        from: NodeId,
-        rcom: &Rcom<'_>,
-        shards: &S,
-        fx: &mut R,
-    ) -> Result {
-        let name = ResourceName::new(rcom.payload).ok_or(EINVAL)?;
-        let hash = name_hash(name.as_bytes());
-        let table = self.table.as_ref().ok_or(EINVAL)?;
-        if table.directory_node(hash) != self.own {
-            return Err(EINVAL);
-        }
-        let index = self.shard_of_name(&name, shards);
-        let master = shards.with(index, |shard, _| shard.claim_or_lookup(&name, from))?;
-        self.reply(from, rcom, RcomKind::LookupReply, master.0, &[], fx)
     }
 }

@@ -3,6 +3,7 @@
 
 use super::super::arena::{LockIndex, Walk};
 use super::super::lkb::LockId;
+use super::lookups::REFILL;
 use crate::platform::KVec;
 
 /// The locks of phase `Images`.
@@ -10,6 +11,8 @@ use crate::platform::KVec;
 pub(super) struct Images {
     pub(super) shard: usize,
     pub(super) walk: Walk<LockIndex>,
+    /// All shards were searched for such locks.
+    pub(super) is_walked: bool,
     /// Sent and not answered.
     pub(super) under_way: usize,
     /// To be sent again, and when.
@@ -18,9 +21,15 @@ pub(super) struct Images {
 
 impl Images {
     pub(super) fn next_timeout(&self) -> Option<u64> {
-        match self.again.iter().map(|(_, due)| *due).min() {
-            None if self.under_way == 0 => Some(0),
-            due => due,
+        let has_room = !self.is_walked && self.under_way <= REFILL;
+        if has_room || self.is_done() {
+            return Some(0);
         }
+        self.again.iter().map(|(_, due)| *due).min()
+    }
+
+    /// Whether every lock is known to its new master.
+    pub(super) fn is_done(&self) -> bool {
+        self.is_walked && self.under_way == 0 && self.again.is_empty()
     }
 }

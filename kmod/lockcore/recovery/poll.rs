@@ -16,6 +16,7 @@ pub(super) struct Poll {
     /// What it last said of itself.
     pub(super) own_slot: u16,
     pub(super) generation: u32,
+    pub(super) extensions: u32,
 }
 
 impl Poll {

@@ -5,17 +5,20 @@
 use super::super::arena::Walk;
 use super::super::errno::EBADR;
 use super::super::fault::{fault, Fault};
+use super::super::hash::name_hash;
 use super::super::lkb::LockId;
 use super::super::members::NodeId;
+use super::super::name::ResourceName;
 use super::super::shard::Image;
-use super::super::wire::rcom::{Rcom, RcomKind, RcomLock};
+use super::super::wire::batch::Record;
+use super::super::wire::rcom::{RcomKind, RcomLock, LOCK_LEN};
 use super::effects::{RecoveryEffects, Shards};
 use super::images::Images;
-use super::lookups::{Lookups, Question, WINDOW};
+use super::lookups::{Lookups, WINDOW};
 use super::phase::{Phase, Step};
 use super::Recovery;
 use crate::platform::code::EINVAL;
-use crate::platform::{KVec, Result, GFP};
+use crate::platform::{Result, GFP};
 
 /// Pause before a question that got a useless answer is asked again: whoever gave it has not come
 /// as far as we have.
@@ -29,59 +32,50 @@ impl Recovery {
         shards: &S,
         fx: &mut R,
     ) -> Step {
-        if lookups.fill(shards).is_err() {
+        let ask =
+            |name: &ResourceName, to| self.ask(to, RcomKind::Lookup, (name.as_bytes(), &[]), fx);
+        if lookups.fill(now_ms, shards, ask).is_err() {
             return self.pause(now_ms, Phase::Lookups(lookups));
         }
-        for question in lookups.open.iter_mut() {
-            if question.id.is_some() || question.due_ms > now_ms {
-                continue;
-            }
-            match self.request(RcomKind::Lookup, 0, question.name.as_bytes()) {
-                Ok((id, packet)) => {
-                    question.id = Some(id);
-                    fx.send_rcom(question.to, false, &packet);
-                }
-                Err(_) => question.due_ms = now_ms.saturating_add(AGAIN_MS),
-            }
-        }
-        if lookups.open.is_empty() {
+        if lookups.is_done() {
             return Step::Next(Phase::Images(Images::default()));
         }
         Step::Wait(Phase::Lookups(lookups))
     }
 
-    /// A directory node names the new master.
+    /// The directory node names the new master of a resource: the first node that asks.
+    pub(super) fn answer_lookup<S: Shards>(
+        &self,
+        from: NodeId,
+        record: &Record<'_>,
+        shards: &S,
+    ) -> Result<NodeId> {
+        let name = ResourceName::new(record.payload).ok_or(EINVAL)?;
+        let table = self.table.as_ref().ok_or(EINVAL)?;
+        if table.directory_node(name_hash(name.as_bytes())) != self.own {
+            return Err(EINVAL);
+        }
+        let index = self.shard_of_name(&name, shards);
+        shards.with(index, |shard, _| shard.claim_or_lookup(&name, from))
+    }
+
+    /// A directory node has named the new master.
     pub(super) fn take_lookup<S: Shards>(
         &mut self,
         now_ms: u64,
         from: NodeId,
-        rcom: &Rcom<'_>,
+        record: &Record<'_>,
         shards: &S,
     ) -> Result {
-        let master = NodeId(rcom.result);
+        let master = NodeId(record.result);
         let is_member = self.known(master).is_some();
         let Phase::Lookups(lookups) = &mut self.phase else {
             return Ok(());
         };
-        let fits = |question: &Question| question.id == Some(rcom.id) && question.to == from;
-        let Some(at) = lookups.open.iter().position(fits) else {
-            return Ok(());
-        };
-        if !is_member {
-            // An error, or a node that is gone: it is further behind than we thought.
-            if let Some(question) = lookups.open.get_mut(at) {
-                question.id = None;
-                question.due_ms = now_ms.saturating_add(AGAIN_MS);
-            }
-            return Ok(());
-        }
-        let name = lookups.open.get(at).map(|question| question.name);
-        let mut index = 0;
-        lookups.open.retain(|_| {
-            index += 1;
-            index != at + 1
-        });
-        if let Some(name) = name {
+        // An error, or a node that is gone: it is further behind than we thought.
+        let again_ms = (!is_member).then_some(now_ms.saturating_add(AGAIN_MS));
+        let name = lookups.answer(from, record.id, again_ms)?;
+        if let Some(name) = name.filter(|_| is_member) {
             let index = self.shard_of_name(&name, shards);
             shards.with(index, |shard, _| shard.set_master(&name, master));
         }
@@ -95,83 +89,76 @@ impl Recovery {
         shards: &S,
         fx: &mut R,
     ) -> Step {
-        if self.send_again(now_ms, &mut images, shards, fx).is_err() {
-            return self.pause(now_ms, Phase::Images(images));
-        }
+        self.send_again(now_ms, &mut images, shards, fx);
         if fault(Fault::ImagesForgotten) {
             return Step::Next(Phase::Locks);
         }
-        while images.shard < shards.count() && images.under_way < WINDOW {
-            // What cannot be sent now for want of memory is sent again later.
-            if images.again.reserve(1, GFP).is_err() {
-                return self.pause(now_ms, Phase::Images(images));
-            }
+        while !images.is_walked && images.under_way < WINDOW {
             let walk = &mut images.walk;
             let sent = shards.with(images.shard, |shard, _| {
                 shard
                     .next_image(walk)
-                    .map(|image| (image.id, self.send_image(&image, fx)))
+                    .map(|image| self.send_image(&image, fx))
             });
-            match sent {
-                Some((_, Ok(()))) => images.under_way = images.under_way.wrapping_add(1),
-                Some((id, Err(_))) => {
-                    let _ = images
-                        .again
-                        .push((id, now_ms.saturating_add(AGAIN_MS)), GFP);
-                }
-                None => {
-                    images.shard = images.shard.wrapping_add(1);
-                    images.walk = Walk::default();
-                }
+            if sent.is_some() {
+                images.under_way += 1;
+            } else {
+                images.shard += 1;
+                images.walk = Walk::default();
+                images.is_walked = images.shard >= shards.count();
             }
         }
-        if images.under_way == 0 && images.again.is_empty() && images.shard >= shards.count() {
+        if images.is_done() {
             return Step::Next(Phase::Locks);
         }
         Step::Wait(Phase::Images(images))
     }
 
-    /// Sends what was refused before. An error: no memory.
+    /// Sends the locks that were refused before and are due again.
     fn send_again<S: Shards, R: RecoveryEffects>(
         &mut self,
         now_ms: u64,
         images: &mut Images,
         shards: &S,
         fx: &mut R,
-    ) -> Result {
-        for at in (0..images.again.len()).rev() {
-            let Some((id, _)) = images
-                .again
-                .get(at)
-                .copied()
-                .filter(|(_, due)| *due <= now_ms)
-            else {
-                continue;
-            };
-            let index = self.shard_of_lock(id.raw(), shards);
-            let sent = shards.with(index, |shard, _| {
-                shard.image(id).map(|image| self.send_image(&image, fx))
-            });
-            match sent {
-                Some(Err(error)) => return Err(error),
-                Some(Ok(())) => images.under_way = images.under_way.wrapping_add(1),
-                // It is gone, or needs no new master any more.
-                None => {}
+    ) {
+        images.again.retain(|(id, due_ms)| {
+            if *due_ms > now_ms {
+                return true;
             }
-            let last = images.again.len().wrapping_sub(1);
-            images.again.swap(at, last);
-            images.again.pop();
-        }
-        Ok(())
+            // It may be gone, or need no new master any more.
+            let sent = shards.with(self.shard_of_lock(id.raw(), shards), |shard, _| {
+                shard.image(*id).map(|image| self.send_image(&image, fx))
+            });
+            images.under_way += usize::from(sent.is_some());
+            false
+        });
     }
 
-    fn send_image<R: RecoveryEffects>(&mut self, image: &Image<'_>, fx: &mut R) -> Result {
-        let mut payload = KVec::new();
-        payload.extend_from_slice(&image.lock.encode(), GFP)?;
-        payload.extend_from_slice(image.lock.lvb, GFP)?;
-        let (_, packet) = self.request(RcomKind::Lock, 0, &payload)?;
-        fx.send_rcom(image.to, false, &packet);
-        Ok(())
+    fn send_image<R: RecoveryEffects>(&mut self, image: &Image<'_>, fx: &mut R) {
+        self.ask(
+            image.to,
+            RcomKind::Lock,
+            (&image.lock.encode(), image.lock.lvb),
+            fx,
+        );
+    }
+
+    /// A lock for its new master, which is this node; or from an attempt that was given up. Returns
+    /// the payload of the reply.
+    pub(super) fn answer_lock<S: Shards>(
+        &self,
+        now_ms: u64,
+        from: NodeId,
+        record: &Record<'_>,
+        shards: &S,
+    ) -> Result<[u8; LOCK_LEN]> {
+        let mut lock = RcomLock::decode(record.payload).ok_or(EINVAL)?;
+        lock.lvb = record.lvb;
+        let index = self.shard_of_name(&lock.name, shards);
+        let rebuilt = shards.with(index, |shard, _| shard.rebuild(now_ms, from, &lock));
+        (lock.remid, lock.result) = rebuilt?;
+        Ok(lock.encode())
     }
 
     /// The new master has a lock of this node, or says why not.
@@ -179,10 +166,10 @@ impl Recovery {
         &mut self,
         now_ms: u64,
         from: NodeId,
-        rcom: &Rcom<'_>,
+        record: &Record<'_>,
         shards: &S,
     ) -> Result {
-        let lock = RcomLock::decode(rcom.payload).ok_or(EINVAL)?;
+        let lock = RcomLock::decode(record.payload).ok_or(EINVAL)?;
         let id = LockId::from_raw(lock.lkid);
         let index = self.shard_of_lock(lock.lkid, shards);
         let Phase::Images(images) = &mut self.phase else {

@@ -35,6 +35,7 @@ use super::super::name::ResourceName;
 use super::super::shard::{Config as ShardConfig, Drained, Shard};
 use super::effects::{Done, RecoveryEffects, Shards};
 use super::lookups::Lookups;
+use super::outbox::Outbox;
 use super::phase::{Mismatch, Phase, Step};
 use super::{close, note, Known, Recovery, StartArgs, State};
 use crate::platform::{Arc, KVec, Result, GFP};
@@ -99,6 +100,7 @@ impl Recovery {
             }
             Err(Mismatch) => self.fail(shards, fx),
         }
+        self.flush(fx);
     }
 
     /// A phase begins; coming to a barrier is said, and all that are asked there are asked anew.
@@ -251,6 +253,8 @@ impl Recovery {
                     start: *start,
                     slot,
                     poll: Default::default(),
+                    outbox: Outbox::new(self.lvb_len)?,
+                    begun: None,
                 },
                 GFP,
             )?;

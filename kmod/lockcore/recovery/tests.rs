@@ -11,6 +11,8 @@ use crate::lockcore::mode::Mode;
 use crate::lockcore::name::HashedName;
 use crate::lockcore::shard::{self, Completion, Effects, Received, Request, Shard, Stop};
 use crate::lockcore::wire::message::{Message, MessageKind};
+use crate::platform::code::ENOMEM;
+use crate::platform::fail;
 
 const LVB_LEN: u32 = 32;
 
@@ -21,12 +23,18 @@ struct Fx {
     messages: Vec<(u32, MessageKind)>,
     /// Recovery messages, as whole packets, with their receivers.
     rcoms: Vec<(u32, Vec<u8>)>,
+    /// Lock messages in the same form.
+    packets: Vec<(u32, Vec<u8>)>,
+    /// Kind and length of every recovery message so far.
+    history: Vec<(RcomKind, usize)>,
 }
 
 impl Effects for Fx {
     type Owner = u32;
     fn send(&mut self, to: NodeId, message: &Message<'_>) {
         self.messages.push((to.0, message.kind));
+        self.packets
+            .push((to.0, message.encode(7, NodeId(9)).parts().concat()));
     }
     fn complete(&mut self, _owner: &mut u32, _done: &Completion<'_>) {}
     fn blocking(&mut self, _owner: &mut u32, _mode: Mode) {}
@@ -36,6 +44,8 @@ impl Effects for Fx {
 impl RecoveryEffects for Fx {
     fn send_rcom(&mut self, to: NodeId, _plain: bool, packet: &[u8]) {
         self.rcoms.push((to.0, packet.to_vec()));
+        self.history
+            .push((Rcom::decode(packet).unwrap().kind, packet.len()));
     }
     fn member_added(&mut self, _node: NodeId) {}
     fn member_removed(&mut self, _node: NodeId) {}
@@ -146,7 +156,7 @@ fn recover(nodes: &mut [Node]) {
 
 /// The same; `also` happens after each step.
 fn recover_while(nodes: &mut [Node], mut also: impl FnMut(&mut [Node])) {
-    for now_ms in (0..10_000).step_by(10) {
+    for now_ms in (0..100_000).step_by(10) {
         let mut sent = Vec::new();
         for node in nodes.iter_mut() {
             let Node {
@@ -172,10 +182,10 @@ fn recover_while(nodes: &mut [Node], mut also: impl FnMut(&mut [Node])) {
                 fx,
                 ..
             } = to;
-            let inner = &packet[..];
-            recovery
-                .handle_packet(now_ms, NodeId(from), inner, shards, fx)
-                .unwrap();
+            // As the transport does it when memory is short.
+            let mut attempts = (0..1000)
+                .map(|_| recovery.handle_packet(now_ms, NodeId(from), &packet, shards, fx));
+            assert_eq!(attempts.find(|result| *result != Err(ENOMEM)), Some(Ok(())));
         }
         also(nodes);
         let rests = |node: &Node| node.recovery.state() == State::Running;
@@ -309,4 +319,95 @@ fn every_shard_hears_again_whenever_quorum_was_lost() {
         first += 1;
     }
     assert!(first > 30, "{first}");
+}
+
+/// More resources than the window holds, and than one batch does.
+const MANY: usize = 1500;
+
+/// Carries lock messages until there are none.
+fn settle(nodes: &mut [Node]) {
+    let next = |node: &Node| {
+        let packets = node
+            .shards
+            .with(0, |_, fx| core::mem::take(&mut fx.packets));
+        (!packets.is_empty()).then_some((node.id, packets))
+    };
+    while let Some((from, packets)) = nodes.iter().find_map(next) {
+        for (to, packet) in packets {
+            nodes[to as usize - 1].receive(from, &Message::decode(&packet).unwrap());
+        }
+    }
+}
+
+/// Two nodes that hold [`MANY`] resources, and were just started without the master of them all.
+fn without_their_master(is_second_old: bool) -> [Node; 2] {
+    let mut nodes = [1, 2, 3].map(Node::new);
+    if is_second_old {
+        nodes[1].recovery = Recovery::new(NodeId(2), LVB_LEN, 0).without_extensions();
+    }
+    nodes.iter_mut().for_each(|node| node.start(&[1, 2, 3]));
+    recover(&mut nodes);
+    for at in [2, 0, 1] {
+        for number in 0..MANY {
+            let name = format!("{number:24}");
+            let name = HashedName::new(name.as_bytes()).unwrap();
+            let args = Request {
+                mode: Mode::Pr as i32,
+                flags: LockFlags::NONE,
+                pid: 1,
+                user: false,
+                wants_blocking: false,
+                lvb: None,
+                owner: 1,
+            };
+            nodes[at]
+                .shards
+                .with(0, |shard, fx| shard.request(0, name, args, fx))
+                .unwrap();
+        }
+        settle(&mut nodes);
+    }
+    let [one, two, _] = nodes;
+    [one, two].map(|mut node| {
+        node.fx.history.clear();
+        node.start(&[1, 2]);
+        node
+    })
+}
+
+/// Each resource has the lock of its master, that of the other node, and one copy of the latter.
+fn assert_rebuilt_once(nodes: &[Node]) {
+    let locks = |node: &Node| {
+        node.shards
+            .with(0, |shard, _| shard.counts().locks as usize)
+    };
+    assert_eq!(nodes.iter().map(locks).sum::<usize>(), 3 * MANY);
+}
+
+#[test]
+fn batches_go_only_to_members_that_announce_them() {
+    for (is_second_old, bytes) in [(false, 1..100), (true, 400..500)] {
+        let mut nodes = without_their_master(is_second_old);
+        recover(&mut nodes);
+        assert_rebuilt_once(&nodes);
+        let sent = || nodes.iter().flat_map(|node| &node.fx.history);
+        let has = |wanted| sent().any(|(kind, _)| *kind == wanted);
+        assert_eq!(has(RcomKind::Batch), !is_second_old);
+        assert_eq!(has(RcomKind::Lock), is_second_old);
+        let each = sent().map(|(_, len)| len).sum::<usize>() / MANY;
+        assert!(bytes.contains(&each), "{each} bytes for a resource");
+    }
+}
+
+#[test]
+fn a_packet_that_is_delivered_again_for_want_of_memory_rebuilds_no_lock_twice() {
+    for seed in 0..8 {
+        let mut nodes = without_their_master(seed % 2 == 0);
+        let before = fail::count();
+        fail::one_in(3, seed << 40);
+        recover(&mut nodes);
+        fail::after(None);
+        assert!(fail::count() > before);
+        assert_rebuilt_once(&nodes);
+    }
 }

@@ -113,6 +113,7 @@ fn payload(kind: RcomKind) -> Vec<u8> {
                 lvb_len: 32,
                 flags: 0x10,
                 own_slot: 2,
+                extensions: 0,
                 slots: 2,
                 generation: 9,
             };
@@ -124,7 +125,7 @@ fn payload(kind: RcomKind) -> Vec<u8> {
             .concat()
         }
         RcomKind::NamesReply => b"\x00\x03foo\x00\x01x\xff\xff".to_vec(),
-        RcomKind::LookupReply => Vec::new(),
+        RcomKind::LookupReply | RcomKind::Batch | RcomKind::BatchReply => Vec::new(),
         RcomKind::LockReply => rcom_lock(&[]).encode().to_vec(),
     }
 }

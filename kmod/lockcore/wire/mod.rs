@@ -8,8 +8,10 @@
 //! Layouts are tables at the top of each file:
 //! [`header`] what every packet begins with, and the packets that are nothing else;
 //! [`options`] the envelope of a sequenced packet; [`message`] lock messages;
-//! [`rcom`] recovery messages; [`names`] the block of names in one of them.
+//! [`rcom`] recovery messages; [`names`] the block of names in one of them; [`batch`] many of them
+//! in one, which is our extension.
 
+pub mod batch;
 pub mod header;
 pub mod message;
 pub mod names;

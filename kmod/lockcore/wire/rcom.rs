@@ -14,8 +14,8 @@
 //! Payload of STATUS, 16 bytes: u32 flags (1: with slots), 12 bytes 0.
 //!
 //! Payload of STATUS_REPLY ([`Config`]), 32 bytes: u32 length of value blocks, u32 lockspace flags,
-//! u32 0, u16 own slot, u16 number of slots, u32 generation, 12 bytes 0. Then slots ([`SlotOf`]) of
-//! 16 bytes: u32 node, u16 slot, 10 bytes 0.
+//! u32 0, u16 own slot, u16 number of slots, u32 generation, u32 extensions, 8 bytes 0. Then slots
+//! ([`SlotOf`]) of 16 bytes: u32 node, u16 slot, 10 bytes 0.
 //!
 //! Payload of LOCK and LOCK_REPLY ([`RcomLock`]), 108 bytes and a value block:
 //!
@@ -60,6 +60,9 @@ pub const NOT_READY: u32 = -3_i32 as u32;
 /// Result of LOCK: the value block may be old. In-tree nodes send 0, and read it in replies only.
 pub const LVB_UNSURE: i32 = 1;
 
+/// Bit of [`Config::extensions`]: the sender understands BATCH.
+pub const BATCHES: u32 = 1;
+
 /// What a message of recovery says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -80,10 +83,15 @@ pub enum RcomKind {
     LookupReply = 7,
     /// Answer to [`RcomKind::Lock`].
     LockReply = 8,
+    /// Many of LOOKUP or of LOCK; the result is the number of their kind. Numbers of extensions
+    /// leave room for the in-tree protocol to grow.
+    Batch = 0x101,
+    /// Many of their replies, in the same form.
+    BatchReply = 0x102,
 }
 
 impl RcomKind {
-    /// All of them.
+    /// The kinds of protocol 3.2, without extensions.
     pub const ALL: [RcomKind; 8] = [
         RcomKind::Status,
         RcomKind::Names,
@@ -95,15 +103,22 @@ impl RcomKind {
         RcomKind::LockReply,
     ];
 
-    fn from_raw(raw: u32) -> Option<Self> {
-        Self::ALL
-            .get(usize::try_from(raw.checked_sub(1)?).ok()?)
-            .copied()
+    /// The kind with this number on the wire.
+    pub fn from_raw(raw: u32) -> Option<Self> {
+        let mut kinds = Self::ALL.into_iter().chain([Self::Batch, Self::BatchReply]);
+        kinds.find(|kind| *kind as u32 == raw)
     }
 
     /// Whether it answers another one.
     pub const fn is_reply(self) -> bool {
-        self as u32 >= RcomKind::StatusReply as u32
+        match self {
+            Self::Status | Self::Names | Self::Lookup | Self::Lock | Self::Batch => false,
+            Self::StatusReply
+            | Self::NamesReply
+            | Self::LookupReply
+            | Self::LockReply
+            | Self::BatchReply => true,
+        }
     }
 
     /// Whether it may come without envelope.
@@ -112,9 +127,12 @@ impl RcomKind {
             RcomKind::Status | RcomKind::StatusReply | RcomKind::Names | RcomKind::NamesReply => {
                 true
             }
-            RcomKind::Lookup | RcomKind::LookupReply | RcomKind::Lock | RcomKind::LockReply => {
-                false
-            }
+            RcomKind::Lookup
+            | RcomKind::LookupReply
+            | RcomKind::Lock
+            | RcomKind::LockReply
+            | RcomKind::Batch
+            | RcomKind::BatchReply => false,
         }
     }
 }
@@ -141,6 +159,14 @@ impl<'a> Rcom<'a> {
     /// packet's rest long.
     pub fn encode(&self, lockspace: u32, own: NodeId) -> Result<KVec<u8>> {
         let length = RCOM_LEN + self.payload.len();
+        let mut packet = KVec::with_capacity(length, GFP)?;
+        packet.extend_from_slice(&self.head(lockspace, own, length), GFP)?;
+        packet.extend_from_slice(self.payload, GFP)?;
+        Ok(packet)
+    }
+
+    /// The bytes before the payload, in a packet of `length` bytes in all.
+    pub fn head(&self, lockspace: u32, own: NodeId, length: usize) -> [u8; RCOM_LEN] {
         let mut head = [0; RCOM_LEN];
         put(
             &mut head,
@@ -152,10 +178,7 @@ impl<'a> Rcom<'a> {
         put(&mut head, 24, &self.id.to_le_bytes());
         put(&mut head, 32, &self.seq.to_le_bytes());
         put(&mut head, 40, &self.seq_reply.to_le_bytes());
-        let mut packet = KVec::with_capacity(length, GFP)?;
-        packet.extend_from_slice(&head, GFP)?;
-        packet.extend_from_slice(self.payload, GFP)?;
-        Ok(packet)
+        head
     }
 
     /// The message in a packet without envelope.
@@ -198,6 +221,9 @@ pub struct Config {
     pub slots: u16,
     /// Of the sender's last recovery.
     pub generation: u32,
+    /// Extensions of the protocol that the sender understands, one bit each. In-tree nodes send 0
+    /// and do not read it. Unknown bits are ignored.
+    pub extensions: u32,
 }
 
 impl Config {
@@ -208,6 +234,7 @@ impl Config {
         own_slot: 0,
         slots: 0,
         generation: 0,
+        extensions: 0,
     };
 
     /// The payload of STATUS_REPLY without slots, in little-endian order.
@@ -218,6 +245,7 @@ impl Config {
         put(&mut bytes, 12, &self.own_slot.to_le_bytes());
         put(&mut bytes, 14, &self.slots.to_le_bytes());
         put(&mut bytes, 16, &self.generation.to_le_bytes());
+        put(&mut bytes, 20, &self.extensions.to_le_bytes());
         bytes
     }
 
@@ -230,6 +258,7 @@ impl Config {
             own_slot: u16_at(payload, 12)?,
             slots: u16_at(payload, 14)?,
             generation: u32_at(payload, 16)?,
+            extensions: u32_at(payload, 20)?,
         })
     }
 }

@@ -178,6 +178,9 @@ impl Sockets {
 pub(crate) fn check(new: &[Endpoint], present: &[Endpoint]) -> Result<(), String> {
     let is_new = |at: &&Endpoint| present.iter().all(|own| own.address != at.address);
     for Endpoint { link, address } in new.iter().filter(is_new) {
+        if is_broadcast(*address) {
+            return Err(Error::Broadcast(address.ip()).to_string());
+        }
         let Err(error) = UdpSocket::bind(*address) else {
             continue;
         };
@@ -196,6 +199,9 @@ pub(crate) fn check(new: &[Endpoint], present: &[Endpoint]) -> Result<(), String
 
 /// Opens a UDP socket. None: the address is not there yet.
 fn bind(address: SocketAddr) -> Result<Option<UdpSocket>, Error> {
+    if is_broadcast(address) {
+        return Err(Error::Broadcast(address.ip()));
+    }
     let socket = match UdpSocket::bind(address) {
         Ok(socket) => socket,
         Err(source) if source.kind() == ErrorKind::AddrNotAvailable => {
@@ -214,6 +220,13 @@ fn bind(address: SocketAddr) -> Result<Option<UdpSocket>, Error> {
         source,
     })?;
     Ok(Some(socket))
+}
+
+/// Whether it is the broadcast address of a network of this machine. A socket can be bound to one,
+/// but the kernel lets none connect there without SO_BROADCAST.
+fn is_broadcast(address: SocketAddr) -> bool {
+    let connected = UdpSocket::bind((address.ip(), 0)).map(|socket| socket.connect(address));
+    matches!(connected, Ok(Err(error)) if error.raw_os_error() == Some(Errno::EACCES as i32))
 }
 
 fn prepare(socket: &UdpSocket) -> std::io::Result<()> {

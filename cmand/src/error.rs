@@ -22,6 +22,9 @@ pub enum Error {
     /// The key cannot be used.
     #[error(transparent)]
     Key(#[from] KeyError),
+    /// An address of this node is that of a whole network.
+    #[error("{0} is the broadcast address of a network; write the node's own address")]
+    Broadcast(std::net::IpAddr),
     /// Somebody has the UDP port.
     #[error("UDP port {address} is in use; is another instance running?")]
     PortInUse {
@@ -75,7 +78,7 @@ impl Error {
     #[must_use]
     pub fn status(&self) -> u8 {
         match self {
-            Self::Config(_) | Self::Identity(_) | Self::Key(_) => exit::CONFIG,
+            Self::Config(_) | Self::Identity(_) | Self::Key(_) | Self::Broadcast(_) => exit::CONFIG,
             Self::PortInUse { .. } | Self::Socket(BindError::Running { .. }) => exit::RUNNING,
             Self::EarlierLife { .. } => exit::RESET,
             Self::Refused(_) => exit::REFUSED,

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `/etc/cluster/cluster.toml`, read by every daemon.
 //!
-//! [`parse`] is pure and reports every mistake with its line; [`load`] reads the
-//! file. Unknown keys are mistakes: a misspelt limit must not become a default.
+//! [`parse`] reports every mistake with its line, and is pure but for host names (`hosts`);
+//! [`load`] reads the file. Unknown keys are mistakes: a misspelt limit must not become a default.
 //!
 //! Not here: what follows from the values. Timers derived from
 //! [`Cluster::detection_ms`] belong to cmand.
@@ -12,6 +12,7 @@ mod build;
 mod changes;
 mod edit;
 mod fence;
+mod hosts;
 mod options;
 mod quorum;
 mod reader;
@@ -406,23 +407,47 @@ pub fn load_text(path: &Path) -> Result<(Config, String), LoadError> {
     let read = || {
         let mut file = File::open(path)?;
         let mode = file.metadata()?.mode() & 0o7777;
-        let mut text = String::new();
-        file.read_to_string(&mut text)?;
-        Ok((text, mode))
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        Ok((bytes, mode))
     };
-    let (text, mode) = read().map_err(|source| LoadError::Read {
+    let (bytes, mode) = read().map_err(|source| LoadError::Read {
         path: path.to_owned(),
         source,
     })?;
-    let config = parse(&text).map_err(|mistakes| LoadError::Mistakes {
+    let wrong = |mistakes| LoadError::Mistakes {
         path: path.to_owned(),
         mistakes,
-    })?;
+    };
+    let text = decode(bytes).map_err(|mistake| wrong(vec![mistake]))?;
+    let config = parse(&text).map_err(wrong)?;
     if config.has_secrets() && mode & FOR_OTHERS != 0 {
         let path = path.to_owned();
         return Err(LoadError::Open { path, mode });
     }
     Ok((config, text))
+}
+
+/// The text of a file, which TOML wants in UTF-8.
+fn decode(bytes: Vec<u8>) -> Result<String, ConfigError> {
+    let wrong = |line, what, from| ConfigError {
+        line,
+        message: format!("{what}; save the file as UTF-8, or convert it: iconv -f {from} -t UTF-8"),
+    };
+    let wide = match bytes[..] {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("UTF-16"),
+        [1.., 0, ..] => Some("UTF-16LE"),
+        [0, 1.., ..] => Some("UTF-16BE"),
+        _ => None,
+    };
+    if let Some(encoding) = wide {
+        return Err(wrong(1, "the text is UTF-16", encoding));
+    }
+    String::from_utf8(bytes).map_err(|error| {
+        let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let line = good.split(|byte| *byte == b'\n').count();
+        wrong(line, "a character is not UTF-8, perhaps Latin-1", "LATIN1")
+    })
 }
 
 #[cfg(test)]

@@ -64,6 +64,14 @@ fn a_node_that_is_not_configured_is_refused() {
     assert!(log.contains("(there are: n1, n2, n3)"), "{log}");
 }
 
+#[test]
+fn the_broadcast_address_of_a_network_is_refused() {
+    let place = Place::new();
+    let config = away(&place).replace(AWAY, "127.255.255.255");
+    let log = fails(&place, "n1", "n1", &config, exit::CONFIG);
+    assert!(log.contains("is the broadcast address"), "{log}");
+}
+
 /// An address for documentation: no machine has it.
 const AWAY: &str = "192.0.2.1";
 

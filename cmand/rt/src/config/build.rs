@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use toml::de::DeTable;
@@ -45,6 +46,7 @@ use super::POST_JOIN_DELAY_MS;
 use super::VOTES_MAX;
 use super::WEIGHT_MAX;
 use super::Wire;
+use super::hosts;
 use super::quorum;
 use super::reader::At;
 use super::reader::Mistakes;
@@ -247,12 +249,14 @@ fn nodes(root: &mut Section<'_, '_>, devices: &Devices, mistakes: &mut Mistakes<
     let mut ids = Unique::new("node id");
     let mut names = Unique::new("node name");
     let mut addresses = Unique::new("address");
-    let mut nodes = Vec::new();
+    let mut nodes: Vec<Node> = Vec::new();
+    let mut on_links = Vec::new();
     for mut section in sections {
         let id = node_id(&mut section, mistakes);
         let name = name("name", &mut section, mistakes);
         let address = first_address(&mut section, mistakes);
-        let further_links = further_links(&mut section, &mut addresses, mistakes);
+        let further = further_links(&mut section, &mut addresses, mistakes);
+        let further_links = further.iter().map(|(link, at)| (*link, at.value)).collect();
         let votes = section.number("votes", 0..=VOTES_MAX, 1, mistakes);
         let wire = wire(&mut section, mistakes);
         let weight = section.number("weight", 0..=WEIGHT_MAX, 1, mistakes);
@@ -263,6 +267,7 @@ fn nodes(root: &mut Section<'_, '_>, devices: &Devices, mistakes: &mut Mistakes<
         names.check(name.as_ref(), mistakes);
         addresses.check(address.as_ref(), mistakes);
         if let (Some(id), Some(name), Some(address)) = (id, name, address) {
+            check_case(&name, &nodes, mistakes);
             nodes.push(Node {
                 id: id.value,
                 name: name.value,
@@ -274,11 +279,39 @@ fn nodes(root: &mut Section<'_, '_>, devices: &Devices, mistakes: &mut Mistakes<
                 fence_priority,
                 fence,
             });
+            on_links.push((0, address));
+            on_links.extend(further);
         }
     }
     nodes.sort_by_key(|node| node.id);
     one_family(&nodes, mistakes);
+    check_loopback(&on_links, mistakes);
     nodes
+}
+
+/// Host names and many fence devices ignore case, so one node could be fenced for the other.
+fn check_case(name: &At<String>, nodes: &[Node], mistakes: &mut Mistakes<'_>) {
+    let At { value: name, at } = name;
+    let mut others = nodes.iter().map(|node| &node.name);
+    if let Some(other) = others.find(|other| *other != name && other.eq_ignore_ascii_case(name)) {
+        mistakes.add(
+            at,
+            format!("node names {other} and {name} differ only by case; rename one"),
+        );
+    }
+}
+
+/// A link is on loopback for all nodes, which then run on one machine, or for none.
+fn check_loopback(addresses: &[(u8, At<IpAddr>)], mistakes: &mut Mistakes<'_>) {
+    for (link, At { value, at }) in addresses {
+        let mut others = addresses.iter().filter(|(other, _)| other == link);
+        if value.is_loopback() && others.any(|(_, other)| !other.value.is_loopback()) {
+            let message = format!(
+                "{value} is a loopback address; write the one at which the other nodes reach this one"
+            );
+            mistakes.add(at, message);
+        }
+    }
 }
 
 fn wire(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Wire {
@@ -371,28 +404,30 @@ fn further_links(
     section: &mut Section<'_, '_>,
     addresses: &mut Unique<IpAddr>,
     mistakes: &mut Mistakes<'_>,
-) -> BTreeMap<u8, IpAddr> {
+) -> BTreeMap<u8, At<IpAddr>> {
     let mut links = BTreeMap::new();
     for (link, key) in (0..).zip(ADDRESSES).skip(1) {
         let text = section.optional::<String>(key, mistakes);
         let address = text.and_then(|text| address(key, text, mistakes));
         addresses.check(address.as_ref(), mistakes);
-        links.extend(address.map(|address| (link, address.value)));
+        links.extend(address.map(|address| (link, address)));
     }
     links
 }
 
 fn address(key: &'static str, text: At<String>, mistakes: &mut Mistakes<'_>) -> Option<At<IpAddr>> {
-    let usable = |address: &IpAddr| !address.is_unspecified() && !address.is_multicast();
-    let address = text.value.parse().ok().filter(usable);
-    if address.is_none() {
-        let message = format!("{key} {:?} must be the node's own IP address", text.value);
-        mistakes.add(&text.at, message);
-    }
-    Some(At {
-        value: address?,
-        at: text.at,
-    })
+    let found = text.value.parse().or_else(|_| hosts::resolve(&text.value));
+    let found = found.map(|address: IpAddr| address.to_canonical());
+    let is_of_one = |address: IpAddr| {
+        !address.is_unspecified() && !address.is_multicast() && address != Ipv4Addr::BROADCAST
+    };
+    let wrong = match found {
+        Ok(value) if is_of_one(value) => return Some(At { value, at: text.at }),
+        Ok(_) => "must be the node's own IP address".to_owned(),
+        Err(wrong) => wrong,
+    };
+    mistakes.add(&text.at, format!("{key} {:?} {wrong}", text.value));
+    None
 }
 
 fn methods(

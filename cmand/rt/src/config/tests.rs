@@ -570,3 +570,45 @@ fn delays_and_priorities_of_fencing_are_read_and_bounded() {
     let priorities = config.nodes.iter().map(|node| node.fence_priority);
     assert!(priorities.eq([0, 0, 7]) && config.fence.skip_undefined);
 }
+
+#[test]
+fn addresses_and_names_that_could_mean_another_machine_are_refused() {
+    let option = |option| format!("options = {{ {option} }}");
+    for (line, text, said) in [
+        (8, "address = \"255.255.255.255\"", "own IP address"),
+        (8, "address = \"127.0.1.1\"", "is a loopback address"),
+        (8, "address = \"::ffff:127.0.0.1\"", "is a loopback address"),
+        (
+            8,
+            "address = \"localhost\"",
+            "a name that has one in /etc/hosts",
+        ),
+        (11, "name = \"N2\"", "n2 and N2 differ only by case"),
+        (23, &option(r#""x\naction" = "status""#), "option name"),
+        (23, &option(r#""action " = "status""#), "option name"),
+        (23, &option(r#"x = "1\raction=status""#), "one line of text"),
+    ] {
+        let found = mistakes(&with(line, text));
+        let is_it = |one: &String| one.starts_with(&format!("line {line}: ")) && one.contains(said);
+        assert!(found.iter().any(is_it), "{text}: {found:?}");
+    }
+}
+
+#[test]
+fn another_encoding_is_named_with_its_line_and_the_remedy() {
+    for (bytes, line, from) in [
+        (&b"[cluster]\n# M\xfcller\n"[..], 2, "LATIN1"),
+        (b"\xff\xfe[\0", 1, "UTF-16"),
+        (b"[\0c\0", 1, "UTF-16LE"),
+        (b"\0[\0c", 1, "UTF-16BE"),
+    ] {
+        let mistake = decode(bytes.to_vec()).unwrap_err();
+        assert_eq!(mistake.line, line);
+        assert!(
+            mistake.message.contains(&format!("-f {from} ")),
+            "{mistake}"
+        );
+    }
+    let of_windows = format!("\u{feff}{}", GOOD.replace('\n', "\r\n"));
+    assert_eq!(parse(&decode(of_windows.into()).unwrap()), parse(GOOD));
+}

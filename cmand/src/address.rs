@@ -318,7 +318,8 @@ impl Waiting {
             Command::ClientAsked { .. }
             | Command::ClientAnswered { .. }
             | Command::ClientGone { .. }
-            | Command::Wires(_) => Vec::new(),
+            | Command::Wires(_)
+            | Command::Module { .. } => Vec::new(),
             // Nobody knows of this node: there is nobody to tell.
             Command::Leave { caller, .. } => {
                 let result = Ok(());

@@ -130,6 +130,10 @@ pub(crate) enum Command {
     },
     /// The lock wires that are dead.
     Wires(Vec<DeadWire>),
+    /// The kernel's own lock manager is loaded in place of ours, or no longer.
+    Module {
+        is_lacking: bool,
+    },
     /// The other node of a tie was fenced.
     TieBroken {
         tie: Tie,
@@ -199,6 +203,7 @@ impl Command {
             | Self::ClientAnswered { .. }
             | Self::ClientGone { .. }
             | Self::Wires(_)
+            | Self::Module { .. }
             | Self::TieBroken { .. }
             | Self::Unblock
             | Self::Tell { .. }
@@ -586,6 +591,7 @@ impl Thread {
             Command::ClientAnswered { client } => return core.client_answered(now, client),
             Command::ClientGone { client } => return core.client_gone(client),
             Command::Wires(dead) => return core.report_wires(now, &dead),
+            Command::Module { is_lacking } => return core.report_module(is_lacking),
             Command::TieBroken { tie, fencing } => {
                 core.confirm_fenced(now, &tie, fencing, &mut fx);
                 (None, Ok(()))

@@ -19,6 +19,7 @@ use std::time::Instant;
 
 use cluster_rt::config::Config;
 use cluster_rt::config::Node;
+use cluster_rt::config::Wire;
 use cmand_core::DeadWire;
 use cmand_core::NodeId;
 use cmand_core::seal::Keys;
@@ -33,6 +34,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use crate::Error;
 use crate::KernelUse;
 use crate::companion::Companion;
+use crate::engine::Command;
 use crate::known::Known;
 use crate::known::Update;
 use crate::known::configured;
@@ -90,12 +92,9 @@ fn left_over(directory: &Path) -> Vec<String> {
         .collect()
 }
 
-/// The sender of updates, unless the system has no thread to give, and what that finds of lock
-/// wires.
-type Started = (
-    Option<mpsc::Sender<Update>>,
-    UnboundedReceiver<Vec<DeadWire>>,
-);
+/// The sender of updates, unless the system has no thread to give, and what that finds out about
+/// the lock manager.
+type Started = (Option<mpsc::Sender<Update>>, UnboundedReceiver<Command>);
 
 /// Starts the thread. It ends when the sender is dropped, and with it what it finds.
 pub(crate) fn start(
@@ -105,7 +104,7 @@ pub(crate) fn start(
     secret: &Secret,
     incarnation: u64,
 ) -> Started {
-    let (reports, wires) = unbounded_channel();
+    let (reports, findings) = unbounded_channel();
     let (updates, queue) = mpsc::channel();
     let mut keeper = Keeper {
         known: Known {
@@ -121,6 +120,7 @@ pub(crate) fn start(
         },
         usage,
         reports,
+        told_lacking: false,
         told_dead: false,
         wires_at: Instant::now(),
         client: None,
@@ -137,17 +137,19 @@ pub(crate) fn start(
             "starting the kernel thread; the lock manager is told nothing, and nobody is told when \
              cmand is killed"
         );
-        return (None, wires);
+        return (None, findings);
     }
-    (Some(updates), wires)
+    (Some(updates), findings)
 }
 
 struct Keeper {
     known: Known,
     usage: KernelUse,
-    /// For the dead lock wires.
-    reports: UnboundedSender<Vec<DeadWire>>,
-    /// Whether the last report had any.
+    /// For dead lock wires, and a module that is not ours.
+    reports: UnboundedSender<Command>,
+    /// Whether the core was told last that our module is lacking.
+    told_lacking: bool,
+    /// Whether the last report had any dead wire.
     told_dead: bool,
     /// When the wires are looked at next.
     wires_at: Instant,
@@ -254,7 +256,7 @@ impl Keeper {
     fn connect(&mut self) {
         if self.usage == KernelUse::Off || !is_loaded() {
             self.retry_at = None;
-            return;
+            return self.report_module(false);
         }
         if self.retry_at.is_some_and(|at| Instant::now() < at) {
             return;
@@ -263,6 +265,7 @@ impl Keeper {
             client.claim(Role::Membership)?;
             Ok(client)
         });
+        self.report_module(matches!(claimed, Err(dlm_client::Error::NotLoaded(_))));
         match claimed {
             Ok(client) => {
                 self.client = Some(client);
@@ -275,6 +278,16 @@ impl Keeper {
                 self.complain(&error);
                 self.retry_at = Some(Instant::now() + RETRY);
             }
+        }
+    }
+
+    /// Tells the core when the in-tree module is loaded although the file names ours.
+    fn report_module(&mut self, is_in_tree: bool) {
+        let own = self.known.configured.nodes.get(&self.known.node);
+        let is_lacking = is_in_tree && own.is_some_and(|own| own.wire == Wire::Authenticated);
+        if std::mem::replace(&mut self.told_lacking, is_lacking) != is_lacking {
+            // Without a service the daemon is ending.
+            let _ = self.reports.send(Command::Module { is_lacking });
         }
     }
 
@@ -295,7 +308,7 @@ impl Keeper {
         let has_dead = !dead.is_empty();
         if has_dead || self.told_dead {
             // Without a service the daemon is ending.
-            let _ = self.reports.send(dead);
+            let _ = self.reports.send(Command::Wires(dead));
         }
         self.told_dead = has_dead;
     }

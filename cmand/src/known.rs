@@ -60,7 +60,7 @@ pub(crate) struct Place {
     pub(crate) address: IpAddr,
     /// Its addresses on all links, that one included.
     links: BTreeMap<u8, IpAddr>,
-    wire: Wire,
+    pub(crate) wire: Wire,
 }
 
 /// What the kernel thread needs of a configuration.

@@ -72,7 +72,8 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         what: "starting threads",
         source,
     })?;
-    let (kernel, wires) = kernel::start(args.kernel, &config, &node, &key, identity.incarnation.0);
+    let (kernel, findings) =
+        kernel::start(args.kernel, &config, &node, &key, identity.incarnation.0);
     let setup = service::Setup {
         args,
         config: config.clone(),
@@ -81,7 +82,7 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         log,
         memory,
         manager,
-        wires,
+        findings,
         next_key: next_key.clone(),
         key: key.clone(),
     };

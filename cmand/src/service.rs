@@ -32,7 +32,6 @@ use cmand_client::RefusalKind;
 use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_core::BootId;
-use cmand_core::DeadWire;
 use cmand_core::GroupView;
 use cmand_core::NodeId;
 use cmand_core::RequestError;
@@ -77,8 +76,8 @@ pub(crate) struct Setup<'a> {
     pub(crate) log: &'a Log,
     pub(crate) memory: Memory,
     pub(crate) manager: Manager,
-    /// Lock wires that are dead, as the kernel thread finds; ends with it.
-    pub(crate) wires: UnboundedReceiver<Vec<DeadWire>>,
+    /// Findings of the kernel thread about the lock manager, for the core; ends with that thread.
+    pub(crate) findings: UnboundedReceiver<Command>,
     /// What is in the key file.
     pub(crate) key: Secret,
     /// What lies beside it: a life before agreed to it.
@@ -200,7 +199,7 @@ pub(crate) async fn run(
     // Without it the membership thread ends, and then the kernel's, which has told by then that
     // this node has left: its last words are not said.
     drop(engine);
-    let ended = async { while setup.wires.recv().await.is_some() {} };
+    let ended = async { while setup.findings.recv().await.is_some() {} };
     let _ = tokio::time::timeout(FAREWELL_LIMIT, ended).await;
     result
 }
@@ -238,8 +237,8 @@ impl Service<'_> {
                     return Err(Error::NotLeft(text));
                 }
                 input = self.server.next() => self.handle_input(input)?,
-                Some(dead) = self.setup.wires.recv() => {
-                    self.engine.command(Command::Wires(dead))?;
+                Some(finding) = self.setup.findings.recv() => {
+                    self.engine.command(finding)?;
                     Flow::On
                 }
                 Some((of, result)) = self.kept.1.recv() => {
@@ -746,6 +745,8 @@ impl Service<'_> {
         let counters = status.counters.iter();
         cmand_client::Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            protocol: status.protocol,
+            protocol_max: cmand_core::PROTOCOL,
             config_version: config.cluster.config_version,
             cluster: config.cluster.name.clone(),
             key: status.key.to_string(),

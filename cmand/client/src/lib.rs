@@ -307,6 +307,12 @@ pub enum Membership {
 pub struct Status {
     /// Version of the daemon.
     pub version: String,
+    /// The highest protocol that all members know, which is the one in use.
+    #[serde(default)]
+    pub protocol: u16,
+    /// The highest protocol that this daemon knows.
+    #[serde(default)]
+    pub protocol_max: u16,
     /// Version of the configuration that is in force.
     #[serde(default)]
     pub config_version: u32,

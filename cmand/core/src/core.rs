@@ -9,7 +9,8 @@
 //! `change` (another configuration while it runs), `recount` (one with other nodes or votes),
 //! `offer` (the cluster's file for who has an old one), `absent` (whose votes count while nodes are
 //! away), `ring` (another key), `last_word` (daemons that ended), `evidence` and `verdict` (daemons
-//! and lock wires that are dead), `local` (clients), `troubles` and `status`.
+//! and lock wires that are dead), `local` (clients), `detector` (who is heard), `timer`, `versions`
+//! (nodes of other releases), `troubles` and `status`.
 
 mod absent;
 mod accept;
@@ -37,8 +38,10 @@ mod strangers;
 #[cfg(test)]
 mod tests;
 mod tie;
+mod timer;
 mod troubles;
 mod verdict;
+mod versions;
 mod victims;
 
 use std::collections::BTreeMap;
@@ -86,6 +89,7 @@ pub use ring::KeyNews;
 pub(crate) use ring::Unopened;
 pub use status::PeerStatus;
 pub use status::Status;
+pub use versions::PROTOCOL;
 
 use absent::Attendance;
 use dropped::Dropped;
@@ -236,6 +240,8 @@ pub struct Core {
     standoff: Standoff,
     /// A cluster may begin without nodes that were never seen: an operator said so.
     waives: bool,
+    /// The kernel's own lock manager is loaded although the file names ours.
+    lacks_module: bool,
 }
 
 impl Core {
@@ -315,6 +321,7 @@ impl Core {
             told_troubles: BTreeSet::new(),
             standoff: Standoff::default(),
             waives: false,
+            lacks_module: false,
             config,
         }
     }
@@ -344,61 +351,6 @@ impl Core {
             Err(reason) => self.drop_packet(now, reason, from, fx),
         }
         self.settle(now, fx);
-    }
-
-    /// The time that [`Self::next_timeout`] named has come; harmless at any other.
-    pub fn handle_timeout(&mut self, now: Instant, fx: &mut dyn Sink) {
-        if self.standing.is_end() {
-            return;
-        }
-        self.notice_pause(now, fx);
-        self.empty_outbox(fx);
-        if self.due_at() > now {
-            return;
-        }
-        if now >= self.beat_at {
-            self.look_after_change(now, fx);
-            self.look_after_absent(now, fx);
-            self.look_after_key(now, fx);
-            self.beaten_at = now;
-            self.beat_at = now.after(self.beat_ms() + self.patience_ms(now));
-            self.send_heartbeats(now, fx);
-        }
-        if self.look_at.is_some_and(|at| now >= at) {
-            self.look_at = None;
-            self.look(now, fx);
-        }
-        self.look_after_probes(now, fx);
-        self.dropped.sum_up(now, fx);
-        self.look_at_evidence(now);
-        self.tell_troubles(now, fx);
-        self.changed = true;
-        self.settle(now, fx);
-        self.empty_outbox(fx);
-    }
-
-    /// When [`Self::handle_timeout`] must be called next; never after the end.
-    ///
-    /// Messages of groups wait for it, due at once, so that many go in one packet: whoever has more
-    /// input gives it first.
-    #[must_use]
-    pub fn next_timeout(&self) -> Option<Instant> {
-        if self.standing.is_end() {
-            return None;
-        }
-        if !self.outbox.is_empty() {
-            return Some(self.input_at);
-        }
-        Some(self.due_at())
-    }
-
-    /// When something must be done that waits for its time.
-    fn due_at(&self) -> Instant {
-        let look_at = self.look_at.unwrap_or(self.beat_at);
-        let heard = self.peers.values().filter(|peer| peer.was_heard);
-        let heard_at = heard.filter_map(|peer| peer.life.as_ref()?.heard_at);
-        let silent_at = heard_at.map(|at| at.after(self.config.detection_ms)).min();
-        self.beat_at.min(look_at).min(silent_at.unwrap_or(look_at))
     }
 
     fn handle_message(&mut self, now: Instant, from: NodeId, message: Message, fx: &mut dyn Sink) {

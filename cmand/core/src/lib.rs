@@ -93,6 +93,7 @@ pub use core::KeyNews;
 pub use core::LinkState;
 pub use core::LinkStatus;
 pub use core::LiveConfig;
+pub use core::PROTOCOL;
 pub use core::PeerStatus;
 pub use core::Standing;
 pub use core::Status;

@@ -22,6 +22,7 @@
 //!               heard list u32,
 //!               received u64, stable u64, unanswered_ms u32, silent u64, dead u64,
 //!               largest u16, where flag 128: links (steady u8, any u8),
+//!               protocol u16, lacks_module bool, later bytes (at most 64, not read),
 //!               padding (count u16, then so many zeroes)
 //!  2 Propose    ballot, base option view id, members list member
 //!  3 Promise    ballot, base option view id, received u64, floor u64,
@@ -55,11 +56,8 @@
 //!
 //! Unknown types, trailing bytes and values over a limit, such as a number of a
 //! view, round or message above 2^48, are malformed: the packet is dropped and
-//! counted. The version of all this is the packet's. Flags 64 and 128, message 18 and fate 2 came
-//! later and need no other version: they are only said where the file asks for something that a
-//! node of an earlier version does not know, and refuses to start with. So did `takes`: a member of
-//! an earlier version objects to every file that changes nodes or votes, and it is not taken.
-//! Message 19 is lost on such a node, which says that its file is another one.
+//! counted. The version of all this is the packet's. Later releases add to it as
+//! `core/versions.rs` says.
 
 mod codec;
 mod decode;
@@ -269,9 +267,18 @@ pub struct Heartbeat {
     pub largest: u16,
     /// On which links the sender hears the receiver; none where they share only one.
     pub links: Option<HeardOn>,
+    /// The highest protocol that the sender knows.
+    pub protocol: u16,
+    /// Whether the sender runs the kernel's own lock manager although its file names ours.
+    pub lacks_module: bool,
+    /// Fields that later releases have added, at most [`LATER_LIMIT`] bytes.
+    pub later: Vec<u8>,
     /// Zeroes at the end: whether a datagram of this length gets through.
     pub padding: u16,
 }
+
+/// Most bytes that later releases can add to a heartbeat: it must fit the smallest datagram.
+pub const LATER_LIMIT: usize = 64;
 
 impl Heartbeat {
     /// Whether this one gives no reason to think anew about views and quorum where the other one

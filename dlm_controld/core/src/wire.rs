@@ -25,7 +25,10 @@ use crate::NodeId;
 pub const VERSION: u32 = 1;
 
 /// Versions of the daemons' protocol that this one can follow.
-pub const PROTOCOL_RANGE: Range = Range { min: 1, max: 3 };
+pub const PROTOCOL_RANGE: Range = Range {
+    min: 1,
+    max: 3 + cfg!(feature = "next-release") as u16,
+};
 
 /// First version in which a `start` can speak of the directory. In an older one nobody's may:
 /// a daemon that skips it would have its kernel look for masters elsewhere than the others.

@@ -29,6 +29,13 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> std::io::Result<(
         " Activity blocked"
     };
     writeln!(out, "Version: {}", status.version)?;
+    if status.protocol < status.protocol_max {
+        let (used, known) = (status.protocol, status.protocol_max);
+        writeln!(
+            out,
+            "Protocol: {used} ({known} when all members are upgraded)"
+        )?;
+    }
     writeln!(out, "Config Version: {}", status.config_version)?;
     writeln!(out, "Cluster Name: {}", status.cluster)?;
     if !status.key.is_empty() {
@@ -117,6 +124,8 @@ mod tests {
     fn member() -> Status {
         Status {
             version: "0.1.0".into(),
+            protocol: 1,
+            protocol_max: 1,
             config_version: 7,
             cluster: "alpha".into(),
             key: "91bc03de".into(),

@@ -355,15 +355,32 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
         (Err(_), Some(module)) => return status_of_module(out, common, &module, &peers),
         (Err(error), None) => return Err(error),
     };
+    let troubles = troubles(common);
     if common.json {
         let mut value = serde_json::to_value(&status)?;
         if let Some(fields) = value.as_object_mut() {
             fields.insert("wire".to_owned(), serde_json::to_value(&peers)?);
+            fields.insert("troubles".to_owned(), troubles.into());
         }
         return json(out, &value);
     }
     render::status(out, &status)?;
-    Ok(render::wire(out, &peers)?)
+    render::wire(out, &peers)?;
+    for trouble in troubles {
+        writeln!(out, "trouble: {trouble}")?;
+    }
+    Ok(())
+}
+
+/// The troubles that cmand knows of, such as a node without our module. This tool works without
+/// cmand, so it waits only briefly.
+fn troubles(common: &Common) -> Vec<String> {
+    let socket = common.socket.with_file_name("cmand.sock");
+    let request = cmand_client::Request::Status;
+    match cmand_client::call_within(&socket, Duration::from_secs(1), &request) {
+        Ok(cmand_client::Reply::Status(status)) => status.troubles,
+        Ok(_) | Err(_) => Vec::new(),
+    }
 }
 
 /// What our module says of itself when another daemon than ours steers it.

@@ -6,6 +6,8 @@ use std::collections::VecDeque;
 use super::Core;
 use super::Standing;
 use super::log;
+use super::versions::LATER_FIELDS;
+use super::versions::PROTOCOL;
 use crate::Effect;
 use crate::Endpoint;
 use crate::Incarnation;
@@ -385,6 +387,9 @@ impl Core {
             dead,
             largest: 0,
             links: None,
+            protocol: PROTOCOL,
+            lacks_module: self.lacks_module,
+            later: LATER_FIELDS.to_vec(),
             padding: 0,
         }
     }

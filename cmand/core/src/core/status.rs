@@ -21,6 +21,8 @@ pub struct Status {
     pub key: Fingerprint,
     /// Incarnation of cmand on this node; a restart brings another one.
     pub incarnation: Incarnation,
+    /// The highest protocol that all members know.
+    pub protocol: u16,
     /// Number of the view; 0 if there is none.
     pub view: u64,
     /// Members of the view.
@@ -77,6 +79,7 @@ impl Core {
         Status {
             standing: self.standing,
             key: self.key_name(),
+            protocol: self.protocol(),
             incarnation: self.config.incarnation,
             view: value.map_or(0, |value| value.id.number),
             members: value.map_or(0, |value| value.members.len()),

@@ -39,6 +39,8 @@ pub(super) enum Trouble {
     Key(NodeId),
     /// Votes of nodes that are back cannot be counted again.
     Uncounted,
+    /// A node runs another lock manager than the file says.
+    Module(NodeId),
 }
 
 impl Trouble {
@@ -52,7 +54,7 @@ impl Trouble {
             Self::Wire(node) => Some(format!("the lock wire to {} works again", name(*node))),
             Self::Size(node, _) => Some(format!("large packets get to {} again", name(*node))),
             Self::Link(node, link) => Some(format!("link {link} to {} works again", name(*node))),
-            Self::Out(_) | Self::Nobody | Self::Key(_) | Self::Uncounted => None,
+            Self::Out(_) | Self::Nobody | Self::Key(_) | Self::Uncounted | Self::Module(_) => None,
         }
     }
 }
@@ -102,6 +104,7 @@ impl Core {
                 ));
             }
         }
+        all.extend(self.lacking_modules(now));
         all.extend(self.broken_links(now));
         all.extend(self.small_links(now));
         let keys = self.key_troubles(now).into_iter();

@@ -10,6 +10,7 @@ use super::Fate;
 use super::FileSummary;
 use super::GROUPS_LIMIT;
 use super::Heartbeat;
+use super::LATER_LIMIT;
 use super::Malformed;
 use super::Message;
 use super::NODE_LIMIT;
@@ -184,6 +185,9 @@ fn heartbeat(from: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         } else {
             None
         },
+        protocol: from.u16()?,
+        lacks_module: from.bool()?,
+        later: from.bytes(LATER_LIMIT)?.to_vec(),
         padding: padding(from)?,
     })
 }

@@ -189,6 +189,9 @@ fn heartbeat(out: &mut Writer, beat: &Heartbeat) {
         out.u8(links.steady.0);
         out.u8(links.any.0);
     }
+    out.u16(beat.protocol);
+    out.bool(beat.lacks_module);
+    out.bytes(&beat.later);
     out.u16(beat.padding);
     out.zeroes(beat.padding);
 }

@@ -90,6 +90,9 @@ fn heartbeat(links: Option<HeardOn>) -> Heartbeat {
         dead: 2,
         largest: 1400,
         links,
+        protocol: 2,
+        lacks_module: true,
+        later: vec![0xab],
         padding: 3,
     }
 }
@@ -227,6 +230,7 @@ fn a_heartbeat_of_the_largest_cluster_fits_the_smallest_datagram() {
     let mut beat = heartbeat(Some(HeardOn::default()));
     beat.heard = (1..=NODE_LIMIT as u32).map(NodeId).collect();
     beat.padding = 0;
+    beat.later = vec![1; LATER_LIMIT];
     let around = crate::seal::HEADER + crate::seal::TAG;
     let length = |beat: &Heartbeat| {
         let body = pieces(1, &Message::Heartbeat(beat.clone()).encode(), 1300);

@@ -749,3 +749,33 @@ fn drops_are_logged_for_each_sender_and_summed_up() {
     assert_eq!(more("more=82 last_from=10.0.0.2:5405"), 1, "{told:?}");
     assert_eq!(more("more=999 last_from=10.9.9.9:1099"), 1, "{told:?}");
 }
+
+#[test]
+fn a_node_without_our_module_is_named_by_all() {
+    let mut cluster = whole(3);
+    for is_lacking in [true, false] {
+        cluster.with(NodeId(2), |core, _, _| core.report_module(is_lacking));
+        cluster.run(500);
+        for node in 1..=3 {
+            let troubles = cluster.core(node).status(cluster.now).troubles.concat();
+            assert_eq!(troubles.starts_with("n2 runs the kernel's own"), is_lacking);
+        }
+    }
+}
+
+#[test]
+fn the_largest_cluster_orders_messages_and_survives_the_loss_of_a_minority() {
+    let mut cluster = whole(64);
+    for node in 1..=64 {
+        send(&mut cluster, node, node.into(), 100);
+    }
+    cluster.run(200);
+    assert_eq!(cluster.history.messages(64).len(), 64);
+    (1..=31).for_each(|node| cluster.crash(NodeId(node)));
+    cluster.run(DETECTION_MS + 100);
+    for node in 32..=64 {
+        let view = cluster.history.last_view(node);
+        assert_eq!((view.members.len(), view.quorate), (33, true));
+    }
+    cluster.history.check_sequences();
+}

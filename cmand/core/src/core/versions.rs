@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Nodes of different releases in one cluster.
+//!
+//! Each heartbeat says the highest protocol that its sender knows. The protocol of a view is the
+//! lowest of its members, and a new kind of message, group operation or table is used only from the
+//! protocol on that brings it. Fields that need no agreement go at the end of the heartbeat, where
+//! earlier releases skip them.
+//!
+//! The heartbeat also says whether the node runs another lock manager than its file names, as
+//! after a kernel update without our module. So the status of every node shows it.
+
+use super::Core;
+use super::troubles::Trouble;
+use crate::Instant;
+
+/// The highest protocol that this build knows.
+pub const PROTOCOL: u16 = 1 + cfg!(feature = "next-release") as u16;
+
+/// The fields that this build adds to its heartbeats.
+pub(super) const LATER_FIELDS: &[u8] = if cfg!(feature = "next-release") {
+    b"next"
+} else {
+    b""
+};
+
+impl Core {
+    /// Says whether the kernel's own lock manager is loaded although the file names ours.
+    pub fn report_module(&mut self, is_lacking: bool) {
+        self.lacks_module = is_lacking;
+    }
+
+    /// The highest protocol that all members know. A member that was not heard yet has the first.
+    pub(super) fn protocol(&self) -> u16 {
+        let members = self.view.iter().flat_map(|view| &view.value.members);
+        let known = members.filter_map(|(member, _)| {
+            let life = self.peers.get(&member.node)?.known(member.incarnation);
+            let beat = life.and_then(|life| life.beat.as_ref());
+            Some(beat.map_or(1, |beat| beat.protocol))
+        });
+        known.fold(PROTOCOL, u16::min)
+    }
+
+    pub(super) fn lacking_modules(&self, now: Instant) -> impl Iterator<Item = (Trouble, String)> {
+        let others = self.peers.iter().filter_map(move |(node, peer)| {
+            let (_, beat) = peer.heard(now, self.config.detection_ms)?;
+            beat.lacks_module.then_some(*node)
+        });
+        let own = self.lacks_module.then_some(self.config.node);
+        own.into_iter().chain(others).map(|node| {
+            let name = self.config.name(node);
+            let text = format!(
+                "{name} runs the kernel's own dlm.ko, and nodes with Conclave's refuse its lock \
+                 messages: install Conclave's module for the kernel of {name} and reboot it, or \
+                 set wire = \"in-tree\" for it"
+            );
+            (Trouble::Module(node), text)
+        })
+    }
+}

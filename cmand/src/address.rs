@@ -115,10 +115,10 @@ impl Sockets {
     }
 
     /// Opens what has come since the last look. What fails now is a link that is down: this node is
-    /// heard on another one.
-    pub(crate) fn look(&mut self, now: Instant) {
+    /// heard on another one. Returns whether there is a new socket.
+    pub(crate) fn look(&mut self, now: Instant) -> bool {
         if self.missing.is_empty() || now < self.retry_at {
-            return;
+            return false;
         }
         self.retry_at = now.after(u64::from(PAUSE_MS));
         let count = self.open.len();
@@ -134,6 +134,7 @@ impl Sockets {
             let address = address.unwrap_or_default();
             tracing::info!(%link, address, "the address is there");
         }
+        self.open.len() > count
     }
 
     /// What a node waits for that lacks addresses, one sentence; none if it has all.

@@ -84,7 +84,8 @@ impl Inbox {
     }
 }
 
-fn address(from: &SockaddrStorage) -> Option<SocketAddr> {
+/// The same address in the form of the standard library; none if it is not of IP.
+pub(crate) fn address(from: &SockaddrStorage) -> Option<SocketAddr> {
     let v4 = from.as_sockaddr_in();
     let v4 = v4.map(|from| SocketAddr::V4(SocketAddrV4::from(*from)));
     v4.or_else(|| {

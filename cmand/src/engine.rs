@@ -51,6 +51,7 @@ use crate::datagrams::Datagram;
 use crate::datagrams::Inbox;
 use crate::known;
 use crate::mailbox;
+use crate::observer::Observer;
 
 /// How often datagrams are taken of a link before the others and the timers are looked at again.
 const BATCH: usize = 8;
@@ -385,6 +386,7 @@ pub(crate) fn start(
     };
     let (commands, queue) = mailbox::channel().map_err(|errno| system(errno.into()))?;
     let run = move || {
+        let observer = Observer::start(config.node);
         for warning in realtime::enter() {
             tracing::warn!("{warning}");
         }
@@ -399,6 +401,7 @@ pub(crate) fn start(
         if let Some(missing) = sockets.missing() {
             tracing::warn!("a link is down: {missing}");
         }
+        observer.watch(&sockets);
         let outputs = Outputs {
             sockets,
             notices,
@@ -410,6 +413,7 @@ pub(crate) fn start(
         let thread = Thread {
             outputs,
             commands: queue,
+            observer,
         };
         thread.run(config, held);
     };
@@ -434,6 +438,7 @@ struct Ready {
 struct Thread {
     outputs: Outputs,
     commands: mailbox::Receiver<Command>,
+    observer: Observer,
 }
 
 /// What the thread needs to carry out the effects of the core.
@@ -469,10 +474,13 @@ impl Thread {
             self.outputs.flush();
             let ready = self.wait(&core);
             let now = clock();
+            self.observer.look(&mut core, now);
             for link in ready.links {
                 self.receive(&mut core, now, link, &mut inbox);
             }
-            self.outputs.sockets.look(now);
+            if self.outputs.sockets.look(now) {
+                self.observer.watch(&self.outputs.sockets);
+            }
             if ready.has_commands && !self.take_commands(&mut core, now) {
                 return self.outputs.flush();
             }

@@ -39,8 +39,8 @@ pub(crate) struct Life {
     pub(crate) heard_at: Option<Instant>,
     /// The longest it was silent and heard again in time.
     pub(crate) longest_silent_ms: u64,
-    /// This node paused since it was heard: how long it was silent is not known.
-    pub(crate) has_grace: bool,
+    /// How often a pause of this node has given it more time since its last proof.
+    pub(crate) graces: u8,
     /// The newest heartbeat that proved it alive; none before the first.
     pub(crate) beat: Option<Heartbeat>,
     /// Since when its heartbeats say that it is blocked.
@@ -62,7 +62,7 @@ impl Life {
             met_at: None,
             heard_at: None,
             longest_silent_ms: 0,
-            has_grace: false,
+            graces: 0,
             beat: None,
             blocked_since: None,
             has_ended: false,
@@ -111,6 +111,8 @@ pub(crate) struct Peer {
     pub(crate) other_config: bool,
     /// Whether it was heard at the last look, to log changes.
     pub(crate) was_heard: bool,
+    /// When the kernel last saw a packet in its name, as of the last pause of this node.
+    pub(crate) arrived_at: Option<Instant>,
 }
 
 impl Peer {
@@ -135,6 +137,7 @@ impl Peer {
             unopened: None,
             other_config: false,
             was_heard: false,
+            arrived_at: None,
         }
     }
 

@@ -11,6 +11,7 @@ mod debug;
 mod listing;
 mod locks;
 mod render;
+mod trace;
 mod waiting;
 
 use std::io::Write;
@@ -211,6 +212,8 @@ enum Command {
         #[command(flatten)]
         detail: Detail,
     },
+    /// Measure how long this node waits for each resource and holds it (builds with BPF)
+    Trace(trace::Trace),
 }
 
 #[derive(Debug, Args)]
@@ -259,6 +262,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             master_copies,
         } => listing::lockdump(out, common, name, *master_copies)?,
         Command::Lockdebug { name, detail } => listing::lockdebug(out, common, name, *detail)?,
+        Command::Trace(how) => trace::run(out, how, common.json)?,
     }
     Ok(exit::OK)
 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::paths::Layout;
 
 /// Schemas, and the answers that must be as they say.
-const ANSWERS: [(&str, &str); 17] = [
+const ANSWERS: [(&str, &str); 18] = [
     ("cman_tool-status", "cman_tool/fixtures/status-alone.json"),
     ("cman_tool-nodes", "cman_tool/fixtures/nodes.json"),
     ("cman_tool-key-rotate", "cman_tool/fixtures/key-rotate.json"),
@@ -39,6 +39,7 @@ const ANSWERS: [(&str, &str); 17] = [
     ("dlm_tool-plocks", "dlm_tool/fixtures/plocks.json"),
     ("dlm_tool-lockdump", "dlm_tool/fixtures/lockdump.json"),
     ("dlm_tool-lockdebug", "dlm_tool/fixtures/lockdebug.json"),
+    ("dlm_tool-trace", "dlm_tool/fixtures/trace.json"),
 ];
 
 /// What answers and schemas say differently.

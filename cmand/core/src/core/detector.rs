@@ -8,7 +8,9 @@
 //!
 //! Silence says something about the other node only while this one listens. After a pause of its
 //! own, this node has sent no recent heartbeat, and nobody can prove anything. Then every node gets
-//! a *grace* of half a detection time.
+//! a *grace* of half a detection time. It gets only one until its next proof, or a node that pauses
+//! again and again would never find a dead one. If the kernel saw packets of the node arrive at the
+//! end of the pause, it gets a few more. Anybody can forge those, so they are never a proof.
 //!
 //! The detector may be wrong in both directions, and that costs only availability. Silence leads
 //! to a view without the node (`plan.rs`), and only fencing lets others have its locks.
@@ -17,20 +19,24 @@ use super::Core;
 use super::log;
 use crate::Instant;
 use crate::Level;
+use crate::NodeId;
 use crate::Sink;
 use crate::peer::Life;
 use crate::peer::Peer;
 use crate::wire::Heartbeat;
 
+/// Most graces in a row for a node whose packets arrive.
+const GRACES_MAX: u8 = 8;
+
 impl Life {
     /// It is proven to be alive. Answers how long it had been silent, as far as that was not this
     /// node's own pause.
     pub(crate) fn hear(&mut self, now: Instant, detection_ms: u64) -> u64 {
-        let heard_at = self.heard_at.filter(|_| !self.has_grace);
+        let heard_at = self.heard_at.filter(|_| self.graces == 0);
         let silent_ms = heard_at.map_or(0, |at| now.since(at));
         self.met_at.get_or_insert(now);
         self.heard_at = Some(now);
-        self.has_grace = false;
+        self.graces = 0;
         if silent_ms < detection_ms {
             self.longest_silent_ms = self.longest_silent_ms.max(silent_ms);
         }
@@ -62,16 +68,30 @@ impl Core {
             && now.since(Instant(time)) < self.config.detection_ms
     }
 
+    /// Whether input at this time would end a pause of this node.
+    #[must_use]
+    pub fn has_paused(&self, now: Instant) -> bool {
+        !self.standing.is_end() && now.since(self.input_at) >= self.config.detection_ms / 2
+    }
+
+    /// Asks when the kernel last saw a packet of each node arrive. To be called before the first
+    /// input after a pause.
+    pub fn note_arrivals(&mut self, arrival: impl Fn(NodeId) -> Option<Instant>) {
+        for (node, peer) in &mut self.peers {
+            peer.arrived_at = arrival(*node);
+        }
+    }
+
     /// When this node itself was not scheduled, nobody is accused for the time it
     /// did not listen: everybody gets as long again as makes a node late. Most often
     /// a host has paused several nodes, and they do not go on at the same moment.
     pub(super) fn notice_pause(&mut self, now: Instant, fx: &mut dyn Sink) {
-        let paused = now.since(self.input_at);
+        let (has_paused, paused) = (self.has_paused(now), now.since(self.input_at));
         self.input_at = now;
         self.note_late(now, paused);
         let detection_ms = self.config.detection_ms;
         self.longest_pause_ms = self.longest_pause_ms.max(now.since(self.beat_at));
-        if paused < detection_ms / 2 {
+        if !has_paused {
             return;
         }
         self.count("pauses");
@@ -83,10 +103,12 @@ impl Core {
         let grace = Instant((now.0 + self.config.late_ms()).saturating_sub(detection_ms));
         for peer in self.peers.values_mut() {
             let heard = peer.was_heard;
+            let is_sending = peer.arrived_at.is_some_and(|at| at >= grace);
+            let graces_max = if is_sending { GRACES_MAX } else { 1 };
             if let Some(life) = peer.life.as_mut().filter(|_| heard) {
                 life.blocked_since = life.blocked_since.map(|_| now);
-                // Once: a node that pauses again and again finds out in the end, too.
-                if !std::mem::replace(&mut life.has_grace, true) {
+                if life.graces < graces_max {
+                    life.graces += 1;
                     life.heard_at = life.heard_at.map(|at| at.max(grace));
                     let since = Instant(now.0.saturating_sub(paused + detection_ms));
                     let links = life.links.values_mut();

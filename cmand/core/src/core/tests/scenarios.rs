@@ -779,3 +779,20 @@ fn the_largest_cluster_orders_messages_and_survives_the_loss_of_a_minority() {
     }
     cluster.history.check_sequences();
 }
+
+#[test]
+fn packets_that_the_kernel_saw_put_off_an_accusation_but_not_for_ever() {
+    for (age_ms, pauses) in [(None, 2), (Some(DETECTION_MS), 2), (Some(100), 9)] {
+        let mut cluster = whole(2);
+        // It runs for a moment after each pause, too short to get an answer.
+        let accused = (1..20).find(|_| {
+            cluster.now = cluster.now.after(2 * DETECTION_MS);
+            cluster.with(NodeId(1), |core, now, fx| {
+                core.note_arrivals(|_| age_ms.map(|age_ms| crate::Instant(now.0 - age_ms)));
+                core.handle_timeout(now, fx);
+                !core.status(now).nodes[&NodeId(2)].heard
+            })
+        });
+        assert_eq!(accused, Some(pauses), "{age_ms:?}");
+    }
+}

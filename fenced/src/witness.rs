@@ -57,7 +57,10 @@ impl Witness {
         };
         match tokio::time::timeout(WITNESS_LIMIT, ask).await {
             Ok(Ok(Ok(cmand_client::Reply::Alive(alive)))) => Ok(alive),
-            Ok(Ok(Ok(_))) => Err("cmand answered something else; is it of another version?".into()),
+            Ok(Ok(Ok(_))) => Err(
+                "the reply of cmand does not fit the request: restart cmand if it was upgraded"
+                    .into(),
+            ),
             Ok(Ok(Err(refusal))) => {
                 Err(format!("cmand does not say whether it stopped: {refusal}"))
             }

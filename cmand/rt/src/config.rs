@@ -436,8 +436,8 @@ fn decode(bytes: Vec<u8>) -> Result<String, ConfigError> {
     };
     let wide = match bytes[..] {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("UTF-16"),
-        [1.., 0, ..] => Some("UTF-16LE"),
-        [0, 1.., ..] => Some("UTF-16BE"),
+        [1..=255, 0, ..] => Some("UTF-16LE"),
+        [0, 1..=255, ..] => Some("UTF-16BE"),
         _ => None,
     };
     if let Some(encoding) = wide {

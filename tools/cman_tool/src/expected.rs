@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `cman_tool expected` and `leave remove`: other expected votes in the file that is in force, for
+//! `cman_tool expected`, `votes` and `leave remove`: other votes in the file that is in force, for
 //! all members or for none.
 //!
 //! The members agree to each change by the count of before, so a part without quorum cannot change
 //! it. Nothing here is trusted by cmand: it looks at the file as at every other one.
 
 use std::collections::BTreeSet;
+use std::io::Write;
 
+use anyhow::Context;
 use anyhow::bail;
 use cluster_rt::config::Config;
 use cluster_rt::config::Edit;
@@ -17,6 +19,8 @@ use cmand_client::Status;
 
 use crate::Options;
 use crate::ask;
+use crate::choose::choose;
+use crate::command_line::json;
 use crate::nodes;
 use crate::push;
 use crate::status;
@@ -29,6 +33,8 @@ enum Step {
     Expect(u32),
     /// Count the votes of this node, or do not.
     Count(u32, bool),
+    /// Give this node so many votes.
+    Give(u32, u32),
 }
 
 /// Has all members expect so many votes.
@@ -40,6 +46,40 @@ pub(crate) fn expect(options: &Options, votes: u32) -> anyhow::Result<()> {
         carry_out(options, step)?;
     }
     Ok(())
+}
+
+/// Gives a node so many votes, one more or less at a time. Without a name it is this node.
+pub(crate) fn give(options: &Options, meant: Option<&str>, votes: u32) -> anyhow::Result<()> {
+    let status = status(options)?;
+    check_quorate(&status, "votes")?;
+    let config = push::parse(&present(options)?)?;
+    let nodes = config.nodes.iter();
+    let all: Vec<(u32, &str)> = nodes.map(|node| (node.id, node.name.as_str())).collect();
+    let node = &config.nodes[choose(&all, meant.unwrap_or(&status.name))?];
+    let mut has = *config.quorum.absent.get(&node.id).unwrap_or(&node.votes);
+    while has != votes {
+        let next = if has < votes { has + 1 } else { has - 1 };
+        let given = carry_out(options, Step::Give(node.id, next));
+        given.with_context(|| format!("the votes of {} stay at {has}", node.name))?;
+        has = next;
+    }
+    Ok(())
+}
+
+/// Prints the count that is in force.
+pub(crate) fn render(out: &mut impl Write, options: &Options) -> anyhow::Result<()> {
+    let status = status(options)?;
+    let (votes, quorum) = (status.expected_votes, status.quorum);
+    if options.json {
+        return json(
+            out,
+            &serde_json::json!({ "expected_votes": votes, "quorum": quorum }),
+        );
+    }
+    Ok(writeln!(
+        out,
+        "{votes} votes are expected, and {quorum} are needed to act"
+    )?)
 }
 
 /// Has the votes of this node counted no longer: it is about to leave.
@@ -81,6 +121,7 @@ fn carry_out(options: &Options, step: Step) -> anyhow::Result<()> {
     match step {
         Step::Expect(votes) => edit.expect_votes(votes),
         Step::Count(node, counts) => edit.count(node, counts),
+        Step::Give(node, votes) => edit.give_votes(node, votes),
     }
     let text = edit.to_string();
     let Reply::Done = ask(options, &Request::PushConfig { text })? else {

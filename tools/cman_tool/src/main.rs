@@ -77,10 +77,6 @@ const GONE: &command_line::Gone = &[
          `systemctl start cmand`, then `cman_tool wait -q`",
     ),
     (
-        "votes",
-        "all nodes must count the same: votes are in cluster.toml",
-    ),
-    (
         "debug",
         "cmand always keeps its debug log: use `cman_tool dump`",
     ),
@@ -148,6 +144,16 @@ enum Command {
         #[arg(short = 'e', value_name = "VOTES", conflicts_with = "votes")]
         option: Option<u32>,
     },
+    /// Change the votes of a node, on all members or on none
+    Votes {
+        /// Its votes from now on
+        #[arg(short = 'v', value_name = "VOTES",
+              value_parser = clap::value_parser!(u32).range(..=i64::from(config::VOTES_MAX)))]
+        votes: u32,
+        /// The node, by id or name, instead of this one
+        #[arg(short = 'n', long = "node", value_name = "NODE")]
+        node: Option<String>,
+    },
     /// Wait until this node is a member of the cluster
     Wait {
         /// Wait until it may act for the cluster
@@ -193,9 +199,13 @@ enum Command {
     },
     /// Write an archive of this node's logs, states and configuration, without secrets
     Report {
-        /// The archive, instead of one with a name of its own here; it must not exist
+        /// The archive, instead of one with a name of its own here; it must not exist. - is
+        /// standard output
         #[arg(short = 'o', long, value_name = "PATH")]
         output: Option<PathBuf>,
+        /// Add the archives of all other nodes, fetched by ssh
+        #[arg(long)]
+        all: bool,
         /// How far back logs go
         #[arg(long, value_name = "HOURS", default_value_t = 24,
               value_parser = clap::value_parser!(u32).range(1..=8760))]
@@ -226,6 +236,7 @@ enum QuorumCommand {
     /// Begin without nodes that were never seen, where wait_for_all waits for them
     Unblock,
     /// Show what the others do when a member fails
+    #[command(long_flag_alias = "what-if")]
     WhatIf,
 }
 
@@ -343,12 +354,11 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Expected { votes, option } => {
             let votes = votes.or(*option).unwrap_or_default();
             expected::expect(options, votes)?;
-            let status = status(options)?;
-            let (votes, quorum) = (status.expected_votes, status.quorum);
-            writeln!(
-                out,
-                "{votes} votes are expected, and {quorum} are needed to act"
-            )?;
+            expected::render(&mut out, options)?;
+        }
+        Command::Votes { votes, node } => {
+            expected::give(options, node.as_deref(), *votes)?;
+            expected::render(&mut out, options)?;
         }
         Command::Wait { quorate, limit } => {
             return wait::until_member(options, *quorate, *limit);
@@ -441,10 +451,14 @@ fn run(options: &Options) -> anyhow::Result<u8> {
                 return wrong_answer();
             };
             let version = status(options)?.config_version;
-            writeln!(
-                out,
-                "version {version} of the configuration is in force here; all members have agreed to it"
-            )?;
+            if options.json {
+                json(&mut out, &serde_json::json!({ "config_version": version }))?;
+            } else {
+                writeln!(
+                    out,
+                    "version {version} of the configuration is in force here; all members have agreed to it"
+                )?;
+            }
         }
         Command::Import { file, cib, output } => {
             return import(
@@ -457,18 +471,27 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         }
         Command::Report {
             output,
+            all,
             hours,
             config,
         } => {
-            let place = report::write(&report::Request {
+            let request = report::Request {
                 output: output.as_deref(),
+                others: &if *all {
+                    report::other_nodes(config)?
+                } else {
+                    Vec::new()
+                },
                 hours: *hours,
                 config,
-            })?;
+            };
+            let Some(place) = report::write(&request)? else {
+                return Ok(exit::OK);
+            };
             if options.json {
                 json(&mut out, &serde_json::json!({ "path": place }))?;
             } else {
-                report::render(&mut out, &place)?;
+                report::render(&mut out, &place, *all)?;
             }
         }
         Command::Completions { shell } => command_line::complete::<Options>(&mut out, *shell)?,
@@ -543,7 +566,7 @@ fn beside(options: &Options, daemon: &str) -> PathBuf {
 }
 
 fn wrong_answer<T>() -> anyhow::Result<T> {
-    bail!("cmand answered something else; tool and daemon may be of different versions")
+    bail!("the reply of cmand does not fit the request: restart cmand if it was upgraded")
 }
 
 #[cfg(test)]
@@ -559,15 +582,7 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        let silent = [
-            "leave",
-            "expected",
-            "wait",
-            "kill",
-            "quorum-unblock",
-            "config-push",
-            "completions",
-        ];
+        let silent = ["leave", "wait", "kill", "quorum-unblock", "completions"];
         command_line::tests::have_schemas(&Options::command(), &silent);
     }
 }

@@ -4,6 +4,8 @@
 //! Logs, the daemons' own logs in memory, what the tools and the system say, and the configuration.
 //! Rules: nothing secret is in it (`redact`), nothing in it was changed by asking, and what cannot
 //! be had is said in its place: a daemon that does not answer is a finding.
+//!
+//! Other nodes are reached by ssh and not by cmand: a report is wanted when the cluster is broken.
 
 mod redact;
 
@@ -27,6 +29,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use self::redact::Secrets;
+use crate::command_line::tell;
 
 /// Time limit of one command: long enough for a journal of days, and a daemon that hangs is not
 /// waited for longer.
@@ -153,14 +156,24 @@ const DEPTH_LIMIT: u32 = 6;
 pub(crate) struct Request<'a> {
     /// The archive; in the current directory and with a name of its own unless given.
     pub(crate) output: Option<&'a Path>,
+    /// Names of the nodes whose archives go into this one.
+    pub(crate) others: &'a [String],
     /// How far back logs go.
     pub(crate) hours: u32,
     /// Path of the configuration file, which goes into the archive without its secrets.
     pub(crate) config: &'a Path,
 }
 
-/// Writes the archive; where it is.
-pub(crate) fn write(request: &Request<'_>) -> anyhow::Result<PathBuf> {
+/// Names of all configured nodes but the one that is called like this machine.
+pub(crate) fn other_nodes(file: &Path) -> anyhow::Result<Vec<String>> {
+    let config = config::load(file)?;
+    let own = config.local_node(None).ok();
+    let others = config.nodes.iter().filter(|node| Some(*node) != own);
+    Ok(others.map(|node| node.name.clone()).collect())
+}
+
+/// Writes the archive and returns its path; none if it went to standard output.
+pub(crate) fn write(request: &Request<'_>) -> anyhow::Result<Option<PathBuf>> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
@@ -168,6 +181,10 @@ pub(crate) fn write(request: &Request<'_>) -> anyhow::Result<PathBuf> {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let name = format!("conclave-{}-{now}", host.to_string_lossy());
     let place = match request.output {
+        Some(place) if place == "-" => {
+            fill(request, &mut std::io::stdout(), &name, now).context("writing the archive")?;
+            return Ok(None);
+        }
         Some(place) => place.to_owned(),
         None => PathBuf::from(format!("{name}.tar.gz")),
     };
@@ -178,17 +195,17 @@ pub(crate) fn write(request: &Request<'_>) -> anyhow::Result<PathBuf> {
         .create_new(true)
         .mode(0o600)
         .open(&place);
-    let file = file.with_context(|| format!("creating {}", place.display()))?;
-    let written = fill(request, file, &name, now);
+    let mut file = file.with_context(|| format!("creating {}", place.display()))?;
+    let written = fill(request, &mut file, &name, now).and_then(|()| Ok(file.sync_all()?));
     if written.is_err() {
         // Half an archive would be taken for a whole one.
         let _ = std::fs::remove_file(&place);
     }
     written.with_context(|| format!("writing {}", place.display()))?;
-    Ok(place)
+    Ok(Some(place))
 }
 
-fn fill(request: &Request<'_>, file: File, name: &str, now: u64) -> anyhow::Result<()> {
+fn fill(request: &Request<'_>, file: &mut dyn Write, name: &str, now: u64) -> anyhow::Result<()> {
     let text = std::fs::read(request.config);
     let text = text.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let secrets = Secrets::of(text.as_deref().unwrap_or_default());
@@ -217,12 +234,42 @@ fn fill(request: &Request<'_>, file: File, name: &str, now: u64) -> anyhow::Resu
     for path in FILES {
         archive.add_path(Path::new(path), 0)?;
     }
-    archive.builder.into_inner()?.finish()?.sync_all()?;
+    for node in request.others {
+        match fetch(node, request.hours) {
+            Ok(bytes) => archive.append(&format!("nodes/{node}.tar.gz"), &bytes)?,
+            Err(error) => {
+                tell(&format!("no report of {node}: {error:#}; make one there\n"));
+                archive.add(&format!("nodes/{node}.txt"), &format!("{error:#}\n"))?;
+            }
+        }
+    }
+    archive.builder.into_inner()?.finish()?.flush()?;
     Ok(())
 }
 
+/// The archive of another node, which has taken its secrets out itself.
+fn fetch(node: &str, hours: u32) -> anyhow::Result<Vec<u8>> {
+    let output = Command::new("ssh")
+        .args(["-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=10"])
+        .args([
+            "--",
+            node,
+            &format!("cman_tool report --hours {hours} -o -"),
+        ])
+        .output()
+        .context("running ssh")?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    anyhow::ensure!(
+        output.status.success(),
+        "{} ({})",
+        said.trim(),
+        output.status
+    );
+    Ok(output.stdout)
+}
+
 struct Archive<'a> {
-    builder: tar::Builder<GzEncoder<File>>,
+    builder: tar::Builder<GzEncoder<&'a mut dyn Write>>,
     secrets: Secrets,
     name: &'a str,
     now: u64,
@@ -231,13 +278,16 @@ struct Archive<'a> {
 impl Archive<'_> {
     fn add(&mut self, file: &str, text: &str) -> std::io::Result<()> {
         let text = self.secrets.scrub(text);
+        self.append(file, text.as_bytes())
+    }
+
+    fn append(&mut self, file: &str, bytes: &[u8]) -> std::io::Result<()> {
         let mut header = tar::Header::new_gnu();
-        header.set_size(text.len() as u64);
+        header.set_size(bytes.len() as u64);
         header.set_mode(0o600);
         header.set_mtime(self.now);
         let place = format!("{}/{}", self.name, file.trim_start_matches('/'));
-        self.builder
-            .append_data(&mut header, place, text.as_bytes())
+        self.builder.append_data(&mut header, place, bytes)
     }
 
     fn add_path(&mut self, path: &Path, depth: u32) -> std::io::Result<()> {
@@ -333,12 +383,16 @@ fn end_of(pipe: Option<impl Read>) -> Vec<u8> {
 }
 
 /// What the operator is told.
-pub(crate) fn render(out: &mut impl Write, place: &Path) -> std::io::Result<()> {
+pub(crate) fn render(out: &mut impl Write, place: &Path, is_of_all: bool) -> std::io::Result<()> {
+    let more = if is_of_all {
+        ""
+    } else {
+        ". --all adds the other nodes"
+    };
     let place = place.display();
     writeln!(
         out,
-        "{place} made; passwords and keys are not in it, names and addresses are. Make one on \
-         every node"
+        "{place} made; passwords and keys are not in it, names and addresses are{more}"
     )
 }
 
@@ -360,6 +414,7 @@ mod tests {
         std::fs::write(&config, text).unwrap();
         let request = Request {
             output: Some(&output),
+            others: &[],
             hours: 1,
             config: &config,
         };

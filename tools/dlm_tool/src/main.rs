@@ -42,6 +42,9 @@ const DEBUGFS: &str = "/sys/kernel/debug/dlm";
 /// Exit status of join and leave that failed.
 const NOT_DONE: u8 = 255;
 
+const WRONG_REPLY: &str =
+    "the reply of dlm_controld does not fit the request: restart it if it was upgraded";
+
 /// Commands of the field's tool that are not there.
 const GONE: &command_line::Gone = &[
     ("fence_ack", "fenced sees to that: use `fence_tool ack`"),
@@ -283,7 +286,7 @@ fn dump(out: &mut impl Write, common: &Common, request: &Request) -> anyhow::Res
         }
         Reply::Dump(text) => Ok(out.write_all(text.as_bytes())?),
         Reply::Status(_) | Reply::Lockspaces(_) | Reply::Plocks(_) => {
-            bail!("dlm_controld answered something else")
+            bail!(WRONG_REPLY)
         }
     }
 }
@@ -299,7 +302,7 @@ fn plocks(out: &mut impl Write, common: &Common, name: &str) -> anyhow::Result<(
             Reply::Plocks(Some(found)) => found,
             Reply::Plocks(None) => return no_lockspace(name),
             Reply::Status(_) | Reply::Lockspaces(_) | Reply::Dump(_) => {
-                bail!("dlm_controld answered something else")
+                bail!(WRONG_REPLY)
             }
         };
         if !found.ready {
@@ -328,7 +331,7 @@ fn ls(
     let mut all = match common.ask(&Request::Lockspaces)? {
         Reply::Lockspaces(all) => all,
         Reply::Status(_) | Reply::Dump(_) | Reply::Plocks(_) => {
-            bail!("dlm_controld answered something else")
+            bail!(WRONG_REPLY)
         }
     };
     all.retain(|lockspace: &Lockspace| name.is_none_or(|name| lockspace.name == name));
@@ -354,7 +357,7 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
     let status = match (common.ask(&Request::Status), steered_otherwise()) {
         (Ok(Reply::Status(status)), _) => status,
         (Ok(Reply::Lockspaces(_) | Reply::Dump(_) | Reply::Plocks(_)), _) => {
-            bail!("dlm_controld answered something else")
+            bail!(WRONG_REPLY)
         }
         (Err(_), Some(module)) => return status_of_module(out, common, &module, &peers),
         (Err(error), None) => return Err(error),

@@ -55,7 +55,7 @@ pub(crate) fn run(out: &mut impl Write, how: &Trace, is_json: bool) -> anyhow::R
     let signals = SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK)?;
     let trace = LockTrace::start(id).with_context(|| format!("tracing lockspace {name:?}"))?;
     tell(&format!(
-        "tracing lockspace {name:?} for {seconds} s, or until Ctrl-C"
+        "tracing lockspace {name:?} for {seconds} s, or until Ctrl-C\n"
     ));
     let now = || ClockId::CLOCK_BOOTTIME.now().map(Duration::from);
     let end = now()? + Duration::from_secs((*seconds).into());

@@ -46,7 +46,8 @@ use crate::wait::Before;
 const UNFENCE_LIMIT: Duration = Duration::from_secs(90);
 
 /// Of a daemon that is of another version.
-const OTHER: &str = "fenced answered something else; is it of another version?";
+const OTHER: &str =
+    "the reply of fenced does not fit the request: restart fenced if it was upgraded";
 
 /// What an operator types to say that a node is off.
 const CONFIRMATION: &str = "absolutely";

@@ -47,6 +47,26 @@ impl Edit {
         }
     }
 
+    /// Sets the `votes` of a node. If the file has `expected_votes`, they change by as much.
+    pub fn give_votes(&mut self, node: u32, votes: u32) {
+        let number = |section: &dyn TableLike, key| section.get(key)?.as_integer();
+        let Some(nodes) = self.document.get_mut("node") else {
+            return;
+        };
+        let mut sections = (0..).map_while(|at: usize| nodes.get(at)?.as_table_like());
+        let at = sections.position(|section| number(section, "id") == Some(node.into()));
+        let Some(section) = at.and_then(|at| nodes.get_mut(at)?.as_table_like_mut()) else {
+            return;
+        };
+        let more = i64::from(votes) - number(section, "votes").unwrap_or(1);
+        set(section, "votes", i64::from(votes).into());
+        if let Some(cluster) = self.section("cluster")
+            && let Some(expected) = number(cluster, "expected_votes")
+        {
+            set(cluster, "expected_votes", (expected + more).into());
+        }
+    }
+
     /// Has the votes of a node counted, or not: takes it out of the list `absent`, or puts it in.
     pub fn count(&mut self, node: u32, counts: bool) {
         let Some(quorum) = self.section("quorum") else {
@@ -151,6 +171,13 @@ address = "10.0.0.3"
         let bare = TEXT.replace("config_version = 7 # raise me\n", "");
         let new = parse(&edited(&bare, |edit| edit.expect_votes(3))).unwrap();
         assert_eq!((new.cluster.config_version, new.quorum()), (1, 2));
+    }
+
+    #[test]
+    fn expected_votes_follow_the_votes_of_a_node() {
+        let config = parse(&edited(TEXT, |edit| edit.give_votes(2, 3))).unwrap();
+        let votes: Vec<u32> = config.nodes.iter().map(|node| node.votes).collect();
+        assert_eq!((votes, config.cluster.expected_votes), (vec![1, 3, 1], 6));
     }
 
     #[test]

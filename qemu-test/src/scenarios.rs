@@ -4,6 +4,7 @@
 mod agents;
 mod bench_module;
 mod boot;
+mod bpf;
 mod configfs;
 mod control;
 mod daemon_death;
@@ -16,6 +17,7 @@ mod fence_race;
 mod fence_scsi;
 mod fence_virt;
 mod file_system;
+mod guide;
 mod healed;
 mod hung_daemon;
 mod interrupted;
@@ -36,10 +38,12 @@ mod power;
 mod quorum_lost;
 mod reconfigure;
 mod short_memory;
+mod soak;
 mod storm;
 mod systemd;
 mod tracepoints;
 mod unshared;
+mod upgrade;
 mod wire_forged;
 
 use anyhow::Context;
@@ -107,6 +111,10 @@ pub static LONG: &[Scenario] = &[
     file_system::OCFS2,
     storm::SCENARIO,
     md_cluster::SCENARIO,
+    upgrade::SCENARIO,
+    bpf::SCENARIO,
+    guide::SCENARIO,
+    soak::SCENARIO,
 ];
 
 /// Those that run by default, and then the long ones.

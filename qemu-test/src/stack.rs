@@ -26,6 +26,9 @@ use crate::spec::UML_MODULE;
 /// Where our programs are on a node.
 pub const BIN: &str = "/opt/conclave/bin";
 
+/// Where nodes have our programs with all cargo features: BPF, and the protocols of a next release.
+pub const FEATURED: &str = "/opt/conclave/featured";
+
 /// More time than any step of a cluster takes on a busy host.
 pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 
@@ -196,8 +199,20 @@ impl Stack {
     /// Starts module and daemons on one node that has booted, each when the one before it
     /// listens.
     pub async fn start_on(&self, id: u32) -> Result<Daemons> {
-        let node = self.cluster.node(id);
         self.prepare(id).await?;
+        self.start_daemons(id).await
+    }
+
+    /// Has a node use the programs of [`FEATURED`] from their next start on.
+    pub async fn use_featured(&self, id: u32) -> Result<()> {
+        let script =
+            format!("set -e; cd {FEATURED}; for x in *; do mount --bind $x {BIN}/$x; done");
+        self.cluster.node(id).sh(&script).await?.ok().map(drop)
+    }
+
+    /// Starts the daemons on a node that is prepared.
+    pub async fn start_daemons(&self, id: u32) -> Result<Daemons> {
+        let node = self.cluster.node(id);
         let cmand = daemon(node, "cmand").await?;
         let fenced = daemon(node, "fenced").await?;
         let dlm_controld = daemon(node, "dlm_controld").await?;
@@ -209,6 +224,13 @@ impl Stack {
         let mut all = self.daemons.lock().unwrap_or_else(PoisonError::into_inner);
         all.insert(id, daemons.clone());
         Ok(daemons)
+    }
+
+    /// Prepares a node, but with the lock manager that this command loads.
+    pub async fn prepare_with(&self, id: u32, load: &str) -> Result<()> {
+        self.prepare(id).await?;
+        let script = format!("rmmod dlm && {load}");
+        self.cluster.node(id).sh(&script).await?.ok().map(drop)
     }
 
     /// Starts dlm_controld again on a node where it has ended.

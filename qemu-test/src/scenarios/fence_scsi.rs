@@ -22,7 +22,7 @@ use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
 
 pub(super) const SCENARIO: Scenario = Scenario {
-    name: "fence-scsi",
+    name: "unfence",
     about: "the stock fence_scsi on an iSCSI disk: who is cut off cannot write, until its next boot",
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(300),

@@ -76,13 +76,14 @@ pub(super) const GFS2_INTREE: Scenario = scenario!(
 
 pub(super) const GFS2_MIXED: Scenario = scenario!(
     "gfs2-mixed",
-    "stock GFS2 on nodes with either dlm.ko: a node of each kind fails",
+    "stock GFS2 on nodes with either dlm.ko: links are cut and healed, one of each kind fails",
     Plan {
         module: |id| if id == 3 {
             Module::InTree
         } else {
             Module::Ours
         },
+        is_cut: true,
         victims: &[3, 2],
         ..PLAIN
     }
@@ -128,6 +129,8 @@ struct Plan {
     module: fn(u32) -> Module,
     /// Whether our daemons rule, or the distribution's.
     has_our_daemons: bool,
+    /// Whether all links are cut and healed under load first.
+    is_cut: bool,
     /// Nodes that lose their power, one after the other.
     victims: &'static [u32],
     /// Then this node's GFS2 finds itself damaged.
@@ -138,6 +141,7 @@ const PLAIN: Plan = Plan {
     file_system: GFS2_TOOLS,
     module: |_| Module::Ours,
     has_our_daemons: true,
+    is_cut: false,
     victims: &[3],
     withdraws: None,
 };
@@ -190,6 +194,10 @@ async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
     if plan.has_our_daemons {
         let is_ours = [1, 2].map(plan.module) == [Module::Ours; 2];
         ctx.timed("circle", all.lock_in_a_circle(is_ours)).await?;
+    }
+    if let (true, AnyStack::Ours(stack)) = (plan.is_cut, &all.control) {
+        ctx.timed("cut", all.cut_and_heal(stack)).await?;
+        all.write_and_compare("healed").await?;
     }
     for victim in plan.victims {
         let load = all.fail_under_load(*victim).await?;
@@ -341,6 +349,28 @@ impl Mounted {
             "fenced more than once: {events:?}"
         );
         Ok(load)
+    }
+
+    /// All links are cut while the nodes pass the lock of one file round, until nobody has quorum.
+    /// When they are healed all go on, and nobody is fenced.
+    async fn cut_and_heal(&self, stack: &Stack) -> Result<()> {
+        let script = LOAD.replace("$(hostname)", "common");
+        let mut load = Vec::new();
+        for node in self.cluster.nodes() {
+            let writer = node.spawn_argv("load", &["sh", "-c", &script])?;
+            goes_on(&writer).await?;
+            load.push(writer);
+        }
+        self.cluster.nodes().iter().for_each(Node::isolate);
+        for node in self.cluster.nodes() {
+            stack.wait_for_quorate(node.id(), false).await?;
+        }
+        self.cluster.switch().heal_all();
+        for writer in load.iter().chain(&load) {
+            goes_on(writer).await?;
+        }
+        ensure!(self.resets() == 0, "somebody was fenced");
+        end_all(load).await
     }
 
     /// Writers on all nodes, under way; returned are those of all but one node.

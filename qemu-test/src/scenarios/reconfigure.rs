@@ -160,7 +160,13 @@ async fn run(ctx: Ctx) -> Result<()> {
         Ok(())
     })
     .await?;
+    for (votes, expected) in [(3, 5), (1, 3)] {
+        let command = format!("cman_tool votes -n n4 -v {votes} --json");
+        let count = json(cluster.node(2), &command).await?;
+        ensure!(count["expected_votes"] == expected, "{command}: {count}");
+    }
     for id in [1, 2, 4] {
+        has_version(&stack, id, 7).await?;
         let status = stack.status(id).await?;
         let votes = (&status["expected_votes"], &status["quorum"]);
         ensure!(votes == (&3.into(), &2.into()), "n{id}: {status}");

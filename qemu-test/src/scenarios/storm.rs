@@ -260,6 +260,11 @@ impl Storm {
         let files: Vec<&str> = self.files.iter().map(|(file, _)| file.as_str()).collect();
         let read = format!("for file in {}; do sha256sum <$file; done", files.join(" "));
         let read = reader.sh(&read).await?.ok()?.text();
+        ensure!(
+            read.lines().count() == files.len(),
+            "{}: files are missing",
+            reader.name()
+        );
         for ((file, written), read) in self.files.iter().zip(read.lines()) {
             let name = reader.name();
             ensure!(

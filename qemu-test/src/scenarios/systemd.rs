@@ -57,7 +57,7 @@ const UNIT_DIR: &str = "/usr/lib/systemd/system";
 
 /// What of the distribution is pulled in and has nothing to do with us: an emulated machine takes
 /// minutes for it. The journal stays, by its sockets.
-const PRUNE: &str = "cd /usr/lib/systemd/system
+pub(super) const PRUNE: &str = "cd /usr/lib/systemd/system
     rm -rf /etc/systemd/system/*.wants sysinit.target.wants local-fs.target.wants
     rm -rf multi-user.target.wants timers.target.wants /etc/rc?.d
     for wanted in sockets.target.wants/*; do

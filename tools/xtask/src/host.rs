@@ -46,6 +46,17 @@ pub(crate) fn missing_packages() -> Vec<&'static str> {
     packages
 }
 
+/// Installs what the cargo feature `bpf` is built with, unless it is there.
+pub(crate) fn install_for_bpf(log: &Log) -> Result<()> {
+    let has_programs = ["clang", "make", "pkg-config"]
+        .into_iter()
+        .all(run::has_program);
+    if has_programs && Path::new("/usr/include/libelf.h").exists() {
+        return Ok(());
+    }
+    install(&["clang", "libelf-dev", "make", "pkg-config"], log)
+}
+
 /// Installs what is missing.
 pub(crate) fn install(packages: &[&str], log: &Log) -> Result<()> {
     let list = packages.join(" ");

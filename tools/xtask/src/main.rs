@@ -288,6 +288,16 @@ fn vm(layout: &Layout, args: &[OsString]) -> anyhow::Result<()> {
             "listing the scenarios",
             verify::vm(layout).args(["vm", "list"]),
         )?;
+        let runs = |name| {
+            args.iter()
+                .any(|arg| *arg == "--long" || arg.split('@').next() == Some(name))
+        };
+        if runs("bpf") || runs("upgrade") {
+            payload::add_featured(layout)?;
+        }
+        if runs("guide") {
+            deb::build(layout, &setup::run(layout, setup::Options::default())?)?;
+        }
         prepare_nodes(layout, needs_uml(&list, &args), needs_kasan(&args))?;
     }
     run::become_command("vm", verify::vm(layout).arg("vm").args(args))

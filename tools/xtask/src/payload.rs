@@ -11,6 +11,7 @@ use std::time::Instant;
 use anyhow::Context;
 use anyhow::Result;
 
+use crate::host;
 use crate::image::cargo;
 use crate::kernel::Kernels;
 use crate::kmod;
@@ -39,6 +40,10 @@ const PROGRAMS: [&str; 10] = [
     "group-load",
 ];
 
+/// The programs that have cargo features, and all of those.
+const FEATURED: [&str; 3] = ["cmand", "dlm_controld", "dlm_tool"];
+const FEATURES: &str = "cmand/bpf,cmand/next-release,dlm_controld/next-release,dlm_tool/bpf";
+
 /// Packs the image from what is in the directories beside it.
 const PACK: &str = "cd /mnt; rm -f payload.part
     mkfs.erofs --quiet -T 0 --ignore-mtime --exclude-regex='^(payload[.]|runtime)' payload.part .
@@ -57,13 +62,7 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, module: bool) -> Resul
         };
         kmod::build(layout, prepared, &request)?;
     }
-    let mut command = cargo(layout.workspace());
-    command.args(["build", "--release"]);
-    PROGRAMS.iter().for_each(|name| {
-        command.args(["--package", name, "--bin", name]);
-    });
-    eprintln!("payload: building {}", PROGRAMS.join(" "));
-    run::visible("building the programs", &mut command)?;
+    compile(layout, "")?;
 
     let _turn = Turn::take(layout, "payload")?;
     let begin = Instant::now();
@@ -85,6 +84,31 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, module: bool) -> Resul
         eprintln!("payload: packed ({})", seconds(begin.elapsed()));
     }
     Ok(())
+}
+
+/// Builds the programs with all their features, for the next [`build`] to pack beside the others.
+pub(crate) fn add_featured(layout: &Layout) -> Result<()> {
+    host::install_for_bpf(&Log::create(&layout.logs(), "bpf")?)?;
+    compile(layout, FEATURES)?;
+    let (from, to) = (layout.target().join("release"), layout.payload());
+    let image = to.join("payload.erofs");
+    if collect(&from, &to.join("featured"), &|name| {
+        FEATURED.contains(&name)
+    })? && image.exists()
+    {
+        fs::remove_file(&image).with_context(|| format!("removing {}", image.display()))?;
+    }
+    Ok(())
+}
+
+fn compile(layout: &Layout, features: &str) -> Result<()> {
+    let mut command = cargo(layout.workspace());
+    command.args(["build", "--release", "--features", features]);
+    for name in PROGRAMS {
+        command.args(["--package", name, "--bin", name]);
+    }
+    eprintln!("payload: building {} {features}", PROGRAMS.join(" "));
+    run::visible("building the programs", &mut command)
 }
 
 /// Makes `to` hold the files of `from` that are `wanted`, and no others. True if it changed.

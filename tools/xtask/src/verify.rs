@@ -15,6 +15,7 @@ use anyhow::bail;
 use crate::agents;
 use crate::deb;
 use crate::fuzz;
+use crate::host;
 use crate::image::cargo;
 use crate::kmod;
 use crate::kmod::Kind;
@@ -201,6 +202,9 @@ pub(crate) fn test(layout: &Layout, extent: Extent) -> Result<()> {
         Ok(())
     });
     report.part("payload", |_| {
+        if extent == Extent::Long {
+            payload::add_featured(layout)?;
+        }
         payload::build(layout, needed(prepared.as_ref())?, true)
     });
     report.part("packages", |_| {
@@ -222,6 +226,14 @@ pub(crate) fn test(layout: &Layout, extent: Extent) -> Result<()> {
         command.args((extent == Extent::Long).then_some("--long"));
         counted(&mut command, tally)
     });
+    if extent == Extent::Long {
+        for (seed, minutes) in [("2", "15"), ("3", "120")] {
+            report.part(&format!("storm of {minutes} minutes"), |tally| {
+                let args = ["vm", "run", "storm", "--seed", seed, "--minutes", minutes];
+                counted(vm(layout).args(args), tally)
+            });
+        }
+    }
     report.part("oracle", |_| {
         let seeds = if extent == Extent::Long {
             "100000"
@@ -282,11 +294,13 @@ fn none_of(violations: Vec<String>) -> Result<()> {
 
 fn lints(layout: &Layout, prepared: Option<&Prepared>, report: &mut Report) {
     report.part("clippy", |_| {
+        host::install_for_bpf(&run::Log::create(&layout.logs(), "bpf")?)?;
         let mut command = cargo(layout.workspace());
         command.args([
             "clippy",
             "--workspace",
             "--all-targets",
+            "--features=cmand/bpf",
             "--",
             "-D",
             "warnings",

@@ -4,9 +4,9 @@
 //! `load` makes lock operations on a node through `dlmbench.ko` (in `qemu-test/bench/`), `drive`
 //! forms lockspaces over nodes without any daemon, for both lock managers. The benches are in
 //! `suite`, what they measure in `local`, `remote`, `memory` and `recovery`, and, under whole
-//! cluster stacks (`stacks`), in `plock` and `failover`; `cluster` measures membership daemons
-//! alone on `namespaces` of this host; `figure` makes rows of samples, `table` text of rows;
-//! `command` is the command line.
+//! cluster stacks (`stacks`), in `plock`, `gfs2` and `failover`; `cluster` measures membership
+//! daemons alone on `namespaces` of this host; `figure` makes rows of samples, `table` text of
+//! rows; `command` is the command line.
 
 mod beside;
 mod cluster;
@@ -14,6 +14,7 @@ pub mod command;
 pub mod drive;
 mod failover;
 pub mod figure;
+mod gfs2;
 pub mod load;
 mod local;
 mod memory;

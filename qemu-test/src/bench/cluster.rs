@@ -23,35 +23,42 @@ use crate::stack::BIN;
 use crate::stack::Module;
 
 /// How many nodes there are; one part of the bench for each.
-pub(super) const SIZES: [u32; 3] = [3, 8, 16];
+pub(super) const SIZES: [u32; 4] = [3, 8, 16, 32];
 
-/// All figures; the number in a name is that of the nodes.
+/// All figures, part by part; the number in a name is that of the nodes.
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("silent node, 3", "s").with_bar(Of::Ours, 1.1),
-    Figure::cost("silent node, 8", "s").with_bar(Of::Ours, 1.1),
-    Figure::cost("silent node, 16", "s").with_bar(Of::Ours, 1.1),
-    Figure::cost("killed daemon, 3", "s"),
-    Figure::cost("killed daemon, 8", "s"),
-    Figure::cost("killed daemon, 16", "s"),
+    Figure::cost("killed daemon, 3", "s").with_bar(Of::Ours, 0.1),
     Figure::cost("message p50, 3", "µs").with_bar(Of::Ratio, 0.7),
-    Figure::cost("message p50, 8", "µs"),
-    Figure::cost("message p50, 16", "µs"),
     Figure::cost("message p90, 3", "µs").with_bar(Of::Ratio, 1.0),
-    Figure::cost("message p90, 8", "µs"),
-    Figure::cost("message p90, 16", "µs"),
     Figure::rate("messages, 3", "1/s").with_bar(Of::Ratio, 1.5),
-    Figure::rate("messages, 8", "1/s").with_bar(Of::Ratio, 1.2),
-    Figure::rate("messages, 16", "1/s").with_bar(Of::Ratio, 1.2),
     Figure::cost("idle, 3", "% CPU").with_bar(Of::Ratio, 0.5),
-    Figure::cost("idle, 8", "% CPU").with_bar(Of::Ratio, 0.5),
-    Figure::cost("idle, 16", "% CPU").with_bar(Of::Ratio, 0.5),
     Figure::cost("memory, 3", "MB").with_bar(Of::Ours, 8.0),
+    Figure::cost("silent node, 8", "s").with_bar(Of::Ours, 1.1),
+    Figure::cost("killed daemon, 8", "s").with_bar(Of::Ours, 0.1),
+    Figure::cost("message p50, 8", "µs"),
+    Figure::cost("message p90, 8", "µs"),
+    Figure::rate("messages, 8", "1/s").with_bar(Of::Ratio, 1.2),
+    Figure::cost("idle, 8", "% CPU"),
     Figure::cost("memory, 8", "MB").with_bar(Of::Ours, 8.0),
+    Figure::cost("silent node, 16", "s").with_bar(Of::Ours, 1.1),
+    Figure::cost("killed daemon, 16", "s").with_bar(Of::Ours, 0.1),
+    Figure::cost("message p50, 16", "µs"),
+    Figure::cost("message p90, 16", "µs"),
+    Figure::rate("messages, 16", "1/s").with_bar(Of::Ratio, 1.2),
+    Figure::cost("idle, 16", "% CPU").with_bar(Of::Ratio, 0.5),
     Figure::cost("memory, 16", "MB").with_bar(Of::Ours, 8.0),
+    Figure::cost("silent node, 32", "s").with_bar(Of::Ours, 1.1),
+    Figure::cost("killed daemon, 32", "s").with_bar(Of::Ours, 0.1),
+    Figure::cost("message p50, 32", "µs"),
+    Figure::cost("message p90, 32", "µs"),
+    Figure::rate("messages, 32", "1/s"),
+    Figure::cost("idle, 32", "% CPU").with_bar(Of::Ours, 0.3),
+    Figure::cost("memory, 32", "MB").with_bar(Of::Ours, 8.0),
 ];
 
-/// More than any step takes: 16 nodes of corosync need half a minute to give up one.
-const LIMIT: Duration = Duration::from_secs(90);
+/// More than any step takes: 32 nodes of corosync need a minute to give up one.
+const LIMIT: Duration = Duration::from_secs(180);
 
 /// Processes of normal priority that work while times of messages are taken.
 const BUSY: usize = 4;

@@ -12,6 +12,7 @@ use anyhow::ensure;
 use super::drive::Driver;
 use super::drive::SpaceSpec;
 use super::figure::Figure;
+use super::figure::Of;
 use super::figure::median;
 use super::load::BarePair;
 use super::load::Bench;
@@ -30,14 +31,15 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("NL-EX-NL softirq", "µs"),
     Figure::cost("lock+unlock queued", "µs"),
     Figure::cost("NL-EX-NL queued", "µs"),
-    Figure::cost("lock+unlock softirq instructions", "instr"),
-    Figure::cost("NL-EX-NL softirq instructions", "instr"),
-    Figure::cost("lock+unlock queued instructions", "instr"),
+    Figure::cost("lock+unlock softirq instructions", "instr").with_bar(Of::Ours, 1500.0),
+    Figure::cost("NL-EX-NL softirq instructions", "instr").with_bar(Of::Ours, 900.0),
+    Figure::cost("lock+unlock queued instructions", "instr").with_bar(Of::Ratio, 0.7),
     Figure::cost("NL-EX-NL queued instructions", "instr"),
-    Figure::cost(IN_FLIGHT, "instr"),
+    Figure::cost(IN_FLIGHT, "instr").with_bar(Of::Ours, 3500.0),
     Figure::rate("64 in flight", "pairs/s"),
     Figure::rate("1 thread", "pairs/s"),
-    Figure::rate("2 threads", "pairs/s"),
+    Figure::rate("2 threads", "pairs/s").with_bar(Of::Ratio, 2.0),
+    Figure::rate("2 threads over 1", "x").with_bar(Of::Ours, 1.8),
     Figure::rate("new names", "pairs/s"),
     Figure::rate("take", "locks/s"),
     Figure::rate("drop", "locks/s"),
@@ -145,6 +147,7 @@ pub(super) async fn two_processors(sample: &mut Sample<'_>) -> Result<()> {
     let bench = sample.driver.bench(1)?;
     let (rounds, count) = sample.size.pick((9, 5000), (2, 250));
     threads(&bench, 1, WARM).await?;
+    let mut medians = Vec::new();
     for (name, tasks) in [("1 thread", 1), ("2 threads", 2)] {
         // The median of some rounds: in one of them the host may give a processor to others.
         let mut rates = Vec::new();
@@ -152,8 +155,9 @@ pub(super) async fn two_processors(sample: &mut Sample<'_>) -> Result<()> {
             rates.push(threads(&bench, tasks, count).await?);
         }
         sample.add(name, median(&rates))?;
+        medians.push(median(&rates));
     }
-    Ok(())
+    sample.add("2 threads over 1", medians[1] / medians[0])
 }
 
 /// Instructions of each operation, on a machine whose clock counts them.

@@ -13,6 +13,7 @@ use super::drive::RECOVERY_LIMIT;
 use super::drive::STEP_LIMIT;
 use super::drive::SpaceSpec;
 use super::figure::Figure;
+use super::figure::Of;
 use super::load::Mode;
 use super::load::Reserve;
 use super::load::Take;
@@ -23,8 +24,8 @@ use crate::node::Node;
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("slab at 100,000", "B/lock"),
     Figure::cost("memory at 100,000", "B/lock"),
-    Figure::cost("slab at 1,000,000", "B/lock"),
-    Figure::cost("memory at 1,000,000", "B/lock"),
+    Figure::cost("slab at 1,000,000", "B/lock").with_bar(Of::Ours, 270.0),
+    Figure::cost("memory at 1,000,000", "B/lock").with_bar(Of::Ours, 270.0),
 ];
 
 /// How many locks, and the figures that come of them. Each wants a boot of its own: a lock manager

@@ -6,6 +6,7 @@
 //! | `f1` | two nodes, all locks on the first | the second dies |
 //! | `f2` | two nodes, all locks on the second | the second dies |
 //! | `f3` | three nodes, the third is master of all, the others hold each | the third dies |
+//! | `f3m` | the same with a million resources, where the others have 100,000 | the third dies |
 //! | `f4` | three nodes, the first two have half of the locks each | the third dies |
 //! | `join` | two nodes, all locks on the first | a third joins |
 //!
@@ -24,14 +25,12 @@ use super::drive::RECOVERY_LIMIT;
 use super::drive::STEP_LIMIT;
 use super::drive::SpaceSpec;
 use super::figure::Figure;
+use super::figure::Of;
 use super::load::Mode;
 use super::load::Take;
 use super::remote::sent;
 use super::sample::Sample;
 use crate::node::Node;
-
-/// Memory that a node needs for the locks.
-pub(super) const MEMORY_MIB: u32 = 512;
 
 /// How long the probe runs when nothing happens.
 const CALM: Duration = Duration::from_secs(1);
@@ -96,6 +95,9 @@ pub(super) struct Case {
     pub(super) nodes: u32,
     locks: Locks,
     change: Change,
+    resources: u64,
+    /// Memory that a node needs for them.
+    pub(super) memory_mib: u32,
 }
 
 const fn case(names: Names, nodes: u32, locks: Locks, change: Change) -> Case {
@@ -104,16 +106,23 @@ const fn case(names: Names, nodes: u32, locks: Locks, change: Change) -> Case {
         nodes,
         locks,
         change,
+        resources: 100_000,
+        memory_mib: 512,
     }
 }
 
 /// The cases of the table at the head of this file.
-pub(super) const CASES: [Case; 5] = [
+pub(super) const CASES: [Case; 6] = [
     case(names!("f1"), 2, Locks::On(1), Change::Death),
     case(names!("f2"), 2, Locks::On(2), Change::Death),
     case(names!("f3"), 3, Locks::Shared, Change::Death),
     case(names!("f4"), 3, Locks::Halves, Change::Death),
     case(names!("join"), 3, Locks::On(1), Change::Join),
+    Case {
+        resources: 1_000_000,
+        memory_mib: 1792,
+        ..case(names!("f3m"), 3, Locks::Shared, Change::Death)
+    },
 ];
 
 /// Number of figures of each case.
@@ -134,6 +143,12 @@ const fn figures() -> [Figure; CASES.len() * OF_CASE] {
         all[first + 3] = Figure::cost(names.bytes, "B");
         all[first + 4] = Figure::cost(names.stall, "ms");
         all[first + 5] = Figure::cost(names.calm, "ms");
+        if matches!(CASES[at].locks, Locks::Shared) {
+            let resources = CASES[at].resources;
+            let time = if resources > 100_000 { 0.3 } else { 0.35 };
+            all[first] = all[first].with_bar(Of::Ratio, time);
+            all[first + 3] = all[first + 3].with_bar(Of::Ours, 250.0 * resources as f64);
+        }
         at += 1;
     }
     all
@@ -155,7 +170,7 @@ impl Case {
         let members: Vec<u32> = (1..=before).collect();
         let space = SpaceSpec::new(SPACE, true);
         sample.driver.form(&space, &members).await?;
-        let locks = sample.size.pick(100_000, 2000);
+        let locks = sample.size.pick(self.resources, 2000);
         self.take_locks(&sample.driver, locks).await?;
         let bench = sample.driver.bench(1)?;
         let calm = probe(&bench, SPACE, CALM, PAUSE);

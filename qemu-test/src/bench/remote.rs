@@ -28,17 +28,17 @@ use crate::node::Node;
 /// The figures of two nodes, in the order of the table.
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("round trip", "µs"),
-    Figure::cost("lock", "µs"),
+    Figure::cost("lock", "µs").with_bar(Of::Ratio, 0.85),
     Figure::cost("lock over round trip", "x"),
     Figure::cost("lock+unlock", "µs"),
-    Figure::rate("64 in flight", "pairs/s"),
-    Figure::cost("64 in flight packets", "1/pair"),
-    Figure::cost("64 in flight switches", "1/pair"),
-    Figure::rate("256 in flight", "pairs/s"),
+    Figure::rate("64 in flight", "pairs/s").with_bar(Of::Ratio, 1.3),
+    Figure::cost("64 in flight packets", "1/pair").with_bar(Of::Ours, 0.5),
+    Figure::cost("64 in flight switches", "1/pair").with_bar(Of::Ours, 1.0),
+    Figure::rate("256 in flight", "pairs/s").with_bar(Of::Ratio, 1.5),
     Figure::cost("256 in flight packets", "1/pair"),
     Figure::cost("256 in flight switches", "1/pair"),
-    Figure::rate("EX hand-overs", "1/s"),
-    Figure::rate("100,000 names take", "locks/s"),
+    Figure::rate("EX hand-overs", "1/s").with_bar(Of::Ratio, 1.5),
+    Figure::rate("100,000 names take", "locks/s").with_bar(Of::Ratio, 1.25),
     Figure::rate("100,000 names drop", "locks/s"),
 ];
 

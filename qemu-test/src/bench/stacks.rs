@@ -22,6 +22,8 @@ use crate::stack::Stack;
 pub(super) fn spec(size: Size, nodes: u32) -> ClusterSpec {
     let spec = ClusterSpec::new(size.kind(), nodes).with_image();
     ClusterSpec {
+        // As for the other benches: see `Part::spec`.
+        cpus: 1,
         // See the scenarios of file systems.
         append: "slab_merge".to_owned(),
         ..spec.with_shared_disk(DISK_MIB)

@@ -26,6 +26,7 @@ use super::failover;
 use super::figure::Figure;
 use super::figure::Row;
 use super::figure::Sheet;
+use super::gfs2;
 use super::load;
 use super::local;
 use super::memory;
@@ -59,6 +60,20 @@ pub struct Suite {
     /// What it measures.
     pub figures: &'static [Figure],
     parts: &'static [Part],
+}
+
+impl Suite {
+    /// A quick run leaves out the last parts if they only repeat another one at a larger size. The
+    /// parts of such a bench have equally many figures, in the same order.
+    fn at(self, size: Size) -> Self {
+        let is_run = |part: &&Part| size == Size::Full || !part.is_repetition();
+        let count = self.parts.iter().take_while(is_run).count();
+        Self {
+            parts: &self.parts[..count],
+            figures: &self.figures[..self.figures.len() * count / self.parts.len()],
+            ..self
+        }
+    }
 }
 
 /// All benches, in the order in which they are run.
@@ -100,6 +115,7 @@ pub const ALL: &[Suite] = &[
             Part::Recovery(recovery::CASES[2]),
             Part::Recovery(recovery::CASES[3]),
             Part::Recovery(recovery::CASES[4]),
+            Part::Recovery(recovery::CASES[5]),
         ],
     },
     Suite {
@@ -107,6 +123,12 @@ pub const ALL: &[Suite] = &[
         about: "POSIX locks of GFS2; the peer is Debian's corosync and dlm_controld",
         figures: plock::FIGURES,
         parts: &[Part::Plock(plock::ALONE), Part::Plock(plock::OWNED)],
+    },
+    Suite {
+        name: "gfs2",
+        about: "files of GFS2; the peer is Debian's corosync and dlm_controld",
+        figures: gfs2::FIGURES,
+        parts: &[Part::Gfs2],
     },
     Suite {
         name: "failover",
@@ -122,6 +144,7 @@ pub const ALL: &[Suite] = &[
             Part::Cluster(cluster::SIZES[0]),
             Part::Cluster(cluster::SIZES[1]),
             Part::Cluster(cluster::SIZES[2]),
+            Part::Cluster(cluster::SIZES[3]),
         ],
     },
 ];
@@ -149,12 +172,18 @@ enum Part {
     Memory(memory::Locks),
     Recovery(recovery::Case),
     Plock(plock::Case),
+    Gfs2,
     Failover,
     /// Without machines: so many namespaces.
     Cluster(u32),
 }
 
 impl Part {
+    fn is_repetition(self) -> bool {
+        matches!(self, Part::Cluster(nodes) if nodes > cluster::SIZES[0])
+            || matches!(self, Part::Recovery(case) if case.name() == "f3m")
+    }
+
     fn name(self) -> String {
         match self {
             Part::Local => "times".to_owned(),
@@ -164,6 +193,7 @@ impl Part {
             Part::Memory(locks) => locks.name(),
             Part::Recovery(case) => case.name().to_owned(),
             Part::Plock(case) => case.name().to_owned(),
+            Part::Gfs2 => "files".to_owned(),
             Part::Failover => "power cut".to_owned(),
             Part::Cluster(nodes) => format!("{nodes} nodes"),
         }
@@ -175,9 +205,9 @@ impl Part {
             Part::Local | Part::TwoProcessors => (1, local::MEMORY_MIB),
             Part::Remote | Part::WireAuth => (2, remote::MEMORY_MIB),
             Part::Memory(_) => (1, memory::MEMORY_MIB),
-            Part::Recovery(case) => (case.nodes, recovery::MEMORY_MIB),
+            Part::Recovery(case) => (case.nodes, case.memory_mib),
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
-            Part::Failover => return Ok(stacks::spec(size, 3)),
+            Part::Gfs2 | Part::Failover => return Ok(stacks::spec(size, 3)),
             Part::Cluster(_) => bail!("it has no machines"),
         };
         let kind = size.kind();
@@ -217,6 +247,7 @@ impl Part {
     async fn measure_stack(self, sample: &mut StackSample<'_>) -> Option<Result<()>> {
         match self {
             Part::Plock(case) => Some(case.measure(sample).await),
+            Part::Gfs2 => Some(gfs2::measure(sample).await),
             Part::Failover => Some(failover::measure(sample).await),
             Part::Local
             | Part::TwoProcessors
@@ -231,7 +262,7 @@ impl Part {
 
     async fn measure(self, sample: &mut Sample<'_>) -> Result<()> {
         match self {
-            Part::Plock(_) | Part::Failover | Part::Cluster(_) => Ok(()),
+            Part::Plock(_) | Part::Gfs2 | Part::Failover | Part::Cluster(_) => Ok(()),
             Part::Local => local::times(sample).await,
             Part::TwoProcessors => local::two_processors(sample).await,
             Part::Instructions => local::instructions(sample).await,
@@ -265,6 +296,7 @@ pub struct Options {
 /// # Errors
 /// A sample could not be taken, or a figure is missing.
 pub async fn run(host: &Host, suite: &Suite, options: Options) -> Result<(Conditions, Vec<Row>)> {
+    let suite = &suite.at(options.size);
     let mut sheet = Sheet::new(suite.name, suite.figures);
     let load_before = host_load()?;
     for number in 0..options.samples {
@@ -411,8 +443,8 @@ mod tests {
         let error = find("speed").unwrap_err().to_string();
         assert_eq!(
             error,
-            "no bench \"speed\"; there are local, remote, wire-auth, memory, recovery, plock, failover, \
-             cluster"
+            "no bench \"speed\"; there are local, remote, wire-auth, memory, recovery, plock, gfs2, \
+             failover, cluster"
         );
     }
 

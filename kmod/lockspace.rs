@@ -81,7 +81,7 @@ use kernel::{
 };
 
 use crate::ffi::caller::Ops;
-use crate::ffi::completion::Gate;
+use crate::ffi::completion::Latch;
 use crate::ffi::workqueue::WorkQueue;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::recovery::Recovery;
@@ -169,13 +169,13 @@ pub(crate) struct Lockspace {
     recovery: Mutex<Recovery>,
     /// Open while operations may run.
     #[pin]
-    gate: Gate,
+    gate: Latch,
     /// Open when creation is over, and again when release is over.
     #[pin]
-    settled: Gate,
+    settled: Latch,
     /// Open when the first recovery has ended.
     #[pin]
-    first_recovery: Gate,
+    first_recovery: Latch,
     /// How it ended; not 0: a negative errno.
     first_result: Atomic<i32>,
     #[pin]

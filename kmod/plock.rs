@@ -42,7 +42,7 @@ use kernel::{
 };
 
 use crate::ffi::{
-    completion::Gate,
+    completion::Latch,
     errno,
     file_lock::{
         Deferred,
@@ -111,7 +111,7 @@ enum Caller {
 #[pin_data]
 struct Call {
     #[pin]
-    answered: Gate,
+    answered: Latch,
     /// Written before `answered` is opened. A leaf.
     #[pin]
     answer: Mutex<Record>,
@@ -121,7 +121,7 @@ impl Call {
     fn new() -> Result<Arc<Self>> {
         Arc::pin_init(
             pin_init!(Self {
-                answered <- Gate::new(),
+                answered <- Latch::new(),
                 answer <- new_mutex!(Record::default(), "dlm_plock_answer"),
             }),
             GFP_KERNEL,

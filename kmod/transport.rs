@@ -351,7 +351,7 @@ pub(crate) fn has_other_at(node: NodeId, address: &Address) -> bool {
     find_by_address(address).is_some_and(|(peer, _)| peer.node() != node)
 }
 
-/// Present life of a peer, if it is known.
+/// Present incarnation of a peer, if it is known.
 pub(crate) fn incarnation(node: NodeId) -> Option<u64> {
     find(node).map(|peer| peer.config().incarnation)
 }

@@ -134,7 +134,8 @@ impl Companion {
         self.write();
     }
 
-    /// Sees to it that the process runs and has the newest words. To be called a few times a second.
+    /// Sees to it that the process runs and has the newest words. To be called a few times a
+    /// second.
     pub(crate) fn look(&mut self) {
         let ended = self.running.as_mut().map(|it| it.process.try_wait());
         match ended {

@@ -166,7 +166,7 @@ pub(crate) enum Command {
     AwaitConfig(Box<LiveConfig>),
     /// Go by this, with these addresses of this node.
     TakeConfig(Box<Adopted>),
-    /// A life before agreed to this key, and it is not known whether all others did.
+    /// An earlier incarnation agreed to this key, and it is not known whether all others did.
     DoubtKey(Secret),
     /// Members may go over to this key. [`Notice::KeyExpected`] answers.
     ExpectKey {
@@ -789,7 +789,7 @@ impl Sink for Outputs {
                 incarnation,
                 reason,
             } => {
-                tracing::warn!(%incarnation, reason, "joining again as a new life");
+                tracing::warn!(%incarnation, reason, "joining again as a new incarnation");
                 self.kernel(known::Update::Rejoin(incarnation.0));
                 self.notice(Notice::Rejoining);
             }

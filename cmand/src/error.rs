@@ -34,9 +34,9 @@ pub enum Error {
     /// The control socket cannot be opened.
     #[error(transparent)]
     Socket(#[from] BindError),
-    /// The kernel still has lockspaces of an earlier life.
+    /// The kernel still has lockspaces of an earlier incarnation.
     #[error(
-        "the kernel still has lockspaces of an earlier life of the cluster software: {}; \
+        "the kernel still has lockspaces of an earlier lifetime of the cluster software: {}; \
          reset this node",
         lockspaces.join(", ")
     )]

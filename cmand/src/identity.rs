@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What tells this life of the daemon from every other one.
+//! What tells this incarnation of the daemon from every other one.
 
 use std::fs::File;
 use std::io;
@@ -17,10 +17,10 @@ use crate::Error;
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Bits of an incarnation that are random; the others are the time, so that a
-/// reader of logs sees which life is the later one.
+/// reader of logs sees which incarnation is the later one.
 const RANDOM_BITS: u32 = 20;
 
-/// What tells this life from every other one.
+/// What tells this incarnation from every other one.
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) incarnation: Incarnation,

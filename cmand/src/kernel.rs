@@ -55,7 +55,7 @@ const WIRES: Duration = Duration::from_secs(1);
 /// distribution's, or have another one.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Refuses to start over lockspaces that an earlier life of the cluster software
+/// Refuses to start over lockspaces that an earlier lifetime of the cluster software
 /// left in the kernel: what they lock, the cluster has recovered since.
 pub(crate) fn refuse_earlier_life() -> Result<(), Error> {
     let mut lockspaces = left_over(Path::new(LOCKSPACES));

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! What this node knows of the others, as the kernel's lock manager has to: where they are, who is
-//! up, and what each is told when this life has ended. Pure.
+//! up, and what each is told when this incarnation has ended. Pure.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub(crate) enum Update {
         node: u32,
         link: u8,
     },
-    /// This node is another life now, which knows no nodes yet.
+    /// This node is another incarnation now, which knows no nodes yet.
     Rejoin(u64),
     /// The cluster has another key: for connections that are made from now on, and last words.
     Key(Secret),
@@ -90,7 +90,7 @@ pub(crate) struct Known {
     pub(crate) configured: Configured,
     /// The best link to each node of which that was said.
     pub(crate) best: BTreeMap<u32, u8>,
-    /// Life and state of every node that was ever up.
+    /// Incarnation and state of every node that was ever up.
     pub(crate) nodes: BTreeMap<u32, (u64, bool)>,
 }
 
@@ -154,7 +154,7 @@ impl Known {
         links
     }
 
-    /// What the kernel tells another node when this life has ended.
+    /// What the kernel tells another node when this incarnation has ended.
     fn last_word(&self, node: u32) -> LastWord {
         LastWord {
             port: self.port,
@@ -168,7 +168,7 @@ impl Known {
         self.keys.last_word(own.0, own.1, NodeId(node), link)
     }
 
-    /// What all nodes that are up are told when this life has ended, on each link.
+    /// What all nodes that are up are told when this incarnation has ended, on each link.
     pub(crate) fn last_words(&self) -> Vec<Word> {
         let own = self.configured.nodes.get(&self.node);
         let up = self.nodes.iter().filter(|(_, (_, up))| *up);
@@ -185,7 +185,8 @@ impl Known {
         words.collect()
     }
 
-    /// The key that this life and another node's share; none if one of the two speaks in clear.
+    /// The key that this incarnation and another node's share; none if one of the two speaks in
+    /// clear.
     fn wire_key(&self, node: u32, incarnation: u64, wire: Wire) -> Option<WireKey> {
         let own_wire = self.configured.nodes.get(&self.node).map(|own| own.wire);
         match (own_wire, wire) {
@@ -325,7 +326,7 @@ mod tests {
         two.note(&Update::Key(Secret(vec![8; 32])));
         assert_eq!(key(&one, 2), key(&two, 1));
         one.note(&update(2, 10));
-        assert_ne!(key(&one, 2), key(&two, 1), "another life");
+        assert_ne!(key(&one, 2), key(&two, 1), "another incarnation");
         one.note(&update(3, 5));
         assert_eq!(key(&one, 3), None);
         let mut three = Known {

@@ -7,9 +7,9 @@
 //!   cmand ------------------ pipe -----------> last-words --------------------> other nodes
 //! ```
 //! Each word is a datagram that cmand has sealed, for one node on one link. This process has no key
-//! and decides nothing but the moment. Who is told believes nothing that this life of cmand says
-//! afterwards. So it must not be said while any thread of cmand can still send or act, and the end
-//! of the pipe proves that none can:
+//! and decides nothing but the moment. Who is told believes nothing that this incarnation of cmand
+//! says afterwards. So it must not be said while any thread of cmand can still send or act, and the
+//! end of the pipe proves that none can:
 //!
 //! - Nothing but the kernel closes cmand's end: cmand keeps it for as long as this process lives,
 //!   and no program that it starts has it, since it closes on exec.
@@ -49,7 +49,7 @@ pub(crate) struct Word {
 }
 
 impl std::fmt::Debug for Word {
-    /// Not its bytes: who sends them ends this life of cmand for the receiver.
+    /// Not its bytes: who sends them ends this incarnation of cmand for the receiver.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Word({} to {})", self.from, self.to)
     }

@@ -104,7 +104,8 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     }))
 }
 
-/// The key that a life before agreed to, if it did not live to hear whether all others did.
+/// The key that an earlier incarnation agreed to, if it did not live to hear whether all others
+/// did.
 fn doubted_key(path: &Path, present: &Secret) -> Option<Secret> {
     let next = key::next(path);
     if !next.exists() {

@@ -41,7 +41,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Reads what the life before kept.
+    /// Reads what the incarnation before kept.
     ///
     /// # Errors
     /// The system has no thread to give.
@@ -102,7 +102,7 @@ impl Memory {
         let text = match self.config {
             RememberedConfig::Nothing => format!("{view_floor}\n"),
             RememberedConfig::Digest(digest) => format!("{view_floor} {digest:016x}\n"),
-            // Stays what it is for the next life.
+            // Stays what it is for the next incarnation.
             RememberedConfig::Unreadable => format!("{view_floor} unknown\n"),
         };
         text.into_bytes()

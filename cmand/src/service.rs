@@ -80,7 +80,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) findings: UnboundedReceiver<Command>,
     /// What is in the key file.
     pub(crate) key: Secret,
-    /// What lies beside it: a life before agreed to it.
+    /// What lies beside it: an earlier incarnation agreed to it.
     pub(crate) next_key: Option<Secret>,
 }
 
@@ -106,7 +106,7 @@ struct Service<'a> {
     view: Option<View>,
     quorum: Option<(bool, String)>,
     expelled: Option<String>,
-    /// When each member of the view joined: its life, and seconds since the epoch.
+    /// When each member of the view joined: its incarnation, and seconds since the epoch.
     joined_at: BTreeMap<u32, (u64, u64)>,
     leaving: bool,
     /// The leave that a client asked for, until the core has answered.

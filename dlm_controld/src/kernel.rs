@@ -100,7 +100,7 @@ impl FromIterator<(u32, IpAddr)> for Addresses {
     }
 }
 
-/// Members of the cluster view and their lives.
+/// Members of the cluster view and their incarnations.
 pub(crate) type Members = BTreeMap<u32, u64>;
 
 /// A way to steer the lock manager. Methods may be called from several threads,

@@ -12,7 +12,7 @@ use dlm_controld_core::report;
 use crate::history::History;
 use crate::kernel::Members;
 
-/// Members of a cluster view and their lives, for the kernel.
+/// Members of a cluster view and their incarnations, for the kernel.
 pub(crate) fn members(view: &cmand_client::View) -> Members {
     view.members
         .iter()

@@ -2,8 +2,8 @@
 //! A door that many wait at (`include/linux/completion.h`), with waits that a kill ends.
 //!
 //! `kernel::sync::Completion` opens once and for all, and its only wait cannot be ended. A
-//! [`Gate`] opens and closes as often as needed; who is not to wait for ever on the good will of a
-//! daemon uses [`Gate::wait_killable`].
+//! [`Latch`] opens and closes as often as needed; who is not to wait for ever on the good will of a
+//! daemon uses [`Latch::wait_killable`].
 
 use kernel::{
     bindings,
@@ -19,18 +19,18 @@ use kernel::{
 /// `inner` is an initialised completion that is done for good while open, and not done while
 /// closed: nobody but `open` completes it.
 #[pin_data]
-pub(crate) struct Gate {
+pub(crate) struct Latch {
     #[pin]
     inner: Opaque<bindings::completion>,
 }
 
 // SAFETY: a completion may be used from any task.
-unsafe impl Send for Gate {}
+unsafe impl Send for Latch {}
 // SAFETY: a completion may be used from many tasks at once.
-unsafe impl Sync for Gate {}
+unsafe impl Sync for Latch {}
 
-impl Gate {
-    /// A closed gate.
+impl Latch {
+    /// A closed latch.
     pub(crate) fn new() -> impl PinInit<Self> {
         pin_init!(Self {
             inner <- Opaque::ffi_init(|slot: *mut bindings::completion| {
@@ -40,7 +40,7 @@ impl Gate {
         })
     }
 
-    /// Lets everybody pass, now and until [`Gate::close`].
+    /// Lets everybody pass, now and until [`Latch::close`].
     pub(crate) fn open(&self) {
         // SAFETY: initialised by the invariant.
         unsafe { bindings::complete_all(self.inner.get()) };
@@ -61,7 +61,7 @@ impl Gate {
         unsafe { bindings::completion_done(self.inner.get()) }
     }
 
-    /// Waits until the gate is open, whatever it takes.
+    /// Waits until the latch is open, whatever it takes.
     pub(crate) fn wait(&self) {
         // SAFETY: initialised by the invariant; may sleep here.
         unsafe { bindings::wait_for_completion(self.inner.get()) };
@@ -74,7 +74,7 @@ impl Gate {
         unsafe { bindings::wait_for_completion_timeout(self.inner.get(), limit) != 0 }
     }
 
-    /// Waits until the gate is open; [`EINTR`] if a signal comes for the task before.
+    /// Waits until the latch is open; [`EINTR`] if a signal comes for the task before.
     pub(crate) fn wait_interruptible(&self) -> Result {
         // SAFETY: initialised by the invariant; may sleep here.
         match unsafe { bindings::wait_for_completion_interruptible(self.inner.get()) } {
@@ -83,7 +83,7 @@ impl Gate {
         }
     }
 
-    /// Waits until the gate is open; [`EINTR`] if the task is killed before.
+    /// Waits until the latch is open; [`EINTR`] if the task is killed before.
     pub(crate) fn wait_killable(&self) -> Result {
         // SAFETY: initialised by the invariant; may sleep here.
         match unsafe { bindings::wait_for_completion_killable(self.inner.get()) } {

@@ -2,9 +2,9 @@
 //! Objects by small dense numbers: locks, resources and directory records of one shard.
 //!
 //! Memory comes and goes in chunks that fill a piece of memory as the kernel hands them out. Each
-//! has 64 numbers, the last of which may be no places. A number stays the same for the life of its
-//! object, and the lowest free number is used first. Taking a place is two steps, so that a caller
-//! can have everything it needs before it changes anything: [`Arena::reserve`] may fail,
+//! has 64 numbers, the last of which may be no places. A number stays the same for the lifetime
+//! of its object, and the lowest free number is used first. Taking a place is two steps, so that a
+//! caller can have everything it needs before it changes anything: [`Arena::reserve`] may fail,
 //! [`Arena::put`] cannot.
 //!
 //! A number that names nothing is a bug of the caller. It then works on a spare object that nobody

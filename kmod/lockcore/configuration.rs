@@ -165,8 +165,8 @@ pub struct Configuration<A> {
 }
 
 impl<A: Copy + PartialEq> Configuration<A> {
-    /// Nothing is written down. Numbers of incarnations begin with `first`, which no earlier life
-    /// of this node should have used.
+    /// Nothing is written down. Numbers of incarnations begin with `first`, which no earlier
+    /// incarnation of this node should have used.
     pub const fn new(first: u64) -> Self {
         Self {
             comms: KVec::new(),

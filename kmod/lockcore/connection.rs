@@ -89,7 +89,7 @@ pub const CONNECTIONS_MAX: usize = 2 + GUESTS_MAX;
 pub enum Proof {
     /// Nothing: whoever speaks from its address is believed, as in-tree nodes believe.
     None = 0,
-    /// That it has the key of the two lives.
+    /// That it has the key of the two incarnations.
     Key = 1,
 }
 

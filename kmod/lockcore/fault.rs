@@ -19,7 +19,7 @@ pub enum Fault {
     /// Names that others master are not recorded when the directory is rebuilt.
     NamesLost,
     /// Locks are not made known to a new master.
-    ImagesForgotten,
+    RebuildForgotten,
     /// Locks of failed nodes stay.
     GoneNotPurged,
     /// What was asked of a failed master is not asked again.
@@ -76,7 +76,7 @@ impl Fault {
         ("taken-twice", Fault::TakenTwice),
         ("barrier-skipped", Fault::BarrierSkipped),
         ("names-lost", Fault::NamesLost),
-        ("images-forgotten", Fault::ImagesForgotten),
+        ("rebuild-forgotten", Fault::RebuildForgotten),
         ("gone-not-purged", Fault::GoneNotPurged),
         ("waiters-forgotten", Fault::WaitersForgotten),
         ("writer-loss-ignored", Fault::WriterLossIgnored),

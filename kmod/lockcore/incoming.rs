@@ -25,7 +25,7 @@ const SEALED_LEN: usize = 2 * SEALED_MAX;
 /// Why a connection is to be ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// Who speaks on it is not the peer, or not in its present life.
+    /// Who speaks on it is not the peer, or not in its present incarnation.
     Refused(Refusal),
     /// It carries no packets.
     Malformed,

@@ -121,9 +121,9 @@ pub mod state {
         /// A recovery found out that it has lost the mode its owner knows of: its conversion can be
         /// neither cancelled nor refused.
         GAVE_UP_MODE = 0x800;
-        /// Its image was sent to the new master, which has not answered.
+        /// Its rebuild record was sent to the new master, which has not answered.
         SENT = 0x200;
-        /// The new master has its image.
+        /// The new master has its rebuild record.
         REBUILT = 0x400;
         /// Its request was sent to a node that was not the master.
         BOUNCED = 0x1000;

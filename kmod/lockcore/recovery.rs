@@ -32,12 +32,12 @@ use crate::platform::{Arc, KVec, Result, GFP};
 mod barrier;
 mod directory;
 mod effects;
-mod images;
 mod lookups;
 mod names;
 mod outbox;
 mod phase;
 mod poll;
+mod rebuild;
 mod records;
 mod remaster;
 mod steps;
@@ -57,7 +57,7 @@ pub struct StartMember {
     pub node: NodeId,
     /// Shares of the directory.
     pub weight: u32,
-    /// Which life of it; another one is another node.
+    /// Which incarnation of it; another one is another node.
     pub incarnation: u64,
 }
 
@@ -74,7 +74,7 @@ pub struct StartArgs {
     pub nodir: bool,
 }
 
-/// Part of a lockspace's life.
+/// How far a lockspace has come since it was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// Created, and not started by the controller yet.
@@ -127,11 +127,11 @@ pub struct Recovery {
     /// Gone since the last recovery that was completed, also those that are back.
     gone: KVec<NodeId>,
     /// Those of them whose locks were not purged yet. Locks that come from them later are of their
-    /// next life.
+    /// next incarnation.
     unpurged: KVec<NodeId>,
     /// Those of them, and new members, whose saved messages were not thrown away yet. They may have
-    /// been members before, and what they said then comes before their answer to NAMES. What they say
-    /// as members of now comes when this node is done.
+    /// been members before, and what they said then comes before their answer to NAMES. What they
+    /// say as members of now comes when this node is done.
     unheard: KVec<NodeId>,
     own_slot: u16,
     generation: u32,
@@ -192,7 +192,7 @@ impl Recovery {
         }
     }
 
-    /// Part of its life.
+    /// The state that the lockspace is in.
     pub fn state(&self) -> State {
         self.state
     }

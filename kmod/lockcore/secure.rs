@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who speaks on a connection: both ends prove that they have the key of their two lives before a
-//! lock message is taken, and every later byte is bound to this connection and this direction.
+//! Who speaks on a connection: both ends prove that they have the key of their two incarnations
+//! before a lock message is taken, and every later byte is bound to this connection and this
+//! direction.
 //!
 //! A machine without sockets, clock and cipher, one for each connection. The shell gives it what
 //! arrives ([`Session::take`]) and sends what it makes ([`Session::preface`]); once the peer is
@@ -30,9 +31,9 @@
 //! | 4 | n | sealed bytes |
 //! | 4+n | 16 | tag, of the length and the sealed bytes |
 //!
-//! Each direction has its own key: HMAC-SHA256, under the key of the two lives, of the name of the
-//! direction and of both hellos. Records are sealed by ChaCha20-Poly1305 with their number as
-//! nonce, so one that is missing, comes again, or comes from elsewhere, does not open. The first
+//! Each direction has its own key: HMAC-SHA256, under the key of the two incarnations, of the name
+//! of the direction and of both hellos. Records are sealed by ChaCha20-Poly1305 with their number
+//! as nonce, so one that is missing, comes again, or comes from elsewhere, does not open. The first
 //! record that opens proves the peer: to make it, one must have the key and have heard this end's
 //! nonce.
 //!
@@ -78,8 +79,8 @@ const CLEAR: [u8; 3] = [0, 3, 0];
 const FROM_CONNECTOR: &[u8] = b"conclave lock wire 1: from who connects";
 const FROM_ACCEPTOR: &[u8] = b"conclave lock wire 1: from who accepts";
 
-/// A secret: of two lives, or of one direction of a connection. Forgotten when it is dropped;
-/// cannot be shown.
+/// A secret: of two incarnations, or of one direction of a connection. Forgotten when it is
+/// dropped; cannot be shown.
 #[derive(Clone)]
 pub struct Key([u8; 32]);
 
@@ -122,12 +123,12 @@ pub trait Cipher {
     fn open(key: &Key, nonce: u64, associated: &[u8], sealed: &[u8], out: &mut [u8]) -> bool;
 }
 
-/// One life of a node.
+/// One incarnation of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Life {
     /// Which node, by its id in the cluster.
     pub node: NodeId,
-    /// Which of its lives.
+    /// Which of its incarnations.
     pub incarnation: u64,
 }
 
@@ -149,7 +150,7 @@ pub enum Refusal {
     Foreign,
     /// It is another node, or speaks to another one.
     OtherNode,
-    /// It is in another life, or speaks to another one of this node.
+    /// It is in another incarnation, or speaks to another one of this node.
     OtherLife,
     /// A record longer than any.
     TooLong,
@@ -176,7 +177,9 @@ impl Refusal {
             }
             Self::Foreign => "it speaks no lock wire of this version",
             Self::OtherNode => "it is another node, or takes this one for another",
-            Self::OtherLife => "it is another life of the node, or takes this one for another",
+            Self::OtherLife => {
+                "it is another incarnation of the node, or takes this one for another"
+            }
             Self::TooLong => "it sent a record that is too long",
             Self::NotAuthentic => "what it sent is not authentic",
         }
@@ -335,8 +338,8 @@ pub struct Session<C> {
 }
 
 impl<C: Cipher> Session<C> {
-    /// Of a new connection between two lives that share `key`. `nonce` must be random and never
-    /// used before.
+    /// Of a new connection between two incarnations that share `key`. `nonce` must be random and
+    /// never used before.
     pub fn new(side: Side, own: Life, peer: Life, key: Key, nonce: &[u8; NONCE_LEN]) -> Self {
         Self {
             side,

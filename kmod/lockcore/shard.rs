@@ -49,7 +49,7 @@ mod unlock;
 
 pub use at_once::{may_end_at_once, Wish};
 pub use effects::{Completion, Conversion, Effects, Received, Refused, Request, Status, Told};
-pub use recover::Image;
+pub use recover::RebuildRecord;
 pub use saved::Drained;
 pub use stopped::Stop;
 
@@ -72,7 +72,7 @@ use saved::Saved;
 /// Lock ids stay below this: libdlm takes larger ones for errors.
 const LOCK_ID_END: u32 = 1 << 31;
 
-/// What does not change in the life of a shard.
+/// What does not change in the lifetime of a shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
     /// Which of the shards this is.

@@ -53,7 +53,7 @@ use crate::callback::{
     Calls,
     LockOwner, //
 };
-use crate::ffi::completion::Gate;
+use crate::ffi::completion::Latch;
 use crate::ffi::memory::{
     self,
     NoReclaim, //
@@ -96,7 +96,7 @@ pub(crate) struct ShardCell {
     inner: Mutex<Inner>,
     /// Open when nobody is inside any more; see [`ShardCell::close`].
     #[pin]
-    left: Gate,
+    left: Latch,
     #[pin]
     work: Work<ShardCell>,
 }
@@ -148,7 +148,7 @@ impl ShardCell {
                 turn: Turn::new(),
                 teller: Atomic::new(0u32),
                 inner <- new_mutex!(inner, "dlm_shard"),
-                left <- Gate::new(),
+                left <- Latch::new(),
                 work <- new_work!("dlm_callback"),
             }),
             GFP_KERNEL,

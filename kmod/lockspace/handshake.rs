@@ -19,7 +19,7 @@ use kernel::{
     sync::Mutex, //
 };
 
-use crate::ffi::completion::Gate;
+use crate::ffi::completion::Latch;
 
 /// Between two times that a controller is asked to leave what it may not have joined yet.
 const ASK_AGAIN_MS: u32 = 1_000;
@@ -48,7 +48,7 @@ pub(super) struct Handshake {
     #[pin]
     state: Mutex<State>,
     #[pin]
-    answered: Gate,
+    answered: Latch,
 }
 
 impl Handshake {
@@ -61,7 +61,7 @@ impl Handshake {
         };
         pin_init!(Self {
             state <- new_mutex!(state, "dlm_handshake"),
-            answered <- Gate::new(),
+            answered <- Latch::new(),
         })
     }
 

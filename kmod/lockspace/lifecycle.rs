@@ -47,7 +47,7 @@ use super::{
     SHARD_BITS, //
 };
 use crate::ffi::caller::Ops;
-use crate::ffi::completion::Gate;
+use crate::ffi::completion::Latch;
 use crate::ffi::errno;
 use crate::ffi::global::global_mutex;
 use crate::ffi::memory;
@@ -213,9 +213,9 @@ impl Lockspace {
                 shards,
                 callbacks_are_quick: args.flags.has(LSFL_SOFTIRQ),
                 recovery <- new_mutex!(recovery, "dlm_recovery"),
-                gate <- Gate::new(),
-                settled <- Gate::new(),
-                first_recovery <- Gate::new(),
+                gate <- Latch::new(),
+                settled <- Latch::new(),
+                first_recovery <- Latch::new(),
                 first_result: Atomic::new(0),
                 progress <- new_mutex!(Progress {
                     generation: 0,

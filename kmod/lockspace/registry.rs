@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Which lockspaces there are, and in which part of their life.
+//! Which lockspaces there are, and in which state they are.
 //!
 //! A name is taken from the beginning of its creation to the end of its release; who wants the
 //! same name meanwhile waits, killably, and different names never wait for each other. The
@@ -16,7 +16,7 @@ use crate::ffi::memory::NoReclaim;
 use crate::ffi::module::ModuleRef;
 use crate::uapi::lock::Release;
 
-/// Part of a lockspace's life.
+/// How far a lockspace has come since it was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Its creator waits to be a member.

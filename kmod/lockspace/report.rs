@@ -27,7 +27,7 @@ pub(crate) struct Info {
     pub(crate) id: u32,
     /// `LSFL_*`.
     pub(crate) flags: u32,
-    /// Part of its life.
+    /// The state that the lockspace is in.
     pub(crate) state: LsState,
     /// Of the last recovery that ended well.
     pub(crate) generation: u32,

@@ -93,7 +93,7 @@ const NO_MEMORY_MS: u32 = 10;
 
 struct State {
     machine: Connections<Path>,
-    /// Of this life and the peer's; `None`: it speaks in clear.
+    /// Of this incarnation and the peer's; `None`: it speaks in clear.
     key: Option<Key>,
     /// The way by which was sent last.
     last: Option<Path>,
@@ -359,9 +359,9 @@ impl PeerNode {
         let _ = self.shared.queue.enqueue::<Arc<Self>, 1>(self.clone());
     }
 
-    /// How a connection with the present life of the peer begins, if it proves itself, and what
-    /// the peer was then: when membership has said something else since, the connection is none.
-    /// The path is that of the connection that is being made.
+    /// How a connection with the present incarnation of the peer begins, if it proves itself, and
+    /// what the peer was then: when membership has said something else since, the connection is
+    /// none. The path is that of the connection that is being made.
     fn session(&self, side: Side) -> (NodeConfig, Path, Option<Session<Library>>) {
         let nonce = crypto::nonce();
         let state = self.state.lock();

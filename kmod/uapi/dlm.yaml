@@ -39,7 +39,7 @@ definitions:
     doc: >-
       How packets travel between this node and a peer. clear: as in-tree nodes speak, where whoever
       speaks from the peer's address is believed; authenticated: both ends prove that they have the
-      key of their two lives, and what they say is sealed.
+      key of their two incarnations, and what they say is sealed.
     entries: [clear, authenticated]
 
 attribute-sets:
@@ -49,7 +49,7 @@ attribute-sets:
       - {name: role, type: u32, enum: role}
       - {name: cluster-name, type: string, checks: {max-len: 64}}
       - {name: node-id, type: u32, checks: {min: 1}}
-      - {name: incarnation, type: u64, doc: "One life of a node; another value for the same id is another node."}
+      - {name: incarnation, type: u64, doc: "One incarnation of a node; another value for the same id is another node."}
       - {name: address, type: binary, doc: "4 bytes IPv4 or 16 bytes IPv6, network order.", checks: {max-len: 16}}
       - {name: up, type: u8}
       - {name: quorate, type: u8}
@@ -79,7 +79,7 @@ attribute-sets:
       - {name: slot, type: nest, nested-attributes: member, multi-attr: true, doc: "node-id and slot of every member."}
       - {name: local, type: u8, doc: "This node itself."}
       - {name: abi-version, type: u32, doc: "Version of this family, 4."}
-      - {name: key, type: binary, doc: "32 secret bytes that this node's life and the peer's share. Never told.", checks: {max-len: 32}}
+      - {name: key, type: binary, doc: "32 secret bytes that this node's incarnation and the peer's share. Never told.", checks: {max-len: 32}}
       - {name: wire, type: u32, enum: wire}
       - {name: duplicates, type: u64, doc: "Packets refused that had come before."}
       - {name: resets, type: u64, doc: "Connections in use that broke."}

@@ -24,7 +24,7 @@ pub const CLUSTER_NAME_MAX: usize = 64;
 pub const CONTROLLER_MAX: usize = 64;
 /// Longest lockspace name, bytes.
 pub const LS_NAME_MAX: usize = 64;
-/// Bytes of a key of two lives.
+/// Bytes of a key of two incarnations.
 pub const KEY_LEN: usize = 32;
 /// Longest address, bytes.
 pub const ADDRESS_MAX: usize = 16;

@@ -8,9 +8,9 @@
 //! | [`Batch`] | locks with their status blocks, registered with the lockspace |
 //! | [`Locks`] | a batch in the hands of the one task that uses it |
 //!
-//! What the lock manager may write to lives in batches. A batch goes when all its locks are gone
-//! and every completion was taken, or when its lockspace was released: no callback comes then. A
-//! command that is killed with operations under way leaves its batch to the release.
+//! What the lock manager may write to lives in batches. A batch goes when all its locks are
+//! gone and every completion was taken, or when its lockspace was released: no callback comes then.
+//! A command that is killed with operations under way leaves its batch to the release.
 //!
 //! Callbacks may come in any context, also in softirq inside of `dlm_lock()`: they push the lock on
 //! a list without a lock and wake whoever waits, and nothing else.

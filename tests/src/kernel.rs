@@ -146,7 +146,7 @@ impl shard::Effects for Sink {
     }
 }
 
-/// One lockspace of one life of a node.
+/// One lockspace of one incarnation of a node.
 pub struct Space {
     /// The recovery machine, which also knows the members.
     pub recovery: Recovery,
@@ -511,10 +511,10 @@ impl Link {
     }
 }
 
-/// The kernel of one life of a machine.
+/// The kernel of one incarnation of a machine.
 #[derive(Default)]
 pub struct Kernel {
-    /// This node's own life, as membership numbers them.
+    /// This node's own incarnation, as membership numbers them.
     pub life: u64,
     /// The other nodes.
     pub links: BTreeMap<u32, Link>,

@@ -2,7 +2,7 @@
 //! Seeded simulation of a whole cluster.
 //!
 //! What runs is the source that the kernel module and the daemons run: membership with its sealed
-//! datagrams, the fence domain, the choreography of lockspaces, shards, recovery, and conversations
+//! datagrams, the fence domain, the protocol of lockspaces, shards, recovery, and conversations
 //! with peers. Around it are models: machines with power and processes, a network that delays,
 //! loses and breaks, fence agents, and clients ([`world`]). One number decides everything, so that
 //! a run can be repeated; [`truth`] checks after each step what clients may rely on, [`plocks`]

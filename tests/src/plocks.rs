@@ -41,12 +41,12 @@ const EDEADLK: i32 = -35;
 /// Errno of a wait that a signal has ended.
 const EINTR: i32 = -4;
 
-/// A program, as its kernel knows the owner of a lock, in one life of its machine.
+/// A program, as its kernel knows the owner of a lock, in one incarnation of its machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner {
     /// Id of the machine.
     pub node: u32,
-    /// Life of that machine.
+    /// Incarnation of that machine.
     pub life: u32,
     /// How its kernel names the owner.
     pub id: u64,
@@ -272,7 +272,7 @@ impl Plocks {
             claim.set(now, Some(asked.record.ex != 0));
         }
         let Owner { node, life, id } = asked.owner;
-        // Former lives of the machine went when it joined again.
+        // Former incarnations of the machine went when it joined again.
         let is_over = |owner: &Owner| owner.node == node && owner.life < life;
         for wait in self.waited.iter_mut().filter(|wait| is_over(&wait.owner)) {
             wait.until = wait.until.min(now);

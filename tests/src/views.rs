@@ -13,14 +13,14 @@ use crate::truth::{Violation, broken};
 pub struct Views {
     /// Those that may act, by number.
     quorate: BTreeMap<u64, (u64, Vec<Member>)>,
-    /// The last one of each life of a node.
+    /// The last one of each incarnation of a node.
     last: BTreeMap<(u32, u64), u64>,
     /// How many were told, counted per node.
     pub count: u64,
 }
 
 impl Views {
-    /// A life of a node was told of a view.
+    /// An incarnation of a node was told of a view.
     ///
     /// # Errors
     /// It does not fit to those that were told before.

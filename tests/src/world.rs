@@ -2,9 +2,9 @@
 //! A run: machines, wires, daemons and clients on one clock, driven by one seed.
 //!
 //! Everything that happens is an event at a time; events of the same time happen in the order in
-//! which they were made. What belongs to a life of a machine that is over falls. First things go
-//! wrong for a while, then everything is healed and must come to rest: every operation completed,
-//! every lock given up, nothing left behind.
+//! which they were made. What belongs to an incarnation of a machine that is over falls. First
+//! things go wrong for a while, then everything is healed and must come to rest: every operation
+//! completed, every lock given up, nothing left behind.
 
 mod client;
 mod daemon;

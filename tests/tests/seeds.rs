@@ -8,7 +8,7 @@
 //! | taken-twice | an unlock or a conversion is done again later: two incompatible grants |
 //! | barrier-skipped | a node goes on before others have rebuilt: lost value blocks, lost locks |
 //! | names-lost | the directory forgets masters: two for one resource, incompatible grants |
-//! | images-forgotten | a new master does not know of locks: incompatible grants |
+//! | rebuild-forgotten | a new master does not know of locks: incompatible grants |
 //! | gone-not-purged | locks of dead nodes stay: waiters never end |
 //! | waiters-forgotten | requests to a dead master are never answered |
 //! | writer-loss-ignored | an old value block is called valid |

@@ -48,11 +48,11 @@ pub struct Config {
     pub detection_ms: u64,
     /// A daemon or a lock wire of a node that is heard, and silent so long, speaks against it.
     pub answer_ms: u64,
-    /// Largest view number an earlier life told by [`crate::Effect::Remember`].
+    /// Largest view number an earlier incarnation told by [`crate::Effect::Remember`].
     pub view_floor: u64,
-    /// What an earlier life told of its file by the same effect.
+    /// What an earlier incarnation told of its file by the same effect.
     pub remembered: RememberedConfig,
-    /// Seed of the core's own random numbers; different in every life.
+    /// Seed of the core's own random numbers; different in every incarnation.
     pub seed: u64,
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! One life of one node: takes inputs, and passes them to the part they are for.
+//! One incarnation of one node: takes inputs, and passes them to the part they are for.
 //!
 //! Every input ends in [`Core::settle`], which carries out what follows from the changed state:
 //! deliveries, proposals, quorum. Parts: `hear` (packets and heartbeats), `quorum` (who may decide
@@ -128,7 +128,7 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// Whether this life takes no part any more.
+    /// Whether this incarnation takes no part any more.
     #[must_use]
     pub fn is_end(self) -> bool {
         match self {
@@ -164,7 +164,7 @@ struct Acceptor {
     pending: Option<(Ballot, Value)>,
 }
 
-/// One life of one node. See the crate's head.
+/// One incarnation of one node. See the crate's head.
 #[derive(Debug)]
 pub struct Core {
     config: Config,
@@ -174,7 +174,7 @@ pub struct Core {
     others: change::Others,
     recount: Option<recount::Recount>,
     ring: Ring,
-    /// Seals what this life sends.
+    /// Seals what this incarnation sends.
     key: Key,
     packets: u64,
     messages: u32,
@@ -187,7 +187,7 @@ pub struct Core {
     previous: Option<(ViewId, BTreeMap<u64, Entry>)>,
     acceptor: Acceptor,
     proposer: Proposer,
-    /// Largest number of a view this node accepted, in this or an earlier life.
+    /// Largest number of a view this node accepted, in this or an earlier incarnation.
     floor: u64,
     /// The file of the last quorate view.
     remembered: RememberedConfig,
@@ -245,7 +245,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// Begins a life. The first heartbeat is due at once.
+    /// Begins an incarnation. The first heartbeat is due at once.
     ///
     /// # Panics
     /// If the configuration does not contain this node, or another one that shares no link with it.
@@ -542,8 +542,8 @@ impl Core {
         self.post_under(&key, to, at, message, fx);
     }
 
-    /// The same under another key of this life: each packet has a counter of its own, whichever
-    /// key it is sealed with.
+    /// The same under another key of this incarnation: each packet has a counter of its own,
+    /// whichever key it is sealed with.
     fn post_under(
         &mut self,
         key: &Key,

@@ -107,13 +107,13 @@ pub enum Effect {
         /// What was told.
         payload: Vec<u8>,
     },
-    /// The others went on without this life, which held groups. Nothing follows.
+    /// The others went on without this incarnation, which held groups. Nothing follows.
     Expelled {
         /// How this node found out, one line for logs.
         reason: String,
     },
     /// The others went on without this node, which held nothing: it joins again
-    /// as this new life.
+    /// as this new incarnation.
     Rejoining {
         /// The incarnation that this node joins again with.
         incarnation: Incarnation,
@@ -146,7 +146,8 @@ pub enum Effect {
     /// Of two voting nodes the other one is silent, and this one may go on alone once it is fenced:
     /// [`crate::Core::confirm_fenced`]. None: that is over.
     Tie(Option<Tie>),
-    /// Keep this for the next life ([`crate::Config::view_floor`], [`crate::Config::remembered`]).
+    /// Keep this for the next incarnation ([`crate::Config::view_floor`],
+    /// [`crate::Config::remembered`]).
     Remember {
         /// Number that later views must exceed; never smaller than before.
         view_floor: u64,

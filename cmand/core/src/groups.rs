@@ -129,7 +129,7 @@ struct Group {
 /// All groups and their members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Groups {
-    /// Changes so far in the life of the cluster: numbers group views.
+    /// Changes so far in the lifetime of the cluster: numbers group views.
     changes: u64,
     groups: BTreeMap<String, Group>,
 }
@@ -174,8 +174,8 @@ impl Groups {
     }
 
     /// Nodes are gone from the cluster, and others are new in it: one change per group that had
-    /// any. A node that failed is a matter of the cluster's view from now on; a new life of one
-    /// that left has nothing of what a client of its last one had. Of one that left after its
+    /// any. A node that failed is a matter of the cluster's view from now on; a new incarnation of
+    /// one that left has nothing of what a client of its last one had. Of one that left after its
     /// client failed, members that saw it take care, if there are any.
     pub fn change_view(
         &mut self,
@@ -323,7 +323,7 @@ mod tests {
             let changes = groups.change_view(&BTreeMap::from([(one, why)]), &[]);
             assert!(changes.is_empty(), "it was no member");
             assert_eq!(groups.clone().join("a", two).unwrap().lost, lost);
-            // A new life has nothing of an earlier one.
+            // A new incarnation has nothing of an earlier one.
             groups.change_view(&BTreeMap::new(), &[one]);
             assert!(groups.join("a", two).unwrap().lost.is_empty());
         }

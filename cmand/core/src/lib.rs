@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Membership, heartbeat, quorum and ordered groups as a pure state machine.
 //!
-//! One [`Core`] is one life of one node. It is fed with datagrams
+//! One [`Core`] is one incarnation of one node. It is fed with datagrams
 //! ([`Core::handle_datagram`]), time ([`Core::handle_timeout`], when
 //! [`Core::next_timeout`] says) and requests of local clients
 //! ([`Core::join_group`], [`Core::send`], [`Core::leave`], …). It answers by
@@ -26,10 +26,10 @@
 //!
 //! # Where a node stands
 //! ```text
-//!   Joining --(view with this life)--> Member --(own leave delivered)--> Left
+//!   Joining --(view with this incarnation)--> Member --(own leave delivered)--> Left
 //!      ^                                 |
 //!      |                                 | others went on without it
-//!      +---- new life, if no groups -----+----> Expelled
+//!      +---- new incarnation, if no groups -----+----> Expelled
 //! ```
 //!
 //! # Rules the checkers test

@@ -92,7 +92,7 @@ enum Condition {
     },
 }
 
-/// One link to one life of another node.
+/// One link to one incarnation of another node.
 #[derive(Debug)]
 pub(crate) struct Link {
     /// Packets are sealed for their link, so each link has counters of its own: a slow one is not

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a core knows of another node: which life of it is heard, and how long ago.
+//! What a core knows of another node: which incarnation of it is heard, and how long ago.
 //! The rules for that are in `core/detector.rs`.
 
 use std::collections::BTreeMap;
@@ -15,10 +15,10 @@ use crate::link::Link;
 use crate::seal::Key;
 use crate::wire::Heartbeat;
 
-/// Ended lives remembered per node, so that recordings of them change nothing.
+/// Ended incarnations remembered per node, so that recordings of them change nothing.
 const RETIRED: usize = 16;
 
-/// One life of another node.
+/// One incarnation of another node.
 #[derive(Debug)]
 pub(crate) struct Life {
     pub(crate) incarnation: Incarnation,
@@ -75,13 +75,13 @@ impl Life {
     }
 }
 
-/// A second life heard beside the known one.
+/// A second incarnation heard beside the known one.
 #[derive(Debug)]
 pub(crate) struct Rival {
     pub(crate) life: Life,
     /// When it was first proven to be alive.
     pub(crate) heard_since: Option<Instant>,
-    /// When the known life was last proven alive by an answer to a heartbeat
+    /// When the known incarnation was last proven alive by an answer to a heartbeat
     /// younger than the rival: then both live.
     pub(crate) both: bool,
 }
@@ -101,7 +101,7 @@ pub(crate) struct Peer {
     pub(crate) life: Option<Life>,
     pub(crate) rival: Option<Rival>,
     pub(crate) retired: VecDeque<Incarnation>,
-    /// A life that is only heard from addresses that are not the node's, and since when.
+    /// An incarnation that is only heard from addresses that are not the node's, and since when.
     pub(crate) misplaced: Option<(Incarnation, Instant)>,
     /// When a second holder of its id was last told that it is refused.
     pub(crate) refused_at: Option<Instant>,
@@ -172,14 +172,14 @@ impl Peer {
         *first.expect("there is one since it was made")
     }
 
-    /// The life with this incarnation, if it is one of those known.
+    /// The state of this incarnation, if it is one of those known.
     pub(crate) fn known(&self, incarnation: Incarnation) -> Option<&Life> {
         let rival = self.rival.as_ref().map(|rival| &rival.life);
         let mut known = self.life.iter().chain(rival);
         known.find(|life| life.incarnation == incarnation)
     }
 
-    /// Puts the rival in the place of the known life. A life that was alive has
+    /// Puts the rival in the place of the known incarnation. An incarnation that was alive has
     /// ended; one that never proved it may yet do.
     pub(crate) fn promote_rival(&mut self) {
         let Some(rival) = self.rival.take() else {
@@ -203,7 +203,7 @@ impl Peer {
         self.retire(old.incarnation);
     }
 
-    /// Nothing of this life counts any more.
+    /// Nothing of this incarnation counts any more.
     fn retire(&mut self, incarnation: Incarnation) {
         if self.retired.len() == RETIRED {
             self.retired.pop_front();
@@ -211,7 +211,8 @@ impl Peer {
         self.retired.push_back(incarnation);
     }
 
-    /// The last word of a life came. `false`: it is none of those known, and nothing changed.
+    /// The last word of an incarnation came. `false`: it is none of those known, and nothing
+    /// changed.
     pub(crate) fn end(&mut self, incarnation: Incarnation) -> bool {
         let is_rival = |rival: &Rival| rival.life.incarnation == incarnation;
         if self.rival.as_ref().is_some_and(is_rival) {

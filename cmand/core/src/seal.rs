@@ -19,10 +19,10 @@
 //! authenticated with the body: what was sent on one link opens on no other, so that nobody can
 //! make a link that is dead look alive. Another version is dropped, never guessed at.
 //!
-//! Counters from 2^63 on are those of *last words*: packets without a body, sealed while a life
-//! lasts and sent by others when its daemon has ended. There is one for each receiver and link, and
-//! both are in its counter: the receiver in the lower half, the link above. So here, too, no two
-//! packets have the same counter.
+//! Counters from 2^63 on are those of *last words*: packets without a body, sealed while an
+//! incarnation lasts and sent by others when its daemon has ended. There is one for each receiver
+//! and link, and both are in its counter: the receiver in the lower half, the link above. So here,
+//! too, no two packets have the same counter.
 
 use chacha20poly1305::AeadInOut;
 use chacha20poly1305::ChaCha20Poly1305;
@@ -82,9 +82,9 @@ pub enum Drop {
     Replayed,
     /// Not from the node's configured address.
     WrongAddress,
-    /// From a life that has ended.
+    /// From an incarnation that has ended.
     Retired,
-    /// From a second life beside the one that is known.
+    /// From a second incarnation beside the one that is known.
     Rival,
     /// Authentic, but its content makes no sense to this version.
     Malformed,
@@ -208,7 +208,7 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// The key of one life of one sender.
+/// The key of one incarnation of one sender.
 #[derive(Clone)]
 pub struct Key {
     cipher: ChaCha20Poly1305,
@@ -263,7 +263,7 @@ impl Keys {
         self.name
     }
 
-    /// The key of one life of one sender.
+    /// The key of one incarnation of one sender.
     #[must_use]
     pub fn key(&self, from: NodeId, incarnation: Incarnation) -> Key {
         let mut info = [0; 12];
@@ -279,8 +279,8 @@ impl Keys {
         }
     }
 
-    /// The key that two lives share on the lock wire: both derive the same, and nobody else can.
-    /// Ordered by node id, so that it does not matter whose question it is.
+    /// The key that two incarnations share on the lock wire: both derive the same, and nobody else
+    /// can. Ordered by node id, so that it does not matter whose question it is.
     #[must_use]
     pub fn wire_key(
         &self,
@@ -304,8 +304,9 @@ impl Keys {
         okm
     }
 
-    /// What is said for a life when its daemon has ended: to `to`, on a link, that this life is
-    /// over. Whoever gives it away early ends the life early, for that receiver.
+    /// What is said for an incarnation when its daemon has ended: to `to`, on a link, that this
+    /// incarnation is over. Whoever gives it away early ends the incarnation early, for that
+    /// receiver.
     #[must_use]
     pub fn last_word(
         &self,
@@ -497,7 +498,8 @@ mod tests {
         let key = keys.wire_key(life(1, 10), life(2, 20));
         assert_eq!(key, keys.wire_key(life(2, 20), life(1, 10)));
         let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-        // HKDF-SHA256 of the secret, with the label as salt and the lives and the name as info.
+        // HKDF-SHA256 of the secret, with the label as salt and the incarnations and the name as
+        // info.
         assert_eq!(
             hex,
             "efc093bfebc31e22ca308a79968615a3555aaebebc28b442afa281dcdecf2058"

@@ -25,7 +25,7 @@ const PAUSE_MAX: u64 = 64;
 /// So many heartbeats between two attempts mean that several have failed.
 const PAUSE_LIMITED: u64 = 16;
 
-/// What is known of the datagrams between this node and one life of another.
+/// What is known of the datagrams between this node and one incarnation of another.
 #[derive(Debug)]
 pub(crate) struct Sizes {
     /// The largest that came from it, in this window and the one before.

@@ -183,14 +183,14 @@ impl Fate {
 }
 
 impl Value {
-    /// The member that is this node, in any life.
+    /// The member that is this node, in any incarnation.
     #[must_use]
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         let mut members = self.members.iter().map(|(member, _)| member);
         members.find(|member| member.node == node)
     }
 
-    /// Whether exactly this life is a member.
+    /// Whether exactly this incarnation is a member.
     #[must_use]
     pub fn has(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.member(node)
@@ -243,7 +243,7 @@ pub struct Heartbeat {
     pub founds: bool,
     /// Whether an operator said that nodes which were never seen are not waited for.
     pub waives: bool,
-    /// Whether the receiver's life is a member of the sender's view.
+    /// Whether the receiver's incarnation is a member of the sender's view.
     pub member: bool,
     /// Whether the sender promised a successor of its view that it has not seen.
     pub blocked: bool,
@@ -282,7 +282,7 @@ pub const LATER_LIMIT: usize = 64;
 
 impl Heartbeat {
     /// Whether this one gives no reason to think anew about views and quorum where the other one
-    /// of the same life was taken into account.
+    /// of the same incarnation was taken into account.
     pub(crate) fn calls_for_the_same(&self, other: &Self) -> bool {
         let about_views = |beat: &Self| {
             (

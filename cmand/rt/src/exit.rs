@@ -19,7 +19,7 @@ pub const USAGE: u8 = 2;
 pub const CONFIG: u8 = 3;
 /// Another instance runs.
 pub const RUNNING: u8 = 4;
-/// This node must be reset: something of an earlier life is left in the kernel,
+/// This node must be reset: something of an earlier incarnation is left in the kernel,
 /// or the cluster went on without it.
 pub const RESET: u8 = 5;
 /// The cluster refuses this node, for example because its id is in use.

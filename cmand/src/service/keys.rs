@@ -196,7 +196,7 @@ impl Service<'_> {
         self.keys.halves.clear();
         let step = self.keys.rotation.leave();
         self.change_key([step])?;
-        // The core may have been told of it after it began another life.
+        // The core may have been told of it after it began another incarnation.
         match &self.keys.next {
             Some(next) => self.engine.command(Command::DoubtKey(next.clone())),
             None => Ok(()),

@@ -84,8 +84,8 @@ fn a_stopped_node_is_left_behind_and_joins_again_if_it_held_nothing() {
     assert!(begun.elapsed() < NEW_VIEW, "{:?}", begun.elapsed());
     n3.signal(Signal::SIGCONT);
     n1.wait_for_members(3);
-    assert_ne!(n1.nodes()[2].incarnation, life, "a new life");
-    assert!(n3.log().contains("joining again as a new life"));
+    assert_ne!(n1.nodes()[2].incarnation, life, "a new incarnation");
+    assert!(n3.log().contains("joining again as a new incarnation"));
     assert!(n3.log().contains("this node was not scheduled"));
 }
 

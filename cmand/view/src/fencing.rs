@@ -21,7 +21,7 @@ pub struct Tie {
     pub tag: u64,
     /// The silent node.
     pub node: NodeId,
-    /// The life of it in that view.
+    /// The incarnation of it in that view.
     pub incarnation: Option<Incarnation>,
     /// The boot that must have ended; none where any must.
     pub boot_id: Option<BootId>,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What membership says, as plain data: nodes and their lives, views of the
+//! What membership says, as plain data: nodes and their incarnations, views of the
 //! cluster, views of groups, and the time that its users count in.
 //!
 //! cmand's core makes it, cmand's client tells it, and the cores of fenced and

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A member of a view: which node, which life of it, which boot.
+//! A member of a view: which node, which incarnation of it, which boot.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::NodeId;
 
-/// One life of cmand on a node; never the same for two lives.
+/// One incarnation of cmand on a node; never the same for two incarnations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(transparent))]
 pub struct Incarnation(pub u64);
@@ -95,15 +95,15 @@ impl TryFrom<String> for BootId {
 pub struct Member {
     /// Which node of the configuration.
     pub node: NodeId,
-    /// The life of it that is a member.
+    /// The incarnation of it that is a member.
     pub incarnation: Incarnation,
-    /// The boot of the node; two lives with the same one did not reboot in between.
+    /// The boot of the node; two incarnations with the same one did not reboot in between.
     #[cfg_attr(feature = "serde", serde(rename = "boot_id"))]
     pub boot: BootId,
 }
 
 impl Member {
-    /// A node that was never seen: no life and no boot has these numbers.
+    /// A node that was never seen: no incarnation and no boot has these numbers.
     #[must_use]
     pub fn unseen(node: NodeId) -> Self {
         Self {

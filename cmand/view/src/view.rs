@@ -14,7 +14,7 @@ use crate::NodeId;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(Serialize, Deserialize))]
 pub struct View {
-    /// Larger in each following view; unique in the life of a cluster.
+    /// Larger in each following view; unique in the lifetime of a cluster.
     pub number: u64,
     /// Tells apart views of the same number, of clusters that grew anew after a
     /// majority lost its memory. Drawn at random.

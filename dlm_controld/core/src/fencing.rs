@@ -162,7 +162,7 @@ impl Fencing {
     }
 
     /// A daemon joins only when there are no lockspaces in its kernel, so nothing
-    /// of an earlier life of it is left.
+    /// of an earlier incarnation of it is left.
     pub(crate) fn absolve(&mut self, node: NodeId) {
         self.accused.remove(&node);
     }

@@ -55,7 +55,7 @@ const START: &[u8] = b"1";
 /// What the kernel was told.
 #[derive(Default)]
 struct Told {
-    /// Members with a `comms` entry, and which life it is for.
+    /// Members with a `comms` entry, and which incarnation it is for.
     comms: Members,
     /// Nodes of each lockspace, and the weight that was written for each.
     spaces: BTreeMap<String, BTreeMap<NodeId, u32>>,

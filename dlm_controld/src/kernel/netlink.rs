@@ -40,7 +40,7 @@ const LOOK: Duration = Duration::from_millis(5);
 /// The module, once the role is claimed.
 pub(crate) struct Netlink {
     client: Mutex<Client>,
-    /// Members of the newest view and their lives.
+    /// Members of the newest view and their incarnations.
     members: Mutex<Members>,
     listing: Listing<RealFiles>,
 }
@@ -103,7 +103,7 @@ fn missing(known: &[dlm_client::Node], wanted: &Members) -> Vec<u32> {
 /// What the family's start says for a change.
 ///
 /// It has no word for a member that left and is back: such a node's locks of its
-/// former life must go, so it is told as failed. That costs a needless
+/// former incarnation must go, so it is told as failed. That costs a needless
 /// `recover_slot` and loses nothing.
 fn translate(start: &Start) -> dlm_client::Start {
     let mut failed: Vec<u32> = start.failed.iter().map(|node| node.0).collect();

@@ -67,7 +67,7 @@ pub const RETURN_MS: u64 = 60_000;
 /// Why a node is a victim whose boot was fenced before.
 const RETURNED: &str = "heard in the boot that was fenced: the agent or the plug lied";
 
-/// So many runs a daemon has before its numbers could be those of a later life of it.
+/// So many runs a daemon has before its numbers could be those of a later incarnation of it.
 const RUN_BITS: u32 = 20;
 
 /// Longest reason kept of an accusation, bytes.
@@ -409,7 +409,7 @@ impl Domain {
         self.order.group_view = group.number;
         self.order.count = 0;
         if group.joined.contains(&self.config.node) {
-            // An earlier life of this daemon has had smaller numbers.
+            // An earlier incarnation of this daemon has had smaller numbers.
             self.runs = self.runs.max(group.number << RUN_BITS);
         }
         let turn = self.transfer.handle_group(group);

@@ -55,7 +55,7 @@ impl std::fmt::Display for Reason {
 /// A node that may still write to shared storage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Victim {
-    /// The life that is to be ended; none if it was never seen.
+    /// The incarnation that is to be ended; none if it was never seen.
     pub incarnation: Option<Incarnation>,
     /// The boot that is to be ended; none if it was never seen.
     pub boot_id: Option<BootId>,
@@ -72,7 +72,7 @@ pub struct Victim {
 }
 
 impl Victim {
-    /// Whether this member is the victim after a reboot. Another life of cmand
+    /// Whether this member is the victim after a reboot. Another incarnation of cmand
     /// on the same boot proves nothing: what the node held it may still hold.
     pub(crate) fn is_over(&self, member: &Member) -> bool {
         match (self.incarnation, self.boot_id) {
@@ -106,7 +106,7 @@ pub struct Record {
     pub by: NodeId,
     /// When, seconds since the epoch on the clock of that node; 0 where it came back by a reboot.
     pub at: u64,
-    /// The life that was ended; none if it was never seen.
+    /// The incarnation that was ended; none if it was never seen.
     pub ended: Option<Incarnation>,
     /// The boot that must not be heard any more; none where none was seen, or where it may go on:
     /// it is back after a reboot, or an operator knew that it runs. One that was cut off from

@@ -56,7 +56,7 @@ impl std::fmt::Debug for LastWord {
     }
 }
 
-/// The secret that two lives share.
+/// The secret that two incarnations share.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WireKey(pub [u8; KEY_LEN]);
 

@@ -224,7 +224,7 @@ fn a_lock_from_an_interrupted_recovery_is_not_taken_in_twice() {
     shard
         .request(0, &name, asking(Mode::Nl, LockFlags::NONE, 1), &mut fx)
         .unwrap();
-    let image = RcomLock {
+    let record = RcomLock {
         ownpid: 1,
         lkid: 5,
         remid: 0,
@@ -244,7 +244,7 @@ fn a_lock_from_an_interrupted_recovery_is_not_taken_in_twice() {
     for expected in [0, -17, -17] {
         shard.stop(Stop::All);
         shard.begin(members(1, &[1, 2]), &[]);
-        let (id, result) = shard.rebuild(0, NodeId(2), &image).unwrap();
+        let (id, result) = shard.rebuild(0, NodeId(2), &record).unwrap();
         assert_eq!(result, expected);
         assert!(known == 0 || known == id);
         known = id;

@@ -555,7 +555,7 @@ fn orphans_are_adopted_by_name_and_mode_and_purged_by_process() {
 }
 
 #[test]
-fn an_image_that_makes_no_sense_is_refused() {
+fn a_record_that_makes_no_sense_is_refused() {
     let (mut shard, mut fx) = shard(2);
     let name = name_of(1, 2);
     shard
@@ -563,7 +563,7 @@ fn an_image_that_makes_no_sense_is_refused() {
         .unwrap();
     shard.stop(Stop::All);
     shard.begin(members(1, &[1, 2]), &[]);
-    let image = RcomLock {
+    let record = RcomLock {
         ownpid: 1,
         lkid: 5,
         remid: 0,
@@ -579,33 +579,33 @@ fn an_image_that_makes_no_sense_is_refused() {
         name,
         lvb: &[],
     };
-    let mut rebuild = |image: &RcomLock<'_>| shard.rebuild(0, NodeId(2), image).unwrap().1;
+    let mut rebuild = |record: &RcomLock<'_>| shard.rebuild(0, NodeId(2), record).unwrap().1;
     for wrong in [
         RcomLock {
             grmode: None,
-            ..image
+            ..record
         },
         RcomLock {
             status: Queue::Convert,
-            ..image
+            ..record
         },
         RcomLock {
             status: Queue::Wait,
-            ..image
+            ..record
         },
         RcomLock {
             status: Queue::None,
-            ..image
+            ..record
         },
     ] {
         assert_eq!(rebuild(&wrong), -22, "{wrong:?}");
     }
     let unknown = RcomLock {
         name: support::name(999),
-        ..image
+        ..record
     };
     assert_eq!(rebuild(&unknown), EBADR);
-    assert_eq!(rebuild(&image), 0);
+    assert_eq!(rebuild(&record), 0);
     let mut walk = Walk::default();
     assert_eq!(shard.next_mastered(&mut walk), Some((name, NodeId(1))));
     assert_eq!(shard.next_mastered(&mut walk), None);

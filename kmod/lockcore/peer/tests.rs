@@ -715,7 +715,7 @@ fn a_peer_that_gave_up_waiting_for_our_end_and_is_back_is_understood() {
     assert_eq!(
         pair.sides[1].peer.unacked(),
         0,
-        "what was for its former life"
+        "what was for its former incarnation"
     );
     for side in &mut pair.sides {
         side.fx.out.clear();

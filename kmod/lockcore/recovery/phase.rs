@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Where a recovery is, and the bits by which other nodes are told.
 
-use super::images::Images;
 use super::lookups::Lookups;
 use super::names::Names;
+use super::rebuild::Rebuild;
 use crate::lockcore::word::word;
 
 word! {
@@ -38,7 +38,7 @@ pub(super) enum Phase {
     Waiters(usize),
     Purge(usize),
     Lookups(Lookups),
-    Images(Images),
+    Rebuild(Rebuild),
     Locks,
     Repair(usize),
     DropSaved(usize),
@@ -67,7 +67,7 @@ impl Phase {
             | Phase::Waiters(_)
             | Phase::Purge(_)
             | Phase::Lookups(_)
-            | Phase::Images(_)
+            | Phase::Rebuild(_)
             | Phase::Repair(_)
             | Phase::DropSaved(_)
             | Phase::Enable(_)

@@ -9,13 +9,13 @@ use super::super::hash::name_hash;
 use super::super::lkb::LockId;
 use super::super::members::NodeId;
 use super::super::name::ResourceName;
-use super::super::shard::Image;
+use super::super::shard::RebuildRecord;
 use super::super::wire::batch::Record;
 use super::super::wire::rcom::{RcomKind, RcomLock, LOCK_LEN};
 use super::effects::{RecoveryEffects, Shards};
-use super::images::Images;
 use super::lookups::{Lookups, WINDOW};
 use super::phase::{Phase, Step};
+use super::rebuild::Rebuild;
 use super::Recovery;
 use crate::platform::code::EINVAL;
 use crate::platform::{Result, GFP};
@@ -38,7 +38,7 @@ impl Recovery {
             return self.pause(now_ms, Phase::Lookups(lookups));
         }
         if lookups.is_done() {
-            return Step::Next(Phase::Images(Images::default()));
+            return Step::Next(Phase::Rebuild(Rebuild::default()));
         }
         Step::Wait(Phase::Lookups(lookups))
     }
@@ -82,64 +82,66 @@ impl Recovery {
         Ok(())
     }
 
-    pub(super) fn send_images<S: Shards, R: RecoveryEffects>(
+    pub(super) fn send_records<S: Shards, R: RecoveryEffects>(
         &mut self,
         now_ms: u64,
-        mut images: Images,
+        mut rebuild: Rebuild,
         shards: &S,
         fx: &mut R,
     ) -> Step {
-        self.send_again(now_ms, &mut images, shards, fx);
-        if fault(Fault::ImagesForgotten) {
+        self.send_again(now_ms, &mut rebuild, shards, fx);
+        if fault(Fault::RebuildForgotten) {
             return Step::Next(Phase::Locks);
         }
-        while !images.is_walked && images.under_way < WINDOW {
-            let walk = &mut images.walk;
-            let sent = shards.with(images.shard, |shard, _| {
+        while !rebuild.is_walked && rebuild.under_way < WINDOW {
+            let walk = &mut rebuild.walk;
+            let sent = shards.with(rebuild.shard, |shard, _| {
                 shard
-                    .next_image(walk)
-                    .map(|image| self.send_image(&image, fx))
+                    .next_record(walk)
+                    .map(|record| self.send_record(&record, fx))
             });
             if sent.is_some() {
-                images.under_way += 1;
+                rebuild.under_way += 1;
             } else {
-                images.shard += 1;
-                images.walk = Walk::default();
-                images.is_walked = images.shard >= shards.count();
+                rebuild.shard += 1;
+                rebuild.walk = Walk::default();
+                rebuild.is_walked = rebuild.shard >= shards.count();
             }
         }
-        if images.is_done() {
+        if rebuild.is_done() {
             return Step::Next(Phase::Locks);
         }
-        Step::Wait(Phase::Images(images))
+        Step::Wait(Phase::Rebuild(rebuild))
     }
 
     /// Sends the locks that were refused before and are due again.
     fn send_again<S: Shards, R: RecoveryEffects>(
         &mut self,
         now_ms: u64,
-        images: &mut Images,
+        rebuild: &mut Rebuild,
         shards: &S,
         fx: &mut R,
     ) {
-        images.again.retain(|(id, due_ms)| {
+        rebuild.again.retain(|(id, due_ms)| {
             if *due_ms > now_ms {
                 return true;
             }
             // It may be gone, or need no new master any more.
             let sent = shards.with(self.shard_of_lock(id.raw(), shards), |shard, _| {
-                shard.image(*id).map(|image| self.send_image(&image, fx))
+                shard
+                    .record(*id)
+                    .map(|record| self.send_record(&record, fx))
             });
-            images.under_way += usize::from(sent.is_some());
+            rebuild.under_way += usize::from(sent.is_some());
             false
         });
     }
 
-    fn send_image<R: RecoveryEffects>(&mut self, image: &Image<'_>, fx: &mut R) {
+    fn send_record<R: RecoveryEffects>(&mut self, record: &RebuildRecord<'_>, fx: &mut R) {
         self.ask(
-            image.to,
+            record.to,
             RcomKind::Lock,
-            (&image.lock.encode(), image.lock.lvb),
+            (&record.lock.encode(), record.lock.lvb),
             fx,
         );
     }
@@ -172,15 +174,15 @@ impl Recovery {
         let lock = RcomLock::decode(record.payload).ok_or(EINVAL)?;
         let id = LockId::from_raw(lock.lkid);
         let index = self.shard_of_lock(lock.lkid, shards);
-        let Phase::Images(images) = &mut self.phase else {
+        let Phase::Rebuild(rebuild) = &mut self.phase else {
             return Ok(());
         };
         if lock.result == EBADR {
-            images
+            rebuild
                 .again
                 .push((id, now_ms.saturating_add(AGAIN_MS)), GFP)?;
         }
-        images.under_way = images.under_way.saturating_sub(1);
+        rebuild.under_way = rebuild.under_way.saturating_sub(1);
         if lock.result != EBADR {
             shards.with(index, |shard, _| {
                 shard.rebuilt(from, id, lock.remid, lock.result)

@@ -14,7 +14,7 @@
 //! | Names | asks every member what it masters that we are the directory node of | all replies |
 //! | Directory | barrier | all |
 //! | Waiters | what waits for a node that is gone | |
-//! | Purge, Lookups, Images | if somebody is gone: new masters, our locks told to them | replies |
+//! | Purge, Lookups, Rebuild | if somebody is gone: new masters, our locks told to them | replies |
 //! | Locks | barrier | all |
 //! | Repair, DropSaved | value blocks, conversions; messages that mean nothing any more | |
 //! | Done | barrier | all |
@@ -62,7 +62,7 @@ impl Recovery {
             }
             Phase::Names(names) => names.next_timeout(),
             Phase::Lookups(lookups) => lookups.next_timeout(),
-            Phase::Images(images) => images.next_timeout(),
+            Phase::Rebuild(rebuild) => rebuild.next_timeout(),
             Phase::Start
             | Phase::Begin(_)
             | Phase::Waiters(_)
@@ -157,7 +157,7 @@ impl Recovery {
                 step
             }
             Phase::Lookups(lookups) => self.ask_lookups(now_ms, lookups, shards, fx),
-            Phase::Images(images) => self.send_images(now_ms, images, shards, fx),
+            Phase::Rebuild(rebuild) => self.send_records(now_ms, rebuild, shards, fx),
             Phase::Locks => {
                 let next = if self.changes_masters() {
                     Phase::Repair(0)
@@ -243,9 +243,10 @@ impl Recovery {
         self.unheard.reserve(most, GFP)?;
         for start in args.members.iter() {
             let before = self.known(start.node);
-            // A failure that is named of a member that is known in this life was of another life,
-            // and was dealt with when this one was added: the controller names failures until a
-            // recovery has ended. Who left and is back is found out by its lack of a slot.
+            // A failure that is named of a member that is known in this incarnation was of another
+            // incarnation, and was dealt with when this one was added: the controller names
+            // failures until a recovery has ended. Who left and is back is found out by its lack of
+            // a slot.
             let same = before.filter(|known| known.start.incarnation == start.incarnation);
             let slot = same.map_or(0, |known| known.slot);
             next.push(

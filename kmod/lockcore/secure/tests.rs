@@ -301,7 +301,7 @@ fn what_was_recorded_is_no_use_on_another_connection() {
     recorded.extend(one.seal(b"unlock").unwrap());
     two.hear(&recorded[HELLO_LEN..]).unwrap();
     assert_eq!(two.packets, b"unlock");
-    // The same lives and key; only the nonce of who accepts is new.
+    // The same incarnations and key; only the nonce of who accepts is new.
     let mut again = End::new(Side::Acceptor, TWO, ONE, 7, 0xb3);
     assert_eq!(again.hear(&recorded), Err(Refusal::NotAuthentic));
     assert!(!again.is_proven() && again.packets.is_empty());

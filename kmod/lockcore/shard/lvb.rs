@@ -3,9 +3,9 @@
 //!
 //! The master keeps bytes, a sequence and two marks: *invalid* (a writer was lost or said so; only
 //! a write ends it) and *lost* (there may have been bytes that nobody has any more). A lock of this
-//! node keeps what its owner last read or wrote, and whether that may be old (`LVB_UNSURE`): another
-//! master may have to go by it. A master copy keeps nothing: its bytes come with the message that
-//! writes, and go with the message that answers.
+//! node keeps what its owner last read or wrote, and whether that may be old (`LVB_UNSURE`):
+//! another master may have to go by it. A master copy keeps nothing: its bytes come with the
+//! message that writes, and go with the message that answers.
 //!
 //! A value block is written only with bytes that came with the operation, never with old ones; and
 //! what does not exist is not handed out as zeros: the caller's buffer stays as it is.
@@ -33,8 +33,9 @@ impl<O> Shard<O> {
         Ok(copy)
     }
 
-    /// The bytes that come with a conversion to `mode`. They are the value only if they are written;
-    /// others are to be replaced, and must not push out what the lock has read in the mode it holds.
+    /// The bytes that come with a conversion to `mode`. They are the value only if they are
+    /// written; others are to be replaced, and must not push out what the lock has read in the mode
+    /// it holds.
     pub(super) fn bring_lvb(
         &mut self,
         i: LockIndex,

@@ -29,7 +29,7 @@ use crate::platform::{Arc, Result};
 mod rebuild;
 mod repair;
 
-pub use rebuild::Image;
+pub use rebuild::RebuildRecord;
 
 impl<O> Shard<O> {
     /// The members are these now. `gone` are all that failed or left since the last recovery that

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The life of a resource: made by the first lock, idle after the last one, freed after a while.
+//! The lifecycle of a resource: made by the first lock, idle after the last one, freed after a
+//! while.
 //!
 //! An idle resource is kept because its master is known: the next request for it costs no lookup.
 //! A node that masters an idle one tells the directory node when it frees it. What another node

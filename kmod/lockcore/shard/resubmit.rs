@@ -2,9 +2,9 @@
 //! Operations that must be asked for again: after a recovery, because who was asked is gone, and
 //! after a reply that no operation can end with.
 //!
-//! A forced unlock that was noted meanwhile is done in place of the operation, and so is a cancel of
-//! a new request. The cancel of a conversion goes to the master, behind it: a master that is gone may
-//! have taken the granted mode away, and only the new one has found that out.
+//! A forced unlock that was noted meanwhile is done in place of the operation, and so is a cancel
+//! of a new request. The cancel of a conversion goes to the master, behind it: a master that is
+//! gone may have taken the granted mode away, and only the new one has found that out.
 
 use super::{Effects, Shard, Status};
 use crate::lockcore::arena::{Key, LockIndex};

@@ -294,7 +294,7 @@ impl PeerNode {
         let (unused, later) = {
             let mut state = self.state.lock();
             if state.machine.config() != config {
-                // An earlier life would prove itself for this one. The peer tries again.
+                // An earlier incarnation would prove itself for this one. The peer tries again.
                 drop(state);
                 return drop(link);
             }

@@ -306,7 +306,7 @@ impl Actor {
         }
     }
 
-    /// One life, from the request to the end.
+    /// One incarnation, from the request to the end.
     fn live(&self) -> Result {
         self.begin();
         match self.plan.get() {

@@ -123,7 +123,7 @@ fn ends(own: NodeId) -> Vec<u8> {
     acks.chain(ends).collect()
 }
 
-/// As `lockcore/secure.rs` has it, with both lives, which anybody may ask the module for.
+/// As `lockcore/secure.rs` has it, with both incarnations, which anybody may ask the module for.
 fn hello(options: &Options) -> Result<Vec<u8>> {
     let nodes = dlm_client::Client::open()?.nodes()?;
     let own = nodes.iter().find(|node| node.node == options.own);

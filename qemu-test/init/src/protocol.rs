@@ -14,7 +14,7 @@
 //! kernel's throttling there never lets go). So on a line the runner has at most [`LINE_WINDOW`]
 //! bytes under way, and the node says with [`Event::Consumed`] how many it has read.
 //!
-//! A node can be reset in the middle of a frame and bytes of its earlier life can sit in the
+//! A node can be reset in the middle of a frame and bytes of its earlier incarnation can sit in the
 //! buffers of the stream. That is why frames end by a delimiter instead of starting with a length
 //! (a reader finds the next frame after a cut one), and why each frame names the boot it belongs
 //! to: a node ignores requests made to an earlier boot, the runner ignores replies from one.

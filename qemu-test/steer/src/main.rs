@@ -127,7 +127,7 @@ impl Steer {
     ) -> Result<()> {
         Ok(self.membership.node_set(&NodeUpdate {
             node: number(node)?,
-            incarnation: life.parse().context("the life")?,
+            incarnation: life.parse().context("the incarnation")?,
             address: address.parse().context("the address")?,
             links: Vec::new(),
             up: choice(state, "up", "down")?,
@@ -142,7 +142,7 @@ impl Steer {
             ["cluster", name, node, life, address] => Ok(self.membership.cluster_set(
                 name,
                 number(node)?,
-                life.parse().context("the life")?,
+                life.parse().context("the incarnation")?,
                 address.parse().context("the address")?,
                 &[],
             )?),

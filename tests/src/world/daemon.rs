@@ -35,7 +35,7 @@ pub(super) struct Daemon {
     busy: bool,
     /// Until when a start waits for members.
     waits_until: Option<u64>,
-    /// Lives of the members of the view.
+    /// Incarnations of the members of the view.
     members: BTreeMap<u32, u64>,
     /// A lockspace was started and is not left.
     started: bool,

@@ -502,8 +502,8 @@ impl World {
         self.is_idle(node, victim) && self.random.percent(percent)
     }
 
-    /// Whether a machine has power and holds nothing, nor will in the life that failed, while
-    /// things go wrong.
+    /// Whether a machine has power and holds nothing, nor will in the incarnation that failed,
+    /// while things go wrong.
     fn is_idle(&mut self, node: u32, victim: u32) -> bool {
         let machine = self.machine(node);
         let fenced = machine.fenced.as_ref();

@@ -135,7 +135,7 @@ impl World {
         Ok(())
     }
 
-    /// Our kernel tells the peers that are up that this life of its cmand has ended.
+    /// Our kernel tells the peers that are up that this incarnation of its cmand has ended.
     pub(super) fn say_last_words(&mut self, node: u32) {
         if self.plan.clear_wire {
             return;

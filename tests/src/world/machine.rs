@@ -50,7 +50,7 @@ pub(super) struct Lost {
     life: u64,
 }
 
-/// Whether an agent said that it had ended this life of a machine, and had not.
+/// Whether an agent said that it had ended this incarnation of a machine, and had not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lie {
     /// No agent has said so wrongly.
@@ -61,12 +61,12 @@ pub(super) enum Lie {
     Believed,
 }
 
-/// One machine; everything but power, life, place and disk is of its present life.
+/// One machine; everything but power, incarnation, place and disk is of its present incarnation.
 pub(super) struct Machine {
     pub(super) up: bool,
     pub(super) life: u32,
     pub(super) side: u32,
-    /// Whether its configuration file lists only itself, in this life of the machine.
+    /// Whether its configuration file lists only itself, in this incarnation of the machine.
     pub(super) own_file: bool,
     /// What cmand keeps on disk.
     pub(super) memory: (u64, RememberedConfig),
@@ -124,7 +124,7 @@ impl Machine {
         }
     }
 
-    /// The same machine, with nothing left of its present life.
+    /// The same machine, with nothing left of its present incarnation.
     fn anew(&self, up: bool, life: u32) -> Self {
         Self {
             up,
@@ -210,7 +210,7 @@ impl World {
         self.machines.entry(node).or_insert_with(Machine::off)
     }
 
-    /// Power, and a new life.
+    /// Power, and a new incarnation.
     pub(super) fn boot(&mut self, node: u32) {
         let machine = self.machine(node);
         if machine.up {
@@ -529,7 +529,7 @@ impl World {
                 }
             }
             Effect::Slot(other, slot) => {
-                // Once said, it is that of another life.
+                // Once said, it is that of another incarnation.
                 let known = self.machine(node).slots.remove(&other);
                 if slot == 0 || known.is_some_and(|known| u32::from(known) != slot) {
                     return broken(format!(
@@ -589,7 +589,7 @@ impl World {
         };
         let members: Vec<u32> = space.recovery.slots().map(|slot| slot.node.0).collect();
         if space.recovery.state() == State::Recovering {
-            // Not only quorate again: it has recovered from who was no member in that life.
+            // Not only quorate again: it has recovered from who was no member in that incarnation.
             let links = &machine.kernel.links;
             let has_life = |lost: &Lost| links.get(&lost.node).is_some_and(|l| l.life == lost.life);
             machine

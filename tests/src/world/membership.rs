@@ -31,7 +31,7 @@ pub(super) const KEY: [u8; 32] = [7; 32];
 pub(super) struct Cmand {
     pub(super) process: u64,
     pub(super) core: Core,
-    /// Which life of cmand this is.
+    /// Which incarnation of cmand this is.
     pub(super) incarnation: u64,
     /// Clients that hear of views.
     pub(super) subscribers: Vec<Process>,
@@ -57,7 +57,7 @@ impl Cmand {
         self.quorate == Some(true) && !self.expelled
     }
 
-    /// Which life of a node is in the view.
+    /// Which incarnation of a node is in the view.
     pub(super) fn life_of(&self, node: u32) -> Option<Incarnation> {
         let member = self.view.as_ref()?.member(NodeId(node))?;
         Some(member.incarnation)
@@ -67,7 +67,7 @@ impl Cmand {
 /// What cmand tells the kernel.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Update {
-    /// This node is this life.
+    /// This node is this incarnation.
     Own(u64),
     /// Whether another node is up, and in which incarnation.
     Node { other: u32, life: u64, up: bool },
@@ -389,8 +389,8 @@ impl World {
         Ok(())
     }
 
-    /// No view takes in a life that one of its other members keeps out, and has for longer than a
-    /// view takes to come about.
+    /// No view takes in an incarnation that one of its other members keeps out, and has for longer
+    /// than a view takes to come about.
     fn check_kept_out(&self, view: &cmand_core::View) -> Result<(), Violation> {
         let old_ms = self.now_ms.saturating_sub(DETECTION_MS * 5);
         let joined = view

@@ -50,7 +50,7 @@ struct Served {
     timer_ms: Option<u64>,
 }
 
-/// The POSIX locks of a machine in one life.
+/// The POSIX locks of a machine in one incarnation.
 #[derive(Default)]
 pub(super) struct Node {
     /// The kernel's; who asks is a program by its place.

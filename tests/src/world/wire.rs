@@ -51,7 +51,7 @@ impl Cipher for Plain {
     }
 }
 
-/// The key of two lives.
+/// The key of two incarnations.
 fn key(one: Life, other: Life) -> Key {
     let (first, second) = match one.node < other.node {
         true => (one, other),
@@ -124,7 +124,7 @@ impl World {
                 .map(|_| self.random.below(256) as u8)
                 .collect(),
             _ => {
-                // The lives it can learn; the key it cannot.
+                // The incarnations it can learn; the key it cannot.
                 let mut session = self.incoming(from, to, Side::Connector);
                 let mut out = [0; dlm_core::lockcore::secure::PREFACE_MAX];
                 let len = session.preface(&mut out);

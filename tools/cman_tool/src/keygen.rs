@@ -14,7 +14,7 @@ use anyhow::bail;
 use cluster_rt::files;
 
 /// Bytes of a new key: twice the strength of the cipher, since it is stretched
-/// into one key per node and life.
+/// into one key per node and incarnation.
 const KEY_LEN: usize = 64;
 
 /// A new key.

@@ -225,7 +225,7 @@ impl Core {
         (is_expected || before.is_some()) && (!is_recount || self.is_member(from))
     }
 
-    /// Whether the life of a node that is known here is in this node's view.
+    /// Whether the incarnation of a node that is known here is in this node's view.
     fn is_member(&self, node: NodeId) -> bool {
         let life = self.peers.get(&node).and_then(|peer| peer.life.as_ref());
         let view = self.view.as_ref();

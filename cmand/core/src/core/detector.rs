@@ -51,7 +51,7 @@ impl Peer {
         Some(now.since(heard_at))
     }
 
-    /// The life that is heard now, with its newest heartbeat.
+    /// The incarnation that is heard now, with its newest heartbeat.
     pub(crate) fn heard(&self, now: Instant, detection_ms: u64) -> Option<(&Life, &Heartbeat)> {
         let life = self.life.as_ref()?;
         let silent = now.since(life.heard_at?);
@@ -61,7 +61,7 @@ impl Peer {
 }
 
 impl Core {
-    /// Whether a heartbeat was made after a recent heartbeat of this life of ours.
+    /// Whether a heartbeat was made after a recent heartbeat of this incarnation of ours.
     pub(super) fn proves_life(&self, now: Instant, beat: &Heartbeat) -> bool {
         let (incarnation, time) = beat.echo;
         incarnation == self.config.incarnation

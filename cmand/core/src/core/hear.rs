@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Packets and heartbeats: who is there, in which life, and who was not.
+//! Packets and heartbeats: who is there, in which incarnation, and who was not.
 
 use std::collections::VecDeque;
 
@@ -28,14 +28,14 @@ use crate::wire::Heartbeat;
 use crate::wire::Message;
 use crate::wire::NUMBER_JUMP;
 
-/// While two lives of a node are heard, every which heartbeat carries back the second one's.
+/// While two incarnations of a node are heard, every which heartbeat carries back the second one's.
 const RIVAL_BEATS: u64 = 4;
 
 /// A second holder of an id is told so at most this often.
 const REFUSE_MS: u64 = 1000;
 
 impl Core {
-    /// The message that a datagram completes, if it is authentic and of a life
+    /// The message that a datagram completes, if it is authentic and of an incarnation
     /// that counts.
     pub(super) fn open(
         &mut self,
@@ -92,7 +92,7 @@ impl Core {
         Ok(Some((header.from, message)))
     }
 
-    /// The life a packet is of, made known if it is new, and its message if whole.
+    /// The incarnation a packet is of, made known if it is new, and its message if whole.
     fn assemble(
         &mut self,
         header: &Header,
@@ -131,7 +131,7 @@ impl Core {
         rival.is_some_and(|rival| rival.life.incarnation == header.incarnation)
     }
 
-    /// A second life of a known node. If the known one goes on living, the second
+    /// A second incarnation of a known node. If the known one goes on living, the second
     /// is refused; if it falls silent, the node has started again.
     fn handle_rival(
         &mut self,
@@ -174,7 +174,7 @@ impl Core {
             return Err(Drop::Rival);
         }
         let text = format!(
-            "node started again: node={} life={}",
+            "node started again: node={} incarnation={}",
             header.from, header.incarnation
         );
         log(fx, Level::Info, text);
@@ -220,7 +220,11 @@ impl Core {
         }
         peer.refused_at = Some(now);
         let holder = match peer.life.as_ref() {
-            Some(life) => format!("in use by {} (life {})", peer.address(), life.incarnation),
+            Some(life) => format!(
+                "in use by {} (incarnation {})",
+                peer.address(),
+                life.incarnation
+            ),
             None => format!("configured for {}", peer.address()),
         };
         let text = format!(
@@ -462,7 +466,7 @@ impl Core {
         }
     }
 
-    /// Forgets what lives proved to the life of this node that ends.
+    /// Forgets what incarnations proved to the incarnation of this node that ends.
     pub(super) fn forget_proofs(&mut self) {
         for peer in self.peers.values_mut() {
             if let Some(life) = &mut peer.life {
@@ -475,10 +479,10 @@ impl Core {
     }
 }
 
-/// The life whose newest heartbeat is carried back: the known one while it is at it; every
+/// The incarnation whose newest heartbeat is carried back: the known one while it is at it; every
 /// [`RIVAL_BEATS`]th time, and once the known one is silent, the one heard last. A recording of an
-/// earlier life that is played without end then costs the living one a quarter of its proofs, and a
-/// node that started again waits for three heartbeats.
+/// earlier incarnation that is played without end then costs the living one a quarter of its
+/// proofs, and a node that started again waits for three heartbeats.
 fn echoed(peer: &Peer, is_rivals: bool, now: Instant, recent_ms: u64) -> Option<&Life> {
     let rival = peer.rival.as_ref().map(|rival| &rival.life);
     match (peer.life.as_ref(), rival) {
@@ -490,7 +494,7 @@ fn echoed(peer: &Peer, is_rivals: bool, now: Instant, recent_ms: u64) -> Option<
     }
 }
 
-/// The life of a peer with this incarnation. The first one seen is taken for the
+/// The state of this incarnation of a peer. The first one seen is taken for the
 /// node's; another beside it is a rival until it proves to be alive.
 fn life_of(peer: &mut Peer, incarnation: Incarnation, key: Key) -> &mut Life {
     let life = peer

@@ -139,7 +139,7 @@ impl Core {
             (member.node, *since.unwrap_or(&number))
         });
         let joined_in = joined_in.collect();
-        // A life that stays may be leaving; a new life of the node is not.
+        // An incarnation that stays may be leaving; a new incarnation of the node is not.
         let stays = |node: &NodeId| value.members.iter().any(|(m, new)| m.node == *node && !new);
         let leaving = carried.leaving.into_iter().filter(stays).collect();
         let order = Order::new(value.id, self.config.node, &members, carried.outgoing);
@@ -213,7 +213,7 @@ impl Core {
         }
     }
 
-    /// Begins a new life: this node held nothing.
+    /// Begins a new incarnation: this node held nothing.
     pub(super) fn rejoin(&mut self, now: Instant, reason: &str, fx: &mut dyn Sink) {
         self.all_down(fx);
         let incarnation = Incarnation(self.config.incarnation.0.wrapping_add(1));
@@ -235,7 +235,7 @@ impl Core {
         self.told_quorate = None;
         self.waives = false;
         self.loopback.clear();
-        // Said in the life before, and not to be sealed as this one's.
+        // Said in the incarnation before, and not to be sealed as this one's.
         self.outbox.clear();
         self.forget_proofs();
         self.beat_at = now;

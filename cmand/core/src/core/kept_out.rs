@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Nodes that were cut off from storage and go on running: they are heard, and must not be members.
 //!
-//! A life that is kept out counts as not heard, for this node's plans and in what its heartbeats
-//! say. As all members of a new view hear each other, one member that knows of it is enough.
+//! An incarnation that is kept out counts as not heard, for this node's plans and in what its
+//! heartbeats say. As all members of a new view hear each other, one member that knows of it is
+//! enough.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +47,7 @@ impl Core {
         self.settle(now, fx);
     }
 
-    /// Whether the life of a node that is heard is kept out.
+    /// Whether the incarnation of a node that is heard is kept out.
     pub(super) fn is_kept_out(&self, node: NodeId, peer: &Peer) -> bool {
         let beat = peer.life.as_ref().and_then(|life| life.beat.as_ref());
         beat.is_some_and(|beat| self.kept_out.has(node, beat.boot))

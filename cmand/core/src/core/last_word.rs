@@ -3,10 +3,10 @@
 //!
 //! cmand seals one for each other node and link ([`crate::seal::Keys::last_word`]) and leaves them
 //! with a process beside it, and that for link 0 with the kernel's lock manager as well. Both send
-//! them when the kernel has closed the files of the daemon. The life that a last word is of is never
-//! heard again, so it must not be said early.
-//! The first word that comes ends its life. The others, and one that is recorded and sent again,
-//! find it ended; one of a life that is not known here changes nothing.
+//! them when the kernel has closed the files of the daemon. The incarnation that a last word is of
+//! is never heard again, so it must not be said early.
+//! The first word that comes ends its incarnation. The others, and one that is recorded and sent
+//! again, find it ended; one of an incarnation that is not known here changes nothing.
 
 use super::Core;
 use super::log;
@@ -40,14 +40,14 @@ impl Core {
         self.count("last_words");
         self.changed = true;
         let text = format!(
-            "node ended: its cmand is gone without a leave: node={} life={} silent_ms={silent_ms}",
+            "node ended: its cmand is gone without a leave: node={} incarnation={} silent_ms={silent_ms}",
             header.from, header.incarnation
         );
         log(fx, Level::Warn, text);
         Ok(())
     }
 
-    /// Whether the life of a node that is known here has said its last word.
+    /// Whether the incarnation of a node that is known here has said its last word.
     pub(super) fn has_ended(&self, node: NodeId) -> bool {
         let life = self.peers.get(&node).and_then(|peer| peer.life.as_ref());
         life.is_some_and(|life| life.has_ended)

@@ -5,8 +5,8 @@
 //! Members hear such a node as one that goes by another file (`strangers`), and have their daemons
 //! offer it theirs; so do nodes in no view that had their file in the last one, or one node with an
 //! old file would keep a cluster from starting. A daemon takes only what is newer than its own, and
-//! joins with that as a new life. Nothing is founded so: what the node remembers of its last view
-//! is still the old file.
+//! joins with that as a new incarnation. Nothing is founded so: what the node remembers of its last
+//! view is still the old file.
 
 use super::Core;
 use super::Standing;
@@ -68,8 +68,8 @@ impl Core {
         })
     }
 
-    /// Joins with another configuration, as a new life. Nothing happens once this node is in a
-    /// view.
+    /// Joins with another configuration, as a new incarnation. Nothing happens once this node is in
+    /// a view.
     pub fn adopt_config(&mut self, now: Instant, live: LiveConfig, fx: &mut dyn Sink) {
         if self.standing != Standing::Joining || self.view.is_some() {
             return;

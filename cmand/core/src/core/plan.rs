@@ -22,7 +22,7 @@ struct Reach {
     stayers: BTreeMap<NodeId, Member>,
     /// Nodes without a view that never were in the present one.
     joiners: BTreeMap<NodeId, Member>,
-    /// New lives of members of the present view.
+    /// New incarnations of members of the present view.
     returners: BTreeMap<NodeId, Member>,
 }
 
@@ -132,8 +132,8 @@ impl Core {
     }
 
     /// The largest set the candidate can form, taking lower ids first, in which
-    /// all hear each other. Lives that returned wait until the view without their
-    /// old lives is made, unless there can be none without them.
+    /// all hear each other. Incarnations that returned wait until the view without their
+    /// old incarnations is made, unless there can be none without them.
     fn legal_set(&self, reach: &Reach, candidate: NodeId) -> Option<(Vec<Member>, Ground)> {
         let none = BTreeSet::new();
         let leaving = self.view.as_ref().map_or(&none, |view| &view.leaving);

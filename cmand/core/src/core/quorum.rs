@@ -7,10 +7,10 @@
 //!
 //! a. **Majority**: they have more than half of the expected votes.
 //! b. **Fencing** (two nodes vote): they have exactly half; those of them that vote are in V, in
-//!    the life that V names; and the other voting member of V left cleanly, or is confirmed fenced
-//!    in exactly the life and boot that V names (`tie.rs` says what *confirmed* is).
-//! c. **Tie-breaker**: they have exactly half, in the lives that V names, and among them is the one
-//!    node that V's voting members make the breaker.
+//!    the incarnation that V names; and the other voting member of V left cleanly, or is confirmed
+//!    fenced in exactly the incarnation and boot that V names (`tie.rs` says what *confirmed* is).
+//! c. **Tie-breaker**: they have exactly half, in the incarnations that V names, and among them is
+//!    the one node that V's voting members make the breaker.
 //!
 //! Without any of them, members may only shed those that left cleanly; the view that follows may
 //! not act. The value of a ballot says what became of each member of V, so everybody who accepts or
@@ -20,17 +20,18 @@
 //! Two ballots that share a node which remembers are made equal by Paxos: it tells the later one
 //! what it has accepted.
 //!
-//! - *a and a* share a node by their numbers. One that began a new life between them has forgotten,
-//!   but not the number of the view it accepted: `Core::doubt`.
+//! - *a and a* share a node by their numbers. One that began a new incarnation between them has
+//!   forgotten, but not the number of the view it accepted: `Core::doubt`.
 //! - *a and b*. Only two nodes vote, so (a) has both. If (a) is first, the node of (b) was asked
-//!   then, is the same life still, and remembers. If (b) is first, the other one's life of V is
-//!   over; (a) has a later one and the node of (b), which remembers, or has forgotten and doubts.
-//! - *b and b*, one for each node. Each accepted after the other's life had ended, and so each
-//!   would have ended before the other: that cannot be. Where one goes on because the other left
-//!   cleanly, the other does not ask for any fencing, whether it knows already that its leave is
-//!   agreed or not.
+//!   then, is the same incarnation still, and remembers. If (b) is first, the other one's
+//!   incarnation of V is over; (a) has a later one and the node of (b), which remembers, or has
+//!   forgotten and doubts.
+//! - *b and b*, one for each node. Each accepted after the other's incarnation had ended, and so
+//!   each would have ended before the other: that cannot be. Where one goes on because the other
+//!   left cleanly, the other does not ask for any fencing, whether it knows already that its leave
+//!   is agreed or not.
 //! - *a and c* share a node by their numbers, *c and c* the breaker: the members of V make it, and
-//!   V is one view. Nodes of (c) are the lives that V names, so they remember.
+//!   V is one view. Nodes of (c) are the incarnations that V names, so they remember.
 //!
 //! A view without any of the three can stand beside one with: who hears that all others left makes
 //! it, while these, who do not hear that it knows, may need another view to get their leave agreed.
@@ -43,7 +44,7 @@
 //! # At the beginning
 //! Without a view to follow only (a) decides, so that nodes which start apart do not found two
 //! clusters. One exception: of two voting nodes one begins alone when an operator has the other one
-//! fenced, or says that it is off, after this life began.
+//! fenced, or says that it is off, after this incarnation began.
 //!
 //! # Other nodes or votes
 //! Another count comes with a view W that has the members of the one before, V (`recount.rs`).
@@ -207,7 +208,7 @@ impl Config {
         (proposal.follows && only_left && !proposal.members.is_empty()).then_some(Ground::Leaves)
     }
 
-    /// Whether those that vote come from the view before, in the same lives.
+    /// Whether those that vote come from the view before, in the same incarnations.
     fn come_from_before(&self, proposal: &Proposal<'_>) -> bool {
         let mut members = proposal.members.iter();
         members.all(|(member, joins)| !joins || !self.is_voter(member.node))
@@ -388,8 +389,8 @@ impl Core {
         if value.takes.is_some() {
             let by_new = self.recount_of(value);
             let by_new = by_new.and_then(|new| new.config.ground(&proposal, false));
-            // A life that began later does not know the new count. Whoever accepted the value first
-            // has checked it, and nothing else may follow that view now.
+            // An incarnation that began later does not know the new count. Whoever accepted the
+            // value first has checked it, and nothing else may follow that view now.
             let is_in = value.has(self.config.node, self.config.incarnation);
             let is_later = self.view.is_none() && !is_in;
             let is_good = is_later || by_new.is_some_and(Ground::is_quorate);

@@ -61,7 +61,7 @@ pub enum KeyNews {
     InForce(Fingerprint),
     /// All members seal with this key, and the one of before opens nothing any more.
     Settled(Fingerprint),
-    /// This key was in doubt when the life began, and is not the cluster's.
+    /// This key was in doubt when the incarnation began, and is not the cluster's.
     Dropped(Fingerprint),
 }
 
@@ -92,8 +92,8 @@ struct Next {
 enum Stage {
     /// The members of this view agree on it, since then.
     Offered(Instant),
-    /// An earlier life agreed to it, and did not hear the end. Since when this one is in a view
-    /// that goes by the other key.
+    /// An earlier incarnation agreed to it, and did not hear the end. Since when this one is in a
+    /// view that goes by the other key.
     Doubted(Option<Instant>),
 }
 
@@ -145,7 +145,7 @@ impl Ring {
         next.is_some_and(|next| next.keys.name() == name)
     }
 
-    /// Keeps the newest key that a life was heard with.
+    /// Keeps the newest key that an incarnation was heard with.
     pub(super) fn note(&self, known: &mut Key, key: Key) {
         if self.rank(key.of()) > self.rank(known.of()) {
             *known = key;
@@ -162,7 +162,8 @@ impl Ring {
 }
 
 impl Core {
-    /// An earlier life of this node agreed to this key, and it is not known whether all others did.
+    /// An earlier incarnation of this node agreed to this key, and it is not known whether all
+    /// others did.
     pub fn doubt_key(&mut self, secret: &Secret) {
         if self.ring.is_next(Fingerprint::of(&secret.0)) {
             self.doubt_next_key();
@@ -392,7 +393,7 @@ impl Core {
         members.filter(lags).map(|member| member.node).collect()
     }
 
-    /// This life ends, and the next one does not know whether the others took a key.
+    /// This incarnation ends, and the next one does not know whether the others took a key.
     pub(super) fn doubt_next_key(&mut self) {
         if let Some(next) = &mut self.ring.next {
             next.stage = Stage::Doubted(None);

@@ -56,10 +56,10 @@ pub struct PeerStatus {
     pub heard: bool,
     /// Milliseconds since it was heard last.
     pub silent_ms: Option<u64>,
-    /// The longest this life of it was silent and heard again in time; against the
+    /// The longest this incarnation of it was silent and heard again in time; against the
     /// detection time it tells the margin.
     pub longest_silent_ms: u64,
-    /// Its life, while it is a member.
+    /// Its incarnation, while it is a member.
     pub incarnation: Option<Incarnation>,
     /// Number of the view it joined in; 0 if it is no member.
     pub joined_view: u64,

@@ -7,7 +7,7 @@
 //! was in. A view that exists goes on and refuses the stranger; where the stranger can act, too,
 //! both stop until an operator has decided ([`Core::accept_config`]).
 //!
-//! Only who answers to a recent heartbeat of this life counts: a recording changes nothing.
+//! Only who answers to a recent heartbeat of this incarnation counts: a recording changes nothing.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -46,7 +46,7 @@ const TELL_MS: u64 = 1000;
 /// has what it last said.
 const LOG_MS: u64 = 10_000;
 
-/// A sender as its packets name it: where from, which node, which life.
+/// A sender as its packets name it: where from, which node, which incarnation.
 type Sender = (Endpoint, NodeId, Incarnation);
 
 /// Under which a node with another file is known: once, on however many links it is heard.
@@ -118,7 +118,7 @@ pub(super) struct Strangers {
     lives: BTreeMap<Sender, Life>,
     /// Nodes that go by another file, listed in this one or not.
     foreign: BTreeMap<Place, Foreign>,
-    /// Lives that an operator decided to go on beside.
+    /// Incarnations that an operator decided to go on beside.
     accepted: BTreeSet<Incarnation>,
     /// Members of the view that stopped for a conflict of their own.
     stopped: BTreeSet<NodeId>,
@@ -133,7 +133,7 @@ impl Strangers {
         self.opened.may_open(now)
     }
 
-    /// The life of a sender; the one that was not heard for longest makes room.
+    /// The incarnation of a sender; the one that was not heard for longest makes room.
     fn life(&mut self, sender: Sender, new: impl FnOnce() -> Life) -> &mut Life {
         if !self.lives.contains_key(&sender) && self.lives.len() >= LIMIT {
             let oldest = self.lives.iter().min_by_key(|(_, life)| life.came_at);
@@ -150,7 +150,7 @@ impl Strangers {
         self.foreign.retain(|(from, _), _| *from != node);
     }
 
-    /// Whether this life goes by another file, and proved to be alive.
+    /// Whether this incarnation goes by another file, and proved to be alive.
     pub(super) fn has_met(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let mut foreign = self.foreign.iter();
         foreign.any(|((from, _), one)| *from == node && one.incarnation == incarnation)

@@ -79,7 +79,7 @@ impl Core {
         }
     }
 
-    /// Whether any life of a node is heard that may be a member.
+    /// Whether any incarnation of a node is heard that may be a member.
     fn is_there(&self, node: NodeId, now: Instant) -> bool {
         self.peers.get(&node).is_some_and(|peer| {
             let heard = peer.heard(now, self.config.detection_ms).is_some();
@@ -137,8 +137,8 @@ impl Core {
         }
     }
 
-    /// How a member of the present view was fenced, in exactly the life and boot that the view
-    /// names.
+    /// How a member of the present view was fenced, in exactly the incarnation and boot that the
+    /// view names.
     pub(super) fn fencing_of(&self, member: &Member) -> Option<Fencing> {
         let tie = self.standoff.told?;
         let (how, _) = self.standoff.confirmed?;

@@ -112,7 +112,7 @@ impl State {
                 left,
                 failed,
             } => {
-                // What the node had before it came back is gone with its former life.
+                // What the node had before it came back is gone with its former incarnation.
                 for node in joined.into_iter().chain(left) {
                     self.failed.remove(&node);
                     self.purge(node, out);

@@ -98,7 +98,7 @@ struct Node {
     /// Whether cmand runs on the node.
     up: bool,
     linked: bool,
-    /// The others went on without this life of it.
+    /// The others went on without this incarnation of it.
     expelled: bool,
     daemon: Option<Daemon>,
     /// cmand has not told the others yet that the daemon died.
@@ -282,14 +282,14 @@ impl Cluster {
         of.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Whether this life of the node is a member of the view.
+    /// Whether this incarnation of the node is a member of the view.
     fn is_current(&self, at: usize) -> bool {
         let node = &self.nodes[at];
         node.up && self.boots.get(&node.id) == Some(&node.boot)
     }
 
     /// Nodes that hear each other, if they are a majority. With no member of the
-    /// view among them they begin anew: every life before counts as failed.
+    /// view among them they begin anew: every incarnation before counts as failed.
     fn majority(&self) -> Option<Vec<usize>> {
         let linked: Vec<usize> = (0..self.nodes.len())
             .filter(|at| self.nodes[*at].may_be_member())

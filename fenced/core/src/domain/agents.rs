@@ -27,8 +27,8 @@ pub(super) const PARALLEL_LIMIT: usize = 8;
 /// What an agent of this daemon does about a victim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Agent {
-    /// Against this life of it: the run waits until all daemons know of its agent, or that is at
-    /// work, or it has ended well and the message that says so is on its way.
+    /// Against this incarnation of it: the run waits until all daemons know of its agent, or that
+    /// is at work, or it has ended well and the message that says so is on its way.
     Running {
         incarnation: Option<Incarnation>,
         run: u64,
@@ -144,7 +144,7 @@ impl Domain {
         }
         let effort = self.efforts.get(&node);
         match (self.victims.get(&node), success) {
-            // Another life of it failed meanwhile.
+            // Another incarnation of it failed meanwhile.
             (Some(victim), Some(_)) if victim.incarnation != incarnation => {}
             (Some(victim), Some(success)) => {
                 let record = Record {

@@ -143,12 +143,12 @@ impl Domain {
                 if held.is_some_and(|claim| claim.run.id.by != from && claim.until > now) {
                     return;
                 }
-                // A message about an earlier life must not clear a later one.
+                // A message about an earlier incarnation must not clear a later one.
                 let same = |now: &Victim| now.incarnation == victim.incarnation;
                 if self.victims.get(&node).is_some_and(same) {
                     self.settle(node, record, fx);
                 } else if from == self.config.node {
-                    // It went out before that later life failed; nothing else would follow.
+                    // It went out before that later incarnation failed; nothing else would follow.
                     self.agents.remove(&node);
                 }
             }

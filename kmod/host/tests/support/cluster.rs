@@ -735,17 +735,17 @@ impl Cluster {
             }
             let mut walk = Walk::default();
             while let Some((to, id, bytes, lvb)) = self.call(node, shard, |shard, _| {
-                let image = shard.next_image(&mut walk)?;
-                let (to, id) = (image.to.0, image.id);
-                Some((to, id, image.lock.encode(), image.lock.lvb.to_vec()))
+                let record = shard.next_record(&mut walk)?;
+                let (to, id) = (record.to.0, record.id);
+                Some((to, id, record.lock.encode(), record.lock.lvb.to_vec()))
             }) {
                 let now_ms = self.now_ms;
                 let packet = [&bytes[..], &lvb].concat();
-                let image = RcomLock::decode(&packet).expect("an image of ours");
+                let record = RcomLock::decode(&packet).expect("an record of ours");
                 let (remote_id, result) = self.call(to, shard, |shard, _| {
-                    shard.rebuild(now_ms, NodeId(node), &image).unwrap()
+                    shard.rebuild(now_ms, NodeId(node), &record).unwrap()
                 });
-                self.tell(format!("{node} to {to}: {image:?}: {result}"));
+                self.tell(format!("{node} to {to}: {record:?}: {result}"));
                 assert!(result == 0 || result == -17, "{node} to {to}: {result}");
                 self.call(node, shard, |shard, _| {
                     shard.rebuilt(NodeId(to), id, remote_id, result);

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Making locks known to a new master: images of locks of this node, and locks made from the
-//! images of others.
+//! Making locks known to a new master: rebuild records of locks of this node, and locks made from
+//! the rebuild records of others.
 //!
-//! An image is sent once per attempt; a master that has the lock from an earlier attempt says so.
-//! The best of the value blocks that come with images is kept on the resource at once, so nothing
-//! has to be kept with the locks.
+//! A rebuild record is sent once per attempt; a master that has the lock from an earlier attempt
+//! says so. The best of the value blocks that come with rebuild records is kept on the resource at
+//! once, so nothing has to be kept with the locks.
 
 use super::{is_doubtful, Shard};
 use crate::lockcore::arena::{Key, LockIndex, ResourceIndex, Walk};
@@ -24,7 +24,7 @@ use crate::platform::Result;
 
 /// A lock of this node for its new master.
 #[derive(Debug)]
-pub struct Image<'a> {
+pub struct RebuildRecord<'a> {
     /// The new master.
     pub to: NodeId,
     /// Id of the lock on this node.
@@ -34,22 +34,22 @@ pub struct Image<'a> {
 }
 
 impl<O> Shard<O> {
-    /// The next lock whose new master has not been sent its image.
-    pub fn next_image(&mut self, walk: &mut Walk<LockIndex>) -> Option<Image<'_>> {
+    /// The next lock whose new master has not been sent its rebuild record.
+    pub fn next_record(&mut self, walk: &mut Walk<LockIndex>) -> Option<RebuildRecord<'_>> {
         let mut found = None;
         while let Some((i, lock)) = walk.next(&self.locks) {
-            if !lock.is(SENT) && self.image_target(i).is_some() {
+            if !lock.is(SENT) && self.record_target(i).is_some() {
                 found = Some(i);
                 break;
             }
         }
         let i = found?;
         self.lock_mut(i).set(SENT, true);
-        self.image(self.id_of(i))
+        self.record(self.id_of(i))
     }
 
     /// Who must be made to know a lock.
-    fn image_target(&self, i: LockIndex) -> Option<NodeId> {
+    fn record_target(&self, i: LockIndex) -> Option<NodeId> {
         let lock = self.locks.find(i)?;
         let rsb = self.resource(lock.resource);
         let told = lock.is_master_copy() || lock.queue == Queue::None;
@@ -57,16 +57,16 @@ impl<O> Shard<O> {
         (!told && rsb.is(state::NEW_MASTER)).then_some(master)
     }
 
-    /// The image of a lock, to be sent once more.
-    pub fn image(&self, id: LockId) -> Option<Image<'_>> {
+    /// The rebuild record of a lock, to be sent once more.
+    pub fn record(&self, id: LockId) -> Option<RebuildRecord<'_>> {
         let i = self.index_of(id)?;
-        let to = self.image_target(i)?;
+        let to = self.record_target(i)?;
         let lock = self.lock(i);
         let mut asts = AST_COMPLETION;
         if lock.is(WANTS_BLOCKING) {
             asts |= AST_BLOCKING;
         }
-        let image = RcomLock {
+        let record = RcomLock {
             ownpid: lock.pid,
             lkid: id.raw(),
             remid: 0,
@@ -86,10 +86,10 @@ impl<O> Shard<O> {
             name: self.resource(lock.resource).name.get(),
             lvb: &lock.lvb,
         };
-        Some(Image {
+        Some(RebuildRecord {
             to,
             id,
-            lock: image,
+            lock: record,
         })
     }
 
@@ -99,7 +99,7 @@ impl<O> Shard<O> {
         let Some(i) = self.index_of(id) else {
             return;
         };
-        if self.image_target(i) != Some(from) || !self.lock(i).is(SENT) {
+        if self.record_target(i) != Some(from) || !self.lock(i).is(SENT) {
             return;
         }
         let lock = self.lock_mut(i);
@@ -113,7 +113,7 @@ impl<O> Shard<O> {
     pub fn is_rebuilt(&self) -> bool {
         let mut walk = self.locks.walk();
         while let Some((i, lock)) = walk.next(&self.locks) {
-            if !lock.is(REBUILT) && self.image_target(i).is_some() {
+            if !lock.is(REBUILT) && self.record_target(i).is_some() {
                 return false;
             }
         }
@@ -127,23 +127,23 @@ impl<O> Shard<O> {
         &mut self,
         now_ms: u64,
         from: NodeId,
-        image: &RcomLock<'_>,
+        record: &RcomLock<'_>,
     ) -> Result<(u32, i32)> {
         self.advance(now_ms);
-        let Some((queue, granted, requested)) = place(image) else {
+        let Some((queue, granted, requested)) = place(record) else {
             return Ok((0, EINVAL));
         };
-        let guards = granted.filter(|_| image.result != rcom::LVB_UNSURE);
+        let guards = granted.filter(|_| record.result != rcom::LVB_UNSURE);
         let i = self.locks.reserve()?;
-        let Some(r) = self.resource_of(image)? else {
+        let Some(r) = self.resource_of(record)? else {
             return Ok((0, EBADR));
         };
         if self.resource(r).is(state::HAD_COPIES) {
-            if let Some(i) = self.find_copy(r, from, image.lkid) {
+            if let Some(i) = self.find_copy(r, from, record.lkid) {
                 // Once the resource is whole its value block is the best there was, and nothing
                 // of how good it was is known any more.
                 if self.resource(r).is(state::REBUILDING) {
-                    self.offer_lvb(r, guards, image.exflags, image.lvbseq, image.lvb);
+                    self.offer_lvb(r, guards, record.exflags, record.lvbseq, record.lvb);
                 }
                 return Ok((self.id_of(i).raw(), EEXIST));
             }
@@ -151,21 +151,21 @@ impl<O> Shard<O> {
         let mut lock = Lkb {
             resource: r,
             peer: from,
-            remote_id: image.lkid,
-            pid: image.ownpid,
-            flags: image.exflags,
-            lvb_seq: image.lvbseq,
+            remote_id: record.lkid,
+            pid: record.ownpid,
+            flags: record.exflags,
+            lvb_seq: record.lvbseq,
             granted,
             requested,
-            shared: image.flags.among(SHARED),
+            shared: record.flags.among(SHARED),
             ..Lkb::default()
         };
         lock.set(MASTER_COPY, true);
-        lock.set(WANTS_BLOCKING, image.asts.has(AST_BLOCKING));
-        let converts = queue == Queue::Convert || image.wait_type == Waiting::Convert.to_raw();
-        if converts && is_doubtful(image.exflags, granted, image.rqmode) {
+        lock.set(WANTS_BLOCKING, record.asts.has(AST_BLOCKING));
+        let converts = queue == Queue::Convert || record.wait_type == Waiting::Convert.to_raw();
+        if converts && is_doubtful(record.exflags, granted, record.rqmode) {
             // What it asked for is needed until it is settled, also if it is not queued.
-            lock.requested = image.rqmode;
+            lock.requested = record.rqmode;
             lock.set(UNCERTAIN, true);
         }
         self.locks.put(i, lock);
@@ -173,15 +173,15 @@ impl<O> Shard<O> {
         self.join_copy(r);
         self.enqueue(i, queue);
         self.resource_mut(r).set(state::REBUILDING, true);
-        self.offer_lvb(r, guards, image.exflags, image.lvbseq, image.lvb);
+        self.offer_lvb(r, guards, record.exflags, record.lvbseq, record.lvb);
         Ok((self.id_of(i).raw(), 0))
     }
 
-    /// The resource that an image is for, with room for its value block; `None`: this node is not
-    /// its master. Where there is a directory, the master had a lock on it before; else nobody here
-    /// may ever have used it, and it is made.
-    fn resource_of(&mut self, image: &RcomLock<'_>) -> Result<Option<ResourceIndex>> {
-        let name = HashedName::from(&image.name);
+    /// The resource that a rebuild record is for, with room for its value block; `None`: this node
+    /// is not its master. Where there is a directory, the master had a lock on it before; else
+    /// nobody here may ever have used it, and it is made.
+    fn resource_of(&mut self, record: &RcomLock<'_>) -> Result<Option<ResourceIndex>> {
+        let name = HashedName::from(&record.name);
         let found = self.find(name.hash(), name.as_bytes());
         let is_mine = if self.members.has_directory() {
             !found.is_none()
@@ -191,7 +191,7 @@ impl<O> Shard<O> {
         if !is_mine {
             return Ok(None);
         }
-        let room = if image.lvb.is_empty() {
+        let room = if record.lvb.is_empty() {
             LockFlags::NONE
         } else {
             VALBLK
@@ -242,13 +242,13 @@ impl<O> Shard<O> {
     }
 }
 
-/// Queue, granted and requested mode of an image that makes sense.
-fn place(image: &RcomLock<'_>) -> Option<(Queue, Option<Mode>, Option<Mode>)> {
-    let (granted, requested) = match image.status {
+/// Queue, granted and requested mode of a rebuild record that makes sense.
+fn place(record: &RcomLock<'_>) -> Option<(Queue, Option<Mode>, Option<Mode>)> {
+    let (granted, requested) = match record.status {
         Queue::None => return None,
-        Queue::Wait => (None, Some(image.rqmode?)),
-        Queue::Grant => (Some(image.grmode?), None),
-        Queue::Convert => (Some(image.grmode?), Some(image.rqmode?)),
+        Queue::Wait => (None, Some(record.rqmode?)),
+        Queue::Grant => (Some(record.grmode?), None),
+        Queue::Convert => (Some(record.grmode?), Some(record.rqmode?)),
     };
-    Some((image.status, granted, requested))
+    Some((record.status, granted, requested))
 }

@@ -362,7 +362,7 @@ impl Hand {
     }
 }
 
-/// A key of two lives, the same for both: nobody here has a secret.
+/// A key of two incarnations, the same for both: nobody here has a secret.
 fn key(one: Identity, other: Identity) -> String {
     let (first, second) = if one.id < other.id {
         (one, other)

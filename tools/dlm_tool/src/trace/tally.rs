@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Adds up the events of locks by resource. Pure.
 //!
-//! A *wait* lasts from a request or conversion to its completion. A *hold* lasts from the grant of a
-//! mode above NL to the next grant or the unlock. Both count only if they began in the trace, and
+//! A *wait* lasts from a request or conversion to its completion. A *hold* lasts from the grant of
+//! a mode above NL to the next grant or the unlock. Both count only if they began in the trace, and
 //! last to its end at most.
 
 use std::cmp::Reverse;

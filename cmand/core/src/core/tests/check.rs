@@ -18,7 +18,7 @@ use super::cluster::Node;
 
 pub(super) type Life = (NodeId, Incarnation);
 
-/// What one life saw in one view.
+/// What one incarnation saw in one view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Seen {
     Group(GroupView),
@@ -72,7 +72,7 @@ struct Record {
     ended: bool,
 }
 
-/// Whether a life went on to another view as a member of the group, and what it
+/// Whether an incarnation went on to another view as a member of the group, and what it
 /// saw before.
 type Part<'a> = (bool, &'a Vec<Seen>);
 
@@ -137,7 +137,7 @@ impl History {
         }
     }
 
-    /// What a node wrote to its log, in all its lives.
+    /// What a node wrote to its log, in all its incarnations.
     pub(super) fn logged(&self, node: u32) -> &[String] {
         self.log.get(&NodeId(node)).map_or(&[], Vec::as_slice)
     }
@@ -156,7 +156,7 @@ impl History {
         }
     }
 
-    /// All lives that go on.
+    /// All incarnations that go on.
     pub(super) fn present(&self) -> impl Iterator<Item = Life> {
         self.present.iter().map(|(node, life)| (*node, *life))
     }
@@ -331,7 +331,7 @@ impl History {
         }
     }
 
-    /// What the present lives sent was delivered (rule 5).
+    /// What the present incarnations sent was delivered (rule 5).
     pub(super) fn all_delivered(&self) -> bool {
         let present = self
             .present
@@ -342,9 +342,9 @@ impl History {
             .all(|record| record.own_delivered == record.sent.len())
     }
 
-    /// Rule 3 and 4: what lives saw in one view is one sequence. A life may have
+    /// Rule 3 and 4: what incarnations saw in one view is one sequence. An incarnation may have
     /// joined the group late (it misses the beginning) or have ended early (it
-    /// misses the end); lives that went on saw it up to the same end.
+    /// misses the end); those that went on saw it up to the same end.
     pub(super) fn check_sequences(&self) {
         let mut by_view: BTreeMap<(u64, u64), Vec<Part<'_>>> = BTreeMap::new();
         for ((node, _), record) in &self.lives {
@@ -367,7 +367,7 @@ impl History {
         }
     }
 
-    /// The views of its present life.
+    /// The views of its present incarnation.
     pub(super) fn views(&self, node: u32) -> Vec<&View> {
         let node = NodeId(node);
         let record = &self.lives[&(node, self.present[&node])];
@@ -401,7 +401,7 @@ impl History {
     }
 }
 
-/// Each entry has one that follows it, at all lives the same.
+/// Each entry has one that follows it, at all incarnations the same.
 fn check_order(view: u64, lives: &[Part<'_>]) {
     let mut after = BTreeMap::new();
     let mut before = BTreeMap::new();
@@ -413,7 +413,7 @@ fn check_order(view: u64, lives: &[Part<'_>]) {
     }
 }
 
-/// A life that went on saw everything another life saw, except before it joined.
+/// An incarnation that went on saw everything another incarnation saw, except before it joined.
 fn check_end(view: u64, went_on: &[Seen], other: &[Seen]) {
     let Some(last) = other.last() else {
         return;
@@ -423,6 +423,6 @@ fn check_end(view: u64, went_on: &[Seen], other: &[Seen]) {
     let late = matches!(&went_on[0], Seen::Group(view) if !view.joined.is_empty());
     assert!(
         keys.contains(&last.key()) || (!meet && late),
-        "rule 4: view {view}: {last:?} was delivered, but not to a life that went on"
+        "rule 4: view {view}: {last:?} was delivered, but not to an incarnation that went on"
     );
 }

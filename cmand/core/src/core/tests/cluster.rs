@@ -92,7 +92,7 @@ pub(super) struct Node {
     remembered: RememberedConfig,
     /// The nodes in its file; all, unless it has one of its own.
     pub(super) file: BTreeSet<NodeId>,
-    /// Whether it joins the group in each life.
+    /// Whether it joins the group in each incarnation.
     pub(super) joins: bool,
     pub(super) votes: u32,
     /// How often the machine was reset.
@@ -284,8 +284,8 @@ impl Cluster {
         self.history.end(node);
     }
 
-    /// The last words of a life are said on all links, and on the first one by the kernel as well,
-    /// from other ports than its own.
+    /// The last words of an incarnation are said on all links, and on the first one by the kernel
+    /// as well, from other ports than its own.
     pub(super) fn say_last_words(&mut self, node: NodeId, life: Incarnation) {
         let others: Vec<NodeId> = self.nodes.keys().copied().collect();
         for to in others.into_iter().filter(|to| *to != node) {

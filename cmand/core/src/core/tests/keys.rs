@@ -256,7 +256,7 @@ fn what_is_sealed_with_the_old_key_counts_for_nothing_afterwards() {
     cluster.rotate(NodeId(1), 20);
     cluster.run(DETECTION_MS);
     assert_eq!(cluster.desk.rotated, [Ok(20)]);
-    // Somebody who has the old key ends a life in its name.
+    // Somebody who has the old key ends an incarnation in its name.
     let life = cluster.core(3).status(cluster.now).incarnation;
     cluster.say_last_words(NodeId(3), life);
     cluster.run(2 * DETECTION_MS);

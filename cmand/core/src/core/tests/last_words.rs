@@ -52,7 +52,7 @@ fn a_daemon_that_ended_is_out_of_the_view_at_once() {
         let departed = &cluster.history.last_view(other).departed;
         assert_eq!(departed[0].member.incarnation, gone);
         assert_eq!(departed[0].why, Departure::NodeFailed);
-        // The next life joins as after any other failure.
+        // The next incarnation joins as after any other failure.
         cluster.start(NodeId(victim));
         assert!(cluster.run_until(3000, Cluster::is_whole).is_some());
     }
@@ -121,9 +121,9 @@ fn words_that_are_forged_foreign_old_or_from_elsewhere_change_nothing() {
     let view = cluster.history.last_view(1).number;
     let present = life(&cluster, 3);
 
-    // Recorded, and said again of the life before.
+    // Recorded, and said again of the incarnation before.
     say(&mut cluster, 3, old);
-    // Of a life that was never there.
+    // Of an incarnation that was never there.
     say(&mut cluster, 3, Incarnation(present.0 + 1));
     // For another node, with another key, changed, and from another machine.
     let (to, from) = (NodeId(1), place(3));

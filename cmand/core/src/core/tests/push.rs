@@ -221,7 +221,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the present life of a node failed in some view.
+    /// Whether the present incarnation of a node failed in some view.
     pub(super) fn has_failed(&self, node: NodeId) -> bool {
         let mut lives = self.history.present();
         lives.any(|life| life.0 == node && self.desk.failed.contains(&life))

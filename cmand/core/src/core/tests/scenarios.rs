@@ -252,7 +252,7 @@ fn a_life_that_was_leaving_does_not_take_the_next_one_with_it() {
     cluster.cut.clear();
     cluster.start(NodeId(2));
     assert!(cluster.run_until(3000, Cluster::is_whole).is_some());
-    // One step: without the new life there would be no quorum.
+    // One step: without the new incarnation there would be no quorum.
     let view = cluster.history.last_view(1);
     assert_eq!((view.number, view.joined.as_slice()), (2, &[NodeId(2)][..]));
     assert_eq!(view.departed[0].why, Departure::Left);
@@ -399,7 +399,7 @@ fn replayed_packets_change_nothing_in_this_life_or_the_next() {
     );
 }
 
-/// A receiver that starts again has forgotten which lives of the others have ended.
+/// A receiver that starts again has forgotten which incarnations of the others have ended.
 #[test]
 fn a_recording_of_an_earlier_life_played_without_end_expels_nobody() {
     let mut cluster = Cluster::new(5, 3);
@@ -477,7 +477,7 @@ fn truncated_and_garbled_packets_change_nothing() {
 #[test]
 fn a_second_node_with_a_used_id_is_told_and_the_members_stay() {
     let mut cluster = whole(3);
-    // The impostor: the same id, another address, its own life.
+    // The impostor: the same id, another address, its own incarnation.
     let mut config = cluster.config(NodeId(2));
     let wrong = address(NodeId(99));
     let node = config.nodes.get_mut(&NodeId(2)).unwrap();
@@ -661,7 +661,10 @@ fn a_forged_refusal_or_one_for_another_life_is_ignored() {
     cluster.start(NodeId(1));
     cluster.inject(NodeId(2), NodeId(1), refusal(incarnation));
     cluster.run(5);
-    assert!(cluster.history.refused.is_empty(), "another life was meant");
+    assert!(
+        cluster.history.refused.is_empty(),
+        "another incarnation was meant"
+    );
 }
 
 #[test]

@@ -14,7 +14,7 @@ use super::cluster::GROUP;
 const SEEDS: u64 = 60;
 
 /// Time after the last fault in which everything must be in order again:
-/// detection, agreement, and two lives joining one after the other.
+/// detection, agreement, and two incarnations joining one after the other.
 const LIVENESS_MS: u64 = 12_000;
 
 fn number(name: &str) -> Option<u64> {

@@ -97,7 +97,7 @@ impl Cluster {
         });
     }
 
-    /// A life begins, perhaps with a key that the one before agreed to.
+    /// An incarnation begins, perhaps with a key that the one before agreed to.
     pub(super) fn doubt_key(&mut self, node: NodeId) {
         if let Some(next) = self.nodes[&node].disk.next.clone() {
             self.with(node, |core, _, _| core.doubt_key(&next));

@@ -164,7 +164,7 @@ fn a_node_whose_file_was_changed_founds_nothing_until_that_is_accepted() {
     assert_eq!(accept(&mut cluster, 3), Vec::<String>::new());
     cluster.run(2000);
     assert!(quorate(&cluster, 3));
-    // It is the file of a quorate view now, in the next life, too.
+    // It is the file of a quorate view now, in the next incarnation, too.
     cluster.crash(NodeId(3));
     start(&mut cluster, &[3]);
     cluster.run(2000);

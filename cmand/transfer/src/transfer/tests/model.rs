@@ -60,7 +60,7 @@ struct Life {
 }
 
 struct Member {
-    /// Tells lives of a node apart.
+    /// Tells incarnations of a node apart.
     life: u64,
     transfer: Transfer<u64, State>,
     state: State,
@@ -80,7 +80,7 @@ struct World {
     /// What the state is before each event, as the first member that came there has it.
     truth: BTreeMap<usize, State>,
     lives: BTreeMap<u64, Life>,
-    /// Which life founded where.
+    /// Which incarnation founded where.
     founded: Vec<(u64, usize)>,
     gave_up: u32,
 }
@@ -261,7 +261,9 @@ impl World {
                 let was_there = life.begun <= *at && life.ended.is_none_or(|ended| ended > *at);
                 let knew = life.known.is_some_and(|known| known < *at);
                 if other != founder && was_there && knew {
-                    return Err(format!("life {founder} founds at {at} beside life {other}"));
+                    return Err(format!(
+                        "incarnation {founder} founds at {at} beside incarnation {other}"
+                    ));
                 }
             }
         }

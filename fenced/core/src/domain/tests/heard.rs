@@ -4,7 +4,7 @@
 use super::*;
 
 impl Bus {
-    /// n2 has failed and an agent said that it was fenced; answers which life of it.
+    /// n2 has failed and an agent said that it was fenced; answers which incarnation of it.
     pub(super) fn fenced_life(&mut self) -> Member {
         let life = self.cluster[&N2];
         self.kill(2);
@@ -14,7 +14,7 @@ impl Bus {
         life
     }
 
-    /// cmand of a node hears a life that was fenced.
+    /// cmand of a node hears an incarnation that was fenced.
     pub(super) fn hears(&mut self, by: NodeId, life: Member) {
         let (node, incarnation, boot) = (life.node, life.incarnation, life.boot);
         self.one(by, |domain, _, fx| {

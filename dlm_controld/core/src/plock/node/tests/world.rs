@@ -59,7 +59,7 @@ enum Said {
     Message(NodeId, Vec<u8>),
 }
 
-/// A life of a node.
+/// An incarnation of a node.
 struct Node {
     plocks: Plocks,
     /// Where it is in the group's order.

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! How far the locks of phase `Images` have been told to their new masters.
+//! How far the locks of phase `Rebuild` have been told to their new masters.
 
 use super::super::arena::{LockIndex, Walk};
 use super::super::lkb::LockId;
 use super::lookups::REFILL;
 use crate::platform::KVec;
 
-/// The locks of phase `Images`.
+/// The locks of phase `Rebuild`.
 #[derive(Debug, Default)]
-pub(super) struct Images {
+pub(super) struct Rebuild {
     pub(super) shard: usize,
     pub(super) walk: Walk<LockIndex>,
     /// All shards were searched for such locks.
@@ -19,7 +19,7 @@ pub(super) struct Images {
     pub(super) again: KVec<(LockId, u64)>,
 }
 
-impl Images {
+impl Rebuild {
     pub(super) fn next_timeout(&self) -> Option<u64> {
         let has_room = !self.is_walked && self.under_way <= REFILL;
         if has_room || self.is_done() {

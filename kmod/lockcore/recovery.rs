@@ -97,6 +97,8 @@ struct Known {
     slot: u16,
     poll: Poll,
     outbox: Outbox,
+    /// LOCKs that this member has not answered. It cannot answer for another member.
+    unanswered: usize,
     /// The batch of this member in which memory ran out (kind, recovery, id), and how many of its
     /// records were handled.
     begun: Option<((RcomKind, u64, u64), usize)>,
@@ -176,7 +178,8 @@ impl Recovery {
             has_slots: false,
             is_done: false,
             mismatch: false,
-            next_id: 1,
+            // An in-tree node does not answer a LOOKUP with the id 2^32 - 1.
+            next_id: 1 << 32,
             started_ms: 0,
             retry_ms: None,
             quorate: true,

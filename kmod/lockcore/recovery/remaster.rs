@@ -138,6 +138,9 @@ impl Recovery {
     }
 
     fn send_record<R: RecoveryEffects>(&mut self, record: &RebuildRecord<'_>, fx: &mut R) {
+        if let Some(master) = self.known_mut(record.to) {
+            master.unanswered += 1;
+        }
         self.ask(
             record.to,
             RcomKind::Lock,
@@ -177,17 +180,23 @@ impl Recovery {
         let Phase::Rebuild(rebuild) = &mut self.phase else {
             return Ok(());
         };
-        if lock.result == EBADR {
-            rebuild
-                .again
-                .push((id, now_ms.saturating_add(AGAIN_MS)), GFP)?;
-        }
+        let mut members = self.members.iter_mut();
+        let Some(master) = members.find(|known| known.start.node == from && known.unanswered > 0)
+        else {
+            return Ok(());
+        };
+        shards.with(index, |shard, _| -> Result {
+            if lock.result != EBADR {
+                shard.rebuilt(from, id, lock.remid, lock.result);
+            } else if shard.record(id).is_some_and(|record| record.to == from) {
+                rebuild
+                    .again
+                    .push((id, now_ms.saturating_add(AGAIN_MS)), GFP)?;
+            }
+            Ok(())
+        })?;
+        master.unanswered -= 1;
         rebuild.under_way = rebuild.under_way.saturating_sub(1);
-        if lock.result != EBADR {
-            shards.with(index, |shard, _| {
-                shard.rebuilt(from, id, lock.remid, lock.result)
-            });
-        }
         Ok(())
     }
 }

@@ -255,6 +255,7 @@ impl Recovery {
                     slot,
                     poll: Default::default(),
                     outbox: Outbox::new(self.lvb_len)?,
+                    unanswered: 0,
                     begun: None,
                 },
                 GFP,

@@ -319,8 +319,7 @@ impl Waiting {
             Command::ClientAsked { .. }
             | Command::ClientAnswered { .. }
             | Command::ClientGone { .. }
-            | Command::Wires(_)
-            | Command::Module { .. } => Vec::new(),
+            | Command::Wires(_) => Vec::new(),
             // Nobody knows of this node: there is nobody to tell.
             Command::Leave { caller, .. } => {
                 let result = Ok(());
@@ -347,6 +346,7 @@ impl Waiting {
             | Command::KeepOut { .. }
             | Command::KeepListed { .. }
             | Command::DoubtKey(_)
+            | Command::Module { .. }
             | Command::Unblock => {
                 // The last one of a kind says all.
                 let kind = std::mem::discriminant(&command);

@@ -335,12 +335,10 @@ impl Service<'_> {
 
     /// This is the file of another member: that with the highest version is the cluster's.
     fn compare(&mut self, from: NodeId, text: String) -> Result<(), Error> {
-        let present = &self.setup.config;
-        let Ok(new) = config::parse(&text) else {
-            let from = self.name(from);
-            tracing::warn!(from, "the file of another member is not understood");
+        let Some(new) = self.understand(from, &text) else {
             return Ok(());
         };
+        let present = &self.setup.config;
         let version = present.cluster.config_version;
         let name = self.name(from);
         match new.cluster.config_version.cmp(&version) {
@@ -417,7 +415,7 @@ impl Service<'_> {
     /// Another node offers its file to this one, which is in no view.
     pub(super) fn handle_offer(&mut self, from: NodeId, text: String) -> Result<(), Error> {
         let version = self.setup.config.cluster.config_version;
-        let new = config::parse(&text).ok();
+        let new = self.understand(from, &text);
         if new.is_none_or(|new| new.cluster.config_version <= version) {
             return Ok(());
         }
@@ -425,6 +423,20 @@ impl Service<'_> {
         self.replace_file(&name, text, looked, |new| {
             Command::AdoptConfig(Box::new(new))
         })
+    }
+
+    /// Reads the file of another node. It may have a key or a host name that is unknown here.
+    fn understand(&mut self, from: NodeId, text: &str) -> Option<Config> {
+        let parsed = config::parse(text);
+        if let Some(mistake) = parsed.as_ref().err().and_then(|mistakes| mistakes.first()) {
+            // Every user can read the status, and a message may quote the file.
+            let (name, line) = (self.name(from), mistake.line);
+            self.complain(format!(
+                "the file of {name} is not understood here: line {line}; \
+                 `cman_tool config check` on a copy of it says why"
+            ));
+        }
+        parsed.ok()
     }
 
     fn complain(&mut self, text: String) {

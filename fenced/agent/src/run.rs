@@ -105,8 +105,7 @@ pub fn find(agent: &str) -> Option<PathBuf> {
 /// Runs one agent to its end or its time limit. Dropping the future ends the run: its processes
 /// are killed.
 pub async fn run(call: &Call, action: Action) -> Outcome {
-    let mut options = call.options.clone();
-    options.set("action", action.name(), false);
+    let options = &call.options;
     let mut command = match command(&call.agent) {
         Ok(command) => command,
         Err(error) => return Outcome::Failure(error),
@@ -116,7 +115,7 @@ pub async fn run(call: &Call, action: Action) -> Outcome {
         Ok(running) => running,
         Err(error) => return Outcome::Failure(format!("cannot be started: {error}")),
     };
-    let input = options.lines();
+    let input = options.lines_with(action.name());
     let ended = tokio::time::timeout(call.timeout, running.converse(&input)).await;
     let said = running.end().await;
     match ended {

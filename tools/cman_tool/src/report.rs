@@ -35,6 +35,9 @@ use crate::command_line::tell;
 /// waited for longer.
 const LIMIT: Duration = Duration::from_secs(30);
 
+/// Time limit of the report of another node, where several commands may take all of their time.
+const FETCH_LIMIT: Duration = Duration::from_secs(300);
+
 /// Most of one command's output that is kept, its end.
 const OUTPUT_LIMIT: usize = 64 << 20;
 
@@ -206,7 +209,11 @@ pub(crate) fn write(request: &Request<'_>) -> anyhow::Result<Option<PathBuf>> {
 }
 
 fn fill(request: &Request<'_>, file: &mut dyn Write, name: &str, now: u64) -> anyhow::Result<()> {
-    let text = std::fs::read(request.config);
+    let text = std::fs::read(request.config).and_then(|bytes| match bytes.contains(&0) {
+        // Its secrets would not be found.
+        true => Err(std::io::Error::other("left out: it is not in UTF-8")),
+        false => Ok(bytes),
+    });
     let text = text.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let secrets = Secrets::of(text.as_deref().unwrap_or_default());
     let mut archive = Archive {
@@ -249,23 +256,17 @@ fn fill(request: &Request<'_>, file: &mut dyn Write, name: &str, now: u64) -> an
 
 /// The archive of another node, which has taken its secrets out itself.
 fn fetch(node: &str, hours: u32) -> anyhow::Result<Vec<u8>> {
-    let output = Command::new("ssh")
-        .args(["-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=10"])
-        .args([
-            "--",
-            node,
-            &format!("cman_tool report --hours {hours} -o -"),
-        ])
-        .output()
-        .context("running ssh")?;
-    let said = String::from_utf8_lossy(&output.stderr);
+    let command = format!("cman_tool report --hours {hours} -o -");
+    let ssh = ["ssh", "-o", "ConnectTimeout=10", "--", node, &command];
+    let ([archive, said], end) = run(&ssh, FETCH_LIMIT).context("running ssh")?;
+    if let Some(end) = end {
+        anyhow::bail!("{} ({end})", String::from_utf8_lossy(&said).trim());
+    }
     anyhow::ensure!(
-        output.status.success(),
-        "{} ({})",
-        said.trim(),
-        output.status
+        archive.starts_with(b"\x1f\x8b"),
+        "its answer is too long, or its login prints something"
     );
-    Ok(output.stdout)
+    Ok(archive)
 }
 
 struct Archive<'a> {
@@ -322,17 +323,18 @@ impl Archive<'_> {
 /// What a command says, errors included.
 fn said(words: &[&str]) -> String {
     let line = words.join(" ");
-    match run(words) {
-        Ok((output, None)) => output,
-        Ok((output, Some(end))) => format!("{output}\n[{line}: {end}]\n"),
+    let text = |output: [Vec<u8>; 2]| String::from_utf8_lossy(&output.concat()).into_owned();
+    match run(words, LIMIT) {
+        Ok((output, None)) => text(output),
+        Ok((output, Some(end))) => format!("{}\n[{line}: {end}]\n", text(output)),
         Err(error) => format!("[{line}: {error}]\n"),
     }
 }
 
-/// Output of a command, and how it ended if not well.
-fn run(words: &[&str]) -> std::io::Result<(String, Option<String>)> {
+/// Standard output and error of a command, and how it ended if not well.
+fn run(words: &[&str], limit: Duration) -> std::io::Result<([Vec<u8>; 2], Option<String>)> {
     let [program, arguments @ ..] = words else {
-        return Ok((String::new(), None));
+        return Ok(Default::default());
     };
     let path = std::env::var("PATH").unwrap_or_default();
     let mut child = Command::new(program)
@@ -351,17 +353,15 @@ fn run(words: &[&str]) -> std::io::Result<(String, Option<String>)> {
         if let Some(status) = child.try_wait()? {
             break (!status.success()).then(|| status.to_string());
         }
-        if begun.elapsed() >= LIMIT {
+        if begun.elapsed() >= limit {
             child.kill()?;
             child.wait()?;
-            break Some(format!("not within {} s; killed", LIMIT.as_secs()));
+            break Some(format!("not within {} s; killed", limit.as_secs()));
         }
         std::thread::sleep(LOOK);
     };
-    let bytes = [out, err]
-        .map(|reader| reader.join().unwrap_or_default())
-        .concat();
-    Ok((String::from_utf8_lossy(&bytes).into_owned(), end))
+    let bytes = [out, err].map(|reader| reader.join().unwrap_or_default());
+    Ok((bytes, end))
 }
 
 /// Reads to the end and keeps the last of it.
@@ -438,6 +438,14 @@ mod tests {
                 "{file}: {names:?}"
             );
         }
+        let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(&config, wide).unwrap();
+        let (mut packed, mut all) = (Vec::new(), Vec::new());
+        fill(&request, &mut packed, "r", 0).unwrap();
+        flate2::read::GzDecoder::new(&packed[..])
+            .read_to_end(&mut all)
+            .unwrap();
+        assert!(!String::from_utf8_lossy(&all).contains("h\0u\0n\0t\0"));
         let again = write(&request).unwrap_err().to_string();
         assert!(again.contains("creating"), "{again}");
         std::fs::remove_dir_all(&directory).unwrap();

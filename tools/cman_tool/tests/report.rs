@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-const SSH: &str = "#!/bin/sh\nshift 5\n[ $1 = up ] || { echo no route >&2; exit 255; }\nexec $2\n";
+const SSH: &str = "#!/bin/sh\nshift 3\n[ $1 = up ] || { echo no route >&2; exit 255; }\nexec $2\n";
 
 const CONFIG: &str = "[cluster]\nname = \"a\"\n\
                       [[node]]\nid = 1\nname = \"down\"\naddress = \"192.0.2.1\"\n\

@@ -50,8 +50,8 @@ impl Core {
             let name = self.config.name(node);
             let text = format!(
                 "{name} runs the kernel's own dlm.ko, and nodes with Conclave's refuse its lock \
-                 messages: install Conclave's module for the kernel of {name} and reboot it, or \
-                 set wire = \"in-tree\" for it"
+                 messages: install Conclave's module for the kernel of {name} and reboot it. To \
+                 keep it so, without authentication, stop the cluster and set its wire = \"in-tree\""
             );
             (Trouble::Module(node), text)
         })

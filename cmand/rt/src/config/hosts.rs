@@ -2,27 +2,16 @@
 //! Host names in place of addresses.
 //!
 //! Names are looked up in `/etc/hosts` and nowhere else. A name server may be a service of the
-//! cluster, or be lost with the network, and no daemon may wait for one. A process keeps the first
-//! address that it found for a name: nodes must not move because a file is read again.
+//! cluster, or be lost with the network, and no daemon may wait for one.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Mutex;
-use std::sync::PoisonError;
 
 const PATH: &str = "/etc/hosts";
 
 /// The address of a host name, or a sentence that says why it has none.
 pub(super) fn resolve(name: &str) -> Result<IpAddr, String> {
-    static FOUND: Mutex<BTreeMap<String, IpAddr>> = Mutex::new(BTreeMap::new());
-    let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(address) = found.get(name) {
-        return Ok(*address);
-    }
     let hosts = std::fs::read(PATH).unwrap_or_default();
-    let address = find(&String::from_utf8_lossy(&hosts), name)?;
-    found.insert(name.to_owned(), address);
-    Ok(address)
+    find(&String::from_utf8_lossy(&hosts), name)
 }
 
 /// Loopback addresses do not count: installers give one to the machine's own name.

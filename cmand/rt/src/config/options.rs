@@ -51,6 +51,13 @@ pub fn is_secret(name: &str) -> bool {
         || names.contains(&name.as_str())
 }
 
+/// Whether an agent reads `name=value` as exactly this one option. Otherwise it might find another
+/// action in it, and report success for a node that still runs.
+pub(super) fn is_one_option(name: &str, value: &str) -> bool {
+    let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    !name.is_empty() && name.chars().all(is_legal) && !value.contains(['\n', '\r', '\0'])
+}
+
 impl Options {
     /// Sets an option; the last value of a name wins. It is secret if its name says so, or
     /// `is_secret_too`.
@@ -99,7 +106,9 @@ impl Options {
             let error = OptionsError { line: at + 1 };
             let (name, value) = line
                 .split_once('=')
-                .filter(|(name, _)| !name.trim().is_empty() && line.len() <= LINE_LIMIT)
+                .filter(|(name, value)| {
+                    is_one_option(name.trim(), value) && line.len() <= LINE_LIMIT
+                })
                 .ok_or(error)?;
             read.push((name.trim(), value));
         }
@@ -143,6 +152,16 @@ impl Options {
         lines
             .map(|(name, value)| format!("{name}={}\n", value.text))
             .collect()
+    }
+
+    /// The same with an action. It comes last, where it wins over whatever else an agent may take
+    /// for one; `option`, its name of old, is left out.
+    #[must_use]
+    pub fn lines_with(&self, action: &str) -> String {
+        let mut others = self.clone();
+        others.remove("action");
+        others.remove("option");
+        format!("{}action={action}\n", others.lines())
     }
 
     /// Length of the longest secret, bytes.
@@ -249,6 +268,16 @@ mod tests {
         assert_eq!(options.open("ip"), Some("192.0.2.1"));
         let said = options.scrub("login with hunter2 and 'hunter2', pin 1234, to 192.0.2.1");
         assert_eq!(said, "login with *** and '***', pin ***, to 192.0.2.1");
+    }
+
+    #[test]
+    fn no_option_replaces_the_action() {
+        let mut options = Options::default();
+        options
+            .add_secret_lines("action=on\noption=status\nplug=1\n")
+            .unwrap();
+        assert_eq!(options.lines_with("off"), "plug=1\naction=off\n");
+        assert!(options.add_secret_lines("x=1\raction=status\n").is_err());
     }
 
     #[test]

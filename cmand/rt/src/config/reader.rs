@@ -13,6 +13,7 @@ use toml::de::DeTable;
 use toml::de::DeValue;
 
 use super::ConfigError;
+use super::options::is_one_option;
 
 type Value<'a> = Spanned<DeValue<'a>>;
 
@@ -267,16 +268,14 @@ impl<'t, 'a> Section<'t, 'a> {
             if self.asked.contains(key) {
                 continue;
             }
-            // An agent reads `name=value` lines, so any other name could give it another action.
-            let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-            if key.is_empty() || !key.chars().all(is_legal) {
+            if !is_one_option(key, "") {
                 let message = format!(
                     "option name {key:?} must have only letters, digits, dots, dashes or underscores"
                 );
                 mistakes.add(&value.span(), message);
                 continue;
             }
-            match option_text(value.get_ref()) {
+            match option_text(value.get_ref()).filter(|text| is_one_option(key, text)) {
                 Some(text) => {
                     options.insert(key.to_owned(), text);
                 }
@@ -309,7 +308,7 @@ impl<'t, 'a> Section<'t, 'a> {
 /// What an agent is given for a value; it reads `name=value` lines.
 fn option_text(value: &DeValue<'_>) -> Option<String> {
     if let Some(text) = String::read(value) {
-        return (!text.contains(['\n', '\r', '\0'])).then_some(text);
+        return Some(text);
     }
     if let Some(number) = i64::read(value) {
         return Some(number.to_string());

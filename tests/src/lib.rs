@@ -22,7 +22,7 @@ pub mod world;
 use dlm_core::lockcore::fault::Fault;
 
 pub use truth::Violation;
-pub use world::{Summary, run};
+pub use world::{Summary, run, run_sized};
 
 /// A mistake that is planted, to see it found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

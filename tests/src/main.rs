@@ -21,6 +21,9 @@ struct Arguments {
     /// Run this seed only, and print what happened.
     #[arg(long)]
     seed: Option<u64>,
+    /// So many nodes, instead of 2 to 5.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(2..=64))]
+    nodes: Option<u32>,
     /// How many to run at once.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
@@ -48,14 +51,14 @@ fn name_of(mistake: Mistake) -> Option<&'static str> {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     match arguments.seed {
-        Some(seed) => one(seed, arguments.fault),
+        Some(seed) => one(seed, &arguments),
         None => many(&arguments),
     }
 }
 
 #[expect(clippy::print_stdout, reason = "the verdict is the output")]
-fn one(seed: u64, fault: Option<Mistake>) -> ExitCode {
-    match sim::run(seed, fault, true) {
+fn one(seed: u64, arguments: &Arguments) -> ExitCode {
+    match sim::run_sized(seed, arguments.nodes, arguments.fault, true) {
         Ok(summary) => {
             println!("seed {seed}: good, {summary:?}");
             ExitCode::SUCCESS
@@ -82,7 +85,7 @@ fn many(arguments: &Arguments) -> ExitCode {
     let total = Mutex::new(Summary::default());
     std::thread::scope(|scope| {
         for _ in 0..arguments.jobs.max(1) {
-            scope.spawn(|| work(&next, end, arguments.fault, &worst, &total));
+            scope.spawn(|| work(&next, end, arguments, &worst, &total));
         }
     });
     let total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -99,20 +102,23 @@ fn many(arguments: &Arguments) -> ExitCode {
             println!("seed {seed}: VIOLATION: {violation}");
             let name = arguments.fault.and_then(name_of);
             let planted = name.map_or(String::new(), |name| format!(" --fault {name}"));
-            println!("again: cargo run --release -p sim -- --seed {seed}{planted}");
+            let nodes = arguments
+                .nodes
+                .map_or(String::new(), |nodes| format!(" --nodes {nodes}"));
+            println!("again: cargo run --release -p sim -- --seed {seed}{planted}{nodes}");
             ExitCode::FAILURE
         }
     }
 }
 
 /// Runs seeds until there are none left or one has failed.
-fn work(next: &AtomicU64, end: u64, fault: Option<Mistake>, worst: &Worst, total: &Mutex<Summary>) {
+fn work(next: &AtomicU64, end: u64, arguments: &Arguments, worst: &Worst, total: &Mutex<Summary>) {
     loop {
         let seed = next.fetch_add(1, Ordering::Relaxed);
         if seed >= end {
             return;
         }
-        match run_caught(seed, fault) {
+        match run_caught(seed, arguments) {
             Ok(summary) => {
                 let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
                 *total = total.plus(&summary);
@@ -130,8 +136,9 @@ fn work(next: &AtomicU64, end: u64, fault: Option<Mistake>, worst: &Worst, total
 }
 
 /// A panic breaks a rule, too.
-fn run_caught(seed: u64, fault: Option<Mistake>) -> Result<Summary, Violation> {
-    let run = std::panic::catch_unwind(|| sim::run(seed, fault, false));
+fn run_caught(seed: u64, arguments: &Arguments) -> Result<Summary, Violation> {
+    let run =
+        std::panic::catch_unwind(|| sim::run_sized(seed, arguments.nodes, arguments.fault, false));
     match run {
         Ok(Ok(summary)) => Ok(summary),
         Ok(Err((violation, _))) => Err(violation),

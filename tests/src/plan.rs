@@ -12,7 +12,7 @@ use crate::random::Random;
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Machines, 2 to 5.
+    /// Machines: 2 to 5, unless more are asked for.
     pub nodes: u32,
     /// Of two nodes one goes on when the other is fenced.
     pub two_node: bool,
@@ -110,10 +110,10 @@ impl Plan {
         nodes.map(|node| (NodeId(node), device(node))).collect()
     }
 
-    /// All of it from a seed.
-    pub fn new(random: &mut Random) -> Self {
+    /// All of it from a seed, but for the number of nodes if that is given.
+    pub fn new(random: &mut Random, nodes: Option<u32>) -> Self {
         let calm = random.percent(10);
-        let nodes = random.within(2, 5) as u32;
+        let nodes = nodes.unwrap_or(random.within(2, 5) as u32);
         let resources = random.within(1, 12);
         let locks = random.within(1, 6) as usize;
         // From what is drawn anyhow, so that other seeds stay what they are.

@@ -240,12 +240,25 @@ pub fn run(
     mistake: Option<Mistake>,
     keep_trace: bool,
 ) -> Result<Summary, (Violation, Vec<String>)> {
+    run_sized(seed, None, mistake, keep_trace)
+}
+
+/// The same with so many nodes, instead of the few that the seed decides on.
+///
+/// # Errors
+/// The first rule that was broken, and the trace.
+pub fn run_sized(
+    seed: u64,
+    nodes: Option<u32>,
+    mistake: Option<Mistake>,
+    keep_trace: bool,
+) -> Result<Summary, (Violation, Vec<String>)> {
     fail::after(None);
     planted::set(match mistake {
         Some(Mistake::Locking(fault)) => Some(fault as u32),
         Some(_) | None => None,
     });
-    let mut world = World::new(seed, mistake, keep_trace);
+    let mut world = World::new(seed, nodes, mistake, keep_trace);
     let result = world.run();
     planted::set(None);
     fail::after(None);
@@ -262,9 +275,9 @@ pub fn run(
 }
 
 impl World {
-    fn new(seed: u64, mistake: Option<Mistake>, keep_trace: bool) -> Self {
+    fn new(seed: u64, nodes: Option<u32>, mistake: Option<Mistake>, keep_trace: bool) -> Self {
         let mut random = Random::new(seed);
-        let plan = Plan::new(&mut random);
+        let plan = Plan::new(&mut random, nodes);
         let mut world = Self {
             random,
             now_ms: 1_000,

@@ -215,6 +215,8 @@ pub struct Core {
     beaten_at: Instant,
     look_at: Option<Instant>,
     input_at: Instant,
+    /// When the last pause of this node ended.
+    resumed_at: Option<Instant>,
     /// The longest a heartbeat of this node was late.
     longest_pause_ms: u64,
     told_quorate: Option<bool>,
@@ -304,6 +306,7 @@ impl Core {
             beaten_at: Instant::default(),
             look_at: None,
             input_at: now,
+            resumed_at: None,
             longest_pause_ms: 0,
             told_quorate: None,
             quorate_at: now,

@@ -94,6 +94,7 @@ impl Core {
         if !has_paused {
             return;
         }
+        self.resumed_at = Some(now);
         self.count("pauses");
         log(
             fx,

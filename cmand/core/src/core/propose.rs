@@ -115,7 +115,10 @@ impl Core {
         let grows = present.iter().all(|old| members.contains(old)) && present != members;
         let settle_ms = if grows {
             self.config.settle_ms()
-        } else if self.is_newly_quorate(now) && self.leaves_somebody_behind(&members) {
+        } else if self
+            .left_behind(&members)
+            .any(|node| self.is_meeting_again(now, node))
+        {
             self.config.detection_ms
         } else if self.somebody_is_late(now, &members) {
             self.config.late_ms()
@@ -164,14 +167,29 @@ impl Core {
         self.told_quorate != Some(true) || now.since(self.quorate_at) < self.config.detection_ms
     }
 
-    /// Whether a member of the present view is not in this set that neither asked to leave, nor
-    /// ended, nor was fenced.
-    fn leaves_somebody_behind(&self, members: &[Member]) -> bool {
-        self.view.as_ref().is_some_and(|installed| {
-            let mut present = installed.value.members.iter().map(|(member, _)| member);
-            present.any(|old| {
+    /// Whether nodes may be hearing each other again one by one: after a cut, or after a pause of
+    /// this node. A node that ran through the pause proves itself at once, but says for a moment
+    /// that it hears nobody who paused.
+    fn is_meeting_again(&self, now: Instant, node: NodeId) -> bool {
+        let detection_ms = self.config.detection_ms;
+        let has_paused = self
+            .resumed_at
+            .is_some_and(|at| now.since(at) < detection_ms);
+        let heard = self
+            .peers
+            .get(&node)
+            .and_then(|peer| peer.heard(now, detection_ms));
+        self.is_newly_quorate(now) || has_paused && heard.is_some()
+    }
+
+    /// The members of the present view that are not in this set, and neither asked to leave, nor
+    /// ended, nor were fenced.
+    fn left_behind(&self, members: &[Member]) -> impl Iterator<Item = NodeId> {
+        self.view.iter().flat_map(move |installed| {
+            installed.value.members.iter().filter_map(move |(old, _)| {
                 let is_over = installed.leaving.contains(&old.node) || self.has_ended(old.node);
-                !members.contains(old) && !is_over && self.fencing_of(old).is_none()
+                let is_left = !members.contains(old) && !is_over && self.fencing_of(old).is_none();
+                is_left.then_some(old.node)
             })
         })
     }

@@ -87,7 +87,7 @@ pub(super) struct Faults {
 pub(super) struct Node {
     pub(super) core: Option<Core>,
     pub(super) paused_until: Option<Instant>,
-    held: Vec<(Endpoint, Vec<u8>)>,
+    pub(super) held: Vec<(Endpoint, Vec<u8>)>,
     floor: u64,
     remembered: RememberedConfig,
     /// The nodes in its file; all, unless it has one of its own.

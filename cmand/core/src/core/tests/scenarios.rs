@@ -621,6 +621,28 @@ fn a_pause_while_a_node_joins_is_no_failure() {
     }
 }
 
+#[test]
+fn a_majority_that_paused_does_not_expel_the_node_that_ran() {
+    for (ran, later_ms) in (1..=3).flat_map(|ran| (0..130).step_by(5).map(move |ms| (ran, ms))) {
+        let mut cluster = whole(3);
+        for node in (1..=3).filter(|node| *node != ran) {
+            let until = cluster.now.after(3000 + later_ms + u64::from(node) * 20);
+            cluster.nodes.get_mut(&NodeId(node)).unwrap().paused_until = Some(until);
+        }
+        // The first heartbeat after a pause may go before the socket is read.
+        cluster.run(3000);
+        cluster
+            .nodes
+            .values_mut()
+            .for_each(|node| node.held.clear());
+        cluster.run(3000);
+        for node in 1..=3 {
+            let view = cluster.history.last_view(node);
+            assert_eq!(view.number, 1, "n{ran} ran, {later_ms} ms: {view:?}");
+        }
+    }
+}
+
 /// What pauses a host pauses all nodes on it, and they go on one after the other.
 #[test]
 fn a_pause_of_all_while_a_node_joins_is_no_failure() {

@@ -175,11 +175,11 @@ fn one_node_that_cannot_take_it_keeps_it_from_all() {
     );
     refused(&daemons[0], &device, "fence device d: reading /");
     // One node has an address that it does not have, or a file that somebody is working on.
-    let away = new.replace(&place.address(103).to_string(), "192.0.2.1");
+    let away = new.replace("id = 3\n", "id = 3\nring2_addr = \"192.0.2.1\"\n");
     refused(
         &daemons[0],
         &away,
-        "n3: its address 192.0.2.1 of link 1 is on no interface",
+        "n3: its address 192.0.2.1 of link 2 is on no interface",
     );
     std::fs::write(place.file("n2.toml"), "# Half a change\n").unwrap();
     refused(&daemons[0], &new, "n2: ");

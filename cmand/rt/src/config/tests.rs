@@ -94,7 +94,8 @@ name = "ipmi"
             "line 4: port is 70000; it must be 1 to 65535",
             "line 10: node id 1 is used twice",
             "line 11: node name n1 is used twice",
-            "line 12: address \"somewhere\" must be the node's own IP address",
+            "line 12: address \"somewhere\" must be the node's own IP address, or a name that has \
+             one in /etc/hosts (not of loopback)",
             "line 13: votes must be a whole number",
             "line 16: there is no [[fence_device]] called \"vm\"",
             "line 17: [[fence_device]] has no agent (a string)",

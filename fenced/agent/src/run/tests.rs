@@ -47,7 +47,7 @@ async fn reboot(call: &Call) -> Outcome {
 #[tokio::test]
 async fn options_arrive_one_a_line_and_the_command_line_is_empty() {
     let text = "test $# = 0 && \
-                test \"$(cat)\" = \"$(printf 'action=reboot\\npassword=hunter2\\nplug=a=b c')\"";
+                test \"$(cat)\" = \"$(printf 'password=hunter2\\nplug=a=b c\\naction=reboot')\"";
     assert_eq!(reboot(&call("lines", text)).await, Outcome::Success);
 }
 

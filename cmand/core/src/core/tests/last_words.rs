@@ -87,9 +87,10 @@ fn one_link_is_enough_and_more_words_change_nothing() {
             took.is_some_and(|took| took < 50),
             "link {cut} is cut: {took:?}"
         );
-        let status = cluster.core(1).status(cluster.now);
+        let mut status = cluster.core(1).status(cluster.now);
         assert_eq!(status.counters["last_words"], 1);
         say(&mut cluster, 3, gone);
+        *status.counters.get_mut("packets_in").unwrap() += 1;
         assert_eq!(
             cluster.core(1).status(cluster.now).counters,
             status.counters

@@ -100,6 +100,10 @@ pub(super) async fn no_update_is_lost(
         ..keeper
     };
     let keeper = cluster.node(1).spawn("keeper", keeper)?;
+    // So n1 masters them: a value block that nobody holds is lost with a master that leaves.
+    keeper
+        .wait_for_line(STEP_LIMIT, |line| line == "ready")
+        .await?;
     let mut added = 0;
     let loads = nodes.iter().map(|id| load(cluster, space, *id));
     let loads = loads.collect::<Result<Vec<_>>>()?;

@@ -211,6 +211,7 @@ impl Service<'_> {
         signals: &mut Signals,
     ) -> Result<(), Error> {
         let mut deadline = None;
+        let mut handled = 0;
         loop {
             if self.leaving && deadline.is_none() {
                 let detection_ms = u64::from(self.setup.config.cluster.detection_ms);
@@ -254,19 +255,30 @@ impl Service<'_> {
                     Flow::On
                 }
             };
-            if matches!(flow, Flow::End) || matches!(self.take_more(notices)?, Flow::End) {
+            if matches!(flow, Flow::End)
+                || matches!(self.take_more(notices, &mut handled)?, Flow::End)
+            {
                 return Ok(());
             }
             self.engine.wake()?;
             // What was said to clients is written before more is: they would be too far behind.
-            tokio::task::yield_now().await;
+            // After a single message the next wait does that, and a yield would poll once more.
+            if handled >= MORE {
+                handled = 0;
+                tokio::task::yield_now().await;
+            }
         }
     }
 
     /// Takes what is there without waiting: messages of groups come in bursts, and each wait costs
-    /// more than a message.
-    fn take_more(&mut self, notices: &mut UnboundedReceiver<Notice>) -> Result<Flow, Error> {
-        for _ in 0..MORE {
+    /// more than a message. `handled` counts them, with the one before the call, up to [`MORE`].
+    fn take_more(
+        &mut self,
+        notices: &mut UnboundedReceiver<Notice>,
+        handled: &mut usize,
+    ) -> Result<Flow, Error> {
+        while *handled < MORE {
+            *handled += 1;
             let flow = if let Ok(notice) = notices.try_recv() {
                 self.handle_notice(notice)?
             } else if let Some(input) = self.server.try_next() {

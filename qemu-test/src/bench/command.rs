@@ -116,6 +116,9 @@ async fn all(suites: &[&Suite], options: Options, target: &Path) -> Result<()> {
 
 async fn one(host: &Host, suite: &Suite, options: Options) -> Result<()> {
     let (conditions, rows) = suite::run(host, suite, options).await?;
+    if rows.is_empty() {
+        return Ok(());
+    }
     let text = table::table(suite.name, &conditions, &rows);
     writeln!(std::io::stdout(), "{text}")?;
     let path = host.assets.bench_result(suite.name);

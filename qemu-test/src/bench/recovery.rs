@@ -128,8 +128,14 @@ pub(super) const CASES: [Case; 6] = [
 /// Number of figures of each case.
 const OF_CASE: usize = 6;
 
-/// The figures of all cases.
-pub(super) const FIGURES: &[Figure] = &figures();
+/// The figures of the cases with 100,000 resources.
+pub(super) const FIGURES: &[Figure] = BOTH.0;
+
+/// Those of the last case, whose locks take ten minutes to make.
+pub(super) const MILLION: &[Figure] = BOTH.1;
+
+const ALL: &[Figure] = &figures();
+const BOTH: (&[Figure], &[Figure]) = ALL.split_at(ALL.len() - OF_CASE);
 
 const fn figures() -> [Figure; CASES.len() * OF_CASE] {
     let mut all = [Figure::cost("", ""); CASES.len() * OF_CASE];
@@ -280,7 +286,7 @@ mod tests {
 
     #[test]
     fn every_figure_has_a_name_of_its_own() {
-        let names: BTreeSet<&str> = FIGURES.iter().map(|figure| figure.name).collect();
+        let names: BTreeSet<&str> = ALL.iter().map(|figure| figure.name).collect();
         assert_eq!(names.len(), CASES.len() * OF_CASE);
         assert!(!names.contains(""));
     }

@@ -115,8 +115,13 @@ pub const ALL: &[Suite] = &[
             Part::Recovery(recovery::CASES[2]),
             Part::Recovery(recovery::CASES[3]),
             Part::Recovery(recovery::CASES[4]),
-            Part::Recovery(recovery::CASES[5]),
         ],
+    },
+    Suite {
+        name: "million",
+        about: "the loss of a master of a million resources; not with --quick",
+        figures: recovery::MILLION,
+        parts: &[Part::Recovery(recovery::CASES[5])],
     },
     Suite {
         name: "plock",
@@ -443,8 +448,8 @@ mod tests {
         let error = find("speed").unwrap_err().to_string();
         assert_eq!(
             error,
-            "no bench \"speed\"; there are local, remote, wire-auth, memory, recovery, plock, gfs2, \
-             failover, cluster"
+            "no bench \"speed\"; there are local, remote, wire-auth, memory, recovery, million, \
+             plock, gfs2, failover, cluster"
         );
     }
 

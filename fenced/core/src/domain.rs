@@ -16,6 +16,7 @@ mod tie;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 pub use effect::Effect;
 pub use effort::Effort;
@@ -144,7 +145,7 @@ pub struct Domain {
     config: Config,
     /// Who is in the domain, and who of them knows its state.
     transfer: Transfer<Said, Contents>,
-    view: Option<View>,
+    view: Option<Arc<View>>,
     quorate: bool,
     victims: BTreeMap<NodeId, Victim>,
     /// Of each victim what is done about it; on this node's clock, so not part of the state.

@@ -2,6 +2,7 @@
 //! How the state begins and what each change does to it: the same at every daemon that knows it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use group_transfer::Hearing;
 
@@ -37,7 +38,7 @@ impl Domain {
         self.awaited = self.transfer.knowing().collect();
         // That view came before the domain was there; what was said since is later. Who failed in
         // it was seen, and is not trusted to be off.
-        let mut view = self.view.clone();
+        let mut view = self.view.as_deref().cloned();
         if let Some(view) = &mut view {
             // One that was back at once has nothing of before, or its daemons would have refused.
             let members = view.members.clone();
@@ -53,28 +54,33 @@ impl Domain {
             self.apply_view(now, view, fx);
         }
         self.place = self.order;
-        if self.config.clean_start {
-            return;
-        }
         let departed = view.iter().flat_map(|view| &view.departed);
         let known = departed.filter(|gone| gone.fenced.is_some() || self.is_victim(gone));
-        let known = known.map(|gone| gone.member.node);
-        let present: BTreeSet<NodeId> = self.cluster_members().chain(known).collect();
-        let view = self.view.as_ref().map_or(0, |view| view.number);
-        let unseen = self.config.nodes.difference(&present);
-        let unseen = unseen.filter(|node| !self.config.undefined.contains(node));
-        let unseen: Vec<NodeId> = unseen.copied().collect();
-        for node in unseen {
-            let victim = Victim {
-                incarnation: None,
-                boot_id: None,
-                view,
-                reason: Reason::Unseen,
-                place: self.place,
-                is_fenced: false,
-            };
-            self.accuse(now, node, victim, fx);
+        let known: BTreeSet<NodeId> = known.map(|gone| gone.member.node).collect();
+        for node in &self.config.nodes - &known {
+            self.accuse_if_unseen(now, node, fx);
         }
+    }
+
+    /// Accuses a configured node that is no member, unless the configuration trusts it to be off.
+    pub(super) fn accuse_if_unseen(&mut self, now: Instant, node: NodeId, fx: &mut Vec<Effect>) {
+        let is_absent = self.config.nodes.contains(&node) && self.member(node).is_none();
+        if !is_absent || self.is_trusted_unseen(node) {
+            return;
+        }
+        let victim = Victim {
+            incarnation: None,
+            boot_id: None,
+            view: self.view.as_ref().map_or(0, |view| view.number),
+            reason: Reason::Unseen,
+            place: self.place,
+            is_fenced: false,
+        };
+        self.accuse(now, node, victim, fx);
+    }
+
+    pub(super) fn is_trusted_unseen(&self, node: NodeId) -> bool {
+        self.config.clean_start || self.config.undefined.contains(&node)
     }
 
     pub(super) fn adopt(&mut self, now: Instant, parts: Vec<Contents>, fx: &mut Vec<Effect>) {
@@ -97,14 +103,18 @@ impl Domain {
 
     pub(super) fn hear(&mut self, now: Instant, change: Change, fx: &mut Vec<Effect>) {
         if let Change::View(view) = &change {
-            self.view = Some(view.clone());
+            self.view = Some(Arc::new(view.clone()));
             self.order.view = view.number;
             fx.push(Effect::Changed);
         }
         self.order.count = self.order.count.saturating_add(1);
         let weight = change.weight();
-        let place = self.order;
-        match self.transfer.hear(Said { place, change }, weight) {
+        let said = Said {
+            place: self.order,
+            view: self.view.clone(),
+            change,
+        };
+        match self.transfer.hear(said, weight) {
             Hearing::Apply(said) => self.apply(now, said, fx),
             Hearing::GaveUp { heard, bytes } => {
                 fx.push(Effect::GaveUp { heard, bytes });
@@ -116,7 +126,13 @@ impl Domain {
 
     pub(super) fn apply(&mut self, now: Instant, said: Said, fx: &mut Vec<Effect>) {
         self.place = said.place;
-        match said.change {
+        let newest = std::mem::replace(&mut self.view, said.view);
+        self.apply_change(now, said.change, fx);
+        self.view = newest;
+    }
+
+    fn apply_change(&mut self, now: Instant, change: Change, fx: &mut Vec<Effect>) {
+        match change {
             Change::View(view) => self.apply_view(now, &view, fx),
             Change::Left(nodes) => self.end_runs_of(|node| nodes.contains(&node)),
             Change::Begin {

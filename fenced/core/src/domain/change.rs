@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! What changes the state of the domain, in the group's order.
 
+use std::sync::Arc;
+
 use crate::BootId;
 use crate::Incarnation;
 use crate::Member;
@@ -17,6 +19,8 @@ use crate::victim::Victim;
 #[derive(Debug, Clone)]
 pub(super) struct Said {
     pub(super) place: Place,
+    /// The cluster view at that place. A joiner may know a later one when it applies the change.
+    pub(super) view: Option<Arc<View>>,
     pub(super) change: Change,
 }
 

@@ -90,11 +90,11 @@ impl Domain {
         let is_ended = record.is_some_and(|record| record.place > victim.place);
         let member = self.member(node);
         let is_back = member.is_some_and(|member| victim.is_over(member));
-        let is_trusted = self.config.clean_start || self.config.undefined.contains(&node);
-        let is_trusted = is_trusted && victim.reason == Reason::Unseen;
+        let is_trusted = self.is_trusted_unseen(node) && victim.reason == Reason::Unseen;
         let known = self.victims.get(&node);
-        let is_better =
-            known.is_none_or(|known| known.boot_id.is_none() && victim.boot_id.is_some());
+        // One that needs no agent any more must not replace one that does.
+        let says_more = victim.boot_id.is_some() && !victim.is_fenced;
+        let is_better = known.is_none_or(|known| known.boot_id.is_none() && says_more);
         // One that was seen may still write, whatever the file says now; only of a node that never
         // was does the file say that there is nothing to fear.
         let is_configured = self.config.nodes.contains(&node);
@@ -146,6 +146,7 @@ impl Domain {
                 record.cut_off = Some(CutOff::Unfenced);
             }
             let victim = self.victims.get(&node);
+            let last_view = victim.map(|victim| victim.view.max(record.place.view));
             let is_ended = |victim: &Victim| {
                 let is_that_life =
                     victim.incarnation.is_some() && victim.incarnation == record.ended;
@@ -162,6 +163,11 @@ impl Domain {
                 self.clear(node, record, fx);
             } else {
                 self.history.insert(node, record);
+            }
+            // That failure is over, but the node may have been a member again in a view since.
+            let is_old = last_view.is_some_and(|view| view < self.place.view);
+            if is_old && !self.victims.contains_key(&node) {
+                self.accuse_if_unseen(now, node, fx);
             }
         }
         for (node, victim) in content.victims {

@@ -232,3 +232,20 @@ fn who_joins_knows_whom_to_keep_out() {
     let kept: Vec<_> = bus.domains[&N3].kept_out().collect();
     assert_eq!(kept, [(N2, None)]);
 }
+
+#[test]
+fn a_joiner_applies_each_change_in_the_view_in_which_it_was_said() {
+    let mut bus = Bus::three();
+    bus.kill_daemon(N2);
+    bus.daemon_join(2);
+    // Before the state arrives, n3 is accused and leaves.
+    bus.event(&Event::Message(N1, accuse(3)));
+    bus.domains.remove(&N3);
+    let accused = bus.cluster.remove(&N3).unwrap();
+    bus.cluster_view(Vec::new());
+    bus.run();
+    for node in [N1, N2] {
+        let victim = &bus.domains[&node].victims[&N3];
+        assert_eq!(victim.incarnation, Some(accused.incarnation), "{node}");
+    }
+}

@@ -168,3 +168,45 @@ fn a_victim_that_is_in_the_file_no_more_is_recalled_unless_it_was_never_seen() {
     bus.run();
     assert_eq!(bus.victims(N1), []);
 }
+
+#[test]
+fn the_end_of_an_old_failure_does_not_clear_a_node_that_is_unseen_now() {
+    for founders in [[1, 3], [3, 1]] {
+        let mut bus = Bus::three();
+        bus.kill(2);
+        // n3 keeps the victim, and n1 that it came back.
+        bus.kill_daemon(N3);
+        bus.cluster_join(&[2]);
+        bus.run();
+        assert_eq!(bus.victims(N1), []);
+        // They begin anew without n2, which may still write.
+        bus.domains.clear();
+        bus.cluster.remove(&N2);
+        bus.cluster_view(Vec::new());
+        bus.clean_start = false;
+        bus.daemons_restart(&founders[..1]);
+        bus.run();
+        bus.daemon_join(founders[1]);
+        bus.run();
+        bus.assert_agreed();
+        assert_eq!(bus.victims(N1), [N2], "{founders:?}");
+    }
+}
+
+#[test]
+fn a_boot_that_was_fenced_does_not_stand_for_a_node_that_is_unseen_now() {
+    let mut bus = Bus::three();
+    let late = Message::Accuse {
+        node: N2,
+        boot_id: Some(bus.fenced_life().boot),
+        reason: "its dlm_controld died".into(),
+        request: 5,
+    };
+    bus.event(&Event::Message(N3, late));
+    bus.clean_start = false;
+    bus.daemons_restart(&[1]);
+    bus.run();
+    bus.advance(6000);
+    bus.run();
+    assert_eq!(bus.victims(N1), [N2], "no agent has ended");
+}

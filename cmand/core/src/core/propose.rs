@@ -232,7 +232,7 @@ impl Core {
         let (missing, message) = match &self.proposer {
             Proposer::Idle { .. } => return,
             Proposer::Asking(attempt) => (
-                attempt.missing(|node| attempt.promises.contains_key(&node)),
+                attempt.unready(),
                 Message::Propose {
                     ballot: attempt.ballot,
                     base: attempt.base,
@@ -276,12 +276,7 @@ impl Core {
         }
         let silent = match &self.proposer {
             Proposer::Idle { .. } => Vec::new(),
-            Proposer::Asking(attempt) => {
-                let uneven = attempt.uneven();
-                attempt.missing(|node| {
-                    attempt.promises.contains_key(&node) && !uneven.contains_key(&node)
-                })
-            }
+            Proposer::Asking(attempt) => attempt.unready(),
             Proposer::Accepting(attempt, _, accepted) => {
                 attempt.missing(|node| accepted.contains(&node))
             }
@@ -535,6 +530,13 @@ impl Attempt {
             })
             .map(|(node, promise)| (*node, promise.received))
             .collect()
+    }
+
+    /// Targets without a promise, or with one that lacks messages. The promise that a node sends
+    /// when it has caught up may be lost or overtaken, so both kinds are asked again.
+    fn unready(&self) -> Vec<NodeId> {
+        let uneven = self.uneven();
+        self.missing(|node| self.promises.contains_key(&node) && !uneven.contains_key(&node))
     }
 
     /// The last message of the base that will be delivered in it.

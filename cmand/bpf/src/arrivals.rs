@@ -16,7 +16,7 @@ impl Arrivals {
     /// Loads the filter. It sees nothing before [`Self::watch`].
     ///
     /// # Errors
-    /// See [`Error`].
+    /// The build has no BPF programs, or the kernel refuses.
     pub fn load() -> Result<Self, Error> {
         Object::load(Source::Arrivals).map(Self)
     }
@@ -25,7 +25,7 @@ impl Arrivals {
     /// call may wait for others who change the network.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// The build has no BPF programs, or the kernel refuses.
     pub fn watch(&self, interface: u32) -> Result<(), Error> {
         self.0.filter("cmand_arrival", interface)
     }

@@ -45,7 +45,7 @@ impl LockTrace {
     /// Begins to trace the lockspace with this id. Needs tracefs.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// The build has no BPF programs, or the kernel refuses.
     pub fn start(lockspace: u32) -> Result<Self, Error> {
         let mut object = Object::load(Source::Locks)?;
         for program in ["asked", "returned", "completed", "blocking"] {
@@ -60,7 +60,7 @@ impl LockTrace {
     /// Hands over the events since the last call, without waiting.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// The build has no BPF programs, or the kernel refuses.
     pub fn read(&self, mut take: impl FnMut(LockEvent<'_>)) -> Result<(), Error> {
         self.object.drain("events", |record| {
             decode(record).into_iter().for_each(&mut take)

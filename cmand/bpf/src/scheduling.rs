@@ -29,7 +29,7 @@ impl Scheduling {
     /// Watches the calling thread.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// The build has no BPF programs, or the kernel refuses.
     pub fn watch_this_thread() -> Result<Self, Error> {
         let mut object = Object::load(Source::Scheduling)?;
         object.run("watch_caller")?;

@@ -61,8 +61,8 @@ struct Options {
 const EXIT_STATUS: &str = "\
 Exit status: 0 ended as asked; 1 failed, for example because cmand or fenced is gone; 2 the
 command line is wrong; 3 the configuration is wrong; 4 another dlm_controld runs; 5 this node
-must be reset: the kernel has lockspaces of an earlier incarnation, or the cluster went on without this
-node; 6 the other daemons follow a protocol this one cannot.";
+must be reset: the kernel has lockspaces of an earlier incarnation, or the cluster went on without
+this node; 6 the other daemons follow a protocol this one cannot.";
 
 fn main() -> ExitCode {
     let options = Options::parse();

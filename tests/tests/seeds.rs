@@ -43,20 +43,24 @@
 
 use sim::{Mistake, run};
 
-/// Seeds within which every mistake must be found. The full run of 2000 is a command of its own.
+/// Seeds within which a mistake must be found that none of [`FINDERS`] finds.
 const WITHIN: u64 = 2_000;
 
 /// Seeds that show in seconds that nothing is found where nothing is planted.
 const CLEAN: u64 = 40;
 
-/// Seeds that find what few do; they are tried first. One that does not any more costs time only.
+/// Seeds that found faults of the daemons.
+const MENDED: [u64; 4] = [5_274, 6_193, 7_362, 12_308];
+
+/// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
+/// `sim --fault NAME --seeds 20000` finds another.
 const FINDERS: [(&str, u64); 8] = [
-    ("barrier-skipped", 85),
-    ("kept-in", 183),
-    ("not-repeated", 29),
-    ("not-resent", 31),
-    ("old-incarnation-read", 877),
-    ("return-ignored", 183),
+    ("barrier-skipped", 14),
+    ("kept-in", 34),
+    ("not-repeated", 24),
+    ("not-resent", 24),
+    ("old-incarnation-read", 2_767),
+    ("return-ignored", 71),
     ("snapshot-short", 35),
     ("writer-loss-ignored", 63),
 ];
@@ -83,7 +87,7 @@ fn every_planted_mistake_is_found() {
 
 #[test]
 fn nothing_is_found_where_nothing_is_planted() {
-    for seed in 1..=CLEAN {
+    for seed in (1..=CLEAN).chain(MENDED) {
         if let Err((violation, _)) = run(seed, None, false) {
             panic!("seed {seed}: {violation}");
         }

@@ -125,7 +125,7 @@ pub async fn run(call: &Call, action: Action) -> Outcome {
         Ok(Ok(status)) if action == Action::Status && status.code() == Some(EXIT_OFF) => {
             Outcome::Off
         }
-        Ok(Ok(status)) => Outcome::Failure(failure(status, &said, &options)),
+        Ok(Ok(status)) => Outcome::Failure(failure(status, &said, options)),
     }
 }
 

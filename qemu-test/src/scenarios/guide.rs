@@ -47,7 +47,8 @@ const UDEV: &str = "mkdir sysinit.target.wants multi-user.target.wants
 const SAVE: &str =
     "{ dpkg -L $(dpkg-query -Wf '${Package} ' 'conclave' \"conclave-dlm-module-$(uname -r)\")
     find /etc/cluster /etc/fstab /etc/systemd /var/lib/cluster /usr/lib/modules/*/modules.*
-    echo /srv/shared; } | tar cf /run/disk.tar -I 'gzip -1' --no-recursion --ignore-failed-read -T -";
+    echo /srv/shared; } |
+    tar cf /run/disk.tar -I 'gzip -1' --no-recursion --ignore-failed-read -T -";
 
 /// One thing that the reader of the guide does.
 #[derive(Debug, PartialEq, Eq)]

@@ -90,7 +90,8 @@ fn one_link_is_enough_and_more_words_change_nothing() {
         let mut status = cluster.core(1).status(cluster.now);
         assert_eq!(status.counters["last_words"], 1);
         say(&mut cluster, 3, gone);
-        *status.counters.get_mut("packets_in").unwrap() += u64::from(cluster.links);
+        // The module says them on link 0 too, so they come twice there.
+        *status.counters.get_mut("packets_in").unwrap() += if cut == 0 { 1 } else { 2 };
         assert_eq!(
             cluster.core(1).status(cluster.now).counters,
             status.counters

@@ -45,6 +45,7 @@ mod resubmit;
 mod saved;
 mod send;
 mod stopped;
+mod sweep;
 mod unlock;
 
 pub use at_once::{may_end_at_once, Wish};
@@ -52,6 +53,7 @@ pub use effects::{Completion, Conversion, Effects, Received, Refused, Request, S
 pub use recover::RebuildRecord;
 pub use saved::Drained;
 pub use stopped::Stop;
+pub use sweep::Sweep;
 
 use crate::lockcore::arena::{Arena, LockIndex, ResourceIndex};
 use crate::lockcore::fault::{fault, Fault};
@@ -142,6 +144,8 @@ pub struct Shard<O> {
     quorate: bool,
     /// While it is blocked: resources that concern this node only go on.
     goes_on: bool,
+    /// While it is blocked: a recovery has begun, and has marked which resources are `UNSHARED`.
+    is_marked: bool,
     /// The time of the call under way.
     now_ms: u64,
     locks: Arena<LockIndex, Lkb<O>>,
@@ -173,6 +177,7 @@ impl<O> Shard<O> {
             gate: Gate::Blocked,
             quorate: true,
             goes_on: false,
+            is_marked: true,
             now_ms: 0,
             locks: Arena::new((LOCK_ID_END >> config.shard_bits).saturating_sub(1)),
             resources: Arena::new(u32::MAX),

@@ -2,7 +2,8 @@
 //! Names to objects: a hash table whose chains lie in the objects of an arena.
 //!
 //! It grows with its objects where there is memory, and gets slower where there is none, but
-//! adding a name never fails.
+//! adding a name never fails. It doubles a few buckets at a time (linear hashing), so that no
+//! operation has to hash all names again.
 
 use super::arena::{Arena, Key};
 use crate::platform::{KVVec, Result, GFP};
@@ -12,6 +13,9 @@ const BUCKETS_MIN: usize = 16;
 
 /// Objects per bucket from which on a table grows.
 const LOAD_MAX: usize = 2;
+
+/// Buckets that are split for each new name while a table grows.
+const SPLITS: usize = 8;
 
 /// An object with a name.
 pub trait Named<K>: Default {
@@ -55,6 +59,8 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
 /// A hash table of the named objects in an arena; it grows with their number.
 pub struct Table<K> {
     heads: KVVec<K>,
+    /// One less than the number of buckets when the table has finished growing.
+    mask: usize,
     /// Low bits of the hash that all names here have in common.
     shift: u32,
     len: usize,
@@ -65,6 +71,7 @@ impl<K: Key> Table<K> {
     pub fn new(shift: u32) -> Result<Self> {
         Ok(Self {
             heads: KVVec::from_elem(K::NONE, BUCKETS_MIN, GFP)?,
+            mask: BUCKETS_MIN - 1,
             shift,
             len: 0,
         })
@@ -72,7 +79,13 @@ impl<K: Key> Table<K> {
 
     #[inline(always)]
     fn bucket(&self, hash: u32) -> usize {
-        hash.wrapping_shr(self.shift) as usize & self.heads.len().wrapping_sub(1)
+        let bucket = hash.wrapping_shr(self.shift) as usize & self.mask;
+        if bucket < self.heads.len() {
+            bucket
+        } else {
+            // Not split off yet.
+            bucket & (self.mask >> 1)
+        }
     }
 
     #[inline(always)]
@@ -99,7 +112,7 @@ impl<K: Key> Table<K> {
 
     /// Adds an object whose name is not there yet.
     pub fn add<T: Named<K>>(&mut self, arena: &mut Arena<K, T>, key: K) {
-        if self.len >= self.heads.len() * LOAD_MAX {
+        if self.heads.len() <= self.mask || self.len >= self.heads.len() * LOAD_MAX {
             self.grow(arena);
         }
         self.link(arena, key);
@@ -108,7 +121,7 @@ impl<K: Key> Table<K> {
 
     fn link<T: Named<K>>(&mut self, arena: &mut Arena<K, T>, key: K) {
         let object = arena.get_mut(key);
-        let bucket = (object.hash() >> self.shift) as usize & (self.heads.len() - 1);
+        let bucket = self.bucket(object.hash());
         if let Some(head) = self.heads.get_mut(bucket) {
             *object.chain() = *head;
             *head = key;
@@ -116,12 +129,14 @@ impl<K: Key> Table<K> {
     }
 
     fn grow<T: Named<K>>(&mut self, arena: &mut Arena<K, T>) {
-        let Ok(heads) = KVVec::from_elem(K::NONE, self.heads.len() * 2, GFP) else {
-            return;
-        };
-        let old = core::mem::replace(&mut self.heads, heads);
-        for head in old {
-            let mut at = head;
+        for _bucket in 0..SPLITS {
+            let new = self.heads.len();
+            if self.heads.push(K::NONE, GFP).is_err() {
+                return;
+            }
+            self.mask |= new;
+            let old = self.heads.get_mut(new & (self.mask >> 1));
+            let mut at = old.map_or(K::NONE, |head| core::mem::replace(head, K::NONE));
             while !at.is_none() {
                 let next = arena.get(at).chained();
                 self.link(arena, at);

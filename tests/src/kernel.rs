@@ -164,6 +164,9 @@ struct Reach<'a> {
 }
 
 impl Shards for Reach<'_> {
+    // There are few resources here.
+    const SLICE: usize = 2;
+
     type Owner = Handle;
     type Fx<'a> = Sink;
 

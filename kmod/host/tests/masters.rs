@@ -13,7 +13,7 @@ use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::mode::Mode;
 use dlm_core::lockcore::name::ResourceName;
 use dlm_core::lockcore::shard::dump::Format;
-use dlm_core::lockcore::shard::{Conversion, Drained, Shard, Stop};
+use dlm_core::lockcore::shard::{Conversion, Drained, Shard, Stop, Sweep};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
 use dlm_core::lockcore::wire::rcom::RcomLock;
 use support::shard::{asking, name_of, reply, shard, Sink};
@@ -113,11 +113,11 @@ fn the_directory_goes_by_its_own_request_until_somebody_says_who_the_master_is()
     assert_eq!(fx.sent(), kinds);
     // A recovery forgets the record, and node 2, which has no lock on it yet, does not renew it.
     shard.stop(Stop::All);
-    shard.begin(members(1, &[1, 2, 3]), &[]);
-    shard.waiters_first_pass(0, &[], &mut fx);
+    shard.begin(members(1, &[1, 2, 3]), &[], &mut Sweep::default());
+    shard.waiters_first_pass(0, &[], &mut Sweep::default(), &mut fx);
     shard.enable();
     assert_eq!(shard.drain_saved(0, 9, &mut fx), Drained::Done);
-    shard.resend_waiters(0, &mut fx);
+    shard.resend_waiters(0, &mut Sweep::default(), &mut fx);
     assert_eq!(shard.counts().records, 0);
     shard.receive(0, NodeId(3), &lookup, &mut fx);
     assert_eq!(fx.sent.pop().unwrap().1.nodeid, 2);
@@ -141,7 +141,7 @@ fn a_request_from_before_a_recovery_makes_nobody_master() {
     };
     shard.stop(Stop::All);
     shard.receive(0, NodeId(2), &m, &mut fx);
-    shard.begin(members(1, &[1, 2]), &[]);
+    shard.begin(members(1, &[1, 2]), &[], &mut Sweep::default());
     shard.enable();
     assert_eq!(shard.drain_saved(0, 9, &mut fx), Drained::Done);
     assert_eq!(fx.sent.pop().unwrap().1.result, EBADR);
@@ -243,13 +243,13 @@ fn a_lock_from_an_interrupted_recovery_is_not_taken_in_twice() {
     let mut known = 0;
     for expected in [0, -17, -17] {
         shard.stop(Stop::All);
-        shard.begin(members(1, &[1, 2]), &[]);
+        shard.begin(members(1, &[1, 2]), &[], &mut Sweep::default());
         let (id, result) = shard.rebuild(0, NodeId(2), &record).unwrap();
         assert_eq!(result, expected);
         assert!(known == 0 || known == id);
         known = id;
     }
-    shard.repair().unwrap();
+    shard.repair(&mut Sweep::default()).unwrap();
     assert_eq!(shard.counts().locks, 2);
     shard.check().unwrap();
 }
@@ -281,11 +281,11 @@ fn who_was_called_master_stays_it_when_the_directory_node_forgets_the_resource()
     // Node 2 has the answer, or loses it with an attempt that is given up.
     for _attempt in 0..2 {
         shard.stop(Stop::All);
-        shard.begin(all[1].clone(), &[NodeId(4)]);
+        shard.begin(all[1].clone(), &[NodeId(4)], &mut Sweep::default());
         assert_eq!(shard.claim_or_lookup(&name, NodeId(2)), Ok(NodeId(2)));
     }
     // The unlock was sent to a node that is gone: that was the last lock here.
-    shard.waiters_first_pass(0, &[NodeId(4)], &mut fx);
+    shard.waiters_first_pass(0, &[NodeId(4)], &mut Sweep::default(), &mut fx);
     assert_eq!(shard.counts().resources, 0);
     assert_eq!(shard.claim_or_lookup(&name, NodeId(3)), Ok(NodeId(2)));
     shard.check().unwrap();

@@ -4,7 +4,6 @@
 
 mod support;
 
-use dlm_core::lockcore::arena::Walk;
 use dlm_core::lockcore::errno::{EBADR, EINPROGRESS, ENOMEM};
 use dlm_core::lockcore::flags::*;
 use dlm_core::lockcore::hash::name_hash;
@@ -13,7 +12,7 @@ use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::mode::Mode;
 use dlm_core::lockcore::name::ResourceName;
 use dlm_core::lockcore::shard::dump::{header, Format};
-use dlm_core::lockcore::shard::{Conversion, Drained, Received, Refused, Shard, Stop};
+use dlm_core::lockcore::shard::{Conversion, Drained, Received, Refused, Shard, Stop, Sweep};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
 use dlm_core::lockcore::wire::rcom::RcomLock;
 use dlm_core::platform::fail;
@@ -394,7 +393,7 @@ fn what_cannot_be_saved_is_refused_and_what_is_saved_waits() {
     assert_eq!(shard.receive(0, NodeId(2), &m, &mut fx), Received::Done);
     assert_eq!(shard.counts().saved, 1);
     assert_eq!(fx.sent(), []);
-    shard.begin(members(1, &[1, 2]), &[]);
+    shard.begin(members(1, &[1, 2]), &[], &mut Sweep::default());
     shard.drop_saved(&[]);
     shard.enable();
     fail::after(Some(0));
@@ -462,8 +461,8 @@ fn nothing_is_tossed_while_saved_requests_wait() {
     // Node 3 fails, and with it goes the last lock; node 2 has asked for the next one.
     shard.stop(Stop::All);
     shard.receive(20, NodeId(2), &asked(Mode::Pr), &mut fx);
-    shard.begin(members(1, &[1, 2, 3]), &[]);
-    shard.purge_gone(20, &[NodeId(3)], &mut fx);
+    shard.begin(members(1, &[1, 2, 3]), &[], &mut Sweep::default());
+    shard.purge_gone(20, &[NodeId(3)], &mut Sweep::default(), &mut fx);
     shard.enable();
     shard.handle_timeout(5000, &mut fx);
     assert_eq!((shard.counts().resources, fx.sent()), (1, vec![]));
@@ -562,7 +561,7 @@ fn a_record_that_makes_no_sense_is_refused() {
         .request(0, &name, asking(Mode::Nl, LockFlags::NONE, 1), &mut fx)
         .unwrap();
     shard.stop(Stop::All);
-    shard.begin(members(1, &[1, 2]), &[]);
+    shard.begin(members(1, &[1, 2]), &[], &mut Sweep::default());
     let record = RcomLock {
         ownpid: 1,
         lkid: 5,
@@ -606,10 +605,10 @@ fn a_record_that_makes_no_sense_is_refused() {
     };
     assert_eq!(rebuild(&unknown), EBADR);
     assert_eq!(rebuild(&record), 0);
-    let mut walk = Walk::default();
-    assert_eq!(shard.next_mastered(&mut walk), Some((name, NodeId(1))));
-    assert_eq!(shard.next_mastered(&mut walk), None);
-    assert!(shard.walk_behind(&name).is_some());
+    let mut sweep = Sweep::default();
+    assert_eq!(shard.next_mastered(&mut sweep), Some((name, NodeId(1))));
+    assert_eq!(shard.next_mastered(&mut sweep), None);
+    assert!(shard.sweep_behind(&name).is_some());
 }
 
 #[test]

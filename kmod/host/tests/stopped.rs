@@ -4,13 +4,12 @@
 
 mod support;
 
-use dlm_core::lockcore::arena::Walk;
 use dlm_core::lockcore::flags::{LockFlags, NOQUEUE};
 use dlm_core::lockcore::lkb::LockId;
 use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::mode::Mode;
 use dlm_core::lockcore::name::ResourceName;
-use dlm_core::lockcore::shard::{Drained, Received, Refused, Shard, Stop};
+use dlm_core::lockcore::shard::{Drained, Received, Refused, Shard, Stop, Sweep};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
 use support::shard::{asking, name_of, shard, Sink};
 use support::{members, name};
@@ -46,8 +45,8 @@ fn hear(shard: &mut Shard<u32>, fx: &mut Sink, name: &ResourceName, kind: Messag
 }
 
 fn mastered(shard: &Shard<u32>) -> usize {
-    let mut walk = Walk::default();
-    std::iter::from_fn(|| shard.next_mastered(&mut walk)).count()
+    let mut sweep = Sweep::default();
+    std::iter::from_fn(|| shard.next_mastered(&mut sweep)).count()
 }
 
 #[test]
@@ -63,7 +62,7 @@ fn what_one_node_has_alone_goes_on_until_the_end_and_is_named() {
     shard
         .unlock(0, first, LockFlags::NONE, None, |_| {}, &mut fx)
         .unwrap();
-    shard.begin(members(1, &[1, 2]), &[]);
+    shard.begin(members(1, &[1, 2]), &[], &mut Sweep::default());
     assert_eq!(mastered(&shard), 1, "it is idle, and may be locked again");
     ask(&mut shard, &mut fx, &name, Mode::Ex).unwrap();
     let unknown = ask(&mut shard, &mut fx, &support::name(9999), Mode::Ex);
@@ -82,10 +81,10 @@ fn the_weakest_lock_of_another_node_ends_it_and_so_does_its_purge() {
     shard.stop(Stop::Shared);
     let blocked = Err(Refused::Blocked);
     assert_eq!(ask(&mut shard, &mut fx, &name, Mode::Nl), blocked);
-    shard.begin(members(1, &[1]), &[NodeId(2)]);
-    shard.purge_gone(0, &[NodeId(2)], &mut fx);
+    shard.begin(members(1, &[1]), &[NodeId(2)], &mut Sweep::default());
+    shard.purge_gone(0, &[NodeId(2)], &mut Sweep::default(), &mut fx);
     assert_eq!(ask(&mut shard, &mut fx, &name, Mode::Nl), blocked);
-    shard.repair().unwrap();
+    shard.repair(&mut Sweep::default()).unwrap();
     assert_eq!(ask(&mut shard, &mut fx, &name, Mode::Nl), blocked);
     shard.enable();
     ask(&mut shard, &mut fx, &name, Mode::Nl).unwrap();
@@ -102,7 +101,13 @@ fn nothing_goes_on_for_another_reason_than_a_change_of_members() {
             shard.set_quorate(false);
             shard.set_quorate(true);
         },
-        |shard| shard.begin(support::members_of(1, &[1, 2], true), &[]),
+        |shard| {
+            shard.begin(
+                support::members_of(1, &[1, 2], true),
+                &[],
+                &mut Sweep::default(),
+            )
+        },
     ];
     for (at, end) in ends.into_iter().enumerate() {
         let (mut shard, mut fx) = with_idle(&name);
@@ -134,4 +139,30 @@ fn what_is_under_way_to_another_node_keeps_its_resource_closed() {
     let off = ask(&mut shard, &mut fx, &away, Mode::Nl);
     assert_eq!((off, shard.counts().waits), (Err(Refused::Blocked), 0));
     assert_eq!(ask(&mut shard, &mut fx, &name(1), Mode::Nl), off);
+}
+
+#[test]
+fn operations_go_on_between_the_slices_of_a_step() {
+    let (mut shard, mut fx) = shard(1);
+    let names: Vec<ResourceName> = (0..100).map(name).collect();
+    let mut held: Vec<LockId> = Vec::new();
+    for name in &names {
+        held.push(ask(&mut shard, &mut fx, name, Mode::Ex).unwrap());
+    }
+    shard.stop(Stop::Shared);
+    let (mut sweep, mut slices) = (Sweep::default(), 0);
+    while slices == 0 || sweep.is_spent() {
+        sweep.allow(8);
+        shard.begin(members(1, &[1, 2]), &[], &mut sweep);
+        // One that the sweep has passed, and one that it has not.
+        for at in [0, 99] {
+            shard
+                .unlock(0, held[at], LockFlags::NONE, None, |_| {}, &mut fx)
+                .unwrap();
+            held[at] = ask(&mut shard, &mut fx, &names[at], Mode::Ex).unwrap();
+        }
+        slices += 1;
+    }
+    assert_eq!((slices, mastered(&shard)), (200 / 8 + 1, 100));
+    assert_eq!((fx.sent(), shard.counts().waits), (vec![], 0));
 }

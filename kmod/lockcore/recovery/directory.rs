@@ -2,10 +2,10 @@
 //! Rebuilding the directory: every member asks every other one for the names it masters whose
 //! directory node the asker is. One question at a time to each member, to all of them at once.
 
-use super::super::arena::Walk;
 use super::super::fault::{fault, Fault};
 use super::super::members::NodeId;
 use super::super::name::ResourceName;
+use super::super::shard::Sweep;
 use super::super::wire::names::{End, Reader, Writer};
 use super::super::wire::rcom::{Rcom, RcomKind};
 use super::effects::{RecoveryEffects, Shards};
@@ -101,30 +101,31 @@ impl Recovery {
         shards: &S,
         fx: &mut R,
     ) -> Result {
-        let (mut index, mut walk) = (0, Walk::default());
+        let (mut index, mut sweep) = (0, Sweep::default());
         if !rcom.payload.is_empty() {
             let last = ResourceName::new(rcom.payload).ok_or(EINVAL)?;
             let at = self.shard_of_name(&last, shards);
             // A name that is not here any more: from the start, names told twice do no harm.
-            if let Some(found) = shards.with(at, |shard, _| shard.walk_behind(&last)) {
-                (index, walk) = (at, found);
+            if let Some(found) = shards.with(at, |shard, _| shard.sweep_behind(&last)) {
+                (index, sweep) = (at, found);
             }
         }
         let mut block = Writer::new()?;
         let mut end = End::All;
         while index < shards.count() && end == End::All {
-            end = shards.with(index, |shard, _| {
-                while let Some((name, directory)) = shard.next_mastered(&mut walk) {
+            let full = shards.search(index, &mut sweep, |shard, sweep, _| {
+                while let Some((name, directory)) = shard.next_mastered(sweep) {
                     // The block has no way to say an empty name.
                     let tells = directory == from && !name.as_bytes().is_empty();
                     if tells && !block.push(&name) {
-                        return End::More;
+                        return Some(End::More);
                     }
                 }
-                End::All
+                None
             });
+            end = full.unwrap_or(End::All);
             index = index.wrapping_add(1);
-            walk = Walk::default();
+            sweep = Sweep::default();
         }
         let payload = block.finish(end);
         self.reply(from, rcom, RcomKind::NamesReply, 0, &payload, fx)

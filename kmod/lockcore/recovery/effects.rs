@@ -5,7 +5,7 @@
 use core::fmt;
 
 use super::super::members::NodeId;
-use super::super::shard::{Effects, Shard};
+use super::super::shard::{Effects, Shard, Sweep};
 use super::super::wire::rcom::SlotOf;
 
 /// How the recovery machine reaches the shards, one at a time.
@@ -16,6 +16,9 @@ pub trait Shards {
     /// What a shard does its effects with, for the time of one call.
     type Fx<'a>: Effects<Owner = Self::Owner>;
 
+    /// Locks and resources that a recovery looks at before it releases a shard for a moment.
+    const SLICE: usize = 256;
+
     /// How many there are.
     fn count(&self) -> usize;
 
@@ -25,6 +28,23 @@ pub trait Shards {
         index: usize,
         f: impl FnOnce(&mut Shard<Self::Owner>, &mut Self::Fx<'_>) -> R,
     ) -> R;
+
+    /// Lends a shard to `step` once for each slice of a sweep, until `step` finds something or has
+    /// seen all.
+    fn search<R>(
+        &self,
+        index: usize,
+        sweep: &mut Sweep,
+        mut step: impl FnMut(&mut Shard<Self::Owner>, &mut Sweep, &mut Self::Fx<'_>) -> Option<R>,
+    ) -> Option<R> {
+        loop {
+            sweep.allow(Self::SLICE);
+            let found = self.with(index, |shard, fx| step(shard, sweep, fx));
+            if found.is_some() || !sweep.is_spent() {
+                return found;
+            }
+        }
+    }
 }
 
 /// What recovery wants done outside of lockcore.

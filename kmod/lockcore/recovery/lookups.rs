@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The questions of phase `Lookups`: who is the new master?
 
-use super::super::arena::{ResourceIndex, Walk};
 use super::super::members::NodeId;
 use super::super::name::ResourceName;
+use super::super::shard::Sweep;
 use super::effects::Shards;
 use crate::platform::{KVec, Result, GFP};
 
@@ -28,7 +28,7 @@ struct Question {
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
     shard: usize,
-    walk: Walk<ResourceIndex>,
+    sweep: Sweep,
     /// All shards were searched for resources without a master.
     is_walked: bool,
     /// By ascending id. Answered ones stay until the window is filled again.
@@ -92,13 +92,14 @@ impl Lookups {
         }
         // One place stays free for the room that `fill` makes before it knows of a question.
         while !self.is_walked && self.open() < WINDOW - 1 {
-            let walk = &mut self.walk;
-            let found = shards.with(self.shard, |shard, _| shard.next_orphaned(walk));
+            let found = shards.search(self.shard, &mut self.sweep, |shard, sweep, _| {
+                shard.next_orphaned(sweep)
+            });
             if found.is_some() {
                 return found;
             }
             self.shard += 1;
-            self.walk = Walk::default();
+            self.sweep = Sweep::default();
             self.is_walked = self.shard >= shards.count();
         }
         None

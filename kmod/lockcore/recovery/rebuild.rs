@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! How far the locks of phase `Rebuild` have been told to their new masters.
 
-use super::super::arena::{LockIndex, Walk};
 use super::super::lkb::LockId;
+use super::super::shard::Sweep;
 use super::lookups::REFILL;
 use crate::platform::KVec;
 
@@ -10,7 +10,7 @@ use crate::platform::KVec;
 #[derive(Debug, Default)]
 pub(super) struct Rebuild {
     pub(super) shard: usize,
-    pub(super) walk: Walk<LockIndex>,
+    pub(super) sweep: Sweep,
     /// All shards were searched for such locks.
     pub(super) is_walked: bool,
     /// Sent and not answered.

@@ -2,14 +2,13 @@
 //! New masters for resources that lost theirs: their directory nodes are asked who it is, then the
 //! locks of this node are made known there. Both with many questions under way at once.
 
-use super::super::arena::Walk;
 use super::super::errno::EBADR;
 use super::super::fault::{fault, Fault};
 use super::super::hash::name_hash;
 use super::super::lkb::LockId;
 use super::super::members::NodeId;
 use super::super::name::ResourceName;
-use super::super::shard::RebuildRecord;
+use super::super::shard::{RebuildRecord, Sweep};
 use super::super::wire::batch::Record;
 use super::super::wire::rcom::{RcomKind, RcomLock, LOCK_LEN};
 use super::effects::{RecoveryEffects, Shards};
@@ -94,17 +93,16 @@ impl Recovery {
             return Step::Next(Phase::Locks);
         }
         while !rebuild.is_walked && rebuild.under_way < WINDOW {
-            let walk = &mut rebuild.walk;
-            let sent = shards.with(rebuild.shard, |shard, _| {
+            let sent = shards.search(rebuild.shard, &mut rebuild.sweep, |shard, sweep, _| {
                 shard
-                    .next_record(walk)
+                    .next_record(sweep)
                     .map(|record| self.send_record(&record, fx))
             });
             if sent.is_some() {
                 rebuild.under_way += 1;
             } else {
                 rebuild.shard += 1;
-                rebuild.walk = Walk::default();
+                rebuild.sweep = Sweep::default();
                 rebuild.is_walked = rebuild.shard >= shards.count();
             }
         }

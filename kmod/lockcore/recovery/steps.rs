@@ -32,7 +32,7 @@ use super::super::fault::{fault, Fault};
 use super::super::hash::name_hash;
 use super::super::members::sort_by_node;
 use super::super::name::ResourceName;
-use super::super::shard::{Config as ShardConfig, Drained, Shard};
+use super::super::shard::{Config as ShardConfig, Drained, Shard, Sweep};
 use super::effects::{Done, RecoveryEffects, Shards};
 use super::lookups::Lookups;
 use super::outbox::Outbox;
@@ -138,18 +138,18 @@ impl Recovery {
                     Phase::Locks
                 };
                 let gone = &self.gone;
-                each(at, shards, Phase::Waiters, next, |shard, fx| {
-                    shard.waiters_first_pass(now_ms, gone, fx);
+                each(at, shards, Phase::Waiters, next, |shard, sweep, fx| {
+                    shard.waiters_first_pass(now_ms, gone, sweep, fx);
                 })
             }
             Phase::Purge(at) => {
                 let gone = &self.unpurged;
                 let next = Phase::Lookups(Lookups::default());
-                let step = each(at, shards, Phase::Purge, next, |shard, fx| {
+                let step = each(at, shards, Phase::Purge, next, |shard, sweep, fx| {
                     if !fault(Fault::GoneNotPurged) {
-                        shard.purge_gone(now_ms, gone, fx);
+                        shard.purge_gone(now_ms, gone, sweep, fx);
                     }
-                    shard.settle_orphaned();
+                    shard.settle_orphaned(sweep);
                 });
                 if matches!(step, Step::Next(_)) {
                     self.unpurged.clear();
@@ -169,7 +169,7 @@ impl Recovery {
             Phase::Repair(at) => self.repair_shard(now_ms, at, shards),
             Phase::DropSaved(at) => {
                 let unheard = &self.unheard;
-                let step = each(at, shards, Phase::DropSaved, Phase::Done, |shard, _| {
+                let step = each(at, shards, Phase::DropSaved, Phase::Done, |shard, _, _| {
                     shard.drop_saved(unheard);
                 });
                 if matches!(step, Step::Next(_)) {
@@ -186,7 +186,7 @@ impl Recovery {
                 step
             }
             Phase::Enable(at) => {
-                let step = each(at, shards, Phase::Enable, Phase::Drain(0), |shard, _| {
+                let step = each(at, shards, Phase::Enable, Phase::Drain(0), |shard, _, _| {
                     shard.enable();
                 });
                 if matches!(step, Step::Next(_)) {
@@ -198,15 +198,27 @@ impl Recovery {
                 self.drain_shard(now_ms, at, shards, Phase::Drain, Phase::Resend(0))
             }
             Phase::Reopen(at) => self.drain_shard(now_ms, at, shards, Phase::Reopen, Phase::Idle),
-            Phase::Resend(at) => each(at, shards, Phase::Resend, Phase::Grant(0), |shard, fx| {
-                if !fault(Fault::WaitersForgotten) {
-                    shard.resend_waiters(now_ms, fx);
-                }
-            }),
+            Phase::Resend(at) => each(
+                at,
+                shards,
+                Phase::Resend,
+                Phase::Grant(0),
+                |shard, sweep, fx| {
+                    if !fault(Fault::WaitersForgotten) {
+                        shard.resend_waiters(now_ms, sweep, fx);
+                    }
+                },
+            ),
             Phase::Grant(at) => {
-                let step = each(at, shards, Phase::Grant, Phase::Reopen(0), |shard, fx| {
-                    shard.grant_marked(now_ms, fx);
-                });
+                let step = each(
+                    at,
+                    shards,
+                    Phase::Grant,
+                    Phase::Reopen(0),
+                    |shard, sweep, fx| {
+                        shard.grant_marked(now_ms, sweep, fx);
+                    },
+                );
                 let is_last = matches!(step, Step::Next(_));
                 if is_last && self.complete(now_ms, fx).is_err() {
                     self.pause(now_ms, Phase::Grant(at))
@@ -310,8 +322,8 @@ impl Recovery {
             return self.pause(now_ms, Phase::Begin(0));
         };
         let gone = &self.gone;
-        each(at, shards, Phase::Begin, Phase::Nodes, |shard, _| {
-            shard.begin(members, gone);
+        each(at, shards, Phase::Begin, Phase::Nodes, |shard, sweep, _| {
+            shard.begin(members.clone(), gone, sweep);
         })
     }
 
@@ -322,8 +334,8 @@ impl Recovery {
             shards,
             Phase::Repair,
             Phase::DropSaved(0),
-            |shard, _| {
-                result = shard.repair();
+            |shard, sweep, _| {
+                result = result.and_then(|()| shard.repair(sweep));
             },
         );
         match result {
@@ -341,7 +353,7 @@ impl Recovery {
         next: Phase,
     ) -> Step {
         let mut drained = Drained::Done;
-        let step = each(at, shards, phase, next, |shard, fx| {
+        let step = each(at, shards, phase, next, |shard, _, fx| {
             drained = shard.drain_saved(now_ms, DRAIN_BATCH, fx);
         });
         match drained {
@@ -400,15 +412,18 @@ impl Recovery {
     }
 }
 
-/// Visits one shard; after the last one, on to `next`.
+/// Visits one shard, once for each slice of the sweep that it uses; after the last one, on to `next`.
 fn each<S: Shards>(
     at: usize,
     shards: &S,
     phase: fn(usize) -> Phase,
     next: Phase,
-    visit: impl FnOnce(&mut Shard<S::Owner>, &mut S::Fx<'_>),
+    mut visit: impl FnMut(&mut Shard<S::Owner>, &mut Sweep, &mut S::Fx<'_>),
 ) -> Step {
-    shards.with(at, visit);
+    shards.search(at, &mut Sweep::default(), |shard, sweep, fx| {
+        visit(shard, sweep, fx);
+        None::<()>
+    });
     match at.wrapping_add(1) {
         at if at < shards.count() => Step::Again(phase(at)),
         _last => Step::Next(next),

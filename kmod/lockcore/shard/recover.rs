@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A shard's part in a recovery. The recovery machine of the lockspace calls these in the order of
-//! its steps; each of them can be called again after an interrupted recovery.
+//! its steps; each of them can be called again after an interrupted recovery. A step that takes a
+//! [`Sweep`] does one slice of its work, and only operations of this node come between two slices.
 //!
 //! What this node must not forget between two attempts is in the state of resources: that a master
 //! is gone (`MASTER_GONE`), that locks of this node must be made known to a new one
@@ -13,8 +14,8 @@
 //! answer is asked for again.
 
 use super::grant::alternative;
-use super::{Effects, Gate, Shard};
-use crate::lockcore::arena::{Key, LockIndex, ResourceIndex, Walk};
+use super::{Effects, Gate, Shard, Sweep};
+use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
 use crate::lockcore::fault::{fault, Fault};
 use crate::lockcore::flags::{LockFlags, CONVDEADLK, VALBLK};
 use crate::lockcore::hash::name_hash;
@@ -34,50 +35,60 @@ pub use rebuild::RebuildRecord;
 impl<O> Shard<O> {
     /// The members are these now. `gone` are all that failed or left since the last recovery that
     /// was completed, also those that are back.
-    pub fn begin(&mut self, members: Arc<Members>, gone: &[NodeId]) {
+    pub fn begin(&mut self, members: Arc<Members>, gone: &[NodeId], sweep: &mut Sweep) {
         self.gate = Gate::Blocked;
         self.members = members;
         let has_directory = self.members.has_directory();
-        if !has_directory {
-            if !fault(Fault::GoesOnWithoutDirectory) {
-                self.close();
-            }
-            self.forget_copies(gone);
+        if !has_directory && !fault(Fault::GoesOnWithoutDirectory) {
+            self.close();
         }
-        self.drop_idle_but_unshared();
         self.directory.clear();
-        let mut walk = self.resources.walk();
-        while let Some((r, _)) = walk.next(&self.resources) {
-            let rsb = self.resources.get_mut(r);
-            rsb.directory = self.members.directory_node(rsb.hash);
-            rsb.set(state::MASTER_UNCERTAIN, false);
-            let master = rsb.master();
-            let is_lost = |m| !has_directory || gone.contains(&m) || !self.members.contains(m);
-            if master.is_some_and(is_lost) {
-                rsb.set(state::MASTER_GONE, true);
-            }
-            // Others may make locks known again that this node has from an attempt that was over
-            // here and not there.
-            if rsb.is(state::REBUILDING) || master == Some(self.members.own()) {
-                rsb.set(state::HAD_COPIES, true);
+        while let Some((i, lock)) = sweep.lock(&self.locks) {
+            if !lock.is_master_copy() {
+                self.lock_mut(i).set(SENT | REBUILT, false);
+            } else if !has_directory {
+                self.forget_copy(i, gone);
             }
         }
-        self.for_each_own(|lock| lock.set(SENT | REBUILT, false));
+        while let Some((r, _)) = sweep.resource(&self.resources) {
+            self.begin_resource(r, gone);
+        }
+        self.is_marked |= !sweep.is_spent();
     }
 
-    /// Forgets the locks of other nodes; those that are not `gone` make them known again.
-    fn forget_copies(&mut self, gone: &[NodeId]) {
-        let mut walk = self.locks.walk();
-        while let Some((i, lock)) = walk.next(&self.locks) {
-            if !lock.is_master_copy() {
-                continue;
-            }
-            if self.is_lost_writer(lock, gone) {
-                let r = lock.resource;
-                self.resource_mut(r).set(state::WRITER_LOST, true);
-            }
-            let _has_no_owner = self.remove(i);
+    fn begin_resource(&mut self, r: ResourceIndex, gone: &[NodeId]) {
+        if !self.is_marked {
+            let is_unshared = self.is_unshared(r);
+            self.resource_mut(r).set(state::UNSHARED, is_unshared);
         }
+        let members = &self.members;
+        let rsb = self.resources.get_mut(r);
+        // An idle one stays only if somebody may lock it at any moment.
+        if rsb.is(state::IDLE) && !(self.goes_on && rsb.is(state::UNSHARED)) {
+            return self.free_idle(r);
+        }
+        rsb.directory = members.directory_node(rsb.hash);
+        rsb.set(state::MASTER_UNCERTAIN, false);
+        let master = rsb.master();
+        let is_lost = |m| !members.has_directory() || gone.contains(&m) || !members.contains(m);
+        if master.is_some_and(is_lost) {
+            rsb.set(state::MASTER_GONE, true);
+        }
+        // Others may make locks known again that this node has from an attempt that was over here
+        // and not there.
+        if rsb.is(state::REBUILDING) || master == Some(members.own()) {
+            rsb.set(state::HAD_COPIES, true);
+        }
+    }
+
+    /// Forgets a lock of another node, which makes it known again unless it is `gone`.
+    fn forget_copy(&mut self, i: LockIndex, gone: &[NodeId]) {
+        let lock = self.lock(i);
+        if self.is_lost_writer(lock, gone) {
+            let r = lock.resource;
+            self.resource_mut(r).set(state::WRITER_LOST, true);
+        }
+        let _has_no_owner = self.remove(i);
     }
 
     /// Whether it is a lock of a node that is gone which may have written the value block.
@@ -86,18 +97,9 @@ impl<O> Shard<O> {
         lost && lock.granted >= Some(Mode::Pw) && lock.has(VALBLK)
     }
 
-    fn for_each_own(&mut self, mut f: impl FnMut(&mut Lkb<O>)) {
-        let mut walk = self.locks.walk();
-        while let Some((i, lock)) = walk.next(&self.locks) {
-            if !lock.is_master_copy() {
-                f(self.locks.get_mut(i));
-            }
-        }
-    }
-
     /// The next resource that is mastered here, and its directory node.
-    pub fn next_mastered(&self, walk: &mut Walk<ResourceIndex>) -> Option<(ResourceName, NodeId)> {
-        while let Some((_, rsb)) = walk.next(&self.resources) {
+    pub fn next_mastered(&self, sweep: &mut Sweep) -> Option<(ResourceName, NodeId)> {
+        while let Some((_, rsb)) = sweep.resource(&self.resources) {
             if rsb.master() == Some(self.own()) {
                 return Some((rsb.name.get(), rsb.directory));
             }
@@ -105,10 +107,10 @@ impl<O> Shard<O> {
         None
     }
 
-    /// A walk over resources that has just yielded this one.
-    pub fn walk_behind(&self, name: &ResourceName) -> Option<Walk<ResourceIndex>> {
+    /// A sweep that has just yielded this one.
+    pub fn sweep_behind(&self, name: &ResourceName) -> Option<Sweep> {
         let r = self.find(name_hash(name.as_bytes()), name.as_bytes());
-        (!r.is_none()).then(|| Walk::behind(r))
+        (!r.is_none()).then(|| Sweep::behind(r))
     }
 
     /// `master` says that it masters a name whose directory node this is.
@@ -149,12 +151,12 @@ impl<O> Shard<O> {
         &mut self,
         now_ms: u64,
         gone: &[NodeId],
+        sweep: &mut Sweep,
         fx: &mut F,
     ) {
         self.advance(now_ms);
         let all_lost = !self.members.has_directory();
-        let mut walk = self.locks.walk();
-        while let Some((i, lock)) = walk.next(&self.locks) {
+        while let Some((i, lock)) = sweep.lock(&self.locks) {
             let lost = all_lost || gone.contains(&lock.peer) || !self.members.contains(lock.peer);
             if lock.is_master_copy() {
                 continue;
@@ -182,10 +184,15 @@ impl<O> Shard<O> {
     }
 
     /// Ends the locks of nodes that are gone.
-    pub fn purge_gone<F: Effects<Owner = O>>(&mut self, now_ms: u64, gone: &[NodeId], fx: &mut F) {
+    pub fn purge_gone<F: Effects<Owner = O>>(
+        &mut self,
+        now_ms: u64,
+        gone: &[NodeId],
+        sweep: &mut Sweep,
+        fx: &mut F,
+    ) {
         self.advance(now_ms);
-        let mut walk = self.locks.walk();
-        while let Some((i, lock)) = walk.next(&self.locks) {
+        while let Some((i, lock)) = sweep.lock(&self.locks) {
             let lost = gone.contains(&lock.peer) || !self.members.contains(lock.peer);
             if !lock.is_master_copy() || !lost {
                 continue;
@@ -202,10 +209,9 @@ impl<O> Shard<O> {
 
     /// Finds a new master for those resources that lost theirs and whose directory node this is,
     /// or, without a directory, for all.
-    pub fn settle_orphaned(&mut self) {
+    pub fn settle_orphaned(&mut self, sweep: &mut Sweep) {
         let own = self.own();
-        let mut walk = self.resources.walk();
-        while let Some((r, rsb)) = walk.next(&self.resources) {
+        while let Some((r, rsb)) = sweep.resource(&self.resources) {
             if !self.members.has_directory() {
                 let master = rsb.directory;
                 self.assign(r, master);
@@ -220,11 +226,11 @@ impl<O> Shard<O> {
     }
 
     /// The next resource whose new master another node must be asked for, and which node.
-    pub fn next_orphaned(&self, walk: &mut Walk<ResourceIndex>) -> Option<(ResourceName, NodeId)> {
+    pub fn next_orphaned(&self, sweep: &mut Sweep) -> Option<(ResourceName, NodeId)> {
         if !self.members.has_directory() {
             return None;
         }
-        while let Some((_, rsb)) = walk.next(&self.resources) {
+        while let Some((_, rsb)) = sweep.resource(&self.resources) {
             let elsewhere = rsb.master() != Some(self.own()) && rsb.is(state::NEW_MASTER);
             let open = rsb.is(state::MASTER_GONE) || elsewhere;
             if open && rsb.directory != self.own() {
@@ -314,10 +320,14 @@ impl<O> Shard<O> {
     }
 
     /// Sends again what was marked, unless a saved reply has answered it.
-    pub fn resend_waiters<F: Effects<Owner = O>>(&mut self, now_ms: u64, fx: &mut F) {
+    pub fn resend_waiters<F: Effects<Owner = O>>(
+        &mut self,
+        now_ms: u64,
+        sweep: &mut Sweep,
+        fx: &mut F,
+    ) {
         self.advance(now_ms);
-        let mut walk = self.locks.walk();
-        while let Some((i, lock)) = walk.next(&self.locks) {
+        while let Some((i, lock)) = sweep.lock(&self.locks) {
             if lock.is(RESEND) {
                 self.resubmit(i, fx);
             }
@@ -325,10 +335,14 @@ impl<O> Shard<O> {
     }
 
     /// Goes through the queues of all resources that were marked for it.
-    pub fn grant_marked<F: Effects<Owner = O>>(&mut self, now_ms: u64, fx: &mut F) {
+    pub fn grant_marked<F: Effects<Owner = O>>(
+        &mut self,
+        now_ms: u64,
+        sweep: &mut Sweep,
+        fx: &mut F,
+    ) {
         self.advance(now_ms);
-        let mut walk = self.resources.walk();
-        while let Some((r, rsb)) = walk.next(&self.resources) {
+        while let Some((r, rsb)) = sweep.resource(&self.resources) {
             if rsb.is(state::GRANT) {
                 self.resource_mut(r).set(state::GRANT, false);
                 self.grant_recovered(r, fx);

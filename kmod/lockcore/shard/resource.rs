@@ -149,16 +149,6 @@ impl<O> Shard<O> {
         }
     }
 
-    /// The same at the begin of a recovery; those stay that somebody may lock at any moment.
-    pub(super) fn drop_idle_but_unshared(&mut self) {
-        let mut walk = self.idle.walk();
-        while let Some((r, rsb)) = walk.next(&self.resources) {
-            if !self.goes_on || !rsb.is(state::UNSHARED) {
-                self.free_idle(r);
-            }
-        }
-    }
-
     /// When the idle resource that was idle first is due.
     pub(super) fn next_toss_ms(&self) -> Option<u64> {
         let first = self.idle.first();

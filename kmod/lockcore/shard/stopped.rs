@@ -13,16 +13,20 @@
 //! without quorum, nor at a node that leaves; nor without a directory, where masters move with the
 //! members. What loses the mark in a recovery may get it back at the next stop.
 //!
+//! The stop itself looks at no resource. Until a recovery begins nothing can change the answer, so
+//! each operation works it out for its own; the first step of the recovery writes it down for all.
+//!
 //! Operations that do not find the shard stopped know nothing of this.
 
 use super::{Gate, Refused, Shard};
 use crate::lockcore::arena::{Key, ResourceIndex};
 use crate::lockcore::fault::{fault, Fault};
 use crate::lockcore::lkb::state::{RESEND, RETRY};
-use crate::lockcore::lkb::{LockId, Queue};
+use crate::lockcore::lkb::{Lkb, LockId, Queue};
 use crate::lockcore::mode::Mode;
 use crate::lockcore::name::HashedName;
 use crate::lockcore::rsb::state::{self, State};
+use crate::lockcore::rsb::Rsb;
 
 /// What a stop is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +50,7 @@ impl<O> Shard<O> {
     /// stop during a recovery opens nothing that was closed.
     pub fn stop(&mut self, stop: Stop) {
         if self.gate != Gate::Blocked {
-            self.mark_unshared();
+            self.is_marked = false;
             self.gate = Gate::Blocked;
             self.goes_on = true;
         }
@@ -59,32 +63,31 @@ impl<O> Shard<O> {
         self.goes_on = false;
     }
 
-    /// Notes for each resource whether it concerns this node only.
-    fn mark_unshared(&mut self) {
-        let mut walk = self.resources.walk();
-        while let Some((r, _)) = walk.next(&self.resources) {
-            let is_unshared = self.is_unshared(r);
-            self.resource_mut(r).set(state::UNSHARED, is_unshared);
-        }
-        let mut walk = self.locks.walk();
-        while let Some((_, lock)) = walk.next(&self.locks) {
-            if lock.is_busy() || lock.state.has_any(RESEND | RETRY) {
-                let r = lock.resource;
-                self.resource_mut(r).set(state::UNSHARED, false);
-            }
-        }
+    /// Whether no lock on a resource waits for a message, or is to be asked for again.
+    fn is_at_rest(&self, rsb: &Rsb) -> bool {
+        let queues = [Queue::Grant, Queue::Convert, Queue::Wait];
+        let locks = queues
+            .iter()
+            .flat_map(|queue| rsb.queue(*queue).iter(&self.locks));
+        let rests = |lock: &Lkb<O>| !lock.is_busy() && !lock.state.has_any(RESEND | RETRY);
+        // A request that is under way is in no queue.
+        locks.filter(|(_, lock)| rests(lock)).count() == rsb.locks as usize
     }
 
     /// Whether this node masters a resource for certain, and nobody else has a lock on it.
-    fn is_unshared(&self, r: ResourceIndex) -> bool {
+    pub(super) fn is_unshared(&self, r: ResourceIndex) -> bool {
         let Some(rsb) = self.resources.find(r) else {
             return false;
         };
-        let is_marked = self.gate != Gate::Blocked || rsb.is(state::UNSHARED);
-        let is_settled = is_marked && !rsb.state.has_any(UNSETTLED);
+        let was_at_stop = || match self.gate {
+            Gate::Blocked if self.is_marked => rsb.is(state::UNSHARED),
+            Gate::Blocked => self.is_at_rest(rsb),
+            Gate::Draining | Gate::Reopening | Gate::Open => true,
+        };
+        let is_settled = || !rsb.state.has_any(UNSETTLED) && was_at_stop();
         self.is_master(r)
             && (rsb.copies() == 0 || self.has_null_copies_only(r))
-            && (is_settled || fault(Fault::GoesOnBeforeRepair))
+            && (is_settled() || fault(Fault::GoesOnBeforeRepair))
     }
 
     /// A planted mistake: locks of other nodes that hold NL do not count.

@@ -9,7 +9,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use dlm_core::lockcore::arena::Walk;
 use dlm_core::lockcore::flags::*;
 use dlm_core::lockcore::hash::name_hash;
 use dlm_core::lockcore::lkb::LockId;
@@ -17,7 +16,7 @@ use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::mode::{Change, Mode};
 use dlm_core::lockcore::shard::{
     Completion, Config, Conversion, Drained, Effects, Received, Refused, Request, Shard, Status,
-    Stop,
+    Stop, Sweep,
 };
 use dlm_core::lockcore::wire::message::{Message, Route};
 use dlm_core::lockcore::wire::rcom::RcomLock;
@@ -639,7 +638,9 @@ impl Cluster {
             self.recovery_step(step);
         }
         for shard in 0..1 << SHARD_BITS {
-            self.call(whole, shard, |shard, _| shard.repair().unwrap());
+            self.call(whole, shard, |shard, _| {
+                shard.repair(&mut Sweep::default()).unwrap()
+            });
         }
     }
 
@@ -664,14 +665,18 @@ impl Cluster {
             1 => {
                 for (node, shard) in self.shuffled() {
                     let members = members_of(node, &ids, self.nodir);
-                    self.call(node, shard, |shard, _| shard.begin(members, &gone));
+                    self.call(node, shard, |shard, _| {
+                        shard.begin(members, &gone, &mut Sweep::default())
+                    });
                 }
             }
             2 => self.names(),
-            3 => self.each(|shard, fx| shard.waiters_first_pass(now_ms, &gone, fx)),
-            4 => self.each(|shard, fx| shard.purge_gone(now_ms, &gone, fx)),
+            3 => self.each(|shard, fx| {
+                shard.waiters_first_pass(now_ms, &gone, &mut Sweep::default(), fx)
+            }),
+            4 => self.each(|shard, fx| shard.purge_gone(now_ms, &gone, &mut Sweep::default(), fx)),
             5 => self.masters(),
-            6 => self.each(|shard, _| shard.repair().unwrap()),
+            6 => self.each(|shard, _| shard.repair(&mut Sweep::default()).unwrap()),
             7 => self.each(|shard, _| shard.drop_saved(&gone)),
             8 => {
                 // Who is through goes on while others are not.
@@ -679,8 +684,8 @@ impl Cluster {
                     self.call(node, shard, |shard, fx| {
                         shard.enable();
                         while shard.drain_saved(now_ms, 3, fx) != Drained::Done {}
-                        shard.resend_waiters(now_ms, fx);
-                        shard.grant_marked(now_ms, fx);
+                        shard.resend_waiters(now_ms, &mut Sweep::default(), fx);
+                        shard.grant_marked(now_ms, &mut Sweep::default(), fx);
                     });
                     for _ in 0..self.random.below(3) {
                         self.deliver();
@@ -694,9 +699,9 @@ impl Cluster {
 
     fn names(&mut self) {
         for (node, shard) in self.shuffled() {
-            let mut walk = Walk::default();
+            let mut sweep = Sweep::default();
             while let Some((name, directory)) =
-                self.call(node, shard, |shard, _| shard.next_mastered(&mut walk))
+                self.call(node, shard, |shard, _| shard.next_mastered(&mut sweep))
             {
                 if directory.0 != node {
                     self.call(directory.0, shard, |shard, _| {
@@ -712,11 +717,13 @@ impl Cluster {
     fn masters(&mut self) {
         let mut answers = BTreeMap::new();
         for (node, shard) in self.shuffled() {
-            self.call(node, shard, |shard, _| shard.settle_orphaned());
-            let mut walk = Walk::default();
+            self.call(node, shard, |shard, _| {
+                shard.settle_orphaned(&mut Sweep::default())
+            });
+            let mut sweep = Sweep::default();
             let mut mine = Vec::new();
             while let Some((name, directory)) =
-                self.call(node, shard, |shard, _| shard.next_orphaned(&mut walk))
+                self.call(node, shard, |shard, _| shard.next_orphaned(&mut sweep))
             {
                 assert_ne!(directory.0, node);
                 let master = self.call(directory.0, shard, |shard, _| {
@@ -733,9 +740,9 @@ impl Cluster {
             for (name, master) in &answers[&(node, shard)] {
                 self.call(node, shard, |shard, _| shard.set_master(name, *master));
             }
-            let mut walk = Walk::default();
+            let mut sweep = Sweep::default();
             while let Some((to, id, bytes, lvb)) = self.call(node, shard, |shard, _| {
-                let record = shard.next_record(&mut walk)?;
+                let record = shard.next_record(&mut sweep)?;
                 let (to, id) = (record.to.0, record.id);
                 Some((to, id, record.lock.encode(), record.lock.lvb.to_vec()))
             }) {

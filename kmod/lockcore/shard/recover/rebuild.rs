@@ -6,8 +6,8 @@
 //! says so. The best of the value blocks that come with rebuild records is kept on the resource at
 //! once, so nothing has to be kept with the locks.
 
-use super::{is_doubtful, Shard};
-use crate::lockcore::arena::{Key, LockIndex, ResourceIndex, Walk};
+use super::{is_doubtful, Shard, Sweep};
+use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
 use crate::lockcore::errno::{EBADR, EEXIST, EINVAL};
 use crate::lockcore::flags::{LockFlags, AST_BLOCKING, AST_COMPLETION, SHARED, VALBLK};
 use crate::lockcore::lkb::state::{
@@ -35,9 +35,9 @@ pub struct RebuildRecord<'a> {
 
 impl<O> Shard<O> {
     /// The next lock whose new master has not been sent its rebuild record.
-    pub fn next_record(&mut self, walk: &mut Walk<LockIndex>) -> Option<RebuildRecord<'_>> {
+    pub fn next_record(&mut self, sweep: &mut Sweep) -> Option<RebuildRecord<'_>> {
         let mut found = None;
-        while let Some((i, lock)) = walk.next(&self.locks) {
+        while let Some((i, lock)) = sweep.lock(&self.locks) {
             if !lock.is(SENT) && self.record_target(i).is_some() {
                 found = Some(i);
                 break;

@@ -2,7 +2,7 @@
 //! Making a rebuilt resource whole: its value block, and conversions that were under way when the
 //! old master died.
 
-use super::{is_doubtful, Shard};
+use super::{is_doubtful, Shard, Sweep};
 use crate::lockcore::arena::{LockIndex, ResourceIndex};
 use crate::lockcore::fault::{fault, Fault};
 use crate::lockcore::flags::{CONVDEADLK, SBF_DEMOTED};
@@ -23,10 +23,9 @@ const RECOVERY_STATE: state::State = state::NEW_MASTER
 
 impl<O> Shard<O> {
     /// Makes all resources whole that lost locks or were rebuilt. An error means no memory: call
-    /// again.
-    pub fn repair(&mut self) -> Result {
-        let mut walk = self.resources.walk();
-        while let Some((r, _)) = walk.next(&self.resources) {
+    /// again with a new sweep.
+    pub fn repair(&mut self, sweep: &mut Sweep) -> Result {
+        while let Some((r, _)) = sweep.resource(&self.resources) {
             if self.is_master(r) {
                 self.repair_mastered(r)?;
             }
@@ -36,7 +35,11 @@ impl<O> Shard<O> {
                 rsb.set(RECOVERY_STATE, false);
             }
         }
-        self.for_each_own(|lock| lock.set(SENT | REBUILT, false));
+        while let Some((i, lock)) = sweep.lock(&self.locks) {
+            if !lock.is_master_copy() {
+                self.lock_mut(i).set(SENT | REBUILT, false);
+            }
+        }
         Ok(())
     }
 

@@ -545,6 +545,13 @@ pub(crate) fn is_crowded(node: NodeId) -> bool {
     find(node).is_some_and(|peer| peer.is_crowded())
 }
 
+/// Another node has answered a message to this peer; see `lockcore/cork.rs`.
+pub(crate) fn answered_for(node: NodeId) {
+    if let Some(peer) = find(node) {
+        peer.answered_for();
+    }
+}
+
 fn count_refused() {
     with_net(|net| net.shared.refused.fetch_add(1, ordering::Relaxed));
 }

@@ -18,6 +18,8 @@ pub struct Member {
     pub node: NodeId,
     /// Share of the directory; 0 for none.
     pub weight: u32,
+    /// Both this member and this node understand forwarded requests.
+    pub forwards: bool,
 }
 
 /// The members of a lockspace and the own id.
@@ -77,6 +79,13 @@ impl Members {
         self.members.binary_search_by_key(&node, |m| m.node).is_ok()
     }
 
+    /// Whether `node` is a member that takes part in forwarded requests with this one.
+    pub fn forwards(&self, node: NodeId) -> bool {
+        let at = self.members.binary_search_by_key(&node, |m| m.node);
+        let member = at.ok().and_then(|at| self.members.get(at));
+        node != self.own && member.is_some_and(|member| member.forwards)
+    }
+
     /// The member with the lowest id.
     pub fn lowest(&self) -> Option<NodeId> {
         self.members.first().map(|member| member.node)
@@ -133,6 +142,7 @@ mod tests {
         let list: Vec<Member> = list
             .iter()
             .map(|(node, weight)| Member {
+                forwards: false,
                 node: NodeId(*node),
                 weight: *weight,
             })

@@ -161,7 +161,7 @@ impl Recovery {
             id: 0,
             lvb_len,
             flags,
-            extensions: rcom::BATCHES,
+            extensions: rcom::BATCHES | rcom::FORWARDS,
             state: State::New,
             seq: 0,
             status: Status::NONE,
@@ -508,6 +508,7 @@ impl Recovery {
             let member = Member {
                 node: known.start.node,
                 weight: known.start.weight,
+                forwards: known.poll.extensions & self.extensions & rcom::FORWARDS != 0,
             };
             list.push(member, GFP)?;
         }

@@ -31,7 +31,9 @@ mod directory;
 pub mod dump;
 
 mod effects;
+mod forward;
 mod grant;
+mod hints;
 
 mod invariants;
 mod lvb;
@@ -69,6 +71,7 @@ use crate::lockcore::table::Table;
 use crate::platform::{Arc, Result};
 use core::cell::Cell;
 use directory::Directory;
+use hints::Hints;
 use saved::Saved;
 
 /// Lock ids stay below this: libdlm takes larger ones for errors.
@@ -152,6 +155,7 @@ pub struct Shard<O> {
     resources: Arena<ResourceIndex, Rsb>,
     names: Table<ResourceIndex>,
     directory: Directory,
+    hints: Hints,
     /// Idle resources, longest first.
     idle: List<ResourceIndex>,
     saved: Saved,
@@ -183,6 +187,7 @@ impl<O> Shard<O> {
             resources: Arena::new(u32::MAX),
             names: Table::new(config.shard_bits)?,
             directory: Directory::new(config.shard_bits)?,
+            hints: Hints::new(),
             idle: List::default(),
             saved: Saved::new(),
             has_orphans: false,

@@ -149,6 +149,10 @@ impl Effects for Fx<'_> {
         }
     }
 
+    fn answered_for(&mut self, node: NodeId) {
+        transport::answered_for(node);
+    }
+
     #[inline]
     fn accepted(&mut self, owner: &mut LockOwner) {
         match owner {

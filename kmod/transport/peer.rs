@@ -444,6 +444,11 @@ impl PeerNode {
         is_crowded(&self.state.lock().machine)
     }
 
+    /// See [`super::answered_for`].
+    pub(super) fn answered_for(&self) {
+        self.state.lock().wires.cork.heard();
+    }
+
     /// Waits for what may go out together with what there is; see `lockcore/cork.rs`.
     fn pause_for_more(&self) {
         let pauses = {

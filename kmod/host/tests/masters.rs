@@ -120,7 +120,7 @@ fn the_directory_goes_by_its_own_request_until_somebody_says_who_the_master_is()
     shard.resend_waiters(0, &mut Sweep::default(), &mut fx);
     assert_eq!(shard.counts().records, 0);
     shard.receive(0, NodeId(3), &lookup, &mut fx);
-    assert_eq!(fx.sent.pop().unwrap().1.nodeid, 2);
+    assert_eq!(fx.sent(), [(2, MessageKind::Forward)]);
     assert_eq!(shard.counts().records, 0);
     // Now it is certain, and outlasts the lock.
     let taken = reply(MessageKind::RequestReply, id, 0);

@@ -481,13 +481,10 @@ fn the_directory_remembers_who_asked_first_until_it_is_told_otherwise() {
         extra: name.as_bytes(),
         ..Message::new(MessageKind::Lookup)
     };
-    for from in [2, 3] {
+    for (from, kind) in [(2, MessageKind::LookupReply), (3, MessageKind::Forward)] {
         shard.receive(0, NodeId(from), &lookup, &mut fx);
         let (to, m, _) = fx.sent.pop().unwrap();
-        assert_eq!(
-            (to, m.kind, m.nodeid, m.lkid),
-            (from, MessageKind::LookupReply, 2, 5)
-        );
+        assert_eq!((to, m.kind, m.nodeid, m.lkid), (2, kind, from as i32, 5));
     }
     assert_eq!(shard.counts().records, 1);
     let remove = Message {

@@ -90,6 +90,7 @@ impl Node {
 
     fn with_shards(id: u32, shard_bits: u32) -> Self {
         let alone = Member {
+            forwards: false,
             node: NodeId(id),
             weight: 1,
         };

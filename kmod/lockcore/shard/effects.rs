@@ -22,6 +22,10 @@ pub trait Effects {
     /// Sends a lock message. It must arrive, in order; if memory is short, later.
     fn send(&mut self, to: NodeId, message: &Message<'_>);
 
+    /// Another node has answered what `node` was asked. A transport that holds messages back until
+    /// `node` answers must not wait for that.
+    fn answered_for(&mut self, _node: NodeId) {}
+
     /// An operation on a lock was accepted, and may end later: one completion follows at most, in
     /// this call or another, for a cancel that comes too late has none, and a forced unlock ends
     /// what was under way with its own. What a completion needs must be there from here on. An

@@ -71,11 +71,13 @@ impl<O> Shard<O> {
         fx: &mut F,
     ) -> Received {
         match m.kind {
-            MessageKind::Request => self.receive_request(from, m, fx),
+            MessageKind::Request => self.receive_request(from, m, MessageKind::RequestReply, fx),
             MessageKind::Convert => self.receive_convert(from, m, fx),
             MessageKind::Unlock => self.receive_unlock(from, m, fx),
             MessageKind::Cancel => self.receive_cancel(from, m, fx),
             MessageKind::Lookup => self.receive_lookup(from, m, fx),
+            MessageKind::Forward => self.receive_forward(from, m, fx),
+            MessageKind::ForwardReply => self.receive_forward_reply(from, m, fx),
             MessageKind::Remove => self.receive_remove(from, m),
             MessageKind::Purge => {
                 self.end_orphans(m.pid, fx);
@@ -91,14 +93,14 @@ impl<O> Shard<O> {
         }
     }
 
-    /// Another node asks for a lock.
-    fn receive_request<F: Effects<Owner = O>>(
+    /// Another node asks for a lock; `kind` is that of the reply.
+    pub(super) fn receive_request<F: Effects<Owner = O>>(
         &mut self,
         from: NodeId,
         m: &Message<'_>,
+        kind: MessageKind,
         fx: &mut F,
     ) -> Received {
-        let kind = MessageKind::RequestReply;
         let (Some(name), Some(mode)) = (HashedName::new(m.extra), m.rqmode) else {
             send_error(from, m, kind, EINVAL, fx);
             return Received::Dropped;
@@ -338,12 +340,12 @@ impl<O> Shard<O> {
         }
         let r = self.find(hash, name.as_bytes());
         if !r.is_none() && self.is_master(r) || !self.members.has_directory() {
-            return self.receive_request(from, m, fx);
+            return self.receive_request(from, m, MessageKind::RequestReply, fx);
         }
         let Ok(master) = self.look_up(r, hash, &name, from) else {
             return Received::NoMemory;
         };
-        send_lookup_reply(from, m, Some(master), fx);
+        self.answer_lookup(from, m, master, fx);
         Received::Done
     }
 

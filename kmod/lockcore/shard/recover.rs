@@ -14,7 +14,7 @@
 //! answer is asked for again.
 
 use super::grant::alternative;
-use super::{Effects, Gate, Shard, Sweep};
+use super::{Effects, Gate, Hints, Shard, Sweep};
 use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
 use crate::lockcore::fault::{fault, Fault};
 use crate::lockcore::flags::{LockFlags, CONVDEADLK, VALBLK};
@@ -43,6 +43,7 @@ impl<O> Shard<O> {
             self.close();
         }
         self.directory.clear();
+        self.hints = Hints::new();
         while let Some((i, lock)) = sweep.lock(&self.locks) {
             if !lock.is_master_copy() {
                 self.lock_mut(i).set(SENT | REBUILT, false);

@@ -154,7 +154,8 @@ impl<O> Shard<O> {
         }
         if rsb.directory != own {
             rsb.first = i;
-            return Route::Ask(rsb.directory);
+            rsb.set_master(self.hints.take(rsb.hash));
+            return rsb.master().map_or(Route::Ask(rsb.directory), Route::To);
         }
         match self.directory.master(rsb.hash, rsb.name.as_bytes()) {
             Some(master) => {

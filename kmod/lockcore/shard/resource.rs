@@ -176,8 +176,11 @@ impl<O> Shard<O> {
                 return;
             }
             let (directory, own) = (rsb.directory, self.own());
-            if rsb.master() == Some(own) && directory != own {
-                self.send_remove(directory, r, fx);
+            match rsb.master().filter(|_| directory != own) {
+                Some(master) if master == own => self.send_remove(directory, r, fx),
+                // A LOOKUP to the master is as good as a request.
+                Some(master) if master != directory => self.hints.note(rsb.hash, master),
+                Some(_) | None => {}
             }
             self.free_idle(r);
         }

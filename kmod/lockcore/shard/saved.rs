@@ -131,7 +131,10 @@ impl<O> Shard<O> {
         self.saved.retain(|from, kind| {
             let about_directory = matches!(
                 kind,
-                MessageKind::Lookup | MessageKind::LookupReply | MessageKind::Remove
+                MessageKind::Lookup
+                    | MessageKind::LookupReply
+                    | MessageKind::Forward
+                    | MessageKind::Remove
             );
             !about_directory && !gone.contains(&from) && members.contains(from)
         });

@@ -15,12 +15,18 @@ impl<O> Shard<O> {
         let lock = self.lock(i);
         let rsb = self.resource(lock.resource);
         let extra: &[u8] = match kind {
-            MessageKind::Request | MessageKind::Lookup | MessageKind::Remove => rsb.name.as_bytes(),
+            MessageKind::Request
+            | MessageKind::Lookup
+            | MessageKind::Forward
+            | MessageKind::Remove => rsb.name.as_bytes(),
             MessageKind::Convert | MessageKind::Unlock => {
                 let carried = lock.has(VALBLK).then_some(&lock.lvb[..]);
                 carried.unwrap_or(&[])
             }
-            MessageKind::RequestReply | MessageKind::ConvertReply | MessageKind::Grant => {
+            MessageKind::RequestReply
+            | MessageKind::ForwardReply
+            | MessageKind::ConvertReply
+            | MessageKind::Grant => {
                 let returned = lock.is(RETURNS_LVB).then(|| self.lvb_of(lock.resource));
                 returned.unwrap_or(&[])
             }

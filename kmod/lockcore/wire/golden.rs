@@ -60,6 +60,21 @@ fn message(kind: MessageKind, extra: &[u8]) -> Message<'_> {
 }
 
 #[test]
+fn forwarded_messages_differ_from_a_request_and_its_reply_in_one_byte() {
+    for (kind, like) in [(MessageKind::Forward, 0), (MessageKind::ForwardReply, 4)] {
+        let plain = bytes(MESSAGES[like]);
+        let message = Message {
+            kind,
+            ..Message::decode(&plain).unwrap()
+        };
+        let mut golden = plain.clone();
+        golden[17] = 1;
+        assert_eq!(message.encode(LOCKSPACE, NODE).parts().concat(), golden);
+        assert_eq!(Message::decode(&golden), Some(message));
+    }
+}
+
+#[test]
 fn every_lock_message() {
     let lvb: Vec<u8> = (1..=32).collect();
     for (kind, golden) in MessageKind::ALL.into_iter().zip(MESSAGES) {

@@ -65,11 +65,17 @@ pub enum MessageKind {
     LookupReply = 13,
     /// Orphans are to be dropped.
     Purge = 14,
+    /// Our extension: a LOOKUP that the directory node passes on to the master, as a request of
+    /// the node in `nodeid`.
+    Forward = 0x101,
+    /// Our extension: the master's answer to [`MessageKind::Forward`], sent to the node that asked.
+    /// It has the fields of [`MessageKind::RequestReply`].
+    ForwardReply = 0x105,
 }
 
 impl MessageKind {
-    /// All of them.
-    pub const ALL: [MessageKind; 14] = [
+    /// All kinds: those of protocol 3.2 in their order, then the extensions.
+    pub const ALL: [MessageKind; 16] = [
         MessageKind::Request,
         MessageKind::Convert,
         MessageKind::Unlock,
@@ -84,12 +90,12 @@ impl MessageKind {
         MessageKind::Remove,
         MessageKind::LookupReply,
         MessageKind::Purge,
+        MessageKind::Forward,
+        MessageKind::ForwardReply,
     ];
 
     fn from_raw(raw: u32) -> Option<Self> {
-        Self::ALL
-            .get(usize::try_from(raw.checked_sub(1)?).ok()?)
-            .copied()
+        Self::ALL.into_iter().find(|kind| *kind as u32 == raw)
     }
 }
 
@@ -153,7 +159,9 @@ impl Message<'_> {
             | MessageKind::Bast
             | MessageKind::Remove
             | MessageKind::LookupReply
-            | MessageKind::Purge => false,
+            | MessageKind::Purge
+            | MessageKind::Forward
+            | MessageKind::ForwardReply => false,
         }
     }
 }
@@ -271,9 +279,10 @@ impl<'a> Message<'a> {
     /// The name it carries, if it carries one.
     pub fn name(&self) -> Option<ResourceName> {
         match self.kind {
-            MessageKind::Request | MessageKind::Lookup | MessageKind::Remove => {
-                ResourceName::new(self.extra)
-            }
+            MessageKind::Request
+            | MessageKind::Lookup
+            | MessageKind::Forward
+            | MessageKind::Remove => ResourceName::new(self.extra),
             MessageKind::Convert
             | MessageKind::Unlock
             | MessageKind::Cancel
@@ -284,6 +293,7 @@ impl<'a> Message<'a> {
             | MessageKind::Grant
             | MessageKind::Bast
             | MessageKind::LookupReply
+            | MessageKind::ForwardReply
             | MessageKind::Purge => None,
         }
     }
@@ -291,9 +301,10 @@ impl<'a> Message<'a> {
     /// Which shard it is for.
     pub fn route(&self) -> Route {
         match self.kind {
-            MessageKind::Request | MessageKind::Lookup | MessageKind::Remove => {
-                Route::Name(name_hash(self.extra))
-            }
+            MessageKind::Request
+            | MessageKind::Lookup
+            | MessageKind::Forward
+            | MessageKind::Remove => Route::Name(name_hash(self.extra)),
             MessageKind::LookupReply => Route::Lock(self.lkid),
             MessageKind::Purge => Route::All,
             MessageKind::Convert
@@ -304,6 +315,7 @@ impl<'a> Message<'a> {
             | MessageKind::UnlockReply
             | MessageKind::CancelReply
             | MessageKind::Grant
+            | MessageKind::ForwardReply
             | MessageKind::Bast => Route::Lock(self.remid),
         }
     }
@@ -335,13 +347,13 @@ mod tests {
             };
             let raw = kind as u32;
             let expected = match raw {
-                1 | 11 | 12 => Route::Name(0xe18f_6896),
+                1 | 11 | 12 | 0x101 => Route::Name(0xe18f_6896),
                 13 => Route::Lock(5),
                 14 => Route::All,
                 _ => Route::Lock(6),
             };
             assert_eq!(message.route(), expected, "{kind:?}");
-            assert_eq!(message.name().is_some(), matches!(raw, 1 | 11 | 12));
+            assert_eq!(message.name().is_some(), matches!(raw, 1 | 11 | 12 | 0x101));
             assert_eq!(MessageKind::from_raw(raw), Some(kind));
         }
         assert_eq!(MessageKind::from_raw(0), None);

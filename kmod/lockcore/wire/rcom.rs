@@ -63,6 +63,9 @@ pub const LVB_UNSURE: i32 = 1;
 /// Bit of [`Config::extensions`]: the sender understands BATCH.
 pub const BATCHES: u32 = 1;
 
+/// Bit of [`Config::extensions`]: the sender understands FORWARD and FORWARD_REPLY.
+pub const FORWARDS: u32 = 2;
+
 /// What a message of recovery says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]

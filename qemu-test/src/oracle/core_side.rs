@@ -124,6 +124,7 @@ impl Core {
         let members = Members::new(
             own,
             &[Member {
+                forwards: false,
                 node: own,
                 weight: 1,
             }],

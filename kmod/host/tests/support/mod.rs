@@ -61,6 +61,8 @@ pub(crate) fn members_of(own: u32, nodes: &[u32], nodir: bool) -> Arc<Members> {
         .map(|node| Member {
             node: NodeId(*node),
             weight: 1,
+            // One of them is an in-tree node.
+            forwards: own != 4 && *node != 4,
         })
         .collect();
     let members = Members::new(NodeId(own), &list).unwrap();

@@ -399,7 +399,7 @@ async fn daemon(node: &Node, name: &str) -> Result<Running> {
     let listens = node.wait_for_sh(&look, STEP_LIMIT);
     tokio::select! {
         listens = listens => listens.map(|_| running.clone()),
-        end = running.wait(STEP_LIMIT) => {
+        Ok(end) = running.wait(STEP_LIMIT) => {
             bail!("{name} on {} ended: {end:?}: {}", node.name(), running.lines().join("\n"))
         }
     }

@@ -36,7 +36,20 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("limits", limits(node)).await?;
     ctx.timed("side", side_by_side(node)).await?;
     ctx.timed("talk", conversation(node)).await?;
-    ctx.timed("spawn", background(node)).await
+    ctx.timed("spawn", background(node)).await?;
+    if ctx.kind() == Kind::Uml {
+        one_processor_takes_input(node).await?;
+    }
+    Ok(())
+}
+
+/// User Mode Linux loses interrupts if two processors handle input, and a request then waits.
+async fn one_processor_takes_input(node: &Node) -> Result<()> {
+    let interrupts = node.read_text("/proc/interrupts").await?;
+    let line = interrupts.lines().find(|line| line.ends_with(" ssl"));
+    let second = line.and_then(|line| line.split_whitespace().nth(2));
+    ensure!(second == Some("0"), "{interrupts}");
+    Ok(())
 }
 
 async fn status_and_output(node: &Node) -> Result<()> {

@@ -2,8 +2,10 @@
 //! The group of all daemons: which protocol they follow, and which nodes
 //! have lockspaces in their kernel.
 //!
-//! The version is agreed once: a daemon that joins others takes theirs or is
-//! refused; daemons that begin together take the newest that all can follow.
+//! Daemons follow the newest version that all of them can, and agree anew when one joins or departs:
+//! so a rolling upgrade ends with the new version, and an earlier release can come back. Versions
+//! before [`FOLLOWS_MEMBERS`] are neither left nor returned to; a daemon that cannot follow the
+//! version in force is refused.
 //! Members see the same messages in the same order, but one that joins has not seen those before.
 //! So everybody introduces itself anew when somebody joins, and only what was said for that counts:
 //! who knows it all decides the same. Daemons of before do not say what they introduce themselves
@@ -13,6 +15,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use crate::NodeId;
+use crate::wire::FOLLOWS_MEMBERS;
 use crate::wire::Range;
 
 /// The group of all daemons.
@@ -124,18 +127,18 @@ impl OwnGroup {
             .members
             .iter()
             .all(|node| self.introductions.get(node).is_some_and(counts));
-        if self.running.is_some() || !complete {
+        if !complete {
             return Agreement::Pending;
         }
         let all = || self.introductions.values();
-        let version = match all().find_map(|one| one.running) {
-            Some(version) => Some(version),
-            None => {
-                let newest = all().map(|one| one.range.max).min();
-                newest.filter(|version| all().all(|one| one.range.contains(*version)))
-            }
+        let newest = all().map(|one| one.range.max).min();
+        let newest = newest.filter(|version| all().all(|one| one.range.contains(*version)));
+        let version = match self.running.or_else(|| all().find_map(|one| one.running)) {
+            Some(version) if newest.min(Some(version)) < Some(FOLLOWS_MEMBERS) => Some(version),
+            Some(_) | None => newest,
         };
         match version {
+            Some(_) if version == self.running => Agreement::Pending,
             Some(version) if ours.contains(version) => {
                 self.running = Some(version);
                 Agreement::Agreed(version)
@@ -219,6 +222,39 @@ mod tests {
         assert_eq!(group.running(), Some(2));
         let later = group.introduce(B, says(1, 1, None), range(1, 3));
         assert_eq!(later, Agreement::Pending, "agreed once");
+    }
+
+    #[test]
+    fn the_version_rises_and_falls_with_the_members() {
+        let (mut group, ours) = (group(), range(1, 4));
+        group.introduce(A, says(1, 4, None), ours);
+        assert_eq!(
+            group.introduce(B, says(1, 3, None), ours),
+            Agreement::Agreed(3)
+        );
+        group.depart(B);
+        group.set_members(2, &[A], &[], A);
+        assert_eq!(group.go_on(ours), Agreement::Agreed(4));
+        for (view, max, of_member, of_joiner) in [
+            (3, 2, Agreement::Pending, Agreement::Refused(Some(4))),
+            (4, 4, Agreement::Pending, Agreement::Agreed(4)),
+            (5, 3, Agreement::Agreed(3), Agreement::Agreed(3)),
+        ] {
+            let said = |max, running| Introduction {
+                view: Some(view),
+                ..says(1, max, running)
+            };
+            let hear = |group: &mut OwnGroup, own, ours| {
+                group.set_members(view, &[A, B], &[B], own);
+                assert_eq!(
+                    group.introduce(A, said(4, Some(4)), ours),
+                    Agreement::Pending
+                );
+                group.introduce(B, said(max, None), ours)
+            };
+            assert_eq!(hear(&mut group, A, ours), of_member);
+            assert_eq!(hear(&mut OwnGroup::default(), B, range(1, max)), of_joiner);
+        }
     }
 
     #[test]

@@ -38,6 +38,10 @@ pub const SAYS_DIRECTORY: u16 = 2;
 /// owner has not given up yet. All members must do the same with it.
 pub const CANCELS_RECALLED: u16 = 3;
 
+/// First version that daemons leave and return to while they run, all at one place in the order of
+/// messages. What a later version adds must bear being switched on and off under lockspaces.
+pub const FOLLOWS_MEMBERS: u16 = 3;
+
 /// Most shares of a directory that one node has. The in-tree kernel keeps a list of all shares of
 /// all members in one piece of memory.
 pub const WEIGHT_MAX: u32 = 100;

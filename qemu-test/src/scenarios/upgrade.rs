@@ -71,13 +71,10 @@ async fn run(ctx: Ctx) -> Result<()> {
         let both = async { tokio::try_join!(upgrade(&stack, &mut clients, id), load) };
         ctx.timed(&format!("n{id}"), both).await?;
     }
-    // dlm_controld keeps its protocol as long as any of its daemons runs.
-    let after = [before[0] + 1, before[1]];
+    let after = before.map(|old| old + 1);
     for id in ALL {
         let look = || async { Ok(protocols(&stack, id).await? == after) };
-        stack
-            .wait("cmand's later protocol", STEP_LIMIT, look)
-            .await?;
+        stack.wait("the later protocols", STEP_LIMIT, look).await?;
     }
     clients[2].release(LOCKSPACE).await?;
     ctx.timed("kernel", lose_module(&stack, 3)).await?;

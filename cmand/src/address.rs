@@ -33,7 +33,6 @@ use rustix::net::sockopt::Ipv4PathMtuDiscovery;
 use rustix::net::sockopt::Ipv6PathMtuDiscovery;
 use rustix::net::sockopt::set_ip_mtu_discover;
 use rustix::net::sockopt::set_ipv6_mtu_discover;
-use tokio::sync::mpsc::UnboundedSender;
 
 use crate::Error;
 use crate::convert;
@@ -41,6 +40,7 @@ use crate::engine::Command;
 use crate::engine::Notice;
 use crate::engine::clock;
 use crate::mailbox;
+use crate::notices::Notices;
 
 /// Room for what comes while the thread is not scheduled: seconds of heartbeats
 /// and some bursts of messages of a full cluster.
@@ -253,15 +253,11 @@ pub(crate) fn wait(
     sockets: &mut Sockets,
     config: &Config,
     commands: &mailbox::Receiver<Command>,
-    notices: &UnboundedSender<Notice>,
+    notices: &mut Notices,
 ) -> Option<Vec<Command>> {
     let missing = sockets.missing().unwrap_or_default();
     tracing::warn!("{missing}");
-    let notice = |notice| {
-        // Without a service the daemon is ending.
-        let _ = notices.send(notice);
-    };
-    notice(Notice::Waiting {
+    notices.send(Notice::Waiting {
         reason: missing.clone(),
     });
     let mut waiting = Waiting {
@@ -276,10 +272,13 @@ pub(crate) fn wait(
             Err(errno) => panic!("poll on our own file fails: {errno}"),
         }
         for command in commands.take()? {
-            waiting.take(command).into_iter().for_each(notice);
+            waiting
+                .take(command)
+                .into_iter()
+                .for_each(|notice| notices.send(notice));
         }
         if let Err(error) = sockets.open_missing() {
-            notice(Notice::Failed(error));
+            notices.send(Notice::Failed(error));
             return None;
         }
         if let Some(socket) = sockets.iter().next() {

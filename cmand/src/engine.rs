@@ -41,7 +41,6 @@ use nix::poll::PollTimeout;
 use nix::poll::poll;
 use nix::time::ClockId;
 use nix::time::clock_gettime;
-use tokio::sync::mpsc::UnboundedSender;
 
 use crate::Error;
 use crate::address;
@@ -51,6 +50,7 @@ use crate::datagrams::Datagram;
 use crate::datagrams::Inbox;
 use crate::known;
 use crate::mailbox;
+use crate::notices::Notices;
 use crate::observer::Observer;
 
 /// How often datagrams are taken of a link before the others and the timers are looked at again.
@@ -264,8 +264,7 @@ pub(crate) enum Notice {
     Group(GroupView),
     Message {
         group: String,
-        from: NodeId,
-        payload: Vec<u8>,
+        message: cmand_client::Event,
     },
     /// Whether the core can take a configuration, or why not.
     Expected {
@@ -377,7 +376,7 @@ impl Engine {
 pub(crate) fn start(
     config: cmand_core::Config,
     mut sockets: Sockets,
-    notices: UnboundedSender<Notice>,
+    mut notices: Notices,
     kernel: Option<mpsc::Sender<known::Update>>,
 ) -> Result<Engine, Error> {
     let system = |source| Error::System {
@@ -391,7 +390,7 @@ pub(crate) fn start(
             tracing::warn!("{warning}");
         }
         let held = if sockets.iter().next().is_none() {
-            address::wait(&mut sockets, &config, &queue, &notices)
+            address::wait(&mut sockets, &config, &queue, &mut notices)
         } else {
             Some(Vec::new())
         };
@@ -444,7 +443,7 @@ struct Thread {
 /// What the thread needs to carry out the effects of the core.
 struct Outputs {
     sockets: Sockets,
-    notices: UnboundedSender<Notice>,
+    notices: Notices,
     kernel: Option<mpsc::Sender<known::Update>>,
     /// Datagrams that go when all that has come is taken.
     unsent: Vec<(LinkId, Vec<Datagram>)>,
@@ -549,14 +548,19 @@ impl Thread {
         let mut fx = Vec::new();
         let (caller, result) = match command {
             Command::Join { caller, group } => {
-                (Some(caller), core.join_group(now, &group, &mut fx))
+                let result = core.join_group(now, &group, &mut fx);
+                let member = result.is_ok().then_some(caller.client);
+                self.outputs.notices.set_member(group, member);
+                (Some(caller), result)
             }
             Command::LeaveGroup { caller, group } => {
+                self.outputs.notices.set_member(group.clone(), None);
                 (Some(caller), core.leave_group(now, &group, &mut fx))
             }
             Command::FailGroup { group } => {
                 // Fails only when the membership has ended already.
                 let _ = core.fail_group(now, &group, &mut fx);
+                self.outputs.notices.set_member(group, None);
                 (None, Ok(()))
             }
             Command::Send {
@@ -678,9 +682,8 @@ impl Thread {
 }
 
 impl Outputs {
-    fn notice(&self, notice: Notice) {
-        // Without a service the daemon is ending.
-        let _ = self.notices.send(notice);
+    fn notice(&mut self, notice: Notice) {
+        self.notices.send(notice);
     }
 
     fn kernel(&self, update: known::Update) {
@@ -734,6 +737,8 @@ impl Outputs {
                 }
             });
         }
+        // After the packets: other nodes wait for those.
+        self.notices.flush();
     }
 }
 
@@ -775,11 +780,7 @@ impl Sink for Outputs {
                 group,
                 from,
                 payload,
-            } => self.notice(Notice::Message {
-                group,
-                from,
-                payload,
-            }),
+            } => self.notices.deliver(group, from, payload),
             Effect::Told { from, payload } => self.notice(Notice::Told { from, payload }),
             Effect::Expelled { reason } => {
                 tracing::error!(reason, "expelled: the others went on; reset this node");

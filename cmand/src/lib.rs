@@ -23,6 +23,7 @@ mod known;
 pub mod last_words;
 mod mailbox;
 mod memory;
+mod notices;
 mod observer;
 mod service;
 

@@ -2,7 +2,7 @@
 //! The control socket and the signals: translates between clients and the core.
 //!
 //! The order of what a client gets is the order in which the core told it:
-//! answers and events come from one queue.
+//! answers and events come from one queue, which messages pass only while it is empty.
 
 mod answers;
 mod configuration;
@@ -53,6 +53,8 @@ use crate::engine::Command;
 use crate::engine::Engine;
 use crate::engine::Notice;
 use crate::memory::Memory;
+use crate::notices::Notices;
+use crate::notices::Posted;
 use answers::Answers;
 use keys::KeyChange;
 
@@ -144,14 +146,14 @@ enum Flow {
 pub(crate) async fn run(
     setup: Setup<'_>,
     blocked: Blocked,
-    start: impl FnOnce(UnboundedSender<Notice>) -> Result<Engine, Error>,
+    start: impl FnOnce(Notices) -> Result<Engine, Error>,
 ) -> Result<(), Error> {
     let system = |source| Error::System {
         what: "waiting for signals",
         source,
     };
     let server = Server::bind(&setup.args.socket)?;
-    let (sender, mut notices) = mpsc::unbounded_channel();
+    let (sender, mut notices) = Notices::new(server.bypass());
     let engine = start(sender)?;
     // After the last thread has begun. On a busy node messages would wait here for their turn.
     realtime::enter_below();
@@ -207,7 +209,7 @@ pub(crate) async fn run(
 impl Service<'_> {
     async fn serve(
         &mut self,
-        notices: &mut UnboundedReceiver<Notice>,
+        notices: &mut UnboundedReceiver<Posted>,
         signals: &mut Signals,
     ) -> Result<(), Error> {
         let mut deadline = None;
@@ -274,7 +276,7 @@ impl Service<'_> {
     /// more than a message. `handled` counts them, with the one before the call, up to [`MORE`].
     fn take_more(
         &mut self,
-        notices: &mut UnboundedReceiver<Notice>,
+        notices: &mut UnboundedReceiver<Posted>,
         handled: &mut usize,
     ) -> Result<Flow, Error> {
         while *handled < MORE {
@@ -567,7 +569,7 @@ impl Service<'_> {
         Ok(())
     }
 
-    fn handle_notice(&mut self, notice: Notice) -> Result<Flow, Error> {
+    fn handle_notice(&mut self, (notice, _token): Posted) -> Result<Flow, Error> {
         match notice {
             Notice::Turned => {
                 self.is_turning = false;
@@ -596,17 +598,8 @@ impl Service<'_> {
                 self.tell_all(&Event::Quorum { quorate, reason });
             }
             Notice::Group(view) => self.handle_group(view)?,
-            Notice::Message {
-                group,
-                from,
-                payload,
-            } => {
+            Notice::Message { group, message } => {
                 if let Some(owner) = self.owners.get(&group) {
-                    let message = Event::Message {
-                        group,
-                        from,
-                        payload,
-                    };
                     self.server.event(*owner, message);
                 }
             }

@@ -238,16 +238,13 @@ impl<Q> Server<Q> {
                 return self.close(client);
             }
         };
-        let mut clients = locked(&self.clients);
-        if let Some(outbox) = clients.get(&client)
-            && let Err(reason) = outbox.push(bytes)
-        {
-            let Peer { uid, pid } = outbox.peer();
-            if log::is_due("client disconnected", uid) {
-                tracing::warn!(%client, uid, pid, %reason, "disconnecting a client");
-            }
-            clients.remove(&client);
-        }
+        queue(&mut locked(&self.clients), client, bytes);
+    }
+
+    /// A way to clients for another thread.
+    #[must_use]
+    pub fn bypass(&self) -> Bypass {
+        Bypass(self.clients.clone())
     }
 
     /// Disconnects a client; [`Input::Gone`] follows.
@@ -267,6 +264,45 @@ impl<Q> Server<Q> {
             }
         };
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+    }
+}
+
+/// Queues bytes for a client, or disconnects it if there is no room for them.
+fn queue(clients: &mut BTreeMap<ClientId, Outbox>, client: ClientId, bytes: Vec<u8>) {
+    if let Some(outbox) = clients.get(&client)
+        && let Err(reason) = outbox.push(bytes)
+    {
+        let Peer { uid, pid } = outbox.peer();
+        if log::is_due("client disconnected", uid) {
+            tracing::warn!(%client, uid, pid, %reason, "disconnecting a client");
+        }
+        clients.remove(&client);
+    }
+}
+
+/// Lets another thread write events to privileged clients without waking the server's thread.
+#[derive(Debug)]
+pub struct Bypass(Clients);
+
+impl Bypass {
+    /// Sends all of these events, or none: `false` if the client is gone, has older frames waiting,
+    /// or the server is busy with its clients. Then they must go by [`Server::event`].
+    #[must_use]
+    pub fn events<E: Serialize>(&self, client: ClientId, events: &[E]) -> bool {
+        let encode =
+            |event| frame::encode(&ServerFrame::<(), &E>::Event(event), frame::REPLY_LIMIT);
+        let frames: Result<Vec<_>, _> = events.iter().map(encode).collect();
+        let (Ok(frames), Ok(mut clients)) = (frames, self.0.try_lock()) else {
+            return false;
+        };
+        let mut bytes = frames.concat();
+        let written = clients
+            .get(&client)
+            .map_or(0, |outbox| outbox.write_now(&bytes));
+        if (1..bytes.len()).contains(&written) {
+            queue(&mut clients, client, bytes.split_off(written));
+        }
+        written > 0
     }
 }
 

@@ -57,6 +57,11 @@ impl Incoming {
 }
 
 impl Outgoing {
+    /// The socket, which does not block, for a thread that writes while this half does not.
+    pub(crate) fn socket(&self) -> Arc<UnixStream> {
+        Arc::clone(&self.0)
+    }
+
     /// Writes everything. When it is cancelled a part may have been written.
     pub(crate) async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {

@@ -162,6 +162,11 @@ impl Place {
         let place = Arc::clone(self);
         Ok(Parcel { bytes, place })
     }
+
+    /// Whether all that was queued for the client is written, if that can be seen without waiting.
+    pub(super) fn is_written(&self) -> bool {
+        self.waiting.try_lock().is_ok_and(|waiting| *waiting == 0)
+    }
 }
 
 impl Drop for Place {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One task that accepts, and per client one that reads and one that writes.
 
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +59,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Outbox {
     queue: mpsc::UnboundedSender<Parcel>,
     writing: JoinHandle<()>,
+    socket: Arc<std::os::unix::net::UnixStream>,
     peer: Peer,
     place: Arc<Place>,
     /// Dropped with the outbox, which ends the reader, and soon the writer.
@@ -77,6 +79,15 @@ impl Outbox {
         // A closed queue: the connection broke, and the reader tells.
         let _ = self.queue.send(parcel);
         Ok(())
+    }
+
+    /// Writes past the queue if that is empty; returns how many bytes the socket took.
+    pub(super) fn write_now(&self, bytes: &[u8]) -> usize {
+        if !self.place.is_privileged() || !self.place.is_written() {
+            return 0;
+        }
+        // The writer meets the same error, and the reader reports it.
+        (&*self.socket).write(bytes).unwrap_or(0)
     }
 
     pub(super) async fn drain(self) {
@@ -191,6 +202,7 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
     let (open, closed) = watch::channel(());
     // Of the first request; each frame that is written makes room for another.
     let written = Arc::new(Semaphore::new(1));
+    let socket = write_half.socket();
     let writer = Writer {
         stream: write_half,
         queue: queued,
@@ -200,6 +212,7 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
     let outbox = Outbox {
         queue,
         writing: tokio::spawn(writer.run(closed.clone())),
+        socket,
         peer,
         place: Arc::clone(&place),
         _open: open,

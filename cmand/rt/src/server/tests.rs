@@ -383,3 +383,26 @@ async fn the_last_reply_is_written_before_the_end() {
     assert_eq!(within(asking).await.unwrap().unwrap(), 3);
     assert!(!place.socket().exists());
 }
+
+#[tokio::test]
+async fn events_past_the_queue_overtake_nothing_and_arrive_whole() {
+    let place = Place::new("bypass");
+    let mut server = Server::<u64>::bind(&place.socket()).unwrap();
+    let (mut sender, mut receiver) = client::connect::<(), String>("test", &place.socket())
+        .await
+        .unwrap();
+    sender.send(&1).await.unwrap();
+    let Input::Request { client, .. } = within(server.next()).await else {
+        panic!("the client is gone");
+    };
+    let bypass = server.bypass();
+    // The socket takes only a part of it.
+    let long = "x".repeat(1 << 20);
+    assert!(bypass.events(client, &["first", &long]));
+    for expected in ["first", &long] {
+        let frame = within(receiver.next()).await.unwrap();
+        assert!(matches!(frame, ServerFrame::Event(event) if event == expected));
+    }
+    server.event(client, "queued");
+    assert!(!bypass.events(client, &["later"]));
+}

@@ -53,6 +53,8 @@ pub struct Figure {
     pub better: Better,
     /// Its bar, if it has one.
     pub bar: Option<Bar>,
+    /// Whether the peer has such a figure too.
+    pub has_peer: bool,
 }
 
 impl Figure {
@@ -65,6 +67,7 @@ impl Figure {
             unit,
             better,
             bar,
+            has_peer: true,
         }
     }
 
@@ -74,6 +77,14 @@ impl Figure {
         Figure {
             better,
             ..Figure::cost(name, unit)
+        }
+    }
+
+    /// The same for something that only our lock manager counts.
+    pub(super) const fn without_peer(self) -> Self {
+        Figure {
+            has_peer: false,
+            ..self
         }
     }
 
@@ -120,8 +131,8 @@ pub struct Row {
     pub unit: String,
     /// Median of the samples of our lock manager.
     pub ours: f64,
-    /// The same of the distribution's.
-    pub peer: f64,
+    /// The same of the distribution's; none if it has no such figure.
+    pub peer: Option<f64>,
     /// Ours divided by the peer's; none if that is zero.
     pub ratio: Option<f64>,
     /// Greatest sample less the least, divided by the median, of that of both which has more; none
@@ -196,7 +207,11 @@ impl Sheet {
         let missing: Vec<String> = self
             .figures
             .iter()
-            .flat_map(|figure| [(figure.name, Side::Ours), (figure.name, Side::Peer)])
+            .flat_map(|figure| {
+                [(figure.name, Side::Ours), (figure.name, Side::Peer)]
+                    .into_iter()
+                    .take(1 + usize::from(figure.has_peer))
+            })
             .filter(|key| !self.samples.contains_key(key))
             .map(|(name, side)| format!("{name:?} ({side})"))
             .collect();
@@ -212,8 +227,8 @@ impl Sheet {
             [Side::Ours, Side::Peer].map(|side| of(side).map_or(&[][..], Vec::as_slice));
         let spread = spread(ours).into_iter().chain(spread(peer));
         let spread = spread.reduce(f64::max);
-        let [ours, peer] = [median(ours), median(peer)];
-        let ratio = (peer != 0.0).then(|| ours / peer);
+        let (ours, peer) = (median(ours), figure.has_peer.then(|| median(peer)));
+        let ratio = peer.filter(|peer| *peer != 0.0).map(|peer| ours / peer);
         Row {
             figure: figure.name.to_owned(),
             unit: figure.unit.to_owned(),
@@ -309,7 +324,10 @@ mod tests {
         ]);
         let rows = sheet.rows().unwrap();
         let call = &rows[0];
-        assert_eq!((call.ours, call.peer, call.ratio), (3.0, 1.5, Some(2.0)));
+        assert_eq!(
+            (call.ours, call.peer, call.ratio),
+            (3.0, Some(1.5), Some(2.0))
+        );
         assert_eq!(call.spread, Some(98.0 / 3.0));
         assert_eq!((&call.bar, call.holds), (&None, None));
         let calls = &rows[1];

@@ -26,6 +26,7 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("memory at 100,000", "B/lock"),
     Figure::cost("slab at 1,000,000", "B/lock").with_bar(Of::Ours, 270.0),
     Figure::cost("memory at 1,000,000", "B/lock").with_bar(Of::Ours, 270.0),
+    Figure::cost("directory record", "B").with_bar(Of::Ours, 40.0),
 ];
 
 /// How many locks, and the figures that come of them. Each wants a boot of its own: a lock manager
@@ -71,10 +72,20 @@ impl Locks {
         let space = SpaceSpec::new(SPACE, true);
         sample.driver.form(&space, &[1]).await?;
         let count = sample.size.pick(self.full, self.quick);
-        let cost = cost_of(&sample.driver, count).await?;
+        let cost = cost_of(&sample.driver, 1, count).await?;
         sample.add(self.slab, cost.slab)?;
         sample.add(self.memory, cost.memory)
     }
+}
+
+/// Slab of the first of two nodes, which is the directory node of half of the other one's names.
+pub(super) async fn directory(sample: &mut Sample<'_>) -> Result<()> {
+    sample
+        .driver
+        .form(&SpaceSpec::new(SPACE, true), &[1, 2])
+        .await?;
+    let cost = cost_of(&sample.driver, 2, sample.size.pick(1_000_000, 2000)).await?;
+    sample.add("directory record", 2.0 * cost.slab)
 }
 
 /// Bytes for each lock with its resource.
@@ -83,8 +94,9 @@ struct Cost {
     memory: f64,
 }
 
-async fn cost_of(driver: &Driver, count: u64) -> Result<Cost> {
-    let bench = driver.bench(1)?;
+/// What it costs the first node that node `taker` takes so many locks.
+async fn cost_of(driver: &Driver, taker: u32, count: u64) -> Result<Cost> {
+    let (bench, payer) = (driver.bench(taker)?, driver.bench(1)?);
     let [lockspace, tag] = [SPACE, "memory"].map(str::to_owned);
     let reserve = Reserve {
         lockspace: lockspace.clone(),
@@ -92,7 +104,7 @@ async fn cost_of(driver: &Driver, count: u64) -> Result<Cost> {
         count,
     };
     bench.run(&reserve, STEP_LIMIT).await?;
-    let before = Used::of(bench.node()).await?;
+    let before = Used::of(payer.node()).await?;
     let take = Take {
         lockspace: lockspace.clone(),
         tag: tag.clone(),
@@ -103,7 +115,7 @@ async fn cost_of(driver: &Driver, count: u64) -> Result<Cost> {
     };
     let taken = bench.run(&take, RECOVERY_LIMIT).await?;
     ensure!(taken.count == count, "{} of {count} taken", taken.count);
-    let after = Used::of(bench.node()).await?;
+    let after = Used::of(payer.node()).await?;
     let each = |before: u64, after: u64| (after as f64 - before as f64) / count as f64;
     Ok(Cost {
         slab: each(before.slab, after.slab),

@@ -31,6 +31,7 @@ use super::load::Take;
 use super::remote::sent;
 use super::sample::Sample;
 use crate::node::Node;
+use crate::stack::Module;
 
 /// How long the probe runs when nothing happens.
 const CALM: Duration = Duration::from_secs(1);
@@ -51,6 +52,7 @@ struct Names {
     bytes: &'static str,
     stall: &'static str,
     calm: &'static str,
+    waited: &'static str,
 }
 
 macro_rules! names {
@@ -63,6 +65,7 @@ macro_rules! names {
             bytes: concat!($case, " bytes"),
             stall: concat!($case, " stall"),
             calm: concat!($case, " calm"),
+            waited: concat!($case, " waited"),
         }
     };
 }
@@ -126,7 +129,7 @@ pub(super) const CASES: [Case; 6] = [
 ];
 
 /// Number of figures of each case.
-const OF_CASE: usize = 6;
+const OF_CASE: usize = 7;
 
 /// The figures of the cases with 100,000 resources.
 pub(super) const FIGURES: &[Figure] = BOTH.0;
@@ -134,21 +137,29 @@ pub(super) const FIGURES: &[Figure] = BOTH.0;
 /// Those of the last case, whose locks take ten minutes to make.
 pub(super) const MILLION: &[Figure] = BOTH.1;
 
+/// The longest that a recovery keeps a shard from operations, with the interrupts of that time.
+const HOLD: Figure = Figure::cost("longest hold", "instr")
+    .without_peer()
+    .with_bar(Of::Ours, 500_000.0);
+
 const ALL: &[Figure] = &figures();
 const BOTH: (&[Figure], &[Figure]) = ALL.split_at(ALL.len() - OF_CASE);
 
-const fn figures() -> [Figure; CASES.len() * OF_CASE] {
-    let mut all = [Figure::cost("", ""); CASES.len() * OF_CASE];
+const fn figures() -> [Figure; 1 + CASES.len() * OF_CASE] {
+    let mut all = [HOLD; 1 + CASES.len() * OF_CASE];
     let mut at = 0;
     while at < CASES.len() {
         let names = CASES[at].names;
-        let first = at * OF_CASE;
+        let first = 1 + at * OF_CASE;
         all[first] = Figure::cost(names.kernel, "ms");
         all[first + 1] = Figure::cost(names.wall, "ms");
         all[first + 2] = Figure::cost(names.cpu, "ms");
         all[first + 3] = Figure::cost(names.bytes, "B");
         all[first + 4] = Figure::cost(names.stall, "ms");
         all[first + 5] = Figure::cost(names.calm, "ms");
+        all[first + 6] = Figure::cost(names.waited, "ops")
+            .without_peer()
+            .with_bar(Of::Ours, 0.0);
         if matches!(CASES[at].locks, Locks::Shared) {
             let resources = CASES[at].resources;
             let time = if resources > 100_000 { 0.3 } else { 0.35 };
@@ -203,6 +214,9 @@ impl Case {
         );
         let used = Used::of(&counted).await?.since(&used);
         let names = self.names;
+        if sample.side == Module::Ours {
+            sample.add(names.waited, logged(bench.node(), "unshared_waits").await?)?;
+        }
         sample.add(names.kernel, ms(recovery.longest()))?;
         sample.add(names.wall, ms(recovery.total))?;
         sample.add(names.cpu, ms(used.cpu))?;
@@ -227,6 +241,36 @@ impl Case {
             }
         }
     }
+}
+
+/// On two nodes whose clocks count instructions: the master of everything that both hold dies.
+pub(super) async fn longest_hold(sample: &mut Sample<'_>) -> Result<()> {
+    sample
+        .driver
+        .form(&SpaceSpec::new(SPACE, true), &[1, 2])
+        .await?;
+    for id in [2, 1] {
+        take(
+            &sample.driver,
+            id,
+            0,
+            sample.size.pick(100_000, 2000),
+            Mode::Pr,
+        )
+        .await?;
+    }
+    sample.driver.die(SPACE, 2).await?;
+    let held = logged(sample.cluster.node(1), "longest_hold_ns").await?;
+    sample.add(HOLD.name, held)
+}
+
+/// A number that our module logged at the end of its last recovery.
+async fn logged(node: &Node, key: &str) -> Result<f64> {
+    // It follows the line that says that the recovery is done, so one may be missing still.
+    let all = format!("test $(dmesg | grep -c {key}=) = $(dmesg | grep -c 'generation .* done')");
+    node.wait_for_sh(&all, STEP_LIMIT).await?;
+    let last = format!("dmesg | grep -o '{key}=[0-9]*' | tail -n 1 | cut -d= -f2");
+    Ok(node.sh(&last).await?.ok()?.text().parse()?)
 }
 
 fn ms(time: Duration) -> f64 {

@@ -40,6 +40,8 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::rate("EX hand-overs", "1/s").with_bar(Of::Ratio, 1.5),
     Figure::rate("100,000 names take", "locks/s").with_bar(Of::Ratio, 1.25),
     Figure::rate("100,000 names drop", "locks/s"),
+    Figure::cost("first lock", "messages").with_bar(Of::Ours, 3.0),
+    Figure::cost("re-lock", "messages").with_bar(Of::Ours, 2.0),
 ];
 
 /// The figures of an authenticated wire beside a clear one.
@@ -102,12 +104,7 @@ pub(super) async fn measure(sample: &mut Sample<'_>) -> Result<()> {
     let count = size.pick(100_000, 2000);
     take(master, "many", count, Mode::Nl).await?;
     let taken = take(holder, "many", count, Mode::Ex).await?;
-    let drop = DropAll {
-        lockspace: SPACE.to_owned(),
-        tag: "many".to_owned(),
-        depth: 64,
-    };
-    let dropped = holder.run(&drop, LIMIT).await?;
+    let dropped = holder.run(&drop_all("many"), LIMIT).await?;
     ensure!(dropped.count == count, "{dropped:?}");
     sample.add("100,000 names take", per_second(count, taken.span)?)?;
     sample.add("100,000 names drop", per_second(count, dropped.span)?)
@@ -138,6 +135,51 @@ async fn in_flight(sample: &mut Sample<'_>, benches: &[Bench; 2]) -> Result<()> 
     }
     let time = Duration::from_millis(size.pick(4000, 300));
     sample.add("EX hand-overs", hand_overs(benches, time).await?)
+}
+
+/// Lock messages on three nodes, as the tracepoints count them: the first locks names that the
+/// third masters. A first lock is one whose directory node is the second.
+pub(super) async fn messages(sample: &mut Sample<'_>) -> Result<()> {
+    sample
+        .driver
+        .form(&SpaceSpec::new(SPACE, true), &[1, 2, 3])
+        .await?;
+    let holder = sample.driver.bench(1)?;
+    take(&sample.driver.bench(3)?, "names", NAMES, Mode::Nl).await?;
+    let first = messages_of_take(sample.cluster.nodes(), &holder).await?;
+    holder.run(&drop_all("names"), LIMIT).await?;
+    let again = messages_of_take(sample.cluster.nodes(), &holder).await?;
+    // The second sends one for each of its names. All other names take a request and a reply.
+    let others = 2.0 * (NAMES as f64 - first[1]);
+    sample.add(
+        "first lock",
+        (first.iter().sum::<f64>() - others) / first[1],
+    )?;
+    sample.add("re-lock", again.iter().sum::<f64>() / NAMES as f64)
+}
+
+/// How many lock messages each node sends while `holder` locks all names.
+async fn messages_of_take(nodes: &[Node], holder: &Bench) -> Result<Vec<f64>> {
+    let begin = "t=/sys/kernel/tracing; test -d $t/events || mount -t tracefs none $t; \
+                 echo 1 >$t/events/dlm/dlm_send_message/enable && echo >$t/trace";
+    for node in nodes {
+        node.sh(begin).await?.ok()?;
+    }
+    take(holder, "names", NAMES, Mode::Ex).await?;
+    let mut counts = Vec::new();
+    for node in nodes {
+        let count = node.sh("grep -c dlm_send_message: /sys/kernel/tracing/trace");
+        counts.push(count.await?.text().parse()?);
+    }
+    Ok(counts)
+}
+
+fn drop_all(tag: &str) -> DropAll {
+    DropAll {
+        lockspace: SPACE.to_owned(),
+        tag: tag.to_owned(),
+        depth: 64,
+    }
 }
 
 fn pair(count: u64) -> Pair {

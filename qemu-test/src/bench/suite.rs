@@ -88,7 +88,7 @@ pub const ALL: &[Suite] = &[
         name: "remote",
         about: "operations on resources that another node is the master of",
         figures: remote::FIGURES,
-        parts: &[Part::Remote],
+        parts: &[Part::Remote, Part::Messages],
     },
     Suite {
         name: "wire-auth",
@@ -103,6 +103,7 @@ pub const ALL: &[Suite] = &[
         parts: &[
             Part::Memory(memory::SIZES[0]),
             Part::Memory(memory::SIZES[1]),
+            Part::Directory,
         ],
     },
     Suite {
@@ -110,6 +111,7 @@ pub const ALL: &[Suite] = &[
         about: "what changes of members cost, and whom they keep waiting",
         figures: recovery::FIGURES,
         parts: &[
+            Part::Hold,
             Part::Recovery(recovery::CASES[0]),
             Part::Recovery(recovery::CASES[1]),
             Part::Recovery(recovery::CASES[2]),
@@ -173,6 +175,10 @@ enum Part {
     TwoProcessors,
     Instructions,
     Remote,
+    Messages,
+    Directory,
+    /// Of our lock manager only.
+    Hold,
     WireAuth,
     Memory(memory::Locks),
     Recovery(recovery::Case),
@@ -198,6 +204,9 @@ impl Part {
             Part::Memory(locks) => locks.name(),
             Part::Recovery(case) => case.name().to_owned(),
             Part::Plock(case) => case.name().to_owned(),
+            Part::Messages => "messages".to_owned(),
+            Part::Directory => "directory".to_owned(),
+            Part::Hold => "longest hold".to_owned(),
             Part::Gfs2 => "files".to_owned(),
             Part::Failover => "power cut".to_owned(),
             Part::Cluster(nodes) => format!("{nodes} nodes"),
@@ -209,6 +218,14 @@ impl Part {
             Part::Instructions => return Ok(counting_spec()),
             Part::Local | Part::TwoProcessors => (1, local::MEMORY_MIB),
             Part::Remote | Part::WireAuth => (2, remote::MEMORY_MIB),
+            Part::Hold => {
+                return Ok(ClusterSpec {
+                    nodes: 2,
+                    ..counting_spec()
+                });
+            }
+            Part::Messages => (3, remote::MEMORY_MIB),
+            Part::Directory => (2, memory::MEMORY_MIB),
             Part::Memory(_) => (1, memory::MEMORY_MIB),
             Part::Recovery(case) => (case.nodes, case.memory_mib),
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
@@ -259,6 +276,9 @@ impl Part {
             | Part::Instructions
             | Part::Remote
             | Part::WireAuth
+            | Part::Messages
+            | Part::Directory
+            | Part::Hold
             | Part::Memory(_)
             | Part::Recovery(_)
             | Part::Cluster(_) => None,
@@ -272,6 +292,9 @@ impl Part {
             Part::TwoProcessors => local::two_processors(sample).await,
             Part::Instructions => local::instructions(sample).await,
             Part::Remote => remote::measure(sample).await,
+            Part::Messages => remote::messages(sample).await,
+            Part::Directory => memory::directory(sample).await,
+            Part::Hold => recovery::longest_hold(sample).await,
             Part::WireAuth => remote::wire_auth(sample).await,
             Part::Memory(locks) => locks.measure(sample).await,
             Part::Recovery(case) => case.measure(sample).await,
@@ -307,6 +330,9 @@ pub async fn run(host: &Host, suite: &Suite, options: Options) -> Result<(Condit
     for number in 0..options.samples {
         for part in suite.parts {
             for module in order(number) {
+                if matches!((part, module), (Part::Hold, Module::InTree)) {
+                    continue;
+                }
                 let begin = Instant::now();
                 let taken = take(host, suite, *part, module, options.size, &mut sheet).await;
                 let what = format!(

@@ -86,7 +86,7 @@ fn cells(row: &Row) -> [String; 8] {
         row.figure.clone(),
         row.unit.clone(),
         number(row.ours),
-        number(row.peer),
+        row.peer.map_or_else(|| "-".to_owned(), number),
         row.ratio.map_or_else(dash, number),
         row.spread
             .map_or_else(dash, |spread| format!("{:.0} %", spread * 100.0)),
@@ -123,7 +123,7 @@ mod tests {
             figure: figure.to_owned(),
             unit: unit.to_owned(),
             ours,
-            peer,
+            peer: Some(peer),
             ratio: Some(ours / peer),
             spread: None,
             bar: None,

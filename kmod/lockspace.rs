@@ -136,10 +136,6 @@ pub(crate) fn init(doors: &'static Hooks) {
 /// Longest value block a lockspace may have. Known users want 32 and 64 bytes; a message with a
 /// longer one would not fit a small buffer.
 const LVB_MAX: usize = 256;
-/// Shards of a lockspace as a power of two: as many as keep two CPUs of a large machine apart.
-const SHARD_BITS: u32 = 4;
-/// Shards of a lockspace.
-const SHARDS: usize = 1 << SHARD_BITS;
 
 /// See the head of this file.
 #[pin_data]
@@ -163,6 +159,8 @@ pub(crate) struct Lockspace {
     /// Released: nothing is done for anybody any more.
     gone: Atomic<bool>,
     shards: KVec<Arc<ShardCell>>,
+    /// Longest time for which the recovery under way has kept a shard, ns.
+    longest_hold_ns: Atomic<i64>,
     /// Completions and blocking callbacks do not sleep: who causes one may call it.
     callbacks_are_quick: bool,
     #[pin]

@@ -240,7 +240,7 @@ impl Transport {
     pub(crate) fn new(hooks: &'static Hooks) -> Result<Self> {
         init_net();
         init_life();
-        let queue = WorkQueue::unbound(c"dlm_transport")?;
+        let queue = WorkQueue::per_cpu(c"dlm_transport")?;
         let shared = Arc::pin_init(
             pin_init!(Shared {
                 hooks,

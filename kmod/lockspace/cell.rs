@@ -362,6 +362,12 @@ impl QuickVisit<'_> {
 }
 
 impl Lockspace {
+    /// The shard of a name with this hash, or of a lock with this id: both say it in their low bits.
+    #[inline(always)]
+    pub(super) fn shard_of(&self, number: u32) -> usize {
+        number as usize & self.shards.len().wrapping_sub(1)
+    }
+
     /// Comes to a shard with an operation of a kernel user that may end at once. `None`: it has to
     /// go the way of all others, through [`Lockspace::visit`], for the caller cannot be called
     /// back, something older is to be told first, or there is no room.

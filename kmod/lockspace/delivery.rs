@@ -14,17 +14,12 @@ use super::{
         Outside,
         Reach, //
     },
-    Lockspace,
-    SHARDS,
-    SHARD_BITS, //
+    Lockspace, //
 };
 use crate::ffi::memory::NoReclaim;
 use crate::ffi::time::now_ms;
 use crate::lockcore::members::NodeId;
-use crate::lockcore::shard::{
-    Config,
-    Received, //
-};
+use crate::lockcore::shard::Received;
 use crate::lockcore::wire::header::{
     Command,
     Header, //
@@ -56,12 +51,11 @@ impl Lockspace {
             return Delivered::Malformed;
         };
         match message.route() {
-            Route::Name(hash) => {
-                self.receive(Config::shard_of_hash(hash, SHARD_BITS), from, &message)
+            Route::Name(number) | Route::Lock(number) => {
+                self.receive(self.shard_of(number), from, &message)
             }
-            Route::Lock(id) => self.receive(Config::shard_of_id(id, SHARD_BITS), from, &message),
             Route::All => {
-                for shard in 0..SHARDS as u32 {
+                for shard in 0..self.shards.len() {
                     // A purge, which may be repeated.
                     if self.receive(shard, from, &message) == Delivered::NoMemory {
                         return Delivered::NoMemory;
@@ -72,8 +66,8 @@ impl Lockspace {
         }
     }
 
-    fn receive(&self, shard: u32, from: NodeId, message: &Message<'_>) -> Delivered {
-        let received = self.visit(shard as usize, Visitor::Inner, |shard, fx| {
+    fn receive(&self, shard: usize, from: NodeId, message: &Message<'_>) -> Delivered {
+        let received = self.visit(shard, Visitor::Inner, |shard, fx| {
             shard.receive(now_ms(), from, message, fx)
         });
         match received {

@@ -42,9 +42,7 @@ use super::{
     Name,
     Progress,
     Recovery,
-    LVB_MAX,
-    SHARDS,
-    SHARD_BITS, //
+    LVB_MAX, //
 };
 use crate::ffi::caller::Ops;
 use crate::ffi::completion::Latch;
@@ -175,18 +173,27 @@ enum Joined {
     Failed(Error),
 }
 
+/// Shards of a new lockspace, a power of two. With two for each processor, tasks seldom meet. The
+/// upper limit leaves lock ids for millions of locks in each shard.
+fn shard_count() -> usize {
+    (2 * kernel::cpu::nr_cpu_ids() as usize)
+        .next_power_of_two()
+        .clamp(16, 128)
+}
+
 impl Lockspace {
     fn new(args: CreateArgs<'_>, local: &Local, is_strict: bool) -> Result<Arc<Self>> {
         let name = Name::new(args.name)?;
         let own = local.node;
-        let mut shards = KVec::with_capacity(SHARDS, GFP_KERNEL)?;
+        let count = shard_count();
+        let mut shards = KVec::with_capacity(count, GFP_KERNEL)?;
         let lvblen = u16::try_from(args.lvblen).map_err(|_| EINVAL)?;
         let members = memory::persist(|| Members::new(own, &[]))?;
         let members = Arc::new(members, GFP_KERNEL)?;
-        for index in 0..SHARDS {
+        for index in 0..count {
             let config = Config {
                 shard: index as u32,
-                shard_bits: SHARD_BITS,
+                shard_bits: count.ilog2(),
                 lvb_len: lvblen,
                 toss_ms: local.toss_ms,
             };
@@ -211,6 +218,7 @@ impl Lockspace {
                 is_broken: Atomic::new(false),
                 gone: Atomic::new(false),
                 shards,
+                longest_hold_ns: Atomic::new(0),
                 callbacks_are_quick: args.flags.has(LSFL_SOFTIRQ),
                 recovery <- new_mutex!(recovery, "dlm_recovery"),
                 gate <- Latch::new(),
@@ -227,7 +235,7 @@ impl Lockspace {
                 recoverd <- new_mutex!(None, "dlm_recoverd"),
                 files <- new_mutex!(Files::new(), "dlm_files"),
                 planned: Atomic::new(0),
-                callback_queue: WorkQueue::unbound(c"dlm_callback")?,
+                callback_queue: WorkQueue::per_cpu(c"dlm_callback")?,
             }),
             GFP_KERNEL,
         )

@@ -25,8 +25,7 @@ use super::{
     effects::Fx,
     registry,
     traced::Asked,
-    Lockspace,
-    SHARD_BITS, //
+    Lockspace, //
 };
 use crate::callback::{
     Call,
@@ -51,7 +50,6 @@ use crate::lockcore::members::NodeId;
 use crate::lockcore::name::HashedName;
 use crate::lockcore::shard::{
     may_end_at_once,
-    Config,
     Conversion,
     Effects,
     Refused,
@@ -67,14 +65,6 @@ enum Wait {
     Always,
     /// Until the task is killed.
     Killable,
-}
-
-fn shard_of_name(name: &HashedName<'_>) -> usize {
-    Config::shard_of_hash(name.hash(), SHARD_BITS) as usize
-}
-
-fn shard_of_id(lkid: u32) -> usize {
-    Config::shard_of_id(lkid, SHARD_BITS) as usize
 }
 
 fn refused(error: Refused) -> Error {
@@ -164,7 +154,7 @@ impl Lockspace {
         flags: LockFlags,
         caller: Caller,
     ) -> Option<()> {
-        let mut visit = self.look_in(shard_of_name(name))?;
+        let mut visit = self.look_in(self.shard_of(name.hash()))?;
         let wish = Wish {
             mode,
             flags,
@@ -190,7 +180,7 @@ impl Lockspace {
         flags: LockFlags,
         caller: Caller,
     ) -> Result {
-        self.run(shard_of_name(&name), Wait::Always, |shard, fx| {
+        self.run(self.shard_of(name.hash()), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let args = Request {
                 mode,
@@ -227,7 +217,7 @@ impl Lockspace {
         flags: LockFlags,
         caller: Caller,
     ) -> Option<()> {
-        let mut visit = self.look_in(shard_of_id(id.raw()))?;
+        let mut visit = self.look_in(self.shard_of(id.raw()))?;
         let wish = Wish {
             mode,
             flags,
@@ -247,7 +237,7 @@ impl Lockspace {
     #[inline(never)]
     fn convert_generally(&self, id: LockId, mode: i32, flags: LockFlags, caller: Caller) -> Result {
         let lkid = id.raw();
-        self.run(shard_of_id(lkid), Wait::Always, |shard, fx| {
+        self.run(self.shard_of(lkid), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let args = Conversion {
                 mode,
@@ -275,7 +265,7 @@ impl Lockspace {
 
     #[inline(always)]
     fn unlock_at_once(&self, id: LockId, astarg: *mut c_void) -> Option<()> {
-        let mut visit = self.look_in(shard_of_id(id.raw()))?;
+        let mut visit = self.look_in(self.shard_of(id.raw()))?;
         match visit.shard().unlock_at_once(id) {
             Some(LockOwner::Kernel(owner)) => {
                 let call = visit.calls().unlocked(owner, astarg);
@@ -289,7 +279,7 @@ impl Lockspace {
     #[inline(never)]
     fn unlock_generally(&self, id: LockId, flags: LockFlags, astarg: *mut c_void) -> Result {
         let lkid = id.raw();
-        self.run(shard_of_id(lkid), Wait::Always, |shard, fx| {
+        self.run(self.shard_of(lkid), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let caller = shard.owner(id).and_then(LockOwner::caller);
             let caller = *caller.ok_or(Refused::NotFound)?;
@@ -315,7 +305,7 @@ impl Lockspace {
         owner.reserve(GFP_KERNEL)?;
         let lvb = owner.lvb();
         let mut note = Some(note);
-        self.run(shard_of_name(&name), Wait::Killable, |shard, fx| {
+        self.run(self.shard_of(name.hash()), Wait::Killable, |shard, fx| {
             let args = user_request(&owner, mode, flags, lvb.as_ref().map(|b| &b[..]));
             let id = self.traced(shard, Asked::lock(name.as_bytes(), mode, flags), |shard| {
                 shard.request(now_ms(), name, args, fx)
@@ -338,7 +328,7 @@ impl Lockspace {
         let name = HashedName::new(name).ok_or(EINVAL)?;
         let lvb = owner.lvb();
         let mut note = Some(note);
-        self.run(shard_of_name(&name), Wait::Killable, |shard, _fx| {
+        self.run(self.shard_of(name.hash()), Wait::Killable, |shard, _fx| {
             let args = user_request(&owner, mode, flags, lvb.as_ref().map(|b| &b[..]));
             let id = shard.adopt(name, args)?;
             owner.set_adopted(mode);
@@ -356,7 +346,7 @@ impl Lockspace {
         flags: LockFlags,
     ) -> Result {
         let id = LockId::from_raw(params.lkid);
-        self.run(shard_of_id(params.lkid), Wait::Killable, |shard, fx| {
+        self.run(self.shard_of(params.lkid), Wait::Killable, |shard, fx| {
             let owner = file_owner(shard, id, file)?;
             reserve(&owner)?;
             let has_lvb = flags.has(flags::VALBLK) || owner.lvb().is_some();
@@ -392,7 +382,7 @@ impl Lockspace {
         is_deadlock: bool,
     ) -> Result {
         let id = LockId::from_raw(params.lkid);
-        self.run(shard_of_id(params.lkid), Wait::Killable, |shard, fx| {
+        self.run(self.shard_of(params.lkid), Wait::Killable, |shard, fx| {
             let owner = file_owner(shard, id, file)?;
             reserve(&owner)?;
             // A deadlock says nothing but the lock.
@@ -428,7 +418,7 @@ impl Lockspace {
             return Ok(());
         }
         let id = LockId::from_raw(lkid);
-        let abandoned = self.visit(shard_of_id(lkid), Visitor::Inner, |shard, fx| {
+        let abandoned = self.visit(self.shard_of(lkid), Visitor::Inner, |shard, fx| {
             if shard.is_blocked_for_lock(id) {
                 // Nobody waits, so none is counted.
                 return Err(Refused::Blocked);

@@ -13,6 +13,10 @@ use kernel::{
     sync::{
         atomic::ordering,
         Arc, //
+    },
+    time::{
+        Instant,
+        Monotonic, //
     }, //
 };
 
@@ -256,7 +260,18 @@ impl Shards for Reach<'_> {
     }
 
     fn with<R>(&self, index: usize, f: impl FnOnce(&mut LocalShard, &mut Fx<'_>) -> R) -> R {
-        self.0.visit(index, Visitor::Inner, f)
+        self.0.visit(index, Visitor::Inner, |shard, fx| {
+            let begun = Instant::<Monotonic>::now();
+            let result = f(shard, fx);
+            // Only the task that has the recovery machine writes it.
+            let longest = &self.0.longest_hold_ns;
+            let held_ns = begun
+                .elapsed()
+                .as_nanos()
+                .max(longest.load(ordering::Relaxed));
+            longest.store(held_ns, ordering::Relaxed);
+            result
+        })
     }
 }
 
@@ -302,6 +317,13 @@ impl RecoveryEffects for Outside<'_> {
     }
 
     fn recover_done(&mut self, done: &Done<'_>) {
+        let held_ns = self.0.longest_hold_ns.xchg(0, ordering::Relaxed);
+        let shards = self.0.shards.iter();
+        let waits = shards.map(|cell| cell.look(|shard| shard.counts().waits));
+        self.note(format_args!(
+            "longest_hold_ns={held_ns} unshared_waits={}",
+            waits.fold(0, u64::saturating_add)
+        ));
         let own_slot = i32::from(done.own_slot);
         let new = patiently(|| {
             let mut slots = KVec::new();

@@ -304,7 +304,8 @@ impl<K: Key, T: Default> Arena<K, T> {
         let before = *taken;
         *taken &= !1u64.wrapping_shl(place as u32);
         self.len = self.len.wrapping_sub(1);
-        if *taken == 0 || before == Self::FULL {
+        // The first chunk is kept in any case.
+        if *taken == 0 && at != 0 || before == Self::FULL {
             self.opened(at);
         }
     }

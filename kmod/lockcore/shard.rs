@@ -57,7 +57,7 @@ pub use saved::Drained;
 pub use stopped::Stop;
 pub use sweep::Sweep;
 
-use crate::lockcore::arena::{Arena, LockIndex, ResourceIndex};
+use crate::lockcore::arena::{Arena, Key, LockIndex, ResourceIndex};
 use crate::lockcore::fault::{fault, Fault};
 use crate::lockcore::flags::{HEADQUE, NOORDER};
 use crate::lockcore::lkb::state::LOOKUP_QUEUED;
@@ -149,6 +149,8 @@ pub struct Shard<O> {
     goes_on: bool,
     /// While it is blocked: a recovery has begun, and has marked which resources are `UNSHARED`.
     is_marked: bool,
+    /// Until then: the last resource that was found at rest. It may have very many locks.
+    at_rest: Cell<ResourceIndex>,
     /// The time of the call under way.
     now_ms: u64,
     locks: Arena<LockIndex, Lkb<O>>,
@@ -182,6 +184,7 @@ impl<O> Shard<O> {
             quorate: true,
             goes_on: false,
             is_marked: true,
+            at_rest: Cell::new(ResourceIndex::NONE),
             now_ms: 0,
             locks: Arena::new((LOCK_ID_END >> config.shard_bits).saturating_sub(1)),
             resources: Arena::new(u32::MAX),

@@ -142,6 +142,9 @@ impl<K: Key> Table<K> {
                 self.link(arena, at);
                 at = next;
             }
+            if new == self.mask {
+                return;
+            }
         }
     }
 

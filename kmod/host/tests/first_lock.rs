@@ -6,6 +6,7 @@ mod support;
 
 use dlm_core::lockcore::errno::EBADR;
 use dlm_core::lockcore::flags::LockFlags;
+use dlm_core::lockcore::hash::name_hash;
 use dlm_core::lockcore::lkb::LockId;
 use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::mode::Mode;
@@ -38,7 +39,9 @@ impl Node {
     }
 
     fn hear(&mut self, from: u32, message: &Message<'_>) -> Sent {
-        self.shard.receive(0, NodeId(from), message, &mut self.fx);
+        let hash = name_hash(self.name.as_bytes());
+        self.shard
+            .receive(0, NodeId(from), &Message { hash, ..*message }, &mut self.fx);
         self.fx.sent()
     }
 
@@ -85,8 +88,11 @@ fn master() -> Node {
 }
 
 /// A node that had a lock at node 3, and has freed the resource since.
-fn former_holder() -> Node {
-    let mut node = Node::with_directory_on(2);
+fn former_holder(name: ResourceName) -> Node {
+    let mut node = Node {
+        name,
+        ..Node::with_directory_on(2)
+    };
     let (id, _) = node.request();
     node.hear(3, &reply(ForwardReply, id, 0));
     node.shard
@@ -115,7 +121,7 @@ fn a_lookup_is_forwarded_only_between_nodes_that_know_of_it() {
 #[test]
 fn only_the_directory_node_speaks_for_another_member() {
     let mut node = master();
-    for (from, asker) in [(3, 2), (2, 1), (2, 2), (2, 4), (2, 9), (2, -1)] {
+    for (from, asker) in [(3, 2), (2, 1), (2, 2), (2, 9), (2, -1)] {
         assert_eq!(
             node.is_asked(from, Forward, asker),
             [],
@@ -144,7 +150,7 @@ fn a_recovery_makes_no_second_lock_of_a_forwarded_lookup() {
 
 #[test]
 fn a_remembered_master_is_tried_once() {
-    let mut node = former_holder();
+    let mut node = former_holder(name_of(2, 4));
     let (id, sent) = node.request();
     assert_eq!(sent, [(3, Request)]);
     assert_eq!(node.hear(3, &reply(RequestReply, id, EBADR)), [(2, Lookup)]);
@@ -152,7 +158,30 @@ fn a_remembered_master_is_tried_once() {
 
 #[test]
 fn a_recovery_forgets_remembered_masters() {
-    let mut node = former_holder();
+    let mut node = former_holder(name_of(2, 4));
     node.recover(|_| Vec::new());
     assert_eq!(node.request().1, [(2, Lookup)]);
+}
+
+#[test]
+fn a_guess_is_not_named_as_the_new_master_in_a_recovery() {
+    let directory = |nodes: &[u32], name: &ResourceName| {
+        members(1, nodes)
+            .directory_node(name_hash(name.as_bytes()))
+            .0
+    };
+    let moves = |name: &ResourceName| {
+        directory(&[1, 2, 3, 4], name) == 2 && directory(&[1, 2, 3], name) == 1
+    };
+    let name = (0..).map(support::name).find(moves).unwrap();
+    let mut node = former_holder(name);
+    assert_eq!(node.request().1, [(3, Request)]);
+    // Node 4 was the master, and node 2 has a lock that needs a new one.
+    node.shard.stop(Stop::All);
+    node.shard
+        .begin(members(1, &[1, 2, 3]), &[NodeId(4)], &mut Sweep::default());
+    assert_eq!(
+        node.shard.claim_or_lookup(&name, NodeId(2)).unwrap(),
+        NodeId(2)
+    );
 }

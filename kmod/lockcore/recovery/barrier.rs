@@ -187,7 +187,8 @@ impl Recovery {
         known.poll.delay_ms = (known.poll.delay_ms * 2).min(DELAY_MAX_MS);
         if rcom.result == rcom::NOT_READY {
             known.poll.own_slot = 0;
-            known.poll.is_satisfied = hoped_for == Status::NONE;
+            // Not enough for a ping either: it says nothing of configuration and extensions.
+            known.poll.is_satisfied = false;
             return Ok(());
         }
         if config.lvb_len != lvb_len || config.flags != flags {

@@ -6,7 +6,10 @@
 //!   forwarded      asker ─LOOKUP─► directory ─FORWARD──────────────────────► master ─reply─► asker
 //! ```
 //!
-//! All three nodes must have announced it. The asker does not know which way its LOOKUP goes, and
+//! The directory node alone decides, by what the other two have announced to it. If they checked
+//! that too, a difference in what they had heard would lose the request.
+//!
+//! The asker does not know which way its LOOKUP goes, and
 //! sends it again after any recovery if it has no answer by then. That never makes two locks:
 //!
 //! - A master that took the FORWARD before it stopped has answered before it told its NAMES. So the
@@ -14,6 +17,7 @@
 //! - A FORWARD that comes after the stop comes before the NAMES of the directory node, and is
 //!   dropped with the saved LOOKUPs.
 
+use super::receive::same_kind;
 use super::send::send_lookup_reply;
 use super::{Effects, Received, Shard};
 use crate::lockcore::hash::name_hash;
@@ -52,7 +56,7 @@ impl<O> Shard<O> {
         let (asker, members) = (NodeId(m.nodeid as u32), &self.members);
         let is_directory =
             members.has_directory() && members.directory_node(name_hash(m.extra)) == from;
-        if !is_directory || asker == from || !members.forwards(from) || !members.forwards(asker) {
+        if !is_directory || [from, self.own()].contains(&asker) || !members.contains(asker) {
             return Received::Dropped;
         }
         self.receive_request(asker, m, MessageKind::ForwardReply, fx)
@@ -67,8 +71,9 @@ impl<O> Shard<O> {
     ) -> Received {
         let i = self.index_of(LockId::from_raw(m.remid));
         let lock = i.and_then(|i| self.locks.find_mut(i));
-        let lock = lock.filter(|lock| lock.waiting == Waiting::Lookup);
-        let Some(lock) = lock.filter(|_| self.members.forwards(from)) else {
+        let lock = lock.filter(|lock| lock.waiting == Waiting::Lookup && same_kind(lock, m));
+        let Some(lock) = lock.filter(|lock| self.resources.get(lock.resource).hash == m.hash)
+        else {
             return Received::Dropped;
         };
         fx.answered_for(core::mem::replace(&mut lock.peer, from));

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A shard's part in a recovery. The recovery machine of the lockspace calls these in the order of
 //! its steps; each of them can be called again after an interrupted recovery. A step that takes a
-//! [`Sweep`] does one slice of its work, and only operations of this node come between two slices.
+//! [`Sweep`] does one slice of its work; no other step and no stop comes between two slices.
 //!
 //! What this node must not forget between two attempts is in the state of resources: that a master
 //! is gone (`MASTER_GONE`), that locks of this node must be made known to a new one
@@ -249,7 +249,10 @@ impl<O> Shard<O> {
         let r = self.find(hash, name.as_bytes());
         let known = self.resources.find(r).and_then(|rsb| {
             let alive = !rsb.is(state::MASTER_GONE);
-            rsb.master().filter(|_| alive)
+            // Until another node has taken a request, it is only guessed to be the master.
+            let is_taken = rsb.queues.iter().any(|queue| !queue.is_empty());
+            rsb.master()
+                .filter(|master| alive && (*master == own || is_taken))
         });
         if known == Some(own) {
             return Ok(own);

@@ -26,7 +26,6 @@ use crate::lockcore::lkb::{Lkb, LockId, Queue};
 use crate::lockcore::mode::Mode;
 use crate::lockcore::name::HashedName;
 use crate::lockcore::rsb::state::{self, State};
-use crate::lockcore::rsb::Rsb;
 
 /// What a stop is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +50,7 @@ impl<O> Shard<O> {
     pub fn stop(&mut self, stop: Stop) {
         if self.gate != Gate::Blocked {
             self.is_marked = false;
+            self.at_rest.set(ResourceIndex::NONE);
             self.gate = Gate::Blocked;
             self.goes_on = true;
         }
@@ -64,14 +64,19 @@ impl<O> Shard<O> {
     }
 
     /// Whether no lock on a resource waits for a message, or is to be asked for again.
-    fn is_at_rest(&self, rsb: &Rsb) -> bool {
+    fn is_at_rest(&self, r: ResourceIndex) -> bool {
+        let rsb = self.resource(r);
         let queues = [Queue::Grant, Queue::Convert, Queue::Wait];
         let locks = queues
             .iter()
             .flat_map(|queue| rsb.queue(*queue).iter(&self.locks));
         let rests = |lock: &Lkb<O>| !lock.is_busy() && !lock.state.has_any(RESEND | RETRY);
         // A request that is under way is in no queue.
-        locks.filter(|(_, lock)| rests(lock)).count() == rsb.locks as usize
+        let resting = locks.filter(|(_, lock)| rests(lock));
+        if self.at_rest.get() != r && resting.count() == rsb.locks as usize {
+            self.at_rest.set(r);
+        }
+        self.at_rest.get() == r
     }
 
     /// Whether this node masters a resource for certain, and nobody else has a lock on it.
@@ -81,7 +86,7 @@ impl<O> Shard<O> {
         };
         let was_at_stop = || match self.gate {
             Gate::Blocked if self.is_marked => rsb.is(state::UNSHARED),
-            Gate::Blocked => self.is_at_rest(rsb),
+            Gate::Blocked => self.is_at_rest(r),
             Gate::Draining | Gate::Reopening | Gate::Open => true,
         };
         let is_settled = || !rsb.state.has_any(UNSETTLED) && was_at_stop();

@@ -23,7 +23,7 @@ const BYPASS_BYTES: usize = 8 * 1024;
 /// A notice, and a token that the service keeps until it has handled it.
 pub(crate) type Posted = (Notice, Arc<()>);
 
-/// The membership thread's end. It never waits.
+/// The membership thread's end. It waits neither for a client nor for work of the service.
 #[derive(Debug)]
 pub(crate) struct Notices {
     queue: mpsc::UnboundedSender<Posted>,

@@ -263,6 +263,8 @@ pub struct Sender {
     daemon: &'static str,
     stream: Outgoing,
     next_id: u64,
+    /// Requests that go with the next write.
+    queued: Vec<u8>,
 }
 
 /// The receiving half: replies and events in the order the daemon sent them.
@@ -292,6 +294,7 @@ pub async fn connect<R, E>(
             daemon,
             stream: write,
             next_id: 1,
+            queued: Vec::new(),
         },
         Receiver {
             daemon,
@@ -308,14 +311,34 @@ impl Sender {
     /// # Errors
     /// [`CallError::Broken`], or [`CallError::Frame`] for a request over the limit.
     pub async fn send<Q: Serialize>(&mut self, request: &Q) -> Result<u64, CallError> {
+        let id = self.queue(request)?;
+        self.flush().await?;
+        Ok(id)
+    }
+
+    /// Keeps a request for the next [`Self::flush`] or [`Self::send`], and returns its id. A
+    /// real-time daemon takes the processor at each write, so a burst is best written at once.
+    ///
+    /// # Errors
+    /// [`CallError::Frame`] for a request over the limit.
+    pub fn queue<Q: Serialize>(&mut self, request: &Q) -> Result<u64, CallError> {
         let daemon = self.daemon;
         let id = self.next_id;
         self.next_id += 1;
         let bytes = frame::encode(&ClientFrame { id, request }, frame::REQUEST_LIMIT)
             .map_err(|source| CallError::Frame { daemon, source })?;
-        let sent = self.stream.write_all(&bytes).await;
-        sent.map_err(|source| CallError::Broken { daemon, source })?;
+        self.queued.extend(bytes);
         Ok(id)
+    }
+
+    /// Writes all requests that are kept.
+    ///
+    /// # Errors
+    /// [`CallError::Broken`].
+    pub async fn flush(&mut self) -> Result<(), CallError> {
+        let (daemon, bytes) = (self.daemon, std::mem::take(&mut self.queued));
+        let sent = self.stream.write_all(&bytes).await;
+        sent.map_err(|source| CallError::Broken { daemon, source })
     }
 }
 

@@ -42,10 +42,10 @@ impl Locks {
         while let Some((group, payload)) = self.outgoing.next() {
             let (to, length) = (group.clone(), payload.len());
             let request = cmand_client::Request::GroupSend { group, payload };
-            let id = self.cmand.send(&request).await?;
+            let id = self.cmand.queue(&request)?;
             self.outgoing.sent(id, to, length);
         }
-        Ok(())
+        self.cmand.flush().await
     }
 }
 

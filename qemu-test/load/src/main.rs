@@ -32,6 +32,9 @@ const LENGTH: usize = 64;
 /// thousands.
 const WINDOW: u64 = 512;
 
+/// Messages that are handed to cmand together.
+const BURST: u64 = 16;
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -83,9 +86,14 @@ impl Member {
         Ok(())
     }
 
-    async fn send(&mut self) -> Result<()> {
+    /// Sends so many messages in one write.
+    async fn send(&mut self, count: u64) -> Result<()> {
         let (group, payload) = (GROUP.to_owned(), vec![b'x'; LENGTH]);
-        self.ask(&Request::GroupSend { group, payload }).await
+        let request = Request::GroupSend { group, payload };
+        for _ in 0..count {
+            self.connection.0.queue(&request)?;
+        }
+        Ok(self.connection.0.flush().await?)
     }
 
     /// The next event, or none for a reply.
@@ -109,7 +117,7 @@ impl Member {
         let mut times = Vec::new();
         for _ in 0..count {
             let begin = Instant::now();
-            self.send().await?;
+            self.send(1).await?;
             self.message().await?;
             times.push(begin.elapsed());
         }
@@ -122,9 +130,9 @@ impl Member {
         let begin = Instant::now();
         let (mut sent, mut delivered) = (0_u64, 0_u64);
         while begin.elapsed() < time {
-            while sent < delivered + WINDOW {
-                self.send().await?;
-                sent += 1;
+            while sent + BURST <= delivered + WINDOW {
+                self.send(BURST).await?;
+                sent += BURST;
             }
             self.message().await?;
             delivered += 1;

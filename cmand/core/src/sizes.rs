@@ -22,8 +22,8 @@ const PAUSE: u64 = 2;
 /// The same at last: one heartbeat of so many is lost where the link does not carry more.
 const PAUSE_MAX: u64 = 64;
 
-/// So many heartbeats between two attempts mean that several have failed.
-const PAUSE_LIMITED: u64 = 16;
+/// After so many attempts in vain, a link counts as one that carries no more.
+const FAILURES: u8 = 3;
 
 /// What is known of the datagrams between this node and one incarnation of another.
 #[derive(Debug)]
@@ -36,6 +36,10 @@ pub(crate) struct Sizes {
     /// The heartbeat that tries the next larger one.
     try_at: u64,
     pause: u64,
+    /// The other node has not been heard since the last attempt.
+    is_trying: bool,
+    /// Attempts after which it was heard. Its silence says nothing about sizes.
+    failures: u8,
 }
 
 impl Default for Sizes {
@@ -46,6 +50,8 @@ impl Default for Sizes {
             proven: 0,
             try_at: 0,
             pause: PAUSE,
+            is_trying: false,
+            failures: 0,
         }
     }
 }
@@ -80,11 +86,14 @@ impl Sizes {
     /// The link was dead: what was lost meanwhile was not too long for it.
     pub(crate) fn begin_again(&mut self) {
         self.pause = PAUSE;
+        self.failures = 0;
         self.try_at = 0;
     }
 
     /// The other node says what the largest datagram was that came lately.
     pub(crate) fn learn(&mut self, largest: u16) {
+        let has_tried = std::mem::take(&mut self.is_trying);
+        self.failures = self.failures.saturating_add(has_tried.into());
         if largest == 0 {
             self.begin_again();
         }
@@ -93,6 +102,7 @@ impl Sizes {
         if proven != self.proven {
             self.proven = proven;
             self.pause = PAUSE;
+            self.failures = 0;
         }
     }
 
@@ -103,7 +113,7 @@ impl Sizes {
 
     /// Whether larger ones were tried and did not.
     pub(crate) fn is_limited(&self) -> bool {
-        self.proven + 1 < SIZES.len() && self.pause >= PAUSE_LIMITED
+        self.proven + 1 < SIZES.len() && self.failures >= FAILURES
     }
 
     /// To which size the heartbeat with this number is padded: every second one proves again what
@@ -114,6 +124,7 @@ impl Sizes {
         }
         let next = SIZES.get(self.proven + 1).filter(|_| beat >= self.try_at);
         if next.is_some() {
+            self.is_trying = true;
             self.try_at = beat + self.pause;
             self.pause = (self.pause * 2).min(PAUSE_MAX);
         }
@@ -142,6 +153,14 @@ mod tests {
             sizes[0].learn(largest);
         }
         sent
+    }
+
+    #[test]
+    fn a_silent_node_is_no_sign_of_a_small_link() {
+        let mut sizes = Sizes::default();
+        assert!((0..100).filter_map(|beat| sizes.probe(beat)).count() > 3);
+        sizes.learn(100);
+        assert!(!sizes.is_limited());
     }
 
     #[test]

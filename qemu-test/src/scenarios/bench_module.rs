@@ -47,7 +47,7 @@ pub(super) const OURS: Scenario = Scenario {
     name: "bench-module",
     about: "what the benchmark module says of our lock manager makes sense",
     // Not with KASAN, whose one processor is too fast for tasks to meet.
-    rungs: &[Kind::Uml, Kind::Qemu],
+    rungs: &[Kind::Uml, Kind::Kasan, Kind::Qemu],
     limit: Duration::from_secs(400),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx, Module::Ours)),

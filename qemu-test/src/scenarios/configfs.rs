@@ -34,7 +34,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "configfs",
     about: "our dlm.ko steered through configfs by hand: joins, a death, and every misuse",
     // The module is loaded more than once: see `module_load.rs`.
-    rungs: &[Kind::Uml, Kind::Qemu],
+    rungs: &[Kind::Uml, Kind::Kasan, Kind::Qemu],
     limit: Duration::from_secs(300),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx)),

@@ -40,6 +40,9 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::rate("EX hand-overs", "1/s").with_bar(Of::Ratio, 1.5),
     Figure::rate("100,000 names take", "locks/s").with_bar(Of::Ratio, 1.25),
     Figure::rate("100,000 names drop", "locks/s"),
+    Figure::cost("queued lock", "µs").with_bar(Of::Ratio, 0.85),
+    Figure::rate("queued 64 in flight", "pairs/s").with_bar(Of::Ratio, 1.3),
+    Figure::rate("queued EX hand-overs", "1/s").with_bar(Of::Ratio, 1.5),
     Figure::cost("first lock", "messages").with_bar(Of::Ours, 3.0),
     Figure::cost("re-lock", "messages").with_bar(Of::Ours, 2.0),
 ];
@@ -84,11 +87,8 @@ const SPACE: &str = "remote";
 /// Takes a sample of each figure, on two nodes that have just booted.
 pub(super) async fn measure(sample: &mut Sample<'_>) -> Result<()> {
     let size = sample.size;
-    let space = SpaceSpec::new(SPACE, true);
-    sample.driver.form(&space, &[1, 2]).await?;
-    let benches = [sample.driver.bench(1)?, sample.driver.bench(2)?];
+    let benches = form(sample, true).await?;
     let [master, holder] = &benches;
-    take(master, "names", NAMES, Mode::Nl).await?;
 
     let trip = round_trip(holder.node(), master.node(), size.pick(2000, 50)).await?;
     let count = size.pick(10_000, 200);
@@ -112,16 +112,35 @@ pub(super) async fn measure(sample: &mut Sample<'_>) -> Result<()> {
 
 /// The same with what depends on the wire alone.
 pub(super) async fn wire_auth(sample: &mut Sample<'_>) -> Result<()> {
-    let space = SpaceSpec::new(SPACE, true);
-    sample.driver.form(&space, &[1, 2]).await?;
-    let benches = [sample.driver.bench(1)?, sample.driver.bench(2)?];
-    let [master, holder] = &benches;
-    take(master, "names", NAMES, Mode::Nl).await?;
+    let benches = form(sample, true).await?;
+    let [_, holder] = &benches;
     let pairs = holder
         .run(&pair(sample.size.pick(10_000, 200)), LIMIT)
         .await?;
     sample.add("lock+unlock", pairs.pair.p50 as f64 / 1e3)?;
     in_flight(sample, &benches).await
+}
+
+/// The same in a lockspace of GFS2's kind, whose callbacks may sleep.
+pub(super) async fn queued(sample: &mut Sample<'_>) -> Result<()> {
+    let (size, benches) = (sample.size, form(sample, false).await?);
+    let pairs = benches[1].run(&pair(size.pick(10_000, 200)), LIMIT).await?;
+    sample.add("queued lock", pairs.up.p50 as f64 / 1e3)?;
+    let flown = fly(&benches, 64, size.pick(60_000, 1000)).await?;
+    sample.add("queued 64 in flight", flown.rate)?;
+    let time = Duration::from_millis(size.pick(4000, 300));
+    sample.add("queued EX hand-overs", hand_overs(&benches, time).await?)
+}
+
+/// Makes the lockspace on two nodes, the first of which masters the names.
+async fn form(sample: &mut Sample<'_>, softirq: bool) -> Result<[Bench; 2]> {
+    sample
+        .driver
+        .form(&SpaceSpec::new(SPACE, softirq), &[1, 2])
+        .await?;
+    let benches = [sample.driver.bench(1)?, sample.driver.bench(2)?];
+    take(&benches[0], "names", NAMES, Mode::Nl).await?;
+    Ok(benches)
 }
 
 /// Many locks at a time.

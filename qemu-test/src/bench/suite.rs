@@ -88,7 +88,7 @@ pub const ALL: &[Suite] = &[
         name: "remote",
         about: "operations on resources that another node is the master of",
         figures: remote::FIGURES,
-        parts: &[Part::Remote, Part::Messages],
+        parts: &[Part::Remote, Part::Queued, Part::Messages],
     },
     Suite {
         name: "wire-auth",
@@ -175,6 +175,7 @@ enum Part {
     TwoProcessors,
     Instructions,
     Remote,
+    Queued,
     Messages,
     Directory,
     /// Of our lock manager only.
@@ -204,6 +205,7 @@ impl Part {
             Part::Memory(locks) => locks.name(),
             Part::Recovery(case) => case.name().to_owned(),
             Part::Plock(case) => case.name().to_owned(),
+            Part::Queued => "queued".to_owned(),
             Part::Messages => "messages".to_owned(),
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
@@ -217,7 +219,7 @@ impl Part {
         let (nodes, memory_mib) = match self {
             Part::Instructions => return Ok(counting_spec()),
             Part::Local | Part::TwoProcessors => (1, local::MEMORY_MIB),
-            Part::Remote | Part::WireAuth => (2, remote::MEMORY_MIB),
+            Part::Remote | Part::Queued | Part::WireAuth => (2, remote::MEMORY_MIB),
             Part::Hold => {
                 return Ok(ClusterSpec {
                     nodes: 2,
@@ -276,6 +278,7 @@ impl Part {
             | Part::Instructions
             | Part::Remote
             | Part::WireAuth
+            | Part::Queued
             | Part::Messages
             | Part::Directory
             | Part::Hold
@@ -292,6 +295,7 @@ impl Part {
             Part::TwoProcessors => local::two_processors(sample).await,
             Part::Instructions => local::instructions(sample).await,
             Part::Remote => remote::measure(sample).await,
+            Part::Queued => remote::queued(sample).await,
             Part::Messages => remote::messages(sample).await,
             Part::Directory => memory::directory(sample).await,
             Part::Hold => recovery::longest_hold(sample).await,

@@ -10,8 +10,8 @@
 //! | `<ls>_waiters` | operations that wait for another node |
 //! | `comms/<node>/` | `state`, `flags`, `send_queue_count`, `version` of a connection |
 //!
-//! The text is made by lockcore, shard by shard, each under its mutex; a listing is therefore true
-//! of each shard at one moment, not of all. A file is gone, and nobody reads it any more, when what
+//! The text is made by lockcore, page by page under the mutex of a shard; so a listing is true of
+//! each resource at one moment, not of all. A file is gone, and nobody reads it any more, when what
 //! made it is dropped.
 //!
 //! Lock: `TREE`, a leaf; files come and go outside it, for that waits for who reads them.
@@ -85,8 +85,12 @@ struct Listing {
 }
 
 impl Text for Listing {
-    fn write(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.ls.dump(self.format, f)
+    fn has_part(&self, part: usize) -> bool {
+        self.ls.has_part(part)
+    }
+
+    fn write(&self, part: usize, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.ls.dump(self.format, part, f)
     }
 }
 
@@ -161,7 +165,7 @@ struct PeerItem {
 }
 
 impl Text for PeerItem {
-    fn write(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write(&self, _part: usize, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut result = Ok(());
         transport::for_each_peer(&mut |peer: &PeerInfo| {
             if peer.node == self.node {

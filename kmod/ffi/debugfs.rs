@@ -22,8 +22,13 @@ use kernel::{
 
 /// What a file shows.
 pub(crate) trait Text: Send + Sync + 'static {
-    /// Writes the text as it is now. May sleep.
-    fn write(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result;
+    /// Whether the text goes on to this part. A long text is made in parts while it is read.
+    fn has_part(&self, part: usize) -> bool {
+        part == 0
+    }
+
+    /// Writes one part as it is now. May sleep.
+    fn write(&self, part: usize, f: &mut fmt::Formatter<'_>) -> fmt::Result;
 }
 
 /// A directory or file, removed when dropped; that waits for who reads it at the moment.
@@ -125,8 +130,15 @@ impl<T: Text> Operations<T> {
         open: Some(open::<T>),
         read: Some(bindings::seq_read),
         llseek: Some(bindings::seq_lseek),
-        release: Some(bindings::single_release),
+        release: Some(bindings::seq_release),
         ..pin_init::zeroed()
+    };
+
+    const PARTS: bindings::seq_operations = bindings::seq_operations {
+        start: Some(start::<T>),
+        stop: Some(stop),
+        next: Some(next::<T>),
+        show: Some(show::<T>),
     };
 }
 
@@ -139,26 +151,61 @@ unsafe extern "C" fn open<T: Text>(
 ) -> c_int {
     // SAFETY: debugfs passes the inode of the file, with the data it was made with.
     let data = unsafe { (*inode).i_private };
-    // SAFETY: `show` takes the data for what it is.
-    unsafe { bindings::single_open(file, Some(show::<T>), data) }
+    let parts: &'static _ = &Operations::<T>::PARTS;
+    // SAFETY: the file is being opened, and keeps the module with this table.
+    let result = unsafe { bindings::seq_open(file, parts) };
+    if result == 0 {
+        // SAFETY: `seq_open` has put its `seq_file` there, and nobody reads the file yet.
+        unsafe { (*(*file).private_data.cast::<bindings::seq_file>()).private = data };
+    }
+    result
+}
+
+/// The cursor of a part is its number plus one; null is the end.
+///
+/// # Safety
+///
+/// Only for what [`open`] has opened, with the same `T`, and its position.
+unsafe extern "C" fn start<T: Text>(seq: *mut bindings::seq_file, at: *mut i64) -> *mut c_void {
+    // SAFETY: debugfs calls it only while the file is there, and the text outlives that.
+    let text = unsafe { &*(*seq).private.cast::<T>().cast_const() };
+    // SAFETY: the caller's, during this call.
+    let part = unsafe { *at } as usize;
+    ptr::without_provenance_mut(if text.has_part(part) { part + 1 } else { 0 })
 }
 
 /// # Safety
 ///
+/// As for [`start`].
+unsafe extern "C" fn next<T: Text>(
+    seq: *mut bindings::seq_file,
+    _cursor: *mut c_void,
+    at: *mut i64,
+) -> *mut c_void {
+    // SAFETY: the caller's, during this call.
+    unsafe { *at += 1 };
+    // SAFETY: by the rule of this function.
+    unsafe { start::<T>(seq, at) }
+}
+
+extern "C" fn stop(_seq: *mut bindings::seq_file, _cursor: *mut c_void) {}
+
+/// # Safety
+///
 /// Only for what [`open`] has opened, with the same `T`.
-unsafe extern "C" fn show<T: Text>(seq: *mut bindings::seq_file, _at: *mut c_void) -> c_int {
+unsafe extern "C" fn show<T: Text>(seq: *mut bindings::seq_file, cursor: *mut c_void) -> c_int {
     // SAFETY: debugfs calls it only while the file is there, and the text outlives that.
     let text = unsafe { &*(*seq).private.cast::<T>().cast_const() };
     // SAFETY: the caller's, during this call.
     let seq = unsafe { SeqFile::from_raw(seq) };
-    seq_print!(seq, "{}", Shown(text));
+    seq_print!(seq, "{}", Shown(text, cursor.addr() - 1));
     0
 }
 
-struct Shown<'a, T>(&'a T);
+struct Shown<'a, T>(&'a T, usize);
 
 impl<T: Text> fmt::Display for Shown<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.write(f)
+        self.0.write(self.1, f)
     }
 }

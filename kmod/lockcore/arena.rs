@@ -26,6 +26,9 @@ const CHUNK_MAX: usize = 1 << PLACE_BITS;
 /// Bits of a number that name the place in its chunk.
 const PLACE_BITS: u32 = 6;
 
+/// Numbers of one page of a listing.
+const PAGE: usize = 256;
+
 /// Objects per chunk: as many as fill a power of two.
 const fn chunk_len(size: usize) -> u32 {
     let size = if size == 0 { 1 } else { size };
@@ -388,6 +391,19 @@ impl<K: Key, T: Default> Arena<K, T> {
     /// A walk over all objects.
     pub fn walk(&self) -> Walk<K> {
         Walk::default()
+    }
+
+    /// How many pages the numbers in use lie in.
+    pub fn pages(&self) -> usize {
+        (self.chunks.len() << PLACE_BITS).div_ceil(PAGE)
+    }
+
+    /// The objects of one page, for a reader that can keep nothing but a number between two calls.
+    pub fn page(&self, page: usize) -> impl Iterator<Item = (K, &T)> {
+        let keys = (page * PAGE..)
+            .take(PAGE)
+            .map(|number| K::new(number as u32));
+        keys.filter_map(|key| Some((key, self.find(key)?)))
     }
 
     /// The first object whose number is not below `from`.

@@ -105,12 +105,30 @@ impl Lockspace {
         self.recovery.lock().is_nodir()
     }
 
-    /// Writes a listing for people and tools. [`fmt::Error`]: it is longer than the buffer.
-    pub(crate) fn dump(&self, format: Format, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(header(format))?;
-        for cell in self.shards.iter() {
-            cell.look(|shard| shard.dump(now_ms(), format, &LockOwner::xid, out))?;
+    /// Whether a listing has this part. Parts are the first page of each shard, then the second.
+    pub(crate) fn has_part(&self, part: usize) -> bool {
+        let page = part / self.shards.len();
+        page == 0
+            || self
+                .shards
+                .iter()
+                .any(|cell| cell.look(|shard| page < shard.pages()))
+    }
+
+    /// Writes a part of a listing for people and tools.
+    pub(crate) fn dump(
+        &self,
+        format: Format,
+        part: usize,
+        out: &mut fmt::Formatter<'_>,
+    ) -> fmt::Result {
+        if part == 0 {
+            out.write_str(header(format))?;
         }
-        Ok(())
+        let (page, cell) = (
+            part / self.shards.len(),
+            &self.shards[part % self.shards.len()],
+        );
+        cell.look(|shard| shard.dump_page(now_ms(), format, page, &LockOwner::xid, out))
     }
 }

@@ -124,12 +124,9 @@ impl<const N: usize> Records<N> {
         }
     }
 
-    fn iter(&self) -> impl Iterator<Item = (&[u8], NodeId)> {
-        let mut walk = self.records.walk();
-        core::iter::from_fn(move || {
-            let (_, record) = walk.next(&self.records)?;
-            Some((record.name(), record.master))
-        })
+    fn page(&self, page: usize) -> impl Iterator<Item = (u32, &[u8], NodeId)> {
+        let records = self.records.page(page);
+        records.map(|(at, record)| (at.raw(), record.name(), record.master))
     }
 }
 
@@ -189,9 +186,14 @@ impl Directory {
         self.long.clear();
     }
 
-    /// All names and their masters.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], NodeId)> {
-        self.short.iter().chain(self.long.iter())
+    /// How many pages a listing has.
+    pub(super) fn pages(&self) -> usize {
+        self.short.records.pages().max(self.long.records.pages())
+    }
+
+    /// Number, name and master of each record in one page.
+    pub(super) fn page(&self, page: usize) -> impl Iterator<Item = (u32, &[u8], NodeId)> {
+        self.short.page(page).chain(self.long.page(page))
     }
 }
 
@@ -203,6 +205,21 @@ mod tests {
     fn a_record_of_a_short_name_is_small() {
         assert_eq!(size_of::<Option<Record<SHORT>>>(), 36);
         assert_eq!(size_of::<Option<Record<NAME_MAX>>>(), 76);
+    }
+
+    /// A shard's share of ten million. Anything quadratic would not end.
+    #[test]
+    fn very_many_records_come_and_go() {
+        let mut directory = Directory::new(0).unwrap();
+        let names = (0..625_000u32).map(u32::to_le_bytes);
+        for bytes in names.clone() {
+            let name = ResourceName::new(&bytes).unwrap();
+            directory.set(name_hash(&bytes), &name, NodeId(2)).unwrap();
+        }
+        let listed = (0..directory.pages()).flat_map(|page| directory.page(page));
+        assert_eq!(listed.count(), 625_000);
+        names.for_each(|bytes| directory.remove(name_hash(&bytes), &bytes));
+        assert_eq!(directory.len(), 0);
     }
 
     #[test]
@@ -218,7 +235,7 @@ mod tests {
                     .unwrap();
             }
         }
-        assert_eq!((directory.len(), directory.iter().count()), (64, 64));
+        assert_eq!((directory.len(), directory.page(0).count()), (64, 64));
         for len in (1..=NAME_MAX).step_by(2) {
             directory.remove(name_hash(&bytes[..len]), &bytes[..len]);
         }
@@ -228,7 +245,7 @@ mod tests {
             assert_eq!(master, expected, "{len}");
         }
         directory.clear();
-        assert_eq!((directory.len(), directory.iter().count()), (0, 0));
+        assert_eq!((directory.len(), directory.page(0).count()), (0, 0));
         assert!(!directory.is_broken());
     }
 }

@@ -132,13 +132,32 @@ impl<O> Shard<O> {
         xid: &dyn Fn(&O) -> u64,
         out: &mut W,
     ) -> fmt::Result {
+        (0..self.pages()).try_for_each(|page| self.dump_page(now_ms, format, page, xid, out))
+    }
+
+    /// How many pages a listing has at most.
+    pub fn pages(&self) -> usize {
+        self.locks
+            .pages()
+            .max(self.resources.pages())
+            .max(self.directory.pages())
+    }
+
+    /// One page of [`Shard::dump`]. A resource stays in its page as long as it exists.
+    pub fn dump_page<W: fmt::Write>(
+        &self,
+        now_ms: u64,
+        format: Format,
+        page: usize,
+        xid: &dyn Fn(&O) -> u64,
+        out: &mut W,
+    ) -> fmt::Result {
         match format {
-            Format::Waiters => return self.dump_waiters(out),
-            Format::Idle => self.dump_records(out)?,
+            Format::Waiters => return self.dump_waiters(page, out),
+            Format::Idle => self.dump_records(page, out)?,
             Format::Resources | Format::Locks | Format::All => {}
         }
-        let mut walk = self.resources.walk();
-        while let Some((r, rsb)) = walk.next(&self.resources) {
+        for (r, rsb) in self.resources.page(page) {
             match format {
                 Format::Resources if !rsb.is(state::IDLE) => self.dump_resource(r, rsb, out)?,
                 Format::Locks => self.dump_locks(now_ms, rsb, xid, out)?,
@@ -305,8 +324,8 @@ impl<O> Shard<O> {
         )
     }
 
-    fn dump_records<W: fmt::Write>(&self, out: &mut W) -> fmt::Result {
-        for (number, (name, master)) in self.directory.iter().enumerate() {
+    fn dump_records<W: fmt::Write>(&self, page: usize, out: &mut W) -> fmt::Result {
+        for (number, name, master) in self.directory.page(page) {
             writeln!(
                 out,
                 "rsb {:016x} {} {} {} {} 0 300 {} {}",
@@ -322,9 +341,8 @@ impl<O> Shard<O> {
         Ok(())
     }
 
-    fn dump_waiters<W: fmt::Write>(&self, out: &mut W) -> fmt::Result {
-        let mut walk = self.locks.walk();
-        while let Some((i, lock)) = walk.next(&self.locks) {
+    fn dump_waiters<W: fmt::Write>(&self, page: usize, out: &mut W) -> fmt::Result {
+        for (i, lock) in self.locks.page(page) {
             if lock.waiting != Waiting::None {
                 writeln!(
                     out,

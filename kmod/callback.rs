@@ -42,7 +42,7 @@ pub(crate) use program::{
     UserResult, //
 };
 
-/// Who is told of completions and blocking callbacks of a lock of this node.
+/// The receiver of completions and blocking callbacks of a lock of this node.
 pub(crate) enum LockOwner {
     /// A user in the kernel, whose callbacks are called. Its part lies in the lock.
     Kernel(KernelOwner),

@@ -101,7 +101,7 @@ global_mutex! {
     fn init_top;
 }
 
-/// For `controller.rs`.
+/// How lockspaces reach the distribution's daemon.
 pub(crate) static FRONT: Front = Front {
     local,
     has_controller,

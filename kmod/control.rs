@@ -263,7 +263,7 @@ fn lockspaces_role() -> bool {
     matches!(STATE.lock().holders.lockspaces, Holder::Port(_))
 }
 
-/// For `controller.rs`.
+/// How lockspaces reach our daemons.
 pub(crate) static FRONT: Front = Front {
     local: identity,
     has_controller: lockspaces_role,

@@ -55,13 +55,13 @@ pub(crate) struct Front {
     pub(crate) local: fn() -> Option<Local>,
     /// Whether there is a controller that answers.
     pub(crate) has_controller: fn() -> bool,
-    /// See [`lockspace::Hooks`].
+    /// Asks the controller to join the lockspace of this name, with these flags.
     pub(crate) ask_join: fn(&[u8], u32) -> Result,
-    /// See [`lockspace::Hooks`].
+    /// Asks it to leave; with `true` the others recover as after a failure.
     pub(crate) ask_leave: fn(&[u8], bool) -> Result,
-    /// See [`lockspace::Hooks`].
+    /// The controller cannot tell a lockspace from an earlier one of the same name.
     pub(crate) knows_names_only: bool,
-    /// See [`lockspace::Hooks`].
+    /// Tells it that a recovery has ended.
     pub(crate) recovered: fn(&Recovered<'_>),
     /// Whether somebody steers this way, or has not yet ended to.
     pub(crate) is_held: fn() -> bool,
@@ -71,9 +71,9 @@ pub(crate) struct Front {
 
 /// The two ways to steer the module; only one is taken at a time.
 pub(crate) struct Fronts {
-    /// [`Way::Netlink`].
+    /// Used by our daemons.
     pub(crate) netlink: &'static Front,
-    /// [`Way::Configfs`].
+    /// Used by the distribution's dlm_controld.
     pub(crate) configfs: &'static Front,
 }
 
@@ -201,32 +201,32 @@ fn nobody<T>() -> Result<T> {
     Err(errno::EUNATCH.into())
 }
 
-/// For [`lockspace::Hooks`].
+/// This node as the controller in charge has named it.
 pub(crate) fn local() -> Option<Local> {
     in_charge().and_then(|front| (front.local)())
 }
 
-/// For [`lockspace::Hooks`].
+/// Whether a controller is in charge and answers.
 pub(crate) fn has_controller() -> bool {
     in_charge().is_some_and(|front| (front.has_controller)())
 }
 
-/// For [`lockspace::Hooks`].
+/// Asks the controller in charge to join a lockspace.
 pub(crate) fn ask_join(name: &[u8], flags: u32) -> Result {
     in_charge().map_or_else(nobody, |front| (front.ask_join)(name, flags))
 }
 
-/// For [`lockspace::Hooks`].
+/// Asks the controller in charge to leave a lockspace.
 pub(crate) fn ask_leave(name: &[u8], release_recover: bool) -> Result {
     in_charge().map_or_else(nobody, |front| (front.ask_leave)(name, release_recover))
 }
 
-/// For [`lockspace::Hooks`].
+/// [`Front::knows_names_only`] of the controller in charge.
 pub(crate) fn knows_names_only() -> bool {
     in_charge().is_some_and(|front| front.knows_names_only)
 }
 
-/// For [`lockspace::Hooks`].
+/// Tells the controller in charge that a recovery has ended.
 pub(crate) fn recovered(how: &Recovered<'_>) {
     if let Some(front) = in_charge() {
         (front.recovered)(how);

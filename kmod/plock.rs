@@ -316,7 +316,7 @@ fn note_given(lock: &mut FileLock<'_>) {
     }
 }
 
-/// `dlm_posix_unlock()`.
+/// `dlm_posix_unlock()`: waits for the daemon, unless the file is being closed.
 pub(crate) fn unlock(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Result<c_int> {
     let _memory = NoReclaim::enter();
     let plocks = plocks()?;
@@ -369,7 +369,7 @@ pub(crate) fn cancel(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Re
     }
 }
 
-/// `dlm_posix_get()`.
+/// `dlm_posix_get()`: describes in `lock` a lock that is in its way, if there is one.
 pub(crate) fn get(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Result<c_int> {
     let _memory = NoReclaim::enter();
     let answer = plocks()?.ask(record(ls, number, lock, GET))?;

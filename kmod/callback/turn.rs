@@ -4,8 +4,8 @@
 //! Callbacks of a shard are called by one task at a time, in the order of its callback queue: that
 //! keeps the order of each lock. An operation whose completion is the only thing to be told takes
 //! the turn under the shard's mutex, calls without any lock, and gives the turn back with one
-//! atomic step. Who finds the turn taken queues, and the step of the other one then fails: it takes
-//! the mutex again and tells the rest.
+//! atomic step. A task that finds the turn taken queues, and the step of the other one then fails:
+//! it takes the mutex again and tells the rest.
 //!
 //! ```text
 //!            take (mutex)              take (mutex), taken already
@@ -62,7 +62,7 @@ impl Turn {
 
     /// A call comes in.
     pub fn enter(&self) {
-        // Who closes has seen to it that no call begins that it does not know of.
+        // The closing task has seen to it that no call begins that it does not know of.
         self.0.fetch_add(CALL, Ordering::Relaxed);
     }
 
@@ -80,7 +80,7 @@ impl Turn {
             let is_free = state & TELLING == 0;
             let next = state | if is_free { TELLING } else { MORE };
             if next == state {
-                // Who tells gives up only under the mutex, which is ours.
+                // The turn is given up only under the mutex, which is ours.
                 return false;
             }
             match self
@@ -103,8 +103,8 @@ impl Turn {
         self.0.fetch_or(TELLING, Ordering::AcqRel);
     }
 
-    /// Who took the turn for one callback has called it, and leaves. `None`: something was queued
-    /// meanwhile; the caller is still inside and has the turn.
+    /// The task that took the turn for one callback has called it, and leaves. `None`: something
+    /// was queued meanwhile; the caller is still inside and has the turn.
     pub fn end_turn(&self) -> Option<Left> {
         let mut state = self.0.load(Ordering::Relaxed);
         while state & MORE == 0 {
@@ -120,7 +120,7 @@ impl Turn {
         None
     }
 
-    /// Who has the turn finds nothing to tell. Under the shard's mutex.
+    /// The task with the turn finds nothing to tell. Under the shard's mutex.
     pub fn give_up(&self) -> Left {
         let before = self.0.fetch_and(!(TELLING | MORE), Ordering::AcqRel);
         Left::of(before & !(TELLING | MORE))

@@ -120,7 +120,7 @@ impl Caller {
     }
 }
 
-/// `struct dlm_lockspace_ops`.
+/// The recovery callbacks of a file system: `struct dlm_lockspace_ops`.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub(crate) struct LockspaceOps {

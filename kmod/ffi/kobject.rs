@@ -68,7 +68,7 @@ unsafe impl Send for Set {}
 unsafe impl Sync for Set {}
 
 impl Set {
-    /// Makes `/sys/kernel/<name>`.
+    /// Makes the directory `/sys/kernel/<name>`.
     pub(crate) fn new(name: &'static CStr) -> Result<Self> {
         // SAFETY: `kernel_kobj` is there as long as the kernel.
         let kset = unsafe {

@@ -89,7 +89,7 @@ unsafe impl<T: FileOps> Send for Inner<T> {}
 unsafe impl<T: FileOps> Sync for Inner<T> {}
 
 impl<T: FileOps> Misc<T> {
-    /// Registers `/dev/<name>`.
+    /// Registers the misc device `/dev/<name>`.
     pub(crate) fn register(name: CString, device: T::Device) -> Result<Self> {
         let inner = KBox::pin_init(
             pin_init!(Inner {

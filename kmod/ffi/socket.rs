@@ -293,7 +293,7 @@ impl Socket {
         to_result(unsafe { bindings::kernel_bind(self.raw, raw.as_mut_ptr(), len) })
     }
 
-    /// See [`Watched::accept`].
+    /// Takes a connection that waits, without blocking.
     fn accept(&self) -> Result<Self> {
         let mut socket = ptr::null_mut();
         let flags = bindings::O_NONBLOCK as c_int;

@@ -56,7 +56,7 @@ extern "C" {
     fn rust_do_trace_dlm_recv(node: c_int, result: c_int);
 }
 
-/// `struct dlm_plock_info`.
+/// A record as tracepoints read it: `struct dlm_plock_info`.
 #[repr(C, align(8))]
 struct PlockInfo([u8; 64]);
 

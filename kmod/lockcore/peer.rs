@@ -74,6 +74,9 @@ const CLOSE_MS: u64 = 5_000;
 const MEMORY_RETRY_MS: u64 = 10;
 
 /// What the machine wants done.
+///
+/// Every method is called with the mutex of the peer held, and often with that of a shard. It must
+/// neither wait for the network nor deliver a packet.
 pub trait PeerEffects {
     /// Puts a whole packet on the connection, behind what was put there before.
     fn transmit(&mut self, packet: &[u8]);

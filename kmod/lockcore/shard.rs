@@ -3,7 +3,7 @@
 //!
 //! A single-threaded machine. It holds the resources of its names with their locks, the directory
 //! records of its names that this node keeps for others, and the messages saved during a recovery.
-//! Who calls it serialises the calls; it calls nobody but the [`Effects`] it is given, and knows no
+//! Its caller serialises the calls; it calls nobody but the [`Effects`] it is given, and knows no
 //! other shard.
 //!
 //! Most operations end at once, for nothing is against them (`at_once.rs`). The others go through

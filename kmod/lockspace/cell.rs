@@ -9,10 +9,10 @@
 //! | with `LSFL_SOFTIRQ`: callbacks do not sleep | the caller, before it returns | a worker |
 //! | without | a worker | a worker |
 //!
-//! So callbacks come in task context with no lock of this module held, and may call in. Who brings
-//! packets or recovers calls none, for it must not wait for a recovery. A caller with little stack
-//! left leaves its callbacks to the worker, as does one that has told much for others. One worker
-//! of a shard runs at a time; it is woken when it sleeps and there is something to tell.
+//! So callbacks come in task context with no lock of this module held, and may call in. A task that
+//! brings packets or recovers calls none, for it must not wait for a recovery. A caller with little
+//! stack left leaves its callbacks to the worker, as does one that has told much for others. One
+//! worker of a shard runs at a time; it is woken when it sleeps and there is something to tell.
 //!
 //! An operation of a kernel user first looks in ([`QuickVisit`]): if it can end at once, and
 //! nothing older is to be told, that is all. Else it comes again, as everybody else does
@@ -112,7 +112,7 @@ impl_has_work! {
     impl HasWork<Self> for ShardCell { self.work }
 }
 
-/// Who reaches a shard.
+/// The kind of caller that enters a shard.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Visitor {
     /// An operation of a user, who may be called back before it returns.
@@ -123,7 +123,7 @@ pub(super) enum Visitor {
     Planner,
 }
 
-/// Who tells what came of a call into the shard after the mutex is free. Whoever it is has the
+/// The task that calls the callbacks of a visit after the mutex is free. It has the
 /// turn.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Teller {
@@ -258,7 +258,7 @@ impl WorkItem for ShardCell {
     }
 }
 
-/// Sends what is ready for a peer. Who has little stack left has another task do it.
+/// Sends what is ready for a peer. A task with little stack left has another task do it.
 #[inline(never)]
 fn send_ready(peer: NodeId) {
     if task::stack_left() >= STACK_MIN {
@@ -362,7 +362,8 @@ impl QuickVisit<'_> {
 }
 
 impl Lockspace {
-    /// The shard of a name with this hash, or of a lock with this id: both say it in their low bits.
+    /// The shard of a name with this hash, or of a lock with this id: both say it in their low
+    /// bits.
     #[inline(always)]
     pub(super) fn shard_of(&self, number: u32) -> usize {
         number as usize & self.shards.len().wrapping_sub(1)
@@ -460,7 +461,7 @@ impl Lockspace {
             (result, due, teller, rest)
         };
         if let Some(peer) = rest.ready {
-            // Who has to tell others something does that first: sending may wait for memory, and
+            // A task with callbacks to call does that first: sending may wait for memory, and
             // that for what they do then. And who receives or recovers has other things to do.
             if visitor == Visitor::User && teller == Teller::Nobody {
                 send_ready(peer);
@@ -496,9 +497,9 @@ impl Lockspace {
     }
 
     /// Keeps who has wanted something of a peer from wanting more, until less waits for it: queues
-    /// have a limit. Who may not sleep is not kept, nor anybody while operations may not run: the
-    /// peer may never come back, and who was on it is told by the recovery. Nor a callback that has
-    /// called in: others wait to be called.
+    /// have a limit. A caller that may not sleep is not kept, nor anybody while operations may not
+    /// run: the peer may never come back, and who was on it is told by the recovery. Nor a callback
+    /// that has called in: others wait to be called.
     #[cold]
     fn pause_for(&self, peer: NodeId) {
         if self.shards.iter().any(|cell| cell.is_told_by_caller()) {

@@ -79,7 +79,7 @@ impl Handshake {
             (Ok(()), true) => {
                 while !self.answered.wait_ms(ASK_AGAIN_MS) {
                     if was_owed {
-                        // Who is gone by now is answered for.
+                        // A controller that is gone by now is answered for.
                         let _told = tell(false);
                     }
                 }
@@ -124,7 +124,7 @@ impl Handshake {
     pub(super) fn answer_something(&self, result: i32, is_member: bool) -> Result {
         {
             let mut state = self.state.lock();
-            // Who was refused is no member, and there is nothing to leave.
+            // A node that was refused is no member, and there is nothing to leave.
             if state.is_owed && is_member && result >= 0 {
                 state.is_owed = false;
                 return Ok(());

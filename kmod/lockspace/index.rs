@@ -61,7 +61,7 @@ fn publish(index: &KVec<Entry>) -> Result<Option<Replaced<KVec<Entry>>>> {
 /// Calls `accept`, which gives `ls` this id or fails; from then on packets find it. [`ENOENT`]: it
 /// was released.
 pub(super) fn start(ls: &Arc<Lockspace>, id: u32, accept: impl FnOnce() -> Result) -> Result {
-    // Who waits for the mutex may be in the way of who frees memory.
+    // A task that waits for the mutex may hold up memory reclaim.
     let _memory = NoReclaim::enter();
     let mut index = INDEX.lock();
     if ls.is_gone() {

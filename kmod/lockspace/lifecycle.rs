@@ -2,7 +2,7 @@
 //! How a lockspace is created and released: the handshake with the controller, and what comes up
 //! and goes down in which order.
 //!
-//! Who creates sleeps until the controller has answered and the first recovery has ended; who
+//! The creator sleeps until the controller has answered and the first recovery has ended; who
 //! releases the last use sleeps until the controller has answered. Both waits end when the
 //! controller goes away, and when the task is killed, but for one: see `handshake.rs`. What has
 //! been started is taken down by `Lockspace::go_down` in one order, however far a creation came.
@@ -132,7 +132,7 @@ pub(crate) fn create(mut args: CreateArgs<'_>) -> Result<Created> {
     if local.has_callbacks && args.cluster.is_some_and(|wanted| !is_in(wanted)) {
         return Err(errno::EBADR.into());
     }
-    // Who steers in the other way tells file systems of recoveries by itself.
+    // The other controller tells file systems of recoveries by itself.
     let is_strict = args.ops.is_some() || !local.has_callbacks;
     if !local.has_callbacks {
         args.ops = None;
@@ -386,7 +386,7 @@ impl Lockspace {
         self.id.store(0, ordering::Relaxed);
         index::remove(self);
         {
-            // Who waited for a recovery finds the lockspace gone.
+            // A task that waited for a recovery finds the lockspace gone.
             let _stopped = self.recovery.lock();
             self.gate.open();
         }

@@ -58,7 +58,7 @@ use crate::lockcore::shard::{
 };
 use crate::uapi::device::LockParams;
 
-/// Who waits while a recovery blocks a shard, and how.
+/// How a caller waits while a recovery blocks a shard.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
     /// As long as it takes.
@@ -465,7 +465,7 @@ impl Lockspace {
             if shard.is_blocked() {
                 return Err(Refused::Blocked);
             }
-            // Who is no member has no locks of the lockspace, and perhaps never takes a message.
+            // A node that is no member has no locks here, and perhaps never takes a message.
             if shard.has_member(node) {
                 fx.send(node, &LocalShard::purge_message(node, pid));
             }

@@ -98,7 +98,7 @@ pub(crate) fn role_closed() {
 
 impl Lockspace {
     /// Stops locking: returns when no operation runs any more that concerns another node, and
-    /// recovery has noticed. Who is told of recoveries has all of it stopped.
+    /// recovery has noticed. A user with recovery callbacks has all of it stopped.
     pub(crate) fn stop(&self, stop: Stop) -> Result {
         let stop = if self.is_strict { Stop::All } else { stop };
         {
@@ -209,7 +209,7 @@ impl Lockspace {
         next
     }
 
-    /// Who waits for the first recovery is told.
+    /// Wakes the task that waits for the first recovery.
     fn first_recovery_ended(&self, result: i32) {
         self.first_result.store(result, ordering::Relaxed);
         self.first_recovery.open();

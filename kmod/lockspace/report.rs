@@ -25,7 +25,7 @@ use crate::uapi::netlink::LsState;
 pub(crate) struct Info {
     /// Wire id; 0 before the first start.
     pub(crate) id: u32,
-    /// `LSFL_*`.
+    /// Flags that it was created with (`LSFL_*`).
     pub(crate) flags: u32,
     /// The state that the lockspace is in.
     pub(crate) state: LsState,

@@ -68,8 +68,8 @@ struct Wanted {
 #[pin_data]
 pub(super) struct Listener {
     shared: Arc<Shared>,
-    /// None before the beginning and once closed. Who opens or closes sockets holds its mutex, and
-    /// may take that of `places` under it.
+    /// None before the beginning and once closed. A task that opens or closes sockets holds its
+    /// mutex, and may take that of `places` under it.
     #[pin]
     wanted: Mutex<Option<Wanted>>,
     /// Guarded by its mutex; empty once closed.
@@ -85,7 +85,7 @@ impl_has_work! {
     impl HasWork<Self> for Listener { self.work }
 }
 
-/// Who is told that somebody connects.
+/// Receives the events of a listening socket.
 pub(super) struct Bell(Arc<Listener>);
 
 impl Events for Bell {

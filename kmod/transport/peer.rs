@@ -444,7 +444,7 @@ impl PeerNode {
         is_crowded(&self.state.lock().machine)
     }
 
-    /// See [`super::answered_for`].
+    /// Another node has answered a message to this peer.
     pub(super) fn answered_for(&self) {
         self.state.lock().wires.cork.heard();
     }
@@ -474,11 +474,11 @@ impl PeerNode {
                 }
                 time::sleep_ms(NO_MEMORY_MS);
             }
-            // Who takes packets sends what he says because of them when he has taken them.
+            // The receiving task sends its answers when it has handled the whole batch.
             let is_corked = self.corked_by.load(ordering::Relaxed) == task::pid();
             let Wires { out, cork, .. } = &mut *fx.wires;
             let wakes = !is_corked && cork.ask(out.len(), has_answer);
-            // Who asks something waits for the answer; who tells something goes on, and may have
+            // A task that asks waits for the answer; one that only tells goes on, and may have
             // more to say before another task has begun to send.
             let is_ready = has_answer && wakes && machine.up().is_some() && !cork.pauses(out.len());
             let sent = Sent {

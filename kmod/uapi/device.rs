@@ -140,7 +140,7 @@ pub enum Command<'a> {
 pub struct LockParams<'a> {
     /// Mode asked for, not yet checked.
     pub mode: u8,
-    /// `DLM_LKF_*`.
+    /// Flags of the operation (`DLM_LKF_*`).
     pub flags: u32,
     /// Lock that is meant; of no meaning for a new one.
     pub lkid: u32,
@@ -329,7 +329,7 @@ pub struct LockResult {
     pub status: i32,
     /// Id of the lock the result is about.
     pub lkid: u32,
-    /// `DLM_SBF_*`.
+    /// Flags of the completion (`DLM_SBF_*`).
     pub sb_flags: u8,
     /// Mode that the blocked request asks for; 0 in a completion.
     pub bast_mode: u8,

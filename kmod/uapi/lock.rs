@@ -15,7 +15,7 @@ pub struct Lksb {
     pub sb_status: c_int,
     /// Lock id, stored before a new request is processed.
     pub sb_lkid: u32,
-    /// `SBF_*`.
+    /// Flags of the last completion (`SBF_*`).
     pub sb_flags: u8,
     /// The caller's value block, or null.
     pub sb_lvbptr: *mut u8,

@@ -335,9 +335,9 @@ pub enum Kind {
     Text(u16),
     /// At most so many bytes.
     Bytes(u16),
-    /// [`MemberAttr`]s.
+    /// A nest of [`MemberAttr`].
     Member,
-    /// [`LinkAttr`]s.
+    /// A nest of [`LinkAttr`].
     Link,
     /// Nothing that is looked at.
     Pad,

@@ -13,19 +13,7 @@
 //! - `NODLCKWT` without a blocking callback, which it calls all the same;
 //! - `ALTPR` or `ALTCW` for a lock that has that mode already, which it completes twice.
 //!
-//! And what the two do differently on purpose:
-//!
-//! - An operation was queued, and one of its flags in [`UNUSUAL`], or `CONVDEADLK`, lets it or
-//!   another one be served all the same. In-tree that happens at the next change of the queues,
-//!   here at once.
-//! - A resource whose value block is invalid is idle, and used again. In-tree its value block may
-//!   still be invalid, here it is as new.
-//! - `FORCEUNLOCK` without `VALBLK` of a lock whose last operation had it. In-tree the value block
-//!   is written, with whatever the buffer holds; here it is not.
-//! - A cancel with `VALBLK` or `IVVALBLK`. In-tree these hold for the unlock that follows, here
-//!   they mean nothing.
-//! - A conversion gave up its mode (`CONVDEADLK`) and was cancelled. Only here its owner is told
-//!   that the mode is gone.
+//! So is what the two do differently on purpose: see "How it is compared" in ARCHITECTURE.md.
 //!
 //! Pure: the module plays traces on the lock manager it runs on, `cargo xtask oracle` plays them on
 //! ours in user space.

@@ -2,10 +2,10 @@
 //! The group of all daemons: which protocol they follow, and which nodes
 //! have lockspaces in their kernel.
 //!
-//! Daemons follow the newest version that all of them can, and agree anew when one joins or departs:
-//! so a rolling upgrade ends with the new version, and an earlier release can come back. Versions
-//! before [`FOLLOWS_MEMBERS`] are neither left nor returned to; a daemon that cannot follow the
-//! version in force is refused.
+//! Daemons follow the newest version that all of them can, and agree anew when one joins or
+//! departs: so a rolling upgrade ends with the new version, and an earlier release can come back.
+//! Versions before [`FOLLOWS_MEMBERS`] are neither left nor returned to; a daemon that cannot
+//! follow the version in force is refused.
 //! Members see the same messages in the same order, but one that joins has not seen those before.
 //! So everybody introduces itself anew when somebody joins, and only what was said for that counts:
 //! who knows it all decides the same. Daemons of before do not say what they introduce themselves

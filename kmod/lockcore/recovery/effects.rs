@@ -9,6 +9,9 @@ use super::super::shard::{Effects, Shard, Sweep};
 use super::super::wire::rcom::SlotOf;
 
 /// How the recovery machine reaches the shards, one at a time.
+///
+/// The caller holds the mutex of the recovery machine, and [`Shards::with`] takes that of the
+/// shard.
 pub trait Shards {
     /// What the shell keeps with a lock of this node.
     type Owner;
@@ -48,6 +51,11 @@ pub trait Shards {
 }
 
 /// What recovery wants done outside of lockcore.
+///
+/// Every method is called with the mutex of the recovery machine held, and must not call that
+/// machine. Only `send_rcom` may be called with a shard's mutex too. The order is `recover_prep` at
+/// the stop; then `hold_callbacks`, the changes of members, `release_callbacks`, `enabled`,
+/// `recover_done`, `finished`. Another stop ends that sequence anywhere, and it begins again.
 pub trait RecoveryEffects {
     /// Sends a packet. Plain: once, and it may get lost. Otherwise it must arrive, in order.
     fn send_rcom(&mut self, to: NodeId, plain: bool, packet: &[u8]);

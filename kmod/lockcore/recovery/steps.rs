@@ -412,7 +412,8 @@ impl Recovery {
     }
 }
 
-/// Visits one shard, once for each slice of the sweep that it uses; after the last one, on to `next`.
+/// Visits one shard, once for each slice of the sweep that it uses; after the last one, on to
+/// `next`.
 fn each<S: Shards>(
     at: usize,
     shards: &S,

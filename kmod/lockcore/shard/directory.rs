@@ -21,7 +21,7 @@ use crate::platform::Result;
 /// Longest name of a small record: those of GFS2.
 const SHORT: usize = 24;
 
-/// Who masters one name of at most `N` bytes.
+/// The master of one name of at most `N` bytes.
 struct Record<const N: usize> {
     name: [u8; N],
     len: NonZeroU8,

@@ -15,6 +15,10 @@ use crate::lockcore::wire::message::Message;
 /// The sink of what a shard wants done. For each lock: [`accepted`](Effects::accepted), then the
 /// completions of what was accepted, blocking callbacks between them, and
 /// [`release`](Effects::release) last.
+///
+/// Every method is called with the mutex of the shard held. It must only queue: it may neither call
+/// a lock's owner nor enter a shard. The shell does what was queued after it has released the
+/// mutex.
 pub trait Effects {
     /// What the shell keeps with a lock of this node.
     type Owner;

@@ -159,8 +159,8 @@ impl<O> Shard<O> {
         self.request_again(i, fx);
     }
 
-    /// Who took a request is the master: on the directory node, a record must say so. There is none
-    /// if the request was under way during a recovery.
+    /// The node that took a request is the master: on the directory node, a record must say so.
+    /// There is none if the request was under way during a recovery.
     fn record_confirmed(&mut self, r: ResourceIndex, master: NodeId) -> Result<(), Received> {
         let rsb = self.resources.get(r);
         let (hash, name) = (rsb.hash, rsb.name.as_bytes());
@@ -223,7 +223,7 @@ impl<O> Shard<O> {
         }
     }
 
-    /// Who was asked is not the master.
+    /// The node that was asked is not the master.
     fn request_bounced<F: Effects<Owner = O>>(&mut self, i: LockIndex, fx: &mut F) {
         let own = self.own();
         let lock = self.lock_mut(i);

@@ -52,7 +52,7 @@ enum Read {
     More,
     /// The connection has ended.
     Ended(Ending),
-    /// Who speaks on it is not the peer.
+    /// The other end is not the peer.
     Refused(Refusal),
 }
 
@@ -238,8 +238,8 @@ impl PeerNode {
         self.state.lock().machine.is_over(incarnation)
     }
 
-    /// Who asks for the status of a lockspace that is not here is told so; anything else about it
-    /// is late.
+    /// A peer that asks for the status of a lockspace that is not here is told so; anything else
+    /// about it is late.
     fn answer_not_ready(self: &Arc<Self>, inner: &[u8]) {
         let header = Header::decode(inner);
         let question = Rcom::decode(inner).filter(|rcom| rcom.kind == RcomKind::Status);

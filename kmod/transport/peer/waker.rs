@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who is told what happens to the connections of a peer.
+//! Receives the events of the connections of a peer.
 
 use kernel::{
     prelude::*,
@@ -15,7 +15,7 @@ use crate::ffi::socket::{
     Events, //
 };
 
-/// Who is told what happens to a connection: the work items of its peer.
+/// Passes the events of a connection to the work items of its peer.
 pub(in crate::transport) struct Waker(Arc<PeerNode>);
 
 impl Waker {

@@ -48,7 +48,7 @@ impl<O> Shard<O> {
         self.record(self.id_of(i))
     }
 
-    /// Who must be made to know a lock.
+    /// The new master that must be told of a lock.
     fn record_target(&self, i: LockIndex) -> Option<NodeId> {
         let lock = self.locks.find(i)?;
         let rsb = self.resource(lock.resource);

@@ -106,6 +106,7 @@ pub static LONG: &[Scenario] = &[
     hung_daemon::SCENARIO,
     mtu::SCENARIO,
     healed::SCENARIO,
+    file_system::GFS2_OWNED,
     file_system::GFS2_MIXED,
     file_system::GFS2_MIXED_STOCK_CONTROL,
     file_system::OCFS2,

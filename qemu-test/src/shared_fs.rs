@@ -52,11 +52,12 @@ pub async fn step(node: &Node, script: &str) -> Result<()> {
 /// it adds what the dead node had not, but without the lock of the sum, so that another node may
 /// write an older sum over it: fsck would report that. Here the sum is made every second, and no
 /// node dies before it is complete; the load allocates nothing. Quotas are counted in the value
-/// blocks of their locks, and added up every second, too.
+/// blocks of their locks, and added up every second, too. Value blocks also carry the counts of
+/// resource groups (`rgrplvb`).
 pub const GFS2_TOOLS: FileSystem = FileSystem {
     load: "modprobe gfs2",
     make: "mkfs.gfs2 -O -p lock_dlm -t conclave:shared -j 3 -J 32",
-    mount: "mount -t gfs2 -o statfs_quantum=1,quota=account,quota_quantum=1",
+    mount: "mount -t gfs2 -o rgrplvb,statfs_quantum=1,quota=account,quota_quantum=1",
     check: "fsck.gfs2 -f -n",
     lockspace: "shared",
     replayed: "gfs2: .*jid=.*: Done",

@@ -350,7 +350,8 @@ impl Lease {
         let actor = Actor::new(self.0.handle, &**seen)?;
         let mut state = seed | 1;
         for _ in 0..count {
-            let number = random(&mut state) % NAMES;
+            // Most go to the first name, so that all tasks meet there.
+            let number = (random(&mut state) % (4 * NAMES)).saturating_sub(3 * NAMES);
             actor.number.set(number);
             actor.name.set(names[number]);
             actor.plan.set(PLANS[random(&mut state) % PLANS.len()]);

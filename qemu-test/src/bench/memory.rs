@@ -14,11 +14,14 @@ use super::drive::STEP_LIMIT;
 use super::drive::SpaceSpec;
 use super::figure::Figure;
 use super::figure::Of;
+use super::load::DropAll;
 use super::load::Mode;
 use super::load::Reserve;
 use super::load::Take;
 use super::sample::Sample;
 use crate::node::Node;
+use crate::node::program_of;
+use crate::stack::Module;
 
 /// The figures of memory, in the order of the table.
 pub(super) const FIGURES: &[Figure] = &[
@@ -74,8 +77,37 @@ impl Locks {
         let count = sample.size.pick(self.full, self.quick);
         let cost = cost_of(&sample.driver, 1, count).await?;
         sample.add(self.slab, cost.slab)?;
-        sample.add(self.memory, cost.memory)
+        sample.add(self.memory, cost.memory)?;
+        // A check of ours, not a figure.
+        if sample.side == Module::Ours {
+            list_and_drop(&sample.driver, count).await?;
+        }
+        Ok(())
     }
+}
+
+/// All locks are in the listing that tools read, and can be given up.
+async fn list_and_drop(driver: &Driver, count: u64) -> Result<()> {
+    let bench = driver.bench(1)?;
+    let script = format!("tail -n +2 /sys/kernel/debug/dlm/{SPACE}_locks | wc -l");
+    let listed = bench
+        .node()
+        .run(program_of(&["sh", "-c", &script]), RECOVERY_LIMIT);
+    let listed = listed.await?.ok()?.text();
+    ensure!(listed == count.to_string(), "{listed} of {count} listed");
+    let [lockspace, tag] = [SPACE, "memory"].map(str::to_owned);
+    let dropped = bench
+        .run(
+            &DropAll {
+                lockspace,
+                tag,
+                depth: 64,
+            },
+            RECOVERY_LIMIT,
+        )
+        .await?;
+    ensure!(dropped.count == count, "{dropped:?}");
+    Ok(())
 }
 
 /// Slab of the first of two nodes, which is the directory node of half of the other one's names.

@@ -6,9 +6,10 @@
 //! | `f1` | two nodes, all locks on the first | the second dies |
 //! | `f2` | two nodes, all locks on the second | the second dies |
 //! | `f3` | three nodes, the third is master of all, the others hold each | the third dies |
-//! | `f3m` | the same with a million resources, where the others have 100,000 | the third dies |
 //! | `f4` | three nodes, the first two have half of the locks each | the third dies |
 //! | `join` | two nodes, all locks on the first | a third joins |
+//!
+//! There are 100,000 resources, or a million where the name ends with `m`.
 //!
 //! While it happens the first node locks and unlocks a name that nobody shares, over and over; it
 //! did the same for a while before.
@@ -114,18 +115,25 @@ const fn case(names: Names, nodes: u32, locks: Locks, change: Change) -> Case {
     }
 }
 
+const fn million(case: Case) -> Case {
+    Case {
+        resources: 1_000_000,
+        memory_mib: 1792,
+        ..case
+    }
+}
+
 /// The cases of the table at the head of this file.
-pub(super) const CASES: [Case; 6] = [
+pub(super) const CASES: [Case; 9] = [
     case(names!("f1"), 2, Locks::On(1), Change::Death),
     case(names!("f2"), 2, Locks::On(2), Change::Death),
     case(names!("f3"), 3, Locks::Shared, Change::Death),
     case(names!("f4"), 3, Locks::Halves, Change::Death),
     case(names!("join"), 3, Locks::On(1), Change::Join),
-    Case {
-        resources: 1_000_000,
-        memory_mib: 1792,
-        ..case(names!("f3m"), 3, Locks::Shared, Change::Death)
-    },
+    million(case(names!("f1m"), 2, Locks::On(1), Change::Death)),
+    million(case(names!("f3m"), 3, Locks::Shared, Change::Death)),
+    million(case(names!("f4m"), 3, Locks::Halves, Change::Death)),
+    million(case(names!("joinm"), 3, Locks::On(1), Change::Join)),
 ];
 
 /// Number of figures of each case.
@@ -134,7 +142,7 @@ const OF_CASE: usize = 7;
 /// The figures of the cases with 100,000 resources.
 pub(super) const FIGURES: &[Figure] = BOTH.0;
 
-/// Those of the last case, whose locks take ten minutes to make.
+/// Those of the cases with a million, whose locks take minutes to make.
 pub(super) const MILLION: &[Figure] = BOTH.1;
 
 /// The longest that a recovery keeps a shard from operations, with the interrupts of that time.
@@ -143,7 +151,7 @@ const HOLD: Figure = Figure::cost("longest hold", "instr")
     .with_bar(Of::Ours, 500_000.0);
 
 const ALL: &[Figure] = &figures();
-const BOTH: (&[Figure], &[Figure]) = ALL.split_at(ALL.len() - OF_CASE);
+const BOTH: (&[Figure], &[Figure]) = ALL.split_at(ALL.len() - 4 * OF_CASE);
 
 const fn figures() -> [Figure; 1 + CASES.len() * OF_CASE] {
     let mut all = [HOLD; 1 + CASES.len() * OF_CASE];

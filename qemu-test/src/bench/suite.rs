@@ -121,9 +121,14 @@ pub const ALL: &[Suite] = &[
     },
     Suite {
         name: "million",
-        about: "the loss of a master of a million resources; not with --quick",
+        about: "changes of members with a million resources; not with --quick",
         figures: recovery::MILLION,
-        parts: &[Part::Recovery(recovery::CASES[5])],
+        parts: &[
+            Part::Recovery(recovery::CASES[5]),
+            Part::Recovery(recovery::CASES[6]),
+            Part::Recovery(recovery::CASES[7]),
+            Part::Recovery(recovery::CASES[8]),
+        ],
     },
     Suite {
         name: "plock",
@@ -193,7 +198,7 @@ enum Part {
 impl Part {
     fn is_repetition(self) -> bool {
         matches!(self, Part::Cluster(nodes) if nodes > cluster::SIZES[0])
-            || matches!(self, Part::Recovery(case) if case.name() == "f3m")
+            || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
     }
 
     fn name(self) -> String {

@@ -241,6 +241,12 @@ refused 'No such file' $s/event_done 0
 refused 'resource busy' $s/control 1
 refused 'resource busy' $c/tcp_port 21065
 rmmod dlm 2>/dev/null && wrong unloaded
+# Members count at a start only.
+rmdir $c/spaces/a/nodes/1 $c/spaces/a; mkdir $c/spaces/a $c/spaces/a/nodes/1
+# Answers about POSIX locks: too short, too long, of another version; one that nobody waits for.
+p=/dev/misc/dlm_plock
+for size in 63 65 64; do refused 'Invalid argument' $p "%${size}s" ''; done
+printf '\1\0\0\0\2\0\0\0\0\0\0\0\1%51s' '' >$p || wrong 'a late answer is an error'
 # The daemon dies with lockspaces: it takes its entries with it.
 rmdir $c/comms/1
 mkdir $c/comms/3; address other 3
@@ -333,6 +339,11 @@ async fn death_of_the_daemon(node: &Node) -> Result<()> {
     waits.say("create c").await?;
     node.wait_for_sh("test -d /sys/kernel/dlm/c", STEP_LIMIT)
         .await?;
+    sh(
+        node,
+        "refused 'No such file' /sys/kernel/dlm/b/event_done 0",
+    )
+    .await?;
     daemon.kill(9).await?;
     // A join that nobody will answer has failed.
     waits.expect("create c").await?;

@@ -15,6 +15,7 @@ use crate::scenarios::lock_client::Client;
 use crate::spec::ClusterSpec;
 use crate::spec::Kind;
 use crate::stack::Module;
+use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -55,6 +56,15 @@ async fn run(ctx: Ctx) -> Result<()> {
     node.sh(second).await?.ok()?;
     client.say("lock a door EX").await?;
     client.expect("ast a status=0 mode=EX").await?;
+    // A removal by force waits for no other program.
+    let read = "exec </dev/misc/dlm_abuse; echo open; exec cat";
+    let reader = node.spawn_argv("reader", &["sh", "-c", read])?;
+    reader
+        .wait_for_line(STEP_LIMIT, |line| line == "open")
+        .await?;
     client.release("abuse").await?;
+    reader
+        .wait_for_line(STEP_LIMIT, |line| line.ends_with("No such device"))
+        .await?;
     stack.stop().await
 }

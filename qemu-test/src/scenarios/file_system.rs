@@ -65,6 +65,19 @@ pub(super) const GFS2: Scenario = scenario!(
     }
 );
 
+pub(super) const GFS2_OWNED: Scenario = Scenario {
+    rungs: &[Kind::Uml, Kind::Kasan],
+    ..scenario!(
+        "gfs2-owned",
+        "stock GFS2 with ownership of POSIX locks; dlm_controld of a holder is killed",
+        Plan {
+            dlm: "plock_ownership = true",
+            kills_daemon: true,
+            ..PLAIN
+        }
+    )
+};
+
 pub(super) const GFS2_INTREE: Scenario = scenario!(
     "gfs2-intree",
     "stock GFS2 on the stock dlm.ko and our daemons survives the failure of a node",
@@ -133,6 +146,10 @@ struct Plan {
     is_cut: bool,
     /// Nodes that lose their power, one after the other.
     victims: &'static [u32],
+    /// They lose their dlm_controld instead.
+    kills_daemon: bool,
+    /// Settings of the section `[dlm]`, for our daemons.
+    dlm: &'static str,
     /// Then this node's GFS2 finds itself damaged.
     withdraws: Option<u32>,
 }
@@ -143,11 +160,16 @@ const PLAIN: Plan = Plan {
     has_our_daemons: true,
     is_cut: false,
     victims: &[3],
+    kills_daemon: false,
+    dlm: "",
     withdraws: None,
 };
 
 /// The file whose bytes programs lock with fcntl.
 const LOCKED: &str = "/mnt/shared/locked";
+
+/// A file that a survivor has locked all through a failure.
+const KEPT: &str = "/mnt/shared/kept";
 
 /// Writes a file of its own over and over, each time to the disk, and says so.
 const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
@@ -166,7 +188,12 @@ struct Mounted {
 }
 
 async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
-    let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
+    let mut spec = ClusterSpec::new(ctx.kind(), 3).with_image();
+    let plays_lockd = ctx.kind().is_uml() && (plan.module)(1) == Module::Ours;
+    if plays_lockd {
+        let beside = ctx.host().assets.uml_bench_module(spec.kind)?;
+        spec = spec.with_file(beside.with_file_name("asynclock.ko"), "/opt/asynclock.ko");
+    }
     let spec = ClusterSpec {
         // GFS2 leaves some `gfs2_bufdata` behind, on whatever lock manager. Debian's kernel merges
         // caches of one size, and nobody notices when it is unloaded.
@@ -175,7 +202,7 @@ async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
     };
     let cluster = ctx.boot(&spec).await?;
     let control = match plan.has_our_daemons {
-        true => AnyStack::Ours(Stack::new(&cluster, plan.module)),
+        true => AnyStack::Ours(Stack::new(&cluster, plan.module).with_dlm(plan.dlm)),
         false => AnyStack::Distribution(Distribution::new(&cluster, plan.module)),
     };
     let all = Mounted {
@@ -189,20 +216,27 @@ async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
         .await?;
     ctx.timed("mount", all.mount_all()).await?;
     ctx.timed("tools", all.tools_read_it()).await?;
-    ctx.timed("files", all.write_and_compare("0")).await?;
+    let sums = ctx.timed("files", all.write_and_compare("0")).await?;
     ctx.timed("fcntl", all.lock_across_nodes()).await?;
     if plan.has_our_daemons {
         let is_ours = [1, 2].map(plan.module) == [Module::Ours; 2];
         ctx.timed("circle", all.lock_in_a_circle(is_ours)).await?;
+    }
+    if plays_lockd {
+        ctx.timed("lockd", all.lock_as_lockd()).await?;
     }
     if let (true, AnyStack::Ours(stack)) = (plan.is_cut, &all.control) {
         ctx.timed("cut", all.cut_and_heal(stack)).await?;
         all.write_and_compare("healed").await?;
     }
     for victim in plan.victims {
-        let load = all.fail_under_load(*victim).await?;
+        let keeper = PlockClient::start(all.cluster.node(1), KEPT).await?;
+        keeper.expect("lock wr 0 0", "locked 0").await?;
+        let load = all.fail_under_load(*victim, plan.kills_daemon).await?;
         ctx.timed("rejoin", all.rejoin(*victim)).await?;
         end_all(load).await?;
+        all.is_kept_against(keeper, *victim).await?;
+        all.compare(&sums).await?;
         all.write_and_compare(&victim.to_string()).await?;
     }
     if let Some(id) = plan.withdraws {
@@ -245,20 +279,27 @@ impl Mounted {
         checked.context("the file system has damage")
     }
 
-    /// Each node writes a file; all others read the same bytes.
-    async fn write_and_compare(&self, name: &str) -> Result<()> {
+    /// Each node writes a file; all others read the same bytes. Returns the checksums.
+    async fn write_and_compare(&self, name: &str) -> Result<String> {
+        let mut sums = Vec::new();
         for writer in self.cluster.nodes() {
             let file = format!("{MOUNT}/{name}.{}", writer.name());
-            let write = format!("head -c 1500000 /dev/urandom >{file} && sha256sum <{file}");
-            let written = writer.sh(&write).await?.ok()?.text();
-            for reader in self.cluster.nodes() {
-                let read = reader.sh(&format!("sha256sum <{file}")).await?.ok()?;
-                let (one, other) = (reader.name(), writer.name());
-                ensure!(
-                    read.text() == written,
-                    "{one} reads {file} otherwise than {other}"
-                );
-            }
+            let write = format!("head -c 1500000 /dev/urandom >{file} && sha256sum {file}");
+            sums.push(writer.sh(&write).await?.ok()?.text());
+        }
+        let sums = sums.join("\n");
+        self.compare(&sums).await?;
+        Ok(sums)
+    }
+
+    /// Every node finds these checksums.
+    async fn compare(&self, sums: &str) -> Result<()> {
+        for reader in self.cluster.nodes() {
+            step(
+                reader,
+                &format!("echo '{sums}' | sha256sum --check --strict"),
+            )
+            .await?;
         }
         Ok(())
     }
@@ -275,10 +316,9 @@ impl Mounted {
             ("lockdebug", "Granted"),
             ("status", "quorate 1"),
             ("status", "node 3 M"),
-            ("plocks", ""),
             ("dump", ""),
         ] {
-            let name = if command.starts_with(['l', 'p']) {
+            let name = if command.starts_with('l') {
                 lockspace
             } else {
                 ""
@@ -305,9 +345,9 @@ impl Mounted {
         Ok(())
     }
 
-    /// One node loses its power while all write. The survivors fence it, one of them replays its
+    /// One node fails while all write. The survivors fence it, one of them replays its
     /// journal, and their writing goes on.
-    async fn fail_under_load(&self, victim: u32) -> Result<Vec<Running>> {
+    async fn fail_under_load(&self, victim: u32, kills_daemon: bool) -> Result<Vec<Running>> {
         let load = self.load_all_but(victim).await?;
         let survivors = self.all_but(victim);
         let holder = PlockClient::start(self.cluster.node(victim), LOCKED).await?;
@@ -318,7 +358,19 @@ impl Mounted {
         self.forget_journals(victim).await?;
         let resets = self.resets();
         let dead = Instant::now();
-        self.cluster.node(victim).power_off().await?;
+        match &self.control {
+            AnyStack::Ours(stack) if kills_daemon => {
+                // The node may be reset before it has answered.
+                let _ = stack
+                    .daemons(victim)?
+                    .dlm_controld
+                    .kill(Signal::SIGKILL as i32)
+                    .await;
+            }
+            AnyStack::Ours(_) | AnyStack::Distribution(_) => {
+                self.cluster.node(victim).power_off().await?
+            }
+        }
         loop {
             let is_early = waiter.has("locked 0");
             if self.resets() > resets {

@@ -10,7 +10,6 @@ use anyhow::ensure;
 
 use crate::cluster::Cluster;
 use crate::node::Node;
-use crate::node::Running;
 use crate::node::program_of;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
@@ -67,10 +66,8 @@ async fn run(ctx: Ctx) -> Result<()> {
     }
     ctx.timed("share", share(&cluster)).await?;
     ctx.timed("death", die_and_return(&cluster, &stack)).await?;
-    ctx.timed("rename", rename_and_remove(&cluster)).await?;
-    create(first).await?;
-    lvm(first, "lvchange -aey vg/one").await?;
-    ctx.timed("adopt", finds_what_it_had(first)).await
+    ctx.timed("adopt", adopt(&cluster)).await?;
+    ctx.timed("rename", rename_and_remove(&cluster)).await
 }
 
 async fn create(node: &Node) -> Result<()> {
@@ -88,15 +85,9 @@ async fn start_lvmlockd(node: &Node) -> Result<()> {
     node.sh("modprobe dm_mod; mkdir -p /run/lvm /run/lock/lvm")
         .await?
         .ok()?;
-    spawn_lvmlockd(node)?;
+    node.spawn_argv("lvmlockd", &["lvmlockd", "-D", "-g", "dlm"])?;
     let answers = node.wait_for_sh("lvmlockctl --info", STEP_LIMIT).await;
     answers.map(drop)
-}
-
-/// It writes down what it would have to adopt only if it adopts itself.
-fn spawn_lvmlockd(node: &Node) -> Result<Running> {
-    let argv = ["lvmlockd", "-D", "-g", "dlm", "-A", "1"];
-    node.spawn("lvmlockd", program_of(&argv))
 }
 
 async fn lvm(node: &Node, script: &str) -> Result<()> {
@@ -142,6 +133,9 @@ async fn die_and_return(cluster: &Cluster, stack: &Stack) -> Result<()> {
     let victim = cluster.node(VICTIM);
     let sum = "sha256sum /dev/vg/one";
     let written = victim.sh(sum).await?.ok()?.text();
+    let load = victim.spawn_argv("load", &["sh", "-c", "while lvs vg; do echo read; done"])?;
+    load.wait_for_line(STEP_LIMIT, |line| line == "read")
+        .await?;
     victim.power_off().await?;
     let first = cluster.node(1);
     first
@@ -194,15 +188,23 @@ async fn rename_and_remove(cluster: &Cluster) -> Result<()> {
     lvm(first, "vgremove other").await
 }
 
-/// lvmlockd is killed and started again: it finds its lockspaces, which the lock manager kept with
-/// their locks, and uses them. That is all that version 2.03.31 does on any lock manager: it then
-/// waits for an answer that it has given to nobody.
-async fn finds_what_it_had(node: &Node) -> Result<()> {
+/// lvmlockd of the first node is killed. Its locks stay as orphans, until the next one adopts them
+/// and gives them up. The commands ask for that: `lvmlockd -A 1` of version 2.03.31 hangs, on any
+/// lock manager.
+async fn adopt(cluster: &Cluster) -> Result<()> {
+    let [first, second] = [1, 2].map(|id| cluster.node(id));
     // Without its socket, which a new one takes for a daemon that runs.
-    let kill = "kill -9 $(pidof lvmlockd) && rm /run/lvm/lvmlockd.socket";
-    node.sh(kill).await?.ok()?;
-    let again = spawn_lvmlockd(node)?;
-    let is_used = |line: &str| line.contains("S lvm_vg lm_add_lockspace done 0");
-    let found = again.wait_for_line(STEP_LIMIT, is_used).await;
-    found.context("its lockspaces were not found").map(drop)
+    lvm(
+        first,
+        "kill -9 $(pidof lvmlockd) && rm /run/lvm/lvmlockd.socket",
+    )
+    .await?;
+    refused(second, "lvchange -aey vg/one").await?;
+    start_lvmlockd(first).await?;
+    lvm(first, "vgchange --lockstart --lockopt adopt vg").await?;
+    lvm(first, "lvchange -aey --lockopt adoptlv vg/one").await?;
+    lvm(first, "lvchange -asy --lockopt adoptlv vg/both").await?;
+    refused(second, "lvchange -aey vg/one").await?;
+    lvm(first, "lvchange -an vg/one").await?;
+    lvm(second, "lvchange -aey vg/one").await
 }

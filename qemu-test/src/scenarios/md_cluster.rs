@@ -39,6 +39,9 @@ const ONE: &str = SHARED_DISKS[0];
 const TWO: &str = SHARED_DISKS[1];
 const THREE: &str = SHARED_DISKS[2];
 
+/// The checksum of what is written before the failure.
+const SUM: &str = "dd if=/dev/md0 bs=1M count=8 skip=100 iflag=direct status=none | sha256sum";
+
 async fn run(ctx: Ctx) -> Result<()> {
     // The third one is there for a majority.
     let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
@@ -59,7 +62,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("create", step(first, &create)).await?;
     let assemble = format!("mdadm --assemble /dev/md0 {ONE} {TWO} && mdadm --readwrite /dev/md0");
     ctx.timed("assemble", step(second, &assemble)).await?;
-    ctx.timed("death", dies_in_a_resync(&cluster)).await?;
+    let sum = ctx.timed("death", dies_in_a_resync(&cluster)).await?;
     ctx.timed("check", matches(second)).await?;
     first.wait_until_up().await?;
     distribution.start_on(1).await?;
@@ -70,6 +73,11 @@ async fn run(ctx: Ctx) -> Result<()> {
     .await?;
     ctx.timed("add", add_a_disk(first, second)).await?;
     for node in [first, second] {
+        ensure!(
+            node.sh(SUM).await?.ok()?.text() == sum,
+            "{} reads other data",
+            node.name()
+        );
         step(node, "mdadm --stop /dev/md0").await?;
         step(node, "rmmod md_cluster").await?;
     }
@@ -82,8 +90,8 @@ async fn step(node: &Node, script: &str) -> Result<()> {
 }
 
 /// The node that copies one disk to the other loses its power; the other one has written meanwhile,
-/// and copies the rest.
-async fn dies_in_a_resync(cluster: &Cluster) -> Result<()> {
+/// and copies the rest. Returns the checksum of what it wrote before.
+async fn dies_in_a_resync(cluster: &Cluster) -> Result<String> {
     let (first, second) = (cluster.node(1), cluster.node(2));
     first
         .wait_for_sh("grep -q 'resync = *[0-9]*[1-9]' /proc/mdstat", STEP_LIMIT)
@@ -91,6 +99,12 @@ async fn dies_in_a_resync(cluster: &Cluster) -> Result<()> {
         .context("no resync")?;
     let write = "dd if=/dev/urandom of=/dev/md0 bs=1M count=8 seek=100 conv=fsync status=none";
     step(second, write).await?;
+    let sum = second.sh(SUM).await?.ok()?.text();
+    let load = "dd if=/dev/urandom of=/dev/md0 bs=64k count=1 seek=1800 oflag=direct status=none";
+    let load = format!("until test -e /tmp/end; do {load} || exit; echo wrote; done");
+    let load = second.spawn_argv("load", &["sh", "-c", &load])?;
+    load.wait_for_line(STEP_LIMIT, |line| line == "wrote")
+        .await?;
     first.power_off().await?;
     step(second, "echo 200000 >/proc/sys/dev/raid/speed_limit_max").await?;
     let done = "grep -q 'md0 : active' /proc/mdstat && grep -q '\\[UU\\]' /proc/mdstat && \
@@ -102,7 +116,12 @@ async fn dies_in_a_resync(cluster: &Cluster) -> Result<()> {
         .iter()
         .filter(|event| event.request.action == Action::Reboot);
     ensure!(resets.count() == 1, "fenced exactly once: {events:?}");
-    Ok(())
+    step(second, "touch /tmp/end").await?;
+    ensure!(
+        load.wait(STEP_LIMIT).await?.code == Some(0),
+        "a write failed"
+    );
+    Ok(sum)
 }
 
 /// Both disks have the same content.

@@ -290,17 +290,39 @@ impl Storm {
             .node(1)
             .run(program_of(&["sh", "-c", &check]), STEP_LIMIT);
         let checked = checked.await?;
-        let said = checked.text();
-        let damage: Vec<&str> = said.lines().filter(|line| is_damage(line)).collect();
-        ensure!(damage.is_empty(), "the file system has damage: {damage:?}");
+        let said = format!(
+            "{}\n{}",
+            checked.text(),
+            String::from_utf8_lossy(&checked.stderr)
+        );
+        let is_sum_only = checked.exit.code == Some(4)
+            && said.contains("statfs file is wrong")
+            && said.lines().all(is_harmless);
+        ensure!(
+            checked.is_ok() || is_sum_only,
+            "the file system has damage: {said}"
+        );
         self.ctx
             .phase("silence", self.stack.longest_silence().await?);
         self.stack.stop().await
     }
 }
 
-/// Whether fsck says in this line that something is wrong, other than the sum of free blocks.
-fn is_damage(line: &str) -> bool {
-    let is_of_sum = line.contains("statfs") || line.contains("free space");
-    !is_of_sum && (line.contains("(y/n)") || line.contains("ERROR") || line.contains("orrupt"))
+/// Whether a line of fsck is about its progress, or about the sum of free blocks.
+fn is_harmless(line: &str) -> bool {
+    let line = line.trim();
+    let begins = [
+        "Initializing",
+        "Validating",
+        "Level 1",
+        "(level 1 passed",
+        "Starting",
+        "blocks:",
+        "free:",
+        "dinodes:",
+    ];
+    let words = [" complete", "statfs file", "statfs values"];
+    line.is_empty()
+        || begins.iter().any(|word| line.starts_with(word))
+        || words.iter().any(|word| line.contains(word))
 }

@@ -4,10 +4,12 @@
 use anyhow::Result;
 use anyhow::ensure;
 
+use super::KEPT;
 use super::LOCKED;
 use super::Mounted;
 use crate::any_stack::AnyStack;
 use crate::scenarios::plock_client::PlockClient;
+use crate::shared_fs::step;
 use crate::stack::STEP_LIMIT;
 
 impl Mounted {
@@ -32,6 +34,7 @@ impl Mounted {
             "the lock in the way is shown otherwise: {found:?}"
         );
         two.expect("lock wr 10 0", "locked 10").await?;
+        self.tools_list_it().await?;
 
         two.expect("wait wr 5 1", "waiting 5").await?;
         self.wait_for_waiters(1, 1).await?;
@@ -56,6 +59,42 @@ impl Mounted {
         two.kill().await?;
         one.comes("locked 10").await?;
         one.quit().await
+    }
+
+    /// Both `dlm_tool` show the first node's lock on the first ten bytes.
+    async fn tools_list_it(&self) -> Result<()> {
+        let (node, lockspace) = (self.cluster.node(1), self.file_system.lockspace);
+        step(
+            node,
+            &format!("/usr/sbin/dlm_tool plocks {lockspace} | grep 'WR 0-9 nodeid 1'"),
+        )
+        .await?;
+        if let AnyStack::Ours(_) = self.control {
+            let tool = self.control.dlm_tool();
+            step(
+                node,
+                &format!("{tool} plocks --json {lockspace} | grep '\"end\": *9,'"),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Locks with a callback are granted, refused, cancelled and given back; see `asynclock.c`.
+    pub(super) async fn lock_as_lockd(&self) -> Result<()> {
+        let script = format!("insmod /opt/asynclock.ko path={LOCKED} && dmesg | grep asynclock:");
+        let said = self.cluster.node(1).sh(&script).await?.ok()?.text();
+        ensure!(said.ends_with("passed"), "{said}");
+        Ok(())
+    }
+
+    /// A node that has just joined knows the lock that `keeper` took before.
+    pub(super) async fn is_kept_against(&self, keeper: PlockClient, joiner: u32) -> Result<()> {
+        let late = PlockClient::start(self.cluster.node(joiner), KEPT).await?;
+        // EAGAIN.
+        late.expect("lock wr 0 0", "refused 0 11").await?;
+        late.quit().await?;
+        keeper.quit().await
     }
 
     /// Who would wait for itself is told so, but for locks that belong to open files: on our lock

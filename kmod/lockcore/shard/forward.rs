@@ -2,8 +2,8 @@
 //! A first lock in three messages: the directory node passes a LOOKUP on to the master.
 //!
 //! ```text
-//!   protocol 3.2   asker ─LOOKUP─► directory ─LOOKUP_REPLY─► asker ─REQUEST─► master ─reply─► asker
-//!   forwarded      asker ─LOOKUP─► directory ─FORWARD──────────────────────► master ─reply─► asker
+//!   3.2        asker ─LOOKUP─► directory ─LOOKUP_REPLY─► asker ─REQUEST─► master ─reply─► asker
+//!   forwarded  asker ─LOOKUP─► directory ─FORWARD──────────────────────► master ─reply─► asker
 //! ```
 //!
 //! The directory node alone decides, by what the other two have announced to it. If they checked

@@ -107,7 +107,7 @@ impl Lockspace {
 
     /// Whether a listing has this part. Parts are the first page of each shard, then the second.
     pub(crate) fn has_part(&self, part: usize) -> bool {
-        let page = part / self.shards.len();
+        let page = part >> self.shards.len().trailing_zeros();
         page == 0
             || self
                 .shards
@@ -126,8 +126,8 @@ impl Lockspace {
             out.write_str(header(format))?;
         }
         let (page, cell) = (
-            part / self.shards.len(),
-            &self.shards[part % self.shards.len()],
+            part >> self.shards.len().trailing_zeros(),
+            &self.shards[self.shard_of(part as u32)],
         );
         cell.look(|shard| shard.dump_page(now_ms(), format, page, &LockOwner::xid, out))
     }

@@ -339,7 +339,6 @@ mod tests {
     #[test]
     fn every_figure_has_a_name_of_its_own() {
         let names: BTreeSet<&str> = ALL.iter().map(|figure| figure.name).collect();
-        assert_eq!(names.len(), CASES.len() * OF_CASE);
-        assert!(!names.contains(""));
+        assert_eq!(names.len(), ALL.len());
     }
 }

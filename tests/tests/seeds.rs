@@ -50,7 +50,7 @@ const WITHIN: u64 = 2_000;
 const CLEAN: u64 = 40;
 
 /// Seeds that found faults of the daemons.
-const MENDED: [u64; 4] = [5_274, 6_193, 7_362, 12_308];
+const MENDED: [u64; 5] = [5_274, 6_193, 7_362, 11_874, 12_308];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.

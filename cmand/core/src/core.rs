@@ -51,6 +51,7 @@ use std::collections::VecDeque;
 use crate::Config;
 use crate::Effect;
 use crate::Endpoint;
+use crate::Incarnation;
 use crate::Instant;
 use crate::Level;
 use crate::LinkId;
@@ -149,7 +150,7 @@ struct Installed {
     /// Number of the view each member joined in, as far as this node knows.
     joined_in: BTreeMap<NodeId, u64>,
     /// Other members told to be up.
-    up: BTreeSet<NodeId>,
+    up: BTreeMap<NodeId, Incarnation>,
 }
 
 /// What this node must remember as an acceptor of ballots.

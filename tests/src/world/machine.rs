@@ -522,7 +522,7 @@ impl World {
                 });
             }
             Effect::Hold => self.machine(node).holds = true,
-            Effect::GoOn => self.machine(node).holds = false,
+            Effect::GoOn => self.note_repaired(node),
             Effect::Prep => {
                 if !std::mem::take(&mut self.machine(node).done) {
                     return broken(format!("node {node}: recover_prep twice"));
@@ -580,6 +580,25 @@ impl World {
         trace!(self, "node {node} -> {to} {line}");
     }
 
+    /// All members have passed the last barrier, or the recovery has failed. From here on shards
+    /// open one by one, and a stop may come between two.
+    fn note_repaired(&mut self, node: u32) {
+        let machine = self.machine(node);
+        machine.holds = false;
+        let recovery = machine.kernel.space.as_ref().map(|space| &space.recovery);
+        let Some(recovery) = recovery.filter(|recovery| recovery.state() == State::Recovering)
+        else {
+            return;
+        };
+        // It has recovered from every node that is no member in that incarnation.
+        let links = &machine.kernel.links;
+        let has_life = |lost: &Lost| links.get(&lost.node).is_some_and(|l| l.life == lost.life);
+        let is_member = |lost: &Lost| recovery.slots().any(|slot| slot.node.0 == lost.node);
+        machine
+            .mourned
+            .retain(|lost| is_member(lost) && has_life(lost));
+    }
+
     /// Locking goes on at a node: nobody else may rely on locks that it does not know of.
     fn check_enabled(&mut self, node: u32) -> Result<(), Violation> {
         trace!(self, "node {node} goes on");
@@ -588,14 +607,6 @@ impl World {
             return Ok(());
         };
         let members: Vec<u32> = space.recovery.slots().map(|slot| slot.node.0).collect();
-        if space.recovery.state() == State::Recovering {
-            // Not only quorate again: it has recovered from who was no member in that incarnation.
-            let links = &machine.kernel.links;
-            let has_life = |lost: &Lost| links.get(&lost.node).is_some_and(|l| l.life == lost.life);
-            machine
-                .mourned
-                .retain(|lost| members.contains(&lost.node) && has_life(lost));
-        }
         for (other, machine) in &self.machines {
             let uses = machine.up && machine.mount == Mount::In;
             let holds = self.truth.of_node(*other).next().is_some();

@@ -32,7 +32,7 @@ struct Carried {
     groups: Groups,
     leaving: BTreeSet<NodeId>,
     joined_in: BTreeMap<NodeId, u64>,
-    up: BTreeSet<NodeId>,
+    up: BTreeMap<NodeId, Incarnation>,
     outgoing: VecDeque<Chunk>,
 }
 
@@ -111,7 +111,7 @@ impl Core {
                 groups,
                 leaving: BTreeSet::new(),
                 joined_in: BTreeMap::new(),
-                up: BTreeSet::new(),
+                up: BTreeMap::new(),
                 outgoing: std::mem::take(&mut self.waiting),
             });
         };
@@ -200,16 +200,12 @@ impl Core {
         let Some(installed) = &mut self.view else {
             return;
         };
-        for node in std::mem::take(&mut installed.up) {
-            if let Some(member) = installed.value.member(node) {
-                let incarnation = member.incarnation;
-                let up = false;
-                fx.push(Effect::Peer {
-                    node,
-                    incarnation,
-                    up,
-                });
-            }
+        for (node, incarnation) in std::mem::take(&mut installed.up) {
+            fx.push(Effect::Peer {
+                node,
+                incarnation,
+                up: false,
+            });
         }
     }
 
@@ -255,28 +251,30 @@ impl Core {
         let Some(installed) = &self.view else {
             return;
         };
-        let mut up = BTreeSet::new();
+        let mut up = BTreeMap::new();
         for (member, _) in &installed.value.members {
             let peer = self.peers.get(&member.node);
             let heard = peer.and_then(|peer| peer.heard(now, self.config.detection_ms));
             if heard.is_some_and(|(life, _)| life.incarnation == member.incarnation) {
-                up.insert(member.node);
+                up.insert(member.node, member.incarnation);
             }
         }
         let Some(installed) = &mut self.view else {
             return;
         };
         let before = std::mem::replace(&mut installed.up, up.clone());
-        for node in before.symmetric_difference(&up) {
-            let gone = installed.value.departed.iter().map(|(member, _)| member);
-            let known = installed.value.member(*node);
-            let known = known.or_else(|| gone.into_iter().find(|gone| gone.node == *node));
-            if let Some(member) = known {
-                fx.push(Effect::Peer {
-                    node: *node,
-                    incarnation: member.incarnation,
-                    up: up.contains(node),
-                });
+        let mut nodes: BTreeSet<NodeId> = before.keys().chain(up.keys()).copied().collect();
+        nodes.retain(|node| before.get(node) != up.get(node));
+        for node in nodes {
+            // Both, if one packet has brought a new incarnation and the view with it.
+            for (told, up) in [(before.get(&node), false), (up.get(&node), true)] {
+                if let Some(&incarnation) = told {
+                    fx.push(Effect::Peer {
+                        node,
+                        incarnation,
+                        up,
+                    });
+                }
             }
         }
     }

@@ -19,7 +19,7 @@
 //! | everyone-master | each node that asks becomes a new master |
 //! | ended-sent-on | nothing arrives any more: the cluster never comes to rest |
 //! | not-repeated | the same, as with not-resent: packets lost with a connection |
-//! | old-incarnation-read | a node acts on what a peer sent before it died |
+//! | old-incarnation-read | a node acts on what a peer sent before it died; see [`MASKED`] |
 //! | down-read | a node acts on what a peer says that is not in the view |
 //! | never-retried | two nodes never meet again |
 //! | leaver-goes-on | a node grants what the others are about to give away |
@@ -56,14 +56,18 @@ const MENDED: [u64; 5] = [5_274, 6_193, 7_362, 11_874, 12_308];
 /// `sim --fault NAME --seeds 20000` finds another.
 const FINDERS: [(&str, u64); 8] = [
     ("barrier-skipped", 14),
+    ("file-forgotten", 115),
     ("kept-in", 34),
     ("not-repeated", 24),
     ("not-resent", 24),
-    ("old-incarnation-read", 2_767),
-    ("return-ignored", 71),
+    ("return-ignored", 134),
     ("snapshot-short", 35),
     ("writer-loss-ignored", 63),
 ];
+
+/// cmand tells that an incarnation is down before it names the next one, and that ends its
+/// connections already. So this mistake is planted in `lockcore/connection/tests.rs` instead.
+const MASKED: &str = "old-incarnation-read";
 
 /// Whether a seed finds a mistake.
 fn is_found(name: &str, mistake: Mistake) -> bool {
@@ -80,7 +84,7 @@ fn every_planted_mistake_is_found() {
     let all = Mistake::all();
     let missed = all
         .iter()
-        .filter(|(name, mistake)| !is_found(name, *mistake));
+        .filter(|(name, mistake)| *name != MASKED && !is_found(name, *mistake));
     let missed: Vec<&str> = missed.map(|(name, _)| *name).collect();
     assert!(missed.is_empty(), "not found: {missed:?}");
 }

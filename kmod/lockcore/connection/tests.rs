@@ -588,6 +588,23 @@ fn who_was_forgotten_gets_nothing() {
 }
 
 #[test]
+fn connections_end_with_their_incarnation_although_it_was_never_down() {
+    use crate::lockcore::fault::Fault;
+    use crate::platform::planted;
+
+    for mistake in [Some(Fault::OldIncarnationRead as u32), None] {
+        planted::set(mistake);
+        let (mut side, id) = Side::talking();
+        side.configure(Config {
+            incarnation: 8,
+            ..UP
+        });
+        let is_read = side.machine.readable().contains(&Some(ConnectionId(id)));
+        assert_eq!(is_read, mistake.is_some());
+    }
+}
+
+#[test]
 fn an_incarnation_is_over_when_another_is_named() {
     let mut side = Side::used();
     side.configure(DOWN);

@@ -355,7 +355,7 @@ impl Driver {
         let at = Instant::now();
         let stops = members.iter().map(|id| async move {
             let driven = self.driven(*id)?;
-            driven.hand.stop(name).await
+            driven.hand.stop(name, true).await
         });
         all(stops).await?;
         Ok(at.elapsed())

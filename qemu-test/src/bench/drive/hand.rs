@@ -202,9 +202,10 @@ impl Hand {
         }
     }
 
-    /// Stops a lockspace; returns when it has stopped.
-    pub async fn stop(&self, lockspace: &str) -> Result<()> {
+    /// Stops a lockspace; returns when it has stopped. `stays`: this node remains a member.
+    pub async fn stop(&self, lockspace: &str, stays: bool) -> Result<()> {
         match self.way {
+            Way::Netlink if stays => self.tell(&format!("change {lockspace}")).await,
             Way::Netlink => self.tell(&format!("stop {lockspace}")).await,
             Way::Configfs => self.control(lockspace, 0).await,
         }
@@ -254,7 +255,7 @@ impl Hand {
 
     /// Lets the releaser of a lockspace go: it is stopped here and forgotten.
     pub async fn let_go(&self, lockspace: &str) -> Result<()> {
-        self.stop(lockspace).await?;
+        self.stop(lockspace, false).await?;
         self.answer(lockspace).await?;
         match self.way {
             Way::Netlink => Ok(()),

@@ -3,14 +3,13 @@
 //! C: `include/trace/events/dlm.h`, by `trace.c`.
 //!
 //! One that is off costs an instruction that does nothing. Callers ask whether it is on, and only
-//! then gather what it tells.
+//! then gather what it tells. In a kernel without `CONFIG_TRACEPOINTS` none is ever on.
 
 use core::ffi::c_void;
 
-use kernel::{
-    bindings,
-    prelude::*, //
-};
+#[cfg(CONFIG_TRACEPOINTS)]
+use kernel::bindings;
+use kernel::prelude::*;
 
 use crate::lockcore::wire::header::{
     Command,
@@ -31,6 +30,26 @@ extern "C" {
         flags: u32,
         error: c_int,
     );
+}
+
+/// Declares the functions that the header makes only where there are tracepoints.
+macro_rules! events {
+    ($(fn $name:ident($($argument:ident: $type:ty),* $(,)?);)*) => {
+        #[cfg(CONFIG_TRACEPOINTS)]
+        extern "C" {
+            $(fn $name($($argument: $type),*);)*
+        }
+        $(
+            /// # Safety
+            ///
+            /// Nothing is needed: it only has the signature of the C function.
+            #[cfg(not(CONFIG_TRACEPOINTS))]
+            unsafe fn $name($(_: $type),*) {}
+        )*
+    };
+}
+
+events! {
     fn rust_do_trace_dlm_ast(
         ls_id: u32,
         lkb_id: u32,
@@ -60,6 +79,20 @@ extern "C" {
 #[repr(C, align(8))]
 struct PlockInfo([u8; 64]);
 
+#[cfg(not(CONFIG_TRACEPOINTS))]
+macro_rules! switches {
+    ($($(#[$doc:meta])* $name:ident: $point:ident;)*) => {
+        $(
+            $(#[$doc])*
+            #[inline(always)]
+            pub(crate) fn $name() -> bool {
+                false
+            }
+        )*
+    };
+}
+
+#[cfg(CONFIG_TRACEPOINTS)]
 macro_rules! switches {
     ($($(#[$doc:meta])* $name:ident: $point:ident;)*) => {
         // What lockdep would add to its key is nothing here.

@@ -55,7 +55,7 @@ const HELD_LIMIT: usize = 1024;
 /// Where this node sends from and receives at, on all links whose addresses are there.
 #[derive(Debug)]
 pub(crate) struct Sockets {
-    open: Vec<(LinkId, UdpSocket)>,
+    open: Vec<(Endpoint, UdpSocket)>,
     /// Addresses that are on no interface yet, or could not be opened.
     missing: Vec<Endpoint>,
     /// When these are tried again.
@@ -82,13 +82,7 @@ impl Sockets {
 
     /// This node has these addresses now. New ones are opened with the next look.
     pub(crate) fn change(&mut self, endpoints: Vec<Endpoint>) {
-        let is_at = |link: LinkId, socket: &UdpSocket, at: &Endpoint| {
-            link == at.link && socket.local_addr().is_ok_and(|own| own == at.address)
-        };
-        let stays = |(link, socket): &(LinkId, UdpSocket)| {
-            endpoints.iter().any(|at| is_at(*link, socket, at))
-        };
-        self.open.retain(stays);
+        self.open.retain(|(at, _)| endpoints.contains(at));
         let known = self.links();
         let missing = endpoints.into_iter().filter(|at| !known.contains(&at.link));
         self.missing = missing.collect();
@@ -103,7 +97,7 @@ impl Sockets {
         let mut result = Ok(());
         for endpoint in std::mem::take(&mut self.missing) {
             match bind(endpoint.address) {
-                Ok(Some(socket)) => self.open.push((endpoint.link, socket)),
+                Ok(Some(socket)) => self.open.push((endpoint, socket)),
                 Ok(None) => self.missing.push(endpoint),
                 Err(error) => {
                     self.missing.push(endpoint);
@@ -129,9 +123,8 @@ impl Sockets {
                 self.complaint = text;
             }
         }
-        for (link, socket) in &self.open[count..] {
-            let address = socket.local_addr().map(|address| address.ip().to_string());
-            let address = address.unwrap_or_default();
+        for (Endpoint { link, address }, _) in &self.open[count..] {
+            let address = address.ip().to_string();
             tracing::info!(%link, address, "the address is there");
         }
         self.open.len() > count
@@ -158,16 +151,14 @@ impl Sockets {
         self.open.iter().map(|(_, socket)| socket)
     }
 
-    /// The one of a link, if its address is there.
-    pub(crate) fn of(&self, link: LinkId) -> Option<&UdpSocket> {
-        let mut open = self.open.iter();
-        let found = open.find(|(known, _)| *known == link);
-        found.map(|(_, socket)| socket)
+    /// The address and the socket of a link, if its address is there.
+    pub(crate) fn of(&self, link: LinkId) -> Option<&(Endpoint, UdpSocket)> {
+        self.open.iter().find(|(at, _)| at.link == link)
     }
 
     /// Links with a socket.
     pub(crate) fn links(&self) -> Vec<LinkId> {
-        self.open.iter().map(|(link, _)| *link).collect()
+        self.open.iter().map(|(at, _)| at.link).collect()
     }
 }
 

@@ -31,16 +31,19 @@ pub(crate) type Datagram = (SocketAddr, Vec<u8>);
 
 /// Room for what is taken at once.
 pub(crate) struct Inbox {
-    buffers: Vec<[u8; DATAGRAM]>,
+    buffers: Box<[[u8; DATAGRAM]; MANY]>,
     /// Who sent each of them, and its length.
     taken: Vec<(SocketAddr, usize)>,
+    /// Headers for IPv4 and for IPv6: the kernel leaves the lengths of addresses in them.
+    headers: [MultiHeaders<SockaddrStorage>; 2],
 }
 
 impl Inbox {
     pub(crate) fn new() -> Self {
         Self {
-            buffers: vec![[0; DATAGRAM]; MANY],
+            buffers: Box::new([[0; DATAGRAM]; MANY]),
             taken: Vec::with_capacity(MANY),
+            headers: [(); 2].map(|()| MultiHeaders::preallocate(MANY, None)),
         }
     }
 
@@ -48,16 +51,16 @@ impl Inbox {
     ///
     /// # Errors
     /// Answers of the network to what was sent: more may be there.
-    pub(crate) fn fill(&mut self, socket: &UdpSocket) -> io::Result<()> {
+    pub(crate) fn fill(&mut self, socket: &UdpSocket, is_ipv6: bool) -> io::Result<()> {
         self.taken.clear();
-        // The headers are made anew, since the kernel leaves the lengths of addresses in them.
-        let mut headers = MultiHeaders::<SockaddrStorage>::preallocate(MANY, None);
-        let buffers = self.buffers.iter_mut();
-        let mut slices: Vec<[IoSliceMut<'_>; 1]> =
-            buffers.map(|buffer| [IoSliceMut::new(buffer)]).collect();
+        let headers = &mut self.headers[usize::from(is_ipv6)];
+        let mut slices = self
+            .buffers
+            .each_mut()
+            .map(|buffer| [IoSliceMut::new(buffer)]);
         let flags = MsgFlags::MSG_DONTWAIT;
         let (fd, slices) = (socket.as_raw_fd(), slices.iter_mut());
-        let results = match recvmmsg(fd, &mut headers, slices, flags, None) {
+        let results = match recvmmsg(fd, headers, slices, flags, None) {
             Ok(results) => results,
             Err(Errno::EAGAIN) => return Ok(()),
             Err(errno) => return Err(errno.into()),
@@ -74,7 +77,7 @@ impl Inbox {
 
     /// What was taken, in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (SocketAddr, &[u8])> {
-        let taken = self.taken.iter().zip(&self.buffers);
+        let taken = self.taken.iter().zip(self.buffers.iter());
         taken.map(|((from, length), buffer)| (*from, &buffer[..*length]))
     }
 
@@ -136,6 +139,7 @@ mod tests {
 
     #[test]
     fn more_datagrams_than_one_call_takes_come_in_order_with_their_sender() {
+        let mut inbox = Inbox::new();
         for ip in ["127.0.0.1", "::1"] {
             let Ok(one) = UdpSocket::bind((ip, 0)) else {
                 continue;
@@ -146,10 +150,9 @@ mod tests {
             let sent: Vec<(SocketAddr, Vec<u8>)> =
                 (0..count).map(|n| (to, vec![n as u8; n + 1])).collect();
             send(&one, &sent, |to, error| panic!("{to}: {error}"));
-            let mut inbox = Inbox::new();
             let mut taken = Vec::new();
             for is_last in [false, true] {
-                inbox.fill(&two).unwrap();
+                inbox.fill(&two, to.is_ipv6()).unwrap();
                 assert_eq!(inbox.is_last(), is_last);
                 for (from, bytes) in inbox.iter() {
                     assert_eq!(from, one.local_addr().unwrap());
@@ -157,7 +160,7 @@ mod tests {
                 }
             }
             assert_eq!(taken, sent);
-            inbox.fill(&two).unwrap();
+            inbox.fill(&two, to.is_ipv6()).unwrap();
             assert_eq!(inbox.iter().count(), 0);
         }
     }
@@ -174,7 +177,7 @@ mod tests {
         });
         assert_eq!(errors, [Some(Errno::EMSGSIZE as i32)]);
         let mut inbox = Inbox::new();
-        inbox.fill(&two).unwrap();
+        inbox.fill(&two, to.is_ipv6()).unwrap();
         let taken: Vec<&[u8]> = inbox.iter().map(|(_, bytes)| bytes).collect();
         assert_eq!(taken, [[1], [3]]);
     }

@@ -515,11 +515,11 @@ impl Thread {
 
     fn receive(&mut self, core: &mut Core, now: Instant, link: LinkId, inbox: &mut Inbox) {
         for _ in 0..BATCH {
-            let Some(socket) = self.outputs.sockets.of(link) else {
+            let Some((own, socket)) = self.outputs.sockets.of(link) else {
                 return;
             };
             // Answers of the network to what was sent: nobody listens there.
-            let Ok(()) = inbox.fill(socket) else {
+            let Ok(()) = inbox.fill(socket, own.address.is_ipv6()) else {
                 continue;
             };
             for (address, datagram) in inbox.iter() {
@@ -717,7 +717,7 @@ impl Outputs {
     /// Sends all that waits.
     fn flush(&mut self) {
         for (link, datagrams) in std::mem::take(&mut self.unsent) {
-            let Some(socket) = self.sockets.of(link) else {
+            let Some((_, socket)) = self.sockets.of(link) else {
                 continue;
             };
             let last = self.failing.remove(&link);

@@ -4,6 +4,7 @@
 //! Pure functions of what is heard. Every node computes who can form a legal set
 //! and leaves the proposal to the lowest of them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
@@ -15,9 +16,9 @@ use crate::Member;
 use crate::NodeId;
 
 /// Who hears whom, and who may be in the next view.
-struct Reach {
-    /// Nodes each candidate hears, itself included.
-    hears: BTreeMap<NodeId, BTreeSet<NodeId>>,
+struct Reach<'a> {
+    /// The other nodes that each candidate hears.
+    hears: BTreeMap<NodeId, Cow<'a, [NodeId]>>,
     /// Members of the present view that stay.
     stayers: BTreeMap<NodeId, Member>,
     /// Nodes without a view that never were in the present one.
@@ -62,7 +63,7 @@ impl Core {
     }
 
     /// `None` when somebody heard is ahead of this node: it has to catch up first.
-    fn reach(&self, now: Instant) -> Option<Reach> {
+    fn reach(&self, now: Instant) -> Option<Reach<'_>> {
         let me = self.me();
         let mut reach = Reach {
             hears: BTreeMap::new(),
@@ -70,7 +71,7 @@ impl Core {
             joiners: BTreeMap::new(),
             returners: BTreeMap::new(),
         };
-        let mut mine = BTreeSet::from([me.node]);
+        let mut mine = Vec::with_capacity(self.peers.len());
         for (node, peer) in &self.peers {
             let Some((life, beat)) = peer.heard(now, self.config.detection_ms) else {
                 continue;
@@ -78,7 +79,7 @@ impl Core {
             if self.is_kept_out(*node, peer) {
                 continue;
             }
-            mine.insert(*node);
+            mine.push(*node);
             if self.avoided.get(node).is_some_and(|until| now < *until) {
                 continue;
             }
@@ -87,8 +88,7 @@ impl Core {
                 incarnation: life.incarnation,
                 boot: beat.boot,
             };
-            let mut hears: BTreeSet<NodeId> = beat.heard.iter().copied().collect();
-            hears.insert(*node);
+            let hears = Cow::from(&beat.heard);
             let Some(installed) = &self.view else {
                 // Whoever has a view decides who joins it.
                 if beat.view.is_some() {
@@ -117,7 +117,7 @@ impl Core {
             }
             reach.hears.insert(*node, hears);
         }
-        reach.hears.insert(me.node, mine);
+        reach.hears.insert(me.node, mine.into());
         match &self.view {
             None if self.may_found(now).is_ok() => {
                 reach.joiners.insert(me.node, me);
@@ -134,20 +134,19 @@ impl Core {
     /// The largest set the candidate can form, taking lower ids first, in which
     /// all hear each other. Incarnations that returned wait until the view without their
     /// old incarnations is made, unless there can be none without them.
-    fn legal_set(&self, reach: &Reach, candidate: NodeId) -> Option<(Vec<Member>, Ground)> {
+    fn legal_set(&self, reach: &Reach<'_>, candidate: NodeId) -> Option<(Vec<Member>, Ground)> {
         let none = BTreeSet::new();
         let leaving = self.view.as_ref().map_or(&none, |view| &view.leaving);
-        let sets = [false, true].map(|returners| clique(reach, candidate, returners));
-        let mut sets = sets.into_iter();
-        sets.find_map(|members| {
+        [false, true].into_iter().find_map(|returners| {
+            let members = clique(reach, candidate, returners);
             let ground = self.ground(&members, leaving)?;
             Some((members, ground))
         })
     }
 }
 
-fn clique(reach: &Reach, candidate: NodeId, returners: bool) -> Vec<Member> {
-    let mut chosen: BTreeMap<NodeId, Member> = BTreeMap::new();
+fn clique(reach: &Reach<'_>, candidate: NodeId, returners: bool) -> Vec<Member> {
+    let mut chosen: Vec<(Member, &[NodeId])> = Vec::with_capacity(reach.hears.len());
     let first = reach
         .stayers
         .get(&candidate)
@@ -160,11 +159,21 @@ fn clique(reach: &Reach, candidate: NodeId, returners: bool) -> Vec<Member> {
         .chain(reach.joiners.values())
         .chain(last.values());
     for member in all {
-        let hears = |a: NodeId, b: NodeId| reach.hears.get(&a).is_some_and(|set| set.contains(&b));
-        let mutual = |other: NodeId| hears(member.node, other) && hears(other, member.node);
-        if chosen.keys().all(|other| mutual(*other)) {
-            chosen.insert(member.node, *member);
+        let hears = reach.hears.get(&member.node).map_or(&[][..], |nodes| nodes);
+        let is_mutual = |(other, other_hears): &(Member, &[NodeId])| {
+            other.node != member.node && has(hears, other.node) && has(other_hears, member.node)
+        };
+        if chosen.iter().all(is_mutual) {
+            chosen.push((*member, hears));
         }
     }
-    chosen.into_values().collect()
+    chosen.sort_unstable_by_key(|(member, _)| member.node);
+    chosen.into_iter().map(|(member, _)| member).collect()
+}
+
+/// Like `contains`, but without an early end, so that the compiler compares many ids at once.
+fn has(nodes: &[NodeId], node: NodeId) -> bool {
+    nodes
+        .iter()
+        .fold(false, |has, other| has | (*other == node))
 }

@@ -16,8 +16,14 @@ impl std::fmt::Display for Malformed {
 impl std::error::Error for Malformed {}
 
 /// Appends to a buffer.
-#[derive(Default)]
 pub(crate) struct Writer(pub(crate) Vec<u8>);
+
+impl Default for Writer {
+    /// Has room for most messages, so that it need not grow.
+    fn default() -> Self {
+        Self(Vec::with_capacity(320))
+    }
+}
 
 impl Writer {
     pub(crate) fn u8(&mut self, value: u8) {
@@ -147,7 +153,12 @@ impl<'a> Reader<'a> {
         if count > limit {
             return Err(Malformed);
         }
-        (0..count).map(|_| read(self)).collect()
+        // An item has a byte at least, so a false count allocates little.
+        let mut items = Vec::with_capacity(count.min(self.0.len()));
+        for _ in 0..count {
+            items.push(read(self)?);
+        }
+        Ok(items)
     }
 
     pub(crate) fn option<T>(

@@ -196,7 +196,7 @@ fn heartbeat(from: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
 fn padding(from: &mut Reader<'_>) -> Result<u16, Malformed> {
     let count = from.u16()?;
     let zeroes = from.raw(usize::from(count))?;
-    if zeroes.iter().any(|byte| *byte != 0) {
+    if zeroes.iter().fold(0, |bits, byte| bits | byte) != 0 {
         return Err(Malformed);
     }
     Ok(count)

@@ -18,6 +18,10 @@ use crate::wire::FileSummary;
 /// are lost or late.
 const BEATS: u64 = 8;
 
+/// A cluster with more nodes leaves out every second heartbeat while none is lost: see
+/// `core/step.rs`.
+const SMALL_CLUSTER: usize = 8;
+
 /// What a core is told at its start.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -133,9 +137,16 @@ pub struct NodeConfig {
 }
 
 impl Config {
-    /// Time between two heartbeats.
+    /// The longest time between two heartbeats.
     #[must_use]
     pub fn interval_ms(&self) -> u64 {
+        let is_large = self.nodes.len() > SMALL_CLUSTER;
+        self.short_interval_ms() * if is_large { 2 } else { 1 }
+    }
+
+    /// The time between two heartbeats while one is missing.
+    #[must_use]
+    pub fn short_interval_ms(&self) -> u64 {
         (self.detection_ms / BEATS).max(1)
     }
 
@@ -143,7 +154,7 @@ impl Config {
     /// long against the round trip of a local network.
     #[must_use]
     pub fn resend_ms(&self) -> u64 {
-        (self.interval_ms() / 4).max(1)
+        (self.short_interval_ms() / 4).max(1)
     }
 
     /// A node that is heard and does not answer a proposal for this long is dropped
@@ -179,7 +190,7 @@ impl Config {
     /// Datagrams that came are remembered for one to two of these: four heartbeats.
     #[must_use]
     pub fn window_ms(&self) -> u64 {
-        (self.detection_ms / 2).max(1)
+        self.interval_ms() * 4
     }
 
     /// What all nodes must agree on, to be compared with another node's.

@@ -57,7 +57,7 @@ impl Default for Sizes {
 }
 
 impl Sizes {
-    /// A datagram came. A window is half a detection time: four heartbeats, two of them padded.
+    /// A datagram came. A window is four heartbeats, two of them padded.
     pub(crate) fn note(&mut self, now: Instant, length: usize, window_ms: u64) {
         self.turn(now, window_ms);
         let length = u16::try_from(length).unwrap_or(u16::MAX);

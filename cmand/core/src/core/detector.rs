@@ -68,6 +68,12 @@ impl Core {
             && now.since(Instant(time)) < self.config.detection_ms
     }
 
+    /// The time of the last proof of the node that has been quiet for longest and is still heard.
+    pub(super) fn oldest_proof(&self) -> Option<Instant> {
+        let heard = self.peers.values().filter(|peer| peer.was_heard);
+        heard.filter_map(|peer| peer.life.as_ref()?.heard_at).min()
+    }
+
     /// Whether input at this time would end a pause of this node.
     #[must_use]
     pub fn has_paused(&self, now: Instant) -> bool {

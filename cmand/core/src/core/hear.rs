@@ -264,6 +264,7 @@ impl Core {
         beat: Heartbeat,
         fx: &mut dyn Sink,
     ) {
+        self.note_echo(now, &beat);
         let proven = self.proves_life(now, &beat);
         if proven {
             self.answer_probes(from, &beat, fx);

@@ -77,7 +77,7 @@ impl Core {
     ) {
         let detection_ms = self.config.detection_ms;
         // One that is sent before its time is none that another link could have missed.
-        let round_ms = self.config.interval_ms() / 2;
+        let round_ms = self.config.short_interval_ms() / 2;
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
@@ -258,7 +258,8 @@ impl Core {
         if peer.addresses.len() < 2 {
             return None;
         }
-        let limit_ms = self.config.detection_ms - self.config.interval_ms() * 2;
+        let notice_ms = self.config.interval_ms() + self.config.short_interval_ms();
+        let limit_ms = self.config.detection_ms - notice_ms;
         let links = || peer.addresses.keys().copied();
         let is_steady = |link: &LinkId| life_link(peer, *link).is_some_and(Link::is_steady);
         Some(HeardOn {
@@ -287,7 +288,7 @@ impl Core {
                 LinkState::Down
             };
         }
-        if !hears && !is_new && silent_ms < self.config.interval_ms() * 3 {
+        if !hears && !is_new && silent_ms < self.config.short_interval_ms() * 3 {
             return LinkState::Deaf;
         }
         if hears && self.is_steady_link(peer, link) {

@@ -154,7 +154,7 @@ impl Core {
     /// Nodes that go together fall silent one after the other: where one that
     /// should stay is late too, it is about to be heard or to be suspected.
     fn somebody_is_late(&self, now: Instant, members: &[Member]) -> bool {
-        let late_ms = self.config.interval_ms() * 3;
+        let late_ms = self.config.short_interval_ms() * 3;
         members.iter().any(|member| {
             let peer = self.peers.get(&member.node);
             peer.is_some_and(|peer| peer.silent_ms(now).is_none_or(|silent| silent >= late_ms))
@@ -398,7 +398,7 @@ impl Core {
                 let value = self.new_value(&attempt, flush, tag);
                 if !self.is_legal_value(&value) {
                     // What allowed it is over since the question: a fenced node was heard.
-                    let not_before = now.after(self.config.interval_ms());
+                    let not_before = now.after(self.config.short_interval_ms());
                     self.proposer = Proposer::Idle { not_before };
                     return;
                 }
@@ -494,7 +494,7 @@ impl Core {
         if mine {
             let text = format!("proposal rejected: round={}", ballot.round);
             log(fx, Level::Debug, text);
-            let interval = self.config.interval_ms();
+            let interval = self.config.short_interval_ms();
             let pause = interval + self.draw() % (2 * interval);
             self.proposer = Proposer::Idle {
                 not_before: now.after(pause),

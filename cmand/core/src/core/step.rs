@@ -5,10 +5,16 @@
 //! Without that a node of 32 would be woken two hundred times a second, each time for one packet;
 //! in step it is woken a few times, for all of them. Nothing depends on it: a heartbeat is sent
 //! before its time or in time, never later than [`PATIENCE_MS`] after it, whatever others send.
+//!
+//! A large cluster sends half as many while all of them arrive. A node that misses one goes back to
+//! the short interval. Its heartbeats then carry back an old time, and so the other node does the
+//! same. Six heartbeats in a row must fail before a node is suspected, where a small cluster has
+//! seven.
 
 use super::Core;
 use crate::Instant;
 use crate::NodeId;
+use crate::wire::Heartbeat;
 
 /// Heartbeats that are no farther apart than this are in step.
 const APART_MS: u64 = 4;
@@ -28,6 +34,35 @@ impl Core {
     /// How much later than after its interval a heartbeat may go.
     pub(super) fn patience_ms(&self, now: Instant) -> u64 {
         self.pacemaker(now).map_or(0, |_| PATIENCE_MS)
+    }
+
+    /// A heartbeat is missing when the one before it is this old; none in a small cluster, which
+    /// has no shorter interval to go back to.
+    fn missing_ms(&self) -> Option<u64> {
+        let (long, short) = (self.config.interval_ms(), self.config.short_interval_ms());
+        (long > short).then_some(long + short / 2)
+    }
+
+    /// The time from which a heartbeat may go early.
+    fn early_at(&self) -> Instant {
+        self.beaten_at.after(self.config.short_interval_ms())
+    }
+
+    /// The time of the next heartbeat: early, if one of another node is missing by then.
+    pub(super) fn heartbeat_at(&self) -> Instant {
+        let missing_at = self
+            .missing_ms()
+            .and_then(|ms| Some(self.oldest_proof()?.after(ms)));
+        missing_at.map_or(self.beat_at, |at| self.beat_at.min(at.max(self.early_at())))
+    }
+
+    /// Sends the next heartbeat early if the sender of this one has missed the last.
+    pub(super) fn note_echo(&mut self, now: Instant, beat: &Heartbeat) {
+        let (incarnation, time) = beat.echo;
+        let is_old = |ms| incarnation != self.config.incarnation || now.since(Instant(time)) >= ms;
+        if self.missing_ms().is_some_and(is_old) {
+            self.beat_at = self.beat_at.min(self.early_at().max(now));
+        }
     }
 
     /// A new heartbeat of a node came: the own one is due if that sets the step.

@@ -16,6 +16,7 @@ mod evidence;
 mod fenced_nodes;
 mod keys;
 mod keys_seeds;
+mod large;
 mod last_words;
 mod links;
 mod push;

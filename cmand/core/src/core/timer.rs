@@ -76,13 +76,9 @@ impl Core {
     fn deadline(&self, timer: Timer) -> Option<Instant> {
         match timer {
             Timer::Outbox => (!self.outbox.is_empty()).then_some(self.input_at),
-            Timer::Heartbeat => Some(self.beat_at),
+            Timer::Heartbeat => Some(self.heartbeat_at()),
             Timer::Resend => self.look_at,
-            Timer::Silence => {
-                let heard = self.peers.values().filter(|peer| peer.was_heard);
-                let heard_at = heard.filter_map(|peer| peer.life.as_ref()?.heard_at);
-                heard_at.min().map(|at| at.after(self.config.detection_ms))
-            }
+            Timer::Silence => Some(self.oldest_proof()?.after(self.config.detection_ms)),
         }
     }
 

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Clusters that are large enough to leave out every second heartbeat.
+
+use crate::NodeId;
+
+use super::cluster::Cluster;
+use super::cluster::DETECTION_MS;
+use super::scenarios::whole;
+
+const NODES: u32 = 9;
+
+/// Rounds of heartbeats that the last node sends in ten detection times.
+fn rounds(cluster: &mut Cluster) -> u64 {
+    let last = u32::try_from(cluster.nodes.len()).unwrap();
+    let before = cluster.core(last).beats;
+    cluster.run(10 * DETECTION_MS);
+    cluster.core(last).beats - before
+}
+
+fn at_rest(count: u32) -> Cluster {
+    let mut cluster = whole(count);
+    cluster.faults.delay_ms_max = 0;
+    cluster.run(DETECTION_MS);
+    cluster
+}
+
+fn has_first_view(cluster: &Cluster) -> bool {
+    (1..=NODES).all(|node| cluster.history.views(node).len() == 1)
+}
+
+#[test]
+fn a_large_cluster_at_rest_sends_half_the_heartbeats_also_with_a_node_down() {
+    assert_eq!(rounds(&mut at_rest(NODES - 1)), 80);
+    let mut cluster = at_rest(NODES);
+    assert_eq!(rounds(&mut cluster), 40);
+    cluster.crash(NodeId(4));
+    cluster.run(DETECTION_MS + 100);
+    assert_eq!(cluster.history.last_view(1).members.len(), 8);
+    cluster.run(DETECTION_MS);
+    assert_eq!(rounds(&mut cluster), 40);
+}
+
+#[test]
+fn a_node_whose_heartbeats_are_lost_sends_more() {
+    let mut cluster = at_rest(NODES);
+    cluster.cut.insert((NodeId(NODES), NodeId(5)));
+    cluster.run(DETECTION_MS * 3 / 8);
+    let before = [5, NODES].map(|node| cluster.core(node).beats);
+    cluster.run(DETECTION_MS / 4);
+    let after = [5, NODES].map(|node| cluster.core(node).beats);
+    assert_eq!([after[0] - before[0], after[1] - before[1]], [2, 2]);
+}
+
+#[test]
+fn a_pause_of_seven_tenths_of_the_detection_time_costs_no_view() {
+    for node in [1, NODES] {
+        let mut cluster = at_rest(NODES);
+        for offset_ms in (0..250).step_by(10) {
+            let until = cluster.now.after(DETECTION_MS * 7 / 10);
+            cluster.nodes.get_mut(&NodeId(node)).unwrap().paused_until = Some(until);
+            cluster.run(2 * DETECTION_MS + offset_ms);
+            assert!(has_first_view(&cluster), "n{node} at {offset_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn half_an_hour_of_loss_and_pauses_costs_no_view() {
+    let mut cluster = whole(NODES);
+    cluster.faults.loss_percent = 1;
+    for round in 0..900 {
+        let until = cluster.now.after(200);
+        let node = NodeId(round % NODES + 1);
+        cluster.nodes.get_mut(&node).unwrap().paused_until = Some(until);
+        let jitter_ms = cluster.random.below(250);
+        cluster.run(2000 + jitter_ms);
+        assert!(has_first_view(&cluster), "round {round}");
+    }
+}

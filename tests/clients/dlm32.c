@@ -1,93 +1,83 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /*
- * A program of 32 bits that takes and gives up a lock of a lockspace as libdlm does it there: the
- * structures are those that an i386 compiler makes of the kernel's header. It has no C library,
- * which a node has for 64 bits only.
+ * An i386 program with Debian's libdlm for i386: lock, value block, blocking callback, unlock.
  *
- *   dlm32 DEVICE     ends with 0, or with the line at which something was wrong
+ *   dlm32 LOCKSPACE     ends with 0, or prints what was wrong
  */
-#include <linux/dlm_device.h>
+#include <errno.h>
+#include <poll.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/types.h>
 
-enum { SYS_EXIT = 1, SYS_READ = 3, SYS_WRITE = 4, SYS_OPEN = 5, O_RDWR = 2 };
+#include <libdlm.h>
 
-static int call(int number, long a, long b, long c)
-{
-	int result;
+#define CHECK(holds) do { if (!(holds)) { puts(#holds); exit(1); } } while (0)
 
-	asm volatile("int $0x80" : "=a"(result) : "a"(number), "b"(a), "c"(b), "d"(c) : "memory");
-	return result;
-}
-
-#define CHECK(holds) do { if (!(holds)) call(SYS_EXIT, __LINE__, 0, 0); } while (0)
+_Static_assert(sizeof(void *) == 4, "built for 32 bits");
 
 static const char name[] = "door of 32 bits";
-static struct dlm_lksb lksb;
+static dlm_lshandle_t lockspace;
 
-/* The request with a name of up to 64 bytes behind it, and a result with its value block. */
-static union {
-	struct dlm_write_request fixed;
-	char bytes[sizeof(struct dlm_write_request) + 64];
-} request;
-static union {
-	struct dlm_lock_result fixed;
-	char bytes[sizeof(struct dlm_lock_result) + DLM_USER_LVB_LEN];
-} result;
+struct lock {
+	struct dlm_lksb lksb;
+	char lvb[DLM_LVB_LEN];
+	int completions, blockings;
+};
 
-static int ask(int fd, int cmd, int mode, int flags, int lkid, int namelen)
+static void completed(void *lock)
 {
-	struct dlm_lock_params *lock = &request.fixed.i.lock;
-	int i;
-
-	request.fixed.version[0] = DLM_DEVICE_VERSION_MAJOR;
-	request.fixed.cmd = cmd;
-	lock->mode = mode;
-	lock->flags = flags;
-	lock->lkid = lkid;
-	lock->namelen = namelen;
-	lock->castaddr = (void *)0xcafe0001;
-	lock->castparam = (void *)0xcafe0002;
-	lock->lksb = &lksb;
-	for (i = 0; i < namelen; i++)
-		lock->name[i] = name[i];
-	return call(SYS_WRITE, fd, (long)&request, sizeof(request.fixed) + namelen);
+	((struct lock *)lock)->completions++;
 }
 
-enum { NO_VALUE = -1 };
-
-/* The next result, with a value block that begins with this byte. */
-static void expect(int fd, int lkid, int status, int value)
+static void blocking(void *lock)
 {
-	int len = sizeof(result.fixed) + (value == NO_VALUE ? 0 : DLM_USER_LVB_LEN);
-
-	CHECK(call(SYS_READ, fd, (long)&result, sizeof(result)) == len);
-	CHECK(result.fixed.length == (unsigned int)len);
-	CHECK(result.fixed.user_astaddr == (void *)0xcafe0001);
-	CHECK(result.fixed.user_astparam == (void *)0xcafe0002);
-	CHECK(result.fixed.user_lksb == &lksb);
-	CHECK(result.fixed.lksb.sb_status == status);
-	CHECK(result.fixed.lksb.sb_lkid == (unsigned int)lkid);
-	CHECK(value == NO_VALUE || result.bytes[result.fixed.lvb_offset] == value);
+	((struct lock *)lock)->blockings++;
 }
 
-void run(char **argv)
+static void ask(struct lock *lock, int mode, int flags)
 {
-	int fd = call(SYS_OPEN, (long)argv[1], O_RDWR, 0), lkid;
-
-	CHECK(sizeof(request.fixed) == 100 && sizeof(result.fixed) == 52);
-	CHECK(fd >= 0);
-	lkid = ask(fd, DLM_USER_LOCK, DLM_LOCK_EX, DLM_LKF_VALBLK, 0, sizeof(name) - 1);
-	CHECK(lkid > 0);
-	expect(fd, lkid, 0, 0);
-	request.fixed.i.lock.lvb[0] = 42;
-	CHECK(!ask(fd, DLM_USER_LOCK, DLM_LOCK_NL, DLM_LKF_CONVERT | DLM_LKF_VALBLK, lkid, 0));
-	expect(fd, lkid, 0, NO_VALUE);
-	request.fixed.i.lock.lvb[0] = 0;
-	CHECK(!ask(fd, DLM_USER_LOCK, DLM_LOCK_PR, DLM_LKF_CONVERT | DLM_LKF_VALBLK, lkid, 0));
-	expect(fd, lkid, 0, 42);
-	CHECK(!ask(fd, DLM_USER_UNLOCK, 0, 0, lkid, 0));
-	expect(fd, lkid, -DLM_EUNLOCK, NO_VALUE);
-	call(SYS_EXIT, 0, 0, 0);
+	lock->lksb.sb_lvbptr = lock->lvb;
+	CHECK(!dlm_ls_lock(lockspace, mode, &lock->lksb, flags | LKF_VALBLK, name, sizeof(name) - 1,
+			   0, completed, lock, blocking, NULL));
 }
 
-/* The arguments are on the stack, behind their number. */
-asm(".globl _start\n_start: lea 4(%esp), %eax\n push %eax\n call run\n");
+/* Has callbacks called until one is counted here. */
+static void await(int *count)
+{
+	struct pollfd device = { .fd = dlm_ls_get_fd(lockspace), .events = POLLIN };
+
+	while (!*count) {
+		CHECK(poll(&device, 1, 30000) == 1);
+		dlm_dispatch(device.fd);
+	}
+	CHECK(--*count == 0);
+}
+
+static void expect(struct lock *lock, int status)
+{
+	await(&lock->completions);
+	CHECK(lock->lksb.sb_status == status);
+}
+
+int main(int argc, char **argv)
+{
+	static struct lock writer, reader;
+
+	CHECK(argc == 2 && (lockspace = dlm_open_lockspace(argv[1])));
+	ask(&writer, LKM_EXMODE, 0);
+	expect(&writer, 0);
+	ask(&reader, LKM_PRMODE, LKF_NOQUEUE);
+	expect(&reader, EAGAIN);
+	ask(&reader, LKM_PRMODE, 0);
+	await(&writer.blockings);
+	writer.lvb[DLM_LVB_LEN - 1] = 42;
+	ask(&writer, LKM_NLMODE, LKF_CONVERT);
+	expect(&writer, 0);
+	expect(&reader, 0);
+	CHECK(reader.lvb[DLM_LVB_LEN - 1] == 42);
+	CHECK(!dlm_ls_unlock(lockspace, reader.lksb.sb_lkid, 0, &reader.lksb, &reader));
+	expect(&reader, EUNLOCK);
+	return 0;
+}

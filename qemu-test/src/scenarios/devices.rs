@@ -45,9 +45,9 @@ async fn run(ctx: Ctx) -> Result<()> {
     ensure!(last.ends_with(" passed, 0 failed"), "{last}");
     if ctx.kind() == Kind::Qemu {
         // User Mode Linux runs programs of its own kind only.
-        let program = ["/opt/conclave/clients/dlm32", "/dev/misc/dlm_abuse"];
+        let program = ["/opt/conclave/clients/dlm32", "abuse"];
         let end = node.exec(&program).await?;
-        ensure!(end.is_ok(), "dlm32.c, the line that is its status: {end:?}");
+        ensure!(end.is_ok(), "the i386 program: {end:?}");
     }
     // It belongs to dlm_controld: who else reads it would take requests from that.
     let second = "for f in /dev/misc/dlm_plock /dev/dlm_plock; do test -e $f && break; done; \

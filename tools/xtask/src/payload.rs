@@ -143,42 +143,7 @@ fn clients(kernels: &Kernels<'_>, log: &Log) -> Result<bool> {
     if source.is_dir() {
         kmod::sync(&source, &copy)?;
     }
-    let script = "cd $1; mkdir -p out
-        for file in *.c; do
-            [ -e $file ] || continue
-            program=out/${file%.c}
-            [ -n \"$(find . -maxdepth 1 -name '*.[ch]' -newer $program 2>&1)\" ] || continue
-            case $file in
-            # For 32 bits there is no library, neither here nor on nodes.
-            *32.c) how='-m32 -march=i686 -I/usr/include/i386-linux-gnu -ffreestanding -nostdlib
-                        -static -no-pie -fno-pie -fno-stack-protector' with= ;;
-            # Neither headers nor library are in the root: they come out of their packages.
-            cpg*.c)
-                if [ ! -e corosync ]; then
-                    apt-get -qq update
-                    (mkdir -p corosync.part; cd corosync.part
-                     apt-get -qq download libcpg4 libcpg-dev libcorosync-common-dev
-                     for package in *.deb; do dpkg-deb -x $package .; done)
-                    mv corosync.part corosync
-                fi
-                how=-Icorosync/usr/include
-                with=\"-Wl,--allow-shlib-undefined $(echo corosync/usr/lib/*/libcpg.so.4)\" ;;
-            *) how= with='-ldlm -lpthread' ;;
-            esac
-            gcc -O2 -g -Wall -Wextra -Werror $how -o $program $file $with
-        done
-        if [ ! -e ping_pong ]; then
-            apt-get -qq update
-            (mkdir -p ctdb; cd ctdb; apt-get -qq download ctdb; dpkg-deb -x ctdb_*.deb .)
-            mv ctdb/usr/bin/ping_pong .; rm -r ctdb
-        fi
-        for program in out/*; do
-            [ -e $(basename $program).c ] || rm -f $program
-        done
-        cp ping_pong out
-        rm -rf runtime; mkdir runtime
-        ldd out/* 2>/dev/null | grep -oE '/[^ :]+[.]so[^ :]*' | sort -u |
-            xargs -r cp -L --parents -t runtime";
+    let script = include_str!("clients.sh");
     fs::create_dir_all(&copy).with_context(|| format!("creating {}", copy.display()))?;
     kernels.shell("compiling the test clients", script, &[&place], log)?;
     kmod::sync(

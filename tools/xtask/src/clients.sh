@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-2.0-only
+# Compiles the test clients in directory $1, inside the root: see `clients` in payload.rs.
+cd $1; mkdir -p out
+on_nodes=/opt/conclave/clients
+lib32=i386/usr/lib/i386-linux-gnu
+libraries32="$lib32/libdlm_lt.so.3 $lib32/libc.so.6 $lib32/ld-linux.so.2"
+for file in *.c; do
+	[ -e $file ] || continue
+	program=out/${file%.c}
+	[ -n "$(find . -maxdepth 1 -name '*.[ch]' -newer $program 2>&1)" ] || continue
+	case $file in
+	# Debian's libraries for i386 are only unpacked, and have package lists of their own.
+	*32.c)
+		if [ ! -e i386 ]; then
+			(mkdir -p i386.part/lists/partial; cd i386.part
+			 apt="apt-get -qq -o APT::Architecture=i386 -o APT::Architectures=i386 -o Dir::Cache=$PWD
+				-o Dir::State::lists=$PWD/lists -o Dir::State::status=/dev/null"
+			 $apt update
+			 $apt download libc6 libc6-dev libdlm3
+			 for package in *.deb; do dpkg-deb -x $package .; done
+			 rm -rf lists *.bin *.deb)
+			mv i386.part i386
+		fi
+		how="-m32 -nostdlib -no-pie -fno-pie -Ii386/usr/include/i386-linux-gnu
+			-I/usr/include/i386-linux-gnu $lib32/crt1.o"
+		with="$libraries32 -Wl,-rpath,$on_nodes,-dynamic-linker,$on_nodes/ld-linux.so.2" ;;
+	# Neither headers nor library are in the root: they come out of their packages.
+	cpg*.c)
+		if [ ! -e corosync ]; then
+			apt-get -qq update
+			(mkdir -p corosync.part; cd corosync.part
+			 apt-get -qq download libcpg4 libcpg-dev libcorosync-common-dev
+			 for package in *.deb; do dpkg-deb -x $package .; done)
+			mv corosync.part corosync
+		fi
+		how=-Icorosync/usr/include
+		with="-Wl,--allow-shlib-undefined $(echo corosync/usr/lib/*/libcpg.so.4)" ;;
+	*) how= with='-ldlm -lpthread' ;;
+	esac
+	gcc -O2 -g -Wall -Wextra -Werror $how -o $program $file $with
+done
+if [ ! -e ping_pong ]; then
+	apt-get -qq update
+	(mkdir -p ctdb; cd ctdb; apt-get -qq download ctdb; dpkg-deb -x ctdb_*.deb .)
+	mv ctdb/usr/bin/ping_pong .; rm -r ctdb
+fi
+for program in out/*; do
+	[ -e $(basename $program).c ] || rm -f $program
+done
+cp ping_pong out
+rm -rf runtime; mkdir runtime
+ldd out/* 2>/dev/null | grep -oE '/[^ :]+[.]so[^ :]*' | sort -u |
+	xargs -r cp -L --parents -t runtime
+cp $libraries32 out

@@ -2,8 +2,8 @@
 //! What a power cut keeps waiting: of three nodes that write to a shared GFS2 one is gone, and
 //! another one wants to write to the file that it had.
 //!
-//! All figures but the last one are parts of the wait, from the cut on: the survivors are a cluster
-//! of their own, the dead node is fenced, its locks are free, its journal is replayed.
+//! All figures but the last one are parts of the wait, from the cut on: the silence is seen, the
+//! survivors have a new view, the dead node is fenced, its locks are free, its journal is replayed.
 
 use anyhow::Context;
 use anyhow::Result;
@@ -23,7 +23,8 @@ use crate::stack::STEP_LIMIT;
 
 /// What this bench measures: the parts of the wait in their order, and then all of it.
 pub(super) const FIGURES: &[Figure] = &[
-    Figure::cost("membership", "s"),
+    Figure::cost("silence seen", "s"),
+    Figure::cost("view", "s"),
     Figure::cost("fenced", "s"),
     Figure::cost("locks recovered", "s"),
     Figure::cost("journal replayed", "s"),
@@ -55,11 +56,16 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
     let kernels = [SURVIVOR, SURVIVOR + 1]
         .map(|id| cluster.node(id).spawn_argv("kmsg", &["cat", "/dev/kmsg"]));
     let kernels: Vec<Running> = kernels.into_iter().collect::<Result<_>>()?;
-    let (membership, word) = match &stack {
-        AnyStack::Ours(stack) => (stack.daemons(SURVIVOR)?.cmand, "failed=3"),
-        AnyStack::Distribution(stack) => (stack.daemons(SURVIVOR)?.corosync, "failed: 3"),
+    let daemon = |id| match &stack {
+        AnyStack::Ours(stack) => stack.daemons(id).map(|all| all.cmand),
+        AnyStack::Distribution(stack) => stack.daemons(id).map(|all| all.corosync),
     };
-    let since = membership.position();
+    let (silence, view) = match &stack {
+        AnyStack::Ours(_) => ("node silent: node=3", "failed=3"),
+        AnyStack::Distribution(_) => ("A processor failed", "failed: 3"),
+    };
+    let membership = [daemon(SURVIVOR)?, daemon(SURVIVOR + 1)?];
+    let since = membership.each_ref().map(|daemon| daemon.position());
     // What the kernels said of journals before this was of the mounts.
     for (id, kernel) in (SURVIVOR..).zip(&kernels) {
         let node = cluster.node(id);
@@ -72,12 +78,17 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
     let cut = Instant::now();
     cluster.node(VICTIM).power_off().await?;
     let elapsed = || cut.elapsed().as_secs_f64();
+    let said = async |index: usize, words: &str| {
+        let has_words = |line: &str| line.contains(words);
+        let line = membership[index].wait_for_line_after(since[index], STEP_LIMIT, has_words);
+        line.await.map(|_| elapsed())
+    };
+    // One survivor may learn it from the other.
     let seen = async {
-        let is_seen = |line: &str| line.contains(word);
-        membership
-            .wait_for_line_after(since, STEP_LIMIT, is_seen)
-            .await?;
-        anyhow::Ok(elapsed())
+        tokio::select! {
+            first = said(0, silence) => first,
+            second = said(1, silence) => second,
+        }
     };
     let recovered = async {
         let of_space = format!("dlm: {}: dlm_recover ", GFS2_TOOLS.lockspace);
@@ -101,8 +112,8 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
         survivor.run(program, 2 * STEP_LIMIT).await?.ok()?;
         anyhow::Ok(elapsed())
     };
-    let (seen, recovered, replayed, written) =
-        tokio::try_join!(seen, recovered, replayed, written)?;
+    let (seen, view, recovered, replayed, written) =
+        tokio::try_join!(seen, said(0, view), recovered, replayed, written)?;
     let events = cluster.power_log().events();
     let fenced = events.iter().find(|event| {
         event.at >= cut && event.by.starts_with('n') && event.request.action == Action::Reboot
@@ -116,7 +127,8 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
         fenced < written,
         "written after {written} s, fenced after {fenced} s"
     );
-    sample.add("membership", seen)?;
+    sample.add("silence seen", seen)?;
+    sample.add("view", view)?;
     sample.add("fenced", fenced)?;
     sample.add("locks recovered", recovered)?;
     sample.add("journal replayed", replayed)?;

@@ -324,6 +324,12 @@ impl Socket {
         }
     }
 
+    /// Whether the other end may still send: it has neither closed nor reset the connection.
+    pub(crate) fn is_open_both_ways(&self) -> bool {
+        // SAFETY: the socket is ours.
+        unsafe { own::own_sk_state(self.sk()) as u32 == own::TCP_ESTABLISHED }
+    }
+
     /// How often in a row the oldest data was sent in vain: the other machine is silent, or there
     /// is no way to it.
     pub(crate) fn retransmits(&self) -> u32 {

@@ -292,7 +292,7 @@ impl<K: Key, T: Default> Arena<K, T> {
     }
 
     /// Drops an object where it is.
-    #[inline]
+    #[inline(always)]
     pub fn free(&mut self, key: K) {
         let (at, place) = Self::split(key);
         let chunk = self.chunks.get_mut(at);

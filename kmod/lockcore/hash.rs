@@ -11,6 +11,7 @@ const START: u32 = 0xdead_beef;
 const BLOCK: usize = 12;
 
 /// `jhash(bytes, length, 0)`.
+#[inline(always)]
 pub fn name_hash(bytes: &[u8]) -> u32 {
     let start = START.wrapping_add(bytes.len() as u32);
     let [mut a, mut b, mut c] = [start; 3];

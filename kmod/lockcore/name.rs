@@ -70,6 +70,7 @@ pub struct HashedName<'a> {
 
 impl<'a> HashedName<'a> {
     /// As [`ResourceName::new`], without a copy.
+    #[inline(always)]
     pub fn new(bytes: &'a [u8]) -> Option<Self> {
         (!bytes.is_empty() && bytes.len() <= NAME_MAX).then(|| Self {
             bytes,

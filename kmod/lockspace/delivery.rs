@@ -17,7 +17,10 @@ use super::{
     Lockspace, //
 };
 use crate::ffi::memory::NoReclaim;
-use crate::ffi::time::now_ms;
+use crate::ffi::time::{
+    now_ms,
+    recent_ms, //
+};
 use crate::lockcore::members::NodeId;
 use crate::lockcore::shard::Received;
 use crate::lockcore::wire::header::{
@@ -68,7 +71,7 @@ impl Lockspace {
 
     fn receive(&self, shard: usize, from: NodeId, message: &Message<'_>) -> Delivered {
         let received = self.visit(shard, Visitor::Inner, |shard, fx| {
-            shard.receive(now_ms(), from, message, fx)
+            shard.receive(recent_ms(), from, message, fx)
         });
         match received {
             Received::Done | Received::Dropped => Delivered::Done,

@@ -20,7 +20,10 @@ use super::{
     Shared, //
 };
 use crate::ffi::kthread::Body;
-use crate::ffi::time::now_ms;
+use crate::ffi::time::{
+    now_ms,
+    recent_ms, //
+};
 
 /// See the head of this file.
 pub(super) struct Clock {
@@ -46,8 +49,8 @@ impl Body for Clock {
         while !self.stopping.load(ordering::Acquire) {
             // Whoever plans something while the peers are asked rings.
             self.shared.planned.store(u64::MAX, ordering::Release);
-            let now = now_ms();
-            let mut next = self.listener.try_again(now);
+            let now = recent_ms();
+            let mut next = self.listener.try_again(now_ms());
             for_each(&mut |peer| {
                 let due = peer.next_due();
                 if due <= now {
@@ -57,9 +60,9 @@ impl Body for Clock {
                 }
             });
             self.shared.planned.store(next, ordering::Release);
-            self.shared
-                .clock
-                .wait(Some(next).filter(|next| *next != u64::MAX));
+            // Peers go by the coarse clock, which may reach `next` a tick after the exact one.
+            let until = next.max(now_ms().saturating_add(1));
+            self.shared.clock.wait((next != u64::MAX).then_some(until));
         }
     }
 

@@ -52,7 +52,7 @@ use crate::ffi::memory::{
 use crate::ffi::task;
 use crate::ffi::time::{
     self,
-    now_ms, //
+    recent_ms, //
 };
 use crate::ffi::trace;
 use crate::lockcore::connection::{
@@ -418,19 +418,19 @@ impl PeerNode {
 
     /// The peer is a member of one lockspace more.
     pub(super) fn member_added(self: &Arc<Self>) {
-        self.with(|machine, _fx| machine.member_added(now_ms()));
+        self.with(|machine, _fx| machine.member_added(recent_ms()));
         self.look();
     }
 
     /// The peer is a member of one lockspace less.
     pub(super) fn member_removed(self: &Arc<Self>) {
-        self.with(|machine, fx| machine.member_removed(now_ms(), fx));
+        self.with(|machine, fx| machine.member_removed(recent_ms(), fx));
         self.look();
     }
 
     /// This node leaves: ends the conversation in order.
     pub(super) fn say_goodbye(self: &Arc<Self>) {
-        self.with(|machine, fx| machine.shutdown(now_ms(), fx));
+        self.with(|machine, fx| machine.shutdown(recent_ms(), fx));
         self.look();
     }
 
@@ -464,7 +464,7 @@ impl PeerNode {
     /// Gives a packet to the peer; see [`super::queue`].
     pub(super) fn send(self: &Arc<Self>, packet: &[u8], sequenced: bool, has_answer: bool) -> Sent {
         let (sent, wakes) = self.with(|machine, fx| {
-            let now = now_ms();
+            let now = recent_ms();
             // Accepted, so it may take as long as it takes to get memory. No packet of ours is too
             // long or too short.
             while let Err(e) = machine.send(now, packet, sequenced, fx) {
@@ -528,9 +528,9 @@ impl PeerNode {
             unacked: peer.unacked() as u64,
             acked_ms: match counts.acked_at {
                 0 => None,
-                at => Some(now_ms().saturating_sub(at)),
+                at => Some(recent_ms().saturating_sub(at)),
             },
-            stalled_ms: peer.stalled_ms(now_ms()),
+            stalled_ms: peer.stalled_ms(recent_ms()),
             duplicates: counts.duplicates,
             connections: state.machine.counts(),
         }

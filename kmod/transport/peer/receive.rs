@@ -16,7 +16,7 @@ use super::{
 use crate::ffi::crypto::Library;
 use crate::ffi::memory;
 use crate::ffi::task;
-use crate::ffi::time::now_ms;
+use crate::ffi::time::recent_ms;
 use crate::ffi::trace;
 use crate::lockcore::connection::{
     Ending,
@@ -95,7 +95,9 @@ impl PeerNode {
             return Read::Ended(Ending::Reset);
         }
         for _ in 0..READS_MAX {
-            let received = link.socket.receive(incoming.space());
+            let space = incoming.space();
+            let room = space.len();
+            let received = link.socket.receive(space);
             if trace::recv() {
                 trace::tell_recv(self.node.0, received);
             }
@@ -110,6 +112,11 @@ impl PeerNode {
                 .and_then(|()| self.take_packets(link, &mut incoming));
             if let Err(ended) = taken {
                 return ended.into();
+            }
+            // A short read took all data, and new data queues this work again. The end of the
+            // connection may have been signalled together with the data.
+            if received != Ok(room) && link.socket.is_open_both_ways() {
+                return Read::Empty;
             }
         }
         Read::More
@@ -135,7 +142,7 @@ impl PeerNode {
             Greeted::Proven(sealer) => *link.sealer.lock() = Some(sealer),
             Greeted::Believed => {}
         }
-        self.with(|machine, fx| machine.proven(now_ms(), link.id, fx));
+        self.with(|machine, fx| machine.proven(recent_ms(), link.id, fx));
         self.look();
         Ok(())
     }
@@ -184,7 +191,7 @@ impl PeerNode {
                 unsaid
             );
         }
-        self.with(|machine, fx| machine.refused(now_ms(), link.id, refusal, fx));
+        self.with(|machine, fx| machine.refused(recent_ms(), link.id, refusal, fx));
         self.look();
     }
 
@@ -196,7 +203,7 @@ impl PeerNode {
     fn packet(self: &Arc<Self>, link: &Arc<Link>, packet: &[u8]) {
         let (delivered, incarnation) = self.with(|machine, fx| {
             fx.wires.cork.heard();
-            let delivered = machine.receive(now_ms(), link.id, packet, fx);
+            let delivered = machine.receive(recent_ms(), link.id, packet, fx);
             (delivered, machine.config().incarnation)
         });
         if let Some(inner) = delivered {

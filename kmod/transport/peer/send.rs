@@ -22,7 +22,7 @@ use crate::ffi::socket::{
 };
 use crate::ffi::time::{
     self,
-    now_ms, //
+    recent_ms, //
 };
 use crate::ffi::trace;
 use crate::lockcore::connection::{
@@ -212,7 +212,7 @@ impl PeerNode {
         let (link, later) = {
             let mut state = self.state.lock();
             let seen = state.seen(is_running);
-            let (id, later) = state.call(|machine, fx| machine.step(now_ms(), &seen, fx));
+            let (id, later) = state.call(|machine, fx| machine.step(recent_ms(), &seen, fx));
             (state.link(id).cloned(), later)
         };
         self.settle(later);
@@ -228,11 +228,11 @@ impl PeerNode {
         match sent {
             Ok(sent) => {
                 outbox.done += sent;
-                self.with(|machine, _fx| machine.has_sent(now_ms(), link.id));
+                self.with(|machine, _fx| machine.has_sent(recent_ms(), link.id));
                 true
             }
             Err(e) if e == EAGAIN => {
-                self.with(|machine, _fx| machine.blocked(now_ms(), link.id));
+                self.with(|machine, _fx| machine.blocked(recent_ms(), link.id));
                 false
             }
             Err(_) => {
@@ -245,7 +245,7 @@ impl PeerNode {
     /// Makes the connection that the machine wants.
     pub(super) fn connect(self: &Arc<Self>, id: ConnectionId) {
         let Ok(link) = self.make(id) else {
-            self.with(|machine, fx| machine.not_begun(now_ms(), id, fx));
+            self.with(|machine, fx| machine.not_begun(recent_ms(), id, fx));
             return self.look();
         };
         let unused = {
@@ -274,7 +274,7 @@ impl PeerNode {
 
     /// A connection has ended.
     pub(super) fn broken(self: &Arc<Self>, link: &Arc<Link>, ending: Ending) {
-        self.with(|machine, fx| machine.broken(now_ms(), link.id, ending, fx));
+        self.with(|machine, fx| machine.broken(recent_ms(), link.id, ending, fx));
         self.look();
     }
 
@@ -299,7 +299,7 @@ impl PeerNode {
                 return drop(link);
             }
             let accept = |machine: &mut Connections<_>, fx: &mut Fx<'_>| {
-                machine.accepted_from(now_ms(), id, path, port, fx);
+                machine.accepted_from(recent_ms(), id, path, port, fx);
             };
             let ((), later) = state.call(accept);
             let unused = match state.machine.keeps(id) {

@@ -40,7 +40,7 @@ pub enum Error {
          reset this node",
         lockspaces.join(", ")
     )]
-    EarlierLife {
+    LeftoverLockspaces {
         /// Names of the lockspaces that are still in the kernel.
         lockspaces: Vec<String>,
     },
@@ -80,7 +80,7 @@ impl Error {
         match self {
             Self::Config(_) | Self::Identity(_) | Self::Key(_) | Self::Broadcast(_) => exit::CONFIG,
             Self::PortInUse { .. } | Self::Socket(BindError::Running { .. }) => exit::RUNNING,
-            Self::EarlierLife { .. } => exit::RESET,
+            Self::LeftoverLockspaces { .. } => exit::RESET,
             Self::Refused(_) => exit::REFUSED,
             Self::Socket(BindError::System { .. })
             | Self::NotLeft(_)

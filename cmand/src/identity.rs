@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_lives_differ_on_one_boot() {
+    fn two_incarnations_differ_on_one_boot() {
         let (a, b) = (Identity::new().unwrap(), Identity::new().unwrap());
         assert_ne!((a.incarnation, a.seed), (b.incarnation, b.seed));
         assert_eq!(a.boot, b.boot);

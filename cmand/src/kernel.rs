@@ -57,7 +57,7 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Refuses to start over lockspaces that an earlier lifetime of the cluster software
 /// left in the kernel: what they lock, the cluster has recovered since.
-pub(crate) fn refuse_earlier_life() -> Result<(), Error> {
+pub(crate) fn refuse_leftover_lockspaces() -> Result<(), Error> {
     let mut lockspaces = left_over(Path::new(LOCKSPACES));
     if Path::new(MODULE).exists()
         && let Ok(mut client) = Client::open()
@@ -70,7 +70,7 @@ pub(crate) fn refuse_earlier_life() -> Result<(), Error> {
     if lockspaces.is_empty() {
         Ok(())
     } else {
-        Err(Error::EarlierLife { lockspaces })
+        Err(Error::LeftoverLockspaces { lockspaces })
     }
 }
 
@@ -376,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lockspaces_of_an_earlier_life_are_directories() {
+    fn lockspaces_of_an_earlier_incarnation_are_directories() {
         let place = std::env::temp_dir().join(format!("cmand-kernel-{}", std::process::id()));
         assert!(left_over(&place).is_empty());
         std::fs::create_dir_all(place.join("lvm_global")).unwrap();

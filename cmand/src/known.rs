@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_state_of_each_node_is_kept_until_a_new_life() {
+    fn the_last_state_of_each_node_is_kept_until_a_new_incarnation() {
         let mut known = known();
         let (node, incarnation) = (2, 9);
         for up in [true, false] {

@@ -52,7 +52,7 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     let key = Secret(key::read(&config.cluster.key_file)?);
     let next_key = doubted_key(&config.cluster.key_file, &key);
     if args.kernel == KernelUse::Auto {
-        kernel::refuse_earlier_life()?;
+        kernel::refuse_leftover_lockspaces()?;
     }
     let memory = memory::Memory::open(&args.state).map_err(|source| Error::System {
         what: "starting threads",

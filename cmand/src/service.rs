@@ -713,10 +713,10 @@ impl Service<'_> {
         let now = now.map_or(0, |since| since.as_secs());
         let old = std::mem::take(&mut self.joined_at);
         for member in &view.members {
-            let (node, life) = (member.node.0, member.incarnation.0);
-            let since = old.get(&node).filter(|(known, _)| *known == life);
+            let (node, incarnation) = (member.node.0, member.incarnation.0);
+            let since = old.get(&node).filter(|(known, _)| *known == incarnation);
             let since = since.map_or(now, |(_, since)| *since);
-            self.joined_at.insert(node, (life, since));
+            self.joined_at.insert(node, (incarnation, since));
         }
         let members = view.members.len();
         let line = format!("view {}, {members} members", view.number);

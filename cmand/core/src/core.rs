@@ -592,8 +592,8 @@ impl Core {
 
     /// The longest datagram that gets to a node on a link.
     fn group_room(&self, to: NodeId, at: Endpoint) -> usize {
-        let life = self.peers.get(&to).and_then(|peer| peer.life.as_ref());
-        let link = life.and_then(|life| life.links.get(&at.link));
+        let remote = self.peers.get(&to).and_then(|peer| peer.remote.as_ref());
+        let link = remote.and_then(|remote| remote.links.get(&at.link));
         link.map_or(SMALLEST, |link| link.sizes.room())
     }
 

@@ -20,7 +20,7 @@ const RETIRED: usize = 16;
 
 /// One incarnation of another node.
 #[derive(Debug)]
-pub(crate) struct Life {
+pub(crate) struct RemoteIncarnation {
     pub(crate) incarnation: Incarnation,
     pub(crate) key: Key,
     /// What is known of each link that something came on.
@@ -49,7 +49,7 @@ pub(crate) struct Life {
     pub(crate) has_ended: bool,
 }
 
-impl Life {
+impl RemoteIncarnation {
     pub(crate) fn new(incarnation: Incarnation, key: Key) -> Self {
         Self {
             incarnation,
@@ -78,7 +78,7 @@ impl Life {
 /// A second incarnation heard beside the known one.
 #[derive(Debug)]
 pub(crate) struct Rival {
-    pub(crate) life: Life,
+    pub(crate) remote: RemoteIncarnation,
     /// When it was first proven to be alive.
     pub(crate) heard_since: Option<Instant>,
     /// When the known incarnation was last proven alive by an answer to a heartbeat
@@ -98,7 +98,7 @@ pub(crate) struct Peer {
     /// Messages of groups that came from it on other links since the last one on that which is
     /// used.
     pub(crate) elsewhere: usize,
-    pub(crate) life: Option<Life>,
+    pub(crate) remote: Option<RemoteIncarnation>,
     pub(crate) rival: Option<Rival>,
     pub(crate) retired: VecDeque<Incarnation>,
     /// An incarnation that is only heard from addresses that are not the node's, and since when.
@@ -130,7 +130,7 @@ impl Peer {
             best: None,
             elsewhere: 0,
             misplaced: None,
-            life: None,
+            remote: None,
             rival: None,
             retired: VecDeque::new(),
             refused_at: None,
@@ -173,10 +173,10 @@ impl Peer {
     }
 
     /// The state of this incarnation, if it is one of those known.
-    pub(crate) fn known(&self, incarnation: Incarnation) -> Option<&Life> {
-        let rival = self.rival.as_ref().map(|rival| &rival.life);
-        let mut known = self.life.iter().chain(rival);
-        known.find(|life| life.incarnation == incarnation)
+    pub(crate) fn known(&self, incarnation: Incarnation) -> Option<&RemoteIncarnation> {
+        let rival = self.rival.as_ref().map(|rival| &rival.remote);
+        let mut known = self.remote.iter().chain(rival);
+        known.find(|remote| remote.incarnation == incarnation)
     }
 
     /// Puts the rival in the place of the known incarnation. An incarnation that was alive has
@@ -186,7 +186,7 @@ impl Peer {
             return;
         };
         self.other_config = false;
-        let Some(old) = self.life.replace(rival.life) else {
+        let Some(old) = self.remote.replace(rival.remote) else {
             return;
         };
         if old.has_ended {
@@ -194,7 +194,7 @@ impl Peer {
         }
         if old.heard_at.is_none() {
             self.rival = Some(Rival {
-                life: old,
+                remote: old,
                 heard_since: None,
                 both: false,
             });
@@ -214,13 +214,13 @@ impl Peer {
     /// The last word of an incarnation came. `false`: it is none of those known, and nothing
     /// changed.
     pub(crate) fn end(&mut self, incarnation: Incarnation) -> bool {
-        let is_rival = |rival: &Rival| rival.life.incarnation == incarnation;
+        let is_rival = |rival: &Rival| rival.remote.incarnation == incarnation;
         if self.rival.as_ref().is_some_and(is_rival) {
             self.rival = None;
         } else {
-            let life = self.life.as_mut();
-            match life.filter(|life| life.incarnation == incarnation && !life.has_ended) {
-                Some(life) => life.has_ended = true,
+            let remote = self.remote.as_mut();
+            match remote.filter(|remote| remote.incarnation == incarnation && !remote.has_ended) {
+                Some(remote) => remote.has_ended = true,
                 None => return false,
             }
         }

@@ -292,11 +292,11 @@ impl Keys {
         } else {
             (other, one)
         };
-        let lives = [first, second].into_iter().flat_map(|(node, incarnation)| {
+        let incarnations = [first, second].into_iter().flat_map(|(node, incarnation)| {
             let (node, incarnation) = (node.0.to_le_bytes(), incarnation.0.to_le_bytes());
             node.into_iter().chain(incarnation)
         });
-        let info: Vec<u8> = lives.chain(self.cluster.iter().copied()).collect();
+        let info: Vec<u8> = incarnations.chain(self.cluster.iter().copied()).collect();
         let mut okm = [0; WIRE_KEY];
         self.wire
             .expand(&info, &mut okm)
@@ -492,11 +492,11 @@ mod tests {
     }
 
     #[test]
-    fn two_lives_share_a_key_of_the_lock_wire_with_nobody() {
+    fn two_incarnations_share_a_key_of_the_lock_wire_with_nobody() {
         let keys = Keys::new("alpha", &[7; 32]);
-        let life = |node, incarnation| (NodeId(node), Incarnation(incarnation));
-        let key = keys.wire_key(life(1, 10), life(2, 20));
-        assert_eq!(key, keys.wire_key(life(2, 20), life(1, 10)));
+        let incarnation = |node, incarnation| (NodeId(node), Incarnation(incarnation));
+        let key = keys.wire_key(incarnation(1, 10), incarnation(2, 20));
+        assert_eq!(key, keys.wire_key(incarnation(2, 20), incarnation(1, 10)));
         let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
         // HKDF-SHA256 of the secret, with the label as salt and the incarnations and the name as
         // info.
@@ -505,12 +505,12 @@ mod tests {
             "efc093bfebc31e22ca308a79968615a3555aaebebc28b442afa281dcdecf2058"
         );
         let others = [
-            keys.wire_key(life(1, 11), life(2, 20)),
-            keys.wire_key(life(1, 10), life(2, 21)),
-            keys.wire_key(life(1, 20), life(2, 10)),
-            keys.wire_key(life(1, 10), life(3, 20)),
-            Keys::new("beta", &[7; 32]).wire_key(life(1, 10), life(2, 20)),
-            Keys::new("alpha", &[8; 32]).wire_key(life(1, 10), life(2, 20)),
+            keys.wire_key(incarnation(1, 11), incarnation(2, 20)),
+            keys.wire_key(incarnation(1, 10), incarnation(2, 21)),
+            keys.wire_key(incarnation(1, 20), incarnation(2, 10)),
+            keys.wire_key(incarnation(1, 10), incarnation(3, 20)),
+            Keys::new("beta", &[7; 32]).wire_key(incarnation(1, 10), incarnation(2, 20)),
+            Keys::new("alpha", &[8; 32]).wire_key(incarnation(1, 10), incarnation(2, 20)),
         ];
         assert!(!others.contains(&key));
     }

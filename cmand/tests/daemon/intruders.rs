@@ -185,7 +185,7 @@ fn pass(from: &UdpSocket, to: &UdpSocket, target: SocketAddr, keep: Option<&Mute
 }
 
 #[test]
-fn recorded_datagrams_change_nothing_in_this_life_or_the_next() {
+fn recorded_datagrams_change_nothing_in_this_incarnation_or_the_next() {
     let place = Place::new();
     let relay = Relay::new(&place);
     let first = place.config("alpha", "key", &[(1, 1), (2, 12)]);

@@ -77,14 +77,14 @@ fn the_last_of_three_may_not_act_and_says_why() {
 fn a_stopped_node_is_left_behind_and_joins_again_if_it_held_nothing() {
     let place = Place::new();
     let [n1, _n2, n3] = place.three();
-    let life = n1.nodes()[2].incarnation;
+    let incarnation = n1.nodes()[2].incarnation;
     let begun = Instant::now();
     n3.signal(Signal::SIGSTOP);
     n1.wait_for_members(2);
     assert!(begun.elapsed() < NEW_VIEW, "{:?}", begun.elapsed());
     n3.signal(Signal::SIGCONT);
     n1.wait_for_members(3);
-    assert_ne!(n1.nodes()[2].incarnation, life, "a new incarnation");
+    assert_ne!(n1.nodes()[2].incarnation, incarnation, "a new incarnation");
     assert!(n3.log().contains("joining again as a new incarnation"));
     assert!(n3.log().contains("this node was not scheduled"));
 }

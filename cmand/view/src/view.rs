@@ -121,11 +121,11 @@ mod tests {
     #[test]
     #[cfg(feature = "serde")]
     fn a_view_has_its_golden_text() {
-        let life = r#""incarnation":7,"boot_id":"abababab-abab-abab-abab-abababababab""#;
+        let ids = r#""incarnation":7,"boot_id":"abababab-abab-abab-abab-abababababab""#;
         let golden = format!(
-            "{{\"number\":3,\"tag\":9,\"members\":[{{\"node\":1,{life}}}],\"joined\":[],\
-             \"departed\":[{{\"member\":{{\"node\":2,{life}}},\"why\":\"left\"}},\
-             {{\"member\":{{\"node\":3,{life}}},\"why\":\"node_failed\"}}],\"quorate\":false}}"
+            "{{\"number\":3,\"tag\":9,\"members\":[{{\"node\":1,{ids}}}],\"joined\":[],\
+             \"departed\":[{{\"member\":{{\"node\":2,{ids}}},\"why\":\"left\"}},\
+             {{\"member\":{{\"node\":3,{ids}}},\"why\":\"node_failed\"}}],\"quorate\":false}}"
         );
         assert_eq!(serde_json::to_string(&view()).unwrap(), golden);
         assert_eq!(serde_json::from_str::<View>(&golden).unwrap(), view());

@@ -227,9 +227,10 @@ impl Core {
 
     /// Whether the incarnation of a node that is known here is in this node's view.
     fn is_member(&self, node: NodeId) -> bool {
-        let life = self.peers.get(&node).and_then(|peer| peer.life.as_ref());
+        let remote = self.peers.get(&node).and_then(|peer| peer.remote.as_ref());
         let view = self.view.as_ref();
-        life.is_some_and(|life| view.is_some_and(|view| view.value.has(node, life.incarnation)))
+        remote
+            .is_some_and(|remote| view.is_some_and(|view| view.value.has(node, remote.incarnation)))
     }
 
     /// Whether members may still have other nodes in their files, or in other places.
@@ -248,7 +249,7 @@ impl Core {
             let is_heard = peer.heard(now, self.config.detection_ms).is_some();
             // A member that pauses takes it when it goes on, unless it is put out before.
             let counts = is_heard || self.is_member(*node);
-            let beat = peer.life.as_ref().and_then(|life| life.beat.as_ref());
+            let beat = peer.remote.as_ref().and_then(|remote| remote.beat.as_ref());
             !counts || beat.is_none_or(|beat| beat.config == self.digest)
         });
         if has_it {

@@ -21,14 +21,14 @@ use crate::Instant;
 use crate::Level;
 use crate::NodeId;
 use crate::Sink;
-use crate::peer::Life;
 use crate::peer::Peer;
+use crate::peer::RemoteIncarnation;
 use crate::wire::Heartbeat;
 
 /// Most graces in a row for a node whose packets arrive.
 const GRACES_MAX: u8 = 8;
 
-impl Life {
+impl RemoteIncarnation {
     /// It is proven to be alive. Answers how long it had been silent, as far as that was not this
     /// node's own pause.
     pub(crate) fn hear(&mut self, now: Instant, detection_ms: u64) -> u64 {
@@ -47,22 +47,26 @@ impl Life {
 impl Peer {
     /// Milliseconds since it was last proven alive.
     pub(crate) fn silent_ms(&self, now: Instant) -> Option<u64> {
-        let heard_at = self.life.as_ref()?.heard_at?;
+        let heard_at = self.remote.as_ref()?.heard_at?;
         Some(now.since(heard_at))
     }
 
     /// The incarnation that is heard now, with its newest heartbeat.
-    pub(crate) fn heard(&self, now: Instant, detection_ms: u64) -> Option<(&Life, &Heartbeat)> {
-        let life = self.life.as_ref()?;
-        let silent = now.since(life.heard_at?);
-        let beat = life.beat.as_ref()?;
-        (silent < detection_ms && !life.has_ended).then_some((life, beat))
+    pub(crate) fn heard(
+        &self,
+        now: Instant,
+        detection_ms: u64,
+    ) -> Option<(&RemoteIncarnation, &Heartbeat)> {
+        let remote = self.remote.as_ref()?;
+        let silent = now.since(remote.heard_at?);
+        let beat = remote.beat.as_ref()?;
+        (silent < detection_ms && !remote.has_ended).then_some((remote, beat))
     }
 }
 
 impl Core {
     /// Whether a heartbeat was made after a recent heartbeat of this incarnation of ours.
-    pub(super) fn proves_life(&self, now: Instant, beat: &Heartbeat) -> bool {
+    pub(super) fn proves_alive(&self, now: Instant, beat: &Heartbeat) -> bool {
         let (incarnation, time) = beat.echo;
         incarnation == self.config.incarnation
             && now.since(Instant(time)) < self.config.detection_ms
@@ -71,7 +75,9 @@ impl Core {
     /// The time of the last proof of the node that has been quiet for longest and is still heard.
     pub(super) fn oldest_proof(&self) -> Option<Instant> {
         let heard = self.peers.values().filter(|peer| peer.was_heard);
-        heard.filter_map(|peer| peer.life.as_ref()?.heard_at).min()
+        heard
+            .filter_map(|peer| peer.remote.as_ref()?.heard_at)
+            .min()
     }
 
     /// Whether input at this time would end a pause of this node.
@@ -112,13 +118,13 @@ impl Core {
             let heard = peer.was_heard;
             let is_sending = peer.arrived_at.is_some_and(|at| at >= grace);
             let graces_max = if is_sending { GRACES_MAX } else { 1 };
-            if let Some(life) = peer.life.as_mut().filter(|_| heard) {
-                life.blocked_since = life.blocked_since.map(|_| now);
-                if life.graces < graces_max {
-                    life.graces += 1;
-                    life.heard_at = life.heard_at.map(|at| at.max(grace));
+            if let Some(remote) = peer.remote.as_mut().filter(|_| heard) {
+                remote.blocked_since = remote.blocked_since.map(|_| now);
+                if remote.graces < graces_max {
+                    remote.graces += 1;
+                    remote.heard_at = remote.heard_at.map(|at| at.max(grace));
                     let since = Instant(now.0.saturating_sub(paused + detection_ms));
-                    let links = life.links.values_mut();
+                    let links = remote.links.values_mut();
                     links.for_each(|link| link.give_grace(since, grace));
                 }
             }

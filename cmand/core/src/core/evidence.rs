@@ -213,10 +213,10 @@ impl Core {
     pub(super) fn daemon_silent_ms(&self, now: Instant, node: NodeId) -> u64 {
         let peer = self.peers.get(&node);
         let heard = peer.and_then(|peer| peer.heard(now, self.config.detection_ms));
-        let Some((life, beat)) = heard.filter(|(_, beat)| beat.unanswered_ms > 0) else {
+        let Some((remote, beat)) = heard.filter(|(_, beat)| beat.unanswered_ms > 0) else {
             return 0;
         };
-        let said = u64::from(beat.unanswered_ms) + now.since(life.came_at);
+        let said = u64::from(beat.unanswered_ms) + now.since(remote.came_at);
         // It may not be in this view yet.
         said.min(now.since(self.evidence.since))
     }
@@ -312,8 +312,8 @@ impl Core {
             let Some(peer) = self.peers.get(&member.node) else {
                 continue;
             };
-            let (life, beat) = peer.heard(now, self.config.detection_ms)?;
-            if life.incarnation != member.incarnation || beat.view != Some(view.value.id) {
+            let (remote, beat) = peer.heard(now, self.config.detection_ms)?;
+            if remote.incarnation != member.incarnation || beat.view != Some(view.value.id) {
                 return None;
             }
             said.insert(member.node, (beat.silent, beat.dead));

@@ -16,8 +16,8 @@ use crate::Level;
 use crate::LinkId;
 use crate::NodeId;
 use crate::Sink;
-use crate::peer::Life;
 use crate::peer::Peer;
+use crate::peer::RemoteIncarnation;
 use crate::peer::Rival;
 use crate::seal::Drop;
 use crate::seal::HEADER;
@@ -57,7 +57,9 @@ impl Core {
         if !is_there && !self.strangers.may_open(now) {
             return Err(Drop::Unlisted);
         }
-        let known = peer.known(header.incarnation).map(|life| life.key.clone());
+        let known = peer
+            .known(header.incarnation)
+            .map(|remote| remote.key.clone());
         let is_known = known.is_some();
         let opened = self.unseal(&header, known, datagram, fx);
         if opened.is_err() {
@@ -103,9 +105,9 @@ impl Core {
         if peer.retired.contains(&header.incarnation) {
             return Err(Drop::Retired);
         }
-        let life = life_of(peer, header.incarnation, key.clone());
-        self.ring.note(&mut life.key, key);
-        let link = life.link(header.link);
+        let remote = remote_of(peer, header.incarnation, key.clone());
+        self.ring.note(&mut remote.key, key);
+        let link = remote.link(header.link);
         link.replay.accept(header.counter)?;
         link.assembly.take(body).map_err(|_| Drop::Malformed)
     }
@@ -113,12 +115,12 @@ impl Core {
     /// A datagram of this length came for the first time.
     fn note_size(&mut self, now: Instant, header: &Header, length: usize) {
         let window_ms = self.config.window_ms();
-        let life = self
+        let remote = self
             .peers
             .get_mut(&header.from)
-            .and_then(|peer| peer.life.as_mut());
-        if let Some(life) = life.filter(|life| life.incarnation == header.incarnation) {
-            let sizes = &mut life.link(header.link).sizes;
+            .and_then(|peer| peer.remote.as_mut());
+        if let Some(remote) = remote.filter(|remote| remote.incarnation == header.incarnation) {
+            let sizes = &mut remote.link(header.link).sizes;
             sizes.note(now, length, window_ms);
         }
     }
@@ -128,7 +130,7 @@ impl Core {
             .peers
             .get(&header.from)
             .and_then(|peer| peer.rival.as_ref());
-        rival.is_some_and(|rival| rival.life.incarnation == header.incarnation)
+        rival.is_some_and(|rival| rival.remote.incarnation == header.incarnation)
     }
 
     /// A second incarnation of a known node. If the known one goes on living, the second
@@ -144,7 +146,7 @@ impl Core {
         let Message::Heartbeat(beat) = message else {
             return Err(Drop::Rival);
         };
-        let proven = self.proves_life(now, &beat);
+        let proven = self.proves_alive(now, &beat);
         if proven {
             self.answer_probes(header.from, &beat, fx);
             self.void_fencing(header.from, &beat, fx);
@@ -159,8 +161,8 @@ impl Core {
         let Some(rival) = &mut peer.rival else {
             return Err(Drop::Rival);
         };
-        rival.life.time = beat.time;
-        rival.life.came_at = now;
+        rival.remote.time = beat.time;
+        rival.remote.came_at = now;
         if !proven {
             return Err(Drop::Rival);
         }
@@ -183,8 +185,8 @@ impl Core {
     }
 
     fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
-        let life = self.peers.get(&node)?.life.as_ref()?;
-        Some(life.incarnation)
+        let remote = self.peers.get(&node)?.remote.as_ref()?;
+        Some(remote.incarnation)
     }
 
     /// Tells a node at a wrong address why nobody answers it, unless it is heard from a right one
@@ -196,7 +198,7 @@ impl Core {
         };
         let known = peer
             .misplaced
-            .filter(|(life, _)| *life == header.incarnation);
+            .filter(|(incarnation, _)| *incarnation == header.incarnation);
         let (_, since) = known.unwrap_or((header.incarnation, now));
         peer.misplaced = Some((header.incarnation, since));
         if now.since(since) >= patience_ms {
@@ -219,11 +221,11 @@ impl Core {
             return;
         }
         peer.refused_at = Some(now);
-        let holder = match peer.life.as_ref() {
-            Some(life) => format!(
+        let holder = match peer.remote.as_ref() {
+            Some(remote) => format!(
                 "in use by {} (incarnation {})",
                 peer.address(),
-                life.incarnation
+                remote.incarnation
             ),
             None => format!("configured for {}", peer.address()),
         };
@@ -265,7 +267,7 @@ impl Core {
         fx: &mut dyn Sink,
     ) {
         self.note_echo(now, &beat);
-        let proven = self.proves_life(now, &beat);
+        let proven = self.proves_alive(now, &beat);
         if proven {
             self.answer_probes(from, &beat, fx);
             self.void_fencing(from, &beat, fx);
@@ -278,16 +280,16 @@ impl Core {
         let Some(peer) = self.peers.get_mut(&from) else {
             return;
         };
-        let Some(life) = &mut peer.life else {
+        let Some(remote) = &mut peer.remote else {
             return;
         };
-        let incarnation = life.incarnation;
+        let incarnation = remote.incarnation;
         // A slower link brings again what another one has brought.
-        let is_newest = beat.time >= life.time;
-        let is_new = beat.time > life.time;
+        let is_newest = beat.time >= remote.time;
+        let is_new = beat.time > remote.time;
         if is_newest {
-            life.time = beat.time;
-            life.came_at = now;
+            remote.time = beat.time;
+            remote.came_at = now;
         }
         if !proven {
             return self.count("heartbeats_unproven");
@@ -301,8 +303,8 @@ impl Core {
             self.meet(now, (at, from, incarnation), &beat, fx);
             return self.count(Drop::OtherConfig.name());
         }
-        life.link(at.link).sizes.learn(beat.largest);
-        let silent_ms = life.hear(now, detection_ms);
+        remote.link(at.link).sizes.learn(beat.largest);
+        let silent_ms = remote.hear(now, detection_ms);
         if (late_ms..detection_ms).contains(&silent_ms) {
             let text = format!("node late: node={from} silent_ms={silent_ms} of={detection_ms}");
             log(fx, Level::Warn, text);
@@ -312,9 +314,9 @@ impl Core {
             return self.note_link(now, from, at.link, beat.time, fx);
         }
         if !beat.blocked {
-            life.blocked_since = None;
-        } else if life.blocked_since.is_none() {
-            life.blocked_since = Some(now);
+            remote.blocked_since = None;
+        } else if remote.blocked_since.is_none() {
+            remote.blocked_since = Some(now);
         }
         if let Some(rival) = &mut peer.rival {
             // An answer to what we sent after the rival appeared: both live.
@@ -322,7 +324,7 @@ impl Core {
                 .heard_since
                 .is_some_and(|since| Instant(beat.echo.1) >= since);
         }
-        let before = life.beat.replace(beat.clone());
+        let before = remote.beat.replace(beat.clone());
         let boot = beat.boot;
         let same = before.is_some_and(|before| before.calls_for_the_same(&beat));
         self.changed |= !same;
@@ -433,9 +435,9 @@ impl Core {
         let Some(peer) = self.peers.get(&node) else {
             return;
         };
-        if let Some(life) = echoed(peer, is_rivals, now, recent_ms) {
-            beat.echo = (life.incarnation, life.time);
-            let has = |value: &crate::wire::Value| value.has(node, life.incarnation);
+        if let Some(remote) = echoed(peer, is_rivals, now, recent_ms) {
+            beat.echo = (remote.incarnation, remote.time);
+            let has = |value: &crate::wire::Value| value.has(node, remote.incarnation);
             beat.member = self.view.as_ref().is_some_and(|view| has(&view.value));
         }
         beat.links = self.heard_on(now, peer);
@@ -457,8 +459,8 @@ impl Core {
     ) {
         let window_ms = self.config.window_ms();
         let peer = self.peers.get_mut(&node);
-        let life = peer.and_then(|peer| peer.life.as_mut());
-        let Some(link) = life.and_then(|life| life.links.get_mut(&link)) else {
+        let remote = peer.and_then(|peer| peer.remote.as_mut());
+        let Some(link) = remote.and_then(|remote| remote.links.get_mut(&link)) else {
             return;
         };
         beat.largest = link.sizes.largest(now, window_ms);
@@ -470,10 +472,10 @@ impl Core {
     /// Forgets what incarnations proved to the incarnation of this node that ends.
     pub(super) fn forget_proofs(&mut self) {
         for peer in self.peers.values_mut() {
-            if let Some(life) = &mut peer.life {
-                life.heard_at = None;
-                life.beat = None;
-                life.blocked_since = None;
+            if let Some(remote) = &mut peer.remote {
+                remote.heard_at = None;
+                remote.beat = None;
+                remote.blocked_since = None;
             }
         }
         self.waiting = VecDeque::new();
@@ -484,34 +486,43 @@ impl Core {
 /// [`RIVAL_BEATS`]th time, and once the known one is silent, the one heard last. A recording of an
 /// earlier incarnation that is played without end then costs the living one a quarter of its
 /// proofs, and a node that started again waits for three heartbeats.
-fn echoed(peer: &Peer, is_rivals: bool, now: Instant, recent_ms: u64) -> Option<&Life> {
-    let rival = peer.rival.as_ref().map(|rival| &rival.life);
-    match (peer.life.as_ref(), rival) {
-        (Some(life), Some(rival)) if rival.came_at >= life.came_at => {
-            let is_silent = now.since(life.came_at) > recent_ms;
-            Some(if is_rivals || is_silent { rival } else { life })
+fn echoed(
+    peer: &Peer,
+    is_rivals: bool,
+    now: Instant,
+    recent_ms: u64,
+) -> Option<&RemoteIncarnation> {
+    let rival = peer.rival.as_ref().map(|rival| &rival.remote);
+    match (peer.remote.as_ref(), rival) {
+        (Some(remote), Some(rival)) if rival.came_at >= remote.came_at => {
+            let is_silent = now.since(remote.came_at) > recent_ms;
+            Some(if is_rivals || is_silent {
+                rival
+            } else {
+                remote
+            })
         }
-        (life, _) => life,
+        (remote, _) => remote,
     }
 }
 
 /// The state of this incarnation of a peer. The first one seen is taken for the
 /// node's; another beside it is a rival until it proves to be alive.
-fn life_of(peer: &mut Peer, incarnation: Incarnation, key: Key) -> &mut Life {
-    let life = peer
-        .life
-        .get_or_insert_with(|| Life::new(incarnation, key.clone()));
-    if life.incarnation == incarnation {
-        return life;
+fn remote_of(peer: &mut Peer, incarnation: Incarnation, key: Key) -> &mut RemoteIncarnation {
+    let remote = peer
+        .remote
+        .get_or_insert_with(|| RemoteIncarnation::new(incarnation, key.clone()));
+    if remote.incarnation == incarnation {
+        return remote;
     }
-    let other = |rival: &Rival| rival.life.incarnation != incarnation;
+    let other = |rival: &Rival| rival.remote.incarnation != incarnation;
     if peer.rival.as_ref().is_some_and(other) {
         peer.rival = None;
     }
     let rival = peer.rival.get_or_insert_with(|| Rival {
-        life: Life::new(incarnation, key),
+        remote: RemoteIncarnation::new(incarnation, key),
         heard_since: None,
         both: false,
     });
-    &mut rival.life
+    &mut rival.remote
 }

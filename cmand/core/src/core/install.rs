@@ -255,7 +255,7 @@ impl Core {
         for (member, _) in &installed.value.members {
             let peer = self.peers.get(&member.node);
             let heard = peer.and_then(|peer| peer.heard(now, self.config.detection_ms));
-            if heard.is_some_and(|(life, _)| life.incarnation == member.incarnation) {
+            if heard.is_some_and(|(remote, _)| remote.incarnation == member.incarnation) {
                 up.insert(member.node, member.incarnation);
             }
         }

@@ -49,7 +49,7 @@ impl Core {
 
     /// Whether the incarnation of a node that is heard is kept out.
     pub(super) fn is_kept_out(&self, node: NodeId, peer: &Peer) -> bool {
-        let beat = peer.life.as_ref().and_then(|life| life.beat.as_ref());
+        let beat = peer.remote.as_ref().and_then(|remote| remote.beat.as_ref());
         beat.is_some_and(|beat| self.kept_out.has(node, beat.boot))
     }
 

@@ -49,7 +49,7 @@ impl Core {
 
     /// Whether the incarnation of a node that is known here has said its last word.
     pub(super) fn has_ended(&self, node: NodeId) -> bool {
-        let life = self.peers.get(&node).and_then(|peer| peer.life.as_ref());
-        life.is_some_and(|life| life.has_ended)
+        let remote = self.peers.get(&node).and_then(|peer| peer.remote.as_ref());
+        remote.is_some_and(|remote| remote.has_ended)
     }
 }

@@ -81,15 +81,15 @@ impl Core {
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
-        let Some(life) = &mut peer.life else {
+        let Some(remote) = &mut peer.remote else {
             return;
         };
-        life.link(link).hear(now, time, detection_ms);
-        if time >= life.rounds[0].saturating_add(round_ms) {
-            life.rounds = [time, life.rounds[0], life.rounds[1]];
+        remote.link(link).hear(now, time, detection_ms);
+        if time >= remote.rounds[0].saturating_add(round_ms) {
+            remote.rounds = [time, remote.rounds[0], remote.rounds[1]];
             // The newest may be under way; two before it are not.
-            let missed = life.rounds[2];
-            for other in life.links.values_mut().filter(|link| link.lacks(missed)) {
+            let missed = remote.rounds[2];
+            for other in remote.links.values_mut().filter(|link| link.lacks(missed)) {
                 other.fail(now, detection_ms);
             }
         }
@@ -106,8 +106,8 @@ impl Core {
                 continue;
             };
             let used = peer.used.link;
-            if let Some(life) = &mut peer.life {
-                life.link(used).doubt(now, detection_ms);
+            if let Some(remote) = &mut peer.remote {
+                remote.link(used).doubt(now, detection_ms);
             }
             self.choose_link(now, *node, fx);
         }
@@ -134,9 +134,9 @@ impl Core {
         let is_steady = |peer: &Peer| peer.best.is_none_or(|told| self.is_steady_link(peer, told));
         let is_steady = self.peers.get(&node).is_none_or(is_steady);
         let peer = self.peers.get_mut(&node);
-        if let Some(life) = peer.and_then(|peer| peer.life.as_mut()) {
-            let since = life.unsteady_since.unwrap_or(now);
-            life.unsteady_since = (!is_steady).then_some(since);
+        if let Some(remote) = peer.and_then(|peer| peer.remote.as_mut()) {
+            let since = remote.unsteady_since.unwrap_or(now);
+            remote.unsteady_since = (!is_steady).then_some(since);
         }
     }
 
@@ -149,8 +149,8 @@ impl Core {
         let steady = steady.filter(|link| self.is_steady_link(peer, *link));
         let best = steady.max_by_key(|link| preference(*link))?;
         let limit_ms = self.config.detection_ms * UNSTEADY_TIMES;
-        let life = peer.life.as_ref();
-        let unsteady_since = life.and_then(|life| life.unsteady_since);
+        let remote = peer.remote.as_ref();
+        let unsteady_since = remote.and_then(|remote| remote.unsteady_since);
         let is_bad = unsteady_since.is_some_and(|since| now.since(since) >= limit_ms);
         let told = peer
             .best
@@ -184,7 +184,7 @@ impl Core {
         if !self.is_steady_link(peer, left) {
             self.doubted.insert(left, now);
         }
-        let is_steady = life_link(peer, best.link).is_some_and(Link::is_steady);
+        let is_steady = remote_link(peer, best.link).is_some_and(Link::is_steady);
         let text = format!(
             "group messages go on another link: node={node} link={}",
             best.link
@@ -204,7 +204,7 @@ impl Core {
 
     /// Whether both nodes hear each other well on a link.
     fn is_steady_link(&self, peer: &Peer, link: LinkId) -> bool {
-        let is_steady = life_link(peer, link).is_some_and(Link::is_steady);
+        let is_steady = remote_link(peer, link).is_some_and(Link::is_steady);
         is_steady && heard_there(peer).is_none_or(|heard| heard.steady.has(link))
     }
 
@@ -225,7 +225,7 @@ impl Core {
             return false;
         }
         let used = peer.used.link;
-        let heard_at = life_link(peer, used).and_then(Link::heard_at);
+        let heard_at = remote_link(peer, used).and_then(Link::heard_at);
         let doubted_at = self.doubted.get(&used);
         doubted_at.is_some_and(|at| heard_at < Some(*at)) || peer.elsewhere >= peer.addresses.len()
     }
@@ -239,7 +239,7 @@ impl Core {
             Some(_) => 0,
             None => 2,
         };
-        let here = life_link(peer, link);
+        let here = remote_link(peer, link);
         let is_steady = here.is_some_and(Link::is_steady);
         let missed_at = here.and_then(Link::missed_at);
         (
@@ -261,7 +261,7 @@ impl Core {
         let notice_ms = self.config.interval_ms() + self.config.short_interval_ms();
         let limit_ms = self.config.detection_ms - notice_ms;
         let links = || peer.addresses.keys().copied();
-        let is_steady = |link: &LinkId| life_link(peer, *link).is_some_and(Link::is_steady);
+        let is_steady = |link: &LinkId| remote_link(peer, *link).is_some_and(Link::is_steady);
         Some(HeardOn {
             steady: links().filter(is_steady).collect(),
             any: links()
@@ -273,11 +273,11 @@ impl Core {
     /// How a link to a node does. One that was just met may yet be heard on it, and hear.
     pub(super) fn link_state(&self, now: Instant, peer: &Peer, link: LinkId) -> LinkState {
         let detection_ms = self.config.detection_ms;
-        let Some((life, _)) = peer.heard(now, detection_ms) else {
+        let Some((remote, _)) = peer.heard(now, detection_ms) else {
             return LinkState::Down;
         };
         let silent_ms = silent_ms(now, peer, link);
-        let is_new = life.met_at.is_none_or(|at| now.since(at) < detection_ms);
+        let is_new = remote.met_at.is_none_or(|at| now.since(at) < detection_ms);
         // One that hears this node nowhere speaks of this node and not of its links.
         let hears =
             heard_there(peer).is_none_or(|heard| heard.any.has(link) || heard.any == LinkSet(0));
@@ -301,7 +301,7 @@ impl Core {
     /// All links to a node.
     pub(super) fn link_status(&self, now: Instant, peer: &Peer) -> Vec<LinkStatus> {
         let status = |endpoint: Endpoint| {
-            let heard_at = life_link(peer, endpoint.link).and_then(Link::heard_at);
+            let heard_at = remote_link(peer, endpoint.link).and_then(Link::heard_at);
             LinkStatus {
                 endpoint,
                 state: self.link_state(now, peer, endpoint.link),
@@ -313,19 +313,19 @@ impl Core {
     }
 }
 
-fn life_link(peer: &Peer, link: LinkId) -> Option<&Link> {
-    peer.life.as_ref()?.links.get(&link)
+fn remote_link(peer: &Peer, link: LinkId) -> Option<&Link> {
+    peer.remote.as_ref()?.links.get(&link)
 }
 
 /// For how long nothing has come from a node on a link; where it never did, since it was met.
 fn silent_ms(now: Instant, peer: &Peer, link: LinkId) -> u64 {
-    let heard_at = life_link(peer, link).and_then(Link::heard_at);
-    let met_at = peer.life.as_ref().and_then(|life| life.met_at);
+    let heard_at = remote_link(peer, link).and_then(Link::heard_at);
+    let met_at = peer.remote.as_ref().and_then(|remote| remote.met_at);
     heard_at.max(met_at).map_or(u64::MAX, |at| now.since(at))
 }
 
 /// On which links the other node said last that it hears this one.
 fn heard_there(peer: &Peer) -> Option<HeardOn> {
-    let beat = peer.life.as_ref()?.beat.as_ref();
+    let beat = peer.remote.as_ref()?.beat.as_ref();
     beat?.links
 }

@@ -51,9 +51,9 @@ impl Core {
         fx: &mut dyn Sink,
     ) {
         let is_joining = self.standing == Standing::Joining && self.view.is_none();
-        let (from, life) = (header.from, header.incarnation);
-        let is_heeded = self.strangers.acts(from, life)
-            || !self.hears_a_view(now) && self.strangers.has_met(from, life);
+        let (from, incarnation) = (header.from, header.incarnation);
+        let is_heeded = self.strangers.acts(from, incarnation)
+            || !self.hears_a_view(now) && self.strangers.has_met(from, incarnation);
         if is_joining && is_heeded {
             fx.push(Effect::Offered { from, text });
         }

@@ -73,7 +73,7 @@ impl Core {
         };
         let mut mine = Vec::with_capacity(self.peers.len());
         for (node, peer) in &self.peers {
-            let Some((life, beat)) = peer.heard(now, self.config.detection_ms) else {
+            let Some((remote, beat)) = peer.heard(now, self.config.detection_ms) else {
                 continue;
             };
             if self.is_kept_out(*node, peer) {
@@ -85,7 +85,7 @@ impl Core {
             }
             let member = Member {
                 node: *node,
-                incarnation: life.incarnation,
+                incarnation: remote.incarnation,
                 boot: beat.boot,
             };
             let hears = Cow::from(&beat.heard);
@@ -101,7 +101,7 @@ impl Core {
                 continue;
             };
             let number = beat.view.map_or(0, |view| view.number);
-            if installed.value.has(*node, life.incarnation) {
+            if installed.value.has(*node, remote.incarnation) {
                 if number > installed.value.id.number {
                     return None;
                 }

@@ -76,13 +76,13 @@ impl Core {
         let Some(peer) = self.peers.get(&probe.node) else {
             return u64::MAX;
         };
-        let rival = peer.rival.as_ref().map(|rival| &rival.life);
-        let lives = peer.life.iter().chain(rival);
-        let heard = lives.filter_map(|life| {
-            let boot = life.beat.as_ref().map(|beat| beat.boot);
+        let rival = peer.rival.as_ref().map(|rival| &rival.remote);
+        let remotes = peer.remote.iter().chain(rival);
+        let heard = remotes.filter_map(|remote| {
+            let boot = remote.beat.as_ref().map(|beat| beat.boot);
             // Before its first proven heartbeat its boot is not known: it may be the one.
             let is_meant = probe.boot.is_none() || boot.is_none() || boot == probe.boot;
-            life.heard_at.filter(|_| is_meant)
+            remote.heard_at.filter(|_| is_meant)
         });
         heard.max().map_or(u64::MAX, |at| now.since(at))
     }

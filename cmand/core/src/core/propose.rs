@@ -144,8 +144,8 @@ impl Core {
         let present = self.view_id();
         own || self.peers.values().any(|peer| {
             let heard = peer.heard(now, self.config.detection_ms);
-            heard.is_some_and(|(life, beat)| {
-                let since = life.blocked_since.filter(|_| beat.view == present);
+            heard.is_some_and(|(remote, beat)| {
+                let since = remote.blocked_since.filter(|_| beat.view == present);
                 since.is_some_and(|since| now.since(since) >= limit)
             })
         })
@@ -261,10 +261,10 @@ impl Core {
         let lost = attempt.targets.iter().any(|target| {
             let peer = self.peers.get(&target.node);
             peer.is_some_and(|peer| {
-                let life = peer
+                let incarnation = peer
                     .heard(now, detection_ms)
-                    .map(|(life, _)| life.incarnation);
-                life != Some(target.incarnation)
+                    .map(|(remote, _)| remote.incarnation);
+                incarnation != Some(target.incarnation)
             })
         });
         if lost {

@@ -420,12 +420,12 @@ impl Core {
         let Some(peer) = self.peers.get(&node) else {
             return true;
         };
-        let Some((life, beat)) = peer.heard(now, self.config.detection_ms) else {
+        let Some((remote, beat)) = peer.heard(now, self.config.detection_ms) else {
             return false;
         };
         self.view.as_ref().is_none_or(|view| {
             let number = beat.view.map_or(0, |theirs| theirs.number);
-            view.value.has(node, life.incarnation) && number <= view.value.id.number
+            view.value.has(node, remote.incarnation) && number <= view.value.id.number
         })
     }
 

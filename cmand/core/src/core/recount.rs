@@ -134,10 +134,10 @@ impl Core {
     /// Whoever is not in the view that brings a change was heard with the file of before: it counts
     /// again when it says that it has the present one.
     fn forget_joiners(&mut self, value: &Value) {
-        let lives = self.peers.iter_mut();
-        let lives = lives.filter_map(|(node, peer)| Some((*node, peer.life.as_mut()?)));
-        for (_, life) in lives.filter(|(node, life)| !value.has(*node, life.incarnation)) {
-            life.beat = None;
+        let remotes = self.peers.iter_mut();
+        let remotes = remotes.filter_map(|(node, peer)| Some((*node, peer.remote.as_mut()?)));
+        for (_, remote) in remotes.filter(|(node, remote)| !value.has(*node, remote.incarnation)) {
+            remote.beat = None;
         }
     }
 

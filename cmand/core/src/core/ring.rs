@@ -218,8 +218,8 @@ impl Core {
         if let Some((oldest, _)) = self.ring.former.replace((former, now)) {
             self.ring.leave(oldest);
         }
-        let (me, life) = (self.config.node, self.config.incarnation);
-        self.key = self.ring.present.key(me, life);
+        let (me, incarnation) = (self.config.node, self.config.incarnation);
+        self.key = self.ring.present.key(me, incarnation);
         self.forget_others(name);
         self.changed = true;
         // The others wait for a packet that is sealed with it.
@@ -232,11 +232,14 @@ impl Core {
     /// proposed to it would wait for an answer.
     fn forget_others(&mut self, name: Fingerprint) {
         let view = self.view.as_ref();
-        let is_member = |node, life| view.is_some_and(|view| view.value.has(node, life));
-        let lives = self.peers.iter_mut();
-        for (node, life) in lives.filter_map(|(node, peer)| Some((*node, peer.life.as_mut()?))) {
-            if life.key.of() != name && !is_member(node, life.incarnation) {
-                life.beat = None;
+        let is_member =
+            |node, incarnation| view.is_some_and(|view| view.value.has(node, incarnation));
+        let remotes = self.peers.iter_mut();
+        for (node, remote) in
+            remotes.filter_map(|(node, peer)| Some((*node, peer.remote.as_mut()?)))
+        {
+            if remote.key.of() != name && !is_member(node, remote.incarnation) {
+                remote.beat = None;
             }
         }
     }
@@ -307,7 +310,7 @@ impl Core {
         };
         let heard = peer.heard(now, detection_ms);
         // What was under way when it went over to the present key.
-        let is_late = heard.is_some_and(|(life, _)| life.incarnation == header.incarnation);
+        let is_late = heard.is_some_and(|(remote, _)| remote.incarnation == header.incarnation);
         if is_late || !self.ring.opened.may_open(now) {
             return;
         }
@@ -387,8 +390,9 @@ impl Core {
         let members = members.map(|(member, _)| member);
         let lags = |member: &&Member| {
             let peer = self.peers.get(&member.node);
-            let life = peer.and_then(|peer| peer.known(member.incarnation));
-            member.node != self.config.node && life.is_none_or(|life| life.key.of() != present)
+            let remote = peer.and_then(|peer| peer.known(member.incarnation));
+            member.node != self.config.node
+                && remote.is_none_or(|remote| remote.key.of() != present)
         };
         members.filter(lags).map(|member| member.node).collect()
     }

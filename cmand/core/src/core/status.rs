@@ -114,8 +114,8 @@ impl Core {
             heard: peer.is_none_or(|p| p.heard(now, self.config.detection_ms).is_some()),
             silent_ms: peer.map_or(Some(0), |peer| peer.silent_ms(now)),
             longest_silent_ms: peer
-                .and_then(|peer| peer.life.as_ref())
-                .map_or(0, |life| life.longest_silent_ms),
+                .and_then(|peer| peer.remote.as_ref())
+                .map_or(0, |remote| remote.longest_silent_ms),
             incarnation: member.map(|member| member.incarnation),
             joined_view: *joined.unwrap_or(&0),
             links: peer.map_or_else(Vec::new, |peer| self.link_status(now, peer)),

@@ -25,7 +25,7 @@ use crate::Level;
 use crate::NodeId;
 use crate::RememberedConfig;
 use crate::Sink;
-use crate::peer::Life;
+use crate::peer::RemoteIncarnation;
 use crate::seal::Drop;
 use crate::seal::Header;
 use crate::wire::FileSummary;
@@ -115,7 +115,7 @@ impl Opened {
 #[derive(Debug, Default)]
 pub(super) struct Strangers {
     /// Senders outside the file.
-    lives: BTreeMap<Sender, Life>,
+    remotes: BTreeMap<Sender, RemoteIncarnation>,
     /// Nodes that go by another file, listed in this one or not.
     foreign: BTreeMap<Place, Foreign>,
     /// Incarnations that an operator decided to go on beside.
@@ -134,19 +134,23 @@ impl Strangers {
     }
 
     /// The incarnation of a sender; the one that was not heard for longest makes room.
-    fn life(&mut self, sender: Sender, new: impl FnOnce() -> Life) -> &mut Life {
-        if !self.lives.contains_key(&sender) && self.lives.len() >= LIMIT {
-            let oldest = self.lives.iter().min_by_key(|(_, life)| life.came_at);
+    fn remote(
+        &mut self,
+        sender: Sender,
+        new: impl FnOnce() -> RemoteIncarnation,
+    ) -> &mut RemoteIncarnation {
+        if !self.remotes.contains_key(&sender) && self.remotes.len() >= LIMIT {
+            let oldest = self.remotes.iter().min_by_key(|(_, remote)| remote.came_at);
             if let Some(oldest) = oldest.map(|(sender, _)| *sender) {
-                self.lives.remove(&oldest);
+                self.remotes.remove(&oldest);
             }
         }
-        self.lives.entry(sender).or_insert_with(new)
+        self.remotes.entry(sender).or_insert_with(new)
     }
 
     /// A node that this node's file did not have is in it now.
     pub(super) fn is_listed_now(&mut self, node: NodeId) {
-        self.lives.retain(|(_, from, _), _| *from != node);
+        self.remotes.retain(|(_, from, _), _| *from != node);
         self.foreign.retain(|(from, _), _| *from != node);
     }
 
@@ -186,11 +190,11 @@ impl Core {
             Err(reason) => return reason,
         };
         let sender = (from, header.from, header.incarnation);
-        let life = self
+        let remote = self
             .strangers
-            .life(sender, || Life::new(header.incarnation, key));
-        life.came_at = now;
-        let link = life.link(header.link);
+            .remote(sender, || RemoteIncarnation::new(header.incarnation, key));
+        remote.came_at = now;
+        let link = remote.link(header.link);
         if let Err(reason) = link.replay.accept(header.counter) {
             return reason;
         }
@@ -201,8 +205,8 @@ impl Core {
             None => {}
             Some(Err(_)) => return Drop::Malformed,
             Some(Ok(Message::Heartbeat(beat))) => {
-                life.time = life.time.max(beat.time);
-                if self.proves_life(now, &beat) {
+                remote.time = remote.time.max(beat.time);
+                if self.proves_alive(now, &beat) {
                     self.meet(now, sender, &beat, fx);
                 }
             }
@@ -407,9 +411,9 @@ impl Core {
             ));
         }
         let patience_ms = self.config.detection_ms * 2;
-        let unproven = strangers.lives.values().any(|life| {
-            now.since(life.came_at) < self.config.detection_ms
-                && !strangers.accepted.contains(&life.incarnation)
+        let unproven = strangers.remotes.values().any(|remote| {
+            now.since(remote.came_at) < self.config.detection_ms
+                && !strangers.accepted.contains(&remote.incarnation)
         });
         if unproven && now.since(self.born) < patience_ms {
             return Err(
@@ -436,11 +440,11 @@ impl Core {
     /// The senders outside the file that are answered with heartbeats, and what is carried back.
     pub(super) fn answered(&mut self, now: Instant) -> Vec<(NodeId, Endpoint, Incarnation, u64)> {
         let detection_ms = self.config.detection_ms;
-        let lives = &mut self.strangers.lives;
-        lives.retain(|_, life| now.since(life.came_at) < detection_ms);
-        let answer = lives.iter().filter(|(_, life)| life.time > 0);
+        let remotes = &mut self.strangers.remotes;
+        remotes.retain(|_, remote| now.since(remote.came_at) < detection_ms);
+        let answer = remotes.iter().filter(|(_, remote)| remote.time > 0);
         answer
-            .map(|((from, node, life), known)| (*node, *from, *life, known.time))
+            .map(|((from, node, incarnation), known)| (*node, *from, *incarnation, known.time))
             .collect()
     }
 

@@ -136,7 +136,7 @@ impl Core {
         let mut all = Vec::new();
         for (node, peer) in &self.peers {
             let heard = peer.heard(now, self.config.detection_ms);
-            let links = heard.iter().flat_map(|(life, _)| &life.links);
+            let links = heard.iter().flat_map(|(remote, _)| &remote.links);
             for (link, known) in links.filter(|(_, known)| known.sizes.is_limited()) {
                 let (name, room) = (self.config.name(*node), known.sizes.room());
                 let on = if peer.addresses.len() > 1 {
@@ -182,7 +182,10 @@ impl Core {
         trouble: &Trouble,
     ) -> Option<String> {
         let name = self.config.name(node);
-        let known = peer.life.as_ref().and_then(|life| life.links.get(&link));
+        let known = peer
+            .remote
+            .as_ref()
+            .and_then(|remote| remote.links.get(&link));
         let is_flapping = |link: &Link| link.is_flapping(self.config.detection_ms);
         let what = match self.link_state(now, peer, link) {
             LinkState::Up => return None,

@@ -33,8 +33,8 @@ impl Core {
     pub(super) fn protocol(&self) -> u16 {
         let members = self.view.iter().flat_map(|view| &view.value.members);
         let known = members.filter_map(|(member, _)| {
-            let life = self.peers.get(&member.node)?.known(member.incarnation);
-            let beat = life.and_then(|life| life.beat.as_ref());
+            let remote = self.peers.get(&member.node)?.known(member.incarnation);
+            let beat = remote.and_then(|remote| remote.beat.as_ref());
             Some(beat.map_or(1, |beat| beat.protocol))
         });
         known.fold(PROTOCOL, u16::min)

@@ -16,7 +16,7 @@ use crate::View;
 use super::cluster::DETECTION_MS;
 use super::cluster::Node;
 
-pub(super) type Life = (NodeId, Incarnation);
+pub(super) type NodeIncarnation = (NodeId, Incarnation);
 
 /// What one incarnation saw in one view.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +90,7 @@ pub(super) struct History {
     /// Who told of which node that it returned.
     pub(super) returned: Vec<(NodeId, NodeId)>,
     quorum: usize,
-    lives: BTreeMap<Life, Record>,
+    records: BTreeMap<NodeIncarnation, Record>,
     present: BTreeMap<NodeId, Incarnation>,
     views: BTreeMap<(u64, u64), View>,
     /// Tags of quorate views by number.
@@ -121,7 +121,7 @@ impl History {
             probed: Vec::new(),
             returned: Vec::new(),
             quorum: count as usize / 2 + 1,
-            lives: BTreeMap::new(),
+            records: BTreeMap::new(),
             present: BTreeMap::new(),
             views: BTreeMap::new(),
             quorate: BTreeMap::new(),
@@ -147,23 +147,25 @@ impl History {
         self.up.remove(&node);
         self.over.remove(&node);
         self.present.insert(node, incarnation);
-        self.lives.insert((node, incarnation), Record::default());
+        self.records.insert((node, incarnation), Record::default());
     }
 
     pub(super) fn end(&mut self, node: NodeId) {
         if let Some(incarnation) = self.present.remove(&node) {
-            self.lives.get_mut(&(node, incarnation)).unwrap().ended = true;
+            self.records.get_mut(&(node, incarnation)).unwrap().ended = true;
         }
     }
 
     /// All incarnations that go on.
-    pub(super) fn present(&self) -> impl Iterator<Item = Life> {
-        self.present.iter().map(|(node, life)| (*node, *life))
+    pub(super) fn present(&self) -> impl Iterator<Item = NodeIncarnation> {
+        self.present
+            .iter()
+            .map(|(node, incarnation)| (*node, *incarnation))
     }
 
     fn record(&mut self, node: NodeId) -> &mut Record {
-        let life = (node, self.present[&node]);
-        self.lives.get_mut(&life).unwrap()
+        let key = (node, self.present[&node]);
+        self.records.get_mut(&key).unwrap()
     }
 
     pub(super) fn sent(&mut self, node: NodeId, payload: Payload) {
@@ -336,7 +338,7 @@ impl History {
         let present = self
             .present
             .iter()
-            .map(|(node, life)| &self.lives[&(*node, *life)]);
+            .map(|(node, incarnation)| &self.records[&(*node, *incarnation)]);
         present
             .clone()
             .all(|record| record.own_delivered == record.sent.len())
@@ -347,7 +349,7 @@ impl History {
     /// misses the end); those that went on saw it up to the same end.
     pub(super) fn check_sequences(&self) {
         let mut by_view: BTreeMap<(u64, u64), Vec<Part<'_>>> = BTreeMap::new();
-        for ((node, _), record) in &self.lives {
+        for ((node, _), record) in &self.records {
             for (index, (view, seen)) in record.views.iter().enumerate() {
                 let stays = seen.last().is_some_and(|last| !last.ends(*node));
                 let went_on = index + 1 < record.views.len() && stays;
@@ -357,10 +359,10 @@ impl History {
                     .push((went_on, seen));
             }
         }
-        for ((view, _), lives) in by_view {
-            check_order(view, &lives);
-            for (_, went_on) in lives.iter().filter(|(went_on, _)| *went_on) {
-                for (_, other) in &lives {
+        for ((view, _), parts) in by_view {
+            check_order(view, &parts);
+            for (_, went_on) in parts.iter().filter(|(went_on, _)| *went_on) {
+                for (_, other) in &parts {
                     check_end(view, went_on, other);
                 }
             }
@@ -370,7 +372,7 @@ impl History {
     /// The views of its present incarnation.
     pub(super) fn views(&self, node: u32) -> Vec<&View> {
         let node = NodeId(node);
-        let record = &self.lives[&(node, self.present[&node])];
+        let record = &self.records[&(node, self.present[&node])];
         record.views.iter().map(|(view, _)| view).collect()
     }
 
@@ -380,7 +382,7 @@ impl History {
 
     pub(super) fn messages(&self, node: u32) -> Vec<(NodeId, Payload)> {
         let node = NodeId(node);
-        let record = &self.lives[&(node, self.present[&node])];
+        let record = &self.records[&(node, self.present[&node])];
         let seen = record.views.iter().flat_map(|(_, seen)| seen);
         seen.filter_map(|seen| match seen {
             Seen::Message(from, payload) => Some((*from, *payload)),
@@ -391,7 +393,7 @@ impl History {
 
     pub(super) fn groups(&self, node: u32) -> Vec<GroupView> {
         let node = NodeId(node);
-        let record = &self.lives[&(node, self.present[&node])];
+        let record = &self.records[&(node, self.present[&node])];
         let seen = record.views.iter().flat_map(|(_, seen)| seen);
         seen.filter_map(|seen| match seen {
             Seen::Group(view) => Some(view.clone()),
@@ -402,10 +404,10 @@ impl History {
 }
 
 /// Each entry has one that follows it, at all incarnations the same.
-fn check_order(view: u64, lives: &[Part<'_>]) {
+fn check_order(view: u64, parts: &[Part<'_>]) {
     let mut after = BTreeMap::new();
     let mut before = BTreeMap::new();
-    for pair in lives.iter().flat_map(|(_, seen)| seen.windows(2)) {
+    for pair in parts.iter().flat_map(|(_, seen)| seen.windows(2)) {
         let next = *after.entry(pair[0].key()).or_insert(&pair[1]);
         assert_eq!(next, &pair[1], "rule 3: view {view}: two orders");
         let last = *before.entry(pair[1].key()).or_insert(&pair[0]);

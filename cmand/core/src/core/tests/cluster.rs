@@ -286,7 +286,7 @@ impl Cluster {
 
     /// The last words of an incarnation are said on all links, and on the first one by the kernel
     /// as well, from other ports than its own.
-    pub(super) fn say_last_words(&mut self, node: NodeId, life: Incarnation) {
+    pub(super) fn say_last_words(&mut self, node: NodeId, incarnation: Incarnation) {
         let others: Vec<NodeId> = self.nodes.keys().copied().collect();
         for to in others.into_iter().filter(|to| *to != node) {
             for link in (0..self.links).chain([0]).map(LinkId) {
@@ -296,7 +296,7 @@ impl Cluster {
                 }
                 let mut from = endpoint(node, link);
                 from.address.set_port(40_000);
-                let word = Keys::new("alpha", &[7; 32]).last_word(node, life, to, link);
+                let word = Keys::new("alpha", &[7; 32]).last_word(node, incarnation, to, link);
                 self.receive_at(to, from, word);
             }
         }

@@ -257,8 +257,8 @@ fn what_is_sealed_with_the_old_key_counts_for_nothing_afterwards() {
     cluster.run(DETECTION_MS);
     assert_eq!(cluster.desk.rotated, [Ok(20)]);
     // Somebody who has the old key ends an incarnation in its name.
-    let life = cluster.core(3).status(cluster.now).incarnation;
-    cluster.say_last_words(NodeId(3), life);
+    let incarnation = cluster.core(3).status(cluster.now).incarnation;
+    cluster.say_last_words(NodeId(3), incarnation);
     cluster.run(2 * DETECTION_MS);
     assert!(cluster.is_whole());
     assert_eq!(cluster.history.views(1).len(), 1);

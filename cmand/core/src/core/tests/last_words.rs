@@ -22,7 +22,7 @@ fn whole(count: u32) -> Cluster {
     cluster
 }
 
-fn life(cluster: &Cluster, node: u32) -> Incarnation {
+fn incarnation(cluster: &Cluster, node: u32) -> Incarnation {
     cluster.core(node).status(cluster.now).incarnation
 }
 
@@ -31,19 +31,19 @@ fn place(node: u32) -> SocketAddr {
     SocketAddr::new(address(NodeId(node)).ip(), 40_000)
 }
 
-fn word(life: Incarnation, from: u32, to: u32) -> Vec<u8> {
-    Keys::new("alpha", &[7; 32]).last_word(NodeId(from), life, NodeId(to), LinkId(0))
+fn word(incarnation: Incarnation, from: u32, to: u32) -> Vec<u8> {
+    Keys::new("alpha", &[7; 32]).last_word(NodeId(from), incarnation, NodeId(to), LinkId(0))
 }
 
-fn say(cluster: &mut Cluster, node: u32, life: Incarnation) {
-    cluster.say_last_words(NodeId(node), life);
+fn say(cluster: &mut Cluster, node: u32, incarnation: Incarnation) {
+    cluster.say_last_words(NodeId(node), incarnation);
 }
 
 #[test]
 fn a_daemon_that_ended_is_out_of_the_view_at_once() {
     for victim in 1..=3 {
         let mut cluster = whole(3);
-        let gone = life(&cluster, victim);
+        let gone = incarnation(&cluster, victim);
         cluster.crash(NodeId(victim));
         say(&mut cluster, victim, gone);
         let other = if victim == 1 { 2 } else { 1 };
@@ -61,7 +61,7 @@ fn a_daemon_that_ended_is_out_of_the_view_at_once() {
 #[test]
 fn one_that_was_not_told_follows_those_that_were() {
     let mut cluster = whole(3);
-    let gone = life(&cluster, 3);
+    let gone = incarnation(&cluster, 3);
     cluster.crash(NodeId(3));
     cluster.receive(NodeId(1), place(3), word(gone, 3, 1));
     let took = cluster.run_until(2000, |cluster| cluster.history.last_view(2).number == 2);
@@ -79,7 +79,7 @@ fn one_link_is_enough_and_more_words_change_nothing() {
         cluster.run(2 * DETECTION_MS);
         cluster.cut_link(cut);
         cluster.run(DETECTION_MS);
-        let gone = life(&cluster, 3);
+        let gone = incarnation(&cluster, 3);
         cluster.crash(NodeId(3));
         say(&mut cluster, 3, gone);
         let took = cluster.run_until(2000, |cluster| cluster.history.last_view(1).number == 2);
@@ -100,9 +100,9 @@ fn one_link_is_enough_and_more_words_change_nothing() {
 }
 
 #[test]
-fn the_life_is_never_a_member_again_whatever_it_says() {
+fn the_incarnation_is_never_a_member_again_whatever_it_says() {
     let mut cluster = whole(3);
-    let ended = life(&cluster, 3);
+    let ended = incarnation(&cluster, 3);
     // The daemon lives on: nobody believes it.
     say(&mut cluster, 3, ended);
     cluster.run(3 * DETECTION_MS);
@@ -115,13 +115,13 @@ fn the_life_is_never_a_member_again_whatever_it_says() {
 #[test]
 fn words_that_are_forged_foreign_old_or_from_elsewhere_change_nothing() {
     let mut cluster = whole(3);
-    let old = life(&cluster, 3);
+    let old = incarnation(&cluster, 3);
     cluster.crash(NodeId(3));
     say(&mut cluster, 3, old);
     cluster.start(NodeId(3));
     assert!(cluster.run_until(3000, Cluster::is_whole).is_some());
     let view = cluster.history.last_view(1).number;
-    let present = life(&cluster, 3);
+    let present = incarnation(&cluster, 3);
 
     // Recorded, and said again of the incarnation before.
     say(&mut cluster, 3, old);
@@ -146,9 +146,9 @@ fn words_that_are_forged_foreign_old_or_from_elsewhere_change_nothing() {
 fn the_status_says_what_is_missing() {
     let mut cluster = whole(3);
     for gone in [2, 3] {
-        let life = life(&cluster, gone);
+        let incarnation = incarnation(&cluster, gone);
         cluster.crash(NodeId(gone));
-        say(&mut cluster, gone, life);
+        say(&mut cluster, gone, incarnation);
     }
     cluster.run(10);
     let status = cluster.core(1).status(cluster.now);

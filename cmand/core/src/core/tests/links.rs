@@ -361,7 +361,7 @@ fn who_is_silent_on_all_links_is_out_as_soon_as_with_one() {
 }
 
 #[test]
-fn what_was_sent_on_one_link_shows_no_life_of_another() {
+fn what_was_sent_on_one_link_does_not_prove_another_alive() {
     let mut cluster = whole(8, 3, 2);
     cluster.cut_link(0);
     cluster.run(3 * DETECTION_MS);

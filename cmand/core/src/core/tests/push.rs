@@ -20,7 +20,7 @@ use crate::agreement::Step;
 use crate::agreement::Word;
 use crate::rotation;
 
-use super::check::Life;
+use super::check::NodeIncarnation;
 use super::cluster::ANSWER_MS;
 use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
@@ -87,7 +87,7 @@ pub(super) struct Desk {
     pub(super) rotated: Vec<Result<u8, String>>,
     pub(super) flaw: Option<Flaw>,
     /// Who failed as a member of a view, in any part of the cluster.
-    failed: BTreeSet<Life>,
+    failed: BTreeSet<NodeIncarnation>,
 }
 
 impl Desk {
@@ -223,14 +223,14 @@ impl Cluster {
 
     /// Whether the present incarnation of a node failed in some view.
     pub(super) fn has_failed(&self, node: NodeId) -> bool {
-        let mut lives = self.history.present();
-        lives.any(|life| life.0 == node && self.desk.failed.contains(&life))
+        let mut present = self.history.present();
+        present.any(|member| member.0 == node && self.desk.failed.contains(&member))
     }
 
     /// The fence daemon of a node names all who failed and still run.
     pub(super) fn name_victims(&mut self, node: NodeId) {
         let victims = self.history.present();
-        let victims = victims.filter(|life| self.desk.failed.contains(life));
+        let victims = victims.filter(|member| self.desk.failed.contains(member));
         let victims: Vec<NodeId> = victims.map(|(node, _)| node).collect();
         let view = self.nodes[&node].clerk.view;
         self.with(node, |core, _, _| core.keep_listed(view, &victims));

@@ -186,7 +186,7 @@ fn who_was_left_behind_is_expelled_if_it_held_groups_and_joins_again_if_not() {
         cluster.nodes.get_mut(&NodeId(3)).unwrap().joins = holds;
         cluster.start_all();
         cluster.run_until(2000, Cluster::is_whole).unwrap();
-        let life = cluster.core(3).status(cluster.now).incarnation;
+        let incarnation = cluster.core(3).status(cluster.now).incarnation;
         cluster.isolate(3);
         cluster.run(3000);
         assert!(!cluster.core(3).is_quorate(cluster.now));
@@ -202,7 +202,7 @@ fn who_was_left_behind_is_expelled_if_it_held_groups_and_joins_again_if_not() {
             assert_eq!(refused, Err(RequestError::Ended));
         } else {
             assert!(cluster.is_whole());
-            assert_ne!(cluster.core(3).status(cluster.now).incarnation, life);
+            assert_ne!(cluster.core(3).status(cluster.now).incarnation, incarnation);
         }
     }
 }
@@ -240,7 +240,7 @@ fn a_clean_leave_is_no_failure_even_below_quorum() {
 }
 
 #[test]
-fn a_life_that_was_leaving_does_not_take_the_next_one_with_it() {
+fn an_incarnation_that_was_leaving_does_not_take_the_next_one_with_it() {
     let mut cluster = whole(2);
     // Its leave gets its place, and the node ends before everybody has it.
     cluster.cut.insert((NodeId(1), NodeId(2)));
@@ -364,7 +364,7 @@ fn a_node_with_another_key_or_cluster_stays_out_and_is_counted() {
 }
 
 #[test]
-fn replayed_packets_change_nothing_in_this_life_or_the_next() {
+fn replayed_packets_change_nothing_in_this_incarnation_or_the_next() {
     let mut cluster = Cluster::new(4, 3);
     cluster.record = true;
     cluster.start_all();
@@ -401,7 +401,7 @@ fn replayed_packets_change_nothing_in_this_life_or_the_next() {
 
 /// A receiver that starts again has forgotten which incarnations of the others have ended.
 #[test]
-fn a_recording_of_an_earlier_life_played_without_end_expels_nobody() {
+fn a_recording_of_an_earlier_incarnation_played_without_end_expels_nobody() {
     let mut cluster = Cluster::new(5, 3);
     cluster.record = true;
     cluster.start_all();
@@ -525,7 +525,7 @@ fn a_second_node_with_a_used_id_is_told_and_the_members_stay() {
 }
 
 #[test]
-fn a_second_life_at_the_same_address_beside_a_live_one_is_refused() {
+fn a_second_incarnation_at_the_same_address_beside_a_live_one_is_refused() {
     let mut cluster = whole(3);
     let config = cluster.config(NodeId(2));
     let mut twin = crate::Core::new(config, cluster.now);
@@ -653,7 +653,7 @@ fn a_pause_of_all_while_a_node_joins_is_no_failure() {
 }
 
 #[test]
-fn a_forged_refusal_or_one_for_another_life_is_ignored() {
+fn a_forged_refusal_or_one_for_another_incarnation_is_ignored() {
     let mut cluster = whole(3);
     let keys = Keys::new("alpha", &[7; 32]);
     let incarnation = cluster.core(1).status(cluster.now).incarnation;

@@ -83,9 +83,9 @@ impl Run {
         match self.cluster.random.below(12) {
             0 if self.restarts => self.cluster.crash(a),
             1 if self.restarts && self.is_running(a) => {
-                let life = self.cluster.core(a.0).status(self.cluster.now).incarnation;
+                let incarnation = self.cluster.core(a.0).status(self.cluster.now).incarnation;
                 self.cluster.crash(a);
-                self.cluster.say_last_words(a, life);
+                self.cluster.say_last_words(a, incarnation);
             }
             2 | 3 if self.restarts && !self.is_running(a) => self.cluster.start(a),
             4 => {

@@ -75,11 +75,11 @@ fn wait_for_tie(cluster: &mut Cluster, node: u32) -> Tie {
 fn of_two_nodes_one_goes_on_when_the_other_one_is_fenced() {
     for (survivor, victim) in [(1, 2), (2, 1)] {
         let mut cluster = whole(&[1, 1], Ties::Fencing);
-        let life = cluster.core(victim).status(cluster.now).incarnation;
+        let incarnation = cluster.core(victim).status(cluster.now).incarnation;
         cluster.reset(victim);
         let told = wait_for_tie(&mut cluster, survivor);
         assert_eq!((told.view, told.node), (1, NodeId(victim)));
-        assert_eq!(told.incarnation, Some(life));
+        assert_eq!(told.incarnation, Some(incarnation));
         assert!(!quorate(&cluster, survivor));
         let reason = reason(&cluster, survivor);
         let remedy = format!("once n{victim} is fenced, which `fence_tool fence {victim}` does");
@@ -116,7 +116,7 @@ fn a_cut_heals_and_what_is_fenced_later_counts_for_nothing() {
 }
 
 #[test]
-fn a_node_that_boots_again_before_it_is_fenced_is_another_life() {
+fn a_node_that_boots_again_before_it_is_fenced_is_another_incarnation() {
     let mut cluster = whole(&[1, 1], Ties::Fencing);
     cluster.reset(2);
     let old = wait_for_tie(&mut cluster, 1);

@@ -52,7 +52,7 @@ enum Planted {
     SenderSilent,
 }
 
-struct Life {
+struct Record {
     begun: usize,
     ended: Option<usize>,
     /// Where it came to know the state.
@@ -61,7 +61,7 @@ struct Life {
 
 struct Member {
     /// Tells incarnations of a node apart.
-    life: u64,
+    incarnation: u64,
     transfer: Transfer<u64, State>,
     state: State,
     /// The next event it will be told.
@@ -79,7 +79,7 @@ struct World {
     messages: u64,
     /// What the state is before each event, as the first member that came there has it.
     truth: BTreeMap<usize, State>,
-    lives: BTreeMap<u64, Life>,
+    records: BTreeMap<u64, Record>,
     /// Which incarnation founded where.
     founded: Vec<(u64, usize)>,
     gave_up: u32,
@@ -97,7 +97,7 @@ impl World {
             group: BTreeSet::new(),
             messages: 0,
             truth: BTreeMap::new(),
-            lives: BTreeMap::new(),
+            records: BTreeMap::new(),
             founded: Vec::new(),
             gave_up: 0,
         }
@@ -121,20 +121,20 @@ impl World {
 
     fn join(&mut self, node: NodeId) {
         let begun = self.order.len();
-        let life = self.lives.len() as u64 + 1;
+        let incarnation = self.records.len() as u64 + 1;
         let member = Member {
-            life,
+            incarnation,
             transfer: Transfer::new(node, SMALL),
             state: State::new(),
             next: begun,
             out: VecDeque::new(),
         };
-        let known = Life {
+        let known = Record {
             begun,
             ended: None,
             known: None,
         };
-        self.lives.insert(life, known);
+        self.records.insert(incarnation, known);
         self.members.insert(node, member);
         self.group.insert(node);
         self.group_event(&[node.0]);
@@ -143,7 +143,7 @@ impl World {
     /// It is gone with what has no place in the order yet; the others hear of that later.
     fn depart(&mut self, node: NodeId) {
         let member = self.members.remove(&node).unwrap();
-        self.lives.get_mut(&member.life).unwrap().ended = Some(self.order.len());
+        self.records.get_mut(&member.incarnation).unwrap().ended = Some(self.order.len());
         self.group.remove(&node);
         self.group_event(&[]);
     }
@@ -221,14 +221,14 @@ impl World {
         let (parts, heard) = match begin {
             None => return,
             Some(Begin::Founded { heard }) => {
-                self.founded.push((member.life, at));
+                self.founded.push((member.incarnation, at));
                 (Vec::new(), heard)
             }
             Some(Begin::Adopted { parts, heard }) => (parts, heard),
         };
         member.state = parts.concat();
         member.state.extend(heard.into_iter().skip(forgotten));
-        self.lives.get_mut(&member.life).unwrap().known = Some(at);
+        self.records.get_mut(&member.incarnation).unwrap().known = Some(at);
     }
 
     /// Who knows has what others who know have at the same place, and nothing is kept beyond the
@@ -257,9 +257,9 @@ impl World {
     /// Nobody founded while somebody who knew was there.
     fn check_founders(&self) -> Checked {
         for (founder, at) in &self.founded {
-            for (other, life) in &self.lives {
-                let was_there = life.begun <= *at && life.ended.is_none_or(|ended| ended > *at);
-                let knew = life.known.is_some_and(|known| known < *at);
+            for (other, record) in &self.records {
+                let was_there = record.begun <= *at && record.ended.is_none_or(|ended| ended > *at);
+                let knew = record.known.is_some_and(|known| known < *at);
                 if other != founder && was_there && knew {
                     return Err(format!(
                         "incarnation {founder} founds at {at} beside incarnation {other}"
@@ -326,7 +326,10 @@ fn run(seed: u64, planted: Planted) -> Result<(u32, usize), String> {
     let mut world = World::new(seed, planted);
     world.chaos()?;
     world.settle()?;
-    let known = world.lives.values().filter(|life| life.known.is_some());
+    let known = world
+        .records
+        .values()
+        .filter(|record| record.known.is_some());
     Ok((world.gave_up, known.count() - world.founded.len()))
 }
 

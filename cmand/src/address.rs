@@ -6,9 +6,9 @@
 //! switch, or as an IPv6 address that is still tentative. All of these refuse the same way, so the
 //! membership thread tries again. With one address the core begins, and the other links are down
 //! until theirs are there; without any no core runs: a node that nobody can hear must not found a
-//! view, not even one of itself. What the service commands meanwhile is held for the core, but for
-//! what has an answer without one. Not here: an address that goes away later, which counts as a
-//! silent network.
+//! view, not even one of itself. Meanwhile the service's commands are held for the core, except
+//! those that can be answered without a core. Not here: an address that goes away later, which
+//! counts as a silent network.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -60,7 +60,7 @@ pub(crate) struct Sockets {
     missing: Vec<Endpoint>,
     /// When these are tried again.
     retry_at: Instant,
-    /// What the last attempt failed for, to log each reason once.
+    /// The reason why the last attempt failed, to log each reason once.
     complaint: String,
 }
 
@@ -108,8 +108,9 @@ impl Sockets {
         result
     }
 
-    /// Opens what has come since the last look. What fails now is a link that is down: this node is
-    /// heard on another one. Returns whether there is a new socket.
+    /// Opens sockets for addresses that have appeared since the last look. A failure now only means
+    /// that a link is down: this node is heard on another link. Returns whether there is a new
+    /// socket.
     pub(crate) fn look(&mut self, now: Instant) -> bool {
         if self.missing.is_empty() || now < self.retry_at {
             return false;
@@ -130,7 +131,7 @@ impl Sockets {
         self.open.len() > count
     }
 
-    /// What a node waits for that lacks addresses, one sentence; none if it has all.
+    /// One sentence that names the addresses this node waits for; `None` if it has them all.
     pub(crate) fn missing(&self) -> Option<String> {
         let addresses = self.missing.iter().map(|at| at.address.ip().to_string());
         let addresses: Vec<String> = addresses.collect();

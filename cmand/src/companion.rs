@@ -47,7 +47,7 @@ struct Running {
     /// Its end says that cmand has ended. So it is closed when the process has ended, or by the
     /// kernel with all files of cmand, and by nothing else.
     pipe: ManuallyDrop<ChildStdin>,
-    /// What the pipe has not taken of a set.
+    /// The part of a set that has not yet been written to the pipe.
     rest: Vec<u8>,
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn endpoints(node: &config::Node, port: u16) -> Vec<core::Endpoint> {
     endpoints.collect()
 }
 
-/// What a core can take while it runs.
+/// The part of the configuration that a core can take while it runs.
 pub(crate) fn live_config(config: &Config) -> core::LiveConfig {
     let nodes = config.nodes.iter().map(|node| {
         let endpoints = endpoints(node, config.cluster.port).into_iter();

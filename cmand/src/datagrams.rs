@@ -32,7 +32,7 @@ pub(crate) type Datagram = (SocketAddr, Vec<u8>);
 /// Room for what is taken at once.
 pub(crate) struct Inbox {
     buffers: Box<[[u8; DATAGRAM]; MANY]>,
-    /// Who sent each of them, and its length.
+    /// The sender and length of each received datagram.
     taken: Vec<(SocketAddr, usize)>,
     /// Headers for IPv4 and for IPv6: the kernel leaves the lengths of addresses in them.
     headers: [MultiHeaders<SockaddrStorage>; 2],
@@ -65,7 +65,7 @@ impl Inbox {
             Err(Errno::EAGAIN) => return Ok(()),
             Err(errno) => return Err(errno.into()),
         };
-        // Of no address that a node can have: nothing that a core would take.
+        // No node can have this address, so a core does not accept the datagram.
         let nobody = SocketAddr::from(([0, 0, 0, 0], 0));
         let taken = results.map(|datagram| {
             let from = datagram.address.as_ref().and_then(address);
@@ -75,7 +75,7 @@ impl Inbox {
         Ok(())
     }
 
-    /// What was taken, in order.
+    /// The received datagrams, in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (SocketAddr, &[u8])> {
         let taken = self.taken.iter().zip(self.buffers.iter());
         taken.map(|((from, length), buffer)| (*from, &buffer[..*length]))
@@ -108,7 +108,7 @@ pub(crate) fn send(
         let now = &rest[..rest.len().min(MANY)];
         match send_some(socket, now) {
             Ok(sent) => rest = &rest[sent..],
-            // It is that of the first one.
+            // The error belongs to the first datagram.
             Err(errno) => {
                 failed(*to, errno.into());
                 rest = &rest[1..];

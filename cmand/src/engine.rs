@@ -62,14 +62,14 @@ const UNSENT: usize = 256;
 /// Longest wait, so that a clock that jumps does no harm.
 const WAIT_MS_MAX: u64 = 1000;
 
-/// Who waits for an answer.
+/// A client that waits for an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Caller {
     pub(crate) client: ClientId,
     pub(crate) id: u64,
 }
 
-/// What the service wants of the core.
+/// A command from the service to the core.
 #[derive(Debug)]
 pub(crate) enum Command {
     Join {
@@ -152,7 +152,7 @@ pub(crate) enum Command {
         of: Proposal,
         new: Box<Adopted>,
     },
-    /// What was expected is not taken.
+    /// The expected configuration will not be adopted.
     ForgetConfig,
     /// This node's file, for one that joins with another.
     OfferConfig {
@@ -233,7 +233,7 @@ pub(crate) struct Adopted {
     pub(crate) configured: known::Configured,
 }
 
-/// What the core tells, in order.
+/// A notice from the core; notices arrive in order.
 #[derive(Debug)]
 pub(crate) enum Notice {
     /// The answer to [`Command::Turn`]: the thread works.
@@ -327,7 +327,7 @@ pub(crate) enum Notice {
         incarnation: Incarnation,
         boot: BootId,
     },
-    /// Of two nodes the other one is silent, or no longer.
+    /// The other of two nodes is silent, or is no longer silent.
     Tie(Option<Tie>),
     /// A question was not taken.
     NotProbed {
@@ -427,7 +427,7 @@ pub(crate) fn start(
     })
 }
 
-/// What the thread was woken for.
+/// The events that woke the thread.
 struct Ready {
     /// Links on which something came.
     links: Vec<LinkId>,
@@ -440,7 +440,7 @@ struct Thread {
     observer: Observer,
 }
 
-/// What the thread needs to carry out the effects of the core.
+/// The resources that the thread needs to carry out the effects of the core.
 struct Outputs {
     sockets: Sockets,
     notices: Notices,
@@ -449,7 +449,7 @@ struct Outputs {
     unsent: Vec<(LinkId, Vec<Datagram>)>,
     /// The error of the last send on each link, to log each kind once.
     failing: BTreeMap<LinkId, std::io::ErrorKind>,
-    /// What a view may bring.
+    /// The endpoints and configuration that a coming view may bring into force.
     expected: Option<(Vec<Endpoint>, known::Configured)>,
 }
 
@@ -695,7 +695,7 @@ impl Outputs {
 
     /// This node has these addresses now, and the cluster these nodes.
     fn adopt(&mut self, own: Vec<Endpoint>, configured: known::Configured) {
-        // What was to go from the addresses of before.
+        // Send the datagrams that were queued for the old addresses.
         self.flush();
         self.sockets.change(own);
         self.kernel(known::Update::Configured(configured));

@@ -16,7 +16,7 @@ pub enum Error {
     /// The configuration cannot be used.
     #[error(transparent)]
     Config(#[from] LoadError),
-    /// It is not known which node this is.
+    /// This machine cannot be identified as one of the configured nodes.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The key cannot be used.
@@ -53,7 +53,7 @@ pub enum Error {
     /// The system failed.
     #[error("{what}: {source}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
         /// The system's reason.
         source: io::Error,
@@ -61,9 +61,9 @@ pub enum Error {
     /// A file or directory failed.
     #[error("{what} {path}: {source}")]
     File {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// With which file.
+        /// The file that the operation used.
         path: PathBuf,
         /// The system's reason.
         source: io::Error,

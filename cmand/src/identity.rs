@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What tells this incarnation of the daemon from every other one.
+//! The identity that distinguishes this incarnation of the daemon from every other one.
 
 use std::fs::File;
 use std::io;
@@ -20,7 +20,7 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// reader of logs sees which incarnation is the later one.
 const RANDOM_BITS: u32 = 20;
 
-/// What tells this incarnation from every other one.
+/// The identity that distinguishes this incarnation from every other one.
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) incarnation: Incarnation,

@@ -191,7 +191,7 @@ impl Known {
         let is_removed = |node: &u32| !self.configured.nodes.contains_key(node);
         for node in nodes.filter(is_removed).collect::<Vec<u32>>() {
             match client.node_del(node) {
-                // It was never told of it.
+                // The kernel was never told of this node.
                 Err(error) if error.errno() == Some(Errno::ENOENT) => {}
                 other => other?,
             }
@@ -291,7 +291,7 @@ impl Keeper {
         }
     }
 
-    /// Tells which lock wires are dead. What the kernel does not answer is no evidence.
+    /// Tells which lock wires are dead. A missing answer from the kernel is no evidence.
     fn look_at_wires(&mut self) {
         let nodes = self.client.as_mut().and_then(|client| client.nodes().ok());
         // Nobody goes for what an in-tree node acknowledges late.
@@ -340,8 +340,8 @@ impl Keeper {
     }
 
     fn look_whether_gone(&mut self) {
-        // What cannot be found out is no reason to close the socket: the peers would be told that
-        // this daemon has ended.
+        // A failed check is no reason to close the socket: the peers would be told that this daemon
+        // has ended.
         if !Path::new(MODULE).try_exists().unwrap_or(true) {
             tracing::warn!("the kernel's lock manager was unloaded");
             self.client = None;

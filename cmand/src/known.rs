@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What this node knows of the others, as the kernel's lock manager has to: where they are, who is
-//! up, and what each is told when this incarnation has ended. Pure.
+//! The facts about other nodes that the kernel's lock manager needs: their addresses, whether they
+//! are up, and the last word that each gets when this incarnation has ended. Pure.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub(crate) enum Update {
         up: bool,
     },
     Quorum(bool),
-    /// Of several networks this is the best one to a node now.
+    /// This link is now the best of several to a node.
     BestLink {
         node: u32,
         link: u8,
@@ -63,7 +63,7 @@ pub(crate) struct Place {
     pub(crate) wire: Wire,
 }
 
-/// What the kernel thread needs of a configuration.
+/// The part of a configuration that the kernel thread needs.
 pub(crate) fn configured(config: &Config) -> Configured {
     let place = |node: &Node| Place {
         address: node.address,
@@ -77,7 +77,7 @@ pub(crate) fn configured(config: &Config) -> Configured {
     }
 }
 
-/// What the kernel should know.
+/// The state that the kernel should know.
 #[derive(Debug)]
 pub(crate) struct Known {
     pub(crate) cluster: String,
@@ -154,11 +154,11 @@ impl Known {
         links
     }
 
-    /// What the kernel tells another node when this incarnation has ended.
+    /// The last word that the kernel sends to another node when this incarnation has ended.
     fn last_word(&self, node: u32) -> LastWord {
         LastWord {
             port: self.port,
-            // It knows the nodes on the first link.
+            // The kernel knows the nodes on the first link.
             bytes: self.seal_last_word(node, LinkId::default()),
         }
     }
@@ -168,7 +168,8 @@ impl Known {
         self.keys.last_word(own.0, own.1, NodeId(node), link)
     }
 
-    /// What all nodes that are up are told when this incarnation has ended, on each link.
+    /// The last words that go to all nodes that are up when this incarnation has ended, on each
+    /// link.
     pub(crate) fn last_words(&self) -> Vec<Word> {
         let own = self.configured.nodes.get(&self.node);
         let up = self.nodes.iter().filter(|(_, (_, up))| *up);
@@ -263,7 +264,7 @@ mod tests {
         assert_eq!((told.incarnation, told.up), (9, false));
         assert_eq!(told.address, IpAddr::from([10, 0, 0, 2]));
         assert!(known.quorate && known.node_update(3).is_none());
-        // One that comes while the cluster runs is told of like the others.
+        // A node that is added while the cluster runs is reported like the others.
         known.note(&update(4, 5));
         assert!(known.node_update(4).is_none());
         let mut four = three();

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A queue into the real-time thread, at which that thread never waits.
 //!
-//! It must not wait for an ordinary thread that it has itself preempted. The queues of the
-//! standard library have the receiver spin while a sender is between two steps: on one processor
-//! that sender never gets to its second step, and the real-time thread stands still until the
-//! kernel lets ordinary threads run again, about a second later. That is a detection time, and a
-//! healthy node is fenced. Here the receiver takes nothing while somebody else holds the lock; who
-//! held it rings when it has let go.
+//! The real-time thread must not wait for an ordinary thread that it has itself preempted. The
+//! queues of the standard library have the receiver spin while a sender is between two steps: on
+//! one processor that sender never gets to its second step, and the real-time thread stands still
+//! until the kernel lets ordinary threads run again, about a second later. That is a detection
+//! time, and a healthy node is fenced. Here the receiver takes nothing while somebody else holds
+//! the lock; the holder rings the bell after it unlocks.
 
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
@@ -82,8 +82,8 @@ impl<T> Drop for Sender<T> {
 pub(crate) struct Receiver<T>(Arc<Shared<T>>);
 
 impl<T> Receiver<T> {
-    /// What came since the last time, in order, and without waiting. None: it is empty, and
-    /// nobody can send any more.
+    /// Takes the items that arrived since the last call, in order, and without waiting. None: the
+    /// mailbox is empty, and nobody can send any more.
     pub(crate) fn take(&self) -> Option<Vec<T>> {
         // Before the queue: what comes after this rings again. Empty is no error.
         let _ = self.0.bell.read();

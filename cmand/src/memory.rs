@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What outlives the daemon: the largest number of a view this node accepted, and
-//! the configuration that was in force in its last quorate view. With the first a
-//! node that started again can tell others that their view is not the latest; with
-//! the second a node whose file was changed does not found a cluster of its own.
+//! The state that outlives the daemon: the largest number of a view this node accepted, and the
+//! configuration that was in force in its last quorate view. With the first a node that started
+//! again can tell others that their view is not the latest; with the second a node whose file was
+//! changed does not found a cluster of its own.
 //!
 //! A file that makes no sense is said so: its number is not counted on, and no view
 //! is founded until one takes the node in or an operator accepts its configuration.
@@ -32,7 +32,7 @@ fn parse(text: &str) -> Option<(u64, RememberedConfig)> {
     is_whole.then_some((number, config))
 }
 
-/// What this node keeps on disk for its next incarnation, and the file it is in.
+/// The state that this node keeps on disk for its next incarnation, and the file it is in.
 #[derive(Debug)]
 pub(crate) struct Memory {
     keeper: Keeper,

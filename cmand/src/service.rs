@@ -68,7 +68,7 @@ const MORE: usize = 64;
 /// what it says otherwise changes nothing.
 const FAREWELL_LIMIT: Duration = Duration::from_secs(1);
 
-/// What the service needs.
+/// The resources that the service needs.
 pub(crate) struct Setup<'a> {
     pub(crate) args: &'a Args,
     pub(crate) config: Config,
@@ -80,9 +80,9 @@ pub(crate) struct Setup<'a> {
     pub(crate) manager: Manager,
     /// Findings of the kernel thread about the lock manager, for the core; ends with that thread.
     pub(crate) findings: UnboundedReceiver<Command>,
-    /// What is in the key file.
+    /// The key in the key file.
     pub(crate) key: Secret,
-    /// What lies beside it: an earlier incarnation agreed to it.
+    /// The key stored beside the key file, to which an earlier incarnation agreed.
     pub(crate) next_key: Option<Secret>,
 }
 
@@ -92,14 +92,14 @@ struct Service<'a> {
     engine: Engine,
     /// Subscribers and their names.
     subscribers: BTreeMap<ClientId, String>,
-    /// Which client is this node's member of a group.
+    /// The client that is this node's member of each group.
     owners: BTreeMap<String, ClientId>,
     /// Questions whether a node lives, until the core has answered.
     probes: BTreeMap<u64, Caller>,
     next_probe: u64,
-    /// Who hears of boots that were fenced and are heard.
+    /// The client that is notified when a fenced boot is heard.
     watcher: Option<ClientId>,
-    /// Who sees to fencing in a tie.
+    /// The client that handles fencing in a tie.
     tie_breaker: Option<ClientId>,
     /// The tie that the core told last; none if there is none now.
     tie: Option<Tie>,
@@ -113,13 +113,13 @@ struct Service<'a> {
     leaving: bool,
     /// The leave that a client asked for, until the core has answered.
     leave_asked: Option<Caller>,
-    /// Which clients answer that they work.
+    /// The clients that answer pings to show that they work.
     answers: Answers,
     /// The membership thread was asked whether it turns, and has not answered.
     is_turning: bool,
     /// Whether members agree to another configuration.
     agreement: Agreement,
-    /// Who wants one from this node, until it is taken or refused.
+    /// The caller that pushed a configuration on this node, until the push is accepted or refused.
     push: Option<Caller>,
     /// This node has proposed a file by itself, and has not heard what became of it.
     is_counting: bool,
@@ -127,7 +127,7 @@ struct Service<'a> {
     awaited: Option<(String, String)>,
     /// Files that this node's memory has, or why not.
     kept: (UnboundedSender<Kept>, UnboundedReceiver<Kept>),
-    /// What is wrong with this node's file, although it works.
+    /// A problem with this node's file that does not stop the node from working.
     config_trouble: Option<String>,
     /// Another key, while members agree on it.
     keys: KeyChange,
@@ -227,7 +227,7 @@ impl Service<'_> {
                 }
             };
             let flow = tokio::select! {
-                // What the core told comes before what clients ask next.
+                // Notices from the core come before new requests from clients.
                 biased;
                 // Before all of it: with much to do the service manager must hear that it is done.
                 () = self.setup.manager.due(), if !self.is_turning => self.turn()?,
@@ -263,7 +263,7 @@ impl Service<'_> {
                 return Ok(());
             }
             self.engine.wake()?;
-            // What was said to clients is written before more is: they would be too far behind.
+            // Queued output is written before more is added, or clients would fall too far behind.
             // After a single message the next wait does that, and a yield would poll once more.
             if handled >= MORE {
                 handled = 0;
@@ -697,7 +697,7 @@ impl Service<'_> {
         Ok(())
     }
 
-    /// A group has no local member any more. Who is in no other is not waited for.
+    /// A group has no local member any more. A client that is in no other group is not waited for.
     fn disown(&mut self, group: &str) -> Result<(), Error> {
         let Some(owner) = self.owners.remove(group) else {
             return Ok(());

@@ -55,7 +55,7 @@ fn the_page_of_the_daemon_has_its_defaults_and_statuses() {
     }
 }
 
-/// What the parser says it knows, asked with a key that no section has.
+/// The parser lists its known keys when it is given a key that no section has.
 #[test]
 fn the_page_of_the_configuration_has_every_key_and_no_other() {
     let text = "x = 1\n[cluster]\nx = 1\n[[node]]\nx = 1\n[[node.fence]]\nx = 1\n\

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What cmand says on its control socket, and how to ask.
+//! The protocol of cmand's control socket, and a client for it.
 //!
 //! A connection that has subscribed sees one ordered stream. Views, group views
 //! and group messages arrive in the same order at every member that sees them
@@ -39,7 +39,7 @@ pub use cmand_view::View;
 /// Where cmand listens.
 pub const SOCKET: &str = "/run/cluster/cmand.sock";
 
-/// What may be asked of cmand.
+/// A request to cmand.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
@@ -54,8 +54,9 @@ pub enum Request {
     Subscribe {
         /// Name of the client, for status and logs.
         client: String,
-        /// It answers [`Event::Ping`] while it is a member of a group. When it does not, for as
-        /// long as `answer_ms` of the configuration says, its node can be put out of the cluster.
+        /// The client answers [`Event::Ping`] while it is a member of a group. When it does not,
+        /// for as long as `answer_ms` of the configuration says, its node can be put out of the
+        /// cluster.
         #[serde(default)]
         answers: bool,
     },
@@ -103,7 +104,7 @@ pub enum Request {
     /// Take no configuration without these nodes, until this is asked again with other nodes: they
     /// have to be fenced, and the file says how.
     KeepListed {
-        /// Number of the last view that the caller has heard of. Whoever fails later has to be
+        /// Number of the last view that the caller has heard of. A node that fails later has to be
         /// fenced as well, until this is asked for that view.
         view: u64,
         /// All nodes that have to be fenced; this list replaces the one sent before, if that was
@@ -212,17 +213,17 @@ pub struct Kept {
 pub enum Reply {
     /// Accepted; each request says what has happened by then.
     Done,
-    /// To [`Request::Status`].
+    /// The reply to [`Request::Status`].
     Status(Box<Status>),
-    /// To [`Request::Nodes`].
+    /// The reply to [`Request::Nodes`].
     Nodes(Vec<Node>),
-    /// To [`Request::Dump`].
+    /// The reply to [`Request::Dump`].
     Dump(String),
-    /// To [`Request::Probe`].
+    /// The reply to [`Request::Probe`].
     Alive(bool),
-    /// To [`Request::Config`].
+    /// The reply to [`Request::Config`].
     Config(String),
-    /// To [`Request::RotateKey`].
+    /// The reply to [`Request::RotateKey`].
     Rotated {
         /// Name of the key that all members use now.
         key: String,
@@ -233,7 +234,7 @@ pub enum Reply {
     Accepted(Vec<String>),
 }
 
-/// What cmand tells a subscriber.
+/// An event that cmand sends to a subscriber.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
@@ -277,7 +278,7 @@ pub enum Event {
     Tie(Option<Tie>),
     /// Another configuration is in force, and the file has it.
     Config {
-        /// Its `config_version`.
+        /// The `config_version` of the configuration.
         version: u32,
     },
     /// The others went on without this node. It must be reset; nothing more
@@ -420,7 +421,7 @@ pub struct Link {
     pub link: u8,
     /// The node's address on it.
     pub address: String,
-    /// Which of the two nodes hears the other one on it.
+    /// The directions in which the link works.
     pub state: LinkState,
     /// Whether group messages to the node go on it; heartbeats go on all.
     pub used: bool,

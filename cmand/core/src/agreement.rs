@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use crate::NodeId;
 
-/// What members tell each other.
+/// A message between members about a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
@@ -31,7 +31,7 @@ pub enum Word {
         /// The whole file.
         text: String,
     },
-    /// What the sender has against a file; nothing: it takes it.
+    /// The sender's objection to a file; without an objection, the sender accepts the file.
     Verdict {
         /// The proposal it is about.
         of: Proposal,
@@ -56,7 +56,7 @@ pub struct Proposal {
     number: u64,
 }
 
-/// What is to be done.
+/// An action that the caller must carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Look at a file, and tell all the verdict.
@@ -68,14 +68,14 @@ pub enum Step {
     },
     /// Take it, and say when it is in force: [`Agreement::handle_taken`].
     Take {
-        /// Who proposed it.
+        /// The node that proposed the file.
         by: NodeId,
         /// The whole file that all members agreed to.
         text: String,
     },
     /// Drop the proposed file: a member objected, or the view ended before it was in force.
     Forget {
-        /// Who proposed it.
+        /// The node that proposed the file.
         by: NodeId,
         /// Why, for the operator.
         reason: String,
@@ -84,14 +84,14 @@ pub enum Step {
     Answer(Result<(), String>),
     /// This node's proposal came second: the other one is looked at.
     Busy {
-        /// Who proposed that.
+        /// The node that made the other proposal.
         with: NodeId,
     },
     /// Tell all what this node's file is.
     Present,
     /// See which is newer: this node's file, or that of another one.
     Compare {
-        /// Whose it is.
+        /// The node that presented the file.
         from: NodeId,
         /// The whole file of that node.
         text: String,
@@ -180,7 +180,8 @@ impl Agreement {
         [forget].into_iter().chain(answer).collect()
     }
 
-    /// What to tell the operator who pushed a file here; an operator elsewhere is told there.
+    /// The answer to an operator who pushed a file on this node. Other nodes answer their own
+    /// operators.
     fn answer(&self, by: NodeId, result: Result<(), String>) -> Option<Step> {
         (by == self.me).then_some(Step::Answer(result))
     }
@@ -243,7 +244,7 @@ impl Agreement {
         vec![Step::Take { by, text }]
     }
 
-    /// What is looked at, and who has not said what it has against it.
+    /// The open proposal, and the members that have not yet given a verdict on it.
     #[must_use]
     pub fn awaited(&self) -> Option<(Proposal, Vec<NodeId>)> {
         let open = self.open.as_ref().filter(|open| !open.is_agreed)?;
@@ -292,7 +293,7 @@ mod tests {
         Word::Propose { text }
     }
 
-    /// Of the proposal with this number in the first view.
+    /// A verdict on the proposal with this number in the first view.
     fn verdict(number: u64, objection: Option<&str>) -> Word {
         let view = (1, 7);
         Word::Verdict {
@@ -412,7 +413,7 @@ mod tests {
         ));
         assert!(matches!(ended[1][..], [Step::Forget { .. }]));
         tell(&mut members[..2], 1, &propose("new"));
-        // What was said in the view before comes in this one.
+        // A message from the previous view arrives in this view.
         for from in [1, 2] {
             let told = tell(&mut members[..2], from, &verdict(1, None));
             assert_eq!(told, [vec![], vec![]]);
@@ -433,13 +434,13 @@ mod tests {
             [vec![], compare.clone(), compare]
         );
         assert_eq!(view(&mut members, 3, &[]), nothing());
-        // Who was there before presents it, not who has joined.
+        // An earlier member presents the file; the node that joined does not.
         members[0] = Agreement::new(NodeId(1));
         assert_eq!(
             view(&mut members, 4, &[NodeId(1)]),
             [vec![], vec![Step::Present], vec![]]
         );
-        // Whoever has a newer one says so once.
+        // A member with a newer file says so once.
         assert!(members[2].has_newer());
         assert!(!members[2].has_newer());
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a core is told at its start, and the times that follow from the one
-//! configured detection time.
+//! The initial configuration of a core, and the times that follow from the one configured detection
+//! time.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ const BEATS: u64 = 8;
 /// `core/step.rs`.
 const SMALL_CLUSTER: usize = 8;
 
-/// What a core is told at its start.
+/// The initial configuration of a core.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Name of the cluster; bound into every packet.
@@ -37,12 +37,12 @@ pub struct Config {
     pub boot: BootId,
     /// All nodes of the configuration, this one included.
     pub nodes: BTreeMap<NodeId, NodeConfig>,
-    /// Of the links that work, group messages go on the one with the highest priority, then the
-    /// lowest number; links that are not in here have the priority 1.
+    /// Group messages use the working link with the highest priority, then the lowest number.
+    /// Unlisted links have priority 1.
     pub priorities: BTreeMap<LinkId, u8>,
     /// Votes of the whole cluster.
     pub expected_votes: u32,
-    /// What decides where no part of the cluster has a majority.
+    /// The rule that decides when no part of the cluster has a majority.
     pub ties: Ties,
     /// A cluster begins when all nodes that vote are there, not only a majority.
     pub wait_for_all: bool,
@@ -54,14 +54,14 @@ pub struct Config {
     pub answer_ms: u64,
     /// Largest view number an earlier incarnation told by [`crate::Effect::Remember`].
     pub view_floor: u64,
-    /// What an earlier incarnation told of its file by the same effect.
+    /// The record of its file that an earlier incarnation stored through the same effect.
     pub remembered: RememberedConfig,
     /// Seed of the core's own random numbers; different in every incarnation.
     pub seed: u64,
 }
 
-/// What decides where the nodes that hear each other have exactly half of the votes. How each is
-/// safe is in `core/quorum.rs`.
+/// The rule that decides when the nodes that hear each other have exactly half of the votes.
+/// `core/quorum.rs` explains why each rule is safe.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Ties {
     /// Nothing: nobody acts.
@@ -108,18 +108,18 @@ pub enum Breaker {
 pub struct Absent {
     /// The votes that each of them has once it is back; [`NodeConfig::votes`] is 0 until then.
     pub votes: BTreeMap<NodeId, u32>,
-    /// Who is lost from a view becomes one of them after this time; none: it does not.
+    /// A node that is lost from a view becomes absent after this time; `None` means never.
     pub window_ms: Option<u64>,
 }
 
-/// What majorities were counted by in the last quorate view of this node.
+/// The configuration by which majorities were counted in this node's last quorate view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RememberedConfig {
-    /// It never was in one.
+    /// This node has never been in a quorate view.
     Nothing,
     /// Digest of the nodes, their votes and the rules for ties.
     Digest(u64),
-    /// What was kept makes no sense: as if it were another one.
+    /// The stored record is invalid, and is treated like a different configuration.
     Unreadable,
 }
 
@@ -150,8 +150,8 @@ impl Config {
         (self.detection_ms / BEATS).max(1)
     }
 
-    /// What is lost is sent again after this time: a few times per heartbeat,
-    /// long against the round trip of a local network.
+    /// A lost message is sent again after this time: a few times per heartbeat, long against the
+    /// round trip of a local network.
     #[must_use]
     pub fn resend_ms(&self) -> u64 {
         (self.short_interval_ms() / 4).max(1)
@@ -193,7 +193,7 @@ impl Config {
         self.interval_ms() * 4
     }
 
-    /// What all nodes must agree on, to be compared with another node's.
+    /// The settings that all nodes must agree on, for comparison with those of another node.
     pub(crate) fn summary(&self) -> FileSummary {
         FileSummary {
             expected_votes: self.expected_votes,
@@ -208,8 +208,8 @@ impl Config {
         }
     }
 
-    /// What majorities are counted by, which no change of a cluster that runs touches: the same
-    /// before, during and after one.
+    /// A digest of the settings by which majorities are counted. A change of links or times does
+    /// not affect it.
     pub(crate) fn majorities(&self) -> u64 {
         let timeless = Self {
             detection_ms: 0,
@@ -218,9 +218,9 @@ impl Config {
         timeless.digest()
     }
 
-    /// What all nodes must agree on for two majorities to meet. Links and addresses are not: a
-    /// link that one file has and another has not, or has elsewhere, is dead and reported, and a
-    /// cluster gets a second one node by node.
+    /// A digest of the settings that all nodes must share for two majorities to overlap. Links and
+    /// addresses are left out: a link that one file has and another has not, or has elsewhere, is
+    /// dead and reported, and a cluster gets a second link node by node.
     pub(crate) fn digest(&self) -> u64 {
         let mut hash = Sha256::new();
         hash.update(self.expected_votes.to_le_bytes());

@@ -120,7 +120,7 @@ pub enum Standing {
         /// When the leave was agreed. The core ends a detection time later at the latest.
         since: Instant,
     },
-    /// It has left cleanly, and does nothing more.
+    /// This node has left cleanly, and does nothing more.
     Left,
     /// The others went on without it; it does nothing more.
     Expelled,
@@ -153,7 +153,7 @@ struct Installed {
     up: BTreeMap<NodeId, Incarnation>,
 }
 
-/// What this node must remember as an acceptor of ballots.
+/// The state that this node must remember as an acceptor of ballots.
 #[derive(Debug, Default)]
 struct Acceptor {
     promised: Ballot,
@@ -202,7 +202,7 @@ pub struct Core {
     avoided: BTreeMap<NodeId, Instant>,
     /// The set of members that would be proposed, and since when it is that.
     settling: Option<(Vec<Member>, Instant)>,
-    /// Since when this node cannot act while others in another view can.
+    /// The period in which this node could not act while others in another view could.
     outvoted_since: Option<accept::Outvoted>,
     local: BTreeMap<String, LocalGroup>,
     /// Own chunks while there is no view.
@@ -238,7 +238,7 @@ pub struct Core {
     victims: Victims,
     attendance: Attendance,
     evidence: Evidence,
-    /// What the log has been told of.
+    /// The troubles that have been logged.
     told_troubles: BTreeSet<Trouble>,
     standoff: Standoff,
     /// A cluster may begin without nodes that were never seen: an operator said so.
@@ -360,7 +360,7 @@ impl Core {
     fn handle_message(&mut self, now: Instant, from: NodeId, message: Message, fx: &mut dyn Sink) {
         self.changed |= message.is_about_views();
         match message {
-            // Of another node only, and taken where its link is known.
+            // Heartbeats come only from other nodes, and are handled where their link is known.
             Message::Heartbeat(_) => {}
             Message::Propose {
                 ballot,
@@ -440,8 +440,8 @@ impl Core {
         }
     }
 
-    /// Carries out what follows from a changed state, until nothing does. What takes work for each
-    /// node is left out where nothing changed that it depends on: most packets only carry messages.
+    /// Carries out the consequences of a state change until none is left. Steps that cost work for
+    /// each node are skipped if their inputs have not changed: most packets only carry messages.
     fn settle(&mut self, now: Instant, fx: &mut dyn Sink) {
         let mut changed = false;
         loop {
@@ -557,7 +557,7 @@ impl Core {
         fx: &mut dyn Sink,
     ) {
         if !message.is_of_a_group() {
-            // What is said of views comes after what was said in them.
+            // Messages about views go out after the messages sent within those views.
             self.empty_outbox(fx);
         }
         self.messages = self.messages.wrapping_add(1);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a core wants done, and why it does not accept a request.
+//! The effects of a core, and its reasons for refusing a request.
 
 use crate::BootId;
 use crate::Endpoint;
@@ -24,7 +24,7 @@ impl Sink for Vec<Effect> {
     }
 }
 
-/// What a core wants done.
+/// An action that a core asks its caller to carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send this datagram; it may get lost.
@@ -56,7 +56,7 @@ pub enum Effect {
     /// Another node offers its configuration to this one, which is in no view: see
     /// [`crate::Core::adopt_config`].
     Offered {
-        /// Whose it is.
+        /// The node that offers the file.
         from: NodeId,
         /// The whole file.
         text: String,
@@ -81,8 +81,8 @@ pub enum Effect {
         /// Whether the node is in the view and heard now.
         up: bool,
     },
-    /// Of several networks this is the best one to a node that works in both directions. It changes
-    /// seldom: only when it fails, or a better one is steady again.
+    /// This link is the best of several to a node, and works in both directions. The choice changes
+    /// seldom: only when the link fails, or a better link is steady again.
     BestLink {
         /// Id of the node in the configuration.
         node: NodeId,
@@ -104,7 +104,7 @@ pub enum Effect {
     Told {
         /// Node that told it; may be this node.
         from: NodeId,
-        /// What was told.
+        /// The content of the message.
         payload: Vec<u8>,
     },
     /// The others went on without this incarnation, which held groups. Nothing follows.
@@ -122,7 +122,7 @@ pub enum Effect {
     },
     /// The cluster does not take this node. Nothing follows.
     Refused {
-        /// What the refusing node said: the cause, and what would help.
+        /// The message of the refusing node: the cause, and what would help.
         reason: String,
     },
     /// This node has left cleanly and the others know. Nothing follows.
@@ -143,8 +143,8 @@ pub enum Effect {
         /// The boot that was named as ended and is running all the same.
         boot: BootId,
     },
-    /// Of two voting nodes the other one is silent, and this one may go on alone once it is fenced:
-    /// [`crate::Core::confirm_fenced`]. None: that is over.
+    /// The other of two voting nodes is silent, and this node may go on alone once the other is
+    /// fenced: [`crate::Core::confirm_fenced`]. None: the tie is over.
     Tie(Option<Tie>),
     /// Keep this for the next incarnation ([`crate::Config::view_floor`],
     /// [`crate::Config::remembered`]).

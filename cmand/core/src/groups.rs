@@ -22,7 +22,7 @@ use crate::wire::Writer;
 /// members fits what a view may carry.
 pub const GROUP_LIMIT: usize = 200;
 
-/// What members ask of all others, in an agreed order.
+/// An operation that a member asks all members to apply, in an agreed order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     /// The sender's client joins a group.
@@ -101,11 +101,12 @@ pub struct Change {
     pub number: u64,
     /// Its members now.
     pub members: Vec<NodeId>,
-    /// Who is new.
+    /// The nodes that joined.
     pub joined: Vec<NodeId>,
-    /// Who is gone.
+    /// The nodes that departed, each with the reason.
     pub departed: Vec<(NodeId, Departure)>,
-    /// Who failed in it and has not been seen to since; see [`crate::GroupView::lost`].
+    /// Nodes that failed in the group and have not been dealt with since; see
+    /// [`crate::GroupView::lost`].
     pub lost: Vec<NodeId>,
 }
 
@@ -311,9 +312,9 @@ mod tests {
         let mut groups = Groups::default();
         assert_eq!(failed(&mut groups).lost, [one]);
         assert_eq!(groups.join("a", two).unwrap().lost, [one]);
-        // It joins again.
+        // The member joins again.
         assert!(groups.join("a", one).unwrap().lost.is_empty());
-        // It is a failure of its node.
+        // A later failure of its node covers the lost member; a clean leave does not.
         for (why, lost) in [
             (Departure::NodeFailed, &[][..]),
             (Departure::Left, &[one][..]),
@@ -327,7 +328,7 @@ mod tests {
             groups.change_view(&BTreeMap::new(), &[one]);
             assert!(groups.join("a", two).unwrap().lost.is_empty());
         }
-        // Who saw it fail takes care.
+        // The members that saw the failure deal with it.
         let mut groups = Groups::default();
         groups.join("a", two).unwrap();
         failed(&mut groups);

@@ -7,8 +7,8 @@
 //! does the same. A *wrap* of 32 random bytes goes to each member under what only the two can
 //! compute, and the new key goes to all under that wrap. Nothing here is kept.
 //!
-//! What this does not stop: somebody who has the old key and can *change* packets between the
-//! members in that moment, since only the old key says who a public half is of.
+//! This does not stop somebody who has the old key and can *change* packets between the members in
+//! that moment, since only the old key says whose a public half is.
 
 use chacha20poly1305::ChaCha20Poly1305;
 use chacha20poly1305::KeyInit;
@@ -24,7 +24,7 @@ use crate::NodeId;
 /// Random bytes of which nobody hears; for one handover.
 pub type Private = [u8; 32];
 
-/// What is told of them.
+/// The public half that belongs to the private bytes.
 pub type Public = [u8; 32];
 
 /// A new key on its way to all members.
@@ -73,7 +73,7 @@ impl Parcel {
     }
 }
 
-/// What only two can compute, bound to both halves and to whom it is for.
+/// The secret that only the two parties can compute, bound to both halves and to the recipient.
 fn shared(private: &Private, other: &Public, halves: (&Public, &Public), to: NodeId) -> [u8; 32] {
     let secret = x25519(*private, *other);
     let extracted = Hkdf::<Sha256>::new(Some(b"conclave key handover 1"), &secret);

@@ -106,8 +106,8 @@ pub use link::HeardOn;
 pub use link::LinkId;
 pub use link::LinkSet;
 
-/// Which view: views of the same number with different tags are views of
-/// different clusters, grown after a majority lost its memory.
+/// The identity of a view. Views of the same number with different tags are views of different
+/// clusters, grown after a majority lost its memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ViewId {
     /// Larger in each following view.

@@ -125,7 +125,7 @@ impl Default for Link {
 }
 
 impl Link {
-    /// It brought a heartbeat, proven and made at this time of its sender's clock.
+    /// Records that the link delivered a proven heartbeat, made at `time` on the sender's clock.
     pub(crate) fn hear(&mut self, now: Instant, time: u64, detection_ms: u64) {
         if self
             .heard_at
@@ -155,7 +155,7 @@ impl Link {
         let is_relapse = match self.condition {
             Condition::Unheard => return,
             Condition::Steady { since } => now.since(since) < self.pause_ms * RELAPSE,
-            // It was back, or has never been.
+            // This is a relapse only if the link was heard after it was last missed.
             Condition::Resting { missed_at, .. } => self.heard_at > Some(missed_at),
         };
         let is_new_failure = self.is_steady() || is_relapse;

@@ -51,7 +51,7 @@ pub(crate) type Whole = (NodeId, Vec<u8>);
 /// Messages to send, filled by the functions of [`Order`].
 pub(crate) type Out = Vec<(NodeId, Message)>;
 
-/// What the leader keeps of a member.
+/// The leader's record of a member.
 #[derive(Debug, Default)]
 struct Follower {
     received: u64,
@@ -311,7 +311,7 @@ impl Order {
         self.insert(entry);
     }
 
-    /// What a member has.
+    /// Handles a member's acknowledgement of the entries that it has.
     pub(crate) fn take_ack(
         &mut self,
         from: NodeId,
@@ -361,7 +361,7 @@ impl Order {
         }
     }
 
-    /// What a heartbeat of this view tells.
+    /// Handles the progress reported in a heartbeat of this view.
     pub(crate) fn take_heartbeat(
         &mut self,
         from: NodeId,
@@ -415,7 +415,7 @@ impl Order {
     pub(crate) fn next_stable(&mut self) -> Option<Whole> {
         let limit = self.stable.min(self.received);
         let whole = self.next_up_to(limit);
-        // What everybody has is needed by nobody.
+        // Entries that every member has are no longer needed.
         let over = self.delivered.min(self.stable);
         while let Some(first) = self.log.first_entry()
             && *first.key() <= over

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a core knows of another node: which incarnation of it is heard, and how long ago.
-//! The rules for that are in `core/detector.rs`.
+//! A core's record of another node: which incarnation of it is heard, and how long ago. The rules
+//! for that are in `core/detector.rs`.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -23,9 +23,9 @@ const RETIRED: usize = 16;
 pub(crate) struct RemoteIncarnation {
     pub(crate) incarnation: Incarnation,
     pub(crate) key: Key,
-    /// What is known of each link that something came on.
+    /// The state of each link on which a packet arrived.
     pub(crate) links: BTreeMap<LinkId, Link>,
-    /// Since when the link that was told as the best one has not been steady.
+    /// The time since which the link reported as the best has been unsteady.
     pub(crate) unsteady_since: Option<Instant>,
     /// Times of its last heartbeats on any link, the newest first.
     pub(crate) rounds: [u64; 3],
@@ -43,7 +43,7 @@ pub(crate) struct RemoteIncarnation {
     pub(crate) graces: u8,
     /// The newest heartbeat that proved it alive; none before the first.
     pub(crate) beat: Option<Heartbeat>,
-    /// Since when its heartbeats say that it is blocked.
+    /// The time since which its heartbeats say that it is blocked.
     pub(crate) blocked_since: Option<Instant>,
     /// Its last word came: it is never heard again.
     pub(crate) has_ended: bool,
@@ -69,7 +69,7 @@ impl RemoteIncarnation {
         }
     }
 
-    /// What is known of a link to it.
+    /// The state of a link to this incarnation.
     pub(crate) fn link(&mut self, link: LinkId) -> &mut Link {
         self.links.entry(link).or_default()
     }
@@ -86,7 +86,7 @@ pub(crate) struct Rival {
     pub(crate) both: bool,
 }
 
-/// What this node knows of another configured one.
+/// This node's record of another configured node.
 #[derive(Debug)]
 pub(crate) struct Peer {
     /// Its addresses on the links it shares with this node; at least one.
@@ -95,8 +95,8 @@ pub(crate) struct Peer {
     pub(crate) used: Endpoint,
     /// The link that was told last as the best one to it.
     pub(crate) best: Option<LinkId>,
-    /// Messages of groups that came from it on other links since the last one on that which is
-    /// used.
+    /// The number of group messages from the peer on other links since its last message on the link
+    /// in use.
     pub(crate) elsewhere: usize,
     pub(crate) remote: Option<RemoteIncarnation>,
     pub(crate) rival: Option<Rival>,
@@ -141,7 +141,7 @@ impl Peer {
         }
     }
 
-    /// It has other addresses now; at least one.
+    /// Replaces the peer's addresses; there must be at least one.
     pub(crate) fn move_to(&mut self, addresses: BTreeMap<LinkId, SocketAddr>) {
         assert!(!addresses.is_empty(), "every two nodes share a link");
         self.addresses = addresses;

@@ -23,16 +23,16 @@ use crate::agreement::Agreement;
 use crate::agreement::Proposal;
 use crate::handover::Public;
 
-/// What members tell each other about a key.
+/// A message between members about a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
 pub enum Word {
     /// The sender has a new key for all, and wants to know how to hand it over.
     Ask,
-    /// It can be sealed for the sender with this.
+    /// The public half with which the new key can be sealed for the sender.
     Ready {
-        /// Who asked.
+        /// The node that asked to hand over a key.
         to: NodeId,
         /// For this one time.
         public: Public,
@@ -41,12 +41,12 @@ pub enum Word {
     Agree(agreement::Word),
 }
 
-/// What is to be done.
+/// An action that the caller must carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Draw a private half for who asks, and tell all the public one.
     Introduce {
-        /// Who asks.
+        /// The node that asked to hand over a key.
         to: NodeId,
     },
     /// Seal the new key for these, which are all members, and propose it.
@@ -58,19 +58,19 @@ pub enum Step {
     Look {
         /// To be named in the verdict.
         of: Proposal,
-        /// Who proposed it.
+        /// The node that proposed the key.
         by: NodeId,
-        /// The parcel.
+        /// The parcel with the new key, as text.
         text: String,
     },
-    /// It is the cluster's key: go over to it.
+    /// The new key is now the cluster's key: switch to it.
     Take {
-        /// Who proposed it.
+        /// The node that proposed the key.
         by: NodeId,
     },
     /// Drop the proposed key.
     Forget {
-        /// Who proposed it.
+        /// The node that proposed the key.
         by: NodeId,
         /// Why, for the operator.
         reason: String,
@@ -155,8 +155,8 @@ impl Rotation {
         }
     }
 
-    /// This node's operator has waited long enough. Who is waited for is named; that the new key
-    /// is in force nevertheless is for the order of words to decide.
+    /// This node's operator has waited long enough. The answer names the awaited nodes. The order
+    /// of messages decides whether the new key still comes into force.
     pub fn give_up(&mut self, limit_s: u64, name: impl Fn(NodeId) -> String) -> Option<Step> {
         let said = |missing: Vec<NodeId>| {
             let names: Vec<String> = missing.into_iter().map(&name).collect();

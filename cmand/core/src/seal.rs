@@ -70,7 +70,7 @@ pub enum Drop {
     Length,
     /// Not this protocol, or another version of it.
     Version,
-    /// Of a cluster with another name.
+    /// The packet is from a cluster with another name.
     ForeignCluster,
     /// From a node that is not configured, or from this one.
     UnknownNode,
@@ -172,7 +172,7 @@ impl std::fmt::Debug for Secret {
 pub struct Fingerprint([u8; 4]);
 
 impl Fingerprint {
-    /// That of a secret.
+    /// The fingerprint of a secret.
     #[must_use]
     pub fn of(secret: &[u8]) -> Self {
         let extracted = Hkdf::<Sha256>::new(Some(b"conclave key fingerprint 1"), secret);
@@ -304,9 +304,8 @@ impl Keys {
         okm
     }
 
-    /// What is said for an incarnation when its daemon has ended: to `to`, on a link, that this
-    /// incarnation is over. Whoever gives it away early ends the incarnation early, for that
-    /// receiver.
+    /// The packet that tells `to`, on one link, that an incarnation is over because its daemon has
+    /// ended. Sending the packet early ends the incarnation early for that receiver.
     #[must_use]
     pub fn last_word(
         &self,
@@ -359,8 +358,8 @@ impl Keys {
         })
     }
 
-    /// What is authenticated beside the body. No name has the byte 0, so no other name and link
-    /// give the same.
+    /// The data that is authenticated beside the body. No name has the byte 0, so no other name and
+    /// link give the same bytes.
     fn associated(&self, header: &[u8], link: LinkId) -> Vec<u8> {
         let mut bytes = [header, &self.cluster].concat();
         if link != LinkId::default() {
@@ -409,7 +408,7 @@ fn nonce(counter: u64) -> Nonce {
     nonce.into()
 }
 
-/// Which counters of one sender were seen.
+/// The counters that have been seen from one sender.
 #[derive(Debug, Clone)]
 pub struct Replay {
     highest: u64,

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! How large a datagram to another node may be.
 //!
-//! A link can drop what is too long for it without a word: a tunnel, a switch with another MTU. So
-//! heartbeats are padded to probe, each one says how large the datagrams were that came lately, and
-//! nothing larger than that is sent. What views depend on is cut to [`SMALLEST`] in any case, which
-//! every heartbeat fits: who is heard can be agreed with.
+//! A link can drop datagrams that are too long for it without a word: a tunnel, a switch with
+//! another MTU. So heartbeats are padded to probe, each one says how large the datagrams were that
+//! came lately, and nothing larger than that is sent. Messages that views depend on are cut to
+//! [`SMALLEST`] in any case, which every heartbeat fits: agreement is possible with any node that
+//! is heard.
 
 use crate::Instant;
 use crate::seal::DATAGRAM_LIMIT;
@@ -25,13 +26,13 @@ const PAUSE_MAX: u64 = 64;
 /// After so many attempts in vain, a link counts as one that carries no more.
 const FAILURES: u8 = 3;
 
-/// What is known of the datagrams between this node and one incarnation of another.
+/// The known datagram sizes between this node and one incarnation of another.
 #[derive(Debug)]
 pub(crate) struct Sizes {
     /// The largest that came from it, in this window and the one before.
     came: [u16; 2],
     window_at: Instant,
-    /// Which of [`SIZES`] gets through to it.
+    /// The index in [`SIZES`] of the size that is proven to reach the peer.
     proven: usize,
     /// The heartbeat that tries the next larger one.
     try_at: u64,

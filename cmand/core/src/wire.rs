@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What cores say to each other, inside sealed packets (see [`crate::seal`]).
+//! The messages between cores, inside sealed packets (see [`crate::seal`]).
 //!
 //! A body is a piece of a message; most messages are one piece:
 //! ```text
@@ -151,14 +151,14 @@ pub struct Value {
     pub groups: Vec<u8>,
 }
 
-/// What became of a member that is not in the next view.
+/// The fate of a member that is not in the next view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It failed, and may hold what it held.
+    /// The member failed, and may still hold its resources.
     Failed,
-    /// It left cleanly.
+    /// The member left cleanly.
     Left,
-    /// It failed and was fenced before the next view was decided.
+    /// The member failed and was fenced before the next view was decided.
     Fenced(Fencing),
 }
 
@@ -215,7 +215,7 @@ pub struct Entry {
     pub sequence: u64,
     /// Node whose client sent the chunk.
     pub sender: NodeId,
-    /// Which chunk of the sender in this view, from 1.
+    /// The number of the chunk among the sender's chunks in this view, from 1.
     pub number: u64,
     /// The chunk as its sender submitted it.
     pub chunk: Chunk,
@@ -309,7 +309,7 @@ impl Heartbeat {
     }
 }
 
-/// What all nodes of a cluster must have the same in their files.
+/// The settings that must be equal in the files of all nodes of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileSummary {
     /// Votes of the whole cluster.
@@ -318,7 +318,7 @@ pub struct FileSummary {
     pub detection_ms: u64,
     /// Nodes by ascending id, and their votes.
     pub nodes: Vec<(NodeId, u32)>,
-    /// What decides where no part of the cluster has a majority.
+    /// The rule that decides when no part of the cluster has a majority.
     pub ties: Ties,
     /// A cluster begins when all nodes that vote are there.
     pub wait_for_all: bool,
@@ -331,7 +331,7 @@ impl FileSummary {
     }
 }
 
-/// What cores say to each other.
+/// A message between cores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
     /// A sign of life, with what the sender knows of its view and hears of others.
@@ -390,7 +390,8 @@ pub enum Message {
     Submit {
         /// View in which the chunk is to be ordered.
         view: ViewId,
-        /// Which chunk of the sender in the view the first one is, from 1; the others follow it.
+        /// The number of the first chunk among the sender's chunks in the view, from 1; the others
+        /// follow it.
         number: u64,
         /// Pieces of group operations that are to be ordered.
         chunks: Vec<Chunk>,

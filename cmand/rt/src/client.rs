@@ -37,16 +37,16 @@ use crate::stream::Outgoing;
 /// otherwise. Daemons that work answer in milliseconds; a person waits this long without wondering.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a client sends.
+/// A frame that a client sends.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ClientFrame<Q> {
     /// Chosen by the client; the reply carries it back.
     pub id: u64,
-    /// What is asked.
+    /// The client's request.
     pub request: Q,
 }
 
-/// What a daemon sends.
+/// A frame that a daemon sends.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ServerFrame<R, E> {
@@ -67,7 +67,7 @@ pub enum ServerFrame<R, E> {
 pub struct Refusal {
     /// Class of the refusal, for programs; `message` is for people.
     pub kind: RefusalKind,
-    /// What was wrong and what would help, one line.
+    /// The error and its remedy, in one line.
     pub message: String,
 }
 
@@ -116,7 +116,8 @@ pub enum CallError {
         /// Path of the control socket that was tried.
         path: PathBuf,
     },
-    /// It is there and says nothing. What changes something may still be done.
+    /// The daemon exists but does not answer. A request that changes state may still be carried
+    /// out.
     #[error(
         "{daemon} does not answer ({path}, nothing within {} s); it is stopped or hangs: see \
          `systemctl status {daemon}`. Where it only waits until the cluster can agree, what was \
@@ -147,7 +148,7 @@ pub enum CallError {
     Frame {
         /// Name of the daemon.
         daemon: &'static str,
-        /// What was wrong with it.
+        /// The error in the frame.
         source: FrameError,
     },
     /// The daemon understood and refused.
@@ -236,7 +237,7 @@ where
     }
 }
 
-/// What the system says of a socket whose time is over.
+/// Whether the error is a socket timeout.
 fn is_late(error: &io::Error) -> bool {
     let kinds = [io::ErrorKind::WouldBlock, io::ErrorKind::TimedOut];
     kinds.contains(&error.kind())

@@ -132,9 +132,9 @@ pub const DROP_RESOURCES_COUNT: u32 = 1000;
 /// The whole file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// Section `[cluster]`.
+    /// The settings of section `[cluster]`.
     pub cluster: Cluster,
-    /// Section `[quorum]`.
+    /// The settings of section `[quorum]`.
     pub quorum: Quorum,
     /// Sections `[[node]]`, by ascending id.
     pub nodes: Vec<Node>,
@@ -142,18 +142,18 @@ pub struct Config {
     pub links: BTreeMap<u8, u8>,
     /// Sections `[[fence_device]]`, in the order of the file.
     pub fence_devices: Vec<FenceDevice>,
-    /// Section `[fence]`.
+    /// The settings of section `[fence]`.
     pub fence: Fence,
-    /// Section `[dlm]`.
+    /// The settings of section `[dlm]`.
     pub dlm: Dlm,
 }
 
-/// Section `[cluster]`.
+/// The settings of section `[cluster]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     /// Name; nodes of another cluster are ignored.
     pub name: String,
-    /// Which version of the file it is: the one that is in force has the highest.
+    /// The version of the file; the file in force has the highest.
     pub config_version: u32,
     /// File with the secret all nodes share.
     pub key_file: PathBuf,
@@ -196,8 +196,8 @@ pub struct Node {
     /// Shares that its lock manager keeps of the directory of who masters what, relative to those
     /// of the others.
     pub weight: u32,
-    /// Of two nodes that would fence each other the one with the higher number is spared; of two
-    /// with the same, the one with the lower id.
+    /// If two nodes would fence each other, the node with the higher priority is spared. With equal
+    /// priorities, the node with the lower id is spared.
     pub fence_priority: u32,
     /// How to fence it: tried in this order until one succeeds.
     pub fence: Vec<FenceMethod>,
@@ -212,7 +212,7 @@ impl Node {
     }
 }
 
-/// Section `[fence]`.
+/// The settings of section `[fence]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fence {
     /// Wait this long after a failure.
@@ -223,12 +223,12 @@ pub struct Fence {
     pub clean_start: bool,
     /// Trust that nodes never seen are off for which no method is configured.
     pub skip_undefined: bool,
-    /// Of two nodes that do not hear each other, the one that is not spared waits this long before
-    /// it has the other one fenced; none: as long as the other one may need.
+    /// When two nodes do not hear each other, the node that is not spared waits this long before it
+    /// has the other one fenced; none: as long as the other one may need.
     pub tie_delay_ms: Option<u32>,
 }
 
-/// Section `[dlm]`.
+/// The settings of section `[dlm]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dlm {
     /// Let the kernel module log more.
@@ -314,7 +314,7 @@ impl Config {
     }
 }
 
-/// It is not known which of the configured nodes this machine is.
+/// This machine cannot be identified as one of the configured nodes.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// No node has the name.
@@ -339,7 +339,7 @@ pub enum IdentityError {
 pub struct ConfigError {
     /// Line of the file, from 1.
     pub line: usize,
-    /// What is wrong, and what would be right.
+    /// A description of the mistake and its correction.
     pub message: String,
 }
 

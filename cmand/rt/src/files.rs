@@ -75,7 +75,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = Path::new(&name);
-    // Of an earlier attempt, or prepared by somebody else: it is not written to.
+    // An existing file is from an earlier attempt or from somebody else: never write to it.
     match std::fs::remove_file(new) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
@@ -140,7 +140,7 @@ mod tests {
         let lock = place.join("daemon.lock");
         open_lock(&lock).unwrap();
         assert_eq!(mode(&lock), PRIVATE_FILE);
-        // Of a version that let everybody open it.
+        // The lock file is from a version that let everybody open it.
         std::fs::set_permissions(&lock, Permissions::from_mode(0o644)).unwrap();
         open_lock(&lock).unwrap();
         assert_eq!(mode(&lock), PRIVATE_FILE);

@@ -26,9 +26,9 @@ pub enum FrameError {
     /// The length prefix names more than the reader allows.
     #[error("frame of {length} bytes; at most {limit} are accepted")]
     TooLong {
-        /// What the prefix (or the value) asked for, bytes.
+        /// The length of the frame according to the prefix (or the value), in bytes.
         length: usize,
-        /// What the reader allows, bytes.
+        /// The reader's limit, in bytes.
         limit: usize,
     },
     /// The bytes are not JSON, or not the JSON of the expected type.

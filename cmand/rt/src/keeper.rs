@@ -26,7 +26,7 @@ const LAST: Duration = Duration::from_secs(2);
 /// Hears whether a text was written, or what the system said.
 type Done = Box<dyn FnOnce(Result<(), String>) + Send>;
 
-/// What is to be written, and who waits for it.
+/// The bytes to write, and the waiter to notify, if any.
 struct Text(Vec<u8>, Option<Done>);
 
 /// Writes one file. Dropping it waits a moment for the last text.

@@ -22,7 +22,7 @@ const KEY_MAX: u64 = 4096;
 /// The key cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// It could not be read.
+    /// The key file could not be read.
     #[error("reading the key file {path}: {source}{}", hint(source))]
     Read {
         /// Path of the key file.
@@ -38,7 +38,7 @@ pub enum KeyError {
         /// Permission bits of the file; nobody but its owner may have any.
         mode: u32,
     },
-    /// It is too short or too long.
+    /// The key file is too short or too long.
     #[error(
         "the key file {path} has {length} bytes; a key has 32 to 4096: make one with \
          `cman_tool keygen`"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the daemons and tools share: control socket frames, client and server,
-//! logging, configuration reader.
+//! Code that the daemons and tools share: control socket frames, client and server, logging,
+//! configuration reader.
 //!
 //! Not here: anything one daemon alone decides, and any protocol between nodes.
 

@@ -98,7 +98,7 @@ impl Lines {
         self.next += 1;
     }
 
-    /// What stderr has not got, oldest first.
+    /// Takes the lines not yet written to stderr, oldest first.
     fn take(&mut self) -> Vec<Arc<str>> {
         let skip = usize::try_from(self.taken - self.first()).unwrap_or(usize::MAX);
         self.taken = self.next;
@@ -199,8 +199,8 @@ fn limits() -> MutexGuard<'static, Limits> {
     LIMITS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether a line may be written about what `peer` caused: one for each cause and peer
-/// within ten seconds. What is left out is summed up in a line of its own.
+/// Whether a line may be written about what `peer` caused: one for each cause and peer within ten
+/// seconds. Suppressed lines are summed up in a separate line.
 #[must_use]
 pub fn is_due(cause: &'static str, peer: impl std::fmt::Display) -> bool {
     limits().is_due(Instant::now(), cause, peer.to_string())

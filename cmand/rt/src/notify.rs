@@ -16,13 +16,13 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 use tokio::time::Instant;
 
-/// What may wait for a manager that does not read.
+/// The most notifications that may wait for a manager that does not read.
 const QUEUE: usize = 16;
 
 /// Keep-alives in the time within which one must come: two may be late.
 const KEEP_ALIVES: u32 = 3;
 
-/// What there is to tell.
+/// A state to report to the service manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
     /// Start-up is over; clients can connect.

@@ -8,10 +8,10 @@
 //! sends garbage at once: each with a reason in the log and, where it can still
 //! be told, a [`Refusal`].
 //!
-//! Who may ask what is the daemon's decision; the kernel vouches for [`Peer`].
-//! What a daemon keeps for clients is bounded in all and by class (`budget`). A
-//! client that is not privileged has one request under way: its next one is read
-//! a little after the reply to the last is written.
+//! The daemon decides which client may make which request; the kernel vouches for [`Peer`]. The
+//! memory that a daemon keeps for clients is bounded in total and by class (`budget`). A client
+//! that is not privileged has one request under way: its next one is read a little after the reply
+//! to the last is written.
 
 mod budget;
 mod connection;
@@ -76,7 +76,7 @@ impl std::fmt::Display for ClientId {
     }
 }
 
-/// Who is at the other end, as the kernel says.
+/// The user and process at the other end, as reported by the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peer {
     /// User id the process had when it connected.
@@ -105,7 +105,7 @@ impl Peer {
     }
 }
 
-/// What clients do.
+/// An event from a client.
 #[derive(Debug)]
 pub enum Input<Q> {
     /// A request that must be answered with [`Server::reply`]; only privileged clients do without
@@ -113,11 +113,11 @@ pub enum Input<Q> {
     Request {
         /// Connection the request came on; the reply goes there.
         client: ClientId,
-        /// Which user and process that is.
+        /// The client's user and process.
         peer: Peer,
         /// Number the client gave the request; the reply must carry it.
         id: u64,
-        /// What is asked.
+        /// The client's request.
         request: Q,
     },
     /// A client is gone, for whatever reason; it sent its requests before.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What signals do to a daemon, the same in all of them: SIGTERM and SIGINT tell it to end,
-//! SIGHUP gets a line in the log, and every other signal that can be caught does nothing.
+//! Signal handling, the same in all daemons: SIGTERM and SIGINT tell a daemon to end, SIGHUP gets a
+//! line in the log, and every other signal that can be caught does nothing.
 //!
 //! All of them are blocked before any thread begins, so that every thread but the one that calls
 //! [`Blocked::listen`] keeps them blocked and none of them ends the daemon before it listens.

@@ -2,7 +2,8 @@
 //! Asks clients that are members of groups whether they work, and tells the core who answered.
 //!
 //! A daemon that is stopped or hangs keeps its socket, and whatever its group waits for waits with
-//! it. What follows from its silence is for the core to say, with what the other nodes find.
+//! it. The core decides the consequences of that silence, using the findings of the other nodes
+//! too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::engine::Engine;
 /// Questions in each limit: one late answer is no silence.
 const QUESTIONS: u32 = 10;
 
-/// Who is asked, and when next.
+/// The clients to ping, and the time of the next ping.
 #[derive(Debug)]
 pub(super) struct Answers {
     interval: Duration,

@@ -43,7 +43,7 @@ use crate::known;
 /// Permission bits for users who are neither the owner of a file nor of its group.
 const OTHERS: u32 = 0o007;
 
-/// What members tell each other.
+/// A message between members about a configuration or a key.
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(untagged)]
 pub(super) enum Said {
@@ -73,7 +73,7 @@ impl Service<'_> {
         Ok(Command::Tell { caller, payload })
     }
 
-    /// What proposes a file to all members, if it can be theirs.
+    /// The payload that proposes a file to all members, if the file is acceptable.
     fn proposal(&self, text: String) -> Result<Vec<u8>, String> {
         self.look_at(&text)?;
         let payload = encode(&Word::Propose { text });
@@ -120,7 +120,7 @@ impl Service<'_> {
         }
     }
 
-    /// What this node has against a file; the configuration if nothing.
+    /// Checks a file. Returns its configuration, or this node's objection.
     fn look_at(&self, text: &str) -> Result<Config, String> {
         let (config, node) = (&self.setup.config, &self.setup.node);
         let new = config::parse(text).map_err(|mistakes| {
@@ -148,8 +148,8 @@ impl Service<'_> {
         })?;
         let own = convert::endpoints(own, port);
         address::check(&own, &convert::endpoints(node, port))?;
-        // With these fenced would go on with the devices of before. What a credential holds is
-        // known to its service only.
+        // After such complaints, fenced would keep its old devices. Only the service that owns a
+        // credential knows its content.
         if let Some(complaint) = Plan::of_checker(&new).complaints.first() {
             return Err(complaint.to_string());
         }
@@ -215,7 +215,7 @@ impl Service<'_> {
 
     fn carry_out(&mut self, steps: impl IntoIterator<Item = Step>) -> Result<(), Error> {
         for step in steps {
-            // It was no operator who proposed it: the status says why it is not taken.
+            // No operator proposed this file, so the status reports why it was refused.
             let is_own = matches!(step, Step::Answer(_) | Step::Busy { .. });
             if is_own && std::mem::take(&mut self.is_counting) {
                 if let Step::Answer(Err(reason)) = step {
@@ -392,7 +392,7 @@ impl Service<'_> {
         Ok(())
     }
 
-    /// What the membership thread needs of another configuration.
+    /// The part of a new configuration that the membership thread needs.
     fn adopted(&self, new: &Config) -> Adopted {
         let own = new.node(self.setup.node.id).unwrap_or(&self.setup.node);
         Adopted {
@@ -447,7 +447,7 @@ impl Service<'_> {
     /// All agreed to a file that lies beside the present one.
     fn take_config(&mut self, by: String, text: String) -> Result<(), Error> {
         let Ok(new) = config::parse(&text) else {
-            // It was looked at before.
+            // The file was checked earlier.
             return Ok(());
         };
         let live = convert::live_config(&new);

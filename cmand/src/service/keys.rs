@@ -52,16 +52,17 @@ const LATE: Duration = Duration::from_secs(1);
 /// The key file is tried again after this time.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// What this node has to do with a change of the key.
+/// This node's state in a key rotation.
 pub(super) struct KeyChange {
     /// The key file.
     path: PathBuf,
-    /// What is in it.
+    /// The key in the key file.
     present: Secret,
-    /// What lies beside it.
+    /// The next key, stored beside the key file.
     next: Option<Secret>,
     rotation: Rotation,
-    /// What this node keeps to itself until a key comes, by who hands it over.
+    /// This node's private halves, kept until a key arrives, indexed by the node that hands it
+    /// over.
     halves: BTreeMap<NodeId, Private>,
     wish: Option<Wish>,
     /// The key file cannot be given the key that is in force.
@@ -133,7 +134,7 @@ impl KeyChange {
     /// Removes what lies beside the present key.
     fn drop_next(&mut self) {
         if self.next.take().is_some() {
-            // It is gone where somebody has tidied up.
+            // The file may be gone already if somebody has tidied up.
             let _ = std::fs::remove_file(key::next(&self.path));
         }
     }
@@ -245,7 +246,7 @@ impl Service<'_> {
     fn introduce(&mut self, to: NodeId) -> Result<(), Error> {
         let private = match draw() {
             Ok(private) => private,
-            // Who asks finds that this node does not answer.
+            // The asking node finds that this node does not answer.
             Err(error) => {
                 tracing::error!(%error, "reading /dev/urandom; no key can be sealed for this node");
                 return Ok(());
@@ -331,7 +332,7 @@ impl Service<'_> {
         self.engine.command(Command::TakeKey(key))
     }
 
-    /// What [`KeyChange::due`] waited for.
+    /// Handles the timeout that [`KeyChange::due`] waited for.
     pub(super) fn handle_key_timeout(&mut self) -> Result<(), Error> {
         if self.keys.again_at.is_some_and(|at| at <= Instant::now()) {
             return self.take_key();

@@ -117,7 +117,7 @@ fn a_fourth_node_comes_and_another_one_goes_while_the_cluster_runs() {
         });
         assert_eq!(file(&place, node), three);
     }
-    // Who was away when nodes changed is told what to do.
+    // A node that was away when nodes changed is told what to do.
     let n3 = place.start("n3", "n3", &four);
     let reason = wait_for("the remedy", || {
         let reason = n3.status().reason;
@@ -160,7 +160,7 @@ fn one_node_that_cannot_take_it_keeps_it_from_all() {
         assert!(refusal.message.contains(reason), "{refusal}");
     };
     let new = config(&place, 1, 3);
-    // What is wrong everywhere is found where it is pushed.
+    // A mistake that affects all nodes is found on the node where the file is pushed.
     refused(
         &daemons[0],
         &config(&place, 0, 3),

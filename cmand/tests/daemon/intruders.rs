@@ -193,7 +193,7 @@ fn recorded_datagrams_change_nothing_in_this_incarnation_or_the_next() {
     let n1 = place.start("n1", "n1", &first);
     let mut n2 = place.start("n2", "n2", &second);
     let view = n2.wait_for_members(2).view;
-    // What came before node 2 listened it never had: only what comes from now on are replays.
+    // Node 2 never got the packets sent before it listened: only later packets count as replays.
     relay.recorded.lock().unwrap().clear();
     let recorded = wait_for("some datagrams", || {
         let recorded = relay.recorded.lock().unwrap();

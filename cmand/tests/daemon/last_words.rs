@@ -21,7 +21,7 @@ use super::cluster::wait_for;
 /// Long enough that nobody is found silent while a test waits.
 const DETECTION: Duration = Duration::from_secs(10);
 
-/// What the others log when the daemon of a node is gone.
+/// The line that the others log when the daemon of a node is gone.
 pub(crate) fn ended(node: u32) -> String {
     format!("node ended: its cmand is gone without a leave: node={node} ")
 }
@@ -152,7 +152,7 @@ fn the_process_beside_the_daemon_has_nothing_of_it() {
         let to = files.filter_map(|file| Some((file.file_name(), file.path().read_link().ok()?)));
         to.collect()
     };
-    // Whoever started this test may have left files open for all that it starts.
+    // The process that started this test may have left files open for its children.
     let left: BTreeSet<PathBuf> = files("self").into_values().collect();
     let mut files = files(&companion.to_string());
     let pipe = files.remove(OsStr::new("0")).unwrap();

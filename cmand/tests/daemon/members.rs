@@ -13,7 +13,7 @@ use super::cluster::Place;
 use super::cluster::wait_for;
 use super::groups::Client;
 
-/// What the cluster promises at the default detection time.
+/// The promised time to a new view at the default detection time.
 const NEW_VIEW: Duration = Duration::from_secs(2);
 
 #[test]

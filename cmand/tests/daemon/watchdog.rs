@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a daemon tells the service manager: that it is ready, and that both of its loops turn.
+//! A daemon's notifications to the service manager: that it is ready, and that both of its loops
+//! turn.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -36,7 +37,7 @@ impl Manager {
         (manager, daemon)
     }
 
-    /// What is told within this time.
+    /// The next notification, if it arrives within this time.
     fn hear(&self, limit: Duration) -> Option<String> {
         self.0.set_read_timeout(Some(limit)).unwrap();
         let mut buffer = [0; 256];
@@ -96,7 +97,7 @@ fn each_of_the_two_loops_that_is_stuck_stops_the_keep_alive() {
             manager.wait_for("WATCHDOG=1\n");
         }
         let still = Still::hold(thread(&daemon, name));
-        // What was on its way.
+        // Drain the notifications that were in flight.
         while manager.hear(WATCHDOG / 10).is_some() {}
         assert!(manager.is_silence(2 * WATCHDOG), "{name}");
         drop(still);

@@ -4,8 +4,8 @@
 //!
 //! A [`Transfer`] is one member's part in it. It is fed with the group's views, messages and parts
 //! of snapshots in the order of the group, and says what to apply, when to begin with which state,
-//! and when to send a snapshot. What the messages and the state are is the caller's business, as is
-//! how they are encoded and sent. No socket and no clock in here.
+//! and when to send a snapshot. The caller defines the messages and the state, and how they are
+//! encoded and sent. No socket and no clock in here.
 //!
 //! # States
 //! | State | Event | Next | Told |

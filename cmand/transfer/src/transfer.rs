@@ -16,8 +16,8 @@ pub struct Mark {
     pub asks: u32,
 }
 
-/// What a member keeps at most. The same at every member of a group: what one gives up as too
-/// large, the others must not count as delivered.
+/// Limits on the data that a member keeps. They must be equal at every member of a group: if one
+/// member gives data up as too large, the others must not count it as delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Messages written down while the snapshot is on its way.
@@ -35,7 +35,7 @@ pub struct Limits {
 pub struct Part<P> {
     /// The place whose state the snapshot shows.
     pub as_of: Mark,
-    /// Which part, from 0.
+    /// The index of this part, from 0.
     pub index: u32,
     /// How many there are.
     pub count: u32,
@@ -49,7 +49,7 @@ pub struct Part<P> {
 pub struct TooLarge {
     /// Number of parts the snapshot would have.
     pub parts: usize,
-    /// What all parts together cost to keep, bytes.
+    /// The memory needed to keep all parts, in bytes.
     pub bytes: usize,
 }
 
@@ -73,7 +73,7 @@ pub enum Begin<M, P> {
         /// To be applied to it, in this order.
         heard: Vec<M>,
     },
-    /// It came from another member.
+    /// The state came from another member.
     Adopted {
         /// All parts of the snapshot, in order.
         parts: Vec<P>,
@@ -82,8 +82,8 @@ pub enum Begin<M, P> {
     },
 }
 
-/// What a new place in the order brought. To be carried out in this order, before anything else is
-/// applied.
+/// The actions that follow from a new place in the order. They must be carried out in this order,
+/// before anything else is applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Turn<M, P> {
     /// This member knows the state now.
@@ -92,12 +92,12 @@ pub struct Turn<M, P> {
     pub offer: Option<Mark>,
 }
 
-/// What became of a message.
+/// The outcome of receiving a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Hearing<M> {
     /// Apply it to the state.
     Apply(M),
-    /// It is written down until the snapshot has come.
+    /// The message is kept until the snapshot has arrived.
     Kept,
     /// There was too much to write down, and all of it is forgotten. Send an ask to the group: what
     /// is said after that ask will be written down anew, and a snapshot as of it comes.
@@ -107,7 +107,7 @@ pub enum Hearing<M> {
         /// Bytes of those messages.
         bytes: usize,
     },
-    /// It is not for this member to apply: it is no member, or its ask is still on its way.
+    /// This node must not apply the message: it is not a member, or its ask is still on its way.
     Missed,
 }
 
@@ -153,7 +153,7 @@ pub struct Transfer<M, P> {
 }
 
 impl<M, P> Transfer<M, P> {
-    /// Of a node that is in no group yet.
+    /// Creates the state of a node that is in no group yet.
     #[must_use]
     pub fn new(own: NodeId, limits: Limits) -> Self {
         Self {
@@ -209,8 +209,8 @@ impl<M, P> Transfer<M, P> {
         self.turn()
     }
 
-    /// This member is new. Whoever was there before is taken to know the state: one who does not
-    /// will found it if all who do are gone, or say in an ask that it does not.
+    /// This member is new. Earlier members are assumed to know the state. A member that does not
+    /// know it either founds the state once all that know it are gone, or says so in an ask.
     fn join(&mut self) {
         self.begin_to_hear();
         self.marks.clear();

@@ -35,7 +35,7 @@ pub struct Fencing {
     pub by: NodeId,
     /// When, seconds since the epoch on that node's clock.
     pub at: u64,
-    /// Which of the fenced node's methods it was, in their order in the configuration; none where
-    /// an operator said that the node is off.
+    /// The method that fenced the node, by its position among the node's methods in the
+    /// configuration; none where an operator said that the node is off.
     pub method: Option<u32>,
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What membership says, as plain data: nodes and their incarnations, views of the
-//! cluster, views of groups, and the time that its users count in.
+//! Membership as plain data: nodes and their incarnations, views of the cluster, views of groups,
+//! and the time that its users count in.
 //!
 //! cmand's core makes it, cmand's client tells it, and the cores of fenced and
 //! dlm_controld are fed with it as it is, so that nothing is translated on the

@@ -93,7 +93,7 @@ impl TryFrom<String> for BootId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(Serialize, Deserialize))]
 pub struct Member {
-    /// Which node of the configuration.
+    /// The node's id in the configuration.
     pub node: NodeId,
     /// The incarnation of it that is a member.
     pub incarnation: Incarnation,

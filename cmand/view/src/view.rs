@@ -54,7 +54,7 @@ pub struct Departed {
     pub member: Member,
     /// Whether it left cleanly or failed.
     pub why: Departure,
-    /// It failed and was fenced before this view was decided: that made the view possible.
+    /// The member failed and was fenced before this view was decided: that made the view possible.
     #[cfg_attr(
         feature = "serde",
         serde(default, skip_serializing_if = "Option::is_none")

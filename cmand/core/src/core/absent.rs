@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Whose votes count while nodes are away: says when another count is due.
+//! Vote counting while nodes are absent: decides when a recount is due.
 //!
 //! ```text
 //!               it left or was fenced, and the window is over,
@@ -26,10 +26,11 @@ use crate::NodeId;
 use crate::Sink;
 use crate::View;
 
-/// What members did not take is asked for again after this time. Each of them logs why.
+/// A recount that the members refused is requested again after this time. Each member logs its
+/// reason.
 const AGAIN_MS: u64 = 30_000;
 
-/// Since when the members of the view are what they are.
+/// The members of the view, and the time at which they last changed.
 #[derive(Debug, Default)]
 pub(super) struct Attendance {
     members: Vec<Member>,
@@ -40,8 +41,8 @@ pub(super) struct Attendance {
 }
 
 impl Config {
-    /// This configuration with the votes of a node counted, or not. What decides in ties does not
-    /// matter for whether members can go over to it.
+    /// This configuration with the votes of a node counted, or not. The tie rule does not affect
+    /// whether members can switch to the result.
     fn counting(&self, node: NodeId, counts: bool) -> Self {
         let mut new = self.without_ties();
         let Some(config) = new.nodes.get_mut(&node) else {
@@ -86,7 +87,8 @@ impl Core {
         fx.push(Effect::Count { node, counts });
     }
 
-    /// Whose votes are to be counted, or no longer. Who is back comes first.
+    /// The next node whose votes are to be counted again, or no longer. Nodes that have returned
+    /// come first.
     fn due_count(&self, now: Instant) -> Option<(NodeId, bool)> {
         let Attendance {
             members_since,

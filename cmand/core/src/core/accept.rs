@@ -15,8 +15,8 @@ use crate::wire::Heartbeat;
 use crate::wire::Message;
 use crate::wire::Value;
 
-/// Since when, and when last, others were seen to act in another view while this
-/// node could not.
+/// The first and the last time that others were seen to act in another view while this node could
+/// not.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Outvoted {
     since: Instant,
@@ -229,7 +229,7 @@ impl Core {
         }
     }
 
-    /// What a heartbeat says about views.
+    /// Compares the view in a heartbeat with this node's view.
     pub(super) fn compare_views(
         &mut self,
         now: Instant,
@@ -271,8 +271,8 @@ impl Core {
             theirs.number,
             mine.number
         );
-        // What was agreed may come after this heartbeat. Meanwhile the votes of nodes in a newer
-        // view do not count here, so this node does not act by them.
+        // Agreed operations may arrive after this heartbeat. Meanwhile the votes of nodes in a
+        // newer view do not count here, so this node does not act by them.
         let must_wait = may_have_left && !self.local.is_empty();
         if is_newer && !must_wait {
             self.outvoted(now, &text, fx);

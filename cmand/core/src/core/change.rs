@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Another configuration while the cluster runs. Who agrees to it, and how, is not for the core:
+//! Configuration changes while the cluster runs. The members agree on a change outside the core:
 //! see [`Core::tell`].
 //!
-//! What no majority depends on (links and times) members take one after the other. From when a node
-//! may hear of others that have taken it ([`Core::expect_config`]) until every node it hears has,
-//! it counts both files as its own. Until then nobody is judged by a shorter detection time, and
-//! heartbeats come as often as it asks for: a node that takes it late is not silent for that.
+//! Members adopt settings that no majority depends on (links and times) one after the other. From
+//! when a node may hear of others that have taken the new file ([`Core::expect_config`]) until
+//! every node it hears has, it counts both files as its own. Until then nobody is judged by a
+//! shorter detection time, and heartbeats come as often as that time requires: a node that takes
+//! the file late does not seem silent.
 //!
 //! Other nodes and votes come with a view: see `recount`.
 
@@ -25,7 +26,7 @@ use crate::Sink;
 use crate::Ties;
 use crate::peer::Peer;
 
-/// What of a configuration can change while a core runs.
+/// The part of a configuration that can change while a core runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiveConfig {
     /// See [`crate::Config::nodes`].
@@ -96,7 +97,7 @@ pub(super) struct Others {
     before: Option<Before>,
 }
 
-/// What others may still go by.
+/// Earlier files that other nodes may still use.
 #[derive(Debug)]
 struct Before {
     digests: Vec<u64>,
@@ -104,7 +105,7 @@ struct Before {
     is_recount: bool,
     /// The shortest detection time of all these files and the present one.
     shortest_ms: u64,
-    /// That of the present one, by which others are judged in the end.
+    /// The detection time of the present file, which applies once the change is complete.
     detection_ms: u64,
 }
 

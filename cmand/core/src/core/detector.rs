@@ -29,8 +29,8 @@ use crate::wire::Heartbeat;
 const GRACES_MAX: u8 = 8;
 
 impl RemoteIncarnation {
-    /// It is proven to be alive. Answers how long it had been silent, as far as that was not this
-    /// node's own pause.
+    /// Records a proof that the incarnation is alive. Returns how long it had been silent, unless
+    /// this node was itself paused.
     pub(crate) fn hear(&mut self, now: Instant, detection_ms: u64) -> u64 {
         let heard_at = self.heard_at.filter(|_| self.graces == 0);
         let silent_ms = heard_at.map_or(0, |at| now.since(at));

@@ -24,7 +24,7 @@ struct Line {
     logged_at: Instant,
 }
 
-/// What was dropped lately: bounded by the reasons and the configured nodes.
+/// A record of recently dropped packets: bounded by the reasons and the configured nodes.
 #[derive(Debug, Default)]
 pub(super) struct Dropped(BTreeMap<(Drop, Option<SocketAddr>), Line>);
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What speaks against members that are heard: daemons that do not answer, dead lock wires.
+//! Evidence against members that are heard: daemons that do not answer, dead lock wires.
 //!
 //! No daemon puts a node out on its own word. Each node says in its heartbeats for how long one of
 //! its own daemons has not answered, which members have such a daemon by its own clock, and to
@@ -42,7 +42,7 @@ const RECONNECT_MS: u64 = 10_000;
 pub struct DeadWire {
     /// The member at the other end.
     pub node: NodeId,
-    /// What is known of the connection.
+    /// A description of the connection's state.
     pub reason: String,
     /// Whether connections can be made, as far as is known.
     pub can_connect: bool,
@@ -52,9 +52,9 @@ pub struct DeadWire {
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) wire: DeadWire,
-    /// Since when lock messages have waited.
+    /// The time at which lock messages began to wait.
     pub(super) since: Instant,
-    /// Since when that speaks against a node.
+    /// The time from which the wait counts as evidence against a node.
     counts_since: Instant,
 }
 
@@ -89,10 +89,10 @@ impl Outage {
     }
 }
 
-/// What this node found.
+/// The evidence that this node has collected.
 #[derive(Debug)]
 pub(super) struct Evidence {
-    /// Since when the present view is in force.
+    /// The time at which the present view came into force.
     since: Instant,
     /// Own clients that answer questions whether they work: their names, and when they last did.
     pub(super) clients: BTreeMap<u64, (String, Instant)>,
@@ -104,7 +104,7 @@ pub(super) struct Evidence {
     first_outages: BTreeMap<NodeId, Outage>,
     /// When this node was last late for a quarter of the limit.
     late_at: Option<Instant>,
-    /// Who would go by the evidence of now, and since when that is so.
+    /// The node that would have to leave on the present evidence, and since when.
     goes: Option<(NodeId, Instant)>,
 }
 
@@ -121,7 +121,7 @@ impl Evidence {
         }
     }
 
-    /// What was before this view counts for nothing.
+    /// Starts afresh: evidence from before this view does not count.
     pub(super) fn begin_anew(&mut self, now: Instant) {
         self.since = now;
         self.goes = None;
@@ -141,7 +141,7 @@ impl Core {
         known.or_insert_with(|| (name.to_owned(), now));
     }
 
-    /// It has answered.
+    /// Records that a client has answered.
     pub fn client_answered(&mut self, now: Instant, client: u64) {
         if let Some((_, at)) = self.evidence.clients.get_mut(&client) {
             *at = now;
@@ -217,7 +217,7 @@ impl Core {
             return 0;
         };
         let said = u64::from(beat.unanswered_ms) + now.since(remote.came_at);
-        // It may not be in this view yet.
+        // The peer may not be in this view yet.
         said.min(now.since(self.evidence.since))
     }
 
@@ -299,7 +299,7 @@ impl Core {
         (now.since(since) >= self.settled_ms()).then_some(node)
     }
 
-    /// Who has to go, by what all members say.
+    /// Decides which node has to leave, from the reports of all members.
     pub(super) fn verdict(&self, now: Instant) -> Verdict {
         self.case(now).map_or(Verdict::Sound, |case| case.judge())
     }

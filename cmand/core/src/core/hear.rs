@@ -294,7 +294,7 @@ impl Core {
         if !proven {
             return self.count("heartbeats_unproven");
         }
-        // One that was overtaken may be from before the node took the present file.
+        // A heartbeat that was overtaken may be from before the node took the present file.
         if is_newest {
             peer.other_config = !is_own_file;
         }

@@ -27,7 +27,7 @@ use crate::wire::Chunk;
 use crate::wire::Message;
 use crate::wire::Value;
 
-/// What a view takes over from the one before.
+/// The state that a view takes over from the previous view.
 struct Carried {
     groups: Groups,
     leaving: BTreeSet<NodeId>,
@@ -222,7 +222,7 @@ impl Core {
         self.view = None;
         self.previous = None;
         self.acceptor = Acceptor::default();
-        // What it remembers of that stays: the others may have taken it.
+        // The stored record of the recount stays: the other nodes may have adopted the recount.
         self.recount = None;
         self.others.expected = None;
         self.proposer = Proposer::Idle { not_before: now };

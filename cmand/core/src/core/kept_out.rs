@@ -16,7 +16,7 @@ use crate::NodeId;
 use crate::Sink;
 use crate::peer::Peer;
 
-/// Who is kept out.
+/// The nodes that are kept out of the view.
 #[derive(Debug, Default)]
 pub(super) struct KeptOut {
     /// In this boot, or in any.

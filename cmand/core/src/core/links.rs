@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What goes on which link of a node, and how each of them does.
+//! The choice of links to a node, and the health of each link.
 //!
 //! - Heartbeats, whatever views depend on, and all that is sent again go on every link.
 //! - Group messages go on one: that on which both nodes hear each other best, of equal ones that
@@ -33,8 +33,8 @@ use crate::wire::Message;
 /// Priority of a link that has none of its own.
 const PRIORITY: u8 = 1;
 
-/// Those to whom a change costs something leave a link that was not steady for so many detection
-/// times: it brings heartbeats, and much of the rest is lost.
+/// Users for whom a change of link is costly leave a link that has been unsteady for this many
+/// detection times. Such a link delivers heartbeats but loses much other traffic.
 const UNSTEADY_TIMES: u64 = 4;
 
 /// How a link between this node and another one does.
@@ -46,7 +46,7 @@ pub enum LinkState {
     Unsteady,
     /// The other node hears this one, and nothing comes from it.
     Mute,
-    /// It is heard, and does not hear this node.
+    /// The peer is heard, but does not hear this node.
     Deaf,
     /// Neither hears the other one.
     Down,
@@ -76,7 +76,7 @@ impl Core {
         fx: &mut dyn Sink,
     ) {
         let detection_ms = self.config.detection_ms;
-        // One that is sent before its time is none that another link could have missed.
+        // An early heartbeat does not count as a round that another link could have missed.
         let round_ms = self.config.short_interval_ms() / 2;
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
@@ -213,7 +213,8 @@ impl Core {
         if let Some(peer) = self.peers.get_mut(&from)
             && message.is_of_a_group()
         {
-            // Who sends on all links is heard on the one that is used as well, but often not last.
+            // A peer that sends on all links is heard on the link in use as well, but often not
+            // last.
             let is_there = link == peer.used.link;
             peer.elsewhere = if is_there { 0 } else { peer.elsewhere + 1 };
         }
@@ -230,8 +231,8 @@ impl Core {
         doubted_at.is_some_and(|at| heard_at < Some(*at)) || peer.elsewhere >= peer.addresses.len()
     }
 
-    /// What speaks for a link; the largest is used. Most of all that the other node hears this one
-    /// there; among links that are all in doubt, those come first that were missed longest ago.
+    /// The rank of a link; the highest is used. The main criterion is that the peer hears this node
+    /// on the link. Among links in doubt, the link that was missed longest ago comes first.
     fn rank(&self, peer: &Peer, link: LinkId) -> impl Ord + use<> {
         let there = match heard_there(peer) {
             Some(heard) if heard.steady.has(link) => 2,
@@ -252,8 +253,9 @@ impl Core {
         )
     }
 
-    /// On which links this node hears another one, to be told to it. What it does not hear it says
-    /// before it judges by that itself: so both find a link that is dead in both directions down.
+    /// The links on which this node hears a peer, to be reported to that peer. This node reports a
+    /// silent link before it judges the link itself, so both nodes see a link that is dead in both
+    /// directions as down.
     pub(super) fn heard_on(&self, now: Instant, peer: &Peer) -> Option<HeardOn> {
         if peer.addresses.len() < 2 {
             return None;
@@ -278,7 +280,8 @@ impl Core {
         };
         let silent_ms = silent_ms(now, peer, link);
         let is_new = remote.met_at.is_none_or(|at| now.since(at) < detection_ms);
-        // One that hears this node nowhere speaks of this node and not of its links.
+        // If the peer hears this node on no link, that is evidence about this node, not about the
+        // links.
         let hears =
             heard_there(peer).is_none_or(|heard| heard.any.has(link) || heard.any == LinkSet(0));
         if silent_ms >= detection_ms {

@@ -22,8 +22,8 @@ use crate::groups::GROUP_LIMIT;
 use crate::groups::Groups;
 use crate::groups::Operation;
 
-/// Most bytes that may wait to be delivered; a thousand messages of 4 KiB. Who
-/// sends faster than the cluster delivers is told to wait.
+/// Most bytes that may wait to be delivered; a thousand messages of 4 KiB. A client that sends
+/// faster than the cluster delivers is told to wait.
 const WAITING_LIMIT: usize = 4 * 1024 * 1024;
 
 /// Where this node stands in a group.
@@ -37,7 +37,7 @@ pub(super) enum LocalGroup {
     Leaving,
 }
 
-/// What an operation came to.
+/// The result of an operation.
 enum Outcome {
     Changed(Change),
     Message(String, Vec<u8>),
@@ -238,7 +238,7 @@ impl Core {
             return Ok(());
         }
         for group in self.groups() {
-            // Those that are leaving already stay so.
+            // Members that are already leaving their group continue to leave.
             let _ = self.fail_group(now, &group, fx);
         }
         self.standing = Standing::Leaving;

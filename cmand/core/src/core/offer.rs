@@ -74,7 +74,7 @@ impl Core {
         if self.standing != Standing::Joining || self.view.is_some() {
             return;
         }
-        // What clients have asked for holds.
+        // Pending requests of clients stay valid.
         let waiting = std::mem::take(&mut self.waiting);
         self.rejoin(now, "with the cluster's configuration", fx);
         self.waiting = waiting;

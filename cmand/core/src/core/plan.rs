@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Which view there should be, and who should propose it.
+//! Planning of the next view: its members and its proposer.
 //!
 //! Pure functions of what is heard. Every node computes who can form a legal set
 //! and leaves the proposal to the lowest of them.
@@ -15,7 +15,7 @@ use crate::Instant;
 use crate::Member;
 use crate::NodeId;
 
-/// Who hears whom, and who may be in the next view.
+/// The nodes that each node hears, and the candidates for the next view.
 struct Reach<'a> {
     /// The other nodes that each candidate hears.
     hears: BTreeMap<NodeId, Cow<'a, [NodeId]>>,
@@ -90,7 +90,7 @@ impl Core {
             };
             let hears = Cow::from(&beat.heard);
             let Some(installed) = &self.view else {
-                // Whoever has a view decides who joins it.
+                // Nodes that already have a view decide who joins it.
                 if beat.view.is_some() {
                     return None;
                 }

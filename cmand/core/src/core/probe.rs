@@ -2,8 +2,9 @@
 //! Whether a node that was fenced has really stopped: asked when an agent says that it has switched
 //! it off.
 //!
-//! It lives if it answers a heartbeat that this node sends after the question. It has stopped if it
-//! was silent before already, or is so for two heartbeats from the question on.
+//! A node is alive if it answers a heartbeat that this node sends after the question. It has
+//! stopped if it was silent before already, or stays silent for two heartbeats from the question
+//! on.
 
 use super::Core;
 use super::log;
@@ -22,10 +23,10 @@ const LIMIT: usize = 64;
 /// An unanswered question whether a node is alive.
 #[derive(Debug)]
 pub(super) struct Probe {
-    /// By which the asker knows it.
+    /// The token by which the caller identifies the question.
     token: u64,
     node: NodeId,
-    /// Of this boot; any, where the node was never seen.
+    /// The boot in question; `None` means any boot, for a node that was never seen.
     boot: Option<BootId>,
     since: Instant,
 }

@@ -23,7 +23,7 @@ use crate::wire::Value;
 /// gone on alone before, and had views that this one never heard of.
 const UNHEARD_VIEWS: u64 = 1000;
 
-/// What this node is proposing.
+/// The state of this node as a proposer of views.
 #[derive(Debug)]
 pub(super) enum Proposer {
     /// Nothing; not before this time after somebody else was first.
@@ -102,7 +102,7 @@ impl Core {
         let present: Vec<Member> = present.unwrap_or_default().iter().map(|m| m.0).collect();
         let is_due = self.due_recount(&present).is_some();
         if is_due && present.iter().all(|old| members.contains(old)) {
-            // Who joins comes in the next one.
+            // Joining nodes enter in the view after this one.
             members.clone_from(&present);
         }
         if let Some(stayers) = self.without_joiners(now, &members) {
@@ -392,12 +392,12 @@ impl Core {
             return;
         };
         let value = match attempt.pending() {
-            // It may have been decided: nothing else may be.
+            // The pending value may have been decided, so no other value is allowed.
             Some(value) => value.clone(),
             None => {
                 let value = self.new_value(&attempt, flush, tag);
                 if !self.is_legal_value(&value) {
-                    // What allowed it is over since the question: a fenced node was heard.
+                    // The ground for the view has gone since the proposal: a fenced node was heard.
                     let not_before = now.after(self.config.short_interval_ms());
                     self.proposer = Proposer::Idle { not_before };
                     return;
@@ -411,7 +411,7 @@ impl Core {
 
     fn new_value(&self, attempt: &Attempt, flush: u64, tag: u64) -> Value {
         let base = attempt.base.map_or(0, |base| base.number).max(self.floor);
-        // One that is farther ahead was made up; nobody would accept what follows from it.
+        // A floor that is farther ahead was made up; no node would accept a view based on it.
         let floors = attempt.promises.values().map(|promise| promise.floor);
         let floors = floors.filter(|floor| *floor < base.saturating_add(NUMBER_JUMP));
         let highest = base.max(floors.max().unwrap_or(0));
@@ -509,7 +509,7 @@ impl Attempt {
         nodes.filter(|node| !answered(*node)).collect()
     }
 
-    /// What was accepted in the latest earlier ballot.
+    /// The value that was accepted in the latest earlier ballot.
     fn pending(&self) -> Option<&Value> {
         let pending = self
             .promises

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who may decide and who may act: the only place where votes are counted.
+//! The quorum rules for deciding a view and for acting: the only place where votes are counted.
 //!
 //! # The rule
 //! Which view follows view V is one decision. A ballot about it decides when all whom it asked have
@@ -110,7 +110,7 @@ use crate::wire::Fate;
 use crate::wire::NUMBER_JUMP;
 use crate::wire::Value;
 
-/// What makes a view legal.
+/// The ground on which a view is legal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ground {
     /// Its members have a majority.
@@ -133,14 +133,14 @@ impl Ground {
     }
 }
 
-/// What the rule looks at in a view.
+/// The parts of a view that the quorum rule examines.
 #[derive(Debug, Clone, Copy)]
 struct Proposal<'a> {
     /// Whether there is a view that it follows.
     follows: bool,
     /// Its members, and whether they join in it.
     members: &'a [(Member, bool)],
-    /// Who of the view before is not in it.
+    /// The members of the previous view that are not in this view.
     departed: &'a [(Member, Fate)],
 }
 
@@ -337,7 +337,7 @@ impl Core {
         Ok(installed.value.id)
     }
 
-    /// What makes a view of these members legal now, if anything does. `leaving`: members of the
+    /// The ground on which a view of these members is legal now, if any. `leaving`: members of the
     /// present view whose clean leave is agreed.
     pub(super) fn ground(&self, members: &[Member], leaving: &BTreeSet<NodeId>) -> Option<Ground> {
         let departed = self.fates(members, leaving);
@@ -356,8 +356,8 @@ impl Core {
         installed.is_none_or(|view| !view.value.has(member.node, member.incarnation))
     }
 
-    /// What became of the members of the present view that are not among these. Where a cluster
-    /// begins: of a node that is not waited for, because it was fenced.
+    /// The fates of the members of the present view that are not in `stay`. For the first view, the
+    /// fate of a node that is not waited for, because it was fenced.
     pub(super) fn fates(&self, stay: &[Member], leaving: &BTreeSet<NodeId>) -> Vec<(Member, Fate)> {
         let Some(installed) = &self.view else {
             let fenced = self.fenced_before_the_first_view();
@@ -389,8 +389,8 @@ impl Core {
         if value.takes.is_some() {
             let by_new = self.recount_of(value);
             let by_new = by_new.and_then(|new| new.config.ground(&proposal, false));
-            // An incarnation that began later does not know the new count. Whoever accepted the
-            // value first has checked it, and nothing else may follow that view now.
+            // An incarnation that began later does not know the new count. The node that accepted
+            // the value first has checked it, and nothing else may follow that view now.
             let is_in = value.has(self.config.node, self.config.incarnation);
             let is_later = self.view.is_none() && !is_in;
             let is_good = is_later || by_new.is_some_and(Ground::is_quorate);

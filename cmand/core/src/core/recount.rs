@@ -84,7 +84,7 @@ impl Core {
         };
         let pending = self.acceptor.pending.as_ref();
         let is_pending = pending.is_some_and(|(_, value)| value.takes.is_some());
-        // Who is expelled does not know how the others went on.
+        // An expelled node does not know how the others went on.
         if recount.is_agreed || is_pending || self.standing.is_end() {
             return false;
         }
@@ -106,7 +106,7 @@ impl Core {
         self.recount.is_some()
     }
 
-    /// What a successor of the present view with these members is to bring.
+    /// The recount that a successor of the present view with these members must carry, if any.
     pub(super) fn due_recount(&self, members: &[Member]) -> Option<u64> {
         let recount = self.recount.as_ref().filter(|recount| recount.is_agreed)?;
         let installed = self.view.as_ref()?;
@@ -131,8 +131,8 @@ impl Core {
         (is_meant && stay && members(value) == members(&installed.value)).then_some(recount)
     }
 
-    /// Whoever is not in the view that brings a change was heard with the file of before: it counts
-    /// again when it says that it has the present one.
+    /// A node outside the view that brings a change was heard with the previous file. The node
+    /// counts again when it reports the present file.
     fn forget_joiners(&mut self, value: &Value) {
         let remotes = self.peers.iter_mut();
         let remotes = remotes.filter_map(|(node, peer)| Some((*node, peer.remote.as_mut()?)));

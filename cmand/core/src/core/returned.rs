@@ -22,7 +22,7 @@ use crate::wire::Heartbeat;
 /// once or twice, and sees to it that the node is not fenced again and again.
 pub(super) const TELL_MS: u64 = 5_000;
 
-/// What is known of fenced boots.
+/// The record of fenced boots.
 #[derive(Debug, Default)]
 pub(super) struct Fenced {
     /// By node: the boot, and since when it is said to have ended.

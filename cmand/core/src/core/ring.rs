@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The cluster's key, and the others there are while it changes. Who agrees to a new one, and how,
-//! is not for the core: see [`crate::rotation`].
+//! The cluster's key, and the other keys that exist during a rotation. The members agree on a new
+//! key outside the core: see [`crate::rotation`].
 //!
 //! ```text
 //!                 expected              taken               all members use it
@@ -53,7 +53,7 @@ const AGREEING_MS: u64 = 5000;
 /// A node with a key that is not in force is told so at most this often.
 const REFUSE_MS: u64 = 1000;
 
-/// What a core tells of the cluster's key.
+/// A core's report about the cluster's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyNews {
     /// Another node seals with the expected key: it is the cluster's, and [`Core::take_key`] is to
@@ -84,7 +84,7 @@ pub(super) struct Ring {
 struct Next {
     keys: Keys,
     stage: Stage,
-    /// It was said that it is in force.
+    /// Whether the key has been reported as in force.
     is_told: bool,
 }
 
@@ -228,8 +228,8 @@ impl Core {
         self.settle(now, fx);
     }
 
-    /// Who is no member and was heard with the old key is not heard any more: a view that is
-    /// proposed to it would wait for an answer.
+    /// A non-member that was heard with the old key is not heard any more: a view that is proposed
+    /// to it would wait for an answer.
     fn forget_others(&mut self, name: Fingerprint) {
         let view = self.view.as_ref();
         let is_member =
@@ -309,7 +309,7 @@ impl Core {
             return;
         };
         let heard = peer.heard(now, detection_ms);
-        // What was under way when it went over to the present key.
+        // The packet was in flight when the peer switched to the present key.
         let is_late = heard.is_some_and(|(remote, _)| remote.incarnation == header.incarnation);
         if is_late || !self.ring.opened.may_open(now) {
             return;
@@ -404,8 +404,9 @@ impl Core {
         }
     }
 
-    /// While members agree on a key nobody joins who would not have it. What is left of these
-    /// members then; none: it may be as it is, or the members cannot go on without who joins.
+    /// While members agree on a key, no node may join that would lack it. Returns `members` without
+    /// the joining nodes; `None` if no change is needed, or if the members cannot go on without
+    /// those nodes.
     pub(super) fn without_joiners(&self, now: Instant, members: &[Member]) -> Option<Vec<Member>> {
         let next = self.ring.next.as_ref()?;
         let is_new = match next.stage {
@@ -420,7 +421,7 @@ impl Core {
         (stayers.len() < members.len() && is_enough).then_some(stayers)
     }
 
-    /// What is wrong with the keys of nodes, by node, and who holds up a change.
+    /// The key problems of each node, including nodes that hold up a rotation.
     pub(super) fn key_troubles(&self, now: Instant) -> Vec<(NodeId, String)> {
         let detection_ms = self.config.detection_ms;
         let (present, mut all) = (self.key_name(), Vec::new());
@@ -432,7 +433,8 @@ impl Core {
                 continue;
             };
             let name = self.config.name(*node);
-            // Who has a key that was left may be anybody; of others nothing is known at all.
+            // A sender with an abandoned key may be anybody; nothing is known of a sender with any
+            // other key.
             let text = match unopened.key {
                 Some(key) => format!(
                     "{name}, or somebody in its place, uses key {key}, which this cluster does not \

@@ -47,7 +47,7 @@ pub struct Status {
     pub nodes: BTreeMap<NodeId, PeerStatus>,
 }
 
-/// What a core knows of a configured node.
+/// The status of a configured node, as a core sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
     /// Whether it is in the view.
@@ -166,7 +166,8 @@ impl Core {
         )
     }
 
-    /// What gives one of two nodes its quorum back, and is safe whatever the other one does.
+    /// The remedy that restores quorum to one of two nodes, and is safe whatever the other node
+    /// does.
     fn remedy(&self) -> String {
         let Some(node) = self.waits_for_fencing_of() else {
             return String::new();
@@ -180,7 +181,7 @@ impl Core {
         }
     }
 
-    /// Whom a cluster waits for that could begin by its votes.
+    /// The nodes that a cluster waits for although it has enough votes to begin.
     fn waited_for(&self, now: Instant) -> Option<String> {
         if !self.config.wait_for_all || self.waives {
             return None;

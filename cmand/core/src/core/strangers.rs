@@ -39,7 +39,7 @@ const OPENED_PER_SECOND: u32 = 64;
 /// Most senders outside the file that are answered, and most nodes with another file remembered.
 const LIMIT: usize = 64;
 
-/// What this node's file says is told to a node that goes by another one at most this often.
+/// This node describes its file to a node with a different file at most this often.
 const TELL_MS: u64 = 1000;
 
 /// A line about a node that goes by another file is logged at most this often; the status always
@@ -123,7 +123,7 @@ pub(super) struct Strangers {
     /// Members of the view that stopped for a conflict of their own.
     stopped: BTreeSet<NodeId>,
     opened: Opened,
-    /// What was last said about founding.
+    /// The last message about founding a view.
     told: Option<String>,
 }
 
@@ -280,9 +280,9 @@ impl Core {
         }
     }
 
-    /// Where a sender is kept. What it says on one link must not outlast what it says on the
-    /// others: so it has one place, by its first address if this node's file has it, by the one it
-    /// was first heard from if not.
+    /// The place under which a sender is kept. Its reports on one link must not outlast those on
+    /// other links, so it has only one place: its first address if this node's file lists it,
+    /// otherwise the address it was first heard from.
     fn place_of(&self, (from, node, incarnation): Sender) -> Place {
         let listed = self.peers.get(&node).filter(|peer| peer.is_at(from));
         if let Some(peer) = listed {
@@ -303,7 +303,7 @@ impl Core {
         }
     }
 
-    /// What a node that goes by another file says is in it.
+    /// Compares this node's file with the summary from a node that uses a different file.
     pub(super) fn compare_files(
         &mut self,
         now: Instant,

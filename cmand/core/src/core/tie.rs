@@ -17,7 +17,7 @@
 //! fenced (`returned`).
 //!
 //! The value of the ballot says how the node was fenced, and with it every member's fence daemon
-//! hears of it. What the rule makes of it, and why it is safe, is in `quorum`.
+//! hears of it. `quorum` explains how the rule uses this, and why that is safe.
 
 use super::Core;
 use super::Standing;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What an operator should know although the cluster works: daemons that do not answer, dead lock
-//! wires, links that are down or drop large packets. In the status as sentences, in the log when
-//! one begins and when it is over.
+//! Troubles that an operator should know of although the cluster works: daemons that do not answer,
+//! dead lock wires, links that are down or drop large packets. The status shows them as sentences;
+//! the log records when each begins and ends.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::Sink;
 use crate::link::Link;
 use crate::peer::Peer;
 
-/// What a trouble is about: one is the same while its numbers change.
+/// The subject of a trouble. It identifies the trouble while the numbers in its text change.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Trouble {
     /// A daemon of this node does not answer.
@@ -44,7 +44,7 @@ pub(super) enum Trouble {
 }
 
 impl Trouble {
-    /// What is said when it is over; none: something else tells.
+    /// The message for the end of the trouble; `None` if the end is reported elsewhere.
     fn end(&self, name: impl Fn(NodeId) -> String) -> Option<String> {
         match self {
             Self::Client(client) => {
@@ -195,7 +195,7 @@ impl Core {
             LinkState::Unsteady if known.is_some_and(is_flapping) => {
                 "comes and goes, or loses packets".to_owned()
             }
-            // It is over when the link is used again.
+            // The trouble is over when the link is used again.
             LinkState::Unsteady if self.told_troubles.contains(trouble) => {
                 "is back, and not steady for long enough yet".to_owned()
             }

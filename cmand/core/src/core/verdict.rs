@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who has to go when all members hear each other, and yet a daemon of one does not answer or two
-//! cannot exchange lock messages.
+//! The choice of the member that must leave when all members hear each other, and yet a daemon of
+//! one member does not answer or two members cannot exchange lock messages.
 //!
 //! A pure function of the evidence. It looks for the largest set of members without a silent daemon
 //! and without a dead lock wire inside; of sets of the same size the one with the lower ids. If the
@@ -15,7 +15,7 @@ use crate::NodeId;
 /// More that would have to go at once are no fault of nodes, and are not looked for.
 const COVER_MAX: usize = 8;
 
-/// What speaks against members of a view.
+/// The evidence against members of a view.
 #[derive(Debug, Default)]
 pub(super) struct Case {
     /// The members and their votes.
@@ -28,7 +28,7 @@ pub(super) struct Case {
     pub(super) wires: BTreeSet<(NodeId, NodeId)>,
 }
 
-/// Which member has to leave the view, if any.
+/// The member that has to leave the view, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// Nothing speaks against anybody.

@@ -20,17 +20,17 @@ use crate::View;
 pub(super) struct Victims {
     /// Number of the last view that the fence daemon has spoken of; none: nobody is fenced here.
     spoken_of: Option<u64>,
-    /// Whom it named then.
+    /// The victims that the fence daemon named for that view.
     named: BTreeSet<NodeId>,
-    /// Who may have to be fenced since, and from which view on.
+    /// Nodes that may have become victims since, each with the view from which that holds.
     unaccounted: BTreeMap<NodeId, u64>,
 }
 
 impl Core {
-    /// These nodes have to be fenced, and no others, as far as one knows who has heard of the view
-    /// with this number: this node agrees to no configuration without one of them. What is said of
-    /// an earlier view than the last time changes nothing. Said of view 0 at the beginning: there
-    /// will be somebody who knows.
+    /// Records that exactly these nodes have to be fenced, as known at the view with this number.
+    /// This node agrees to no configuration that lacks one of them. A call for an earlier view than
+    /// that of the last call changes nothing. A call for view 0 at the start announces that a fence
+    /// daemon will report.
     pub fn keep_listed(&mut self, view: u64, nodes: &[NodeId]) {
         let victims = &mut self.victims;
         if victims.spoken_of.is_some_and(|last| view < last) {

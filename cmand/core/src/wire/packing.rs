@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Puts messages of groups to one node together, so that a packet carries many.
 //!
-//! What members send each other is small and comes in bursts, and a packet costs much more than
-//! the bytes in it. Acknowledgements ride along with what goes the same way. Of what only grows,
-//! such as the places that everybody has, the last word says all. Pure.
+//! Messages between members are small and come in bursts, and a packet costs much more than the
+//! bytes in it. Acknowledgements ride along with messages that go the same way. For values that
+//! only grow, such as the places that everybody has, the last message is enough. Pure.
 
 use super::Chunk;
 use super::Entry;
@@ -113,7 +113,7 @@ fn join(last: &mut Message, length: &mut usize, next: Message, room: usize) -> O
             (*received, *highest) = (newer.max(*received), higher.max(*highest));
             None
         }
-        // What it would have said is in the other one.
+        // The new message contains everything that the replaced message says.
         (last, next) if replaces(last, &next) => {
             *length = self::length(&next);
             *last = next;

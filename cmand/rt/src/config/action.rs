@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a fence agent can be asked to do.
+//! The actions of a fence agent.
 
 use std::fmt;
 

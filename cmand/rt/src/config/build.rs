@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the sections of `cluster.toml` mean, and which values go together.
+//! The meaning of the sections of `cluster.toml`, and the checks that their values go together.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -509,7 +509,7 @@ fn usage(
     })
 }
 
-/// What a device is to do to a node: something after which it is known to be fenced.
+/// Reads the action of a device. After the action, the node must be known to be fenced.
 fn action(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Action> {
     let text = section.optional::<String>("action", mistakes)?;
     let action = Action::of_method(&text.value);

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What another configuration changes, and whether a cluster can take it while it runs.
+//! The changes in a new configuration, and whether a running cluster can adopt them.
 //!
-//! Rule: what the kernel was told once and keeps must not change. What a daemon reads only when it
-//! starts is no obstacle if it can start again meanwhile. Whether members can go over to other
-//! nodes and votes depends on who they are, and is for cmand's core to say.
+//! Rule: settings that the kernel was told once and keeps must not change. A setting that a daemon
+//! reads only when it starts is no obstacle if the daemon can start again meanwhile. Whether
+//! members can go over to other nodes and votes depends on who they are, and is for cmand's core to
+//! say.
 
 use std::collections::BTreeSet;
 
@@ -105,7 +106,7 @@ mod tests {
                        [[node]]\nid = 2\nname = \"n2\"\naddress = \"10.0.0.2\"\n\
                        [[fence_device]]\nname = \"d\"\nagent = \"x\"\n";
 
-    /// What is replaced, by what, and the changes that makes.
+    /// The old text, its replacement, and the resulting changes.
     type Case<'a> = (&'a str, &'a str, &'a [(&'a str, bool)]);
 
     /// The changes that a replacement makes, each with whether it can be taken.

@@ -30,7 +30,8 @@ pub struct FenceMethod {
 pub struct FenceUse {
     /// Name of the [`FenceDevice`].
     pub device: String,
-    /// What the device does to the node; none: what its agent does best, a reboot or an off.
+    /// The device's action on the node; `None` means the action that its agent does best, reboot or
+    /// off.
     pub action: Option<Action>,
     /// Options of the agent for this node, such as `plug`, without the action.
     pub options: Options,
@@ -47,7 +48,7 @@ pub struct FenceDevice {
     pub timeout_s: u32,
     /// The device is asked so often whether it answers, seconds; 0: never.
     pub monitor_s: u32,
-    /// What it does where its use does not say.
+    /// The default action, for uses of the device that name none.
     pub action: Option<Action>,
     /// Options passed with every use, without the action.
     pub options: Options,

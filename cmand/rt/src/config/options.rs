@@ -34,7 +34,7 @@ pub struct Options {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} is not name=value")]
 pub struct OptionsError {
-    /// Number of the line, from 1. What it says is not repeated: it may be secret.
+    /// Number of the line, from 1. Its content is not repeated: it may be secret.
     pub line: usize,
 }
 
@@ -145,7 +145,7 @@ impl Options {
         Some(&value.text)
     }
 
-    /// What the agent reads: one option a line.
+    /// The agent's input: one option a line.
     #[must_use]
     pub fn lines(&self) -> String {
         let lines = self.values.iter();

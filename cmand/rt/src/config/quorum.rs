@@ -35,7 +35,7 @@ pub struct Quorum {
     pub absent: BTreeMap<u32, u32>,
 }
 
-/// Of the nodes that vote and were in the last view.
+/// The node that breaks a tie, chosen among the voting nodes of the last view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TieBreaker {
     /// The one with the lowest id.
@@ -162,7 +162,7 @@ fn last_man_standing(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>)
     is_on.then(|| window.unwrap_or(WINDOW_S))
 }
 
-/// That one of two may go on rests on there being no third vote.
+/// One of two nodes may go on alone only if there is no third vote.
 fn check_two_node(
     two_node: &At<bool>,
     nodes: &[Node],

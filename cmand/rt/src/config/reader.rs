@@ -40,7 +40,7 @@ impl<'a> Mistakes<'a> {
         before.iter().filter(|byte| **byte == b'\n').count() + 1
     }
 
-    /// What the TOML parser itself did not like.
+    /// Records a syntax error from the TOML parser.
     pub(super) fn syntax(&mut self, error: &toml::de::Error) {
         let line = self.line(error.span().map_or(0, |span| span.start));
         if self.broken.insert(line) {
@@ -305,7 +305,7 @@ impl<'t, 'a> Section<'t, 'a> {
     }
 }
 
-/// What an agent is given for a value; it reads `name=value` lines.
+/// The text that an agent is given for a value; the agent reads `name=value` lines.
 fn option_text(value: &DeValue<'_>) -> Option<String> {
     if let Some(text) = String::read(value) {
         return Some(text);

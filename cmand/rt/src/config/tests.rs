@@ -355,7 +355,7 @@ fn absent_nodes_do_not_count_and_two_that_are_left_go_on_by_fencing() {
     let alone = parse(&format!("{PAIR}two_node = true\nabsent = [1]")).unwrap();
     assert!(!alone.quorum.two_node);
     assert_eq!((alone.cluster.expected_votes, alone.quorum()), (1, 1));
-    // What is configured has the votes of all.
+    // The configured number includes the votes of all nodes.
     let more = PAIR.replace("name = \"pair\"", "name = \"pair\"\nexpected_votes = 3");
     let more = parse(&format!("{more}absent = [1]\n{third}")).unwrap();
     assert_eq!(more.cluster.expected_votes, 2);

@@ -21,7 +21,7 @@ struct Entry {
     left_out: u64,
 }
 
-/// Who caused lines of late.
+/// The causes and peers of recent lines.
 #[derive(Debug)]
 pub(super) struct Limits(BTreeMap<(&'static str, String), Entry>);
 
@@ -56,8 +56,8 @@ impl Limits {
         is_due
     }
 
-    /// What was left out and has not been told for an [`INTERVAL`]; who caused nothing
-    /// for as long is forgotten.
+    /// Sums up suppressed lines that have not been reported for an [`INTERVAL`]. A peer that caused
+    /// no line for as long is forgotten.
     pub(super) fn sum_up(&mut self, now: Instant) -> Vec<LeftOut> {
         let mut told = Vec::new();
         self.0.retain(|(cause, peer), entry| {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What clients can make a daemon keep, in all and by class of caller.
+//! Limits on the resources that clients can make a daemon hold, in total and by class of caller.
 //!
 //! A daemon of a cluster has locked memory and is not killed when memory runs
 //! out: what others can make it keep must have a bound that is known, and root's
@@ -22,8 +22,8 @@ pub const OTHERS_LIMIT: usize = 32;
 /// Most of one user that is not privileged, so that one cannot keep the others out.
 pub const USER_LIMIT: usize = 8;
 
-/// Most bytes waiting for one privileged client: two of the largest replies, or a
-/// hundred of the largest group messages. Who is behind by more has stopped.
+/// Most bytes waiting for one privileged client: two of the largest replies, or a hundred of the
+/// largest group messages. A client that is behind by more has stopped.
 pub const OUTBOX_LIMIT: usize = 16 * 1024 * 1024;
 
 /// Most bytes waiting for all privileged clients together.
@@ -76,7 +76,7 @@ impl std::fmt::Display for NoRoom {
 #[derive(Debug, Default)]
 struct Used {
     privileged: usize,
-    /// Of users that are not privileged.
+    /// The number of clients of each unprivileged user.
     users: BTreeMap<u32, usize>,
     privileged_bytes: usize,
     others_bytes: usize,

@@ -53,8 +53,8 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(1);
 /// passes, and spinning on it would not help.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What waits to be written to one client. Dropping it disconnects the client
-/// once the queue is written.
+/// The queue of frames to be written to one client. Dropping it disconnects the client once the
+/// queue is written.
 #[derive(Debug)]
 pub(super) struct Outbox {
     queue: mpsc::UnboundedSender<Parcel>,
@@ -200,7 +200,8 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
     };
     let (queue, queued) = mpsc::unbounded_channel();
     let (open, closed) = watch::channel(());
-    // Of the first request; each frame that is written makes room for another.
+    // The initial permit is for the first request; each frame that is written makes room for
+    // another.
     let written = Arc::new(Semaphore::new(1));
     let socket = write_half.socket();
     let writer = Writer {

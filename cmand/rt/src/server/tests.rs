@@ -250,8 +250,8 @@ async fn clients_over_the_limit_are_told_and_places_come_back() {
 /// Tells a stranger's process where to connect.
 const STRANGER_SOCKET: &str = "CLUSTER_RT_STRANGER_SOCKET";
 
-/// What a stranger does: takes all places it gets, asks without end, reads nothing. Tells how
-/// many of its connections were refused.
+/// Acts as a stranger: takes all places it gets, asks without end, reads nothing. Tells how many of
+/// its connections were refused.
 #[test]
 #[ignore = "another test runs it as an ordinary user"]
 fn stranger() {

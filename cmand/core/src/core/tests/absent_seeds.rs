@@ -94,7 +94,7 @@ impl Run {
         }
     }
 
-    /// Who is not with those who act is fenced sooner or later.
+    /// A node outside the acting part is fenced sooner or later.
     fn fence_lost(&mut self) {
         let part = self.part();
         let all = (1..=MACHINES).map(NodeId);

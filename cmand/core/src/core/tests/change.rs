@@ -75,7 +75,7 @@ fn another_detection_time_is_taken_one_after_the_other_and_costs_no_view() {
         let took = took.unwrap();
         let expected = detection_ms / 2..detection_ms + detection_ms / 4 + 100;
         assert!(expected.contains(&took), "{took} ms of {detection_ms}");
-        // Who has the file of before is not taken in, and who has the new one is.
+        // A node with the old file is not admitted; a node with the new file is.
         cluster.start(NodeId(3));
         cluster.run(3 * detection_ms + 3000);
         assert_eq!(cluster.history.last_view(1).members.len(), 2);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What must always hold; numbers as at the top of the crate.
+//! The invariants, numbered as at the top of the crate.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use super::cluster::Node;
 
 pub(super) type NodeIncarnation = (NodeId, Incarnation);
 
-/// What one incarnation saw in one view.
+/// An event that one incarnation saw in one view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Seen {
     Group(GroupView),
@@ -83,11 +83,11 @@ pub(super) struct History {
     /// Half of the votes may be enough: the tests of ties say when.
     pub(super) has_ties: bool,
     log: BTreeMap<NodeId, Vec<String>>,
-    /// What each node was told by members.
+    /// The payloads that each node received from members.
     pub(super) told: BTreeMap<NodeId, Vec<Vec<u8>>>,
     /// Answers to questions whether a node lives.
     pub(super) probed: Vec<(u64, bool)>,
-    /// Who told of which node that it returned.
+    /// Pairs of a reporting node and the node that it reported as returned.
     pub(super) returned: Vec<(NodeId, NodeId)>,
     quorum: usize,
     records: BTreeMap<NodeIncarnation, Record>,
@@ -95,9 +95,9 @@ pub(super) struct History {
     views: BTreeMap<(u64, u64), View>,
     /// Tags of quorate views by number.
     quorate: BTreeMap<u64, u64>,
-    /// Which view each view follows.
+    /// The predecessor of each view.
     before: BTreeMap<(u64, u64), (u64, u64)>,
-    /// Which view follows it: one that is quorate, and one that is not.
+    /// The successors of each view: one quorate and one not.
     after: BTreeMap<((u64, u64), bool), (u64, u64)>,
     split_since: Option<Instant>,
     unknown_since: Option<Instant>,
@@ -107,7 +107,7 @@ pub(super) struct History {
     pub(super) refused: Vec<String>,
     /// The nodes that are up, as each node's kernel was told.
     up: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// Who has left or was expelled, and did not start again.
+    /// Nodes that left or were expelled, and did not start again.
     over: BTreeSet<NodeId>,
 }
 
@@ -137,7 +137,7 @@ impl History {
         }
     }
 
-    /// What a node wrote to its log, in all its incarnations.
+    /// The lines that a node wrote to its log, in all its incarnations.
     pub(super) fn logged(&self, node: u32) -> &[String] {
         self.log.get(&NodeId(node)).map_or(&[], Vec::as_slice)
     }
@@ -310,7 +310,8 @@ impl History {
         self.watch_unknown(now, nodes);
     }
 
-    /// Who may act has everybody in its file who is in a view: others would never be fenced.
+    /// A node that may act lists every member of any view in its file: unlisted nodes would never
+    /// be fenced.
     fn watch_unknown(&mut self, now: Instant, nodes: &BTreeMap<NodeId, Node>) {
         let cores = nodes.values().filter_map(|node| node.core.as_ref());
         let cores = || cores.clone().filter(|core| core.next_timeout().is_some());
@@ -333,7 +334,7 @@ impl History {
         }
     }
 
-    /// What the present incarnations sent was delivered (rule 5).
+    /// Whether everything that the present incarnations sent was delivered (rule 5).
     pub(super) fn all_delivered(&self) -> bool {
         let present = self
             .present

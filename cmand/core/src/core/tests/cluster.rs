@@ -75,7 +75,7 @@ pub(super) fn first(address: SocketAddr) -> Endpoint {
 /// On which link, from whom, to whom, and what.
 type Datagram = (LinkId, NodeId, NodeId, Vec<u8>);
 
-/// What the wire does to packets.
+/// The faults that the network applies to packets.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Faults {
     pub(super) loss_percent: u64,

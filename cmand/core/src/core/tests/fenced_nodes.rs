@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What cmand tells fenced of nodes: whether one lives, whether one that was fenced is heard again,
-//! and that one is kept out of the view.
+//! cmand's reports to fenced: whether a node is alive, whether a fenced node is heard again, and
+//! that a node is kept out of the view.
 
 use crate::NodeId;
 

@@ -64,7 +64,7 @@ impl Run {
                 if let Some(node) = self.acting() {
                     self.key += 1;
                     self.cluster.rotate(node, self.key);
-                    // What comes next happens in the middle of it.
+                    // The next event happens in the middle of the rotation.
                     let pause_ms = self.cluster.random.below(60);
                     self.cluster.run(pause_ms);
                 }

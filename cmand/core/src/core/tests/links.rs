@@ -470,7 +470,7 @@ fn who_is_connected_to_and_acknowledges_nothing_goes_whichever_link_is_down() {
     assert_eq!(cluster.history.expelled, [NodeId(3)]);
 }
 
-/// Who is told goes there: it works in both directions, and each change is told once.
+/// Users switch to the reported link: it works in both directions, and each change is told once.
 #[test]
 fn the_best_link_to_each_node_is_told() {
     let mut cluster = whole(14, 3, 2);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What daemons do with a pushed configuration, here for all nodes of a cluster: they agree on it,
-//! keep it, and give it to their cores.
+//! A model of how daemons handle a pushed configuration, here for all nodes of a cluster: they
+//! agree on it, keep it, and give it to their cores.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -39,9 +39,9 @@ pub(super) struct Clerk {
     next: Option<LiveConfig>,
     /// Number of the last view it heard of.
     view: u64,
-    /// What it has to do with another key.
+    /// The daemon's part in a key rotation.
     pub(super) smith: Smith,
-    /// What it was told, and when it gets to it.
+    /// The effects that the daemon received, each with the time at which it is handled.
     inbox: VecDeque<(Instant, Effect)>,
 }
 
@@ -67,7 +67,7 @@ pub(super) enum Planted {
     AnyVotes,
 }
 
-/// What all daemons share here, so that what they tell each other is a number.
+/// State shared by all simulated daemons, so that a message between them is only a number.
 #[derive(Debug, Default)]
 pub(super) struct Desk {
     words: Vec<Word>,
@@ -79,14 +79,14 @@ pub(super) struct Desk {
     pub(super) offers: bool,
     /// How long a daemon may take to hear of something.
     pub(super) late_ms: u64,
-    /// What became of each push: taken, or why not.
+    /// The result of each push: taken, or why not.
     pub(super) answers: Vec<Result<(), String>>,
-    /// What members told each other about keys.
+    /// The members' messages about keys.
     pub(super) key_words: Vec<rotation::Word>,
-    /// What became of each wish for another key.
+    /// The result of each request for a new key.
     pub(super) rotated: Vec<Result<u8, String>>,
     pub(super) flaw: Option<Flaw>,
-    /// Who failed as a member of a view, in any part of the cluster.
+    /// Incarnations that failed as members of a view, in any part of the cluster.
     failed: BTreeSet<NodeIncarnation>,
 }
 

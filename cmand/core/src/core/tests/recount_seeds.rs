@@ -19,7 +19,7 @@ use super::push::ties;
 /// Machines, of which some are in no file at first.
 pub(super) const MACHINES: u32 = 5;
 
-/// What a run ends with that does not come to rest.
+/// The failure message of a run that does not settle.
 pub(super) const NOT_WHOLE: &str = "not whole again";
 
 /// Steps of a run, each of up to 400 ms.
@@ -27,7 +27,7 @@ const STEPS: u32 = 120;
 
 pub(super) struct Run {
     pub(super) cluster: Cluster,
-    /// Who will be fenced for a tie, by whom, and when.
+    /// Pending fencing for ties: the victim, the fencing node and the time.
     pub(super) agents: BTreeMap<NodeId, (Tie, Instant)>,
 }
 

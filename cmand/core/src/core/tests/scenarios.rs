@@ -643,7 +643,7 @@ fn a_majority_that_paused_does_not_expel_the_node_that_ran() {
     }
 }
 
-/// What pauses a host pauses all nodes on it, and they go on one after the other.
+/// A pause of a host pauses all nodes on it, and they go on one after the other.
 #[test]
 fn a_pause_of_all_while_a_node_joins_is_no_failure() {
     for last in 1..=3 {

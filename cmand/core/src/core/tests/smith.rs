@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What daemons do to change the cluster's key, here for all nodes of a cluster: they agree on it,
-//! keep it on their disks, and give it to their cores. How it is sealed on the way is left out.
+//! A model of how daemons change the cluster's key, here for all nodes of a cluster: they agree on
+//! it, keep it on their disks, and give it to their cores. How it is sealed on the way is left out.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::seal::Secret;
 
 use super::cluster::Cluster;
 
-/// What is told about keys has numbers from here on.
+/// Messages about keys are numbered from this value on.
 pub(super) const KEY_WORDS: u64 = 1 << 32;
 
 /// A mistake that the tests must find.
@@ -49,7 +49,7 @@ impl Default for Disk {
 #[derive(Debug)]
 pub(super) struct Smith {
     rotation: Rotation,
-    /// Who can hand it a key in this view.
+    /// The nodes that can hand this daemon a key in this view.
     halves: BTreeSet<NodeId>,
     /// The key that an operator wants here.
     wish: Option<u8>,

@@ -380,7 +380,7 @@ impl Duel {
         self.check();
     }
 
-    /// What the fence daemon of a node does, and the switch.
+    /// Simulates the fence daemon of a node, and the switch.
     fn fence(&mut self, node: u32, now: Instant) {
         let until = self.cluster.nodes[&NodeId(node)].paused_until;
         if until.is_some_and(|until| until > now) {
@@ -389,7 +389,7 @@ impl Duel {
         let tie = tie(&self.cluster, node).filter(|tie| tie.view > 0);
         match (self.runs.get_mut(&node), tie) {
             (Some(run), Some(tie)) if run.tie == tie => {}
-            // What the switch was asked for happens all the same.
+            // The switch still carries out the request.
             (Some(run), _) if run.acts_at.is_some() => run.says_at = None,
             (_, Some(tie)) => self.begin(node, tie, now),
             (Some(_), None) => {

@@ -74,13 +74,13 @@ struct World {
     planted: Planted,
     order: Vec<Event>,
     members: BTreeMap<NodeId, Member>,
-    /// Who is in the group after the last event.
+    /// The members of the group after the last event.
     group: BTreeSet<NodeId>,
     messages: u64,
-    /// What the state is before each event, as the first member that came there has it.
+    /// The state before each event, as the first member that came there has it.
     truth: BTreeMap<usize, State>,
     records: BTreeMap<u64, Record>,
-    /// Which incarnation founded where.
+    /// The incarnations that founded the state, each with its place in the order.
     founded: Vec<(u64, usize)>,
     gave_up: u32,
 }
@@ -148,7 +148,7 @@ impl World {
         self.group_event(&[]);
     }
 
-    /// What a member said first gets its place in the order.
+    /// A member's oldest queued message gets its place in the order.
     fn deliver(&mut self, node: NodeId) {
         let said = self.members.get_mut(&node).and_then(|m| m.out.pop_front());
         match said {
@@ -231,8 +231,8 @@ impl World {
         self.records.get_mut(&member.incarnation).unwrap().known = Some(at);
     }
 
-    /// Who knows has what others who know have at the same place, and nothing is kept beyond the
-    /// limits.
+    /// Members that know the state have the same state at the same place, and nothing is kept
+    /// beyond the limits.
     fn check(&mut self, node: NodeId) -> Checked {
         let member = &self.members[&node];
         if let Knowledge::Joining { heard, bytes } = &member.transfer.knowledge

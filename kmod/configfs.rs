@@ -45,7 +45,7 @@ use crate::lockcore::configuration::{
 };
 use crate::lockcore::connection::Proof;
 use crate::lockcore::recovery::StartArgs;
-use crate::lockcore::secure::Life;
+use crate::lockcore::secure::NodeIncarnation;
 use crate::lockspace::{
     self,
     ClusterName,
@@ -254,13 +254,13 @@ fn tell(state: &mut State, in_use: bool) -> Result<bool> {
         reserved.map_err(|refused| refuse(&"a node", refused))?;
         match step {
             Step::Local(own) => {
-                let life = Life {
+                let identity = NodeIncarnation {
                     node: own.node,
                     incarnation: own.incarnation,
                 };
                 let port = state.settings.get(Setting::TcpPort) as u16;
                 transport::set_mark(state.settings.get(Setting::Mark));
-                transport::set_local(life, own.addresses, port);
+                transport::set_local(identity, own.addresses, port);
                 pr_info!(
                     "this is node {} at {} port {}; the lock wire is clear, for nobody has a key\n",
                     own.node.0,

@@ -14,7 +14,7 @@
 //! | # | Lock | Where | Guards |
 //! |---|---|---|---|
 //! | 1 | `TRANSPORT`, mutex | `lifecycle.rs` | start and stop of the transport against the list |
-//! | 2 | `LIFE`, mutex | `transport.rs` | what runs between start and stop |
+//! | 2 | `RUNNING`, mutex | `transport.rs` | what runs between start and stop |
 //! | 3 | `Listener::socket`, mutex | `transport/` | the socket that listens |
 //! | 4 | `Link::framer`, mutex | `transport/` | bytes received; a packet is delivered under it |
 //! | 5 | `INDEX`, mutex | `index.rs` | lockspaces by id, for who changes that |

@@ -11,7 +11,7 @@
 //!
 //! # Locks
 //!
-//! `LIFE` orders start and stop, and under it the listener's locks may be taken. `NET` guards the
+//! `RUNNING` orders start and stop, and under it the listener's locks may be taken. `NET` guards the
 //! list of peers, for who changes or walks it; a packet finds its peer in a copy that is read
 //! without a lock (`PEERS`). Each peer has an `outbox`, which whoever sends takes: its work item
 //! for sending waits for it; the one for receiving, and an operation that sends its own question
@@ -63,7 +63,7 @@ use crate::lockcore::members::NodeId;
 use crate::lockcore::peer::PeerState;
 use crate::lockcore::secure::{
     Key,
-    Life, //
+    NodeIncarnation, //
 };
 use clock::Clock;
 use listener::Listener;
@@ -177,7 +177,7 @@ impl Shared {
 /// Identity of this node and its addresses, as the controller named them.
 #[derive(Clone, Copy)]
 struct Own {
-    life: Life,
+    identity: NodeIncarnation,
     /// Where it listens.
     addresses: Addresses<Address>,
 }
@@ -227,9 +227,9 @@ global_mutex! {
 
 global_mutex! {
     /// See the head of this file.
-    static LIFE: Option<Running> = None;
+    static RUNNING: Option<Running> = None;
     /// Makes start and stop usable.
-    fn init_life;
+    fn init_running;
 }
 
 /// The transport of the module. Dropping it ends everything.
@@ -239,7 +239,7 @@ impl Transport {
     /// Makes the transport; nothing listens yet.
     pub(crate) fn new(hooks: &'static Hooks) -> Result<Self> {
         init_net();
-        init_life();
+        init_running();
         let queue = WorkQueue::per_cpu(c"dlm_transport")?;
         let shared = Arc::pin_init(
             pin_init!(Shared {
@@ -310,12 +310,15 @@ fn find_by_address(address: &Address) -> Option<(Arc<PeerNode>, Path)> {
 
 /// Says who this node is and where it and all others listen. Only while there are no lockspaces;
 /// peers belong to the identity they were named under, and are forgotten.
-pub(crate) fn set_local(life: Life, addresses: Addresses<Address>, port: u16) {
+pub(crate) fn set_local(identity: NodeIncarnation, addresses: Addresses<Address>, port: u16) {
     for_each(&mut |peer| {
         remove_node(peer.node());
     });
     with_net(|net| {
-        net.own = Some(Own { life, addresses });
+        net.own = Some(Own {
+            identity,
+            addresses,
+        });
         net.shared.port.store(u32::from(port), ordering::Relaxed);
     });
 }
@@ -323,14 +326,14 @@ pub(crate) fn set_local(life: Life, addresses: Addresses<Address>, port: u16) {
 /// This node listens at these addresses from now on; where it cannot, it tries again and again.
 /// Peers are to be told anew: their connections go by the ways that were said of them.
 pub(crate) fn set_addresses(addresses: Addresses<Address>) {
-    let life = LIFE.lock();
+    let guard = RUNNING.lock();
     let port = with_net(|net| {
         if let Some(own) = &mut net.own {
             own.addresses = addresses;
         }
         net.shared.port()
     });
-    if let (Some(running), Some(port)) = (&*life, port) {
+    if let (Some(running), Some(port)) = (&*guard, port) {
         let _logged = running.listener.listen_at(&addresses, port);
     }
 }
@@ -366,7 +369,7 @@ pub(crate) fn set_node(node: NodeId, config: NodeConfig, key: Option<Key>) -> Re
     }
     let parts = with_net(|net| net.own.map(|own| (net.shared.clone(), own))).flatten();
     let (shared, own) = parts.ok_or(errno::ENOTCONN)?;
-    let peer = PeerNode::new(shared.clone(), own.life, node, config, key)?;
+    let peer = PeerNode::new(shared.clone(), own.identity, node, config, key)?;
     let replaced = with_net(|net| {
         let Err(at) = net.find(node) else {
             return Err(EEXIST);
@@ -421,8 +424,8 @@ pub(crate) fn remove_node(node: NodeId) -> bool {
 
 /// Listens, and connects to peers from now on. Nothing to do if it does already.
 pub(crate) fn start() -> Result {
-    let mut life = LIFE.lock();
-    if life.is_some() {
+    let mut guard = RUNNING.lock();
+    if guard.is_some() {
         return Ok(());
     }
     let parts = with_net(|net| net.own.map(|own| (net.shared.clone(), own))).flatten();
@@ -438,16 +441,16 @@ pub(crate) fn start() -> Result {
         return Err(e);
     }
     shared.running.store(true, ordering::Release);
-    *life = Some(Running { listener, clock });
-    drop(life);
+    *guard = Some(Running { listener, clock });
+    drop(guard);
     for_each(&mut |peer| peer.look());
     Ok(())
 }
 
 /// Says goodbye to all peers, waits a while for their answers, and closes all connections.
 pub(crate) fn stop() {
-    let mut life = LIFE.lock();
-    let Some(running) = life.take() else {
+    let mut guard = RUNNING.lock();
+    let Some(running) = guard.take() else {
         return;
     };
     let Some(shared) = with_net(|net| net.shared.clone()) else {

@@ -42,7 +42,7 @@ use crate::lockcore::recovery::{
 };
 use crate::lockcore::secure::{
     Key,
-    Life, //
+    NodeIncarnation, //
 };
 use crate::lockcore::shard::Stop;
 use crate::lockspace::{
@@ -207,12 +207,12 @@ fn cluster_set(request: &Request<'_>) -> Done {
         let text = c"lockspaces exist; this node can get another identity when all are released";
         return refuse(EBUSY, text, Attr::NodeId);
     }
-    let life = Life {
+    let identity = NodeIncarnation {
         node: new.node,
         incarnation: new.incarnation,
     };
     last_words::forget();
-    transport::set_local(life, addresses, transport::DEFAULT_PORT);
+    transport::set_local(identity, addresses, transport::DEFAULT_PORT);
     STATE.lock().local = Some(new);
     Ok(())
 }

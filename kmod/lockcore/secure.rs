@@ -125,7 +125,7 @@ pub trait Cipher {
 
 /// One incarnation of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Life {
+pub struct NodeIncarnation {
     /// Which node, by its id in the cluster.
     pub node: NodeId,
     /// Which of its incarnations.
@@ -151,7 +151,7 @@ pub enum Refusal {
     /// It is another node, or speaks to another one.
     OtherNode,
     /// It is in another incarnation, or speaks to another one of this node.
-    OtherLife,
+    OtherIncarnation,
     /// A record longer than any.
     TooLong,
     /// A record that does not open: of another key, changed, missing one before it, or repeated.
@@ -164,7 +164,7 @@ impl Refusal {
         Self::Clear,
         Self::Foreign,
         Self::OtherNode,
-        Self::OtherLife,
+        Self::OtherIncarnation,
         Self::TooLong,
         Self::NotAuthentic,
     ];
@@ -177,7 +177,7 @@ impl Refusal {
             }
             Self::Foreign => "it speaks no lock wire of this version",
             Self::OtherNode => "it is another node, or takes this one for another",
-            Self::OtherLife => {
+            Self::OtherIncarnation => {
                 "it is another incarnation of the node, or takes this one for another"
             }
             Self::TooLong => "it sent a record that is too long",
@@ -328,8 +328,8 @@ enum State<C> {
 /// How a connection begins; see the head of this file.
 pub struct Session<C> {
     side: Side,
-    own: Life,
-    peer: Life,
+    own: NodeIncarnation,
+    peer: NodeIncarnation,
     key: Key,
     hello: [u8; HELLO_LEN],
     has_said_hello: bool,
@@ -340,7 +340,13 @@ pub struct Session<C> {
 impl<C: Cipher> Session<C> {
     /// Of a new connection between two incarnations that share `key`. `nonce` must be random and
     /// never used before.
-    pub fn new(side: Side, own: Life, peer: Life, key: Key, nonce: &[u8; NONCE_LEN]) -> Self {
+    pub fn new(
+        side: Side,
+        own: NodeIncarnation,
+        peer: NodeIncarnation,
+        key: Key,
+        nonce: &[u8; NONCE_LEN],
+    ) -> Self {
         Self {
             side,
             own,
@@ -442,7 +448,7 @@ impl<C: Cipher> Session<C> {
             return Err(Refusal::OtherNode);
         }
         if differs(24, 40) {
-            return Err(Refusal::OtherLife);
+            return Err(Refusal::OtherIncarnation);
         }
         let (connector, acceptor) = match self.side {
             Side::Connector => (&self.hello, theirs),
@@ -463,7 +469,7 @@ impl<C: Cipher> Session<C> {
 }
 
 /// A hello of `from`, for `to`.
-fn hello(from: Life, to: Life, nonce: &[u8; NONCE_LEN]) -> [u8; HELLO_LEN] {
+fn hello(from: NodeIncarnation, to: NodeIncarnation, nonce: &[u8; NONCE_LEN]) -> [u8; HELLO_LEN] {
     let fields: [&[u8]; 8] = [
         MAGIC,
         &VERSION.to_le_bytes(),

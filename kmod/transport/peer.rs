@@ -76,7 +76,7 @@ use crate::lockcore::peer::{
 };
 use crate::lockcore::secure::{
     Key,
-    Life,
+    NodeIncarnation,
     Session,
     Side, //
 };
@@ -116,7 +116,7 @@ struct Wires {
 pub(super) struct PeerNode {
     node: NodeId,
     /// Id and incarnation of this node.
-    own: Life,
+    own: NodeIncarnation,
     shared: Arc<Shared>,
     /// Packets that no lockspace could read.
     unreadable: Atomic<u64>,
@@ -306,7 +306,7 @@ impl PeerNode {
     /// A peer that membership has named.
     pub(super) fn new(
         shared: Arc<Shared>,
-        own: Life,
+        own: NodeIncarnation,
         node: NodeId,
         config: NodeConfig,
         key: Option<Key>,
@@ -366,7 +366,7 @@ impl PeerNode {
         let nonce = crypto::nonce();
         let state = self.state.lock();
         let config = state.machine.config();
-        let peer = Life {
+        let peer = NodeIncarnation {
             node: self.node,
             incarnation: config.incarnation,
         };

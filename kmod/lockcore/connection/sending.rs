@@ -366,7 +366,7 @@ impl<A: Copy + PartialEq> Connections<A> {
             Refusal::Clear | Refusal::NotAuthentic | Refusal::TooLong => {
                 self.counts.forged = self.counts.forged.saturating_add(1);
             }
-            Refusal::Foreign | Refusal::OtherNode | Refusal::OtherLife => {}
+            Refusal::Foreign | Refusal::OtherNode | Refusal::OtherIncarnation => {}
         }
         // An in-tree node whose connection ends makes another at once, without a pause.
         if refusal == Refusal::Clear && self.guests.ignore(id) {

@@ -4,17 +4,17 @@
 use super::*;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::secure::host::Host;
-use crate::lockcore::secure::{Key, Life, Side, NONCE_LEN};
+use crate::lockcore::secure::{Key, NodeIncarnation, Side, NONCE_LEN};
 use crate::lockcore::wire::header::{Command, Header};
 
 fn session(side: Side, key: u8) -> Session<Host> {
-    let life = |node| Life {
+    let identity = |node| NodeIncarnation {
         node: NodeId(node),
         incarnation: 7,
     };
     let (own, peer) = match side {
-        Side::Connector => (life(1), life(2)),
-        Side::Acceptor => (life(2), life(1)),
+        Side::Connector => (identity(1), identity(2)),
+        Side::Acceptor => (identity(2), identity(1)),
     };
     let nonce = [key ^ own.node.0 as u8; NONCE_LEN];
     Session::new(side, own, peer, Key::new([key; 32]), &nonce)

@@ -281,9 +281,9 @@ impl Recovery {
         {
             let node = known.start.node;
             let stays = next.iter().find(|other| other.start.node == node);
-            let same_life =
+            let same_incarnation =
                 stays.is_some_and(|other| other.start.incarnation == known.start.incarnation);
-            if same_life {
+            if same_incarnation {
                 continue;
             }
             let failed = args.failed.contains(&node) || stays.is_some();

@@ -198,7 +198,7 @@ fn recover_while(nodes: &mut [Node], mut also: impl FnMut(&mut [Node])) {
 }
 
 #[test]
-fn what_a_member_said_before_it_joined_again_is_not_taken_for_its_next_life() {
+fn what_a_member_said_before_it_joined_again_is_not_taken_for_its_next_incarnation() {
     let mut old = Node::new(2);
     old.start(&[2]);
     recover(core::slice::from_mut(&mut old));

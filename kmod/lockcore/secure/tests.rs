@@ -6,11 +6,11 @@ use super::*;
 use crate::lockcore::wire::header::{Command, Header};
 use crate::lockcore::wire::PACKET_MAX;
 
-const ONE: Life = Life {
+const ONE: NodeIncarnation = NodeIncarnation {
     node: NodeId(1),
     incarnation: 0x1111,
 };
-const TWO: Life = Life {
+const TWO: NodeIncarnation = NodeIncarnation {
     node: NodeId(2),
     incarnation: 0x2222,
 };
@@ -30,7 +30,7 @@ struct End {
 }
 
 impl End {
-    fn new(side: Side, own: Life, peer: Life, key: u8, nonce: u8) -> Self {
+    fn new(side: Side, own: NodeIncarnation, peer: NodeIncarnation, key: u8, nonce: u8) -> Self {
         let key = Key::new([key; 32]);
         let session = Session::new(side, own, peer, key, &[nonce; NONCE_LEN]);
         End {
@@ -203,18 +203,18 @@ fn without_the_key_nobody_is_proven() {
 }
 
 #[test]
-fn other_nodes_and_lives_are_refused_by_their_hello() {
-    let other = |life: Life| Life {
-        incarnation: life.incarnation + 1,
-        ..life
+fn other_nodes_and_incarnations_are_refused_by_their_hello() {
+    let other = |identity: NodeIncarnation| NodeIncarnation {
+        incarnation: identity.incarnation + 1,
+        ..identity
     };
-    let third = Life {
+    let third = NodeIncarnation {
         node: NodeId(3),
         ..ONE
     };
     for (own, peer, refusal) in [
-        (other(ONE), TWO, Refusal::OtherLife),
-        (ONE, other(TWO), Refusal::OtherLife),
+        (other(ONE), TWO, Refusal::OtherIncarnation),
+        (ONE, other(TWO), Refusal::OtherIncarnation),
         (third, TWO, Refusal::OtherNode),
         (ONE, third, Refusal::OtherNode),
         (TWO, ONE, Refusal::OtherNode),

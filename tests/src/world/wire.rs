@@ -8,7 +8,7 @@ use dlm_core::lockcore::connection::{ConnectionId, Proof};
 use dlm_core::lockcore::incoming::Incoming;
 use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::secure::{
-    Cipher, HELLO_LEN, Key, Life, NONCE_LEN, RECORD_TAG, Session, Side,
+    Cipher, HELLO_LEN, Key, NONCE_LEN, NodeIncarnation, RECORD_TAG, Session, Side,
 };
 use dlm_core::lockcore::wire::header::{ack, fin};
 
@@ -52,7 +52,7 @@ impl Cipher for Plain {
 }
 
 /// The key of two incarnations.
-fn key(one: Life, other: Life) -> Key {
+fn key(one: NodeIncarnation, other: NodeIncarnation) -> Key {
     let (first, second) = match one.node < other.node {
         true => (one, other),
         false => (other, one),
@@ -79,7 +79,7 @@ impl World {
         if self.plan.clear_wire {
             return Incoming::clear().expect("no allocation is made to fail here");
         }
-        let life = |node, incarnation| Life {
+        let life = |node, incarnation| NodeIncarnation {
             node: NodeId(node),
             incarnation,
         };

@@ -130,7 +130,7 @@ fn a_guest_that_lies_goes_at_once_and_nothing_else_happens() {
     for refusal in [
         Refusal::Foreign,
         Refusal::OtherNode,
-        Refusal::OtherLife,
+        Refusal::OtherIncarnation,
         Refusal::TooLong,
         Refusal::NotAuthentic,
     ] {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Completions and blocking callbacks on their way to who owns a lock.
+//! Completions and blocking callbacks on their way to a lock's owner.
 //!
 //! A [`LockOwner`] is what the shell keeps in each lock of this node: whom to tell. There are two
 //! kinds. Users in the kernel ([`kernel`]) are called: by the task whose operation it was, or by a
@@ -58,7 +58,7 @@ impl LockOwner {
         LockOwner::Kernel(KernelOwner::new(caller))
     }
 
-    /// Whom a kernel user's completions go to.
+    /// The kernel caller that receives the completions; `None` for a program.
     pub(crate) fn caller(&self) -> Option<&Caller> {
         match self {
             LockOwner::Kernel(owner) => Some(owner.caller()),

@@ -7,8 +7,8 @@
 //! | `/sys/kernel/dlm/<lockspace>/` | [`entry`] | stop, start, answers; uevents with questions |
 //! | `/dev/misc/dlm-monitor` | `device/monitor.rs` | held open by the daemon while it lives |
 //!
-//! What is written down is kept and judged by `lockcore/configuration.rs`; here it is handed to the
-//! transport and to lockspaces. Nobody has a key for the lock wire this way, so it is clear.
+//! `lockcore/configuration.rs` stores and validates the written configuration; this file passes it
+//! to the transport and to lockspaces. configfs provides no key, so the lock wire is cleartext.
 //!
 //! `/sys/kernel/config/dlm/cluster` can be made in every mode of control, for programs that want to
 //! know the cluster's name, or, as lvmlockd, which lockspaces there are. Where our daemons steer by
@@ -119,7 +119,7 @@ pub(crate) struct Configfs(());
 impl Configfs {
     /// Makes the directories.
     pub(crate) fn register() -> Result<Self> {
-        // Of another load of the module none of these numbers was, so that nothing of it fits.
+        // A random start keeps these numbers from matching those of another load of the module.
         let first = crypto::nonce()
             .first_chunk()
             .map_or(0, |c| u64::from_le_bytes(*c));
@@ -206,7 +206,7 @@ fn recovered(how: &Recovered<'_>) {
     }
 }
 
-/// The error for who wrote something that is refused; the log has the reason.
+/// The error for a refused write; the log has the reason.
 fn refuse(what: &dyn kernel::fmt::Display, refused: Refused) -> Error {
     pr_warn!("configfs: {} refused: {}\n", what, refused.why);
     Error::from_errno(refused.errno)

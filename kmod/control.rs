@@ -80,7 +80,7 @@ struct Local {
     cluster: ClusterName,
 }
 
-/// Which socket holds a role.
+/// The socket that holds a role.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Holder {
     /// No socket: any may claim the role.
@@ -176,7 +176,7 @@ impl WorkItem for Cleaner {
             lockspace::set_quorate(false);
             lockspace::stop_all("the membership daemon has gone");
         }
-        // What was closed meanwhile has queued this work again.
+        // A socket that was closed meanwhile has queued this work again.
         let mut state = STATE.lock();
         if before.lockspaces == Holder::Closed {
             state.holders.lockspaces = Holder::None;
@@ -248,7 +248,7 @@ fn local() -> Option<Local> {
     STATE.lock().local
 }
 
-/// What lockspaces want to know of it.
+/// The identity of this node, as lockspaces need it.
 fn identity() -> Option<lockspace::Local> {
     local().map(|local| lockspace::Local {
         node: local.node,
@@ -293,8 +293,8 @@ pub(crate) fn lockspaces_gone() {
     }
 }
 
-/// Takes `role` for `port`. What holders of before left is cleaned up first, of either role: both
-/// ends stop lockspaces.
+/// Takes `role` for `port`. First cleans up after earlier holders of both roles, because the end of
+/// either role stops lockspaces.
 fn claim(role: Role, port: u32) -> Result<(), Refusal> {
     let attempt = || {
         let mut state = STATE.lock();

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who steers the module: one at a time, by netlink (`control.rs`) or by configfs (`configfs.rs`).
+//! The module's controller: one at a time, by netlink (`control.rs`) or by configfs
+//! (`configfs.rs`).
 //!
 //! Each of the two ways is a [`Front`]. The first that is used has the module until nobody steers
 //! that way any more and no lockspace is left; until then the other gets [`EBUSY`], and the log
-//! says who is in its way. What lockspaces ask of their controller goes to the front in charge.
+//! says who is in its way. Requests of lockspaces to their controller go to the front in charge.
 //!
 //! Lock: `CHARGE`, a mutex that is taken before all others of the module but those of configfs and
-//! sysfs. Who only wants to know which way it is reads that without a lock: a lockspace that comes
-//! asks for it after it has entered the registry, and who takes the other way looks at the registry
-//! after having said so, hence one of the two sees the other.
+//! sysfs. The current way can be read without a lock. A new lockspace reads it after entering the
+//! registry, and a controller that changes the way checks the registry after the change. So one of
+//! the two sees the other.
 
 use kernel::{
     prelude::*,
@@ -49,7 +50,7 @@ impl Way {
     }
 }
 
-/// What steers the module one way.
+/// One of the interfaces that control the module.
 pub(crate) struct Front {
     /// This node, if the controller has named it.
     pub(crate) local: fn() -> Option<Local>,
@@ -83,7 +84,7 @@ static FRONTS: SetOnce<&'static Fronts> = SetOnce::new();
 static WAY: Atomic<u32> = Atomic::new(0);
 
 global_mutex! {
-    /// Who took the way that is taken; see the head of this file.
+    /// The program that took control of the module; see the head of this file.
     static CHARGE: Option<Program> = None;
     /// Must be called before `CHARGE` is used.
     fn init_charge;

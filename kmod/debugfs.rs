@@ -14,7 +14,7 @@
 //! each resource at one moment, not of all. A file is gone, and nobody reads it any more, when what
 //! made it is dropped.
 //!
-//! Lock: `TREE`, a leaf; files come and go outside it, for that waits for who reads them.
+//! Lock: `TREE`, a leaf; files come and go outside it, because that waits for their readers.
 
 use kernel::{
     fmt,
@@ -146,11 +146,11 @@ pub(crate) fn lockspace_removed(ls: &Lockspace) {
         }
         None => None,
     };
-    // Waits for who reads at the moment, hence not under the mutex.
+    // This waits for current readers, so it is not done under the mutex.
     drop(files);
 }
 
-/// What a file of a peer shows.
+/// The value that a peer's file shows.
 #[derive(Clone, Copy)]
 enum Item {
     State,
@@ -225,6 +225,6 @@ pub(crate) fn peer_removed(node: NodeId) {
         }
         None => None,
     };
-    // Waits for who reads at the moment, hence not under the mutex.
+    // This waits for current readers, so it is not done under the mutex.
     drop(peer);
 }

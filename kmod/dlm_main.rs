@@ -41,7 +41,7 @@ module! {
     },
 }
 
-/// What the transport reaches up to.
+/// The transport's calls into the layers above it.
 static TRANSPORT_HOOKS: transport::Hooks = transport::Hooks {
     deliver: lockspace::deliver,
     suspicion_changed: control::notify_peer,
@@ -49,7 +49,7 @@ static TRANSPORT_HOOKS: transport::Hooks = transport::Hooks {
     peer_gone: debugfs::peer_removed,
 };
 
-/// What lockspaces ask of the doors and tell them.
+/// The calls from lockspaces into the module's interfaces.
 static LOCKSPACE_HOOKS: lockspace::Hooks = lockspace::Hooks {
     local: controller::local,
     has_extensions: || *module_parameters::extensions.value() != 0,

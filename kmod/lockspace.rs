@@ -44,9 +44,9 @@
 //! No operation and no packet takes a lock of the whole module but `NET`, for a look: a lockspace
 //! comes with the handle or the open file, or by its id from the copy that `index.rs` publishes.
 //! Nobody waits for reclaim under the mutexes that an operation meets: 8, 9, 12 and the spinlocks.
-//! What cannot be had is refused before anything is changed, and who was refused waits outside
-//! (`ffi/memory.rs`). A packet that was decided on comes from what the kernel keeps for who frees
-//! memory; when that is used up, and only then, its sender pauses until a page is free.
+//! If an allocation fails, the operation is refused before anything is changed, and its caller
+//! waits outside (`ffi/memory.rs`). A packet that was decided on is allocated from the kernel's
+//! reserves for reclaim; only when those are used up does its sender pause until a page is free.
 //!
 //! An operation on a lock takes one shard's mutex and writes nothing that belongs to the whole
 //! lockspace. While a recovery blocks a shard, operations wait at `gate` and try again; those on
@@ -161,7 +161,7 @@ pub(crate) struct Lockspace {
     shards: KVec<Arc<ShardCell>>,
     /// Longest time for which the recovery under way has kept a shard, ns.
     longest_hold_ns: Atomic<i64>,
-    /// Completions and blocking callbacks do not sleep: who causes one may call it.
+    /// Completions and blocking callbacks do not sleep: the task that causes one may call it.
     callbacks_are_quick: bool,
     #[pin]
     recovery: Mutex<Recovery>,
@@ -192,7 +192,7 @@ pub(crate) struct Lockspace {
     callback_queue: WorkQueue,
 }
 
-/// What the controller is told when a recovery ends.
+/// The data reported to the controller when a recovery ends.
 struct Progress {
     generation: u32,
     slots: KVec<(NodeId, u32)>,

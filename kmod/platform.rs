@@ -2,8 +2,9 @@
 //! The seam under the lock manager core, kernel side: memory, errors and log lines.
 //!
 //! `host/platform.rs` offers the same names in user space. The core runs under mutexes that others
-//! wait for, so its allocations do not wait for memory: without, it says so before it has changed
-//! anything, and who called it waits for memory outside and asks again (`ffi/memory.rs`).
+//! wait for, so its allocations do not wait for memory: if one fails, the core reports that before
+//! it has changed anything, and its caller waits for memory outside and asks again
+//! (`ffi/memory.rs`).
 
 pub use kernel::alloc::{
     KVVec,

@@ -2,11 +2,11 @@
 //! POSIX locks of file systems: the daemon that reads and writes `dlm_plock` keeps them, the four
 //! functions of `capi.rs` ask it.
 //!
-//! Which answer belongs to which request is `lockcore/plock.rs`'s matter. A task waits for its
-//! answer until it is killed, one that waits for a lock until a signal comes; the request is then
-//! cancelled, and the task goes when the daemon has said what became of it: it might have given the
-//! lock. A daemon that dies owes nobody anything: its requests are there for the next one, and
-//! tasks that were killed meanwhile go.
+//! `lockcore/plock.rs` matches answers to requests. A task waits for its answer until it is killed,
+//! one that waits for a lock until a signal comes; the request is then cancelled, and the task goes
+//! when the daemon has said what became of it: it might have given the lock. A daemon that dies
+//! owes nobody anything: its requests are there for the next one, and tasks that were killed
+//! meanwhile go.
 //!
 //! The VFS keeps a record of the locks of this node, by which it knows what to unlock when a file
 //! is closed. It is written after a lock was given and before one is given up, so that it never has
@@ -99,7 +99,7 @@ const OWED_PAUSE_MS: u32 = 10;
 /// The requests, for those who do not come by the device.
 static PLOCKS: Published<Arc<Plocks>> = Published::new();
 
-/// Who wants to know the answer.
+/// The receiver of an answer.
 enum Caller {
     /// A task that waits.
     Waits(Arc<Call>),
@@ -219,7 +219,7 @@ impl Plocks {
         Ok(call.answer())
     }
 
-    /// Hands an answer to who asked for the lock.
+    /// Hands an answer to the caller that asked for the lock.
     fn tell(&self, told: Told<Caller>) {
         let answer = told.answer;
         match told.caller {
@@ -244,7 +244,7 @@ fn plocks() -> Result<Arc<Plocks>> {
     PLOCKS.read(|plocks| plocks.clone()).ok_or(ENODEV)
 }
 
-/// What a request says, whatever it asks for.
+/// Builds a record with the fields that all requests share.
 fn record(ls: &Lockspace, number: u64, lock: &FileLock<'_>, optype: u8) -> Record {
     let (start, end) = lock.range();
     Record {
@@ -309,8 +309,8 @@ fn note_given(lock: &mut FileLock<'_>) {
             continue;
         }
         // A signal came while another task had not noted yet that it has given way, or each of two
-        // waits for the other to do so. What is noted of this one's earlier lock is in nobody's way
-        // any more then.
+        // waits for the other to do so. Forgetting this task's earlier lock keeps it from blocking
+        // anybody.
         let _noted = lock.forget();
         time::sleep_ms(NOTE_PAUSE_MS);
     }
@@ -352,7 +352,7 @@ pub(crate) fn unlock(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Re
     }
 }
 
-/// `dlm_posix_cancel()`: only for who left a callback. [`EINTR`] when the wait is over.
+/// `dlm_posix_cancel()`: only for a caller that left a callback. [`EINTR`] when the wait is over.
 pub(crate) fn cancel(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Result<c_int> {
     if !lock.is_deferred() {
         return Err(errno::EOPNOTSUPP.into());
@@ -516,7 +516,7 @@ impl FileOps for PlockFile {
             this.wait()?;
         }
         let first = this.take(to)?;
-        // What was taken must be told of; an error comes again.
+        // Records already taken must be reported; an error will recur on the next read.
         let more = (1..room).map_while(|_| this.take(to).ok());
         Ok(first + more.sum::<usize>())
     }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Packets between this node and its peers, over TCP.
 //!
-//! What the packets mean, their order and their repetition is decided in `lockcore/peer.rs`, which
-//! connection is made, sent on, read or given up in `lockcore/connection.rs`; here are the sockets.
-//! A peer ([`peer`]) is known from `node-set` to `node-del`. From [`start`] to
+//! `lockcore/peer.rs` decides the meaning, order and repetition of packets;
+//! `lockcore/connection.rs` decides which connection is made, sent on, read or given up; this file
+//! has the sockets. A peer ([`peer`]) is known from `node-set` to `node-del`. From [`start`] to
 //! [`stop`], that is while there are lockspaces, the node listens ([`listener`]), keeps a
 //! connection to every peer there is something for, and a thread ([`clock`]) sees to what has to
 //! happen later. Nothing that was accepted for sending is dropped: it waits until the peer takes
@@ -11,10 +11,10 @@
 //!
 //! # Locks
 //!
-//! `RUNNING` orders start and stop, and under it the listener's locks may be taken. `NET` guards the
-//! list of peers, for who changes or walks it; a packet finds its peer in a copy that is read
-//! without a lock (`PEERS`). Each peer has an `outbox`, which whoever sends takes: its work item
-//! for sending waits for it; the one for receiving, and an operation that sends its own question
+//! `RUNNING` orders start and stop, and under it the listener's locks may be taken. `NET` guards
+//! the list of peers while it is changed or walked; a packet finds its peer in a copy that is read
+//! without a lock (`PEERS`). Each peer has an `outbox`, which every sender takes: its work item for
+//! sending waits for it; the one for receiving, and an operation that sends its own question
 //! ([`flush`]), send when it is free. Each of its connections has `incoming`, which only the work
 //! item for receiving takes. Under either `sealer` is taken, for a moment. `state` of a peer may be
 //! taken under all of these and under the mutex of a shard. Under `state` nothing is taken but
@@ -95,7 +95,7 @@ pub(crate) struct Path {
 /// A peer as membership has it.
 pub(crate) type NodeConfig = Config<Path>;
 
-/// What of a peer a tool may want to know.
+/// The status of a peer, for tools.
 pub(crate) struct PeerInfo {
     /// Id of the peer in the cluster.
     pub(crate) node: NodeId,
@@ -105,7 +105,7 @@ pub(crate) struct PeerInfo {
     pub(crate) address: Address,
     /// State of the conversation.
     pub(crate) state: PeerState,
-    /// Which directions have ended, in the bits that in-tree nodes show: 2 ours, 3 its.
+    /// The directions that have ended, in the bits that in-tree nodes show: 2 ours, 3 the peer's.
     pub(crate) flags: u32,
     /// Version of its packets; 0: none came yet.
     pub(crate) version: u32,
@@ -121,7 +121,7 @@ pub(crate) struct PeerInfo {
     pub(crate) dropped: u64,
     /// Of these, those that had come before.
     pub(crate) duplicates: u64,
-    /// What happened to connections.
+    /// Counts of connection events.
     pub(crate) connections: ConnectionCounts,
     /// Packets it has not acknowledged.
     pub(crate) unacked: u64,
@@ -131,7 +131,7 @@ pub(crate) struct PeerInfo {
     pub(crate) stalled_ms: u64,
 }
 
-/// What all peers share.
+/// The state that all peers share.
 #[pin_data]
 struct Shared {
     hooks: &'static Hooks,
@@ -148,7 +148,7 @@ struct Shared {
     running: Atomic<bool>,
     /// Where all nodes listen.
     port: Atomic<u32>,
-    /// The mark of packets to whoever has none of his own; 0: none.
+    /// The mark of packets to peers that have no mark of their own; 0: none.
     mark: Atomic<u32>,
     /// Packets and connections of strangers.
     refused: Atomic<u64>,
@@ -160,7 +160,7 @@ impl Shared {
         self.port.load(ordering::Relaxed) as u16
     }
 
-    /// The mark of packets to whoever has none of his own.
+    /// The mark of packets to peers that have no mark of their own.
     fn default_mark(&self) -> u32 {
         self.mark.load(ordering::Relaxed)
     }
@@ -212,7 +212,7 @@ fn publish<'a>(
     Ok(PEERS.replace(Some(KBox::new(copy, GFP_KERNEL)?)))
 }
 
-/// What runs between start and stop.
+/// The parts that run between start and stop.
 struct Running {
     listener: Arc<Listener>,
     clock: Thread<Clock>,
@@ -274,8 +274,8 @@ impl Drop for Transport {
         for peer in &net.peers {
             peer.close();
         }
-        // No socket tells anything any more. What is queued holds peers: after this, nothing does,
-        // so none of them, nor the queue, is dropped by its own work.
+        // No socket reports events any more. Queued work holds references to peers; after the flush
+        // none does, so neither a peer nor the queue is dropped by its own work.
         net.shared.queue.flush();
     }
 }
@@ -461,12 +461,12 @@ pub(crate) fn stop() {
     while any_talks() && now_ms() < until {
         shared.ended.wait(Some(until));
     }
-    // What the last words made is sent.
+    // Send the packets that the goodbyes produced.
     shared.queue.flush();
     shared.running.store(false, ordering::Release);
     running.listener.close();
     drop(running.clock);
-    // What was just accepted has come to its peer.
+    // Let connections that were just accepted reach their peers.
     shared.queue.flush();
     for_each(&mut |peer| peer.rest());
     shared.queue.flush();
@@ -497,13 +497,14 @@ fn for_each(f: &mut dyn FnMut(&Arc<PeerNode>)) {
     }
 }
 
-/// What is left to who gave a packet to a peer.
+/// The duties of a caller that gave a packet to a peer.
 #[derive(Clone, Copy, Default)]
 #[must_use]
 pub(crate) struct Sent {
-    /// So much waits for the peer now that he should pause before he makes more ([`is_crowded`]).
+    /// The peer's queue is so long that the caller should pause before sending more
+    /// ([`is_crowded`]).
     pub(crate) is_crowded: bool,
-    /// The packet goes out when he calls [`flush`], which he must: nobody else was woken for it.
+    /// The caller must call [`flush`] to send the packet: no other task was woken for it.
     pub(crate) is_ready: bool,
 }
 
@@ -593,7 +594,7 @@ pub(crate) fn nth_peer(index: usize) -> Option<PeerInfo> {
     Some(peer.info())
 }
 
-/// What a tool may want to know of one peer; `None` if no peer has this id.
+/// The status of one peer, for tools; `None` if no peer has this id.
 pub(crate) fn peer_info(node: NodeId) -> Option<PeerInfo> {
     find(node).map(|peer| peer.info())
 }

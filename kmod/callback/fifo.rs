@@ -3,9 +3,9 @@
 //!
 //! Rules it keeps: what is queued comes out in the order it went in; nothing is allocated when
 //! something is queued. Room for a completion is made when the operation that leads to it is
-//! accepted ([`Fifo::wanted`]). Blocking callbacks need no room: between two completions a mode
-//! is noted at most once, because its owner knows already and can do nothing new about it, and
-//! the six modes fit a word. No locks, no `unsafe`: who shares one puts it under a lock.
+//! accepted ([`Fifo::wanted`]). Blocking callbacks need no room: between two completions a mode is
+//! noted at most once, because its owner knows already and can do nothing new about it, and the six
+//! modes fit a word. No locks, no `unsafe`: a caller that shares one puts it under a lock.
 
 use crate::lockcore::mode::Mode;
 use crate::platform::{
@@ -66,7 +66,7 @@ struct Entry<C, B> {
     behind: Blocked<B>,
 }
 
-/// What is delivered next.
+/// The next event to deliver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event<C, B> {
     /// An operation is finished.
@@ -213,7 +213,7 @@ mod tests {
 
     type Numbers = Fifo<u32, char>;
 
-    /// What the shell does to accept an operation.
+    /// Makes room for an operation, as the shell does.
     fn accept(fifo: &mut Numbers) {
         if let Some(wanted) = fifo.wanted() {
             drop(fifo.grow(Room::new(wanted, crate::platform::GFP).unwrap()));

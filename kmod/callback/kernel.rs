@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Callbacks to the kernel's users of locks: file systems, md.
 //!
-//! What they gave with their last accepted operation lies in the lock ([`KernelOwner`]); what is to
-//! be told lies in the callback queue of the shard ([`Calls`]), both guarded by the shard's mutex.
+//! The arguments of their last accepted operation are in the lock ([`KernelOwner`]); pending
+//! callbacks are in the callback queue of the shard ([`Calls`]), both guarded by the shard's mutex.
 //! Nothing is allocated when something happens, so no completion is lost: an operation is accepted
-//! only when there is room for its completion. A blocking callback has no room of its own. Where it
-//! finds none it is noted in its lock, and told when the queue is empty.
+//! only when there is room for its completion. A blocking callback has no room of its own. If there
+//! is no room, it is noted in its lock and delivered when the queue is empty.
 
 use core::ffi::c_void;
 
@@ -50,7 +50,7 @@ impl KernelOwner {
         }
     }
 
-    /// Whom the lock's completions go to.
+    /// The caller that receives the lock's completions.
     pub(crate) fn caller(&self) -> &Caller {
         &self.caller
     }
@@ -238,7 +238,8 @@ impl Calls {
     /// Queues a blocking callback, or notes it in its lock.
     pub(crate) fn queue_blocking(&mut self, owner: &mut KernelOwner, call: Call, mode: Mode) {
         if !self.is_closed && self.queue.push(call).is_err() {
-            // The highest says enough: who gave way to it and is still in the way is told again.
+            // The highest mode is enough: an owner that gave way to it and still blocks is told
+            // again.
             owner.untold = owner.untold.max(Some(mode));
             self.has_untold = true;
         }

@@ -61,7 +61,7 @@ impl OpenFile {
         )
     }
 
-    /// What waits to be read.
+    /// The results that wait to be read.
     pub(crate) fn results(&self) -> &ResultQueue {
         &self.results
     }
@@ -87,7 +87,7 @@ impl OpenFile {
 
     /// Notes a lock of this file; under the mutex of the lock's shard.
     pub(crate) fn note(&self, lkid: u32, memory: Note) {
-        // What is replaced or left over is dropped after the lock.
+        // A replaced or unused node is dropped after the lock is released.
         let old = self.owned.lock().insert(memory.0.into_node(lkid, ()));
         drop(old);
     }

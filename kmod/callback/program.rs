@@ -59,7 +59,7 @@ struct Done {
     lvb: Option<[u8; LVB_LEN]>,
 }
 
-/// What a program reads next.
+/// The next result that a program reads.
 pub(crate) struct UserResult {
     /// The result without its value block.
     pub(crate) result: LockResult,
@@ -67,7 +67,7 @@ pub(crate) struct UserResult {
     pub(crate) lvb: Option<[u8; LVB_LEN]>,
 }
 
-/// What is kept for a program.
+/// The state kept for a program's lock.
 pub(crate) struct ProgramState {
     /// As its last accepted operation gave them.
     pub(crate) pointers: UserPointers,
@@ -79,14 +79,14 @@ pub(crate) struct ProgramState {
     pub(crate) is_deadlock: bool,
     /// Mode of the previous completion.
     mode: Option<Mode>,
-    /// What blocking callbacks say; the status part is of the last completion.
+    /// The result that blocking callbacks report; the status part is from the last completion.
     told: LockResult,
     /// Nobody reads any more: closed, or an orphan.
     dead: bool,
     fifo: Fifo<Done, LockResult>,
 }
 
-/// What is kept with a lock of a program.
+/// The owner data of a program's lock.
 ///
 /// `state` is guarded by its own lock, which nests inside that of the queue the owner stands in.
 #[pin_data]
@@ -301,7 +301,7 @@ impl ProgramState {
     }
 }
 
-/// What a program has not read yet: the owners that have something for it.
+/// A program's unread results, as a list of the lock owners that have any.
 #[pin_data]
 pub(crate) struct ResultQueue {
     #[pin]
@@ -381,8 +381,8 @@ impl ResultQueue {
         false
     }
 
-    /// Whoever has seen in [`ResultQueue::wait`] that it is not over waits by now, and can be
-    /// woken.
+    /// After this call, every task that decided to sleep in [`ResultQueue::wait`] is waiting and
+    /// can be woken.
     pub(crate) fn let_waiters_settle(&self) {
         drop(self.owners.lock());
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What is to be told to the kernel's users of a shard, oldest first.
+//! The callback queue for the kernel users of a shard, oldest first.
 //!
 //! Rule it keeps: nothing is allocated when a completion is queued. An operation is accepted only
 //! when there is room for one completion more than those that are queued or promised already
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
     use crate::platform::GFP;
 
-    /// What the shell does before it accepts an operation.
+    /// Makes room for an operation, as the shell does.
     fn accept(queue: &mut Queue<u32>) {
         if let Some(wanted) = queue.wanted() {
             drop(queue.take_room(Room::new(wanted, GFP).unwrap()));

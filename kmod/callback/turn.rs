@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Whose turn it is to call the callbacks of a shard, and who is still inside of it.
+//! Tracks which task may run the callbacks of a shard, and which tasks are still in the shard.
 //!
 //! Callbacks of a shard are called by one task at a time, in the order of its callback queue: that
 //! keeps the order of each lock. An operation whose completion is the only thing to be told takes

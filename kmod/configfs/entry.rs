@@ -14,7 +14,8 @@
 //! The directories are there in every mode of control: a daemon that finds one when it starts knows
 //! that lockspaces run which are not its own. There must be nothing else beside them.
 //!
-//! Lock: `ENTRIES`, a leaf; entries come and go outside it, for that waits for who reads or writes.
+//! Lock: `ENTRIES`, a leaf; entries come and go outside it, because that waits for readers and
+//! writers.
 
 use core::fmt::Write;
 
@@ -126,9 +127,9 @@ pub(crate) fn close(ls: &Lockspace) {
         None => None,
     };
     if let Some(known) = known {
-        // Who listens will find it gone.
+        // If the uevent fails, listeners will find the directory gone.
         let _told = known.directory.tell(Action::Remove, &[&known.variable]);
-        // Waits for who reads or writes at the moment, hence not under the mutex.
+        // This waits for current readers and writers, so it is not done under the mutex.
         drop(known);
     }
 }
@@ -159,8 +160,8 @@ fn tell(name: &[u8], action: Action, more: Option<&CStr>) -> Result {
     }
 }
 
-/// Who was told must be there to answer. If the daemon goes from now on, the question is found open
-/// and answered in its place.
+/// Checks that the notified daemon is there to answer. If the daemon exits later, the module finds
+/// the open question and answers in its place.
 fn asked(told: Result) -> Result {
     told?;
     match has_controller() {
@@ -183,7 +184,7 @@ pub(super) fn ask_leave(name: &[u8], release_recover: bool) -> Result {
     asked(tell(name, Action::Offline, Some(more)))
 }
 
-/// What is in the directory of a lockspace.
+/// The contents of the directory of a lockspace.
 struct Entry {
     ls: Arc<Lockspace>,
     /// Id that was written for the next start.
@@ -281,7 +282,7 @@ impl Object for Entry {
     }
 
     fn store(&self, file: usize, written: &[u8]) -> Result {
-        // Who steers by netlink made the lockspace, and nobody else touches it.
+        // If a netlink controller made the lockspace, nobody else may touch it.
         controller::take(Way::Configfs, || ())?;
         match file {
             Self::CONTROL => self.control(number(written).ok_or(EINVAL)?),

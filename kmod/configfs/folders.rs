@@ -109,7 +109,7 @@ const SETTINGS: [Setting; 12] = [
     Setting::RecoverCallbacks,
 ];
 
-/// What a setting is for who is in charge.
+/// The value of a setting under the current controller.
 fn setting(setting: Setting) -> u32 {
     match (controller::way(), setting) {
         // Our daemons always want them.
@@ -327,7 +327,7 @@ impl Folder for Spaces {
     }
 }
 
-/// A lockspace that is steered otherwise: who steers it lists its members here for programs that
+/// A lockspace that is steered otherwise: its controller lists its members here for programs that
 /// look for them, and nothing follows from that.
 struct Listed;
 

@@ -147,7 +147,7 @@ fn key(request: &Request<'_>) -> Result<Option<Key>, Refusal> {
     }
 }
 
-/// What the peer is told when the membership daemon has gone.
+/// The message that the peer is sent when the membership daemon has gone.
 fn last_word(request: &Request<'_>, to: Address) -> Result<Option<LastWord>, Refusal> {
     let Some(attribute) = request.attributes.find(Attr::LastWord) else {
         return Ok(None);
@@ -237,8 +237,8 @@ fn node_set(request: &Request<'_>) -> Done {
         incarnation: incarnation(request)?,
         addresses: match proof {
             Proof::Key => local.links.paths(&links, first),
-            // An in-tree node listens at its first address and connects from there. Whoever else
-            // speaks in clear, on whichever network, is a stranger.
+            // An in-tree node listens at its first address and connects from there. Any other
+            // cleartext sender, on any network, is a stranger.
             Proof::None => Addresses::one(first),
         },
         is_up: flag(request, Attr::Up)?,

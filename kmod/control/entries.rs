@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the module tells of lockspaces, nodes and itself.
+//! The module's reports on lockspaces, nodes and itself.
 
 use kernel::{
     prelude::*,

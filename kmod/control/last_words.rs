@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the membership daemon wants its peers to be told when it has gone: they need not wait until
-//! they find it silent.
+//! The messages sent to the peers of the membership daemon when it has exited, so that they need
+//! not wait for a timeout.
 //!
 //! The daemon has sealed the words, one for each peer that is up, and nobody can read them here.
 //! They are said when its socket closes, however that came, and only then.
@@ -21,7 +21,7 @@ pub(super) struct LastWord {
     pub(super) address: Address,
     /// Where its daemon listens.
     pub(super) port: u16,
-    /// What it is told.
+    /// The message for the peer.
     pub(super) bytes: KVec<u8>,
 }
 
@@ -59,7 +59,8 @@ pub(super) fn take() -> KVec<(NodeId, LastWord)> {
     core::mem::replace(&mut *WORDS.lock(), KVec::new())
 }
 
-/// The daemon has gone: says its words. Whoever misses one finds the daemon silent later.
+/// Sends the daemon's last words after it has exited. A peer that misses its message notices the
+/// daemon's silence later.
 pub(super) fn say(from: &Address, words: &[(NodeId, LastWord)]) {
     if words.is_empty() {
         return;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Events that are sent to who listens.
+//! Events that are sent to listeners.
 //!
 //! A listener that was too slow loses events, and learns that from its socket. It asks for all
 //! lockspaces then: a join that waits shows as new, a leave as leaving. Anybody may listen, so that
@@ -26,8 +26,9 @@ use crate::uapi::netlink::{
     Command, //
 };
 
-/// What was told wants an answer: somebody must hold the role. If that was not heard, it will ask;
-/// if it goes from now on, the question is found open and answered in its place.
+/// The notification needs an answer, so a socket must hold the role. A holder that missed the
+/// notification will ask. If the holder goes later, the module finds the open question and answers
+/// in its place.
 fn asked(told: Result) -> Result {
     told?;
     if lockspaces_role() {

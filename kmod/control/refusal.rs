@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What is answered to a request that is not carried out.
+//! The reply to a refused request.
 
 use kernel::{
     prelude::*,

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `dlm_<lockspace>`: one open file, and with it one owner of locks.
 //!
-//! A write is one operation, a read takes one result. What the file owns goes when it is closed:
-//! locks are unlocked and their value blocks marked invalid, unless they were asked for as
-//! persistent, and then they stay as orphans to be adopted. A file that is still open when its
-//! lockspace is released gets [`ENODEV`].
+//! A write is one operation, a read takes one result. When the file is closed, its locks are
+//! unlocked and their value blocks marked invalid, unless they were asked for as persistent, and
+//! then they stay as orphans to be adopted. A file that is still open when its lockspace is
+//! released gets [`ENODEV`].
 
 use kernel::{
     bindings,
@@ -60,7 +60,7 @@ use crate::uapi::device::{
 pub(crate) struct LockspaceFile {
     ls: Arc<Lockspace>,
     file: Arc<OpenFile>,
-    /// What reading and polling wait for.
+    /// Readers and pollers wait on this.
     changed: Arc<PollCondVar>,
     /// The program has 32 bits and wants results in that layout.
     compat: Atomic<bool>,

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Which lockspaces have a device, and by which minor number.
+//! The lockspaces that have a device, and their minor numbers.
 //!
-//! Lock: `DEVICES`, a leaf; devices come and go outside it, for that waits for who opens them.
+//! Lock: `DEVICES`, a leaf; devices come and go outside it, because that waits for tasks that open
+//! them.
 
 use kernel::{
     prelude::*,

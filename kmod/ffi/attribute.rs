@@ -12,7 +12,7 @@ const PAGE: usize = kernel::page::PAGE_SIZE;
 /// Files of one directory at most.
 pub(super) const FILES_MAX: usize = 16;
 
-/// A file. Who may read and write it is up to its mode.
+/// A file, whose mode decides who may read and write it.
 pub(crate) struct File {
     /// Name of the file in its directory.
     pub(crate) name: &'static CStr,
@@ -20,7 +20,7 @@ pub(crate) struct File {
     pub(crate) mode: u16,
 }
 
-/// What a file shows; no more than a page.
+/// The text of a file; no more than a page.
 pub(crate) struct Page<'a> {
     bytes: &'a mut [u8],
     len: usize,

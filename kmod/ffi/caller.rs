@@ -21,7 +21,7 @@ pub(crate) type Ast = unsafe extern "C" fn(*mut c_void);
 /// Blocking callback of C.
 pub(crate) type Bast = unsafe extern "C" fn(*mut c_void, c_int);
 
-/// What a kernel caller gave with its last accepted operation on a lock.
+/// The arguments of a kernel caller's last accepted operation on a lock.
 ///
 /// # Invariants
 ///
@@ -131,7 +131,7 @@ pub(crate) struct LockspaceOps {
 
 const _: () = assert!(size_of::<LockspaceOps>() == 24);
 
-/// Recovery callbacks of who created a lockspace.
+/// The recovery callbacks of a lockspace's creator.
 ///
 /// # Invariants
 ///

@@ -2,8 +2,8 @@
 //! A door that many wait at (`include/linux/completion.h`), with waits that a kill ends.
 //!
 //! `kernel::sync::Completion` opens once and for all, and its only wait cannot be ended. A
-//! [`Latch`] opens and closes as often as needed; who is not to wait for ever on the good will of a
-//! daemon uses [`Latch::wait_killable`].
+//! [`Latch`] opens and closes as often as needed; a task that must not wait for ever for a daemon
+//! uses [`Latch::wait_killable`].
 
 use kernel::{
     bindings,
@@ -46,7 +46,7 @@ impl Latch {
         unsafe { bindings::complete_all(self.inner.get()) };
     }
 
-    /// Stops who comes from now on; who is on the way through passes.
+    /// Blocks tasks that arrive from now on; tasks that are already passing continue.
     pub(crate) fn close(&self) {
         // This is reinit_completion(), which is a static inline function.
         // SAFETY: initialised by the invariant; the field is an aligned word that waiters read

@@ -48,7 +48,8 @@ pub(crate) trait Folder: Send + Sync + Sized + 'static {
         Err(EPERM)
     }
 
-    /// A program has removed this directory. Who has a file of it open may still read and write.
+    /// A program has removed this directory. A task that has one of its files open may still read
+    /// and write.
     fn removed(&self) {}
 }
 

@@ -14,7 +14,7 @@ use super::socket::{
     Raw, //
 };
 
-/// A UDP socket that is released when dropped. What comes to it is read by nobody.
+/// A UDP socket that is released when dropped. Incoming datagrams are never read.
 ///
 /// # Invariants
 ///

@@ -20,7 +20,7 @@ use kernel::{
     sync::Arc, //
 };
 
-/// What a file shows.
+/// The text of a file.
 pub(crate) trait Text: Send + Sync + 'static {
     /// Whether the text goes on to this part. A long text is made in parts while it is read.
     fn has_part(&self, part: usize) -> bool {
@@ -31,7 +31,7 @@ pub(crate) trait Text: Send + Sync + 'static {
     fn write(&self, part: usize, f: &mut fmt::Formatter<'_>) -> fmt::Result;
 }
 
-/// A directory or file, removed when dropped; that waits for who reads it at the moment.
+/// A directory or file, removed when dropped; removal waits for current readers.
 ///
 /// # Invariants
 ///

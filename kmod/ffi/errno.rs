@@ -34,7 +34,7 @@ impl From<Errno> for Error {
 pub(crate) const EBADE: Errno = Errno::new(bindings::EBADE);
 /// The cluster has another name.
 pub(crate) const EBADR: Errno = Errno::new(bindings::EBADR);
-/// Whoever connected has gone again.
+/// The connecting peer has gone again.
 pub(crate) const ECONNABORTED: Errno = Errno::new(bindings::ECONNABORTED);
 /// To wait would have no end.
 pub(crate) const EDEADLK: Errno = Errno::new(bindings::EDEADLK);

@@ -24,10 +24,10 @@ use kernel::{
 
 use super::own;
 
-/// What a file system returns to who left a callback.
+/// The value that a file system returns to a caller that left a callback.
 pub(crate) const DEFERRED: c_int = 1;
 
-/// `lm_grant` of who asked: takes the result, and answers otherwise than 0 if it has given up.
+/// The requester's `lm_grant`: takes the result, and returns nonzero if the requester has given up.
 type Grant = unsafe extern "C" fn(*mut own::file_lock, c_int) -> c_int;
 
 /// A lock that is in the way of another.
@@ -183,7 +183,7 @@ impl FileLock<'_> {
         self.grant().is_some()
     }
 
-    /// What is needed to call it.
+    /// Saves the data needed to call the callback later.
     pub(crate) fn defer(&self) -> Result<Deferred> {
         let grant = self.grant().ok_or(EINVAL)?;
         // SAFETY: may sleep here.

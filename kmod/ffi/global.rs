@@ -3,8 +3,8 @@
 
 /// Declares a static mutex and the safe function that makes it usable.
 ///
-/// The function is called when the module is loaded, before anything else can come to the mutex;
-/// a second call does nothing. What the mutex holds is never dropped: empty it at exit.
+/// The function is called when the module is loaded, before anything else can come to the mutex; a
+/// second call does nothing. The value in the mutex is never dropped: empty it at exit.
 macro_rules! global_mutex {
     (
         $(#[$attribute:meta])*

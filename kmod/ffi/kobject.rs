@@ -19,7 +19,7 @@ use super::attribute::{
     FILES_MAX, //
 };
 
-/// What a directory has in its files. `file` is the place of a file in [`Object::FILES`].
+/// The contents of a directory's files. `file` is the index of a file in [`Object::FILES`].
 pub(crate) trait Object: Send + Sync + Sized + 'static {
     /// The files; at most 16.
     const FILES: &'static [File];
@@ -31,7 +31,7 @@ pub(crate) trait Object: Send + Sync + Sized + 'static {
     fn store(&self, file: usize, written: &[u8]) -> Result;
 }
 
-/// What a uevent says about a directory; udev and daemons listen for it.
+/// The action in a directory's uevent; udev and daemons listen for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// The directory is there.
@@ -125,7 +125,7 @@ struct Inner<T> {
     object: T,
 }
 
-/// A directory with files. Dropping it takes it away, and waits for who reads or writes.
+/// A directory with files. Dropping it removes it, and waits for readers and writers.
 ///
 /// # Invariants
 ///

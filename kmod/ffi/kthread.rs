@@ -11,7 +11,7 @@ use kernel::{
     sync::Arc, //
 };
 
-/// What a thread does.
+/// The code that a thread runs.
 pub(crate) trait Body: Send + Sync + 'static {
     /// The work of the thread. It may return before [`Body::end`] was called.
     fn run(&self);
@@ -60,7 +60,7 @@ impl<T: Body> Thread<T> {
         })
     }
 
-    /// What it runs.
+    /// The body that the thread runs.
     pub(crate) fn body(&self) -> &T {
         &self.body
     }

@@ -2,10 +2,10 @@
 //! Memory for locks (`include/linux/sched/mm.h`): who may wait for it, where, and for what.
 //!
 //! File systems wait for locks while they write memory back, and md does while it resyncs. An
-//! allocation made for a lock must therefore not wait for either of them ([`NoReclaim`]). Nor may
-//! anybody wait for memory who holds the mutex of a shard or of a peer: what is needed there and
-//! cannot be had is refused, and who was refused waits outside ([`wait_for_some`]). What can no
-//! longer be refused may use what the kernel keeps for who frees memory ([`Reserves`]).
+//! allocation made for a lock must therefore not wait for either of them ([`NoReclaim`]). The
+//! holder of a shard's or a peer's mutex must not wait for memory either: if an allocation fails
+//! there, the operation is refused, and its caller waits outside ([`wait_for_some`]). Work that can
+//! no longer be refused may use the kernel's reserves for reclaim ([`Reserves`]).
 
 use core::marker::PhantomData;
 
@@ -95,8 +95,8 @@ impl Drop for Reserves {
     }
 }
 
-/// Waits until there is memory again for who may not wait for it. To be called without locks that
-/// anybody waits for; it starts no I/O.
+/// Waits until there is memory again for allocations that may not wait for it. To be called without
+/// locks that anybody waits for; it starts no I/O.
 pub(crate) fn wait_for_some() {
     let _memory = NoReclaim::enter();
     match KVVec::<u8>::with_capacity(SOME, GFP_KERNEL) {

@@ -31,7 +31,7 @@ use kernel::{
 
 /// One open file of a device.
 pub(crate) trait FileOps: Sized + Send + Sync + 'static {
-    /// What the device is registered with.
+    /// The data that the device is registered with.
     type Device: Send + Sync + 'static;
 
     /// A program opens the device.

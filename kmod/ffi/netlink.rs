@@ -46,7 +46,7 @@ const COMMAND_COUNT: usize = Command::ALL.len();
 pub(crate) struct Request<'a> {
     /// The socket it came from, as long as that is open.
     pub(crate) port: u32,
-    /// What it asks for.
+    /// The requested command.
     pub(crate) command: Command,
     /// Its attributes, of which the lengths were checked.
     pub(crate) attributes: Attributes<'a>,
@@ -57,7 +57,7 @@ pub(crate) struct Request<'a> {
 pub(crate) struct Refusal {
     /// The errno of the answer.
     pub(crate) error: Error,
-    /// What is wrong, for people.
+    /// A human-readable description of the error.
     pub(crate) text: &'static CStr,
     /// The attribute it is about, present or missing.
     pub(crate) attribute: Option<Attr>,
@@ -73,7 +73,7 @@ impl From<Error> for Refusal {
     }
 }
 
-/// What a dump has at an index.
+/// The outcome of a dump at one index.
 pub(crate) enum Entry {
     /// An entry was written.
     Written,
@@ -81,7 +81,7 @@ pub(crate) enum Entry {
     End,
 }
 
-/// Who answers the commands of a family.
+/// The handler of a family's commands.
 pub(crate) trait Handler: 'static {
     /// Answers a request. True: what was written to `reply` is sent.
     fn request(request: &Request<'_>, reply: &mut Writer<'_>) -> Result<bool, Refusal>;
@@ -345,7 +345,7 @@ fn put(skb: *mut bindings::sk_buff, attributes: &[u8]) -> Result {
 /// Sends a notification to the multicast group. Whether anybody hears it is not told: a listener
 /// that was too slow learns that itself.
 pub(crate) fn notify(command: Command, fill: impl FnOnce(&mut Writer<'_>) -> Result) -> Result {
-    // Who sends to peers may wait for the mutex below, and who frees memory for what is sent.
+    // A task that sends to peers may wait for the mutex below, and reclaim may wait for that send.
     let _memory = NoReclaim::enter();
     let mut bytes = KVec::from_elem(0u8, REPLY_MAX, GFP_KERNEL)?;
     let mut writer = Writer::new(&mut bytes);
@@ -415,7 +415,7 @@ unsafe extern "C" fn run<H: Handler>(
     _skb: *mut bindings::sk_buff,
     info: *mut own::genl_info,
 ) -> c_int {
-    // Whoever frees memory may wait for a lock, and that for what is said here.
+    // Reclaim may wait for a lock, and that lock may wait for this message.
     let _memory = NoReclaim::enter();
     // SAFETY: the netlink core passes a valid info.
     let bytes = unsafe { attributes(info) };

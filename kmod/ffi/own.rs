@@ -20,7 +20,7 @@
 
 use kernel::ffi;
 
-// What is not generated here is there.
+// The kernel crate provides the bindings that are not generated here.
 pub(crate) use kernel::bindings::*;
 
 include!(concat!(env!("OWN_OBJ"), "/own_bindings.rs"));

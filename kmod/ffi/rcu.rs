@@ -2,8 +2,8 @@
 //! A value that is read without a lock and replaced as a whole (`include/linux/rcupdate.h`).
 //!
 //! `kernel::sync::rcu` has the reader's side only. Readers of a [`Published`] write nothing that
-//! another CPU reads, so that any number of them go side by side; who replaces the value waits,
-//! when it drops the old one, until nobody reads that any more.
+//! another CPU reads, so that any number of them go side by side; a writer that replaces the value
+//! waits, when it drops the old one, until nobody reads that any more.
 
 use core::{
     marker::PhantomData,
@@ -23,12 +23,12 @@ use kernel::{
     sync::rcu, //
 };
 
-/// A value, or none. What is left in a static is never dropped: empty it at exit.
+/// A value, or none. A value left in a static is never dropped: empty it at exit.
 ///
 /// # Invariants
 ///
-/// `current` is null or from [`KBox::into_raw`]. What it pointed to is freed no earlier than a
-/// grace period after it was replaced.
+/// `current` is null or from [`KBox::into_raw`]. An old value is freed no earlier than a grace
+/// period after it was replaced.
 pub(crate) struct Published<T> {
     current: AtomicPtr<T>,
     value: PhantomData<KBox<T>>,

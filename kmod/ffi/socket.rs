@@ -385,7 +385,7 @@ impl Drop for Socket {
     }
 }
 
-/// What happened to a socket.
+/// An event on a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// There is something to receive or to accept.
@@ -396,7 +396,7 @@ pub(crate) enum Event {
     State,
 }
 
-/// Who is told what happens to a socket.
+/// The receiver of a socket's events.
 pub(crate) trait Events: Send + Sync + 'static {
     /// Something happened. Must not sleep, and must not take locks that are held where sockets are
     /// used: queue work.
@@ -419,7 +419,7 @@ pub(crate) struct Watched<E: Events> {
 }
 
 impl<E: Events> Watched<E> {
-    /// Watches `socket`. What came before is not told: look once afterwards.
+    /// Watches `socket`. Earlier events are not reported: check the socket once afterwards.
     pub(crate) fn new(socket: Socket, events: Arc<E>) -> Self {
         let sk = socket.sk();
         let mut before = Callbacks::default();
@@ -496,7 +496,7 @@ impl<E: Events> Drop for Watched<E> {
 ///
 /// `sk` must be a socket with the callbacks of this file for `E`, or one that it accepted.
 unsafe fn tell<E: Events>(sk: *mut own::sock, event: Event) {
-    // SAFETY: shared with other callbacks; who changes the user data takes it alone.
+    // SAFETY: shared with other callbacks; a writer of the user data takes it exclusively.
     unsafe { own::own_sk_callbacks_read_lock(sk) };
     // SAFETY: as above.
     let data = unsafe { own::own_sk_user_data(sk) };
@@ -521,7 +521,8 @@ unsafe extern "C" fn data_ready<E: Events>(sk: *mut own::sock) {
 ///
 /// Only for sockets of a `Watched<E>`.
 unsafe extern "C" fn write_space<E: Events>(sk: *mut own::sock) {
-    // SAFETY: by the rule of this function. Before telling: who tries again sets it again.
+    // SAFETY: by the rule of this function. Before telling: a sender that tries again sets it
+    // again.
     unsafe { own::own_sk_clear_nospace(sk) };
     // SAFETY: as above.
     unsafe { tell::<E>(sk, Event::Space) };

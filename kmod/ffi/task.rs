@@ -37,7 +37,7 @@ impl kernel::fmt::Display for Program {
     }
 }
 
-/// What an operation wants to know of the calling task, looked up once.
+/// The facts about the calling task that an operation needs, looked up once.
 #[derive(Clone, Copy)]
 pub(crate) struct Calling {
     /// As [`pid`] says it.

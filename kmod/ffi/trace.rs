@@ -95,7 +95,7 @@ macro_rules! switches {
 #[cfg(CONFIG_TRACEPOINTS)]
 macro_rules! switches {
     ($($(#[$doc:meta])* $name:ident: $point:ident;)*) => {
-        // What lockdep would add to its key is nothing here.
+        // The fields that lockdep would add to its key are absent here.
         #[allow(improper_ctypes)]
         extern "C" {
             $(static $point: bindings::tracepoint;)*
@@ -167,7 +167,7 @@ pub(crate) struct Operation<'a> {
     pub(crate) name: &'a [u8],
     /// The wanted mode; `None` for an unlock or a cancel.
     pub(crate) mode: Option<i32>,
-    /// What else was asked for.
+    /// The flags of the operation.
     pub(crate) flags: u32,
 }
 
@@ -239,7 +239,8 @@ pub(crate) fn tell_received(dst: u32, seq: u32, packet: &[u8]) {
     }
 }
 
-/// What a packet is that has the length it says, and one that goes with what it is.
+/// The command of a packet, if the packet has its declared length and that length suits the
+/// command.
 fn kind(packet: &[u8]) -> Option<Command> {
     let header = Header::decode(packet)?;
     let least = match header.command {

@@ -99,7 +99,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// What a fallible function answers.
+/// The result of a fallible function.
 pub type Result<T = (), E = Error> = core::result::Result<T, E>;
 
 /// Error numbers by name.

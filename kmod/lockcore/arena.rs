@@ -89,7 +89,7 @@ keys! {
 struct Chunk<T> {
     /// Empty without memory, else as many as [`chunk_len`] says.
     places: KVec<Option<T>>,
-    /// Which places are taken.
+    /// A bitmap of the places in use.
     taken: u64,
 }
 
@@ -104,7 +104,7 @@ pub struct Vacant<'a, K, T> {
     /// The word of [`Arena::open`] with its chunk, and the bit of that.
     open: &'a mut u64,
     chunk: u64,
-    /// What `taken` is when no place is free.
+    /// The value of `taken` when no place is free.
     full: u64,
 }
 
@@ -146,7 +146,7 @@ impl<K: Key, T: Default> Arena<K, T> {
     /// Objects per chunk.
     const CHUNK: u32 = chunk_len(size_of::<Option<T>>());
 
-    /// What `taken` is when no place is free.
+    /// The value of `taken` when no place is free.
     const FULL: u64 = u64::MAX >> (u64::BITS - Self::CHUNK);
 
     /// Chunk and place of a number.
@@ -208,7 +208,7 @@ impl<K: Key, T: Default> Arena<K, T> {
     }
 
     /// The place that [`Arena::reserve`] would name, if it can be had without a search and without
-    /// memory. What is put there later is put by [`Vacant::fill`].
+    /// memory. [`Vacant::fill`] stores a value there later.
     #[inline(always)]
     pub fn vacant(&mut self) -> Option<Vacant<'_, K, T>> {
         let word = self.open.get_mut(self.full)?;

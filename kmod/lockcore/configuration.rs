@@ -38,7 +38,7 @@ pub const MEMBERS_MAX: usize = 249;
 pub struct Refused {
     /// The error number, negative.
     pub errno: i32,
-    /// What is wrong, and what to do where that is not clear.
+    /// The problem, and the remedy where that is not obvious.
     pub why: &'static str,
 }
 
@@ -61,7 +61,7 @@ const NO_ENTRY: Refused = Refused::new(errno::ENOENT, "there is no such entry");
 pub struct Node<A> {
     /// Node id, as the name of its directory says.
     pub node: NodeId,
-    /// Which entry: no other has the same number.
+    /// The unique number of this entry.
     pub incarnation: u64,
     /// Its addresses in the order in which they were written. A node listens on its first one and
     /// connects from that, as the in-tree lock manager does with TCP; of this node there is no
@@ -120,7 +120,7 @@ impl<A: Copy + PartialEq> Comm<A> {
     }
 }
 
-/// What the transport was told of another node.
+/// Another node, as last reported to the transport.
 #[derive(Debug)]
 struct Told<A> {
     node: Node<A>,
@@ -406,7 +406,7 @@ impl<A: Copy + PartialEq> Configuration<A> {
             let why = "a lockspace has at most 249 members";
             return Err(Refused::new(errno::ENOSPC, why));
         }
-        // What is noted when it goes must not fail.
+        // Recording the member's removal later must not fail.
         let room = space.members.len() + 1;
         space
             .gone

@@ -83,7 +83,8 @@ impl ConnectionId {
 /// Connections with one peer at most: one sent on, one only read, and guests.
 pub const CONNECTIONS_MAX: usize = 2 + GUESTS_MAX;
 
-/// What a peer proves before a connection with it counts, numbered as the control family has it.
+/// The proof that a peer gives before a connection with it counts, numbered as the control family
+/// has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Proof {
@@ -93,7 +94,7 @@ pub enum Proof {
     Key = 1,
 }
 
-/// What happened to connections with a peer, since it was named.
+/// Counts of connection events since the peer was configured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionCounts {
     /// Connections in use that broke.
@@ -113,7 +114,7 @@ pub struct Config<A> {
     pub addresses: Addresses<A>,
     /// Whether it is in the view.
     pub is_up: bool,
-    /// What it proves.
+    /// The proof that the peer must give.
     pub proof: Proof,
 }
 
@@ -178,14 +179,13 @@ pub enum Ending {
     InOrder,
 }
 
-/// What the machine wants done, beside what the conversation wants. A connection that
-/// [`PeerEffects::transmit`] is meant for is the one last named by
-/// [`ConnectionEffects::send_on`].
+/// The effects of the connection machine, in addition to those of the conversation.
+/// [`PeerEffects::transmit`] uses the connection last named by [`ConnectionEffects::send_on`].
 pub trait ConnectionEffects: PeerEffects {
     /// Begins to make a connection. If that fails at once, [`Connections::not_begun`] follows;
     /// later, [`Seen`] shows it.
     fn connect(&mut self, id: ConnectionId);
-    /// What is transmitted from now on goes into this connection, from its first byte on.
+    /// Data transmitted from now on goes into this connection, from its first byte on.
     fn send_on(&mut self, id: ConnectionId);
     /// Gives a connection up; what was transmitted and is not in it yet is thrown away.
     fn give_up(&mut self, id: ConnectionId, ending: Ending);
@@ -266,7 +266,7 @@ impl<A: Copy + PartialEq> Connections<A> {
         self.suspicion
     }
 
-    /// What happened to connections.
+    /// Counts of connection events.
     pub fn counts(&self) -> ConnectionCounts {
         self.counts
     }
@@ -445,7 +445,7 @@ impl<A: Copy + PartialEq> Connections<A> {
         packet: &'p [u8],
         fx: &mut impl ConnectionEffects,
     ) -> Option<&'p [u8]> {
-        // What an earlier incarnation sent is for nobody.
+        // Packets of an earlier incarnation are dropped.
         if !self.may_read() || !self.uses(id) {
             return None;
         }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Error numbers as messages and status blocks carry them: negative, and the same on every machine.
 //!
-//! What a function inside the core fails with is [`crate::platform::Error`].
+//! Functions inside the core fail with [`crate::platform::Error`].
 
 /// No such lock.
 pub const ENOENT: i32 = -2;
@@ -31,7 +31,7 @@ pub const EOPNOTSUPP: i32 = -95;
 pub const ENOTCONN: i32 = -107;
 /// The operation waits in its queue.
 pub const EINPROGRESS: i32 = -115;
-/// What waited was taken back.
+/// The waiting operation was cancelled.
 pub const ECANCEL: i32 = -0x1_0001;
 /// The lock was given up.
 pub const EUNLOCK: i32 = -0x1_0002;

@@ -22,7 +22,7 @@ pub enum Fault {
     RebuildForgotten,
     /// Locks of failed nodes stay.
     GoneNotPurged,
-    /// What was asked of a failed master is not asked again.
+    /// Operations sent to a failed master are not sent again.
     WaitersForgotten,
     /// A value block stays valid although its writer was lost.
     WriterLossIgnored,
@@ -46,7 +46,7 @@ pub enum Fault {
     DownRead,
     /// A connection that could not be made, or broke, is not made again.
     NeverRetried,
-    /// Who speaks in clear is believed although it should prove itself.
+    /// A cleartext peer is believed although it should prove itself.
     ClearBelieved,
     /// A connection counts before its peer is proven.
     UnprovenTaken,

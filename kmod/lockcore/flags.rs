@@ -4,7 +4,7 @@
 use super::word::word;
 
 word! {
-    /// What an operation asks for. Bits that mean nothing here belong to the user (`fs/ocfs2` has
+    /// The flags of an operation. Bits that mean nothing here belong to the user (`fs/ocfs2` has
     /// one) and are kept and passed on unchanged.
     pub struct LockFlags(u32);
     /// Refuse at once what cannot be granted at once.
@@ -17,7 +17,7 @@ word! {
     VALBLK = 0x8;
     /// Grant the conversion only if no other waits.
     QUECVT = 0x10;
-    /// What would write the value block makes it invalid.
+    /// An operation that would write the value block invalidates it instead.
     IVVALBLK = 0x20;
     /// Break a conversion deadlock by giving up the granted mode.
     CONVDEADLK = 0x40;
@@ -47,11 +47,11 @@ word! {
     TIMEOUT = 0x4_0000;
 }
 
-/// What an unlock may carry.
+/// The flags that an unlock may carry.
 pub const UNLOCK_ALLOWED: LockFlags = CANCEL.with(VALBLK).with(IVVALBLK).with(FORCEUNLOCK);
 
 word! {
-    /// Of a status block: what else there is to say of an operation that ended.
+    /// The flags of a status block: further facts about an operation that ended.
     pub struct StatusFlags(u8);
     /// The granted mode was given up to break a deadlock.
     SBF_DEMOTED = 0x1;

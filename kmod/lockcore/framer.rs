@@ -55,7 +55,7 @@ impl Buffer {
         }
     }
 
-    /// What has come and is not done with.
+    /// The bytes that were received and not yet consumed.
     pub(super) fn unread(&self) -> &[u8] {
         self.bytes.get(self.start..self.end).unwrap_or(&[])
     }
@@ -70,7 +70,7 @@ impl Buffer {
 pub struct Framer(Buffer);
 
 impl Framer {
-    /// Of a new connection.
+    /// Creates the framer for a new connection.
     pub fn new() -> Result<Self> {
         Ok(Self(Buffer::new(BUFFER_LEN)?))
     }

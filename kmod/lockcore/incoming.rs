@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What comes in on one connection, from its first byte on: the greeting if its peer has to prove
-//! itself, then packets, sealed or clear.
+//! The incoming stream of one connection, from its first byte on: the greeting if its peer has to
+//! prove itself, then packets, sealed or clear.
 //!
 //! A machine without a socket. The reader fills [`Incoming::space`] and says how much it filled.
 //! While [`Incoming::is_greeting`], it sends [`Incoming::preface`] and asks [`Incoming::greet`];
@@ -25,7 +25,7 @@ const SEALED_LEN: usize = 2 * SEALED_MAX;
 /// Why a connection is to be ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// Who speaks on it is not the peer, or not in its present incarnation.
+    /// The other end is not the peer, or not the peer's current incarnation.
     Refused(Refusal),
     /// It carries no packets.
     Malformed,
@@ -84,12 +84,12 @@ enum Phase<C> {
 }
 
 impl<C: Cipher> Incoming<C> {
-    /// Of a connection with a peer that proves nothing.
+    /// Creates the state for a connection with a peer that proves nothing.
     pub fn clear() -> Result<Self> {
         Ok(Self(Phase::Clear(Framer::new()?)))
     }
 
-    /// Of a connection with a peer that proves itself.
+    /// Creates the state for a connection with a peer that proves itself.
     pub const fn greeting(session: Session<C>) -> Self {
         Self(Phase::Greeting {
             session,
@@ -126,7 +126,8 @@ impl<C: Cipher> Incoming<C> {
         }
     }
 
-    /// What must be sent now; how many bytes of `out` it is. Ask when the connection was made.
+    /// Writes the bytes that must be sent now to `out` and returns their count. Call it once the
+    /// connection is made.
     #[must_use]
     pub fn preface(&mut self, out: &mut [u8; PREFACE_MAX]) -> usize {
         match &mut self.0 {

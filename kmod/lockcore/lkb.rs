@@ -18,7 +18,7 @@ use state::State;
 pub struct LockId(u32);
 
 impl LockId {
-    /// Of the place `index` in shard `shard` of `1 << shard_bits`. Never 0.
+    /// The id of the place `index` in shard `shard` of `1 << shard_bits`. Never 0.
     pub fn new(index: LockIndex, shard: u32, shard_bits: u32) -> Self {
         Self(index.raw().wrapping_add(1).wrapping_shl(shard_bits) | shard)
     }
@@ -98,13 +98,13 @@ pub mod state {
     use crate::lockcore::word::word;
 
     word! {
-        /// What is known of a lock beside its modes.
+        /// The state flags of a lock.
         pub struct State(u16);
         /// Another node's lock.
         MASTER_COPY = 0x1;
         /// In the list of locks that wait for another one's lookup.
         LOOKUP_QUEUED = 0x2;
-        /// What is in flight must be sent again.
+        /// The operation in flight must be sent again.
         RESEND = 0x4;
         /// A forced unlock behind what is in flight.
         OVERLAP_UNLOCK = 0x8;
@@ -153,11 +153,11 @@ pub struct Lkb<O> {
     pub lvb_seq: u32,
     /// When it was put on its queue, ms, wrapping.
     pub since_ms: u32,
-    /// What is known of it besides.
+    /// The lock's state flags.
     pub state: State,
-    /// What it holds.
+    /// The granted mode, if any.
     pub granted: Option<Mode>,
-    /// What it wants.
+    /// The requested mode, if any.
     pub requested: Option<Mode>,
     /// Highest mode its owner was told it blocks, by the master, since its last grant.
     pub highest_bast: Mode,
@@ -167,11 +167,11 @@ pub struct Lkb<O> {
     pub last_blocking: Option<Mode>,
     /// Where it is.
     pub queue: Queue,
-    /// What it waits for.
+    /// The reply that the lock waits for.
     pub waiting: Waiting,
-    /// What there is to say of the operation.
+    /// The status flags of the operation.
     pub sb_flags: StatusFlags,
-    /// What both copies agree on.
+    /// The flags that both copies of a lock share.
     pub shared: SharedFlags,
     /// Replies to cancels that have become meaningless and are still to come.
     pub stale_cancels: u8,
@@ -248,7 +248,7 @@ impl<O> Lkb<O> {
                 .has_any(state::OVERLAP_UNLOCK | state::OVERLAP_CANCEL | state::LOOKUP_QUEUED)
     }
 
-    /// What it waited for has ended before its cancel was heard.
+    /// Notes that the pending operation ended before its cancel reached the master.
     pub fn outrun_cancel(&mut self) {
         if self.waiting != Waiting::Cancel {
             return;
@@ -261,7 +261,7 @@ impl<O> Lkb<O> {
         self.set(state::RESEND, false);
     }
 
-    /// Which way the conversion goes that it asked for; a new request goes up.
+    /// The direction of the requested conversion; a new request counts as up.
     pub fn change(&self) -> Change {
         match (self.granted, self.requested) {
             (Some(old), Some(new)) => old.change_to(new),

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Value blocks: their bytes, and which way they go when a lock changes its mode.
 //!
-//! The only place for this table. What happens then (bytes, sequence, validity) is
-//! `shard/lvb.rs`.
+//! The only place for this table. `shard/lvb.rs` applies the result (bytes, sequence, validity).
 
 use core::ops::{Deref, DerefMut};
 
@@ -60,7 +59,7 @@ impl DerefMut for ValueBlock {
     }
 }
 
-/// Which way the value block goes.
+/// The direction in which the value block is copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From the resource to the caller.
@@ -84,7 +83,7 @@ const TABLE: [[Direction; 6]; 6] = {
     ]
 };
 
-/// Which way the value block goes when a lock that had `granted` gets `new`.
+/// The direction of the value block when a lock that had `granted` gets `new`.
 pub const fn direction(granted: Option<Mode>, new: Mode) -> Direction {
     match granted {
         None => Direction::Return,

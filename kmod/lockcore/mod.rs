@@ -3,8 +3,8 @@
 //!
 //! Mounted twice at the same name: by the kernel module and by the user-space crate that tests and
 //! simulates it. Uses `core` and `crate::platform` and nothing else: no clock, no thread, no
-//! socket, no unsafe. What an operation needs is reserved before it is accepted; bad input from a
-//! peer gets an answer or is dropped, and never a panic.
+//! socket, no unsafe. Memory for an operation is reserved before the operation is accepted; bad
+//! input from a peer gets an answer or is dropped, and never a panic.
 //!
 //! Start at [`shard`]: one single-threaded machine holds the resources, locks and directory records
 //! of a share of the names of a lockspace.

@@ -6,7 +6,8 @@
 //! change.
 //! "No mode" (the interface's IV, -1) is `Option::<Mode>::None`.
 
-/// What a lock allows its holder, weakest first. PR and CW are not ordered among themselves.
+/// The access that a lock allows its holder, weakest first. PR and CW are not ordered among
+/// themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Mode {
@@ -24,7 +25,7 @@ pub enum Mode {
     Ex = 5,
 }
 
-/// Which way a conversion goes.
+/// The direction of a conversion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// To a stronger or the same mode: the master has to answer.
@@ -87,7 +88,7 @@ impl Mode {
         !COMPATIBLE[self as usize] & 0b11_1111
     }
 
-    /// Which way a conversion from `self` to `new` goes.
+    /// The direction of a conversion from `self` to `new`.
     pub const fn change_to(self, new: Mode) -> Change {
         match (self, new) {
             (Mode::Pr, Mode::Cw) | (Mode::Cw, Mode::Pr) => Change::Middle,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What is agreed with one peer about packets: each sequenced one arrives once and in order,
-//! whatever becomes of connections.
+//! The packet protocol with one peer: each sequenced packet arrives once and in order, whatever
+//! becomes of connections.
 //!
 //! A machine without sockets. The shell tells it of packets that came ([`Peer::receive`]), of
 //! packets to send ([`Peer::send`]), of the connection it sends on ([`Peer::connected`],
@@ -15,8 +15,9 @@
 //! - Sequence numbers wrap; they are compared by their distance.
 //! - An end that the peer has not acknowledged is not forgotten, for the peer would go on counting:
 //!   neither when the node has no connections for a while ([`Peer::rest`]) nor when it has use for
-//!   the peer again. What is said meanwhile waits for the next conversation. Only a peer that does
-//!   not acknowledge it over a connection for long must have forgotten the conversation itself.
+//!   the peer again. Packets sent meanwhile wait for the next conversation. Only a peer that does
+//!   not acknowledge the end over a connection for long must have forgotten the conversation
+//!   itself.
 //! - A peer that has ended and speaks as a member of a lockspace has begun anew: so does this end.
 //! - Nothing sequenced leaves before a packet of the peer has shown its version.
 //!
@@ -73,7 +74,7 @@ const CLOSE_MS: u64 = 5_000;
 /// Pause before memory is asked for again, ms.
 const MEMORY_RETRY_MS: u64 = 10;
 
-/// What the machine wants done.
+/// The effects that the machine requests.
 ///
 /// Every method is called with the mutex of the peer held, and often with that of a shard. It must
 /// neither wait for the network nor deliver a packet.
@@ -178,15 +179,15 @@ pub struct Peer {
     expected: u32,
     /// Something of this sequence has come.
     has_begun: bool,
-    /// What came last was too early.
+    /// The last packet arrived ahead of its sequence.
     is_missing: bool,
-    /// What the last acknowledgement said.
+    /// The sequence number in the last acknowledgement.
     acknowledged: u32,
     ack_due_ms: Option<u64>,
     end: End,
     end_retry_ms: Option<u64>,
     close_by_ms: Option<u64>,
-    /// Who waited for the end was told not to wait any longer.
+    /// The caller that waited for the end was told not to wait any longer.
     is_late: bool,
     /// Since when it has acknowledged none of `kept`.
     waits_since: u64,
@@ -233,7 +234,7 @@ impl Peer {
         }
     }
 
-    /// Who it is.
+    /// The node id of the peer.
     pub fn node(&self) -> NodeId {
         self.node
     }
@@ -287,7 +288,7 @@ impl Peer {
         self.counts.resent
     }
 
-    /// What happened so far.
+    /// Counts of the events so far.
     pub fn counts(&self) -> PeerCounts {
         self.counts
     }
@@ -457,14 +458,14 @@ impl Peer {
         }
     }
 
-    /// The connection to send on is gone, however it went. What was not sent yet must be thrown
-    /// away; it is still kept here.
+    /// The connection to send on is gone, however it went. The caller must discard unsent data; the
+    /// packets are still kept here.
     pub fn disconnected(&mut self) {
         self.is_connected = false;
         self.forget_sent();
     }
 
-    /// What was sent may not have arrived.
+    /// Packets that were sent may not have arrived.
     fn forget_sent(&mut self) {
         if !fault(Fault::NotResent) {
             self.on_wire = 0;
@@ -494,7 +495,7 @@ impl Peer {
         }
         if self.state == PeerState::Closed {
             if !is_beginning(packet, &header) {
-                // Of a conversation that is over here.
+                // The packet belongs to a conversation that is over here.
                 self.counts.gaps += 1;
                 return None;
             }
@@ -594,7 +595,7 @@ impl Peer {
     fn receive_ack(&mut self, now_ms: u64, next: u32, fx: &mut impl PeerEffects) {
         let count = next.wrapping_sub(self.oldest) as usize;
         if count > self.ever_on_wire {
-            // Of an earlier connection, overtaken by a later one.
+            // This came from an earlier connection, overtaken by a later one.
             return;
         }
         for _ in 0..count {
@@ -742,8 +743,8 @@ impl Peer {
         }
     }
 
-    /// Forgets everything but who uses the peer: it is another incarnation from now on. What is
-    /// still on a connection with the old one must not be received any more.
+    /// Forgets everything but the peer's users: the peer is a new incarnation from now on. Data
+    /// still on a connection with the old incarnation must not be received any more.
     pub fn reset(&mut self) {
         let fresh = Self::new(self.own, self.node);
         let counts = self.counts;

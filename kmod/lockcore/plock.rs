@@ -14,7 +14,7 @@
 //! answered is there again for the next one ([`Requests::return_all`]).
 //!
 //! A request and who waits for it (`T`) are two things: a task that is killed goes, its request may
-//! have to stay. No locks in here; who shares one puts it under a mutex.
+//! have to stay. No locks in here; a caller that shares one puts it under a mutex.
 
 use super::arena::{Arena, Key, PlockIndex};
 use super::queue::{Linked, Links, List};
@@ -25,7 +25,7 @@ use crate::uapi::plock::{Record, CANCEL, FLAG_CLOSE, GET, LOCK, UNLOCK};
 /// lock that another machine asks for.
 const LIMIT: u32 = 1 << 24;
 
-/// What an interrupted request ends with.
+/// The result of an interrupted request.
 const EINTR: i32 = -4;
 
 /// By which a request is found again; good for nothing once it is answered.
@@ -71,16 +71,16 @@ impl<T> Linked<PlockIndex> for Entry<T> {
 
 /// Somebody to be told, and what.
 pub struct Told<T> {
-    /// Whom the answer is for.
+    /// The caller that receives the answer.
     pub caller: T,
     /// The request with the answer in it.
     pub answer: Record,
 }
 
-/// What became of a request whose task is killed.
+/// The outcome of a request whose task is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GivenUp {
-    /// It is answered; the answer is there or on its way from who wrote it.
+    /// It is answered; the answer is there or on its way from the task that wrote it.
     Answered,
     /// Nobody needs to wait for it: it never reached the daemon, or changes nothing for the caller.
     Gone,
@@ -218,7 +218,7 @@ impl<T> Requests<T> {
         self.entries.take(index)
     }
 
-    /// The daemon answers. Whoever is returned must be told, in this order.
+    /// Takes the daemon's answer. The returned callers must be notified, in this order.
     pub fn answer(&mut self, answer: &Record) -> [Option<Told<T>>; 2] {
         let answered = self.first_answered_by(answer);
         let Some(entry) = answered.and_then(|index| self.take_read(index)) else {
@@ -274,7 +274,7 @@ impl<T> Requests<T> {
         match (operation, is_read) {
             // It is the task that bounds how many of these there are.
             (LOCK | GET, true) => GivenUp::Owed,
-            // What was to be unlocked must be; nobody needs to hear that it was.
+            // The unlock must still happen, but nobody needs its answer.
             (UNLOCK, _) => {
                 let entry = self.entries.get_mut(handle.index);
                 entry.caller = None;

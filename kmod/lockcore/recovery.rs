@@ -57,7 +57,7 @@ pub struct StartMember {
     pub node: NodeId,
     /// Shares of the directory.
     pub weight: u32,
-    /// Which incarnation of it; another one is another node.
+    /// The member's incarnation; another incarnation counts as another node.
     pub incarnation: u64,
 }
 
@@ -114,7 +114,7 @@ pub struct Recovery {
     /// Extensions of the protocol that this node announces and uses.
     extensions: u32,
     state: State,
-    /// Of the last stop or start. Other nodes' numbers mean nothing here.
+    /// The sequence number of the last stop or start. Other nodes' numbers mean nothing here.
     seq: u64,
     status: Status,
     phase: Phase,
@@ -122,7 +122,7 @@ pub struct Recovery {
     pending: Option<StartArgs>,
     /// By ascending id.
     members: KVec<Known>,
-    /// What the last start that was begun says.
+    /// Whether the last start that was begun asked for no directory.
     nodir: bool,
     /// The members for the shards, once they have them.
     table: Option<Arc<Members>>,
@@ -131,9 +131,9 @@ pub struct Recovery {
     /// Those of them whose locks were not purged yet. Locks that come from them later are of their
     /// next incarnation.
     unpurged: KVec<NodeId>,
-    /// Those of them, and new members, whose saved messages were not thrown away yet. They may have
-    /// been members before, and what they said then comes before their answer to NAMES. What they
-    /// say as members of now comes when this node is done.
+    /// The nodes in `gone`, and new members, whose saved messages were not discarded yet. They may
+    /// have been members before; their messages from that time arrive before their reply to NAMES.
+    /// Their messages as current members arrive when this node is done.
     unheard: KVec<NodeId>,
     own_slot: u16,
     generation: u32,
@@ -145,7 +145,7 @@ pub struct Recovery {
     mismatch: bool,
     next_id: u64,
     started_ms: u64,
-    /// What goes on again now that there was no memory, and when.
+    /// The time to retry after an allocation failed.
     retry_ms: Option<u64>,
     /// Whether this node may act for the cluster.
     quorate: bool,
@@ -205,12 +205,12 @@ impl Recovery {
         self.id
     }
 
-    /// Of the last completed recovery.
+    /// The generation of the last completed recovery.
     pub fn generation(&self) -> u32 {
         self.generation
     }
 
-    /// Of the last stop or start.
+    /// The sequence number of the last stop or start.
     pub fn seq(&self) -> u64 {
         self.seq
     }
@@ -329,8 +329,9 @@ impl Recovery {
         Ok(())
     }
 
-    /// What went on in a stop waits, too, now and in every later one: this node is about to leave,
-    /// and others will be given it without asking, or what the shards hold makes no sense.
+    /// Blocks even the operations that continue during a stop, in this stop and all later ones.
+    /// Either this node is about to leave, and others will get its resources without asking, or the
+    /// state of the shards is inconsistent.
     pub fn close_for_good<S: Shards>(&mut self, shards: &S) {
         if !fault(Fault::LeaverGoesOn) {
             self.is_closed = true;
@@ -356,7 +357,7 @@ impl Recovery {
         self.phase = Phase::Idle;
         self.pending = None;
         self.state = State::Stopped;
-        // Who asked to be told of stops is about to be gone.
+        // The user that asked to be told of stops is about to be gone.
         self.is_done = false;
     }
 

@@ -18,7 +18,7 @@ pub mod state {
     use crate::lockcore::word::word;
 
     word! {
-        /// What is known of a resource beside its queues.
+        /// The state flags of a resource.
         pub struct State(u16);
         /// Nobody here has a lock on it; it stays for a while.
         IDLE = 0x1;
@@ -64,7 +64,7 @@ pub struct Rsb {
     pub(super) chain: ResourceIndex,
     /// 0: not known.
     pub(super) master: u32,
-    /// Who knows the master.
+    /// The directory node, which knows the master.
     pub directory: NodeId,
     /// Wait, grant, convert: by [`Queue`].
     pub(super) queues: [List<LockIndex>; 3],
@@ -87,7 +87,7 @@ pub struct Rsb {
     /// While it is idle when the last lock went, ms, wrapping; else how many locks are of other
     /// nodes. There are very many resources, and none needs both.
     pub(super) aside: u32,
-    /// What is known of it besides.
+    /// The resource's state flags.
     pub state: State,
     #[allow(dead_code)] // For its size only.
     pub(super) niche: Niche,
@@ -163,7 +163,7 @@ impl Rsb {
         self.state.set(bits, on);
     }
 
-    /// Who decides, if known.
+    /// The master node, if known.
     #[inline(always)]
     pub fn master(&self) -> Option<NodeId> {
         (self.master != 0).then_some(NodeId(self.master))
@@ -242,7 +242,7 @@ impl Rsb {
         self.aside
     }
 
-    /// The last lock has gone. What is known of a stop outlasts it.
+    /// The last lock has gone. The `UNSHARED` mark of a stop is kept.
     pub(super) fn begin_idle(&mut self, now_ms: u32) {
         self.state = self.state.among(state::UNSHARED) | state::IDLE;
         self.aside = now_ms;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who speaks on a connection: both ends prove that they have the key of their two incarnations
+//! Authentication of a connection: both ends prove that they have the key of their two incarnations
 //! before a lock message is taken, and every later byte is bound to this connection and this
 //! direction.
 //!
@@ -73,7 +73,7 @@ pub const NONCE_LEN: usize = 32;
 const MAGIC: &[u8; 8] = b"CONCLAVE";
 const VERSION: u32 = 1;
 
-/// What the packets of in-tree nodes begin with, without the minor version before it.
+/// The first bytes of an in-tree node's packets, without the minor version before them.
 const CLEAR: [u8; 3] = [0, 3, 0];
 
 const FROM_CONNECTOR: &[u8] = b"conclave lock wire 1: from who connects";
@@ -90,7 +90,7 @@ impl Key {
         Self(bytes)
     }
 
-    /// Its bytes, for who computes with them.
+    /// The bytes of the key, for the cipher.
     pub const fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -99,7 +99,7 @@ impl Key {
 impl Drop for Key {
     fn drop(&mut self) {
         self.0.fill(0);
-        // What is looked at afterwards must have been written.
+        // Observing the bytes keeps the compiler from removing the write.
         core::hint::black_box(&mut self.0);
     }
 }
@@ -126,13 +126,13 @@ pub trait Cipher {
 /// One incarnation of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIncarnation {
-    /// Which node, by its id in the cluster.
+    /// The node's id in the cluster.
     pub node: NodeId,
-    /// Which of its incarnations.
+    /// The node's incarnation number.
     pub incarnation: u64,
 }
 
-/// Which end of a connection.
+/// One end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     /// It made the connection, and speaks first.
@@ -186,7 +186,7 @@ impl Refusal {
     }
 }
 
-/// What was taken of the stream.
+/// The amount of the stream that was consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Taken {
     /// Bytes of the stream that are done with.
@@ -338,8 +338,8 @@ pub struct Session<C> {
 }
 
 impl<C: Cipher> Session<C> {
-    /// Of a new connection between two incarnations that share `key`. `nonce` must be random and
-    /// never used before.
+    /// Creates the session for a new connection between two incarnations that share `key`. `nonce`
+    /// must be random and never used before.
     pub fn new(
         side: Side,
         own: NodeIncarnation,
@@ -368,7 +368,7 @@ impl<C: Cipher> Session<C> {
         }
     }
 
-    /// What goes on when it is proven; `None`: it is not.
+    /// The sealer and opener for the rest of the connection; `None` if the session is not proven.
     pub fn proven(self) -> Option<(Sealer<C>, Opener<C>)> {
         let is_proven = self.is_proven();
         match self.state {
@@ -377,8 +377,8 @@ impl<C: Cipher> Session<C> {
         }
     }
 
-    /// What must be sent now; how many bytes of `out` it is. Ask after the connection was made,
-    /// and after each [`Session::take`].
+    /// Writes the bytes that must be sent now to `out` and returns their count. Call it after the
+    /// connection was made, and after each [`Session::take`].
     #[must_use]
     pub fn preface(&mut self, out: &mut [u8; PREFACE_MAX]) -> usize {
         let mut len = 0;
@@ -406,7 +406,7 @@ impl<C: Cipher> Session<C> {
     }
 
     /// Takes the hello or the proof at the beginning of the stream, if it is there as a whole, and
-    /// returns how many bytes that was. What follows is for the [`Opener`].
+    /// returns how many bytes that was. The rest is for the [`Opener`].
     pub fn take(&mut self, stream: &[u8]) -> Result<Option<usize>, Refusal> {
         let taken = match &mut self.state {
             State::Greeting => self.take_hello(stream),

@@ -19,10 +19,10 @@
 //!                     └─ wait for the lock that asks already
 //! ```
 //!
-//! What must hold between any two calls (`invariants.rs` checks it in tests): locks that are
-//! granted or converting go together pairwise; a lock is in exactly the list its state says; the
-//! counts per mode are those of the queues; no queued lock could be granted; a lock of this node is
-//! in flight, queued or granted, and nothing else.
+//! These invariants hold between any two calls (`invariants.rs` checks them in tests): locks that
+//! are granted or converting are pairwise compatible; a lock is in exactly the list its state says;
+//! the counts per mode are those of the queues; no queued lock could be granted; a lock of this
+//! node is in flight, queued or granted, and nothing else.
 
 mod at_once;
 mod blocking;
@@ -77,10 +77,10 @@ use saved::Saved;
 /// Lock ids stay below this: libdlm takes larger ones for errors.
 const LOCK_ID_END: u32 = 1 << 31;
 
-/// What does not change in the lifetime of a shard.
+/// The settings that are fixed for the lifetime of a shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// Which of the shards this is.
+    /// The index of this shard.
     pub shard: u32,
     /// The lockspace has `1 << shard_bits` shards.
     pub shard_bits: u32,
@@ -102,7 +102,7 @@ impl Config {
     }
 }
 
-/// What may go on.
+/// Decides which operations and messages may proceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
     /// Stopped or recovering: messages are saved, and local operations wait but for those that
@@ -128,7 +128,7 @@ pub struct Counts {
     pub records: u32,
     /// Messages that wait for the end of a recovery or for quorum.
     pub saved: u32,
-    /// Messages that were not for a lock here or not from who may send them.
+    /// Messages that were not for a lock here or not from a node that may send them.
     pub dropped: u64,
     /// Replies with an error that no operation can end with: asked again.
     pub odd_replies: u64,
@@ -259,7 +259,7 @@ impl<O> Shard<O> {
         false
     }
 
-    /// What the shell keeps with a lock of this node; `None` for any other id.
+    /// The data that the shell keeps with a lock of this node; `None` for any other id.
     pub fn owner(&self, id: LockId) -> Option<&O> {
         self.locks.find(self.index_of(id)?)?.owner.as_ref()
     }
@@ -339,7 +339,7 @@ impl<O> Shard<O> {
         }
     }
 
-    // What all parts use.
+    // Functions that all parts use.
 
     /// Notes the time. Callers read the clock before they wait for the shard, so it may be older
     /// than what was noted. For who calls what needs no time as an argument.

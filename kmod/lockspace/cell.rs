@@ -191,7 +191,7 @@ impl ShardCell {
         }
     }
 
-    /// What came of somebody's last step here.
+    /// Wakes the task that closes the shard if the last user has just left.
     fn settle(&self, left: Left) {
         if left == Left::Last {
             self.left.open();
@@ -299,7 +299,7 @@ impl QuickVisit<'_> {
     }
 
     /// The operation has ended: has its completion called. Nothing of the lockspace may be touched
-    /// after this: who was called may have released it.
+    /// after this: the callback may have released it.
     #[inline(always)]
     pub(super) fn end(self, call: Call) -> Option<()> {
         if !self.ls.callbacks_are_quick {
@@ -477,8 +477,8 @@ impl Lockspace {
             if !rest.is_queued {
                 if let Some(left) = cell.turn.end_turn() {
                     cell.settle(left);
-                    // Nothing of the lockspace may be touched here: who was called may have
-                    // released it.
+                    // Nothing of the lockspace may be touched here: the callback may have released
+                    // it.
                     return result;
                 }
             }
@@ -496,10 +496,10 @@ impl Lockspace {
         result
     }
 
-    /// Keeps who has wanted something of a peer from wanting more, until less waits for it: queues
-    /// have a limit. A caller that may not sleep is not kept, nor anybody while operations may not
-    /// run: the peer may never come back, and who was on it is told by the recovery. Nor a callback
-    /// that has called in: others wait to be called.
+    /// Pauses a caller that has sent to a peer until the peer's queue is shorter: queues have a
+    /// limit. A caller that may not sleep is not paused. Nobody is paused while operations may not
+    /// run: the peer may never come back, and recovery notifies those that waited for it. Nor is a
+    /// callback that has called in: other callbacks wait to be called.
     #[cold]
     fn pause_for(&self, peer: NodeId) {
         if self.shards.iter().any(|cell| cell.is_told_by_caller()) {
@@ -518,7 +518,7 @@ impl Lockspace {
         index: usize,
         f: impl FnOnce(&mut LocalShard, &mut Fx<'_>),
     ) -> Option<u64> {
-        // What is due is planned by who called, so nothing is earlier.
+        // The caller plans the next timeout itself, so it needs no earlier wake-up.
         self.visit(index, Visitor::Planner, |shard, fx| {
             f(shard, fx);
             shard.next_timeout()

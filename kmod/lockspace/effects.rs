@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a shard wants done.
+//! The effects of a shard.
 //!
 //! Effects are pushed while a shard's mutex is held, so they only queue: packets with the
 //! transport, results with their open file, callbacks with the shard. But the first callback of an
@@ -49,7 +49,7 @@ const _: () = assert!(NAME_MAX <= LVB_MAX);
 pub(crate) struct Fx<'a> {
     ls: &'a Lockspace,
     calls: &'a mut Calls,
-    /// Whose turn it is to call, if this caller may.
+    /// The shard's turn to run callbacks, if this caller may run them.
     turn: Option<&'a Turn>,
     /// Called by the caller before what is in the queue. The turn is taken for it.
     direct: &'a mut Option<Call>,
@@ -61,7 +61,7 @@ pub(crate) struct Fx<'a> {
     ready: Option<NodeId>,
 }
 
-/// What a call into a shard leaves to its caller, when the mutex is free.
+/// The work that a call into a shard leaves to its caller, when the mutex is free.
 #[derive(Clone, Copy)]
 pub(super) struct Rest {
     /// There is something to call, with the shard's turn.
@@ -95,7 +95,7 @@ impl<'a> Fx<'a> {
         }
     }
 
-    /// What is left to do.
+    /// Returns the work that is left to do.
     #[inline]
     pub(super) fn end(self) -> Rest {
         Rest {

@@ -83,7 +83,8 @@ impl Lockspace {
             let Some(file) = self.files.lock().closed.last().cloned() else {
                 return true;
             };
-            // What is left is shared: while locking is stopped, each look would be in vain.
+            // The remaining locks are on shared resources: an attempt is useless while locking is
+            // stopped.
             if !self.gate.is_open() {
                 return false;
             }

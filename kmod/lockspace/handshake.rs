@@ -38,7 +38,7 @@ struct State {
     question: Question,
     /// The controller has heard a question about this lockspace.
     is_known: bool,
-    /// Whoever asked before was killed, and the controller may answer that yet.
+    /// The task that asked before was killed, and the controller may still answer its question.
     is_owed: bool,
 }
 

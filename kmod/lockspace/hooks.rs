@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What lockspaces ask of the doors above them, and tell them.
+//! The calls from lockspaces into the interfaces above them.
 //!
-//! A lower storey names no door: it calls through this table, which the module sets when it is
-//! loaded, before anything else can come here. Whoever steers the module, by netlink or otherwise,
-//! is the *controller*. All hooks may be called from any task that may sleep; none is called under
-//! a shard's mutex, and [`Hooks::recovered`] alone under the recovery mutex, hence it must not call
-//! back into the lockspace.
+//! A lower layer names no interface: it calls through this table, which the module sets when it is
+//! loaded, before anything else can come here. The program that steers the module, by netlink or
+//! otherwise, is the *controller*. All hooks may be called from any task that may sleep; none is
+//! called under a shard's mutex, and [`Hooks::recovered`] alone under the recovery mutex, hence it
+//! must not call back into the lockspace.
 
 use core::ops::Deref;
 
@@ -67,9 +67,9 @@ pub(crate) struct Recovered<'a> {
     pub(crate) name: &'a [u8],
     /// 0 or a negative errno. With an error, the rest is of the last recovery without.
     pub(crate) result: i32,
-    /// Of the members, as users of the lockspace are told it.
+    /// The generation of the membership, as reported to users of the lockspace.
     pub(crate) generation: u32,
-    /// Of the start that the recovery was for.
+    /// The sequence number of the start that the recovery was for.
     pub(crate) recover_seq: u64,
     /// How long it took.
     pub(crate) duration_ms: u32,

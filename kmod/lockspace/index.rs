@@ -39,7 +39,7 @@ impl Entry {
 }
 
 global_mutex! {
-    /// What readers have a copy of, in ascending order of ids.
+    /// The entries that readers have a copy of, in ascending order of ids.
     static INDEX: KVec<Entry> = KVec::new();
     /// Makes the index usable; when the module is loaded, before everything else.
     fn init;

@@ -2,10 +2,10 @@
 //! How a lockspace is created and released: the handshake with the controller, and what comes up
 //! and goes down in which order.
 //!
-//! The creator sleeps until the controller has answered and the first recovery has ended; who
-//! releases the last use sleeps until the controller has answered. Both waits end when the
-//! controller goes away, and when the task is killed, but for one: see `handshake.rs`. What has
-//! been started is taken down by `Lockspace::go_down` in one order, however far a creation came.
+//! The creator sleeps until the controller has answered and the first recovery has ended; the task
+//! that releases the last use sleeps until the controller has answered. Both waits end when the
+//! controller goes away, and when the task is killed, but for one: see `handshake.rs`.
+//! `Lockspace::go_down` takes down the started parts in a fixed order, however far a creation came.
 
 use kernel::{
     new_mutex,
@@ -69,7 +69,7 @@ pub(crate) struct CreateArgs<'a> {
     pub(crate) name: &'a [u8],
     /// Name of the cluster it must be in, if the user cares.
     pub(crate) cluster: Option<&'a [u8]>,
-    /// What its creator asks for.
+    /// The flags that the creator asks for.
     pub(crate) flags: LsFlags,
     /// Bytes of a value block.
     pub(crate) lvblen: u32,
@@ -127,7 +127,7 @@ pub(crate) fn create(mut args: CreateArgs<'_>) -> Result<Created> {
     if !(hooks().has_controller)() {
         return Err(errno::EUNATCH.into());
     }
-    // Whoever cares must not be let into a cluster of which nobody knows the name.
+    // A caller that names a cluster must not join a cluster whose name is unknown.
     let is_in = |wanted: &[u8]| local.cluster.is_some_and(|cluster| &cluster[..] == wanted);
     if local.has_callbacks && args.cluster.is_some_and(|wanted| !is_in(wanted)) {
         return Err(errno::EBADR.into());
@@ -243,8 +243,8 @@ impl Lockspace {
 
     /// From an entry in the registry to a member that can be used.
     fn come_up(self: &Arc<Self>) -> Result {
-        // Whoever steers asks for lockspaces before changing this; it may have been changed before
-        // this one was on the list.
+        // The controller checks for lockspaces before it changes the node id; it may have done so
+        // before this lockspace was in the registry.
         if (hooks().local)().is_none_or(|local| local.node != self.own) {
             return Err(errno::ENOTCONN.into());
         }
@@ -252,7 +252,7 @@ impl Lockspace {
         (hooks().entry.open)(self)?;
         let recoverd = Recoverd::spawn(self.clone())?;
         *self.recoverd.lock() = Some(recoverd);
-        // What came before the thread was to be found could not wake it.
+        // Events that came before the thread was registered could not wake it.
         self.wake_recoverd();
         match self.join() {
             Joined::Refused(error) => return Err(error),
@@ -396,7 +396,8 @@ impl Lockspace {
         drop(recoverd);
         self.forget_members();
         (hooks().listings.close)(self);
-        // Calls what is queued; then nothing new is, and who is still inside is waited for.
+        // Runs the queued callbacks; then no new ones are queued, and tasks still inside are waited
+        // for.
         self.callback_queue.flush();
         for cell in self.shards.iter() {
             cell.close();

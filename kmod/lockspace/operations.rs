@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Operations on locks: of kernel users (`capi.rs`) and of programs (`device/`).
 //!
-//! Each goes to one shard. There is room for its completion before the shard accepts it; whom to
-//! tell is replaced in the moment it is accepted, so that a refused operation changes nothing.
-//! Nobody waits for memory under the shard's mutex: an operation that was refused for want of it
-//! waits outside and tries again.
-//! An operation that a recovery blocks waits at the gate and tries again: a kernel user for as long
-//! as it takes, for it cannot bear an error, a program until it is killed.
-//! A lock id is good only for who owns the lock: the file of a program, or the kernel as a whole.
+//! Each goes to one shard. There is room for its completion before the shard accepts it; the
+//! receiver of its callbacks is replaced in the moment it is accepted, so that a refused operation
+//! changes nothing. Nobody waits for memory under the shard's mutex: an operation that was refused
+//! for want of it waits outside and tries again. An operation that a recovery blocks waits at the
+//! gate and tries again: a kernel user for as long as it takes, for it cannot bear an error, a
+//! program until it is killed. A lock id is good only for the lock's owner: the file of a program,
+//! or the kernel as a whole.
 
 use core::ffi::c_void;
 

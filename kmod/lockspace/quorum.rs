@@ -43,7 +43,7 @@ pub(crate) fn set_quorate(quorate: bool) {
     });
 }
 
-/// What was said last.
+/// Whether the cluster was quorate at the last report.
 pub(crate) fn is_quorate() -> bool {
     QUORATE.load(ordering::Relaxed)
 }

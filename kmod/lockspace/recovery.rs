@@ -81,7 +81,7 @@ pub(crate) fn stop_all(why: &str) {
     });
 }
 
-/// Nobody is there to answer: who waits for an answer need not wait any more.
+/// Nobody is there to answer: a task that waits for an answer need not wait any more.
 pub(crate) fn role_closed() {
     registry::for_each(&mut |ls| {
         let no_controller = errno::EUNATCH.to_errno();
@@ -104,8 +104,8 @@ impl Lockspace {
         {
             let _memory = NoReclaim::enter();
             let mut recovery = self.recovery.lock();
-            // Under the mutex, or the end of a recovery could open it again behind us, and who
-            // waits would run in circles.
+            // Under the mutex, or the end of a recovery could open it again behind us, and waiters
+            // would run in circles.
             self.gate.close();
             recovery.control_stop(stop, &Reach(self), &mut Outside(self));
             if self.is_gone() {
@@ -185,8 +185,8 @@ impl Lockspace {
                 self.first_recovery_ended(EIO.to_errno());
                 self.tell_recovered(EIO.to_errno());
             }
-            // It stays so, for no start is taken any more: nor will the first recovery be. What
-            // goes on in a stop must end, too.
+            // The state stays, because no start is accepted any more; so the first recovery will
+            // not happen either. Operations that continue during a stop must end, too.
             State::New | State::Stopped | State::Failed => {
                 self.close_for_good();
                 self.first_recovery_ended(EIO.to_errno());
@@ -194,7 +194,7 @@ impl Lockspace {
         }
     }
 
-    /// What is due in the shards. Returns when the next is.
+    /// Handles the timeouts that are due in the shards. Returns the time of the next one.
     fn handle_shard_timeouts(&self, now: u64) -> u64 {
         let mut next = u64::MAX;
         for index in 0..self.shards.len() {
@@ -215,8 +215,8 @@ impl Lockspace {
         self.first_recovery.open();
     }
 
-    /// Tells the controller how a recovery ended. What is told of one that failed is of the last
-    /// one before that did not.
+    /// Tells the controller how a recovery ended. After a failure, the reported data is from the
+    /// last successful recovery.
     fn tell_recovered(&self, result: i32) {
         let (generation, recover_seq, duration_ms, slots) = {
             let progress = self.progress.lock();
@@ -275,7 +275,7 @@ impl Shards for Reach<'_> {
     }
 }
 
-/// What the recovery machine wants done outside.
+/// Carries out the effects of the recovery machine.
 pub(super) struct Outside<'a>(pub(super) &'a Lockspace);
 
 impl RecoveryEffects for Outside<'_> {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Which lockspaces there are, and in which state they are.
+//! The registry of lockspaces and their states.
 //!
-//! A name is taken from the beginning of its creation to the end of its release; who wants the
-//! same name meanwhile waits, killably, and different names never wait for each other. The
+//! A name is taken from the beginning of its creation to the end of its release; a task that wants
+//! the same name meanwhile waits, killably, and different names never wait for each other. The
 //! registry's mutex is held for a look or a change only, never while anybody waits.
 
 use kernel::{
@@ -45,7 +45,7 @@ global_mutex! {
     fn init;
 }
 
-/// What a create finds under its name.
+/// The result of looking up the name of a lockspace to be created.
 pub(super) enum Found {
     /// Nothing: the new lockspace was entered, its creator must call [`ready`] or [`remove`].
     Nothing,
@@ -58,7 +58,7 @@ pub(super) enum Found {
 /// Enters `new`, unless its name is taken. `exclusive`: a name that is taken is an error.
 pub(super) fn enter(new: &Arc<Lockspace>, exclusive: bool) -> Result<Found> {
     let module = ModuleRef::get().map_err(|_| EINVAL)?;
-    // Recovery starts by name: who waits for the mutex may be in the way of who frees memory.
+    // Recovery starts by name: a task that waits for the mutex may block reclaim.
     let _memory = NoReclaim::enter();
     let mut registry = REGISTRY.lock();
     if let Some(entry) = registry.iter_mut().find(|e| e.ls.name() == new.name()) {
@@ -102,7 +102,7 @@ pub(super) fn ready(ls: &Lockspace) {
     }
 }
 
-/// What a release has to do.
+/// The work that a release has to do.
 pub(super) enum Left {
     /// Nothing, there are that many other uses.
     Uses(u32),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What tools and people may know of a lockspace: counts and states, and listings of its locks.
+//! Reports on a lockspace for tools and people: counts and states, and listings of its locks.
 //!
 //! Each shard is looked at under its mutex, one after the other: an answer is true of each shard
 //! at one moment, not of all.
@@ -21,7 +21,7 @@ use crate::lockcore::shard::dump::{
 };
 use crate::uapi::netlink::LsState;
 
-/// What of a lockspace a tool may want to know.
+/// The status of a lockspace, for tools.
 pub(crate) struct Info {
     /// Wire id; 0 before the first start.
     pub(crate) id: u32,
@@ -29,9 +29,9 @@ pub(crate) struct Info {
     pub(crate) flags: u32,
     /// The state that the lockspace is in.
     pub(crate) state: LsState,
-    /// Of the last recovery that ended well.
+    /// The generation of the last recovery that ended well.
     pub(crate) generation: u32,
-    /// Of the last stop or start.
+    /// The sequence number of the last stop or start.
     pub(crate) recover_seq: u64,
     /// Bits of the recovery barriers reached since the last stop.
     pub(crate) recover_status: u32,
@@ -48,7 +48,7 @@ pub(crate) struct Info {
 }
 
 impl Lockspace {
-    /// What a tool may want to know.
+    /// Returns the status of the lockspace, for tools.
     pub(crate) fn info(&self) -> Info {
         let (mut locks, mut resources, mut waits) = (0u64, 0u64, 0u64);
         for cell in self.shards.iter() {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What tracepoints tell of operations: `dlm_lock_start` and `dlm_lock_end`, `dlm_unlock_start` and
+//! The tracepoints of operations: `dlm_lock_start` and `dlm_lock_end`, `dlm_unlock_start` and
 //! `dlm_unlock_end` around each, as in-tree. An operation that has to wait for a recovery begins
 //! when that is over. Called with the shard's mutex held.
 
@@ -19,7 +19,7 @@ use crate::lockcore::name::{
 };
 use crate::lockcore::shard::Refused;
 
-/// What an operation asks for.
+/// The arguments of an operation.
 #[derive(Clone, Copy)]
 pub(super) struct Asked<'a> {
     /// The resource of a new lock.
@@ -102,7 +102,7 @@ impl Lockspace {
         result
     }
 
-    /// Of a lock that is not there nothing is told.
+    /// Nothing is traced for a lock that does not exist.
     #[cold]
     fn begin_traced(&self, shard: &mut LocalShard, asked: &Asked<'_>) -> Option<Begun> {
         let is_blocked = match asked.id {

@@ -33,7 +33,7 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// What the thread runs with.
+    /// Creates the state of the clock thread.
     pub(super) fn new(shared: Arc<Shared>, listener: Arc<Listener>) -> Result<Arc<Self>> {
         let this = Self {
             shared,
@@ -47,7 +47,7 @@ impl Clock {
 impl Body for Clock {
     fn run(&self) {
         while !self.stopping.load(ordering::Acquire) {
-            // Whoever plans something while the peers are asked rings.
+            // A task that plans a timeout during the scan of the peers rings the doorbell.
             self.shared.planned.store(u64::MAX, ordering::Release);
             let now = recent_ms();
             let mut next = self.listener.try_again(now_ms());

@@ -21,7 +21,7 @@ pub(crate) struct Hooks {
     pub(crate) peer_gone: fn(NodeId),
 }
 
-/// What became of a packet.
+/// The outcome of delivering a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Delivered {
     /// It was dealt with, or dropped and counted.

@@ -224,7 +224,7 @@ impl Listener {
                     }
                 },
                 Err(e) if e == EAGAIN => return None,
-                // Of one connection, which broke before it was accepted.
+                // The error concerns only one connection, which broke before it was accepted.
                 Err(e) if e.to_errno() == errno::ECONNABORTED.to_errno() => {}
                 Err(_) => {
                     time::sleep_ms(RETRY_MS);

@@ -2,12 +2,12 @@
 //! One peer: the sockets and work items around its connections (`lockcore/connection.rs`), and
 //! around the conversation in them (`lockcore/peer.rs`).
 //!
-//! Two work items see to the sockets, each never twice at once; who asks the peer something also
-//! sends it himself, if nobody else is sending ([`PeerNode::flush`]). *Receive* reads
-//! from the connections a peer has, feeds packets to the conversation and delivers what comes out
-//! of it, in order. *Send* has the machine see to the connection, makes the one it wants, and
-//! pushes what the conversation wants sent into it. Everything that is decided is decided by the
-//! machine, under the mutex `state`; sockets are made and released without it.
+//! Two work items see to the sockets, each never twice at once; a task that asks the peer something
+//! also sends it itself, if nobody else is sending ([`PeerNode::flush`]). *Receive* reads from the
+//! connections a peer has, feeds packets to the conversation and delivers what comes out of it, in
+//! order. *Send* has the machine see to the connection, makes the one it wants, and pushes what the
+//! conversation wants sent into it. Everything that is decided is decided by the machine, under the
+//! mutex `state`; sockets are made and released without it.
 
 mod receive;
 mod send;
@@ -93,19 +93,19 @@ const NO_MEMORY_MS: u32 = 10;
 
 struct State {
     machine: Connections<Path>,
-    /// Of this incarnation and the peer's; `None`: it speaks in clear.
+    /// The key of this incarnation and the peer's; `None`: the peer uses cleartext.
     key: Option<Key>,
     /// The way by which was sent last.
     last: Option<Path>,
     wires: Wires,
 }
 
-/// What the machine decides about.
+/// The connections and buffers that the machine controls.
 struct Wires {
     /// Id of the peer in the cluster.
     node: NodeId,
     links: Links,
-    /// What goes into the connection that is sent on.
+    /// The bytes to write to the sending connection.
     out: KVVec<u8>,
     /// Decides when `out` is sent: at once, or together with what follows.
     cork: Cork,
@@ -120,8 +120,8 @@ pub(super) struct PeerNode {
     shared: Arc<Shared>,
     /// Packets that no lockspace could read.
     unreadable: Atomic<u64>,
-    /// The task that takes packets of the peer, 0: none. What it says to the peer because of them
-    /// goes out together when it has taken them.
+    /// The task that takes packets of the peer, 0: none. Its replies to the peer go out together
+    /// when it has taken all those packets.
     corked_by: Atomic<u32>,
     /// Lines about connections that were refused.
     refusals: Quiet,
@@ -176,7 +176,7 @@ fn is_crowded(machine: &Connections<Path>) -> bool {
     machine.is_open() && peer.users() > 0 && peer.is_congested()
 }
 
-/// Which directions have ended: bit 2 ours, bit 3 the peer's.
+/// The directions that have ended: bit 2 ours, bit 3 the peer's.
 fn ended_bits(state: PeerState) -> u32 {
     const OURS: u32 = 1 << 2;
     const ITS: u32 = 1 << 3;
@@ -194,7 +194,7 @@ struct Fx<'a> {
     later: Later,
 }
 
-/// What is to be done when the mutex is free.
+/// The work to do after the mutex is released.
 #[must_use]
 #[derive(Default)]
 struct Later {
@@ -206,7 +206,7 @@ struct Later {
     is_connected: bool,
     /// The same, by another way than before.
     moved: Option<Path>,
-    /// What membership is to be told.
+    /// The suspicion to report to membership.
     suspicion: Option<Suspicion>,
     /// The conversation has ended.
     has_ended: bool,
@@ -265,8 +265,8 @@ impl ConnectionEffects for Fx<'_> {
 }
 
 impl State {
-    /// Calls `f` with the machine. What it keeps or sends was decided on before, and who wants the
-    /// mutex must not wait for memory.
+    /// Calls `f` with the machine. The packets that the machine keeps or sends can no longer be
+    /// refused, and a task that needs the mutex must not wait for memory.
     fn call<R>(&mut self, f: impl FnOnce(&mut Connections<Path>, &mut Fx<'_>) -> R) -> (R, Later) {
         let _reserves = Reserves::enter();
         let mut fx = Fx {
@@ -410,7 +410,7 @@ impl PeerNode {
         self.forget_outbox();
     }
 
-    /// What is under way belongs to a connection that is no more.
+    /// Discards the data under way, which belongs to a connection that is gone.
     fn forget_outbox(&self) {
         let rest = core::mem::replace(&mut *self.outbox.lock(), Outbox::new());
         drop(rest);
@@ -493,9 +493,8 @@ impl PeerNode {
         sent
     }
 
-    /// Sends once what is ready, if nobody else is sending. What is left, or comes meanwhile, is
-    /// not the caller's affair, nor is a connection that has to be made: another task is woken for
-    /// it.
+    /// Sends the ready data once, if nobody else is sending. Another task is woken to send data
+    /// that is left or comes meanwhile, or to make a connection.
     pub(super) fn flush(self: &Arc<Self>) {
         // The caller may be a file system that frees memory.
         let _memory = NoReclaim::enter();
@@ -506,7 +505,7 @@ impl PeerNode {
         }
     }
 
-    /// What a tool may want to know.
+    /// Returns the status of the peer, for tools.
     pub(super) fn info(&self) -> PeerInfo {
         let state = self.state.lock();
         let peer = state.machine.peer();

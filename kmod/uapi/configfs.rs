@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0 WITH Linux-syscall-note
-//! What a cluster daemon writes into the module's files in configfs and sysfs.
+//! The values that a cluster daemon writes into the module's files in configfs and sysfs.
 //!
-//! Numbers are text in C notation: decimal, `0x` and hexadecimal, or `0` and octal. What comes
-//! behind a zero byte is no part of a text: daemons write the byte that ends their strings, too.
+//! Numbers are text in C notation: decimal, `0x` and hexadecimal, or `0` and octal. A text ends at
+//! a zero byte: daemons write the byte that ends their strings, too.
 //!
 //! | Off | Size | An address (`struct sockaddr_storage`, 128 bytes) |
 //! |---|---|---|

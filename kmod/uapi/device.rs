@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0 WITH Linux-syscall-note
-//! What programs write to and read from `dlm-control` and `dlm_<lockspace>` (interface 6.0.2).
+//! The records that programs write to and read from `dlm-control` and `dlm_<lockspace>` (interface
+//! 6.0.2).
 //!
 //! Not the behaviour behind it: that is `device.rs` of the module. Everything here is decoding and
 //! encoding of bytes, without `unsafe`: no length, offset or number of a program is trusted, and a
@@ -74,7 +75,7 @@ const CMD_DEADLOCK: u8 = 7;
 /// Removal of a lockspace even if it holds locks (`DLM_USER_LSFLG_FORCEFREE`).
 pub const REMOVE_FORCE: u32 = 2;
 
-/// Which of the two layouts a program uses.
+/// The layout that a program uses, one of two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
     /// A program of 64 bits.
@@ -99,11 +100,11 @@ pub enum RequestError {
 pub struct Request<'a> {
     /// Layout of the request, and of the results this file is to get.
     pub layout: Layout,
-    /// What is asked.
+    /// The requested command.
     pub command: Command<'a>,
 }
 
-/// What a program asks for, with the fields that matter for it.
+/// A program's command, with the fields that matter for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command<'a> {
     /// New lock, conversion or adoption of an orphan, by its flags.
@@ -128,9 +129,9 @@ pub enum Command<'a> {
     },
     /// Drops orphans, or the locks of the open file.
     Purge {
-        /// Whose node; 0 is this one.
+        /// The node of the orphans' owner; 0 is this node.
         nodeid: u32,
-        /// Whose orphans; 0 is everybody's.
+        /// The process that owned the orphans; 0 means all processes.
         pid: u32,
     },
 }
@@ -152,7 +153,7 @@ pub struct LockParams<'a> {
     pub lvb: &'a [u8; LVB_LEN],
     /// Length of the name as the program gave it.
     pub namelen: u8,
-    /// What follows the fixed part: begins with the name in a new request, garbage otherwise.
+    /// The bytes after the fixed part: begins with the name in a new request, garbage otherwise.
     trailer: &'a [u8],
 }
 
@@ -168,7 +169,7 @@ impl<'a> LockParams<'a> {
     }
 }
 
-/// What a program wants back with a result; opaque to the kernel.
+/// The pointers that a program wants back with a result; opaque to the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UserPointers {
     /// Argument for the completion routine.
@@ -343,7 +344,7 @@ pub struct EncodedResult {
 }
 
 impl EncodedResult {
-    /// What the program gets.
+    /// The bytes that the program reads.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
@@ -400,7 +401,7 @@ impl LockResult {
     }
 
     fn put_compat(&self, bytes: &mut [u8; RESULT_MAX], lvb: bool) {
-        // What a 32-bit program sent as pointers fits 32 bits.
+        // The pointers of a 32-bit program fit in 32 bits.
         put_u32(bytes, 16, self.astaddr as u32);
         put_u32(bytes, 20, self.astparam as u32);
         put_u32(bytes, 24, self.user_lksb as u32);

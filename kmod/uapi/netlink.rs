@@ -202,12 +202,12 @@ numbers! {
         Refusals = 38 "refusals",
         /// Connections ended because what came was not authentic.
         AuthFailures = 39 "auth-failures",
-        /// Who steers the module: the way, a blank, and the program that took it.
+        /// The module's controller: the way, a blank, and the program that took it.
         Controller = 40 "controller",
         /// UDP port of the membership daemon of a peer.
         Port = 41 "port",
-        /// What the module says to that port when the membership daemon here has gone. It is never
-        /// told.
+        /// The message that the module sends to that port when the membership daemon here has gone.
+        /// Replies never contain it.
         LastWord = 42 "last-word",
         /// Milliseconds since a peer last acknowledged a packet.
         AckedMs = 43 "acked-ms",
@@ -247,7 +247,7 @@ numbers! {
 }
 
 numbers! {
-    /// What a socket may do beside asking.
+    /// The rights of a socket beyond queries.
     pub enum Role: u32 {
         /// Nothing: the socket has claimed no role.
         None = 0 "none",
@@ -303,7 +303,7 @@ numbers! {
         None = 0 "none",
         /// The connection broke.
         Reset = 1 "reset",
-        /// What is to be sent does not get out.
+        /// Outgoing data does not get out.
         SendStuck = 2 "send-stuck",
         /// No connection can be made.
         ConnectFailed = 3 "connect-failed",
@@ -320,7 +320,7 @@ numbers! {
     }
 }
 
-/// What may stand in an attribute.
+/// The type of an attribute's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A number of one byte.
@@ -343,7 +343,7 @@ pub enum Kind {
     Pad,
 }
 
-/// What may stand in an attribute, and whether 0 is refused.
+/// The type of an attribute's value, and whether 0 is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Type and greatest length of the value.
@@ -360,7 +360,7 @@ const fn policy(kind: Kind) -> Policy {
 }
 
 impl Attr {
-    /// What the attribute may be.
+    /// The policy for the attribute's value.
     pub const fn policy(self) -> Policy {
         match self {
             Self::Role
@@ -416,7 +416,7 @@ impl Attr {
 }
 
 impl MemberAttr {
-    /// What the attribute may be.
+    /// The policy for the attribute's value.
     pub const fn policy(self) -> Policy {
         match self {
             Self::NodeId => Policy {
@@ -429,7 +429,7 @@ impl MemberAttr {
 }
 
 impl LinkAttr {
-    /// What the attribute may be.
+    /// The policy for the attribute's value.
     pub const fn policy(self) -> Policy {
         match self {
             Self::Number => policy(Kind::U32),

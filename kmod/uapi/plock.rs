@@ -23,7 +23,7 @@ pub const RECORD_LEN: usize = 64;
 pub const LOCK: u8 = 1;
 /// Unlock a range.
 pub const UNLOCK: u8 = 2;
-/// Which lock stands in the way of one like this.
+/// Asks for a lock that conflicts with the given one.
 pub const GET: u8 = 3;
 /// End the waiting of the [`LOCK`] with the same fields.
 pub const CANCEL: u8 = 4;

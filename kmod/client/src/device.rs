@@ -33,7 +33,7 @@ pub enum DeviceError {
     /// The system refused.
     #[error("{action} {path}: {source}")]
     System {
-        /// What was tried.
+        /// The action that failed.
         action: &'static str,
         /// With which file.
         path: PathBuf,

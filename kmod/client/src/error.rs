@@ -17,25 +17,25 @@ pub enum Error {
     /// The kernel understood and refused.
     #[error("dlm.ko refused {operation}: {}{}{message}", errno.desc(), separator(message))]
     Refused {
-        /// What was asked, with the name of its subject.
+        /// The requested operation, with the name of its subject.
         operation: String,
         /// The kernel's number.
         errno: Errno,
         /// The kernel's words; may be empty.
         message: String,
     },
-    /// No answer in time. What was asked may still happen.
+    /// No answer in time. The operation may still take effect.
     #[error("dlm.ko did not answer {operation} within {limit:?}")]
     Silent {
-        /// What was asked.
+        /// The requested operation.
         operation: String,
         /// How long was waited.
         limit: Duration,
     },
-    /// The socket failed. What was asked may have happened.
+    /// The socket failed. The operation may have taken effect.
     #[error("{operation}: netlink socket: {source}")]
     System {
-        /// What was asked.
+        /// The requested operation.
         operation: String,
         /// The system's reason.
         source: std::io::Error,
@@ -46,9 +46,9 @@ pub enum Error {
          are module and program of one version?"
     )]
     Malformed {
-        /// What was asked.
+        /// The requested operation.
         operation: String,
-        /// What was wrong with it.
+        /// A description of the defect.
         what: String,
     },
     /// An argument cannot be put into a message.
@@ -58,7 +58,7 @@ pub enum Error {
         what: &'static str,
         /// Value that was given for it.
         value: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         why: &'static str,
     },
     /// Notifications came faster than they were read and some are lost: ask for

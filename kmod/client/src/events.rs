@@ -123,7 +123,7 @@ impl Events {
     }
 }
 
-/// What an error of the socket means.
+/// Interprets an error of the socket.
 fn nothing(error: io::Error) -> Result<Option<Event>, Error> {
     match error.raw_os_error().map(Errno::from_raw) {
         Some(Errno::EAGAIN | Errno::EINTR) => Ok(None),

@@ -6,9 +6,9 @@
 //! because the role is bound to the socket. [`Events`] is a second socket that
 //! only listens; its file descriptor can be polled.
 //!
-//! What the operations mean is said by the family's spec, `uapi/dlm.yaml`; the
-//! numbers are those of [`dlm_uapi::netlink`], which the module itself uses. Nothing here decides
-//! anything: who may start a lockspace is the caller's business.
+//! The family's spec, `uapi/dlm.yaml`, defines the operations; the numbers are those of
+//! [`dlm_uapi::netlink`], which the module itself uses. Nothing here decides anything: the caller
+//! decides who may start a lockspace.
 //!
 //! A call runs in the kernel in the context of the caller: one that waits there
 //! (only [`Client::lockspace_stop`] does) holds the calling thread, whatever the

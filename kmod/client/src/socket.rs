@@ -221,8 +221,8 @@ pub(crate) fn packets(datagram: &[u8], family: u16) -> Result<Vec<Packet>, Decod
     Ok(packets)
 }
 
-/// Cuts a datagram into messages. What is left over too short for a header is
-/// given out as it is, so that parsing it fails.
+/// Cuts a datagram into messages. A remainder too short for a header is returned as it is, so that
+/// parsing it fails.
 fn messages(mut datagram: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         if datagram.is_empty() {

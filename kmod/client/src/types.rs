@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the family's operations carry, as types that cannot be wrong.
+//! The arguments and results of the family's operations, as types that exclude invalid values.
 
 use std::net::IpAddr;
 
@@ -24,10 +24,10 @@ pub struct NodeUpdate {
     pub links: Vec<Link>,
     /// Whether it is a member of the view and heard.
     pub up: bool,
-    /// What it proves before a lock message is taken from it; none: it speaks in clear, as the
-    /// in-tree module does.
+    /// The key that the peer must prove before its lock messages are accepted; `None`: the peer
+    /// uses cleartext, as the in-tree module does.
     pub key: Option<WireKey>,
-    /// What the module says to the peer when the socket of the membership role closes.
+    /// The message that the module sends to the peer when the socket of the membership role closes.
     pub last_word: Option<LastWord>,
 }
 
@@ -76,7 +76,7 @@ pub struct Member {
     pub weight: u32,
 }
 
-/// What a start says, for [`Client::lockspace_start`](crate::Client::lockspace_start).
+/// The arguments of [`Client::lockspace_start`](crate::Client::lockspace_start).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
     /// Name of the lockspace to start.
@@ -87,7 +87,8 @@ pub struct Start {
     pub members: Vec<Member>,
     /// Nodes that are gone since the last completed start because they failed.
     pub failed: Vec<u32>,
-    /// The lockspace has no directory: who would keep a name masters it. The same on all members.
+    /// The lockspace has no directory: the node that would be a name's directory node masters it.
+    /// The same on all members.
     pub nodir: bool,
 }
 
@@ -211,8 +212,8 @@ pub struct Status {
     pub quorate: bool,
     /// Packets refused that belong to no known peer.
     pub dropped: u64,
-    /// Who steers the module: `netlink` or `configfs`, and the program that took it; empty if
-    /// nobody does.
+    /// The module's controller: `netlink` or `configfs`, and the program that took it; empty if
+    /// there is none.
     #[serde(default)]
     pub controller: String,
 }

@@ -114,8 +114,8 @@ fn many_locks_come_and_go_in_any_order() {
     assert_eq!(shard.counts().locks as usize, held.len() + 1);
 }
 
-/// What has to wait, to be asked for elsewhere or to be refused is left to the general way, and
-/// nothing has changed.
+/// An operation that must wait, go to another node or be refused is left to the general path, with
+/// nothing changed.
 #[test]
 fn nothing_ends_at_once_that_anything_is_against() {
     let (mut shard, mut fx) = shard(2);

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What other implementations are known to get wrong, one test each; and the value block through
-//! failures.
+//! Known bugs of other implementations, one test each; and the value block through failures.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 #[path = "support/cluster.rs"]
@@ -246,7 +245,7 @@ fn an_invalid_value_stays_invalid_whoever_is_the_master() {
         c.recover(false);
         let reader = granted(&mut c, 3, resource, Mode::Pr, VALBLK);
         let other = granted(&mut c, 4, resource, Mode::Pr, LockFlags::NONE);
-        // What ends without a read makes nothing valid.
+        // An operation that ends without a read makes nothing valid.
         assert!(c.convert(reader, Mode::Ex, NOQUEUE | VALBLK, &ZERO));
         assert_eq!(outcome(&mut c, reader).0, Status::Again);
         c.crash(1);
@@ -579,7 +578,7 @@ fn a_queued_conversion_that_gave_up_its_mode_cannot_be_cancelled_into_it() {
 
 #[test]
 fn conversions_that_a_recovery_took_in_out_of_order_do_not_wait_for_each_other() {
-    // Who becomes the new master is up to chance.
+    // The new master depends on the seed.
     for seed in 0..16 {
         let (first, second) = (1 + seed as u32 % 2, 2 - seed as u32 % 2);
         let mut c = Cluster::new(seed, 3);
@@ -606,7 +605,7 @@ fn conversions_that_a_recovery_took_in_out_of_order_do_not_wait_for_each_other()
 
 #[test]
 fn a_value_that_was_found_is_kept_when_locks_are_made_known_again() {
-    // Who becomes the new master is up to chance.
+    // The new master depends on the seed.
     for seed in 0..16 {
         let mut c = Cluster::new(seed, 3);
         mastered_by(&mut c, 3, 0);
@@ -635,7 +634,7 @@ fn a_value_that_was_found_is_kept_when_locks_are_made_known_again() {
 
 #[test]
 fn who_is_in_the_way_of_conversions_out_of_order_is_told() {
-    // Who becomes the new master is up to chance.
+    // The new master depends on the seed.
     for seed in 0..16 {
         let (first, second) = (1 + seed as u32 % 2, 2 - seed as u32 % 2);
         let mut c = Cluster::new(seed, 4);
@@ -644,7 +643,7 @@ fn who_is_in_the_way_of_conversions_out_of_order_is_told() {
         let other = granted(&mut c, second, 0, Mode::Nl, LockFlags::NONE);
         let third = granted(&mut c, 4, 0, Mode::Cr, LockFlags::NONE);
         c.news.clear();
-        // What the master tells the third is lost with it.
+        // The master's messages to the third node are lost with the master.
         for (node, lock, mode) in [(first, one, Mode::Ex), (second, other, Mode::Pr)] {
             assert!(c.convert(lock, mode, LockFlags::NONE, &ZERO));
             while c.deliver_between(node, 3) || c.deliver_between(3, node) {}

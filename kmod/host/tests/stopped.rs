@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What goes on in a shard while locking is stopped, and what ends that.
+//! The operations that continue in a shard while locking is stopped, and the events that end this.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod support;
@@ -55,7 +55,7 @@ fn what_one_node_has_alone_goes_on_until_the_end_and_is_named() {
     let (mut shard, mut fx) = with_idle(&name);
     shard.stop(Stop::Shared);
     let first = ask(&mut shard, &mut fx, &name, Mode::Ex).unwrap();
-    // A refusal is exact: nobody else has a lock, and who asks now comes later.
+    // A refusal is exact: nobody else has a lock, and a node that asks now comes later.
     hear(&mut shard, &mut fx, &name, MessageKind::Request, 0);
     ask(&mut shard, &mut fx, &name, Mode::Pr).unwrap();
     assert_eq!(fx.told.last(), Some(&(1, -11)));

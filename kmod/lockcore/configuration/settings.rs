@@ -43,7 +43,7 @@ pub enum Setting {
 /// How many there are.
 const COUNT: usize = Setting::RecoverCallbacks as usize + 1;
 
-/// What they begin with, in their order.
+/// The initial values of the settings, in their order.
 const DEFAULTS: [u32; COUNT] = [21064, 4096, 1024, 5, 10, 5, 0, 1, 0, 0, 128, 0];
 
 /// Whatever a setting is when the module has not been told.

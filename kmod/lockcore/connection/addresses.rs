@@ -12,9 +12,8 @@
 //! - Membership names another address first: it compares the networks all the time, and knows
 //!   earlier, also that a better one works again.
 //!
-//! Whoever has left the first address by itself tries it again after a minute, and after longer
-//! each time that this leads nowhere: membership has seen nothing, so it will not say anything
-//! new.
+//! A node that has left the first address by itself tries it again after a minute, and waits longer
+//! after each failure: membership has seen nothing, so it will not say anything new.
 //!
 //! Nothing is lost or exchanged by that: it is another connection, on which the conversation
 //! repeats what was not acknowledged.
@@ -169,7 +168,7 @@ impl<A: Copy + PartialEq> Connections<A> {
     pub(super) fn try_next_address(&mut self) {
         self.at = match self.has_choice() {
             true => self.config.addresses.after(self.at),
-            // What the peer made may have come from another one.
+            // A connection that the peer made may have come from another address.
             false => self.config.addresses.first(),
         };
     }

@@ -12,7 +12,7 @@ pub enum Port {
     Any,
 }
 
-/// What is known of the ports of a peer in its present incarnation.
+/// The known source ports of a peer in its present incarnation.
 pub(super) struct Origins {
     /// It has connected from a reserved port.
     pub(super) is_reserved: bool,

@@ -10,8 +10,8 @@
 //!   buffer then;
 //! - when a packet has come whose predecessor is missing for [`GAP_MS`].
 //!
-//! Nothing is lost by it here, for all that is not acknowledged goes out on the next connection.
-//! Who has lost nothing repeats nothing.
+//! This node loses nothing by that, because it sends all unacknowledged packets on the next
+//! connection. A node that has lost nothing repeats nothing.
 
 use super::sending::RETRY_MS_MIN;
 use super::{ConnectionEffects, Connections, Ending, Proof};
@@ -60,7 +60,7 @@ impl<A: Copy + PartialEq> Connections<A> {
         self.repeat = match (self.peer.is_missing(), self.repeat) {
             (true, Repeat::Missing(at)) => Repeat::Missing(at),
             (true, _) if may_lose => Repeat::Missing(now_ms.saturating_add(GAP_MS)),
-            // What was missing has come, and with it all that was lost.
+            // The missing packet has arrived, and with it all lost packets.
             (false, Repeat::Missing(_)) => Repeat::No,
             (false, Repeat::WhenQuiet(_)) => Repeat::WhenQuiet(now_ms.saturating_add(QUIET_MS)),
             (_, other) => other,

@@ -338,8 +338,8 @@ impl<A: Copy + PartialEq> Connections<A> {
         }
     }
 
-    /// Who speaks on a connection has proven that it is the peer, and was told the same of this
-    /// node.
+    /// The other end of a connection has proven that it is the peer, and was sent this node's
+    /// proof.
     pub fn proven(&mut self, now_ms: u64, id: ConnectionId, fx: &mut impl ConnectionEffects) {
         if let Some(from) = self.guests.take(id) {
             return self.take_in(now_ms, id, from, fx);
@@ -354,7 +354,7 @@ impl<A: Copy + PartialEq> Connections<A> {
         }
     }
 
-    /// What came on a connection is refused.
+    /// The data received on a connection was refused.
     pub fn refused(
         &mut self,
         now_ms: u64,

@@ -16,7 +16,7 @@ use crate::lockcore::wire::options;
 use crate::lockcore::wire::rcom::{Rcom, RcomKind};
 use SocketState::{Closed, Connecting, Established};
 
-/// What was wanted, in order.
+/// The requested effects, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wanted {
     Connect(u64),
@@ -230,7 +230,7 @@ fn what_is_not_acknowledged_goes_out_on_every_new_connection() {
     assert_eq!(side.fx.packets, sent);
     side.breaks(first, Ending::Reset);
     assert_eq!(side.step(), None);
-    // What is sent meanwhile comes behind.
+    // A packet sent meanwhile comes after these.
     let late = side.send(3);
     side.now_ms += RETRY_MS_MIN;
     side.seen.sending = Connecting;

@@ -99,7 +99,7 @@ impl Side {
         }
     }
 
-    /// What was delivered must be what the other side has sent, once and in order.
+    /// Checks that the other side's packets were delivered once and in order.
     fn check(&mut self) {
         for packet in self.fx.delivered.drain(..) {
             if let Some(message) = Message::decode(&packet) {

@@ -248,7 +248,7 @@ impl Recovery {
         let slots = SlotOf::decode_all(payload).ok_or(EINVAL)?;
         for SlotOf { node, slot } in slots {
             if node == self.own && self.own_slot != 0 && self.own_slot != slot {
-                // Whoever relies on slots would work on another one's journal.
+                // A user that relies on slots would work on another node's journal.
                 self.mismatch = true;
                 return Ok(());
             }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The world around a recovery: the shards it works on, and what it wants done elsewhere. Whoever
-//! runs the machine implements both.
+//! The environment of a recovery: the shards it works on, and its effects elsewhere. The caller of
+//! the machine implements both.
 
 use core::fmt;
 
@@ -13,10 +13,10 @@ use super::super::wire::rcom::SlotOf;
 /// The caller holds the mutex of the recovery machine, and [`Shards::with`] takes that of the
 /// shard.
 pub trait Shards {
-    /// What the shell keeps with a lock of this node.
+    /// The data that the shell keeps with a lock of this node.
     type Owner;
 
-    /// What a shard does its effects with, for the time of one call.
+    /// The receiver of a shard's effects during one call.
     type Fx<'a>: Effects<Owner = Self::Owner>;
 
     /// Locks and resources that a recovery looks at before it releases a shard for a moment.
@@ -50,7 +50,7 @@ pub trait Shards {
     }
 }
 
-/// What recovery wants done outside of lockcore.
+/// The effects of recovery outside lockcore.
 ///
 /// Every method is called with the mutex of the recovery machine held, and must not call that
 /// machine. Only `send_rcom` may be called with a shard's mutex too. The order is `recover_prep` at
@@ -78,7 +78,7 @@ pub trait RecoveryEffects {
     /// A member failed that had this slot.
     fn recover_slot(&mut self, node: NodeId, slot: u32);
 
-    /// Shards run: who waited for that may go on.
+    /// Shards run: tasks that waited for that may go on.
     fn enabled(&mut self);
 
     /// Recovery is over, all that waited for it was dealt with.
@@ -92,7 +92,7 @@ pub trait RecoveryEffects {
     fn note(&mut self, line: fmt::Arguments<'_>);
 }
 
-/// What a completed recovery agreed on.
+/// The agreed result of a completed recovery.
 #[derive(Clone, Copy, Debug)]
 pub struct Done<'a> {
     /// Members by ascending id, with their slots; 0 where slots are not known.

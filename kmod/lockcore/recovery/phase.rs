@@ -79,7 +79,7 @@ impl Phase {
     }
 }
 
-/// What a step came to.
+/// The outcome of a step.
 pub(super) enum Step {
     /// More of the same phase, at once.
     Again(Phase),

@@ -13,7 +13,7 @@ pub(super) struct Poll {
     /// When it is asked, or asked again.
     pub(super) due_ms: u64,
     pub(super) delay_ms: u64,
-    /// What it last said of itself.
+    /// The slot that the member last reported as its own.
     pub(super) own_slot: u16,
     pub(super) generation: u32,
     pub(super) extensions: u32,

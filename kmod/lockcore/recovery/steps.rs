@@ -21,8 +21,8 @@
 //! | Enable, Drain, Resend, Grant | locking goes on | |
 //!
 //! Without a directory masters change with every change of members, and all is done as if each of
-//! them had lost what it knew of the locks of others. What was sent before the stop means nothing
-//! then; the names are asked for nonetheless, because the answer comes behind all of that.
+//! them had lost what it knew of the locks of others. Messages sent before the stop then mean
+//! nothing; the names are still requested, because the reply arrives after all those messages.
 //!
 //! Without quorum nothing of this goes on. `Reopen` is no part of a recovery: it works off the
 //! messages that came meanwhile. It follows each recovery, whose last phases may have been without.
@@ -255,10 +255,10 @@ impl Recovery {
         self.unheard.reserve(most, GFP)?;
         for start in args.members.iter() {
             let before = self.known(start.node);
-            // A failure that is named of a member that is known in this incarnation was of another
-            // incarnation, and was dealt with when this one was added: the controller names
-            // failures until a recovery has ended. Who left and is back is found out by its lack of
-            // a slot.
+            // If a member is named as failed but its incarnation is already known, the failure was
+            // of another incarnation and was handled when this one was added: the controller names
+            // failures until a recovery has ended. A member that left and came back is recognised
+            // by its lack of a slot.
             let same = before.filter(|known| known.start.incarnation == start.incarnation);
             let slot = same.map_or(0, |known| known.slot);
             next.push(

@@ -16,7 +16,7 @@ use crate::platform::fail;
 
 const LVB_LEN: u32 = 32;
 
-/// What shards and recovery send; callbacks and notes are not looked at.
+/// The messages that shards and recovery send; callbacks and notes are not looked at.
 #[derive(Default)]
 struct Fx {
     /// Lock messages, by kind and receiver.
@@ -232,7 +232,7 @@ fn what_a_member_said_before_it_joined_again_is_not_taken_for_its_next_incarnati
         .shards
         .with(0, |_, fx| core::mem::take(&mut fx.messages));
     assert!(sent.is_empty(), "{sent:?}");
-    // What it asks for now counts.
+    // The member's requests count from now on.
     old.receive(1, &request);
     let sent = old
         .shards

@@ -301,7 +301,7 @@ fn what_was_recorded_is_no_use_on_another_connection() {
     recorded.extend(one.seal(b"unlock").unwrap());
     two.hear(&recorded[HELLO_LEN..]).unwrap();
     assert_eq!(two.packets, b"unlock");
-    // The same incarnations and key; only the nonce of who accepts is new.
+    // The same incarnations and key; only the acceptor's nonce is new.
     let mut again = End::new(Side::Acceptor, TWO, ONE, 7, 0xb3);
     assert_eq!(again.hear(&recorded), Err(Refusal::NotAuthentic));
     assert!(!again.is_proven() && again.packets.is_empty());
@@ -324,7 +324,7 @@ fn lengths_beyond_any_are_not_waited_for() {
         let [_, mut two] = proven();
         assert_eq!(two.hear(&len.to_le_bytes()), Err(Refusal::TooLong));
     }
-    // Not even possible ones, from who has proven nothing.
+    // Not even possible ones, from a peer that has proven nothing.
     let [mut one, mut two] = ends();
     two.hear(&one.preface()).unwrap();
     assert_eq!(two.hear(&[1, 0, 0, 0]), Err(Refusal::TooLong));

@@ -9,8 +9,8 @@
 //! it after all that was said of the lock before. An operation that cannot end here has changed
 //! nothing, and its general way says why: nothing is refused here.
 //!
-//! What carries a value block, or finds an invalid one, takes the general way, as does every
-//! request with a flag that is more than a wish for an answer at once.
+//! An operation that carries a value block, or finds an invalid one, takes the general path, as
+//! does every request with a flag that is more than a wish for an answer at once.
 
 use super::Shard;
 use crate::lockcore::arena::Key;
@@ -26,10 +26,10 @@ use crate::lockcore::mode::Mode;
 use crate::lockcore::name::HashedName;
 use crate::lockcore::rsb::{state as rsb_state, Rsb};
 
-/// What has to do with value blocks.
+/// The flags that concern value blocks.
 const VALUE_FLAGS: LockFlags = VALBLK.with(IVVALBLK);
 
-/// What has rules of its own, or must be refused.
+/// The flags that have rules of their own, or must be refused.
 const SPECIAL: LockFlags = VALUE_FLAGS
     .with(CANCEL)
     .with(QUECVT)
@@ -47,7 +47,7 @@ pub const fn may_end_at_once(flags: LockFlags) -> bool {
 pub struct Wish {
     /// Wanted mode, as the caller said it.
     pub mode: i32,
-    /// What is asked for, and whatever else the caller set.
+    /// The flags of the operation, including any other bits that the caller set.
     pub flags: LockFlags,
     /// The process that asks.
     pub pid: u32,

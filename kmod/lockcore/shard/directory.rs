@@ -5,9 +5,9 @@
 //! There may be very many records, so they are small: the name lies in the record, in one of two
 //! sizes, and its hash is computed again when it is needed.
 //!
-//! What this node masters itself needs no record: the resource is one. So for a name whose
-//! directory node this is: a record means another master; a resource in use that is mastered
-//! elsewhere has its record here too.
+//! A resource that this node masters needs no record: the resource itself serves as one. So for a
+//! name whose directory node this is: a record means another master; a resource in use that is
+//! mastered elsewhere has its record here too.
 
 use core::num::NonZeroU8;
 

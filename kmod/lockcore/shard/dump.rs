@@ -22,7 +22,7 @@ use crate::lockcore::mode::Mode;
 use crate::lockcore::queue::List;
 use crate::lockcore::rsb::{state, Rsb};
 
-/// What is written.
+/// The format of a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Resources with their queues, for people.

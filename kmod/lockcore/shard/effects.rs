@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a shard wants done, and what it answers.
+//! The effects and results of a shard.
 //!
 //! A shard calls its [`Effects`] in the order in which things happened, from inside of a call into
-//! it: who carries them out must not call the shard before that has returned, and keeps the order
-//! for each peer and for each lock.
+//! it: the code that carries them out must not call the shard before that has returned, and keeps
+//! the order for each peer and for each lock.
 
 use crate::lockcore::errno;
 use crate::lockcore::flags::{self, LockFlags, StatusFlags};
@@ -20,7 +20,7 @@ use crate::lockcore::wire::message::Message;
 /// a lock's owner nor enter a shard. The shell does what was queued after it has released the
 /// mutex.
 pub trait Effects {
-    /// What the shell keeps with a lock of this node.
+    /// The data that the shell keeps with a lock of this node.
     type Owner;
 
     /// Sends a lock message. It must arrive, in order; if memory is short, later.
@@ -32,8 +32,8 @@ pub trait Effects {
 
     /// An operation on a lock was accepted, and may end later: one completion follows at most, in
     /// this call or another, for a cancel that comes too late has none, and a forced unlock ends
-    /// what was under way with its own. What a completion needs must be there from here on. An
-    /// operation that ends at once is not announced: its completion is all that is said of it.
+    /// what was under way with its own. The memory for a completion must be available from here on.
+    /// An operation that ends at once is not announced: its completion is all that is said of it.
     fn accepted(&mut self, owner: &mut Self::Owner) {
         let _ = owner;
     }
@@ -46,7 +46,7 @@ pub trait Effects {
     /// said of this lock before.
     fn blocking(&mut self, owner: &mut Self::Owner, mode: Mode);
 
-    /// The lock is gone. What was said of it before is still to be told; nothing more will be said.
+    /// The lock is gone. Its earlier callbacks must still be delivered; no new ones follow.
     fn release(&mut self, owner: Self::Owner);
 
     /// Whether [`show`](Effects::show) is to be called for this. Asked each time: it must cost
@@ -67,7 +67,7 @@ pub enum Status {
     Granted,
     /// The lock is gone.
     Unlocked,
-    /// What waited was taken back; a new request is gone.
+    /// The waiting operation was cancelled; a new request is gone.
     Cancelled,
     /// Not to be had at once; a new request is gone.
     Again,
@@ -95,15 +95,15 @@ pub struct Completion<'a> {
     pub id: LockId,
     /// How it ended.
     pub status: Status,
-    /// What else there is to say of it.
+    /// The status flags of the operation.
     pub sb_flags: StatusFlags,
-    /// What the lock holds now.
+    /// The mode that the lock holds now.
     pub mode: Option<Mode>,
     /// To be stored in the owner's value block before it is told.
     pub lvb: Option<&'a [u8]>,
 }
 
-/// What an owner is told, as shown to who watches.
+/// A callback to an owner, as shown to an observer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Told {
     /// An operation has ended.
@@ -117,7 +117,7 @@ pub enum Told {
 pub struct Request<'a, O> {
     /// Wanted mode, as the caller said it.
     pub mode: i32,
-    /// What is asked for, and whatever else the caller set.
+    /// The flags of the operation, including any other bits that the caller set.
     pub flags: LockFlags,
     /// The process that asks.
     pub pid: u32,
@@ -127,7 +127,7 @@ pub struct Request<'a, O> {
     pub wants_blocking: bool,
     /// The caller's value block; `None` for a null pointer.
     pub lvb: Option<&'a [u8]>,
-    /// What the shell keeps with the lock.
+    /// The data that the shell keeps with the lock.
     pub owner: O,
 }
 
@@ -136,7 +136,7 @@ pub struct Request<'a, O> {
 pub struct Conversion<'a> {
     /// Wanted mode, as the caller said it.
     pub mode: i32,
-    /// What is asked for, and whatever else the caller set.
+    /// The flags of the operation, including any other bits that the caller set.
     pub flags: LockFlags,
     /// The process that asks.
     pub pid: u32,
@@ -183,18 +183,18 @@ impl From<crate::platform::Error> for Refused {
     }
 }
 
-/// What became of a message.
+/// The outcome of receiving a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Received {
     /// Dealt with, or saved for the end of recovery.
     Done,
     /// No memory, nothing changed: deliver it again later, before what came behind it.
     NoMemory,
-    /// Not for a lock that is here, or not from who may send it: counted.
+    /// Not for a lock that is here, or not from a node that may send it: counted.
     Dropped,
 }
 
-/// What a lock request may not ask for, whatever the lock.
+/// Refuses the modes and flags that are invalid for any lock.
 pub(super) fn check_request(mode: i32, bits: LockFlags, has_lvb: bool) -> Result<Mode, Refused> {
     let mode = Mode::from_raw(mode).ok_or(Refused::Invalid)?;
     let has = |flag| bits.has_any(flag);

@@ -29,7 +29,7 @@ pub(super) enum Stage {
     Recovered,
 }
 
-/// What the master did with an operation.
+/// The outcome of an operation on the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// The lock has the requested mode, or an alternative one that its flags allow.
@@ -54,7 +54,7 @@ impl Outcome {
     }
 }
 
-/// What looking at a lock showed.
+/// The result of checking whether a lock can be granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Yes,
@@ -65,7 +65,7 @@ enum Verdict {
     Demoted,
 }
 
-/// What still waits after the queues were gone through.
+/// The modes that still wait after a pass over the queues.
 #[derive(Default)]
 struct StillWaiting {
     high: Option<Mode>,
@@ -243,7 +243,7 @@ impl<O> Shard<O> {
         Outcome::Queued
     }
 
-    /// What a request `i`, which wanted `wanted`, means for others.
+    /// Handles the consequences for other locks of request `i` for mode `wanted`.
     pub(super) fn after_request<F: Effects<Owner = O>>(
         &mut self,
         i: LockIndex,

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What must hold between any two calls of a shard. Walks everything: for tests and the simulator.
+//! The invariants that hold between any two calls of a shard. Walks everything: for tests and the
+//! simulator.
 
 use super::grant::Stage;
 use super::Shard;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What happens to the value block when a lock is granted or given up.
+//! The handling of the value block when a lock is granted or given up.
 //!
 //! The master keeps bytes, a sequence and two marks: *invalid* (a writer was lost or said so; only
 //! a write ends it) and *lost* (there may have been bytes that nobody has any more). A lock of this
@@ -134,7 +134,7 @@ impl<O> Shard<O> {
         }
     }
 
-    /// What a resource hands out.
+    /// The value block that a resource hands out.
     pub(super) fn lvb_of(&self, r: ResourceIndex) -> &[u8] {
         &self.resource(r).lvb
     }

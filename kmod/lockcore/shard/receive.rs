@@ -144,7 +144,7 @@ impl<O> Shard<O> {
         if directory == own && self.directory.master(hash, name.as_bytes()).is_some() {
             return Err(ENOTBLK);
         }
-        // What was sent before a recovery was not sent by the directory node of now.
+        // A message sent before a recovery did not come from the current directory node.
         if directory == own || directory == from && self.is_settled() {
             Ok(())
         } else {
@@ -187,8 +187,8 @@ impl<O> Shard<O> {
         Ok(i)
     }
 
-    /// The master copy that an operation of another node is about. What is not there any more is
-    /// answered: the node may wait for it.
+    /// The master copy that an operation of another node is about. If the copy is gone, a reply is
+    /// still sent: the node may wait for one.
     fn master_copy<F: Effects<Owner = O>>(
         &self,
         from: NodeId,
@@ -278,7 +278,7 @@ impl<O> Shard<O> {
         let lock = self.lock_mut(i);
         lock.flags = m.exflags;
         lock.sb_flags = StatusFlags::NONE;
-        // What an owner did not know that it held, it has not written to.
+        // An owner has not written under a mode that it did not know it held.
         let knew = writes_at_unlock(m.grmode);
         self.lvb_at_unlock(i, if knew { m.extra } else { &[] });
         self.unqueue(i);
@@ -371,8 +371,8 @@ impl<O> Shard<O> {
             return Ok(asker);
         };
         if recorded.is_none() && master == asker {
-            // It takes it from here that it is the master. What this node has in use there is no
-            // record: it may end without ever reaching that node.
+            // The asker learns from this reply that it is the master. A resource in use on this
+            // node does not replace the record: its use may end without ever reaching the asker.
             self.directory.set(hash, name, asker)?;
         }
         Ok(master)

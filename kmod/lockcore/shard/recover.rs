@@ -3,10 +3,10 @@
 //! its steps; each of them can be called again after an interrupted recovery. A step that takes a
 //! [`Sweep`] does one slice of its work; no other step and no stop comes between two slices.
 //!
-//! What this node must not forget between two attempts is in the state of resources: that a master
-//! is gone (`MASTER_GONE`), that locks of this node must be made known to a new one
-//! (`NEW_MASTER`), that this node is taking locks in (`REBUILDING`). It goes when [`Shard::repair`]
-//! is through.
+//! The state of resources holds the facts that must survive between two attempts: that a master is
+//! gone (`MASTER_GONE`), that locks of this node must be made known to a new one (`NEW_MASTER`),
+//! that this node is taking locks in (`REBUILDING`). These flags are cleared when [`Shard::repair`]
+//! has finished.
 //!
 //! Without a directory every resource is given a master anew, by its name alone. An interrupted
 //! recovery may have changed masters here and not there, so nobody relies on what a master knew: it
@@ -146,8 +146,9 @@ impl<O> Shard<O> {
         Ok(())
     }
 
-    /// What waits for an answer: lookups, and what was sent to a node that is gone, is marked to be
-    /// sent again; unlocks sent there are done, and cancels of new requests.
+    /// Handles the locks that wait for a reply. Lookups, and operations sent to a node that is
+    /// gone, are marked to be sent again; unlocks sent there, and cancels of new requests, are
+    /// completed.
     pub fn waiters_first_pass<F: Effects<Owner = O>>(
         &mut self,
         now_ms: u64,

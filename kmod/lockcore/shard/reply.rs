@@ -303,7 +303,7 @@ impl<O> Shard<O> {
         Received::Done
     }
 
-    /// What was sent behind the conversion is what the lock waits for now.
+    /// The lock now waits for the operation that was sent after the conversion.
     fn convert_answered(&mut self, i: LockIndex) {
         let lock = self.lock_mut(i);
         let unlock = lock.is(OVERLAP_UNLOCK);

@@ -2,10 +2,10 @@
 //! The lifecycle of a resource: made by the first lock, idle after the last one, freed after a
 //! while.
 //!
-//! An idle resource is kept because its master is known: the next request for it costs no lookup.
-//! A node that masters an idle one tells the directory node when it frees it. What another node
-//! masters is only a hint while nobody here has a lock on it, and on the directory node not even
-//! that: there the record decides.
+//! An idle resource is kept because its master is known: the next request for it costs no lookup. A
+//! node that masters an idle one tells the directory node when it frees it. A remote master is only
+//! a hint while nobody here has a lock on the resource, and on the directory node not even that:
+//! there the record decides.
 
 use super::{Effects, Shard};
 use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};

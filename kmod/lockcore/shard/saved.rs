@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Messages that came during a recovery or without quorum, until they can be dealt with.
 //!
-//! None is lost for want of memory: one that cannot be saved is refused and stays with who brought
-//! it. At the end of that time they are worked off in order, and what comes meanwhile queues
-//! behind them.
+//! None is lost for want of memory: one that cannot be saved is refused and stays with the caller.
+//! At the end of that time they are worked off in order, and what comes meanwhile queues behind
+//! them.
 
 use super::{Effects, Gate, Received, Shard};
 use crate::lockcore::members::NodeId;

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Which operations of this node go on while locking is stopped.
+//! The operations of this node that continue while locking is stopped.
 //!
-//! When members change, only what nodes share has to wait. A resource goes on (`UNSHARED`) if at
+//! When members change, only shared resources have to wait. A resource goes on (`UNSHARED`) if at
 //! the moment of the stop this node mastered it, all members were through with the last recovery
 //! (barrier `Done`), no other node had a lock on it, and nothing that concerns it was on its way to
-//! another one. What an operation on it comes to is decided and told here: nothing is sent, and
-//! what comes is saved. All who may ask learn who masters it, for this node names it for the new
-//! directory (`NAMES`) before anybody looks for a master; so those that are idle are kept, too, and
-//! given up after the end.
+//! another one. An operation on such a resource is decided and completed here: nothing is sent, and
+//! incoming messages are saved. Every node that may ask learns the master, because this node names
+//! the resource for the new directory (`NAMES`) before anybody looks for a master; so idle
+//! resources are kept, too, and given up after recovery.
 //!
 //! Another node can become its master only when this one was fenced or has left. So nothing goes on
 //! without quorum, nor at a node that leaves; nor without a directory, where masters move with the
-//! members. What loses the mark in a recovery may get it back at the next stop.
+//! members. A resource that loses the mark in a recovery may get it back at the next stop.
 //!
 //! The stop itself looks at no resource. Until a recovery begins nothing can change the answer, so
 //! each operation works it out for its own; the first step of the recovery writes it down for all.
@@ -27,7 +27,7 @@ use crate::lockcore::mode::Mode;
 use crate::lockcore::name::HashedName;
 use crate::lockcore::rsb::state::{self, State};
 
-/// What a stop is for.
+/// The reason for a stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
     /// Members change, and this node stays: what it does not share goes on.
@@ -58,7 +58,7 @@ impl<O> Shard<O> {
         self.goes_on &= stop == Stop::Shared && may_act;
     }
 
-    /// What went on waits as well, until the next recovery has ended.
+    /// Blocks the operations that continued during the stop, until the next recovery has ended.
     pub fn close(&mut self) {
         self.goes_on = false;
     }

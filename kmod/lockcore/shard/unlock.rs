@@ -19,7 +19,7 @@ use crate::lockcore::lkb::{LockId, Queue, Waiting};
 use crate::lockcore::lvb::writes_at_unlock;
 use crate::lockcore::wire::message::MessageKind;
 
-/// What an unlock or cancel of a lock in this state means.
+/// The way to unlock or cancel a lock, given its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Plan {
     /// Start it at once: no reply has to come first.

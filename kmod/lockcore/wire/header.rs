@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What every packet begins with.
+//! The header that begins every packet.
 //!
 //! | Field | Offset | Bytes | Content |
 //! |---|---|---|---|
@@ -48,7 +48,7 @@ impl Version {
     }
 }
 
-/// What kind of packet it is.
+/// The kind of packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Command {
@@ -77,23 +77,24 @@ impl Command {
     }
 }
 
-/// What every packet begins with.
+/// The header that begins every packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Of the protocol.
+    /// The protocol version.
     pub version: Version,
     /// Lockspace, or for OPTS and ACK a sequence.
     pub lockspace: u32,
     /// Id of the sending node.
     pub node: NodeId,
-    /// Of the packet, with the header.
+    /// The length of the packet, including the header.
     pub length: u16,
-    /// What kind of packet it is.
+    /// The kind of packet.
     pub command: Command,
 }
 
 impl Header {
-    /// Of a packet of ours. `length` must be the whole packet's and at most [`PACKET_MAX`].
+    /// The header of a packet of ours. `length` must be the whole packet's and at most
+    /// [`PACKET_MAX`].
     pub const fn new(command: Command, lockspace: u32, own: NodeId, length: usize) -> Self {
         Self {
             version: Version::V3_2,
@@ -115,7 +116,7 @@ impl Header {
         bytes
     }
 
-    /// Of a packet that is exactly as long as it says; `None` for everything else.
+    /// The header of a packet that is exactly as long as it says; `None` for everything else.
     pub fn decode(packet: &[u8]) -> Option<Self> {
         let header = Self {
             version: Version::from_raw(u32_at(packet, 0)?)?,

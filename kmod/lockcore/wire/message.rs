@@ -33,17 +33,17 @@ use crate::lockcore::name::ResourceName;
 /// Bytes of a message without what is extra.
 pub const MESSAGE_LEN: usize = 88;
 
-/// What a message says.
+/// The kind of message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum MessageKind {
-    /// A new lock, to who is believed to be master.
+    /// Requests a new lock from the presumed master.
     Request = 1,
     /// Another mode; down, there is no reply.
     Convert = 2,
     /// The lock is given up.
     Unlock = 3,
-    /// What waits is taken back.
+    /// Cancels a waiting operation.
     Cancel = 4,
     /// Answer to [`MessageKind::Request`], sometimes to [`MessageKind::Lookup`].
     RequestReply = 5,
@@ -53,11 +53,11 @@ pub enum MessageKind {
     UnlockReply = 7,
     /// Answer to [`MessageKind::Cancel`].
     CancelReply = 8,
-    /// What waited is granted.
+    /// Grants a waiting lock.
     Grant = 9,
     /// The lock is in somebody's way.
     Bast = 10,
-    /// Who is the master? To the directory node, with all of a request.
+    /// Asks the directory node for the master; carries all fields of a request.
     Lookup = 11,
     /// The master has forgotten the resource: to the directory node.
     Remove = 12,
@@ -99,10 +99,10 @@ impl MessageKind {
     }
 }
 
-/// A message about a lock. What a kind of message does not use is 0.
+/// A message about a lock. Fields that a kind of message does not use are 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message<'a> {
-    /// What it says.
+    /// The kind of message.
     pub kind: MessageKind,
     /// See the table above.
     pub nodeid: i32,
@@ -112,11 +112,11 @@ pub struct Message<'a> {
     pub lkid: u32,
     /// The lock's number at the receiver.
     pub remid: u32,
-    /// What was asked for.
+    /// The flags of the request.
     pub exflags: LockFlags,
-    /// What there is to say of the operation.
+    /// The status flags of the operation.
     pub sbflags: StatusFlags,
-    /// What both copies of a lock agree on.
+    /// The flags that both copies of a lock share.
     pub flags: SharedFlags,
     /// Sequence of the value block.
     pub lvbseq: u32,
@@ -130,7 +130,7 @@ pub struct Message<'a> {
     pub rqmode: Option<Mode>,
     /// Mode that is blocked.
     pub bastmode: Option<Mode>,
-    /// What the owner is to be told.
+    /// The callbacks that the owner wants.
     pub asts: Asts,
     /// 0 or a negative number.
     pub result: i32,
@@ -166,12 +166,12 @@ impl Message<'_> {
     }
 }
 
-/// Which shard a message is for.
+/// The shard that a message is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// That of the name with this hash.
+    /// The shard of the name with this hash.
     Name(u32),
-    /// That of the lock with this number.
+    /// The shard of the lock with this number.
     Lock(u32),
     /// All shards of the lockspace.
     All,
@@ -248,7 +248,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// The message in a packet without envelope. What is no mode or no queue reads as none.
+    /// The message in a packet without envelope. An invalid mode or queue reads as none.
     pub fn decode(packet: &'a [u8]) -> Option<Self> {
         Header::decode(packet).filter(|h| h.command == Command::Message)?;
         let number = |at| u32_at(packet, at);
@@ -298,7 +298,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Which shard it is for.
+    /// The shard that this message is for.
     pub fn route(&self) -> Route {
         match self.kind {
             MessageKind::Request

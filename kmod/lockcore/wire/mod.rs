@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What nodes say to each other: protocol 3.2 of the distributed lock manager, byte for byte.
+//! The messages between nodes: protocol 3.2 of the distributed lock manager, byte for byte.
 //!
 //! Encoders and decoders only; who may say what, and when, is decided elsewhere. All numbers are
 //! little-endian (but the lengths in a block of names). A decoder takes arbitrary bytes: it answers

@@ -18,7 +18,7 @@ const MORE: u16 = 0;
 /// End of the names.
 const ALL: u16 = 0xffff;
 
-/// What stands behind the last name of a block.
+/// The marker after the last name of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// Ask again with the last name.
@@ -82,7 +82,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Of the payload of a NAMES_REPLY.
+    /// Reads the payload of a NAMES_REPLY.
     pub fn new(block: &'a [u8]) -> Self {
         Self {
             rest: block,

@@ -66,15 +66,15 @@ pub const BATCHES: u32 = 1;
 /// Bit of [`Config::extensions`]: the sender understands FORWARD and FORWARD_REPLY.
 pub const FORWARDS: u32 = 2;
 
-/// What a message of recovery says.
+/// The kind of a recovery message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum RcomKind {
     /// How far are you?
     Status = 1,
-    /// Which names do you master that I am the directory node of?
+    /// Asks for the names that the receiver masters and whose directory node is the sender.
     Names = 2,
-    /// Who is the new master?
+    /// Asks for the new master of a resource.
     Lookup = 3,
     /// A lock for its new master.
     Lock = 4,
@@ -143,7 +143,7 @@ impl RcomKind {
 /// A message of recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rcom<'a> {
-    /// What it says.
+    /// The kind of message.
     pub kind: RcomKind,
     /// STATUS_REPLY: barrier bits or [`NOT_READY`]; LOOKUP_REPLY: id of the master; others: 0.
     pub result: u32,
@@ -151,9 +151,9 @@ pub struct Rcom<'a> {
     pub id: u64,
     /// Recovery of the sender.
     pub seq: u64,
-    /// Of a reply: seq of what it answers.
+    /// In a reply, the `seq` of the request that it answers.
     pub seq_reply: u64,
-    /// What follows the fixed part: names, a lock, or status data, by kind; may be empty.
+    /// The bytes after the fixed part: names, a lock, or status data, by kind; may be empty.
     pub payload: &'a [u8],
 }
 
@@ -211,7 +211,7 @@ pub fn decode_status(payload: &[u8]) -> bool {
     u32_at(payload, 0).unwrap_or(0) & NEED_SLOTS != 0
 }
 
-/// What the members of a lockspace must agree on, and what they tell about slots.
+/// The settings that the members of a lockspace must agree on, and their slot information.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Length of value blocks.
@@ -222,7 +222,7 @@ pub struct Config {
     pub own_slot: u16,
     /// How many slots follow.
     pub slots: u16,
-    /// Of the sender's last recovery.
+    /// The generation of the sender's last recovery.
     pub generation: u32,
     /// Extensions of the protocol that the sender understands, one bit each. In-tree nodes send 0
     /// and do not read it. Unknown bits are ignored.
@@ -230,7 +230,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// What "not ready" is answered with.
+    /// The configuration in a "not ready" reply.
     pub const NOT_READY: Config = Config {
         lvb_len: u32::MAX,
         flags: 0,
@@ -309,9 +309,9 @@ pub struct RcomLock<'a> {
     pub lkid: u32,
     /// Number at the new master.
     pub remid: u32,
-    /// What was asked for.
+    /// The flags of the request.
     pub exflags: LockFlags,
-    /// What both copies of a lock agree on.
+    /// The flags that both copies of a lock share.
     pub flags: SharedFlags,
     /// Sequence of the value block.
     pub lvbseq: u32,
@@ -323,7 +323,7 @@ pub struct RcomLock<'a> {
     pub grmode: Option<Mode>,
     /// The queue it is in, never none.
     pub status: Queue,
-    /// What the owner is to be told.
+    /// The callbacks that the owner wants.
     pub asts: Asts,
     /// Number of the message it waits to be answered, 0 for none.
     pub wait_type: u16,

@@ -84,7 +84,7 @@ impl<'a> Attributes<'a> {
         Self { bytes, offset: 0 }
     }
 
-    /// The last one of this kind: who repeats an attribute means the last.
+    /// The last attribute of this kind: if an attribute is repeated, the last one counts.
     pub fn find(self, attr: Attr) -> Option<Attribute<'a>> {
         self.filter(|found| found.kind == attr.raw()).last()
     }
@@ -140,7 +140,7 @@ impl<'a> Writer<'a> {
         Self { bytes, len: 0 }
     }
 
-    /// What was written.
+    /// The bytes written so far.
     pub fn written(&self) -> &[u8] {
         self.bytes.get(..self.len).unwrap_or(&[])
     }

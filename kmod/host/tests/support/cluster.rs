@@ -29,7 +29,7 @@ pub(crate) const LVB_LEN: usize = 8;
 const SHARD_BITS: u32 = 1;
 const LOCKSPACE: u32 = 0x1234;
 
-/// What an owner is told.
+/// A callback to a lock owner.
 #[derive(Clone, Debug)]
 pub(crate) enum Told {
     Done {
@@ -97,7 +97,7 @@ pub(crate) struct Owned {
 }
 
 impl Owned {
-    /// What the owner may rely on now.
+    /// The mode that the owner may rely on now.
     fn relies_on(&self) -> Option<Mode> {
         let holds = self.holds.filter(|_| !self.gone && !self.unlocking)?;
         let Some(pending) = self.pending else {
@@ -121,7 +121,7 @@ pub(crate) struct Cluster {
     pub(crate) locks: BTreeMap<u32, Owned>,
     next: u32,
     pub(crate) now_ms: u64,
-    /// What owners were told and the test has not looked at.
+    /// The callbacks to owners that the test has not looked at yet.
     pub(crate) news: VecDeque<(u32, Told)>,
     pub(crate) failing: bool,
     pub(crate) no_memory: u64,
@@ -679,7 +679,7 @@ impl Cluster {
             6 => self.each(|shard, _| shard.repair(&mut Sweep::default()).unwrap()),
             7 => self.each(|shard, _| shard.drop_saved(&gone)),
             8 => {
-                // Who is through goes on while others are not.
+                // A shard that has finished recovery continues while others have not.
                 for (node, shard) in self.shuffled() {
                     self.call(node, shard, |shard, fx| {
                         shard.enable();

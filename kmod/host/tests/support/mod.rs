@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the tests of the lock manager core share: seeded randomness, and names for what they say.
+//! Shared support for the tests of the lock manager core: seeded randomness, and names for what
+//! they say.
 #![allow(dead_code, reason = "each test uses its part")]
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

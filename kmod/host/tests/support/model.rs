@@ -29,7 +29,7 @@ pub(crate) fn together(a: i32, b: i32) -> bool {
     a < 0 || b < 0 || TOGETHER[a as usize][b as usize] == 1
 }
 
-/// What an owner is told.
+/// A callback to a lock owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     Done {

@@ -12,7 +12,7 @@ use dlm_core::lockcore::wire::message::{Message, MessageKind};
 
 use super::{members, name};
 
-/// What a shard wanted done, oldest first.
+/// The effects of a shard, oldest first.
 #[derive(Default)]
 pub(crate) struct Sink {
     pub(crate) sent: Vec<(u32, Message<'static>, Vec<u8>)>,
@@ -88,7 +88,7 @@ pub(crate) fn name_in(index: u32, shard_bits: u32, node: u32, count: u32) -> Res
     (0..).map(name).find(is_right).unwrap()
 }
 
-/// What a program asks for, with a value block.
+/// A program's request, with a value block.
 pub(crate) fn asking(mode: Mode, flags: LockFlags, owner: u32) -> Request<'static, u32> {
     Request {
         mode: mode as i32,
@@ -101,7 +101,7 @@ pub(crate) fn asking(mode: Mode, flags: LockFlags, owner: u32) -> Request<'stati
     }
 }
 
-/// What another node answers about a lock of this one.
+/// Another node's reply about a lock of this node.
 pub(crate) fn reply(kind: MessageKind, id: LockId, result: i32) -> Message<'static> {
     Message {
         remid: id.raw(),

@@ -191,8 +191,8 @@ fn an_in_tree_peer_is_connected_to_where_it_listens() {
     assert_eq!(side.attempt().1, 0);
 }
 
-/// Who has heard of it first comes on another address; what is sent to the old one soon shows
-/// whether it is dead.
+/// The node that learns of the change first connects on another address; traffic to the old address
+/// soon shows whether it is dead.
 #[test]
 fn a_peer_that_went_to_another_address_is_followed_when_the_old_one_is_silent() {
     let mut side = Side::several(3);
@@ -260,7 +260,7 @@ fn membership_can_name_a_better_address() {
     assert_eq!(side.due(), 0);
     assert_eq!(side.attempt().1, 2);
     let second = side.succeeds();
-    // What this node finds out by itself holds although membership says the same as before.
+    // This node's own finding holds although membership says the same as before.
     side.repeats(DEAD_RETRANSMITS);
     assert_eq!(side.attempt().1, 0);
     let third = side.succeeds();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Connections with peers that prove themselves, and with who does not.
+//! Connections with peers that prove themselves, and with peers that do not.
 
 use super::*;
 
@@ -190,7 +190,7 @@ fn a_peer_that_connects_from_a_reserved_port_is_believed_from_no_other() {
     }
     let refused = |id| [Wanted::GiveUp(id, Ending::Reset)];
     let mut side = Side::used();
-    // Whoever it was, it was no module of ours.
+    // The sender was not one of our modules.
     let forger = accept_from(&mut side, Port::Any);
     side.wanted();
     let peer = accept_from(&mut side, Port::Reserved);
@@ -214,7 +214,7 @@ fn a_peer_that_connects_from_a_reserved_port_is_believed_from_no_other() {
         let id = accept_from(&mut side, Port::Any);
         assert!(side.readable().contains(&id));
     }
-    // Who proves itself may come from anywhere.
+    // A peer that proves itself may connect from anywhere.
     let mut side = Side::new(KEYED);
     side.machine.member_added(10_000);
     for port in [Port::Reserved, Port::Any] {

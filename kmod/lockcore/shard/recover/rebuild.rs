@@ -29,7 +29,7 @@ pub struct RebuildRecord<'a> {
     pub to: NodeId,
     /// Id of the lock on this node.
     pub id: LockId,
-    /// What it is told.
+    /// The record to send to the new master.
     pub lock: RcomLock<'a>,
 }
 
@@ -164,7 +164,7 @@ impl<O> Shard<O> {
         lock.set(WANTS_BLOCKING, record.asts.has(AST_BLOCKING));
         let converts = queue == Queue::Convert || record.wait_type == Waiting::Convert.to_raw();
         if converts && is_doubtful(record.exflags, granted, record.rqmode) {
-            // What it asked for is needed until it is settled, also if it is not queued.
+            // The requested mode is needed until the lock is settled, even if it is not queued.
             lock.requested = record.rqmode;
             lock.set(UNCERTAIN, true);
         }

@@ -12,7 +12,7 @@ use crate::lockcore::mode::Mode;
 use crate::lockcore::rsb::state;
 use crate::platform::Result;
 
-/// What a resource is done with when it is whole.
+/// The state flags that are cleared when a resource is repaired.
 const RECOVERY_STATE: state::State = state::NEW_MASTER
     .with(state::REBUILDING)
     .with(state::HAD_COPIES)
@@ -47,7 +47,7 @@ impl<O> Shard<O> {
         if self.resource(r).is(state::REBUILDING) {
             self.repair_rebuilt(r)?;
         } else if self.resource(r).is(state::WRITER_LOST) && !fault(Fault::WriterLossIgnored) {
-            // What it wrote last may have been the first that was ever written.
+            // The writer's last value may have been the first that was ever written.
             self.resource_mut(r)
                 .set(state::LVB_INVALID | state::LVB_LOST, true);
         }

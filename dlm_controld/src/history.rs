@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nodes_life_is_remembered() {
+    fn a_nodes_history_is_remembered() {
         let mut history = History::new(&[A, B]);
         let both = BTreeSet::from([A, B]);
         history.view(at(5), &both, &[]);

@@ -280,11 +280,12 @@ impl<F: Files> Kernel for Configfs<F> {
     fn set_members(&self, members: &Members) -> Result<(), KernelError> {
         let mut told = self.told();
         let own = self.identity.node;
-        let stays = |node: &u32, life: &u64| members.get(node) == Some(life) || *node == own;
+        let stays =
+            |node: &u32, incarnation: &u64| members.get(node) == Some(incarnation) || *node == own;
         let gone: Vec<u32> = told
             .comms
             .iter()
-            .filter(|(n, life)| !stays(n, life))
+            .filter(|(n, incarnation)| !stays(n, incarnation))
             .map(|(n, _)| *n)
             .collect();
         for node in gone {
@@ -292,10 +293,11 @@ impl<F: Files> Kernel for Configfs<F> {
             told.comms.remove(&node);
         }
         let own_first = members.get_key_value(&own).into_iter();
-        for (node, life) in own_first.chain(members.iter().filter(|(node, _)| **node != own)) {
+        for (node, incarnation) in own_first.chain(members.iter().filter(|(node, _)| **node != own))
+        {
             if !told.comms.contains_key(node) {
                 self.add_comms(*node)?;
-                told.comms.insert(*node, *life);
+                told.comms.insert(*node, *incarnation);
             }
         }
         Ok(())

@@ -90,13 +90,13 @@ impl Netlink {
 
 /// Members that the module does not know as they are in the view.
 fn missing(known: &[dlm_client::Node], wanted: &Members) -> Vec<u32> {
-    let is_known = |node: u32, life: u64| {
+    let is_known = |node: u32, incarnation: u64| {
         let mut known = known.iter();
-        known.any(|one| one.node == node && (one.local || one.up && one.incarnation == life))
+        known.any(|one| one.node == node && (one.local || one.up && one.incarnation == incarnation))
     };
     let missing = wanted
         .iter()
-        .filter(|(node, life)| !is_known(**node, **life));
+        .filter(|(node, incarnation)| !is_known(**node, **incarnation));
     missing.map(|(node, _)| *node).collect()
 }
 
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_waited_for_until_they_are_up_in_their_present_life() {
+    fn members_are_waited_for_until_they_are_up_in_their_present_incarnation() {
         let wanted = Members::from([(1, 10), (2, 20), (3, 30), (4, 40)]);
         let local = node(1, 0, false, true);
         let known = [local, node(2, 20, true, false), node(3, 30, false, false)];

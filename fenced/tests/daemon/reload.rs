@@ -153,13 +153,13 @@ async fn a_tie_is_decided_before_another_configuration_is_taken() {
     );
     std::fs::write(dir.join("agent.exit"), "1").unwrap();
     let lab = Lab::begin(&dir).await;
-    let life = member(2);
+    let peer = member(2);
     lab.cmand.say(Event::Tie(Some(cmand_client::Tie {
         view: 1,
         tag: 0,
-        node: life.node,
-        incarnation: Some(life.incarnation),
-        boot_id: Some(life.boot),
+        node: peer.node,
+        incarnation: Some(peer.incarnation),
+        boot_id: Some(peer.boot),
     })));
     reconfigure(&dir, "\"d\"", "\"other\"");
     lab.cmand.say(Event::Config { version: 1 });

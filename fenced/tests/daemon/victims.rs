@@ -69,17 +69,17 @@ async fn a_node_heard_in_the_boot_that_was_fenced_is_fenced_again() {
     lab.cmand.relay().await;
     lab.until(2, &[]).await;
     // cmand is told which boot must be over, and hears it all the same.
-    let life = member(2);
+    let peer = member(2);
     let ended = loop {
         if let cmand_client::Request::WatchEnded { ended } = lab.cmand.request().await {
             break ended;
         }
     };
-    let (node, boot_id) = (life.node, life.boot);
+    let (node, boot_id) = (peer.node, peer.boot);
     assert_eq!(ended, [cmand_client::Ended { node, boot_id }]);
     lab.cmand.say(Event::Returned {
         node,
-        incarnation: life.incarnation,
+        incarnation: peer.incarnation,
         boot_id,
     });
     let returned = lab.cmand.relay().await;
@@ -107,13 +107,13 @@ async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
     }
     // An agent that has done nothing yet: the node still answers.
     lab.cmand.let_live(1);
-    let life = member(2);
+    let peer = member(2);
     let tie = cmand_client::Tie {
         view: 1,
         tag: 0,
-        node: life.node,
-        incarnation: Some(life.incarnation),
-        boot_id: Some(life.boot),
+        node: peer.node,
+        incarnation: Some(peer.incarnation),
+        boot_id: Some(peer.boot),
     };
     lab.cmand.say(Event::Quorum {
         quorate: false,

@@ -159,7 +159,7 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> Result<()> {
     writeln!(out, "daemon now {now} fence_pid 0 ")?;
     for node in status.nodes.iter().filter(|node| !node.seen) {
         write!(out, "startup ")?;
-        life(out, node)?;
+        node_history(out, node)?;
     }
     for node in &status.nodes {
         if let Some(reason) = node.must_be_fenced {
@@ -167,7 +167,7 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> Result<()> {
         }
     }
     for node in status.nodes.iter().filter(|node| node.seen) {
-        life(out, node)?;
+        node_history(out, node)?;
     }
     Ok(())
 }
@@ -244,7 +244,7 @@ fn fence(out: &mut impl Write, status: &Status, node: &Node, reason: FenceReason
     )
 }
 
-fn life(out: &mut impl Write, node: &Node) -> Result<()> {
+fn node_history(out: &mut impl Write, node: &Node) -> Result<()> {
     let letter = match (node.seen, node.member) {
         (false, _) => 'U',
         (true, true) => 'M',

@@ -607,13 +607,13 @@ impl Cluster {
                     result,
                 } => {
                     let asked = node.kernel.lockspaces.get(&lockspace);
-                    let life = asked.map(|asked| asked.life);
+                    let serial = asked.map(|asked| asked.serial);
                     (
                         lockspace,
                         Job::Answer(Answer {
                             result,
                             incarnation,
-                            life,
+                            serial,
                         }),
                     )
                 }

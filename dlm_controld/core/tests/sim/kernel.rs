@@ -32,7 +32,7 @@ pub(crate) struct Answer {
     pub(crate) incarnation: u64,
     /// Which one asked. The module is not told: it gives the answer to whoever
     /// waits when it comes.
-    pub(crate) life: Option<u64>,
+    pub(crate) serial: Option<u64>,
 }
 
 /// Who waits for an answer.
@@ -46,7 +46,7 @@ pub(crate) enum Pending {
 #[derive(Debug, Clone)]
 pub(crate) struct Lockspace {
     /// Told from others of the same name by this.
-    pub(crate) life: u64,
+    pub(crate) serial: u64,
     pub(crate) state: State,
     pub(crate) pending: Pending,
     /// Started at least once.
@@ -60,7 +60,7 @@ pub(crate) struct Kernel {
     pub(crate) lockspaces: BTreeMap<String, Lockspace>,
     /// What the daemon wants done, by lockspace. A lockspace that goes with its task leaves them.
     pub(crate) jobs: BTreeMap<String, VecDeque<Job>>,
-    lives: u64,
+    last_serial: u64,
     /// Names under which a task was killed: there an answer may meet another question than its own.
     killed: BTreeSet<String>,
 }
@@ -85,9 +85,9 @@ impl Kernel {
 
     /// A program creates a lockspace; false if it exists.
     pub(crate) fn create(&mut self, name: &str) -> bool {
-        self.lives += 1;
+        self.last_serial += 1;
         let new = Lockspace {
-            life: self.lives,
+            serial: self.last_serial,
             state: State::Stopped,
             pending: Pending::Join,
             begun: false,
@@ -161,7 +161,7 @@ impl Kernel {
 impl Lockspace {
     /// What is wrong with an answer to its question.
     fn wrong(&self, name: &str, answer: Answer) -> Option<String> {
-        if answer.life != Some(self.life) {
+        if answer.serial != Some(self.serial) {
             return Some(format!("{name} takes an answer to one before it"));
         }
         match (self.pending, answer.result) {

@@ -107,7 +107,7 @@ fn members_get_entries_this_node_first_with_whole_addresses() {
 }
 
 #[test]
-fn a_node_that_is_down_or_another_life_loses_its_entry() {
+fn a_node_that_is_down_or_another_incarnation_loses_its_entry() {
     let backend = begun(&[]);
     backend
         .set_members(&Members::from([(1, 10), (2, 20), (3, 30)]))

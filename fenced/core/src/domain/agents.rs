@@ -137,8 +137,8 @@ impl Domain {
         };
         self.agents.remove(&node);
         fx.push(Effect::Changed);
-        let is_of_life = |victim: &&Victim| victim.incarnation == incarnation;
-        let is_done = success.is_some() && self.victims.get(&node).is_some_and(|v| is_of_life(&v));
+        let is_same = |victim: &&Victim| victim.incarnation == incarnation;
+        let is_done = success.is_some() && self.victims.get(&node).is_some_and(|v| is_same(&v));
         if !is_done {
             self.end_run(node, run, why, fx);
         }

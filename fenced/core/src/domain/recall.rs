@@ -148,9 +148,9 @@ impl Domain {
             let victim = self.victims.get(&node);
             let last_view = victim.map(|victim| victim.view.max(record.place.view));
             let is_ended = |victim: &Victim| {
-                let is_that_life =
+                let is_that_incarnation =
                     victim.incarnation.is_some() && victim.incarnation == record.ended;
-                victim.reason == Reason::Failed && is_that_life
+                victim.reason == Reason::Failed && is_that_incarnation
             };
             if victim.is_some_and(is_ended) {
                 // It failed because it was fenced, and that was told later than it was done.

@@ -228,18 +228,18 @@ impl Bus {
         }
     }
 
-    fn life(&self, node: u32) -> Member {
-        let life = u64::from(node) * 100 + self.view;
+    fn new_member(&self, node: u32) -> Member {
+        let incarnation = u64::from(node) * 100 + self.view;
         Member {
             node: NodeId(node),
-            incarnation: Incarnation(life),
-            boot: BootId(u128::from(life).to_be_bytes()),
+            incarnation: Incarnation(incarnation),
+            boot: BootId(u128::from(incarnation).to_be_bytes()),
         }
     }
 
     fn cluster_join(&mut self, nodes: &[u32]) {
         for node in nodes {
-            self.cluster.insert(NodeId(*node), self.life(*node));
+            self.cluster.insert(NodeId(*node), self.new_member(*node));
         }
         self.cluster_view(Vec::new());
     }

@@ -5,18 +5,18 @@ use super::*;
 
 impl Bus {
     /// n2 has failed and an agent said that it was fenced; answers which incarnation of it.
-    pub(super) fn fenced_life(&mut self) -> Member {
-        let life = self.cluster[&N2];
+    pub(super) fn fenced_member(&mut self) -> Member {
+        let member = self.cluster[&N2];
         self.kill(2);
         self.agent(N1, N2, true);
         self.run();
         assert_eq!(self.victims(N1), []);
-        life
+        member
     }
 
     /// cmand of a node hears an incarnation that was fenced.
-    pub(super) fn hears(&mut self, by: NodeId, life: Member) {
-        let (node, incarnation, boot) = (life.node, life.incarnation, life.boot);
+    pub(super) fn hears(&mut self, by: NodeId, member: Member) {
+        let (node, incarnation, boot) = (member.node, member.incarnation, member.boot);
         self.one(by, |domain, _, fx| {
             domain.handle_returned(node, incarnation, boot, fx)
         });
@@ -26,13 +26,13 @@ impl Bus {
 #[test]
 fn a_boot_heard_after_it_was_fenced_is_a_victim_again_and_the_next_method_comes_first() {
     let mut bus = Bus::three();
-    let life = bus.fenced_life();
+    let member = bus.fenced_member();
     assert_eq!(bus.first, 0);
     let ended: Vec<_> = bus.domains[&N3].ended().collect();
-    assert_eq!(ended, [(N2, life.boot)]);
+    assert_eq!(ended, [(N2, member.boot)]);
     // Both hear it, and say so.
-    bus.hears(N1, life);
-    bus.hears(N3, life);
+    bus.hears(N1, member);
+    bus.hears(N3, member);
     assert_eq!(bus.victims(N1), [], "not before all agree");
     bus.run();
     bus.assert_agreed();
@@ -51,10 +51,10 @@ fn a_boot_heard_after_it_was_fenced_is_a_victim_again_and_the_next_method_comes_
 #[test]
 fn a_boot_that_always_returns_is_a_victim_at_once_and_fenced_once_in_a_while() {
     let mut bus = Bus::three();
-    let life = bus.fenced_life();
+    let member = bus.fenced_member();
     for runs in [2, 3, 4] {
         for node in [N1, N3] {
-            bus.hears(node, life);
+            bus.hears(node, member);
         }
         bus.run();
         bus.assert_agreed();
@@ -74,10 +74,10 @@ fn a_boot_that_always_returns_is_a_victim_at_once_and_fenced_once_in_a_while() {
 #[test]
 fn a_boot_that_was_fenced_and_joins_is_a_victim() {
     let mut bus = Bus::three();
-    let life = bus.fenced_life();
+    let member = bus.fenced_member();
     let again = Member {
         incarnation: Incarnation(7777),
-        ..life
+        ..member
     };
     bus.cluster.insert(N2, again);
     bus.view_joined(vec![N2]);
@@ -91,30 +91,30 @@ fn a_boot_that_was_fenced_and_joins_is_a_victim() {
 fn nobody_is_accused_of_what_is_over_or_was_never_ended() {
     // It is back after a reboot when the word arrives.
     let mut bus = Bus::three();
-    let life = bus.fenced_life();
-    bus.hears(N1, life);
+    let member = bus.fenced_member();
+    bus.hears(N1, member);
     bus.cluster_join(&[2]);
     bus.run();
     assert_eq!(bus.victims(N1), []);
     // Another boot than the fenced one, or none was.
     let mut bus = Bus::three();
-    let life = bus.cluster[&N2];
-    bus.hears(N1, life);
+    let member = bus.cluster[&N2];
+    bus.hears(N1, member);
     assert!(bus.pending.is_empty());
-    let life = bus.fenced_life();
+    let member = bus.fenced_member();
     bus.hears(
         N1,
         Member {
             boot: ANOTHER,
-            ..life
+            ..member
         },
     );
     assert!(bus.pending.is_empty());
     // It was cut off from storage and may go on.
     let mut bus = Bus::three();
     bus.success.cut_off = Some(CutOff::Fenced);
-    let life = bus.fenced_life();
-    bus.hears(N1, life);
+    let member = bus.fenced_member();
+    bus.hears(N1, member);
     assert!(bus.pending.is_empty());
     assert_eq!(bus.domains[&N1].ended().count(), 0);
 }
@@ -123,7 +123,7 @@ fn nobody_is_accused_of_what_is_over_or_was_never_ended() {
 fn an_operator_is_believed_like_an_agent_unless_he_knew_that_it_runs() {
     for runs in [false, true] {
         let mut bus = Bus::three();
-        let life = bus.cluster[&N2];
+        let member = bus.cluster[&N2];
         if runs {
             bus.pending.push_back((N1, accuse(2)));
             bus.run();
@@ -138,7 +138,7 @@ fn an_operator_is_believed_like_an_agent_unless_he_knew_that_it_runs() {
         bus.pending.push_back((N3, acknowledge));
         bus.run();
         assert_eq!(bus.victims(N1), []);
-        bus.hears(N1, life);
+        bus.hears(N1, member);
         bus.run();
         let victims: &[NodeId] = if runs { &[] } else { &[N2] };
         assert_eq!(bus.victims(N1), victims, "runs: {runs}");
@@ -151,14 +151,14 @@ fn who_joins_knows_which_boots_must_not_be_heard() {
     bus.cluster_join(&[1, 2, 3]);
     bus.daemon_join(1);
     bus.run();
-    let life = bus.cluster[&N2];
+    let member = bus.cluster[&N2];
     bus.cluster.remove(&N2);
-    bus.cluster_view(vec![life]);
+    bus.cluster_view(vec![member]);
     bus.agent(N1, N2, true);
     bus.run();
     bus.daemon_join(3);
     bus.run();
-    bus.hears(N3, life);
+    bus.hears(N3, member);
     bus.run();
     bus.assert_agreed();
     assert_eq!(bus.victims(N1), [N2]);
@@ -168,7 +168,7 @@ fn who_joins_knows_which_boots_must_not_be_heard() {
 fn a_node_cut_off_from_storage_is_kept_out_until_it_is_unfenced_and_has_another_boot() {
     let mut bus = Bus::three();
     bus.success.cut_off = Some(CutOff::Fenced);
-    let life = bus.fenced_life();
+    let member = bus.fenced_member();
     let kept = |bus: &Bus, node| bus.domains[&node].kept_out().collect::<Vec<_>>();
     assert_eq!(kept(&bus, N3), [(N2, None)]);
     let unfence = Message::Unfence {
@@ -177,11 +177,11 @@ fn a_node_cut_off_from_storage_is_kept_out_until_it_is_unfenced_and_has_another_
     };
     bus.pending.push_back((N3, unfence.clone()));
     bus.run();
-    assert_eq!(kept(&bus, N1), [(N2, Some(life.boot))]);
-    assert_eq!(kept(&bus, N3), [(N2, Some(life.boot))]);
+    assert_eq!(kept(&bus, N1), [(N2, Some(member.boot))]);
+    assert_eq!(kept(&bus, N3), [(N2, Some(member.boot))]);
     // A power action later does not switch its storage on.
     bus.cluster_join(&[2]);
-    let life = bus.fenced_life();
+    let member = bus.fenced_member();
     assert_eq!(kept(&bus, N1), [(N2, None)]);
     bus.success.cut_off = None;
     bus.pending.push_back((N1, accuse(2)));
@@ -189,10 +189,10 @@ fn a_node_cut_off_from_storage_is_kept_out_until_it_is_unfenced_and_has_another_
     bus.agent(N1, N2, true);
     bus.run();
     assert_eq!(bus.victims(N1), []);
-    assert_eq!(kept(&bus, N1), [(N2, None)], "{life:?}");
+    assert_eq!(kept(&bus, N1), [(N2, None)], "{member:?}");
     // Of a node that was not cut off nothing is switched on.
     let mut bus = Bus::three();
-    bus.fenced_life();
+    bus.fenced_member();
     bus.pending.push_back((N1, unfence));
     bus.run();
     assert_eq!(kept(&bus, N1), []);
@@ -202,16 +202,20 @@ fn a_node_cut_off_from_storage_is_kept_out_until_it_is_unfenced_and_has_another_
 fn without_quorum_an_operators_word_counts_where_it_is_said() {
     let mut bus = Bus::three();
     bus.success.cut_off = Some(CutOff::Fenced);
-    let life = bus.fenced_life();
+    let member = bus.fenced_member();
     let kept = |bus: &Bus, node| bus.domains[&node].kept_out().collect::<Vec<_>>();
     let mut fx = Vec::new();
     bus.domains.get_mut(&N1).unwrap().unfenced_here(N2, &mut fx);
     assert!(fx.iter().any(|effect| matches!(effect, Effect::Changed)));
-    assert_eq!(kept(&bus, N1), [(N2, Some(life.boot))], "not in that boot");
+    assert_eq!(
+        kept(&bus, N1),
+        [(N2, Some(member.boot))],
+        "not in that boot"
+    );
     assert_eq!(kept(&bus, N3), [(N2, None)], "what others know is theirs");
     // A later cut is another matter.
     bus.cluster_join(&[2]);
-    bus.fenced_life();
+    bus.fenced_member();
     assert_eq!(kept(&bus, N1), [(N2, None)]);
 }
 
@@ -222,8 +226,8 @@ fn who_joins_knows_whom_to_keep_out() {
     bus.cluster_join(&[1, 2, 3]);
     bus.daemon_join(1);
     bus.run();
-    let life = bus.cluster.remove(&N2).unwrap();
-    bus.cluster_view(vec![life]);
+    let member = bus.cluster.remove(&N2).unwrap();
+    bus.cluster_view(vec![member]);
     bus.agent(N1, N2, true);
     bus.run();
     bus.daemon_join(3);

@@ -18,7 +18,7 @@ fn past(bus: &Bus, node: NodeId) -> Vec<(NodeId, How, NodeId, bool)> {
 fn all_daemons_have_the_same_past_and_who_comes_later_too() {
     let mut bus = Bus::three();
     bus.advance(50);
-    let life = bus.cluster[&N2];
+    let member = bus.cluster[&N2];
     bus.kill(2);
     bus.advance(700);
     bus.agent(N1, N2, true);
@@ -35,7 +35,7 @@ fn all_daemons_have_the_same_past_and_who_comes_later_too() {
     };
     bus.pending.push_back((N1, acknowledge));
     bus.run();
-    bus.hears(N1, life);
+    bus.hears(N1, member);
     bus.run();
     let all = [(N2, How::Agent, N1, true), (N3, How::Override, N1, false)];
     assert_eq!(past(&bus, N1), all);
@@ -59,12 +59,12 @@ fn all_daemons_have_the_same_past_and_who_comes_later_too() {
 #[test]
 fn a_boot_accused_after_it_was_fenced_has_one_entry() {
     let mut bus = Bus::three();
-    let life = bus.fenced_life();
+    let member = bus.fenced_member();
     bus.pending.push_back((
         N3,
         Message::Accuse {
             node: N2,
-            boot_id: Some(life.boot),
+            boot_id: Some(member.boot),
             reason: "its dlm_controld died".into(),
             request: 5,
         },

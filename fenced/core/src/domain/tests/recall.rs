@@ -10,7 +10,7 @@ fn kept_out(bus: &Bus, node: NodeId) -> Vec<(NodeId, Option<BootId>)> {
 #[test]
 fn victims_and_what_was_done_outlive_all_daemons() {
     let mut bus = Bus::three();
-    let life = bus.fenced_life();
+    let member = bus.fenced_member();
     bus.pending.push_back((N1, accuse(3)));
     bus.run();
     assert_eq!(bus.victims(N3), [N3]);
@@ -31,7 +31,7 @@ fn victims_and_what_was_done_outlive_all_daemons() {
         "a member with the boot that is to end"
     );
     let ended: Vec<_> = bus.domains[&N3].ended().collect();
-    assert_eq!(ended, [(N2, life.boot)]);
+    assert_eq!(ended, [(N2, member.boot)]);
     assert_eq!(bus.fenced.last(), Some(&(N1, N3)));
 }
 
@@ -39,7 +39,7 @@ fn victims_and_what_was_done_outlive_all_daemons() {
 fn one_that_knows_is_enough_and_the_later_word_is_right() {
     let mut bus = Bus::three();
     bus.success.cut_off = Some(CutOff::Fenced);
-    bus.fenced_life();
+    bus.fenced_member();
     // Only n1 hears that it is switched on again.
     bus.domains.remove(&N3);
     bus.group.remove(&N3);
@@ -121,11 +121,11 @@ fn who_failed_while_no_daemon_ran_is_a_victim_whatever_the_first_one_trusts() {
         let mut bus = Bus::three();
         bus.clean_start = clean_start;
         bus.daemons_restart(&[]);
-        let life = bus.cluster.remove(&N3).unwrap();
-        bus.cluster_view(vec![life]);
+        let member = bus.cluster.remove(&N3).unwrap();
+        bus.cluster_view(vec![member]);
         bus.daemon_start(1);
         let failed = Departed {
-            member: life,
+            member,
             why: Departure::NodeFailed,
             fenced: None,
         };
@@ -143,7 +143,7 @@ fn who_failed_while_no_daemon_ran_is_a_victim_whatever_the_first_one_trusts() {
         bus.run();
         assert_eq!(bus.victims(N1), [N3]);
         let (_, victim) = bus.domains[&N1].victims().next().unwrap();
-        assert_eq!(victim.incarnation, Some(life.incarnation));
+        assert_eq!(victim.incarnation, Some(member.incarnation));
     }
 }
 
@@ -198,7 +198,7 @@ fn a_boot_that_was_fenced_does_not_stand_for_a_node_that_is_unseen_now() {
     let mut bus = Bus::three();
     let late = Message::Accuse {
         node: N2,
-        boot_id: Some(bus.fenced_life().boot),
+        boot_id: Some(bus.fenced_member().boot),
         reason: "its dlm_controld died".into(),
         request: 5,
     };

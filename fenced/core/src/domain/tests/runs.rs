@@ -23,8 +23,8 @@ impl Bus {
         bus.daemon_join(2);
         bus.daemon_join(4);
         bus.run();
-        let life = bus.cluster.remove(&N3).unwrap();
-        bus.cluster_view(vec![life]);
+        let member = bus.cluster.remove(&N3).unwrap();
+        bus.cluster_view(vec![member]);
         assert_eq!(
             (&bus.fenced[..], &bus.begun[..]),
             (&[(N2, N3)][..], &[][..])
@@ -95,8 +95,8 @@ fn of_two_that_begin_at_once_the_first_counts() {
     bus.cluster_join(&[1, 2, 3]);
     bus.daemon_join(2);
     bus.run();
-    let life = bus.cluster.remove(&N3).unwrap();
-    bus.cluster_view(vec![life]);
+    let member = bus.cluster.remove(&N3).unwrap();
+    bus.cluster_view(vec![member]);
     bus.daemon_join(1);
     bus.run();
     assert_eq!(bus.fenced, [(N2, N3), (N1, N3)]);
@@ -119,8 +119,8 @@ fn what_a_master_began_that_is_off_itself_keeps_nobody_waiting() {
         bus.daemon_join(node);
     }
     bus.run();
-    let life = bus.cluster.remove(&N3).unwrap();
-    bus.cluster_view(vec![life]);
+    let member = bus.cluster.remove(&N3).unwrap();
+    bus.cluster_view(vec![member]);
     bus.asks(N1, N3);
     bus.run();
     bus.kill(1);
@@ -139,10 +139,10 @@ fn what_a_master_began_that_is_off_itself_keeps_nobody_waiting() {
 fn a_boot_accused_after_it_was_fenced_is_not_fenced_again() {
     for is_member in [false, true] {
         let mut bus = Bus::three();
-        let life = bus.cluster[&N2];
+        let member = bus.cluster[&N2];
         let accuse = Message::Accuse {
             node: N2,
-            boot_id: Some(life.boot),
+            boot_id: Some(member.boot),
             reason: "its dlm_controld died".into(),
             request: 5,
         };
@@ -163,7 +163,7 @@ fn a_boot_accused_after_it_was_fenced_is_not_fenced_again() {
         bus.run();
         bus.assert_agreed();
         assert_eq!((bus.victims(N3), bus.fenced.len()), (vec![], 1));
-        bus.hears(N1, life);
+        bus.hears(N1, member);
         bus.run();
         assert_eq!(bus.victims(N3), [N2], "it is still watched");
     }
@@ -178,8 +178,8 @@ fn what_a_master_that_hangs_does_not_begin_the_next_daemon_does() {
         bus.daemon_join(node);
     }
     bus.run();
-    let life = bus.cluster.remove(&N3).unwrap();
-    bus.cluster_view(vec![life]);
+    let member = bus.cluster.remove(&N3).unwrap();
+    bus.cluster_view(vec![member]);
     let patience = bus.config(N1).deputy_ms;
     bus.advance(patience - 1);
     assert_eq!(bus.fenced, [(N1, N3)], "and it says nothing of it");

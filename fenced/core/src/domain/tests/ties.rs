@@ -126,7 +126,7 @@ fn a_daemon_that_joins_hears_of_lockspaces_and_those_of_one_that_left_are_forgot
 fn what_fencing_made_possible_is_recorded_and_not_done_again() {
     let mut bus = two();
     let tie = tie_with(&bus, N2);
-    let life = bus.cluster[&N2];
+    let member = bus.cluster[&N2];
     tell(&mut bus, N1, Some(tie));
     bus.agent(N1, N2, false);
     assert_eq!(bus.broken, [], "it failed");
@@ -147,7 +147,7 @@ fn what_fencing_made_possible_is_recorded_and_not_done_again() {
     assert_eq!(bus.fenced.len(), 2, "nobody is fenced again for it");
     let domain = &bus.domains[&N1];
     assert_eq!(domain.state().view, bus.view, "others may recover");
-    assert_eq!(domain.ended().collect::<Vec<_>>(), [(N2, life.boot)]);
+    assert_eq!(domain.ended().collect::<Vec<_>>(), [(N2, member.boot)]);
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn a_node_that_was_in_no_view_fences_only_for_an_operator() {
         bus.clean_start = false;
         let domain = Domain::new(bus.config(N1));
         bus.domains.insert(N1, domain);
-        bus.cluster.insert(N1, bus.life(1));
+        bus.cluster.insert(N1, bus.new_member(1));
         tell(&mut bus, N1, Some(tie));
         bus.advance(3_600_000);
         assert_eq!(bus.fenced, []);

@@ -303,7 +303,7 @@ fn an_accused_member_that_leaves_the_view_while_its_agent_runs_is_reset_once() {
 }
 
 #[test]
-fn a_life_that_fails_while_the_word_about_the_last_one_is_on_its_way_is_fenced() {
+fn an_incarnation_that_fails_while_the_word_about_the_last_one_is_on_its_way_is_fenced() {
     let mut bus = Bus::three();
     let old = bus.cluster[&N2];
     bus.kill(2);
@@ -326,7 +326,7 @@ fn a_life_that_fails_while_the_word_about_the_last_one_is_on_its_way_is_fenced()
 }
 
 #[test]
-fn a_message_about_an_earlier_life_does_not_clear_a_later_one() {
+fn a_message_about_an_earlier_incarnation_does_not_clear_a_later_one() {
     let mut bus = Bus::three();
     bus.kill(2);
     let stale = bus.domains[&N1].victims().next().unwrap().1.clone();

@@ -531,8 +531,8 @@ impl World {
         let waiting: Vec<Asked> = self
             .nodes
             .iter()
-            .flat_map(|(node, life)| {
-                let asked = life.asked.values();
+            .flat_map(|(node, state)| {
+                let asked = state.asked.values();
                 asked.map(|request| Asked {
                     node: *node,
                     request: *request,

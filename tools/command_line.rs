@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What all tools do the same way: reading the command line, answering, complaining.
+//! Code common to all tools: reading the command line, answering, complaining.
 //!
 //! Mounted by the `main.rs` of each tool. Rules: options may stand before the command, as the
-//! field's tools let them; who types a command of theirs that is not there is told what to use; and
-//! whatever standard output and standard error lead to, the work is done and nothing panics.
+//! field's tools let them; a user who types a command of theirs that is not there is told what to
+//! use; and whatever standard output and standard error lead to, the work is done and nothing
+//! panics.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -25,7 +26,7 @@ use serde::Serialize;
 /// manual page says the same.
 pub(crate) type Gone = [(&'static str, &'static str)];
 
-/// Reads the command line and carries it out. What `run` answers is the exit status.
+/// Reads the command line and carries it out. `run` returns the exit status.
 pub(crate) fn main<T: Parser>(gone: &Gone, run: impl FnOnce(&T) -> anyhow::Result<u8>) -> ExitCode {
     let status = parse(gone).and_then(|options| {
         run(&options).map_err(|error| {
@@ -46,7 +47,7 @@ pub(crate) fn json<T: Serialize + ?Sized>(out: &mut impl Write, answer: &T) -> a
 pub(crate) fn complete<T: Parser>(out: &mut impl Write, shell: Shell) -> io::Result<()> {
     let mut tool = T::command();
     let name = tool.get_name().to_owned();
-    // It takes an error of writing for a mistake in the program.
+    // clap_complete treats a write error as a bug, so it writes to a buffer.
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut tool, name, &mut text);
     out.write_all(&text)
@@ -152,8 +153,8 @@ fn has_value(command: &Command, is_meant: &impl Fn(&Arg) -> bool) -> bool {
 
 /// Standard output.
 ///
-/// Whoever reads it may stop when it has seen enough, as `head` does: what follows is dropped, and
-/// the work goes on.
+/// The reader may stop when it has seen enough, as `head` does: further output is dropped, and the
+/// work goes on.
 pub(crate) struct Output {
     out: StdoutLock<'static>,
     is_read: bool,
@@ -258,7 +259,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// That the manual page says of each command what the tool says of it.
+    /// Checks that the manual page says of each command what the tool says of it.
     pub(crate) fn are_in_the_manual(gone: &Gone, page: &str) {
         let markup = ["\\fB", "\\fI", "\\fR"];
         let text = markup.iter().fold(page.replace("\\-", "-"), |text, mark| {
@@ -274,7 +275,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// That there is a schema for each command but those that answer nothing, or no JSON.
+    /// Checks that there is a schema for each command but those that answer nothing, or no JSON.
     pub(crate) fn have_schemas(tool: &Command, without: &[&str]) {
         fn names(command: &Command, name: &str) -> Vec<String> {
             let below: Vec<&Command> = command.get_subcommands().collect();

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a tool says to whoever asks for help or gets its command line wrong, as a file under
-//! review.
+//! A tool's help texts and usage errors, as a file under review.
 //!
 //! `fixtures/usage.txt` has lines `$ TOOL ARGUMENTS`, each followed by what is printed then (errors
 //! too) and the exit status. A new case is a new line; `REWRITE=1` writes what belongs to each.
@@ -31,7 +30,7 @@ pub(crate) fn check(program: &str) {
     );
 }
 
-/// What the tool does when nobody reads its answer, or a disk is full: it ends as it would have, or
+/// Checks the tool when nobody reads its answer, or a disk is full: it ends as it would have, or
 /// says what is wrong.
 pub(crate) fn check_outputs(program: &str) {
     let full = || Stdio::from(File::options().write(true).open("/dev/full").unwrap());

@@ -108,11 +108,11 @@ pub(crate) struct Daemon {
     fencing: u32,
     begun: Instant,
     timer: Pin<Box<Sleep>>,
-    /// What the timer is set to; none: it has run out, or nothing is to be waited for.
+    /// The timer's deadline; none: it has run out, or nothing is to be waited for.
     due: Option<dlm_controld_core::Instant>,
 }
 
-/// What the loop has to deal with next.
+/// The next input for the loop.
 enum Next {
     Kernel(KernelEvent),
     Done(Done),
@@ -287,7 +287,7 @@ impl Daemon {
         match input {
             Next::Kernel(event) => self.handle_kernel(event).await,
             Next::Done(done) => {
-                // What the kernel said before a job was done comes before that.
+                // Kernel events from before the end of a job are handled first.
                 while let Some(event) = self.events.take()? {
                     self.handle_kernel(event).await?;
                 }
@@ -357,7 +357,7 @@ impl Daemon {
         }
     }
 
-    /// Lets the POSIX locks take a step and sends what they want said.
+    /// Lets the POSIX locks take a step and sends their messages.
     async fn step_locks(
         &mut self,
         step: impl FnOnce(&mut Locks) -> Vec<plock::Message>,
@@ -373,7 +373,7 @@ impl Daemon {
         Ok(self.locks.lock().await.cmand.send(&request).await?)
     }
 
-    /// Lets the core take one step and carries out what it wants.
+    /// Lets the core take one step and carries out its effects.
     async fn step(
         &mut self,
         step: impl FnOnce(&mut Controld, &mut Vec<Effect>),
@@ -553,7 +553,8 @@ impl Daemon {
                 self.step(|core, fx| core.handle_started(now, &lockspace, fx))
                     .await?;
                 if !self.kernel.reports_recovery() {
-                    // The kernel will not tell; what it was told of failures it keeps.
+                    // The kernel will not report recovery; it remembers the failures it was told
+                    // of.
                     self.core.handle_recovered(&lockspace);
                 }
                 Ok(())
@@ -603,7 +604,7 @@ impl Daemon {
                     .await
             }
             cmand_client::Event::Group(group) => {
-                // First: who failed in it must be known there before a start.
+                // First: the POSIX locks must know of failed nodes before a start.
                 let (own, protocol) = (self.settings.node, self.core.protocol());
                 self.step_locks(|locks| {
                     locks.plocks.follow(protocol);
@@ -635,7 +636,7 @@ impl Daemon {
                     .await
             }
             cmand_client::Event::Ping => self.ask(cmand_client::Request::Pong).await.map(drop),
-            // What fenced makes of it comes as a victim.
+            // fenced handles these events and reports any victim.
             cmand_client::Event::Returned { .. } | cmand_client::Event::Tie(_) => Ok(()),
             cmand_client::Event::Config { .. } => {
                 self.learn_nodes();
@@ -691,7 +692,7 @@ impl Daemon {
                 let state = report::fence_state(&state);
                 tracing::debug!(view = state.view, victims = ?state.victims, "fence state");
                 self.history.victims(moment(), &state.victims);
-                // Who fenced whom is for people; the answer comes when it comes.
+                // The status is only shown to operators, so the answer is not waited for.
                 self.fenced.send(&fenced_client::Request::Status).await;
                 let now = self.now();
                 self.step(|core, fx| core.handle_fence(now, state, fx))
@@ -765,7 +766,7 @@ impl Daemon {
             Ok(left) => left?,
             Err(_) => tracing::warn!("cmand has not let this node leave; ending all the same"),
         }
-        // Who has asked for a lockspace meanwhile would wait for ever.
+        // A task that has asked for a lockspace meanwhile would wait for ever.
         while let Some(event) = self.events.take()? {
             if let KernelEvent::Join { name, .. } = event {
                 tracing::info!(lockspace = name, "refused: this daemon ends");

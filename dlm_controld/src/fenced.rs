@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The connection to fenced, which outlives fenced: one that was killed or restarted is back soon,
-//! and lockspaces go on meanwhile. What needs fencing waits; nothing is taken for fenced because
-//! nobody is there to say otherwise.
+//! The connection to fenced, which outlives fenced: a fenced that was killed or restarted is back
+//! soon, and lockspaces go on meanwhile. Recovery that needs fencing waits; nothing is taken for
+//! fenced because nobody is there to say otherwise.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub(crate) const GONE_LIMIT: Duration = Duration::from_secs(30);
 /// Between two attempts to reach it.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What fenced says, or what becomes of it.
+/// A message from fenced, or a change of the connection to it.
 #[derive(Debug)]
 pub(crate) enum News {
     /// A reply or an event of fenced.
@@ -40,8 +40,8 @@ pub(crate) struct Fenced {
     connection: Option<Connection>,
     /// How long it may be gone.
     limit: Duration,
-    /// Since when there is none that knows the state of the domain. One that dies again and again
-    /// is as good as none.
+    /// The time since which no fenced has known the state of the domain. A fenced that dies again
+    /// and again counts as absent.
     gone: Option<Instant>,
     /// How many lockspaces run here, with which this daemon must not end.
     lockspaces: u32,
@@ -51,7 +51,7 @@ impl Fenced {
     /// Connects and subscribes. `limit`: how long it may be gone later.
     ///
     /// # Errors
-    /// It is not there.
+    /// fenced cannot be reached.
     pub(crate) async fn connect(path: &Path, limit: Duration) -> Result<Self, CallError> {
         let connection = fenced_client::connect(path).await?;
         let mut fenced = Self {
@@ -95,7 +95,7 @@ impl Fenced {
         }
     }
 
-    /// What comes next. Safe to cancel.
+    /// Waits for the next news. Safe to cancel.
     ///
     /// # Errors
     /// fenced has been gone for too long.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the daemon needs of the kernel, whichever module is loaded.
+//! The daemon's interface to the kernel, whichever module is loaded.
 //!
 //! Two backends behind one trait: [`netlink`] for the cluster's own module,
 //! [`configfs`] for the distribution's. Calls may block (a stop returns when the
@@ -59,7 +59,7 @@ impl KernelError {
     }
 }
 
-/// What came of an answer.
+/// The outcome of giving an answer to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answered {
     /// The task that waited for it has got it.
@@ -68,7 +68,7 @@ pub(crate) enum Answered {
     NobodyWaits,
 }
 
-/// Who this node is and where the others are.
+/// The identity of this node and the addresses of the others.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
     pub(crate) cluster: String,
@@ -77,7 +77,8 @@ pub(crate) struct Identity {
     pub(crate) log_debug: bool,
 }
 
-/// Where nodes are, for all who share it. Nodes come while the cluster runs; none moves.
+/// The node addresses, shared by all clones. Nodes are added while the cluster runs; no address
+/// changes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Addresses(Arc<Mutex<BTreeMap<u32, IpAddr>>>);
 
@@ -125,14 +126,14 @@ pub(crate) trait Kernel: Send + Sync {
     /// Lockspaces that are in the kernel now.
     fn lockspaces(&self) -> Result<Vec<Found>, KernelError>;
 
-    /// Takes over: cleans up what an earlier controller told, tells who we are.
+    /// Takes over: removes an earlier controller's configuration and sets this node's identity.
     fn begin(&self) -> Result<(), KernelError>;
 
     /// Tells which nodes are members.
     fn set_members(&self, members: &Members) -> Result<(), KernelError>;
 
     /// Stops a lockspace; returns when it has stopped. `stays`: members change and this node stays
-    /// one, so what it does not share may go on.
+    /// a member, so work on unshared resources may go on.
     fn stop(&self, lockspace: &str, stays: bool) -> Result<(), KernelError>;
 
     /// Starts recovery; returns at once.
@@ -141,14 +142,14 @@ pub(crate) trait Kernel: Send + Sync {
     /// Answers the pending join or leave.
     fn answer(&self, lockspace: &str, result: i32) -> Result<Answered, KernelError>;
 
-    /// Cleans up what was told of a lockspace.
+    /// Removes the kernel's configuration of a lockspace.
     fn forget(&self, lockspace: &str) -> Result<(), KernelError>;
 
     /// Gives up control. Only without lockspaces.
     fn end(&self) -> Result<(), KernelError>;
 }
 
-/// What a lockspace found in the kernel waits for.
+/// The pending request of a lockspace found in the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Request {
     /// Nothing, or it cannot be told.

@@ -4,8 +4,8 @@
 //!
 //! A thread of its own serves one question of root at a time and gets the answers from the daemon's
 //! control socket, as any client: nobody here can keep the daemon from its work. Everybody can
-//! connect to an abstract socket, and who is not root is left at once. Questions only; what changes
-//! something goes through another socket, which is not offered. Layouts: `dlm_controld.h` and
+//! connect to an abstract socket, and a client that is not root is disconnected at once. Questions
+//! only; changes go through another socket, which is not offered. Layouts: `dlm_controld.h` and
 //! `libdlmcontrol.h` of dlm 4.3.
 
 use std::io::Read;
@@ -60,7 +60,7 @@ const LOCKSPACE_NODES: u32 = 6;
 const DUMP_LOG_PLOCK: u32 = 11;
 const DUMP_STATUS: u32 = 13;
 
-/// What a program asks: the fields of a `struct dlmc_header` that matter here.
+/// A program's query: the fields of a `struct dlmc_header` that matter here.
 #[derive(Debug, PartialEq, Eq)]
 struct Question {
     command: u32,
@@ -150,7 +150,7 @@ fn change(change: Option<&Change>, wait: (u32, u32)) -> [u32; 8] {
     ]
 }
 
-/// What a change waits for, and whether that is messages.
+/// The condition that a change waits for, and whether that is messages.
 fn condition(wait: &Wait) -> (u32, u32) {
     match wait {
         Wait::None | Wait::Protocol | Wait::Group | Wait::Stop | Wait::Announcement => (0, 0),
@@ -198,8 +198,8 @@ fn node(one: &LockspaceNode) -> Vec<u8> {
         .0
 }
 
-/// Which nodes of a lockspace are asked for: all, members of the completed change, or those of the
-/// one under way.
+/// The requested nodes of a lockspace: all, members of the completed change, or those of the one
+/// under way.
 fn nodes(one: &Lockspace, which: u32) -> impl Iterator<Item = &LockspaceNode> {
     let members = match which {
         2 => Some(&one.change),
@@ -428,7 +428,7 @@ pub(crate) fn start(socket: &Path) {
     };
     let serve_all = move || {
         for client in listener.incoming().flatten() {
-            // Who does not speak as it should gets no answer; others are not concerned.
+            // A client that breaks the protocol gets no answer; other clients are not affected.
             let _ = serve(&daemon, client);
         }
     };

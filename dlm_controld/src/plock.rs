@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! POSIX locks: the kernel's `dlm_plock` device, the log and the way to the groups. What is done
-//! with requests and when they are answered is `dlm_controld-core`'s matter (`plock/desk.rs`).
+//! POSIX locks: the kernel's `dlm_plock` device, the log and the way to the groups.
+//! `dlm_controld-core` decides the requests and when they are answered (`plock/desk.rs`).
 
 mod device;
 mod history;
@@ -34,14 +34,14 @@ const BATCH: usize = 256;
 /// Locks that one answer lists: some two megabytes.
 const LISTED_LIMIT: usize = 10_000;
 
-/// What the configuration says of POSIX locks.
+/// The settings for POSIX locks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Settings {
     /// Keep them; otherwise every request is refused.
     pub(crate) enabled: bool,
     /// Requests taken from the kernel per second; 0: all.
     pub(crate) rate_limit: u32,
-    /// Of the core.
+    /// The settings of the core.
     pub(crate) core: plock::Config,
 }
 
@@ -82,8 +82,8 @@ impl Plocks {
         self.step(|desk, fx| desk.handle_quorum(quorate, fx))
     }
 
-    /// Takes what the kernel asks. What this node decides alone is answered at once; `more` gives
-    /// what else is there by then.
+    /// Handles the kernel's requests. Those that this node decides alone are answered at once;
+    /// `more` gives the requests that have arrived by then.
     fn handle_requests(
         &mut self,
         now: Instant,
@@ -119,7 +119,7 @@ impl Plocks {
         self.step(|desk, fx| desk.handle_message(now, group, from, payload, fx))
     }
 
-    /// A lockspace is started: who failed in it is fenced.
+    /// A lockspace is started: the nodes that failed in that change are fenced.
     pub(crate) fn handle_start(&mut self, lockspace: &str, change: u64) -> Vec<Message> {
         self.step(|desk, fx| desk.handle_start(lockspace, change, fx))
     }
@@ -152,7 +152,7 @@ impl Plocks {
 
     fn write(&mut self, answer: &Record) {
         self.history.note(self.now, What::Wrote, answer);
-        // What was asked came from it.
+        // The request came from this device.
         let written = self.device.as_ref().map(|device| device.write(answer));
         if let Some(Err(error)) = written
             && log::is_due("plock device", "write")

@@ -25,7 +25,7 @@ pub(crate) fn failed(view: &cmand_client::View) -> Vec<NodeId> {
     view.failed().map(|member| member.node).collect()
 }
 
-/// What fenced said, in the core's type.
+/// The state from fenced, in the core's type.
 pub(crate) fn fence_state(state: &fenced_client::State) -> FenceState {
     FenceState {
         view: state.view,
@@ -33,7 +33,7 @@ pub(crate) fn fence_state(state: &fenced_client::State) -> FenceState {
     }
 }
 
-/// What a lockspace waits for.
+/// The wait condition of a lockspace, in the client's type.
 pub(crate) fn wait(wait: &report::Wait) -> Wait {
     match wait {
         report::Wait::None => Wait::None,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the daemon takes from the configuration, and why it may end.
+//! The daemon's settings, and the errors that end it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -28,7 +28,7 @@ pub(crate) struct Sockets {
     pub(crate) fenced: PathBuf,
 }
 
-/// What the daemon takes from the configuration.
+/// The daemon's settings from the configuration.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     /// The configuration file, which has other nodes one day.
@@ -79,11 +79,10 @@ impl Settings {
         })
     }
 
-    /// The file has other nodes now, perhaps: what else this daemon takes from it does not change
-    /// while it runs.
+    /// Reads the nodes from the file again. The other settings do not change while the daemon runs.
     ///
     /// # Errors
-    /// What is wrong with the file; nothing changed.
+    /// The error in the file; nothing changed.
     pub(crate) fn learn_nodes(&mut self) -> Result<(), String> {
         let config = config::load(&self.file).map_err(|error| error.to_string())?;
         self.nodes = config.nodes.iter().map(|node| NodeId(node.id)).collect();

@@ -2,10 +2,9 @@
 //! Threads that make the kernel calls, so that the daemon's loop never waits in
 //! one and still answers while a stop takes its time.
 //!
-//! One thread per lockspace does that lockspace's jobs in order; one does what
-//! is about nodes. A lockspace's job waits for the nodes' jobs that were given
-//! before it: the module must know a member before it starts with it, and must
-//! have forgotten a dead one before it stops.
+//! One thread per lockspace does that lockspace's jobs in order; one more thread does the jobs
+//! about nodes. A lockspace's job waits for the nodes' jobs that were given before it: the module
+//! must know a member before it starts with it, and must have forgotten a dead one before it stops.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,14 +32,14 @@ pub(crate) enum Job {
     },
     Start(Start),
     Answer {
-        /// Which lockspace of the name asked, in the words of the core.
+        /// The incarnation of the lockspace that asked, as the core numbers it.
         incarnation: u64,
         result: i32,
     },
     Forget,
 }
 
-/// What a thread reports.
+/// A report from a worker thread.
 #[derive(Debug)]
 pub(crate) enum Done {
     Stopped {
@@ -118,7 +117,7 @@ impl Workers {
         ))
     }
 
-    /// Has the kernel told who is a member.
+    /// Queues a job that tells the kernel the members.
     pub(crate) fn set_members(&mut self, members: Members) {
         self.given += 1;
         // The thread ends only when this end of the channel is gone.

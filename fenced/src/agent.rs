@@ -40,7 +40,7 @@ use crate::witness::Witness;
 /// Reports that may wait for the daemon's loop. Agents wait when it is full.
 const REPORTS: usize = 64;
 
-/// What the daemon's loop hears of agents.
+/// A report from the agents to the daemon's loop.
 #[derive(Debug)]
 pub(crate) enum Report {
     /// A run against a node wants to start an agent, and waits until it may.
@@ -78,26 +78,26 @@ pub(crate) enum Report {
     /// The storage of a node that was cut off was to be switched on again.
     Unfenced {
         node: NodeId,
-        /// Who wanted that, and the number of the request.
+        /// The client that asked, and the number of the request.
         asker: (ClientId, u64),
         result: Result<(), String>,
     },
     /// The devices of a node were asked how it is.
     Tested {
-        /// Who wanted to know, and the number of the request.
+        /// The client that asked, and the number of the request.
         asker: (ClientId, u64),
         /// Or why that was given up.
         result: Result<Vec<Tested>, String>,
     },
-    /// It was asked whether a victim lives that somebody says has stopped.
+    /// The result of checking whether a victim that was reported as stopped is still alive.
     Looked {
         node: NodeId,
-        /// Who said so, and the number of the request.
+        /// The client that asked, and the number of the request.
         asker: (ClientId, u64),
         /// Or why nobody can tell.
         lives: Result<bool, String>,
     },
-    /// Another configuration can be taken: its agents have said what they know.
+    /// Another configuration can be taken: its agents have given their metadata.
     Settings {
         /// Its `config_version`.
         version: u32,
@@ -122,7 +122,7 @@ impl Waiter {
 }
 
 impl Leave {
-    /// One to be given, and who waits for it.
+    /// Creates a permission that is yet to be given, and its waiter.
     pub(crate) fn new() -> (Self, Waiter) {
         let (giver, taker) = oneshot::channel();
         (Self(giver), Waiter(taker))
@@ -140,9 +140,10 @@ impl Leave {
 pub(crate) struct Done {
     /// Name of the method in the configuration.
     pub(crate) name: String,
-    /// What the domain must know.
+    /// The result for the domain.
     pub(crate) success: Success,
-    /// What the methods before it said, which is worth a look before they are needed again.
+    /// The errors of the methods tried before, which are worth a look before those are needed
+    /// again.
     pub(crate) failures: Vec<String>,
 }
 
@@ -156,7 +157,7 @@ pub(crate) struct Agents {
     against: BTreeMap<(Purpose, NodeId), (u64, AbortHandle)>,
     /// Runs that ask devices.
     watches: Vec<AbortHandle>,
-    /// Counts runs against nodes; whoever asks devices for people gives way to the next one.
+    /// Counts runs against nodes; an operator's device test gives way to the next run.
     begun: watch::Sender<u64>,
 }
 
@@ -266,7 +267,7 @@ impl Agents {
         };
         let sender = self.sender.clone();
         tokio::spawn(async move {
-            // Of a boot that was never seen nobody can tell.
+            // A boot that was never seen cannot be checked.
             let lives = match boot_id {
                 Some(_) => witness.lives().await,
                 None => Ok(false),
@@ -290,7 +291,7 @@ impl Agents {
         });
     }
 
-    /// Where reports go, for who runs agents of its own.
+    /// The channel for reports, for callers that run their own agents.
     pub(crate) fn sender(&self) -> &mpsc::Sender<Report> {
         &self.sender
     }
@@ -354,7 +355,7 @@ impl Agents {
         let task = tokio::spawn(async move {
             loop {
                 let result = match fence_agent::run(&call, action).await {
-                    // That something is off is an answer.
+                    // A device that reports "off" has answered.
                     Outcome::Success | Outcome::Off => Ok(()),
                     Outcome::Failure(why) => Err(why),
                 };
@@ -416,8 +417,8 @@ async fn test(questions: Vec<Question>) -> Vec<Tested> {
     answers
 }
 
-/// How old the word may be that an agent may start. Who was stopped meanwhile asks again, and hears
-/// what the others have said.
+/// The maximum age of a permission to start an agent. A daemon that was stopped meanwhile asks
+/// again, and so hears the messages of the others.
 const LEAVE_AGE: Duration = Duration::from_secs(1);
 
 /// Asks the daemon whether a run may start an agent, and waits.
@@ -490,7 +491,7 @@ where
     Err(failures.join("; "))
 }
 
-/// What the domain is told of a method that succeeded.
+/// The domain's record of a method that succeeded.
 fn success(method: u32, end: End) -> Success {
     let cut_off = match end {
         End::Boot => None,

@@ -57,7 +57,7 @@ pub(crate) struct Places {
     pub(crate) socket: PathBuf,
     /// Control socket of cmand.
     pub(crate) cmand: PathBuf,
-    /// Directory for what outlives the daemon.
+    /// Directory for the state that outlives the daemon.
     pub(crate) state: PathBuf,
     /// The configuration file.
     pub(crate) config: PathBuf,
@@ -111,9 +111,9 @@ pub(crate) struct Daemon {
     reload: Reload,
     /// The agents that runs want to start, by the numbers of these, until all daemons know of them.
     asks: BTreeMap<u64, (NodeId, Progress, Leave)>,
-    /// What watched devices said last.
+    /// The latest results of the monitored devices.
     devices: BTreeMap<String, fenced_client::Device>,
-    /// What the runs under way are doing, by their victims.
+    /// The current step of each run under way, by victim.
     doing: BTreeMap<NodeId, String>,
     subscribers: BTreeSet<ClientId>,
     /// Clients that must not end, why this node is fenced when one does, and how many lockspaces it
@@ -125,13 +125,13 @@ pub(crate) struct Daemon {
     last_failure: String,
     /// Victims whose attempts are not worth lines in the log any more.
     quiet: BTreeSet<NodeId>,
-    /// What subscribers were told last.
+    /// The state last sent to subscribers.
     told: fenced_client::State,
-    /// What cmand was told of boots that have ended, and of nodes that are kept out.
+    /// The ended boots and the excluded nodes last sent to cmand.
     told_cmand: Option<(Vec<cmand_client::Ended>, Vec<cmand_client::Kept>)>,
-    /// Which victims cmand was told of, and in which view.
+    /// The victims last sent to cmand, with their view.
     told_victims: fenced_client::State,
-    /// It was told to end, and stayed for a client.
+    /// The daemon was told to end, and stayed for a client.
     is_unwanted: bool,
     /// Another daemon takes over.
     gives_way: bool,
@@ -210,7 +210,7 @@ impl Daemon {
     ) -> Result<(), DaemonError> {
         let mut is_ready = false;
         let end = loop {
-            // Whoever starts after this one may mount at once.
+            // A service that starts after this daemon may mount at once.
             if self.storage.is_open() && !std::mem::replace(&mut is_ready, true) {
                 manager.tell(State::Ready);
             }
@@ -262,7 +262,7 @@ impl Daemon {
     /// like a daemon that died.
     async fn leave(&mut self) -> Result<(), DaemonError> {
         tracing::info!("leaving the fence domain");
-        // The others go on at once with what it was doing.
+        // The other daemons take over this daemon's runs at once.
         self.agents.stop_all();
         let leave = cmand_client::Request::GroupLeave {
             group: GROUP.into(),
@@ -304,7 +304,7 @@ impl Daemon {
         self.settings.names.get(&node).map_or("?", String::as_str)
     }
 
-    /// Lets the domain take one step and carries out what it wants.
+    /// Lets the domain take one step and carries out its effects.
     async fn domain_step(
         &mut self,
         step: impl FnOnce(&mut Domain, &mut Vec<Effect>),

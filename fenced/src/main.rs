@@ -71,7 +71,7 @@ fn main() -> ExitCode {
         Ok(config) => config,
         Err(error) => return exit::report("fenced", &error, exit::CONFIG),
     };
-    // What agents are told must not end in a core file or a debugger's hands.
+    // The agents' options must not end in a core file or a debugger's hands.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         tracing::warn!(%error, "core files of this daemon may hold secrets");
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What outlives all fence daemons of the cluster: victims and how nodes were fenced, as this
-//! daemon knew it last. A domain that is founded anew gets it from the daemons that found it.
+//! The state that outlives all fence daemons of the cluster: victims and how nodes were fenced, as
+//! this daemon knew it last. A domain that is founded anew gets it from the daemons that found it.
 
 use std::io;
 use std::path::Path;
@@ -55,7 +55,7 @@ impl Memory {
         })
     }
 
-    /// What was kept last.
+    /// The state saved last.
     pub(crate) fn last(&self) -> &Contents {
         &self.last
     }

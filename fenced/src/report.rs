@@ -23,7 +23,7 @@ pub(crate) fn how(how: victim::How) -> How {
     }
 }
 
-/// What subscribers are told.
+/// The state as subscribers receive it.
 pub(crate) fn state(state: &fenced_core::State) -> fenced_client::State {
     fenced_client::State {
         view: state.view,
@@ -54,7 +54,7 @@ fn device(device: &fence_agent::Device) -> fenced_client::Device {
     }
 }
 
-/// What an agent is to do, in words.
+/// An agent's step, in words.
 pub(crate) fn doing(progress: &Progress) -> String {
     let Progress {
         method,
@@ -65,7 +65,7 @@ pub(crate) fn doing(progress: &Progress) -> String {
     format!("method {method}: device {device}: {action}")
 }
 
-/// What `fence_tool ls` shows.
+/// The status that `fence_tool ls` shows.
 pub(crate) fn status(
     domain: &Domain,
     names: &BTreeMap<NodeId, String>,
@@ -114,7 +114,7 @@ pub(crate) fn status(
     }
 }
 
-/// What the next victim waits for.
+/// The condition that the next victim waits for.
 pub(crate) fn wait(wait: fenced_core::Wait) -> Wait {
     match wait {
         fenced_core::Wait::None => Wait::None,
@@ -125,7 +125,7 @@ pub(crate) fn wait(wait: fenced_core::Wait) -> Wait {
     }
 }
 
-/// What the fencing of the other node of a tie waits for.
+/// The condition that the fencing of the other node of a tie waits for.
 pub(crate) fn tie_wait(wait: fenced_core::TieWait) -> fenced_client::TieWait {
     match wait {
         fenced_core::TieWait::Operator => fenced_client::TieWait::Operator,

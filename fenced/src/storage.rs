@@ -5,10 +5,10 @@
 //! Rule: once in a boot for the same devices and options, and only while this node is a sound
 //! member with a majority. A node that was cut off must never open its way again in the same boot,
 //! whatever becomes of its daemons. So each attempt is announced in the fence domain, and begins
-//! when this daemon hears that itself: a node that was stopped and fenced meanwhile is not heard
-//! by the others, and hears nothing. What no daemon can prevent is a stop in the middle of the
-//! agent's run. With another disk or key it has to be done again: an agent that finds no key of a
-//! node on a disk says that the node is off, and it may write on.
+//! when this daemon hears that itself: a node that was stopped and fenced meanwhile is not heard by
+//! the others, and hears nothing. No daemon can prevent a stop in the middle of the agent's run.
+//! With another disk or key it has to be done again: an agent that finds no key of a node on a disk
+//! says that the node is off, and it may write on.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -31,7 +31,7 @@ use crate::agent::Report;
 /// Pause after a failure, before the next attempt.
 const PAUSE: Duration = Duration::from_secs(3);
 
-/// Which agents are called with which options: a digest, as some are secret.
+/// A digest of the agents to call and their options, since some options are secret.
 pub(crate) type Calls = [u8; 32];
 
 /// The devices to be asked, and how far that is.
@@ -86,7 +86,7 @@ impl Storage {
         if !is_sound {
             self.stop();
         } else if self.task.is_none() {
-            // Broken off, it may have undone what was there.
+            // An interrupted attempt may undo the earlier unfencing.
             if let Err(error) = std::fs::remove_file(&self.mark)
                 && error.kind() != ErrorKind::NotFound
             {
@@ -185,7 +185,7 @@ async fn open((calls, digest): (Vec<Call>, Calls), sender: mpsc::Sender<Report>)
 /// Has all these devices switch on, in their order.
 ///
 /// # Errors
-/// What the first one said that did not.
+/// The error of the first device that failed.
 pub(crate) async fn switch_on(calls: &[Call]) -> Result<(), String> {
     for call in calls {
         if let Outcome::Failure(why) = fence_agent::run(call, Action::On).await {

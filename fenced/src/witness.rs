@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Whether a node still lives, by cmand's word: neither an agent nor an operator is believed who
-//! says that a node has stopped which answers heartbeats.
+//! Asks cmand whether a node is still alive. If a node answers heartbeats, neither an agent nor an
+//! operator is believed that it has stopped.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use cluster_rt::client::ServerFrame;
 use fenced_core::BootId;
 use fenced_core::NodeId;
 
-/// Whom to ask whether a victim still lives.
+/// The means to ask cmand whether a victim is still alive.
 #[derive(Debug, Clone)]
 pub(crate) struct Witness {
     pub(crate) cmand: PathBuf,
@@ -23,11 +23,11 @@ pub(crate) struct Witness {
 pub(crate) const WITNESS_LIMIT: Duration = Duration::from_secs(10);
 
 impl Witness {
-    /// Whether the victim is silent now. An agent that says it has switched off what still answers
-    /// has switched off something else, or nothing.
+    /// Whether the victim is silent now. An agent that says it has switched off a node that still
+    /// answers has switched off something else, or nothing.
     ///
     /// # Errors
-    /// It lives, or nobody can tell.
+    /// The victim is alive, or its state cannot be determined.
     pub(crate) async fn has_stopped(&self) -> Result<(), String> {
         if self.lives().await? {
             return Err(

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What dlm_controld says on its control socket, and how to ask.
+//! The protocol of dlm_controld's control socket, and a client for it.
 //!
-//! It only tells; lockspaces are joined and left through the kernel.
+//! The socket only answers queries; lockspaces are joined and left through the kernel.
 
 use std::fmt;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub use cmand_client::Departure;
 /// Where dlm_controld listens.
 pub const SOCKET: &str = "/run/cluster/dlm_controld.sock";
 
-/// What may be asked of dlm_controld.
+/// A request to dlm_controld.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
@@ -85,11 +85,11 @@ pub struct Plock {
     pub number: u64,
     /// The node that keeps the file's locks alone; none: all nodes keep them.
     pub keeper: Option<NodeId>,
-    /// What this node knows to be locked in the file; none: it is cached and has no such lock.
+    /// A lock in the file that this node knows of; none: the file is cached and has no such lock.
     pub lock: Option<PlockLock>,
 }
 
-/// What is locked, and by whom.
+/// A locked range and its owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlockLock {
     /// Node on which its owner runs.
@@ -146,7 +146,7 @@ impl fmt::Display for Plock {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Event {}
 
-/// What the next step of a lockspace waits for.
+/// The condition that the next step of a lockspace waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "for")]
 pub enum Wait {
@@ -225,7 +225,7 @@ pub struct Lockspace {
     pub id: u32,
     /// Flags it was created with, as far as the kernel told.
     pub flags: u32,
-    /// Whoever creates it still waits for this node to join.
+    /// The task that creates the lockspace still waits for this node to join.
     pub joining: bool,
     /// Its last user has released it, and waits until this node has left.
     pub leaving: bool,
@@ -237,7 +237,7 @@ pub struct Lockspace {
     pub change: Option<Change>,
     /// A change that was not started yet.
     pub new_change: Option<Change>,
-    /// What the change that is not started waits for.
+    /// The condition that the pending change waits for.
     pub wait: Wait,
     /// Nodes that are or were in it.
     pub nodes: Vec<LockspaceNode>,
@@ -247,7 +247,7 @@ pub struct Lockspace {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceReason {
-    /// It was not seen since this daemon began.
+    /// The node was not seen since this daemon began.
     Startup,
     /// The node failed as a member of the cluster.
     NodeFailed,

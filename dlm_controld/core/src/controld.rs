@@ -43,10 +43,10 @@ use crate::wire::WEIGHT_MAX;
 
 use conditions::Step;
 
-/// `EACCES`: what a join ends with that cmand refuses.
+/// `EACCES`: the result of a join that cmand refuses.
 const EACCES: i32 = 13;
 
-/// What the daemon must know of its node before it begins.
+/// The node's settings, which the daemon needs before it begins.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Id of this node in the configuration.
@@ -60,7 +60,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// What a node has unless told otherwise.
+    /// The default settings of a node.
     #[must_use]
     pub fn new(node: NodeId) -> Self {
         Self {
@@ -89,7 +89,7 @@ pub struct Controld {
     lockspaces: BTreeMap<String, Lockspace>,
     /// Joins that the kernel has asked for.
     joins: u64,
-    /// What each lockspace was last said to wait for.
+    /// The wait condition last reported for each lockspace.
     told: BTreeMap<String, Wait>,
 }
 
@@ -130,7 +130,8 @@ impl Controld {
         self.advance(now, fx);
     }
 
-    /// Takes what fenced said last. A lockspace that waited for a node to be fenced may go on.
+    /// Takes the latest state from fenced. A lockspace that waited for a node to be fenced may go
+    /// on.
     pub fn handle_fence(&mut self, now: Instant, state: FenceState, fx: &mut Vec<Effect>) {
         self.fencing.handle_state(state);
         let unfenced = self.lockspaces.values().flat_map(Lockspace::unfenced);
@@ -172,8 +173,9 @@ impl Controld {
                 let what = "second join of a lockspace that is being joined";
                 return fx.push(Effect::Notice(Notice::Odd { lockspace, what }));
             }
-            // The task that left it, or waited to join it, was killed, and the kernel has let go of
-            // it: whoever asks now must not wait for an answer that is nobody's.
+            // The task that left the lockspace, or waited to join it, was killed, and the kernel
+            // has released the lockspace. The new task must not wait for the answer to the killed
+            // task.
             self.joins += 1;
             lockspace.incarnation = self.joins;
             lockspace.again = Some(flags);
@@ -194,7 +196,7 @@ impl Controld {
     /// The last user releases a lockspace and waits.
     pub fn handle_leave(&mut self, now: Instant, name: &str, recover: bool, fx: &mut Vec<Effect>) {
         match self.lockspaces.get_mut(name) {
-            // The one that is asked for again has not begun: there is nothing to leave.
+            // The repeated join has not begun: there is nothing to leave.
             Some(lockspace) if lockspace.again.is_some() => {
                 lockspace.again = None;
                 fx.push(Effect::Answer {
@@ -226,8 +228,8 @@ impl Controld {
         self.advance(now, fx);
     }
 
-    /// An [`Effect::Answer`] found nobody: the task was killed. That may be heard when the kernel
-    /// has asked for another lockspace of the name, which it says nothing about.
+    /// An [`Effect::Answer`] found no waiting task: the task was killed. The kernel may have asked
+    /// for another lockspace of the same name since; that lockspace is not affected.
     pub fn handle_abandoned(
         &mut self,
         now: Instant,
@@ -284,8 +286,8 @@ impl Controld {
         self.advance(now, fx);
     }
 
-    /// The kernel refused a start. A joiner is told; one that ran before cannot
-    /// go on, and its peers wait for it.
+    /// The kernel refused a start. A joining task gets the error. A lockspace that ran before
+    /// cannot go on, and its peers wait for it.
     pub fn handle_start_failed(
         &mut self,
         now: Instant,
@@ -318,7 +320,7 @@ impl Controld {
             && lockspace.kernel == Kernel::Started
         {
             lockspace.recovering = false;
-            // Who departed since is a matter of the next change.
+            // Nodes that departed since belong to the next change.
             let departed = &lockspace.departed;
             lockspace.failures.retain(|node, _| departed.contains(node));
         }
@@ -342,7 +344,7 @@ impl Controld {
             if lockspace.kernel == Kernel::Started {
                 stop(name, lockspace, false, fx);
             } else if lockspace.started.is_some() {
-                // Stopped as one that stays, it may go on with what it does not share.
+                // A lockspace that was stopped with `stays` may still work on unshared resources.
                 fx.push(Effect::Stop {
                     lockspace: name.clone(),
                     stays: false,
@@ -380,7 +382,7 @@ impl Controld {
         self.quorate
     }
 
-    /// What fenced said last.
+    /// The latest state from fenced.
     #[must_use]
     pub fn fence_state(&self) -> &FenceState {
         self.fencing.state()
@@ -509,8 +511,8 @@ impl Controld {
                 directory,
             } if name.is_some() => {
                 let pending = lockspace.and_then(|lockspace| lockspace.change.as_mut());
-                // One of an older change is void; one of a newer cannot be: the
-                // group view comes first.
+                // A message for an older change is void. None can be for a newer change, because
+                // the group view comes first.
                 if let Some(pending) = pending.filter(|pending| pending.number == change) {
                     pending.starts.insert(from, Ready { fresh, directory });
                 }
@@ -711,7 +713,7 @@ impl Controld {
         }
     }
 
-    /// Ends a lockspace: cleans up and answers whoever waits in the kernel.
+    /// Ends a lockspace: cleans up and answers the task that waits in the kernel.
     fn finish(&mut self, name: &str, result: i32, fx: &mut Vec<Effect>) {
         let Some(lockspace) = self.lockspaces.remove(name) else {
             return;
@@ -722,7 +724,7 @@ impl Controld {
         });
         let (lockspace_name, incarnation) = (name.to_owned(), lockspace.incarnation);
         if let Some(flags) = lockspace.again {
-            // Who waits in the kernel by now waits to join.
+            // Any task that waits in the kernel by now waits to join.
             let next = Lockspace::new(name, flags, incarnation);
             self.lockspaces.insert(lockspace_name, next);
             return self.advance_group(name, fx);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the state machine wants done. Plain data; [`crate::Controld`] makes it.
+//! The effects of the state machine. They are plain data, made by [`crate::Controld`].
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::NodeId;
 use crate::report::Wait;
 use crate::wire::Message;
 
-/// What the kernel needs to start a lockspace, or to start it again after a change.
+/// The parameters that the kernel needs to start a lockspace, or to start it again after a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
     /// Name of the lockspace to start.
@@ -21,10 +21,10 @@ pub struct Start {
     pub members: Vec<NodeId>,
     /// How many shares of the directory each of them keeps.
     pub weights: BTreeMap<NodeId, u32>,
-    /// There is no directory: who would keep a name masters it.
+    /// There is no directory: the node that would be a resource's directory node masters it.
     pub nodir: bool,
-    /// Nodes that failed since recovery last ended here. One that is a member
-    /// again is in both lists.
+    /// Nodes that failed since recovery last ended here. A node that is a member again is in both
+    /// lists.
     pub failed: Vec<NodeId>,
     /// Those of them that are no failures, but left and asked for recovery.
     pub released: Vec<NodeId>,
@@ -32,10 +32,10 @@ pub struct Start {
     pub renewed: Vec<NodeId>,
 }
 
-/// What the state machine wants done, in this order.
+/// An action for the caller to carry out. Effects are carried out in order.
 ///
-/// What concerns one lockspace in the kernel (stop, start, answer, forget) must
-/// be done in order; different lockspaces may overtake each other.
+/// Effects on one lockspace in the kernel (stop, start, answer, forget) must be done in order;
+/// different lockspaces may overtake each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Ask cmand to join a group.
@@ -52,14 +52,14 @@ pub enum Effect {
     Send {
         /// Name of the group whose members receive the message, this node included.
         group: String,
-        /// What to send; [`Message::encode`] makes the bytes.
+        /// The message to send; [`Message::encode`] makes the bytes.
         message: Message,
     },
     /// Stop the kernel; answered by [`crate::Controld::handle_stopped`].
     Stop {
         /// Name of the lockspace whose locking is to stop.
         lockspace: String,
-        /// Members change and this node stays one: what it does not share may go on.
+        /// Membership changes and this node stays a member: work on unshared resources may go on.
         stays: bool,
     },
     /// Start the kernel; answered by [`crate::Controld::handle_started`] or
@@ -69,13 +69,13 @@ pub enum Effect {
     Answer {
         /// Name of the lockspace that was to be joined or left.
         lockspace: String,
-        /// Which lockspace of that name, for [`crate::Controld::handle_abandoned`]; 0 if this node
-        /// never joined one.
+        /// The incarnation of the lockspace, for [`crate::Controld::handle_abandoned`]; 0 if this
+        /// node never joined one.
         incarnation: u64,
         /// 0 if that is done, or a negative errno that the caller gets.
         result: i32,
     },
-    /// Clean up what the kernel was told of a lockspace that is left.
+    /// Remove the kernel's configuration of a lockspace that this node has left.
     Forget {
         /// Name of the lockspace that this node has left.
         lockspace: String,
@@ -101,8 +101,7 @@ pub enum Notice {
         /// Version that all of them can follow and now do.
         version: u16,
     },
-    /// The agreed protocol is so old that what the configuration says of directories has no
-    /// effect.
+    /// The agreed protocol is so old that the directory settings have no effect.
     DirectoryUnsaid,
     /// The others follow a protocol that this daemon cannot; it must end.
     Refused {
@@ -122,7 +121,7 @@ pub enum Notice {
     Odd {
         /// Name of the lockspace it was about.
         lockspace: String,
-        /// What the kernel asked for, in plain words.
+        /// The kernel's request, in plain words.
         what: &'static str,
     },
     /// The membership of a lockspace changes.
@@ -134,11 +133,11 @@ pub enum Notice {
         /// Members after the change, by ascending id.
         members: Vec<NodeId>,
     },
-    /// What a lockspace waits for is new.
+    /// A lockspace waits for a new condition.
     Waiting {
         /// Name of the lockspace that waits.
         lockspace: String,
-        /// What must happen before its next step.
+        /// The condition that the next step waits for.
         wait: Wait,
     },
     /// A running lockspace could not be started again: this node must end.

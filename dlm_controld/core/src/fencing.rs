@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What must be fenced before a lockspace may start, as far as this node knows.
+//! The nodes that must be fenced before a lockspace may start, as far as this node knows.
 //!
 //! Two kinds of failure: a *node* that failed is a victim of the fence domain
 //! as soon as the domain has processed the view that says so. A *daemon* that
@@ -7,8 +7,8 @@
 //! it counts as fenced once it was seen as a victim and is one no longer, or
 //! once it came back after a reboot.
 //!
-//! A fenced that begins anew may know less than the one before it. What it does
-//! not say proves nothing: whoever was not known to be fenced is accused again.
+//! A restarted fenced may know less than its predecessor. Its silence about a node proves nothing:
+//! every node not known to be fenced is accused again.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use crate::View;
 /// longer than an agreement of the fence domain takes.
 pub(crate) const ACCUSE_AGAIN_MS: u64 = 10_000;
 
-/// What fenced said last.
+/// The latest state from fenced.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FenceState {
     /// Number of the last cluster view whose failures are in it; 0 until known.
@@ -65,7 +65,7 @@ pub(crate) struct Fencing {
     accused: BTreeMap<NodeId, Accused>,
     /// The boots in which nodes failed.
     lost: BTreeMap<NodeId, BootId>,
-    /// fenced has begun anew and not said yet what it knows.
+    /// fenced has restarted and has not reported its state yet.
     is_new: bool,
 }
 
@@ -96,8 +96,8 @@ impl Fencing {
         }
     }
 
-    /// Whether fenced names it, so that no recovery may count on its end: one that was taken for
-    /// fenced may have been heard again in the same boot.
+    /// Whether fenced lists the node as a victim, so that no recovery may assume it has stopped. A
+    /// node that counted as fenced may have been heard again in the same boot.
     pub(crate) fn is_victim(&self, node: NodeId, cause: Cause) -> bool {
         match cause {
             Cause::Node { .. } | Cause::Daemon => self.state.victims.contains(&node),
@@ -105,8 +105,8 @@ impl Fencing {
         }
     }
 
-    /// Everything that would have to be fenced before somebody who knows
-    /// nothing of the past may go on; none when fenced is behind `view`.
+    /// All nodes that must be fenced before a member that knows no earlier failures may go on; none
+    /// when fenced is behind `view`.
     pub(crate) fn outstanding(&self, view: u64) -> Option<BTreeSet<NodeId>> {
         if self.state.view < view {
             return None;
@@ -192,8 +192,8 @@ impl Fencing {
         self.resolve();
     }
 
-    /// Accuses whoever is not known to be fenced, if fenced has begun anew and this is the first
-    /// that it knows.
+    /// Accuses every node not known to be fenced, if this is the first state from a restarted
+    /// fenced.
     pub(crate) fn doubt(
         &mut self,
         now: Instant,
@@ -354,7 +354,7 @@ mod tests {
             }
             fencing.handle_view(&without);
             fencing.handle_state(state(4, &[N]));
-            // It is killed, and the next one begins.
+            // fenced is killed and restarted.
             fencing.handle_state(state(0, &[]));
             assert!(!fencing.is_fenced(N, cause));
             let now = Instant(9);

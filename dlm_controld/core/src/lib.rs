@@ -29,11 +29,10 @@
 //! *all* members are such, nobody who knows is left, and they wait until no
 //! node at all is to be fenced.
 //!
-//! A daemon that fails with lockspaces in the kernel is witnessed by the other
-//! daemons, who have its node fenced. When there was no other one, fenced on its
-//! node does, and the next daemon there, which finds what is left. One that
-//! joins the lockspace before that hears of it from the group's view (`lost`),
-//! and waits for the fencing like those who saw it happen.
+//! A daemon that fails with lockspaces in the kernel is witnessed by the other daemons, who have
+//! its node fenced. When there was no other daemon, fenced on its node does, and the next daemon
+//! there, which finds what is left. A node that joins the lockspace before that hears of it from
+//! the group's view (`lost`), and waits for the fencing like those who saw it happen.
 //!
 //! # Rules the checkers test
 //! 1. No kernel is started while this node is not quorate.

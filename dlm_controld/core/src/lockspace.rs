@@ -32,7 +32,7 @@ pub(crate) enum Stage {
     Left,
 }
 
-/// What the kernel does, as far as it was told.
+/// The state of the lockspace in the kernel, according to the commands given so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kernel {
     /// Stopped, or never started.
@@ -43,7 +43,7 @@ pub(crate) enum Kernel {
     Started,
 }
 
-/// What the kernel's join request came to.
+/// The outcome of the kernel's join request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Join {
     /// The task in the kernel still waits for its answer.
@@ -64,14 +64,14 @@ pub(crate) struct Change {
     pub(crate) members: Vec<NodeId>,
     /// Whether the own START was sent.
     pub(crate) sent: bool,
-    /// What the STARTs said that came.
+    /// The STARTs received, by sender.
     pub(crate) starts: BTreeMap<NodeId, Ready>,
 }
 
-/// What a member says in its START.
+/// The contents of a member's START.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ready {
-    /// It does not know who failed before.
+    /// The member does not know which nodes failed before.
     pub(crate) fresh: bool,
     pub(crate) directory: Directory,
 }
@@ -101,7 +101,7 @@ pub(crate) struct Failure {
     pub(crate) fenced: bool,
 }
 
-/// What this node remembers of another in this lockspace, for people.
+/// The history of another node in this lockspace, for status output.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Past {
     pub(crate) departure: Option<Departure>,

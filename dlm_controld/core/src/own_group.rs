@@ -5,11 +5,11 @@
 //! Daemons follow the newest version that all of them can, and agree anew when one joins or
 //! departs: so a rolling upgrade ends with the new version, and an earlier release can come back.
 //! Versions before [`FOLLOWS_MEMBERS`] are neither left nor returned to; a daemon that cannot
-//! follow the version in force is refused.
-//! Members see the same messages in the same order, but one that joins has not seen those before.
-//! So everybody introduces itself anew when somebody joins, and only what was said for that counts:
-//! who knows it all decides the same. Daemons of before do not say what they introduce themselves
-//! for; with one of them, everything counts that was said, as it does there.
+//! follow the version in force is refused. Members see the same messages in the same order, but one
+//! that joins has not seen those before. So everybody introduces itself anew when somebody joins,
+//! and only what was said for that counts: all members that have every introduction decide alike.
+//! Older daemons do not say what they introduce themselves for; with one of them, every
+//! introduction counts, as it does for them.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ pub(crate) struct Introduction {
     pub(crate) view: Option<u64>,
 }
 
-/// What came of an introduction.
+/// The outcome of an introduction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Agreement {
     /// Some members have not introduced themselves, or nothing new.
@@ -50,13 +50,13 @@ pub(crate) struct OwnGroup {
     /// Number of the last group view in which somebody joined.
     grown: u64,
     introductions: BTreeMap<NodeId, Introduction>,
-    /// Members whose kernel may have lockspaces. One that was there before this
-    /// node is taken for such until it has introduced itself.
+    /// Members whose kernel may have lockspaces. A member that joined before this node counts as a
+    /// holder until it has introduced itself.
     holders: BTreeSet<NodeId>,
     running: Option<u16>,
     /// Own `holds` messages on the way.
     announcements: u32,
-    /// What the last own one said, sent or not yet received.
+    /// The value of this node's last announcement, received back or not.
     announced: bool,
 }
 
@@ -95,7 +95,7 @@ impl OwnGroup {
         self.holders.remove(&node)
     }
 
-    /// Takes what a member says of itself. `ours`: what this daemon can follow.
+    /// Handles a member's introduction. `ours`: the versions that this daemon can follow.
     pub(crate) fn introduce(
         &mut self,
         from: NodeId,
@@ -106,8 +106,8 @@ impl OwnGroup {
         self.agree(ours)
     }
 
-    /// Members have departed: perhaps only they had not introduced themselves. Daemons of before do
-    /// not look then, so nobody does who has one beside it.
+    /// Tries again to agree after members have departed: perhaps only their introductions were
+    /// missing. Older daemons do not try then, so no daemon does while an older one is a member.
     pub(crate) fn go_on(&mut self, ours: Range) -> Agreement {
         if self.has_old() {
             return Agreement::Pending;
@@ -147,7 +147,7 @@ impl OwnGroup {
         }
     }
 
-    /// What the own last announcement says, received or not.
+    /// The value of this node's last announcement, received back or not.
     pub(crate) fn announced(&self) -> bool {
         self.announced
     }
@@ -198,7 +198,7 @@ mod tests {
         Range { min, max }
     }
 
-    /// What a member says in the first view.
+    /// A member's introduction in the first view.
     fn says(min: u16, max: u16, running: Option<u16>) -> Introduction {
         let (range, view) = (range(min, max), Some(1));
         Introduction {

@@ -30,22 +30,22 @@
 //! # Deadlocks
 //! A request that would wait for somebody who waits, by any number of others, for its own lock
 //! owner is refused. The search sees at most [`SEARCH_LIMIT`] lock owners; beyond that the request
-//! waits. All members search in the same state, so they find the same. What an owner alone has they
-//! cannot see: a file with waiters is therefore recalled by its own owner when somebody they wait
-//! for waits in a file that all members know.
+//! waits. All members search in the same state, so they find the same. They cannot see locks that
+//! only a file's owner keeps: a file with waiters is therefore recalled by its own owner when
+//! somebody they wait for waits in a file that all members know.
 //!
 //! # Nodes that are gone
-//! What a node waited for ends when it departs. The locks of one that left go with it. The locks of
-//! one that failed stay until the lockspace is started again without it ([`Plocks::handle_start`]):
-//! until it is fenced, it may still do what they allow.
+//! A node's waiting requests end when it departs. The locks of a node that left go with it. The
+//! locks of a node that failed stay until the lockspace is started again without it
+//! ([`Plocks::handle_start`]): until it is fenced, it may still do what they allow.
 //!
 //! # Joiners
 //! A node that joins sends no request before it knows the state, which comes to it as the crate
 //! `group-transfer` has it. So nothing it asked can be lost while it writes down what others say.
 //!
-//! When all who know the state are gone before a joiner has it, the joiners found it anew. Nobody
-//! but the gone had locks then, and what those are is lost with them: nothing is decided until the
-//! gone are fenced, and what was asked meanwhile is decided then.
+//! When all members that know the state depart before a joiner has it, the joiners found it anew.
+//! Only the departed nodes had locks then, and those locks are unknown. So requests are deferred
+//! until the departed nodes are fenced.
 //!
 //! # Rules the tests check
 //! 1. No two lock owners hold the same byte of a file unless both hold it shared.
@@ -101,8 +101,8 @@ impl Range {
     }
 }
 
-/// Who owns a lock: what the kernel of a node takes for one owner. For ordinary locks that is a
-/// process with all its threads.
+/// A lock owner, as the kernel of its node identifies it. For ordinary locks that is a process with
+/// all its threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner {
     /// Node on which the owner runs.
@@ -111,7 +111,7 @@ pub struct Owner {
     pub id: u64,
 }
 
-/// What a kernel asks for.
+/// An operation that a kernel requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// To lock the range, whatever its owner had there before.
@@ -123,11 +123,11 @@ pub enum Operation {
     },
     /// To unlock the range.
     Unlock {
-        /// Also end what the lock owner waits for in this file. Kernels without CANCEL ask for it
-        /// by closing the file of a process that was killed while it waited.
+        /// Also end the lock owner's waiting requests in this file. Kernels without CANCEL ask for
+        /// it by closing the file of a process that was killed while it waited.
         waiting: bool,
     },
-    /// Which lock stands in the way of one like this.
+    /// Find a lock that conflicts with this one.
     Get {
         /// Whether that lock is exclusive.
         exclusive: bool,
@@ -144,7 +144,7 @@ pub enum Operation {
 pub struct Request {
     /// Number by which the answer finds the request; never used twice by a node.
     pub ticket: u64,
-    /// What is asked for.
+    /// The requested operation.
     pub operation: Operation,
     /// Inode number of the file that is locked.
     pub number: u64,
@@ -169,7 +169,7 @@ pub struct Conflict {
     pub range: Range,
 }
 
-/// What a request came to.
+/// The result of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
     /// Locked, unlocked or cancelled; to [`Operation::Get`]: nothing is in the way.
@@ -188,7 +188,7 @@ pub enum Answer {
     Closed,
 }
 
-/// What is to be done, in this order.
+/// An action for the caller to carry out. Effects are carried out in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send these bytes to the lockspace's group.
@@ -197,7 +197,7 @@ pub enum Effect {
     Answer {
         /// [`Request::ticket`] of the request that is answered.
         ticket: u64,
-        /// What the request came to.
+        /// The result of the request.
         answer: Answer,
     },
     /// Tell the operator.

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the state machine shows of itself: plain data for status and tools.
+//! Reports of the state machine: plain data for status and tools.
 
 use crate::Departure;
 use crate::NodeId;
 
-/// What the next step of a lockspace waits for.
+/// The condition that the next step of a lockspace waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wait {
     /// Nothing: no change is pending.
@@ -47,7 +47,7 @@ pub struct ChangeReport {
     pub failed: usize,
 }
 
-/// What is known of a node in a lockspace.
+/// The state of a node in a lockspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeReport {
     /// Id of the node in the configuration.
@@ -66,7 +66,7 @@ pub struct NodeReport {
     pub check_fence: bool,
 }
 
-/// What a lockspace of this node is doing, and who is in it.
+/// The state and members of a lockspace of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockspaceReport {
     /// Name that its users gave the lockspace.
@@ -87,7 +87,7 @@ pub struct LockspaceReport {
     pub started: Option<ChangeReport>,
     /// The pending change.
     pub pending: Option<ChangeReport>,
-    /// What the next step waits for.
+    /// The condition that the next step waits for.
     pub wait: Wait,
     /// Nodes it ever had while this node is in it, by ascending id.
     pub nodes: Vec<NodeReport>,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the daemons say to each other in their groups.
+//! The messages that the daemons exchange in their groups.
 //!
 //! JSON with a version: these messages are few and small, and a person who
 //! reads a capture should see what was agreed. A message of another version,
@@ -39,7 +39,8 @@ pub const SAYS_DIRECTORY: u16 = 2;
 pub const CANCELS_RECALLED: u16 = 3;
 
 /// First version that daemons leave and return to while they run, all at one place in the order of
-/// messages. What a later version adds must bear being switched on and off under lockspaces.
+/// messages. Features of later versions must tolerate being switched on and off while lockspaces
+/// run.
 pub const FOLLOWS_MEMBERS: u16 = 3;
 
 /// Most shares of a directory that one node has. The in-tree kernel keeps a list of all shares of
@@ -67,11 +68,11 @@ impl Range {
     }
 }
 
-/// What one daemon says.
+/// A message from one daemon to a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Message {
-    /// Which versions of the protocol the sender can follow, and what a newcomer must know.
+    /// The protocol versions that the sender can follow, and what a newcomer must know.
     Protocol {
         /// Versions that the sender can follow.
         range: Range,
@@ -99,8 +100,8 @@ pub enum Message {
         /// Whether the sender's kernel was never started in this lockspace, so
         /// that it does not know who failed before.
         fresh: bool,
-        /// What the sender has to say of the lockspace's directory; left out where that is
-        /// nothing special. From [`SAYS_DIRECTORY`] on.
+        /// The sender's part in the lockspace's directory; left out where it is the default. From
+        /// [`SAYS_DIRECTORY`] on.
         #[serde(default, skip_serializing_if = "Directory::is_plain")]
         directory: Directory,
     },
@@ -108,7 +109,7 @@ pub enum Message {
     Leaving,
 }
 
-/// A member's part in the directory of a lockspace, which knows who masters what.
+/// A member's part in the directory of a lockspace, which records the master of each resource.
 ///
 /// Each member says its own in its `start`, so that all of a change go by the same, whatever is in
 /// their files: two that look for the master of a name in two places find two masters.
@@ -149,7 +150,7 @@ pub enum WireError {
     /// Not JSON, or not of these messages.
     #[error("does not parse: {0}")]
     Json(#[from] serde_json::Error),
-    /// Of another version.
+    /// The message has another version.
     #[error("is of version {0}, this daemon speaks {VERSION}")]
     Version(u32),
     /// Longer than any message.

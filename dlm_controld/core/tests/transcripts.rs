@@ -129,7 +129,7 @@ impl Player {
         let core = &mut self.core;
         let mut fx = Vec::new();
         match words[..] {
-            // What the configuration says of this node, before it begins.
+            // The settings of this node, before it begins.
             ["config", "weight", weight, ref nodir @ ..] => {
                 *core = Controld::new(Config {
                     weight: weight.parse().expect("a weight"),
@@ -239,7 +239,7 @@ fn list(nodes: &[NodeId]) -> String {
     }
 }
 
-/// What is special about the directory of a lockspace.
+/// The non-default directory settings of a lockspace.
 fn directory(start: &Start) -> String {
     let mut text = String::new();
     if start.weights.values().any(|weight| *weight != 1) {

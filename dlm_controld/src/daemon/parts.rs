@@ -50,7 +50,7 @@ pub(super) async fn refuse_leftovers(
         let asked = tokio::task::spawn_blocking(move || fenced_client::call(&path, &request));
         match asked.await {
             Ok(Ok(_)) => break,
-            // It may be about to start, too.
+            // fenced may be about to start, too.
             Ok(Err(error)) => tracing::error!(%error, "asking to be fenced failed"),
             Err(error) => tracing::error!(%error, "asking to be fenced failed"),
         }
@@ -78,7 +78,7 @@ pub(super) fn list(nodes: &[NodeId]) -> String {
     names.join(",")
 }
 
-/// Logs what the core has to tell; some of it ends the daemon.
+/// Logs a notice of the core; some notices end the daemon.
 pub(super) fn notice_to_log(notice: Notice) -> Result<(), DaemonError> {
     match notice {
         Notice::Agreed { version } => tracing::info!(version, "protocol agreed"),

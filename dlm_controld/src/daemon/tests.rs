@@ -281,7 +281,7 @@ impl World {
             .event(self.fenced_client, fenced_client::Event::State(state));
     }
 
-    /// What fenced is told next about the end of the daemon.
+    /// The next message to fenced about the end of the daemon.
     async fn when_gone(&mut self) -> Option<String> {
         loop {
             let request = asked(&mut self.fenced, fenced_client::Reply::Done).await.1;
@@ -706,7 +706,7 @@ async fn a_lockspace_that_took_its_answer_early_is_not_abandoned() {
     world.kernel.there.lock().unwrap().push("web".to_owned());
     world.join().await;
     world.wait_for("answer web 0").await;
-    // What the daemon sends next to cmand is about another lockspace, not a leave of this one.
+    // The daemon's next request to cmand is about another lockspace, not a leave of this one.
     let join = |name: &str| KernelEvent::Join {
         name: name.into(),
         flags: 0,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Which module is loaded, and so which backend there is; loads one if none is.
+//! Chooses the backend for the loaded module; loads a module if there is none.
 
 use std::path::Path;
 use std::process::Command;
@@ -27,7 +27,7 @@ pub(crate) type Chosen = (Arc<dyn Kernel>, KernelEvents);
 /// # Errors
 /// [`KernelError::NoModule`] when none is and none may be loaded.
 pub(crate) fn choose(identity: &Identity, load: bool) -> Result<Chosen, KernelError> {
-    // Whoever loaded a module need not have mounted what it is seen by.
+    // A module may be loaded while configfs is not mounted.
     if let Err(error) = mount_configfs() {
         tracing::warn!(%error, "lvmlockd and others will not find the cluster");
     }

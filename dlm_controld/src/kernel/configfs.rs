@@ -8,9 +8,9 @@
 //! /sys/kernel/dlm/LS/  control, event_done, id, nodir
 //! ```
 //!
-//! What the kernel was told is remembered here and only differences are
-//! written. The module keeps the monitor device's open count as a sign of life:
-//! when this process ends, however, it stops every lockspace.
+//! The kernel's configuration is remembered here and only differences are written. The module keeps
+//! the monitor device's open count as a sign of life: when this process ends in any way, the module
+//! stops every lockspace.
 
 #[cfg(test)]
 mod tests;
@@ -52,7 +52,7 @@ const STOP: &[u8] = b"0";
 /// `control`: start.
 const START: &[u8] = b"1";
 
-/// What the kernel was told.
+/// The configuration written to the kernel.
 #[derive(Default)]
 struct Told {
     /// Members with a `comms` entry, and which incarnation it is for.
@@ -207,8 +207,8 @@ impl<F: Files> Configfs<F> {
         self.remove(&entry)
     }
 
-    /// Makes the lockspace's directory say what the change says. Departed ones
-    /// go first; one that is back is another member than before.
+    /// Updates the lockspace's directory to match the change. Departed nodes are removed first; a
+    /// node that is back counts as a new member.
     fn set_nodes(&self, start: &Start) -> Result<(), KernelError> {
         let mut told = self.told();
         if !told.spaces.contains_key(&start.lockspace) {
@@ -275,8 +275,8 @@ impl<F: Files> Kernel for Configfs<F> {
         Ok(())
     }
 
-    /// Entries of those who are gone go first. This node's own stays: without
-    /// it the module has no identity.
+    /// Entries of departed nodes are removed first. This node's entry stays: without it the module
+    /// has no identity.
     fn set_members(&self, members: &Members) -> Result<(), KernelError> {
         let mut told = self.told();
         let own = self.identity.node;
@@ -315,7 +315,8 @@ impl<F: Files> Kernel for Configfs<F> {
     fn start(&self, start: &Start) -> Result<(), KernelError> {
         self.set_nodes(start)?;
         if start.nodir {
-            // It cannot be taken back, and never is: see `Directory::nodir` of the core's wire.
+            // The setting cannot be taken back, and never is: see `Directory::nodir` of the core's
+            // wire.
             self.write(&self.control(&start.lockspace, "nodir"), b"1")?;
         }
         self.write(&self.control(&start.lockspace, "control"), START)

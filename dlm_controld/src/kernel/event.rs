@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the kernel asks and reports, whichever module said it.
+//! The kernel's requests and reports, independent of the module.
 
-/// What the kernel asks of its lock daemon, or tells it.
+/// A request or report from the kernel to its lock daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KernelEvent {
     /// A lockspace is created and waits for an answer.

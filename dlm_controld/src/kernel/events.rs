@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the kernel asks and reports, from whichever socket the module uses.
+//! Reads kernel events from whichever socket the module uses.
 
 use std::io;
 
@@ -78,7 +78,7 @@ impl KernelEvents {
         }
     }
 
-    /// One that is there already, also if the system has not said so yet.
+    /// Takes an event that is already queued, even if the socket was not yet reported readable.
     pub(crate) fn take(&mut self) -> Result<Option<KernelEvent>, KernelError> {
         match self {
             Self::Netlink(events) => take_netlink(events.get_mut()),

@@ -12,7 +12,7 @@
 //! So members are listed before the lockspace is started with them: nobody can use a lockspace
 //! before all its members have started it. A lockspace whose members cannot all be listed is not
 //! listed at all, and while it cannot be taken away either, it is not started. `spaces` is for root
-//! alone, for who reads a directory can hold up who changes it. The directory of the cluster, which
+//! alone, because a reader of a directory can block a writer. The directory of the cluster, which
 //! everybody may read, is made by a thread of its own; that also lists again what somebody has
 //! removed, as the distribution's daemon does when it is started by mistake.
 
@@ -33,7 +33,7 @@ use super::configfs::CLUSTER;
 use super::configfs::CONFIGFS;
 use super::files::Files;
 
-/// Pause before what could not be listed is tried again.
+/// Pause before a failed listing is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Between two looks whether everything is still there.
@@ -50,7 +50,7 @@ pub(super) struct Listing<F>(Arc<Shared<F>>);
 
 struct Shared<F> {
     files: F,
-    /// Who changes directories in `spaces` holds the mutex.
+    /// A thread must hold this mutex to change directories in `spaces`.
     wanted: Mutex<Wanted>,
     changed: Condvar,
 }
@@ -153,7 +153,7 @@ impl<F: Files + 'static> Listing<F> {
 
 impl<F: Files> Shared<F> {
     fn wanted(&self) -> MutexGuard<'_, Wanted> {
-        // What is listed is compared with what is wanted again and again.
+        // The listing is compared with the wanted state again and again.
         self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -219,7 +219,7 @@ impl<F: Files> Shared<F> {
 
     /// Makes the directories of a lockspace those of its members. New ones come first: for a moment
     /// there may be one too many, and never one too few. If one cannot be made, the lockspace is
-    /// taken away: who counts its members must not find fewer than there are.
+    /// taken away: a program that counts its members must not find fewer than there are.
     fn list_members(&self, lockspace: &str, members: &BTreeSet<u32>) -> io::Result<()> {
         let nodes = nodes(lockspace);
         self.make(&spaces().join(lockspace))?;

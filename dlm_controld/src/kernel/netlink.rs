@@ -34,7 +34,7 @@ use super::listing::Listing;
 /// How long cmand may take to tell the module about members; it does so at once.
 const MEMBERS_LIMIT: Duration = Duration::from_secs(10);
 
-/// Between two looks at what the module knows.
+/// The interval between two queries of the module's nodes.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// The module, once the role is claimed.
@@ -64,7 +64,7 @@ impl Netlink {
 }
 
 impl Netlink {
-    /// Waits until the module knows those who are to be members.
+    /// Waits until the module knows all members of the change.
     fn wait_for_members(&self, start: &Start) -> Result<(), KernelError> {
         let mut wanted = self
             .members
@@ -100,11 +100,11 @@ fn missing(known: &[dlm_client::Node], wanted: &Members) -> Vec<u32> {
     missing.map(|(node, _)| *node).collect()
 }
 
-/// What the family's start says for a change.
+/// Translates a change into the start request of the netlink family.
 ///
-/// It has no word for a member that left and is back: such a node's locks of its
-/// former incarnation must go, so it is told as failed. That costs a needless
-/// `recover_slot` and loses nothing.
+/// The request cannot express a member that left and is back: such a node's locks of its former
+/// incarnation must go, so it is told as failed. That costs a needless `recover_slot` and loses
+/// nothing.
 fn translate(start: &Start) -> dlm_client::Start {
     let mut failed: Vec<u32> = start.failed.iter().map(|node| node.0).collect();
     failed.extend(start.renewed.iter().map(|node| node.0));

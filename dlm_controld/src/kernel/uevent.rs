@@ -32,7 +32,7 @@ pub(crate) fn listen() -> std::io::Result<Socket> {
     Ok(socket)
 }
 
-/// What a datagram says, if it is for us.
+/// The event in a datagram, if it is for us.
 pub(crate) fn parse(datagram: &[u8]) -> Option<KernelEvent> {
     let text = std::str::from_utf8(datagram).ok()?;
     let value = |key: &str| {

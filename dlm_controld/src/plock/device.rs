@@ -61,7 +61,7 @@ impl Requests {
         }
     }
 
-    /// Of a device that is known to give one at a time.
+    /// Wraps a device that is known to give one request at a time.
     #[cfg(test)]
     pub(super) fn new_giving_one(device: Device) -> Self {
         Self {

@@ -36,8 +36,8 @@ impl History {
         self.0.push_back((now, what, *record));
     }
 
-    /// One line each, with the time of day, which is not asked for each; `name` knows lockspaces by
-    /// their ids.
+    /// One line per entry, with the time of day, for which the clock is not read each time; `name`
+    /// maps lockspace ids to names.
     pub(super) fn text<'a>(&self, now: Instant, name: impl Fn(u32) -> Option<&'a str>) -> String {
         let mut text = String::new();
         let today = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);

@@ -27,7 +27,7 @@ struct Sent {
 pub(crate) struct Outgoing {
     waiting: VecDeque<Message>,
     sent: VecDeque<Sent>,
-    /// Of all that are sent.
+    /// The total size of the messages in `sent`.
     bytes: usize,
 }
 

@@ -2,8 +2,8 @@
 //! The thread that reads the kernel's requests for POSIX locks.
 //!
 //! A request for a file that this node keeps is read, decided and answered here: two system calls,
-//! and nothing else of the daemon is woken. What the group has to agree on goes from here to
-//! cmand; the daemon's loop takes it when it comes back. Both work on [`Locks`] in turn.
+//! and nothing else of the daemon is woken. A request that the group has to agree on goes from here
+//! to cmand; the daemon's loop takes it when it comes back. Both work on [`Locks`] in turn.
 
 use std::sync::Arc;
 use std::sync::Weak;
@@ -26,8 +26,8 @@ use super::outgoing::Outgoing;
 /// Between two attempts with a device that is not there or fails.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// POSIX locks, and the way to cmand. What the cores want said is sent before anybody takes another
-/// step with them: its order matters.
+/// POSIX locks, and the way to cmand. The cores' messages are sent before any thread takes another
+/// step: their order matters.
 pub(crate) struct Locks {
     pub(crate) plocks: Plocks,
     pub(crate) cmand: Sender,
@@ -35,8 +35,8 @@ pub(crate) struct Locks {
 }
 
 impl Locks {
-    /// Sends what is to be said about POSIX locks, as far as cmand has room; the rest follows with
-    /// the next call after something came back.
+    /// Sends the messages about POSIX locks, as far as cmand has room; the rest follows with the
+    /// next call after something came back.
     pub(crate) async fn send(&mut self, messages: Vec<Message>) -> Result<(), CallError> {
         self.outgoing.push(messages);
         while let Some((group, payload)) = self.outgoing.next() {
@@ -53,7 +53,7 @@ impl Locks {
 /// gone, which the daemon finds out by itself. `begun`: the zero of the cores' time.
 ///
 /// # Errors
-/// What the system says of a thread.
+/// The system's error if the thread cannot be started.
 pub(crate) fn start(locks: &Arc<Mutex<Locks>>, begun: Instant) -> std::io::Result<()> {
     let (locks, runtime) = (Arc::downgrade(locks), Handle::current());
     let run = move || {

@@ -115,7 +115,7 @@ impl World {
         self.deliver(messages);
     }
 
-    /// What the kernel was answered.
+    /// The answers written to the kernel.
     fn answers(&mut self) -> Vec<Fields> {
         let mut found = Vec::new();
         let mut bytes = [0; RECORD_LEN];

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! All that a run against a node does, in its order. The run goes by it, and who asks beforehand is
-//! shown the same, so that there is no second description of what will happen.
+//! The steps of a run against a node, in order. The run follows them, and an operator who asks
+//! beforehand is shown the same steps, so that there is no second description of the run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Shortest time worth starting an agent for.
 const SHORTEST: Duration = Duration::from_millis(100);
 
-/// What a run is for.
+/// The purpose of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
     /// The node is a victim.
@@ -63,52 +63,52 @@ impl Delay {
 /// A method in the course of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Level {
-    /// Which of the node's methods it is, in their order in the configuration.
+    /// The index among the node's methods, in their order in the configuration.
     pub index: u32,
-    /// What the configuration calls the method.
+    /// The method's name in the configuration.
     pub name: String,
-    /// What is done in each attempt.
+    /// The steps of each attempt.
     pub steps: Vec<Step>,
     /// How often it is tried before the next method is.
     pub attempts: u32,
     /// How long all attempts together may take until the node is fenced; none: as long as their
     /// agents may.
     pub timeout: Option<Duration>,
-    /// What is certain about the node afterwards, or why the method is left out.
+    /// The guaranteed state of the node afterwards, or why the method is left out.
     pub end: Result<End, &'static str>,
 }
 
 /// One run of an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// The agent and what it is told.
+    /// The agent and its options.
     pub call: Call,
-    /// What the agent is asked to do.
+    /// The action requested of the agent.
     pub action: Action,
     /// Whether the node is fenced by then: a failure from here on is only worth a line in the log.
     pub is_after: bool,
 }
 
-/// What a method that succeeded has done to a node.
+/// The state of a node after a method has succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     /// The boot it was in has ended.
     Boot,
-    /// It is cut off from storage or network, and may run on.
+    /// The node is cut off from storage or network, and may run on.
     CutOff {
         /// It is switched on again when it joins the cluster in another boot, without an operator.
         unfences_at_start: bool,
     },
 }
 
-/// What a method is doing, for whoever shows it.
+/// The current step of a method, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
     /// Name of the method.
     pub method: String,
     /// Name of the device.
     pub device: String,
-    /// What the device is asked.
+    /// The action requested of the device.
     pub action: Action,
     /// Longest time the run may take.
     pub limit: Duration,
@@ -123,8 +123,8 @@ enum Failure {
 }
 
 impl Course {
-    /// `first`: the method to begin with; those before it come last. `known`: what is known of the
-    /// agents, by name.
+    /// `first`: the method to begin with; those before it come last. `known`: the agents' metadata,
+    /// by name.
     #[must_use]
     pub fn new(
         purpose: Purpose,
@@ -188,7 +188,8 @@ impl Level {
     /// asked before each agent, which begins when that says so.
     ///
     /// # Errors
-    /// What failed last before the node was fenced, in words without secrets; also that of `leave`.
+    /// The last failure before the node was fenced, as text without secrets, or the error of
+    /// `leave`.
     pub async fn run<F>(&self, node: &str, leave: impl Fn(Progress) -> F) -> Result<(), String>
     where
         F: Future<Output = Result<(), String>>,
@@ -366,7 +367,7 @@ mod tests {
             count == 2 && said.starts_with("2 attempts, the last: device d"),
             "{said}"
         );
-        // What is left of the second is no more than the pause.
+        // The rest of the second is no more than the pause.
         assert_eq!(tries(9, Some(1), true).await.0, 1);
         assert_eq!(tries(9, None, false).await, (1, "not now".to_owned()));
     }

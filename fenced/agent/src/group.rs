@@ -123,7 +123,8 @@ fn own_group() -> io::Result<PathBuf> {
     Ok(found.ok_or(io::ErrorKind::Unsupported)?)
 }
 
-/// Kills the process group of an agent that has been started. That it is gone is fine.
+/// Kills the process group of an agent that has been started. A group that is already gone is no
+/// error.
 pub(crate) fn kill_process_group(group: Pid) {
     let _ = killpg(group, Signal::SIGKILL);
 }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What it proves about a node that an agent has ended well.
+//! Kinds of agents, by what their success proves about a node.
 //!
-//! Metadata tells power from storage, since what only cuts off knows no `reboot`. Of a few stock
-//! agents it tells nothing: they say the same as one that switches power, and do something else.
-//! Those are known by their names, or a node would count as fenced that runs.
+//! Metadata tells power from storage, since an agent that only cuts off knows no `reboot`. A few
+//! stock agents have the metadata of a power agent but do something else. Those are known by their
+//! names, or a running node would count as fenced.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::metadata::Metadata;
 pub enum Kind {
     /// The power of the node was off: the boot that it was in has ended.
     Power,
-    /// It is cut off from storage or network, and may run on.
+    /// The node is cut off from storage or network, and may run on.
     Fabric,
     /// Its dump kernel says that it has crashed, so that the boot has ended, too.
     Crash,
@@ -23,11 +23,11 @@ pub enum Kind {
     Companion,
 }
 
-/// Waits for the word of a node's dump kernel.
+/// The agent that waits for a message from a node's dump kernel.
 const CRASH: &str = "fence_kdump";
 
-/// Agents that cut off, for when one does not say so: it did not answer in time, or was installed
-/// later. Taken for one that switches power, it would decide between two nodes.
+/// Known fabric agents, for when metadata is missing: the agent did not answer in time, or was
+/// installed later. If mistaken for a power agent, it would decide a tie between two nodes.
 const FABRIC: [&str; 6] = [
     "fence_brocade",
     "fence_cisco_mds",
@@ -51,8 +51,7 @@ const COMPANIONS: [&str; 5] = [
 ];
 
 impl Kind {
-    /// `agent`: its program. `metadata`: what is known of it; one of which nothing is known is
-    /// taken to switch power.
+    /// `agent`: the agent's program. An agent without `metadata` is assumed to switch power.
     #[must_use]
     pub fn of(agent: &str, metadata: Option<&Metadata>) -> Self {
         let name = Path::new(agent).file_name().and_then(|name| name.to_str());
@@ -65,7 +64,7 @@ impl Kind {
         }
     }
 
-    /// The word for it in JSON and in texts.
+    /// The name of this kind in JSON and in texts.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What an agent says about itself: the XML that `-o metadata` prints.
+//! An agent's metadata: the XML that `-o metadata` prints.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -18,16 +18,16 @@ use cluster_rt::config::Options;
 /// Root element of the metadata of every agent.
 const ROOT: &str = "resource-agent";
 
-/// What older fabric agents call `on`.
+/// The name that older fabric agents use for `on`.
 const ENABLE: &str = "enable";
 
-/// What callers add to every call, whether an agent knows it or not.
+/// Options that callers add to every call, whether an agent knows them or not.
 const ADDED: [&str; 5] = ["action", "nodename", "node", "agent", "fail_time"];
 
-/// What an agent knows.
+/// The actions and options that an agent supports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Metadata {
-    /// What it is for, in its own words.
+    /// The agent's description of itself.
     about: String,
     /// Options the agent knows, by their names.
     parameters: BTreeMap<String, Parameter>,
@@ -36,7 +36,7 @@ pub struct Metadata {
     unfencing: Unfencing,
 }
 
-/// What an agent says of the action that ends a fencing.
+/// An agent's metadata for the action that unfences a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Unfencing {
     /// It is to be done whenever a node joins the cluster.
@@ -56,23 +56,23 @@ pub struct Parameter {
     pub default: Option<String>,
     /// The older name of the same.
     pub obsoletes: Option<String>,
-    /// What it is for, in the agent's words.
+    /// The agent's description of the parameter.
     pub about: String,
 }
 
-/// Why it is not known what an agent knows.
+/// The reason why an agent's metadata is not available.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataError {
-    /// It cannot be started.
+    /// The agent cannot be started.
     #[error("{0}")]
     Start(String),
-    /// It did not end.
+    /// The agent did not end.
     #[error("no metadata in {} s", .0.as_secs())]
     Time(Duration),
-    /// It does not know the action.
+    /// The agent does not know the action.
     #[error("-o metadata: {0}")]
     Status(ExitStatus),
-    /// What it printed is something else.
+    /// The agent's output is not metadata.
     #[error("what -o metadata prints is no XML of a fence agent: {0}")]
     Form(String),
 }
@@ -160,7 +160,7 @@ impl Metadata {
         }
     }
 
-    /// Adds to what a parameter says of itself.
+    /// Appends text to a parameter's description.
     fn say(&mut self, parameter: Option<&str>, text: &str) {
         if let Some(parameter) = parameter.and_then(|name| self.parameters.get_mut(name)) {
             parameter.about.push_str(text);
@@ -181,7 +181,7 @@ impl Metadata {
         self.actions.insert(name);
     }
 
-    /// What it is for, in its own words.
+    /// The agent's description of itself.
     #[must_use]
     pub fn about(&self) -> &str {
         &self.about
@@ -237,8 +237,8 @@ impl Metadata {
         self.unfencing.is_on_target
     }
 
-    /// What it is asked for unless the configuration says: a node that comes back by itself is
-    /// worth more than one that stays off, and what only cuts off cannot do better.
+    /// The action used unless the configuration names one. A node that comes back by itself is
+    /// worth more than a node that stays off, but a fabric agent can only cut off.
     #[must_use]
     pub fn default_action(&self) -> Action {
         if self.is_fabric() {
@@ -255,7 +255,7 @@ impl Metadata {
         known.map(Action::name).collect::<Vec<_>>().join(" or ")
     }
 
-    /// What is wrong with the options of a call, one line each.
+    /// The problems with the options of a call, one line each.
     #[must_use]
     pub fn complaints(&self, options: &Options) -> Vec<String> {
         let given: BTreeSet<String> = options.names().map(normal).collect();
@@ -399,7 +399,7 @@ mod tests {
             let found = (agent.unfences_at_start(), agent.unfences_on_target());
             assert_eq!(found, (at_start, on_target), "{words}");
         }
-        // What switches power has nothing to do at a node's start.
+        // A power agent has nothing to do at a node's start.
         let power = POWER.replace("automatic=\"0\"", "automatic=\"1\"");
         assert!(!Metadata::parse(&power).unwrap().unfences_at_start());
     }

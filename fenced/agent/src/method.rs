@@ -2,8 +2,8 @@
 //! A method: what is done with several devices to fence one node.
 //!
 //! A device alone does as it is told. With several, a node could draw power from the feed that is
-//! on again while the next one is switched off, so a reboot of them is taken apart: every feed
-//! off, every feed seen to be off, and only then the feeds on again. What is on again late, or
+//! on again while the next one is switched off, so a reboot of them is taken apart: every feed off,
+//! every feed seen to be off, and only then the feeds on again. A feed that is on again late, or
 //! not at all, is no failure: the node was off.
 //!
 //! A node that is only cut off from its storage may run on. Nothing switches that on again before
@@ -28,8 +28,8 @@ pub(crate) const NOTHING: &str = "its agents do nothing to the node by themselve
 pub struct Method {
     /// Its name, for messages.
     pub name: String,
-    /// Its calls in the order of the configuration, with what it asks for; none: what the agent
-    /// does best ([`Metadata::default_action`]).
+    /// Its calls in the order of the configuration, each with its action; none: the agent's default
+    /// ([`Metadata::default_action`]).
     pub calls: Vec<(Call, Option<Action>)>,
     /// How often it is tried before the next method is.
     pub attempts: u32,
@@ -41,8 +41,8 @@ pub struct Method {
 }
 
 impl Method {
-    /// The runs of this method in their order. `known`: what is known of the agents, by name; an
-    /// agent that is not in it is taken to know off, on and reboot and nothing else.
+    /// The runs of this method in their order. `known`: the agents' metadata, by name; an agent
+    /// that is not in it is taken to know off, on and reboot and nothing else.
     #[must_use]
     pub fn steps(&self, known: &BTreeMap<String, Metadata>) -> Vec<Step> {
         let step = |call: usize, action, is_after| Step {
@@ -80,7 +80,7 @@ impl Method {
         steps
     }
 
-    /// What each call is asked for: by the configuration, or what its agent does best.
+    /// The action requested of each call: from the configuration, or the agent's default.
     fn asked(&self, known: &BTreeMap<String, Metadata>) -> Vec<Action> {
         let asked = self.calls.iter().map(|(call, action)| {
             let agent = known.get(&call.agent);
@@ -103,7 +103,7 @@ impl Method {
         })
     }
 
-    /// What each call does to the node.
+    /// The action that each call performs on the node.
     fn actions(&self, known: &BTreeMap<String, Metadata>) -> Vec<Action> {
         let mut actions = self.asked(known);
         if self.cuts_off_only(known) {
@@ -115,7 +115,7 @@ impl Method {
         actions
     }
 
-    /// Calls that would end what cuts the node off.
+    /// Calls that would undo the node's fabric fencing.
     fn undoing(&self, known: &BTreeMap<String, Metadata>) -> impl Iterator<Item = (&Call, Action)> {
         let is_meant = self.cuts_off_only(known);
         let calls = self.calls.iter().zip(self.asked(known));
@@ -124,7 +124,7 @@ impl Method {
         calls.filter(|(call, _)| kind(call, known) == Kind::Fabric)
     }
 
-    /// What is wrong with this method, as far as the agents' metadata tells, one line each.
+    /// The problems with this method, as far as the agents' metadata tells, one line each.
     #[must_use]
     pub fn complaints(&self, known: &BTreeMap<String, Metadata>) -> Vec<String> {
         let mut found = Vec::new();
@@ -167,7 +167,7 @@ impl Method {
         found
     }
 
-    /// What is certain about the node when this method has succeeded; none: nothing.
+    /// The guaranteed state of the node when this method has succeeded; none: no guarantee.
     #[must_use]
     pub fn end(&self, known: &BTreeMap<String, Metadata>) -> Option<End> {
         let calls = self.calls.iter().zip(self.actions(known));
@@ -228,7 +228,7 @@ impl Method {
     }
 }
 
-/// What it proves that this call has ended well.
+/// The kind of this call's agent, which decides what its success proves.
 fn kind(call: &Call, known: &BTreeMap<String, Metadata>) -> Kind {
     Kind::of(&call.agent, known.get(&call.agent))
 }
@@ -297,7 +297,8 @@ mod tests {
                 &[("pdu", Off), ("pdu", On), ("pdu", Off), ("pdu", On)],
                 "off0 off2 status0 status2 on1* on3*",
             ),
-            // Who cannot tell the state is believed; so is an agent of which nothing is known.
+            // An agent that cannot tell the state is believed; so is an agent of which nothing is
+            // known.
             (&[("pdu", Reboot), ("san", Off)], "off0 off1 status0 on0*"),
             (&[("own", Reboot), ("own", Reboot)], "off0 off1 on0* on1*"),
             // A node that is off may have its storage back, one that runs may not.

@@ -36,16 +36,16 @@ const SCSI_KEYS: &str = "c0de";
 /// Largest file of options, bytes.
 const OPTIONS_LIMIT: u64 = 64 * 1024;
 
-/// What is run against each node.
+/// The fence methods of each node.
 #[derive(Debug, Default)]
 pub struct Plan {
     /// Methods by node, in their order.
     pub methods: BTreeMap<NodeId, Vec<Method>>,
     /// Devices in the order of their names: how each is asked whether it answers, and how often.
     pub devices: Vec<Device>,
-    /// What agents say of themselves, by name.
+    /// The agents' metadata, by name.
     pub known: BTreeMap<String, Metadata>,
-    /// What is wrong.
+    /// The problems found.
     pub complaints: Vec<Complaint>,
     /// Where each method begins in the file.
     lines: BTreeMap<NodeId, Vec<usize>>,
@@ -97,7 +97,7 @@ pub struct Question {
     pub method: String,
     /// The agent, with what it is told of the node.
     pub call: Call,
-    /// What can be asked without any change; none: nothing that the agent says it knows.
+    /// An action that changes nothing; none if the agent's metadata lists no such action.
     pub action: Option<Action>,
 }
 
@@ -134,7 +134,7 @@ pub enum PlanError {
         device: String,
         /// Path of the file with the secret options.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The error in the options.
         source: OptionsError,
     },
     /// The daemon was started without the directory in which credentials are handed over.
@@ -164,8 +164,8 @@ impl Plan {
         }
     }
 
-    /// The same for who only checks a configuration: what cannot be read is a complaint, and
-    /// credentials are taken to hold whatever an agent needs.
+    /// The plan for a caller that only checks a configuration: a file that cannot be read is a
+    /// complaint, and credentials are taken to hold whatever an agent needs.
     #[must_use]
     pub fn of_checker(config: &Config) -> Self {
         let (mut plan, errors) = Self::read(config, Credentials::Elsewhere);
@@ -182,7 +182,7 @@ impl Plan {
         for device in &config.fence_devices {
             let mut all = device.options.clone();
             if let Err(error) = add_secrets(device, credentials, &mut all) {
-                // What is missing for that is no second mistake.
+                // Options that are missing because of this error are not reported as well.
                 all.set_partial();
                 errors.push((device.line, error));
             }
@@ -246,8 +246,8 @@ impl Plan {
         Course::new(purpose, first, methods, &self.known)
     }
 
-    /// What tells apart the devices that fence a node: their addresses, or their names where agents
-    /// are told none.
+    /// The identities of the devices that fence a node: their addresses, or their names where
+    /// agents are told none.
     #[must_use]
     pub fn devices_of(&self, node: NodeId) -> BTreeSet<String> {
         let methods = self.methods.get(&node).into_iter().flatten();
@@ -279,7 +279,7 @@ impl Plan {
         questions
     }
 
-    /// What opens a node's way to storage when it joins the cluster, each device once.
+    /// The calls that open a node's way to storage when it joins the cluster, each device once.
     #[must_use]
     pub fn unfencing_at_start(&self, node: NodeId) -> Vec<Call> {
         let methods = self.methods.get(&node).into_iter().flatten();
@@ -292,7 +292,7 @@ impl Plan {
         calls
     }
 
-    /// What switches the storage of a node on again that this method of it cut off.
+    /// The calls that restore a node's storage after this method has cut it off.
     #[must_use]
     pub fn unfencing(&self, node: NodeId, method: Option<u32>) -> Vec<Call> {
         let index = method.and_then(|index| usize::try_from(index).ok());
@@ -300,7 +300,7 @@ impl Plan {
         method.map_or_else(Vec::new, |method| method.unfencing(&self.known))
     }
 
-    /// Asks all agents what they know, at the same time, and checks the methods against it. An
+    /// Asks all agents for their metadata, at the same time, and checks the methods against it. An
     /// agent that is missing or says nothing is a complaint: what it can do shows when it is
     /// needed.
     pub async fn ask_agents(&mut self) {
@@ -431,12 +431,12 @@ fn call(device: &FenceDevice, options: &Options, used: &FenceUse, node: &Node) -
     let program = Path::new(&device.agent).file_name();
     match program.and_then(|name| name.to_str()) {
         Some("fence_kdump") => {
-            // It says itself that no word came, before it is ended.
+            // The agent then reports the timeout itself, before it is killed.
             let wait_s = device.timeout_s.saturating_sub(1).max(1);
             options.set_default("timeout", &wait_s.to_string());
         }
         Some("fence_scsi") => {
-            // Without a key it asks corosync who the node is.
+            // Without a key the agent asks corosync for the node's identity.
             options.set_default("key", &format!("{SCSI_KEYS}{:08x}", node.id));
         }
         Some(_) | None => {}

@@ -36,7 +36,7 @@ const METADATA_LIMIT: usize = 1 << 20;
 /// How long the output of an agent that has ended, with all it started, may still take to be read.
 const DRAIN_LIMIT: Duration = Duration::from_millis(500);
 
-/// How long an agent may take to say what it knows: it asks no device for that. A stock agent
+/// How long an agent may take to print its metadata: it asks no device for that. A stock agent
 /// takes half a second, and several of them start with the cluster on a busy machine.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -70,7 +70,7 @@ pub struct Call {
     pub device: String,
     /// The agent: a name on `PATH`, or an absolute path.
     pub agent: String,
-    /// What it is told, but for the action.
+    /// The agent's options, except the action.
     pub options: Options,
     /// How long one run may take.
     pub timeout: Duration,
@@ -129,10 +129,10 @@ pub async fn run(call: &Call, action: Action) -> Outcome {
     }
 }
 
-/// Asks an agent what it knows.
+/// Asks an agent for its metadata.
 ///
 /// # Errors
-/// It cannot be started or does not end in time, or what it printed is no metadata.
+/// The agent cannot be started or does not end in time, or its output is not metadata.
 pub async fn metadata(agent: &str) -> Result<Metadata, MetadataError> {
     let mut command = command(agent).map_err(MetadataError::Start)?;
     command.args(["-o", "metadata"]);
@@ -157,7 +157,7 @@ fn failure(status: ExitStatus, said: &Said, options: &Options) -> String {
     format!("{status}, said: {clean:?}")
 }
 
-/// What an agent said, without its complaints about options that every agent is given.
+/// An agent's output, without its complaints about options that every agent is given.
 fn in_one_line(said: &str) -> String {
     let is_expected = |line: &str| {
         let mut given = GIVEN_TO_ALL.iter();
@@ -201,7 +201,7 @@ struct Running {
     stderr: Reader,
 }
 
-/// What an agent printed.
+/// The output of an agent.
 struct Said {
     stdout: String,
     stderr: String,
@@ -251,7 +251,7 @@ impl Running {
         }
     }
 
-    /// Ends all that is left of it and returns what it said.
+    /// Kills the agent's remaining processes and returns its output.
     async fn end(mut self) -> Said {
         if let Some(group) = self.process_group.take() {
             group::kill_process_group(group);
@@ -282,9 +282,10 @@ const ENTER: &str = "echo 0 >\"$0\" || exit
     if [ -x $die ]; then set -- $die --pdeathsig KILL \"$@\"; fi
     exec \"$@\"";
 
-/// The same command, that enters a control group before it becomes the agent: what the agent starts
-/// first is then in it as well. It dies with this daemon, whatever it makes of a SIGTERM, and when
-/// its time is over, also if this daemon hangs: another node may begin then.
+/// Wraps the command so that it enters a control group before it becomes the agent: even the
+/// agent's first children are then in the group. The agent dies with this daemon, however it
+/// handles SIGTERM. It also dies when its time is over, even if this daemon hangs: another node may
+/// begin then.
 fn inside(command: &Command, group: &ControlGroup, limit: Duration) -> Command {
     let command = command.as_std();
     let mut outer = Command::new("/bin/sh");
@@ -323,7 +324,7 @@ impl Reader {
         Self { kept, task }
     }
 
-    /// What was read. A process that got away and keeps the stream open is not waited for.
+    /// The text that was read. A process that got away and keeps the stream open is not waited for.
     async fn text(&mut self) -> String {
         if let Some(task) = self.task.take()
             && tokio::time::timeout(DRAIN_LIMIT, task).await.is_err()

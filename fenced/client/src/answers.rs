@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What an operator asks beyond the state of the domain: what will be done to a node, why it is a
-//! victim, what was done before, and whether its devices answer.
+//! Answers to an operator's queries beyond the state of the domain: a node's fencing plan, why it
+//! is a victim, the history, and device tests.
 
 use cmand_client::NodeId;
 use serde::Deserialize;
@@ -10,7 +10,7 @@ use crate::How;
 use crate::TieWait;
 use crate::Wait;
 
-/// What is done to a node when it must be fenced, in this order until a method succeeds.
+/// The methods that fence a node, tried in this order until one succeeds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     /// Id of the node in the configuration.
@@ -53,7 +53,7 @@ pub struct PlannedStep {
     pub device: String,
     /// The program that works it: a name on `PATH`, or a path.
     pub agent: String,
-    /// What the agent is asked to do, such as `off` or `reboot`.
+    /// The agent's action, such as `off` or `reboot`.
     pub action: String,
     /// The agent is ended after so long, milliseconds.
     pub limit_ms: u64,
@@ -76,17 +76,17 @@ pub struct Why {
     pub since_ms: u64,
     /// Whether it is in the cluster view.
     pub member: bool,
-    /// It was cut off from storage, and is kept out of the cluster until it is unfenced.
+    /// The node was cut off from storage, and is kept out of the cluster until it is unfenced.
     pub cut_off: bool,
-    /// What its fencing waits for.
+    /// The condition that the node's fencing waits for.
     pub wait: Wait,
     /// The same where two nodes vote, and it is the silent one.
     pub tie: Option<TieWait>,
     /// Name of the node whose daemon sees to it; empty if not known.
     pub by: String,
-    /// What an agent is doing; empty if none runs.
+    /// The current step of an agent; empty if none runs.
     pub doing: String,
-    /// What each method said in the last run that failed; empty if none has.
+    /// Each method's error in the last run that failed; empty if none has.
     pub failure: String,
     /// When this node tries the next time, in milliseconds; none: another one does, or it is being
     /// tried.
@@ -119,14 +119,14 @@ pub struct Past {
     pub took_ms: Option<u64>,
     /// Number of the cluster view at that time.
     pub view: u64,
-    /// It was cut off from storage, and its power was not touched.
+    /// The node was cut off from storage, and its power was not touched.
     pub cut_off: bool,
-    /// It was heard later in the boot that this had ended: the agent, the plug or the operator was
-    /// wrong.
+    /// The node was heard later in the boot that counted as ended: the agent, the plug or the
+    /// operator was wrong.
     pub refuted: bool,
 }
 
-/// What a device of a node said when it was asked how the node is.
+/// The result of testing one fence device of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tested {
     /// The method that uses it.
@@ -135,11 +135,11 @@ pub struct Tested {
     pub device: String,
     /// The program that works it: a name on `PATH`, or a path.
     pub agent: String,
-    /// What it was asked, `status` or `monitor`; empty if it was not.
+    /// The action used, `status` or `monitor`; empty if the device was not asked.
     pub action: String,
     /// State of the node by this device, or why it is not known.
     pub answer: Answer,
-    /// What the agent said, or why it was not asked; empty if it answered.
+    /// The agent's error, or why the device was not asked; empty if it answered.
     pub failure: String,
     /// How long the answer took, milliseconds.
     pub took_ms: u64,
@@ -157,7 +157,7 @@ pub enum Answer {
     Answers,
     /// It does not answer, or cannot tell.
     Failed,
-    /// It was not asked: its agent does not say that it knows a question that changes nothing.
+    /// The device was not asked: its agent lists no action that changes nothing.
     NotAsked,
 }
 

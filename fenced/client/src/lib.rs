@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What fenced says on its control socket, and how to ask.
+//! The protocol of fenced's control socket, and a client for it.
 //!
 //! The rule for whoever recovers after a failure: a member that failed in
 //! cluster view V is safe to recover from once a [`State`] with `view >= V`
@@ -32,13 +32,13 @@ pub use cluster_rt::client::RefusalKind;
 /// Where fenced listens.
 pub const SOCKET: &str = "/run/cluster/fenced.sock";
 
-/// What may be asked of fenced.
+/// A request to fenced.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
     /// The state of the fence domain. Anybody may ask.
     Status,
-    /// What is done to a node when it must be fenced. Anybody may ask.
+    /// The plan for fencing a node. Anybody may ask.
     Plan {
         /// Id of the node in the configuration.
         node: NodeId,
@@ -48,7 +48,7 @@ pub enum Request {
         /// Id of the node in the configuration.
         node: NodeId,
     },
-    /// Who ceased to be a victim, and how. Anybody may ask.
+    /// The former victims, and how each was cleared. Anybody may ask.
     History,
     /// Have each device of a node asked from here how the node is, which changes nothing. Refused
     /// while this node fences, and given up when it begins to.
@@ -148,7 +148,7 @@ pub enum Reply {
     Dump(String),
 }
 
-/// What fenced tells a subscriber: its state, after each change.
+/// An event for a subscriber: the state of fenced, after each change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
@@ -165,17 +165,17 @@ pub struct Device {
     pub name: String,
     /// The program that works it: a name on `PATH`, or a path.
     pub agent: String,
-    /// It is asked so often whether it answers, seconds; 0: never.
+    /// The interval at which the device is checked, seconds; 0: never.
     pub monitor_s: u64,
     /// When it was asked last, seconds since the epoch; 0: not yet.
     pub at: u64,
     /// Whether it answered then.
     pub answers: bool,
-    /// What its agent said if it did not; empty if it did.
+    /// The agent's error if the device did not answer; empty if it did.
     pub failure: String,
 }
 
-/// Who still has to be fenced.
+/// The nodes that must still be fenced.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// Number of the last cluster view whose failures are in this state; 0
@@ -191,7 +191,7 @@ pub struct State {
 pub enum How {
     /// A fence agent said so.
     Agent,
-    /// It came back after a reboot of its own.
+    /// The node came back after a reboot of its own.
     Member,
     /// An operator said so.
     Override,
@@ -207,7 +207,7 @@ impl std::fmt::Display for How {
     }
 }
 
-/// What keeps the next victim from being fenced.
+/// The condition that keeps the next victim from being fenced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wait {
@@ -240,11 +240,11 @@ impl std::fmt::Display for Wait {
 pub struct Tie {
     /// The silent node.
     pub node: NodeId,
-    /// What its fencing waits for.
+    /// The condition that the node's fencing waits for.
     pub wait: TieWait,
 }
 
-/// What the fencing of the other node of a tie waits for.
+/// The condition that the fencing of the other node of a tie waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TieWait {
@@ -254,7 +254,7 @@ pub enum TieWait {
     Delay,
     /// An agent runs.
     Fencing,
-    /// It is done, and cmand makes the view without that node.
+    /// The fencing is done, and cmand makes the view without that node.
     View,
 }
 
@@ -285,11 +285,11 @@ pub struct Node {
     pub reason: String,
     /// How it was last fenced, if ever.
     pub how: Option<How>,
-    /// Which node did that; 0 if never.
+    /// The node that fenced it; 0 if never.
     pub by: u32,
     /// When, seconds since the epoch on that node's clock; 0 if never.
     pub at: u64,
-    /// It was cut off from storage, and is kept out of the cluster until it is unfenced.
+    /// The node was cut off from storage, and is kept out of the cluster until it is unfenced.
     #[serde(default)]
     pub cut_off: bool,
 }
@@ -305,25 +305,25 @@ pub struct Status {
     pub victim_now: u32,
     /// Id of the node that runs the agents; 0 if it is not known.
     pub master: u32,
-    /// What the next victim waits for.
+    /// The condition that the next victim waits for.
     pub wait: Wait,
     /// Number of the last cluster view taken into account.
     pub view: u64,
     /// All configured nodes.
     pub nodes: Vec<Node>,
-    /// What the last failed attempt said, one line; empty if it succeeded.
+    /// The error of the last attempt, one line; empty if it succeeded.
     pub last_failure: String,
     /// Two nodes vote and the other one is silent.
     #[serde(default)]
     pub tie: Option<Tie>,
-    /// What this node's agents are doing against a victim: node, method, device and action; empty
-    /// if nothing.
+    /// The current step of this node's agents against a victim: node, method, device and action;
+    /// empty if nothing.
     #[serde(default)]
     pub doing: String,
     /// All configured fence devices.
     #[serde(default)]
     pub devices: Vec<Device>,
-    /// What is wrong with agents and their options on this node, one line each.
+    /// The problems with agents and their options on this node, one line each.
     #[serde(default)]
     pub complaints: Vec<String>,
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The fence domain's state and how it changes.
 //!
-//! How the state reaches a daemon that joins is the business of the crate
-//! `group-transfer`; what it shows in how many messages, of [`crate::snapshot`].
+//! The crate `group-transfer` brings the state to a daemon that joins; [`crate::snapshot`] splits
+//! the state into messages.
 
 mod agents;
 mod apply;
@@ -74,8 +74,8 @@ const RUN_BITS: u32 = 20;
 /// Longest reason kept of an accusation, bytes.
 pub const REASON_LIMIT: usize = 200;
 
-/// What a joiner keeps while the state is on its way: more changes than hundreds of nodes make in
-/// minutes, and the victims of ten times as many nodes as a cluster can have.
+/// The most that a joiner keeps while the state is on its way: more changes than hundreds of nodes
+/// make in minutes, and the victims of ten times as many nodes as a cluster can have.
 pub const LIMITS: Limits = Limits {
     heard: 4096,
     heard_bytes: 1 << 20,
@@ -111,11 +111,11 @@ pub struct Config {
     /// When a victim has been one for so long, the daemon after the master has it fenced, too,
     /// milliseconds.
     pub deputy_ms: u64,
-    /// What is kept while the state is on its way; the same at all daemons.
+    /// The limits on buffering during a state transfer; the same at all daemons.
     pub limits: Limits,
 }
 
-/// Which nodes must still be fenced, as subscribers are told.
+/// The nodes that must still be fenced, as subscribers are told.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct State {
     /// Number of the last cluster view taken into account; 0 if not known.
@@ -124,7 +124,7 @@ pub struct State {
     pub victims: Vec<NodeId>,
 }
 
-/// What keeps the next victim from being fenced.
+/// The condition that keeps the next victim from being fenced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
     /// Nothing: there is no victim.
@@ -143,12 +143,12 @@ pub enum Wait {
 #[derive(Debug)]
 pub struct Domain {
     config: Config,
-    /// Who is in the domain, and who of them knows its state.
+    /// The members of the domain, and which of them know its state.
     transfer: Transfer<Said, Contents>,
     view: Option<Arc<View>>,
     quorate: bool,
     victims: BTreeMap<NodeId, Victim>,
-    /// Of each victim what is done about it; on this node's clock, so not part of the state.
+    /// The attempts to fence each victim; on this node's clock, so not part of the state.
     efforts: BTreeMap<NodeId, Effort>,
     /// How each node was fenced last, which decides what may be done to it.
     history: BTreeMap<NodeId, Record>,
@@ -158,11 +158,11 @@ pub struct Domain {
     unfenced_here: BTreeSet<NodeId>,
     /// Runs that were announced, by their victims.
     claims: BTreeMap<NodeId, Claim>,
-    /// What this daemon knows of earlier domains, until it has said so.
+    /// This daemon's saved state of earlier domains, until it has been sent.
     kept: Contents,
-    /// Whether the word about that is on its way.
+    /// Whether the message with the saved state is on its way.
     is_recalling: bool,
-    /// Founders who have still to say what they know of earlier domains.
+    /// Founders that have not yet sent their saved state of earlier domains.
     awaited: BTreeSet<NodeId>,
     /// Whether it was told that the state is known.
     is_told: bool,
@@ -173,7 +173,7 @@ pub struct Domain {
     /// Boots that made a victim a second time, and when they were to be fenced for that; on this
     /// node's clock.
     returned: BTreeMap<NodeId, (BootId, Instant)>,
-    /// What agents of this daemon do about victims.
+    /// The state of this daemon's agents, by victim.
     agents: BTreeMap<NodeId, Agent>,
     /// How many lockspaces each node uses that uses any, as all daemons heard it.
     lockspaces: BTreeMap<NodeId, u32>,
@@ -217,7 +217,7 @@ impl Domain {
         }
     }
 
-    /// What may be told to those who wait for fencing.
+    /// The state that may be reported to clients that wait for fencing.
     #[must_use]
     pub fn state(&self) -> State {
         match &self.view {
@@ -246,7 +246,7 @@ impl Domain {
         self.past.entries()
     }
 
-    /// What this daemon knows of the attempts to fence a victim.
+    /// This daemon's record of the attempts to fence a victim.
     #[must_use]
     pub fn effort(&self, node: NodeId) -> Option<&Effort> {
         self.efforts.get(&node)
@@ -272,7 +272,7 @@ impl Domain {
 
     /// An operator says on this node that a node's storage is switched on again. It counts here at
     /// once: without quorum no message is delivered, and the node may be the one that is missing.
-    /// What all members know changes with [`Message::Unfence`] only.
+    /// The replicated state changes with [`Message::Unfence`] only.
     pub fn unfenced_here(&mut self, node: NodeId, fx: &mut Vec<Effect>) {
         if self.unfenced_here.insert(node) {
             fx.push(Effect::Changed);
@@ -314,9 +314,9 @@ impl Domain {
         self.transfer.members()
     }
 
-    /// Who runs the agents: the lowest member that knows the state and is not
-    /// itself a victim. When all are victims, the lowest of them: somebody must
-    /// begin, and who is back after that goes on with the rest.
+    /// The node that runs the agents: the lowest member that knows the state and is not itself a
+    /// victim. When all are victims, the lowest of them: somebody must begin, and a node that is
+    /// back after that goes on with the rest.
     #[must_use]
     pub fn master(&self) -> Option<NodeId> {
         if !self.is_known() {
@@ -325,7 +325,7 @@ impl Domain {
         self.line().next()
     }
 
-    /// What the next victim waits for.
+    /// The condition that the next victim waits for.
     #[must_use]
     pub fn wait(&self) -> Wait {
         if !self.is_known() {
@@ -337,7 +337,7 @@ impl Domain {
         if !self.quorate {
             return Wait::Quorum;
         }
-        // What another daemon has begun may still go on.
+        // A run that another daemon has begun may still go on.
         let is_under_way = self.fencing().next().is_some() || !self.claims.is_empty();
         if !is_under_way && self.next_victim().is_some() {
             Wait::Delay
@@ -355,7 +355,7 @@ impl Domain {
 
     /// A cluster view was agreed on.
     pub fn handle_view(&mut self, now: Instant, view: View, fx: &mut Vec<Effect>) {
-        // cmand's word that there is a majority again comes apart.
+        // cmand reports regained quorum in a separate event.
         self.quorate &= view.quorate;
         self.hear(now, Change::View(view), fx);
         self.act(now, fx);
@@ -382,7 +382,7 @@ impl Domain {
         boot_id: BootId,
         fx: &mut Vec<Effect>,
     ) {
-        // What is too early now will be told again.
+        // A report that comes too early will be repeated.
         if self.transfer.is_known() && self.must_be_over(node, boot_id) {
             fx.push(Effect::Send(Message::Returned {
                 node,
@@ -392,8 +392,8 @@ impl Domain {
         }
     }
 
-    /// Other settings of the same node in the same cluster hold from now on. What is known stays,
-    /// and delays that have begun end when they were to.
+    /// Other settings of the same node in the same cluster hold from now on. The state stays, and
+    /// delays that have begun end as scheduled.
     pub fn reconfigure(&mut self, now: Instant, config: Config, fx: &mut Vec<Effect>) {
         self.config = config;
         fx.push(Effect::Changed);

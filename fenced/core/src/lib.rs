@@ -23,8 +23,8 @@
 //! 6. Before an agent is started all daemons have heard of it, with the time it may
 //!    take; against that victim no other daemon starts one before that time is over
 //!    or the run has ended.
-//! 7. What the domain agreed on outlives all fence daemons: each keeps it, and a
-//!    domain that is founded anew has no state before all founders have said theirs.
+//! 7. The agreed state outlives all fence daemons: each keeps it, and a domain that is founded anew
+//!    has no state before all founders have said theirs.
 //! 8. No daemon claims a state ([`Domain::state`] with a view above 0) before
 //!    it has the domain's state or has founded the domain.
 

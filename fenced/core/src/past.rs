@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the domain has agreed on so far: who ceased to be a victim, how, and by whom.
+//! The agreed history of the domain: former victims, and how and by whom each was cleared.
 //!
 //! For people who ask later. All daemons have the same entries, since each is added at its place in
 //! the domain's order; there are [`PAST_LIMIT`] at most, and the oldest go first.
@@ -41,7 +41,7 @@ pub struct Entry {
 pub(crate) struct Past(BTreeMap<(Place, NodeId), Entry>);
 
 impl Past {
-    /// Adds what may be there already.
+    /// Adds an entry, which may be present already.
     pub(crate) fn add(&mut self, mut entry: Entry) {
         if let Reason::Accused(why) = &mut entry.reason {
             why.truncate(why.floor_char_boundary(WHY_LIMIT));
@@ -65,7 +65,7 @@ impl Past {
         }
     }
 
-    /// The last word that this boot had ended was wrong.
+    /// The last report that this boot had ended was wrong.
     pub(crate) fn refute(&mut self, node: NodeId, boot_id: BootId) {
         let mut entries = self.0.values_mut().rev();
         let is_meant = |entry: &&mut Entry| {

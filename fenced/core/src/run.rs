@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What all fence daemons know of a run of agents that one of them has under way.
+//! The record that all fence daemons keep of a run of agents under way at one of them.
 //!
 //! Plain data that the domain keeps and its messages carry.
 
@@ -22,6 +22,6 @@ pub struct RunId {
 pub struct Run {
     /// By which daemon, and which of its runs.
     pub id: RunId,
-    /// How long what it does now may take, milliseconds from when that was heard.
+    /// The time limit of the current step, milliseconds from when the step was heard of.
     pub limit_ms: u64,
 }

@@ -47,7 +47,7 @@ pub struct Contents {
     /// Runs under way, by the victim they are against.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<(NodeId, Run)>,
-    /// Founders who have still to say what they know of the domain before.
+    /// Founders that have not yet sent their saved state of earlier domains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<NodeId>,
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What is known of a node that must be fenced, and of how that ended.
+//! The records of a node that must be fenced, and of how it was cleared.
 //!
 //! Plain data that the domain keeps and its messages carry.
 
@@ -34,7 +34,7 @@ impl Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// It failed as a member.
+    /// The node failed as a member.
     Failed,
     /// It was not a member when the domain was founded; what it does is unknown.
     Unseen,
@@ -91,7 +91,7 @@ impl Victim {
 pub enum How {
     /// A fence agent said so.
     Agent,
-    /// It came back after a reboot of its own.
+    /// The node came back after a reboot of its own.
     Member,
     /// An operator said so.
     Override,
@@ -113,15 +113,15 @@ pub struct Record {
     /// storage may be heard, and is kept out of views.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<BootId>,
-    /// Which of the node's methods it was, in their order in the configuration; none if it was no
-    /// agent's.
+    /// The index among the node's methods, in their order in the configuration; none if no agent
+    /// fenced the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<u32>,
-    /// It was cut off from storage, and its power was not touched.
+    /// The node was cut off from storage, and its power was not touched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_off: Option<CutOff>,
-    /// How long the node had been a victim, milliseconds on the clock of who fenced it; none if it
-    /// was no agent's.
+    /// How long the node had been a victim, milliseconds on the clock of the node that fenced it;
+    /// none if no agent did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u64>,
     /// When that was agreed on.
@@ -140,7 +140,7 @@ impl Record {
     }
 }
 
-/// What a node that was cut off still needs to be a member again, beside another boot.
+/// The step that a node that was cut off still needs to be a member again, beside another boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CutOff {
@@ -150,11 +150,11 @@ pub enum CutOff {
     Unfenced,
 }
 
-/// What a run of agents came to that ended well.
+/// The result of a successful run of agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Success {
-    /// Which of the node's methods, in their order in the configuration.
+    /// The index among the node's methods, in their order in the configuration.
     pub method: u32,
-    /// What the node still needs; none: it switched power, and the boot has ended.
+    /// The step that the node still needs; none: the method switched power, and the boot has ended.
     pub cut_off: Option<CutOff>,
 }

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What fence daemons say to each other in the domain's group.
+//! The messages that fence daemons exchange in the domain's group.
 //!
 //! JSON with a version: these messages are few and small, and a person who
 //! reads a capture should see what was decided. A message of another version,
 //! or one that does not parse, is dropped and logged, never guessed at.
 //!
-//! Daemons of version 1 that know neither [`Message::Part`] nor [`Message::Ask`]
-//! drop those: such a daemon does not come to know a state that needs several
-//! messages, and never takes a part of it for the whole. One that does not know
-//! [`Message::Returned`] or [`Message::Unfence`] believes agents as it did before. A domain that is
-//! founded together with one that does not know [`Message::Recall`] waits for its word until it has
-//! gone. One that does not know [`Message::Uses`] goes by the configuration alone in a tie, so that
-//! both nodes may be fenced there.
+//! Daemons of version 1 that know neither [`Message::Part`] nor [`Message::Ask`] drop those: such a
+//! daemon does not come to know a state that needs several messages, and never takes a part of it
+//! for the whole. A daemon that does not know [`Message::Returned`] or [`Message::Unfence`]
+//! believes agents as it did before. A domain that is founded together with a daemon that does not
+//! know [`Message::Recall`] waits for that daemon's message until it has gone. A daemon that does
+//! not know [`Message::Uses`] goes by the configuration alone in a tie, so that both nodes may be
+//! fenced there.
 
 use group_transfer::Mark;
 use group_transfer::Part;
@@ -29,7 +29,7 @@ use crate::victim::Victim;
 /// Version of these messages.
 pub const VERSION: u32 = 1;
 
-/// What the daemons of a fence domain tell each other in their group.
+/// A message between the daemons of a fence domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Message {
@@ -49,8 +49,7 @@ pub enum Message {
         /// The victims, records and runs of this part.
         content: Contents,
     },
-    /// The sender gave up to write down what is said, and needs the state as of
-    /// this message.
+    /// The sender stopped buffering messages, and needs the state as of this message.
     Ask {},
     /// A victim is one no longer.
     Done {
@@ -94,7 +93,7 @@ pub enum Message {
         /// is still the one everybody knows.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         instead_of: Option<RunId>,
-        /// What the agent is to do, for people: method, device and action.
+        /// The agent's step, for people: method, device and action.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         doing: String,
     },
@@ -104,11 +103,11 @@ pub enum Message {
         node: NodeId,
         /// Number of the run.
         run: u64,
-        /// What each method said, for people; empty if it was given up.
+        /// Each method's error, for people; empty if the run was given up.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         why: String,
     },
-    /// What the sender knows of earlier domains and this one does not.
+    /// The sender's saved state of earlier domains that this domain lacks.
     Recall {
         /// Victims and records that only the sender may know.
         content: Contents,
@@ -166,7 +165,7 @@ pub enum WireError {
     /// Not JSON, or not of these messages.
     #[error("does not parse: {0}")]
     Json(#[from] serde_json::Error),
-    /// Of another version.
+    /// The message has another version.
     #[error("is of version {0}, this daemon speaks {VERSION}")]
     Version(u32),
 }
@@ -301,7 +300,7 @@ mod tests {
         }
     }
 
-    /// What daemons of before know and what they do not know.
+    /// The fields that older daemons know, and those they do not.
     #[test]
     fn a_record_says_which_boot_ended_by_which_method() {
         let more = Record {

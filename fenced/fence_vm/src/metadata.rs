@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the agent says about itself, in the form all fence agents use.
+//! The agent's metadata, in the form all fence agents use.
 
 /// Answer to the action `metadata`.
 pub(crate) const XML: &str = r#"<?xml version="1.0" ?>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the agent was asked to do: from standard input or the command line.
+//! The agent's action and options: from standard input or the command line.
 
 use std::io::BufRead;
 use std::path::PathBuf;
@@ -106,7 +106,7 @@ fn parse(lines: &[String]) -> anyhow::Result<Options> {
             "monitor" => options.monitor = value.into(),
             "power_timeout" => options.power_timeout = seconds(name, value)?,
             "delay" => options.delay = seconds(name, value)?,
-            // What fenced, dlm_controld and pacemaker add to every call.
+            // Options that fenced, dlm_controld and pacemaker add to every call.
             "agent" | "node" | "fail_time" | "verbose" => {}
             _ => eprintln!("fence_vm: option {name:?} is not known and ignored"),
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What operators ask beyond the status: plan, reason, history, and whether devices answer. Nothing
+//! Operators' queries beyond the status: plan, reason, history, and whether devices answer. Nothing
 //! here changes anything.
 
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::report;
 use crate::witness::WITNESS_LIMIT;
 
 impl Daemon {
-    /// Answers what is asked of a node.
+    /// Answers a query about a node.
     pub(super) fn tell_of(
         &mut self,
         (client, id): (ClientId, u64),
@@ -51,7 +51,7 @@ impl Daemon {
         past.map(|entry| self.past(entry)).collect()
     }
 
-    /// What the next run against a node will do.
+    /// The course of the next run against a node.
     fn course(&self, node: NodeId) -> Course {
         let first = self.domain.next_method(node);
         let is_in_tie = self.domain.is_in_tie(node);

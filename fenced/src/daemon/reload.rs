@@ -34,7 +34,7 @@ use crate::report;
 pub(super) struct Reload {
     file: PathBuf,
     node: Option<String>,
-    /// Asks the agents of the last file that does what they know.
+    /// The task that fetches the agents' metadata for the last valid file.
     task: Option<(u32, AbortHandle)>,
     /// They have said so.
     next: Option<(u32, Box<Settings>)>,
@@ -102,7 +102,7 @@ impl Reload {
         self.next = None;
     }
 
-    /// The agents have said what they know; of a file that another one has followed, too late.
+    /// Takes settings whose agents have given their metadata, unless a newer file has followed.
     pub(super) fn prepared(&mut self, version: u32, settings: Box<Settings>) {
         if self.task.take_if(|(last, _)| *last == version).is_some() {
             self.next = Some((version, settings));
@@ -111,7 +111,7 @@ impl Reload {
 }
 
 impl Daemon {
-    /// What another configuration has to wait for.
+    /// The condition that another configuration has to wait for.
     pub(super) fn obstacle(&self) -> Option<&'static str> {
         if self.domain.tie().is_some() {
             return Some("the tie is decided");
@@ -120,7 +120,7 @@ impl Daemon {
         let opens = |settings: &Settings, node| settings.plan.unfencing_at_start(node);
         let mut victims = self.domain.victims();
         let is_changed = victims.any(|(node, _)| {
-            // Only a newer file says how one that is new is fenced.
+            // Only a newer file says how a new node is fenced.
             let is_new = self.reload.renamed.contains(&node);
             let is_known = self.settings.names.contains_key(&node) && !is_new;
             let is_gone = !next.names.contains_key(&node);
@@ -150,7 +150,7 @@ impl Daemon {
             self.cmand.0.send(&cmand_client::Request::WatchTies).await?;
         }
         self.settings = *settings;
-        // One that came meanwhile may have been refused only beside the file before this one, as
+        // A file that came meanwhile may have been refused only beside the file before this one, as
         // when an id was given to another node.
         self.reload.look(&self.settings, self.agents.sender());
         let (now, config) = (self.now(), self.settings.domain.clone());

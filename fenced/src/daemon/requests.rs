@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What clients of the control socket ask for, and what becomes of it.
+//! Handles the requests of the control socket's clients.
 
 use std::time::SystemTime;
 
@@ -182,7 +182,7 @@ impl Daemon {
             Request::Acknowledge { node, alive } => {
                 let victim = report::victim(node, &self.domain);
                 if alive.as_deref() == Some(self.name(node)) {
-                    // He knows what he does.
+                    // The operator has confirmed by name that the node is alive.
                     victim.map(|node| self.acknowledgement(node))
                 } else {
                     let silent =
@@ -245,7 +245,7 @@ impl Daemon {
             .await
     }
 
-    /// What switches the storage of a node on again that was cut off, and the boot it was in.
+    /// The boot in which a node was cut off, and the calls that restore its storage.
     pub(super) fn way_back(&self, node: NodeId) -> (Option<BootId>, Vec<Call>) {
         let mut history = self.domain.history();
         let record = history.find(|(other, _)| *other == node);

@@ -73,7 +73,7 @@ impl Daemon {
         leave.give(heard);
     }
 
-    /// What was done and said of a node was wrong, and whatever it held was given to others.
+    /// Logs that a node was wrongly reported as fenced, and whatever it held was given to others.
     pub(super) fn log_lie(&self, node: NodeId, record: &Record) {
         let methods = self.settings.plan.methods.get(&node);
         let index = record.method.and_then(|index| usize::try_from(index).ok());
@@ -174,7 +174,7 @@ impl Daemon {
         }
     }
 
-    /// A watched device answered, or did not. Only what is new is worth a line and an event.
+    /// A watched device answered, or did not. Only a change is worth a line and an event.
     pub(super) fn handle_device(&mut self, name: String, at: u64, result: Result<(), String>) {
         let Some(known) = self.devices.get_mut(&name) else {
             return;

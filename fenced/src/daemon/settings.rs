@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the daemon takes from the configuration.
+//! The daemon's settings from the configuration.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use fence_agent::Plan;
 use fence_agent::PlanError;
 use fenced_core::NodeId;
 
-/// What the daemon takes from the configuration.
+/// The daemon's settings from the configuration.
 #[derive(Debug)]
 pub(crate) struct Settings {
     /// Name of the cluster.
@@ -62,7 +62,7 @@ impl Settings {
                 devices: devices(&plan),
                 yields_to: those(&goes_first),
                 detection_ms: config.cluster.detection_ms.into(),
-                // Without one in the file it follows from what agents say of themselves.
+                // If the file sets no delay, it follows from the agents' metadata.
                 tie_delay_ms: config.fence.tie_delay_ms.map_or(u64::MAX, u64::from),
                 // After so long cmand has a silent daemon's node put out, if the others can do
                 // without.
@@ -79,7 +79,7 @@ impl Settings {
         })
     }
 
-    /// Asks the agents what they know, and settles what follows from that.
+    /// Fetches the agents' metadata, and derives the settings that depend on it.
     pub(super) async fn prepare(&mut self) {
         self.plan.ask_agents().await;
         self.spare_the_first();

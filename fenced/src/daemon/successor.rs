@@ -3,8 +3,8 @@
 //!
 //! Told to end, a fenced that watches a client stays: nobody else would have this node fenced
 //! should that client die. The service manager gives it up and starts the next one, as a restart of
-//! the unit does. So the one that stayed gives way to that, and the client finds the new one, as it
-//! does after a death. One that nobody told to end gives way to nobody.
+//! the unit does. So the old fenced gives way to the new one, and the client finds the new one, as
+//! it does after a death. A fenced that was not told to end never gives way.
 
 use std::path::Path;
 use std::time::Duration;

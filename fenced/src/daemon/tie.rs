@@ -18,8 +18,8 @@ use super::Settings;
 use crate::report;
 
 impl Settings {
-    /// Unless the file says how long, a node gives the one that is to be spared the time that it
-    /// may need at most to notice the tie and to have this node fenced: so only one of the two is.
+    /// Sets the tie delay, unless the file does. The delay is the longest time that the spared node
+    /// may need to notice the tie and fence this node, so that only one of the two is fenced.
     pub(super) fn spare_the_first(&mut self) {
         if self.domain.tie_delay_ms != u64::MAX {
             return;

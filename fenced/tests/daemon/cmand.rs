@@ -24,8 +24,8 @@ use crate::lab::LIMIT;
 use crate::lab::member;
 use crate::lab::view;
 
-/// What daemons say to each other of runs, of storage and of what they know from before: delivered,
-/// and of no interest to tests of other things.
+/// The daemons' messages about runs, storage and saved state: delivered, and of no interest to
+/// tests of other things.
 const HOUSEKEEPING: [&str; 5] = [
     r#""message":{"begin""#,
     r#""message":{"end""#,
@@ -124,7 +124,7 @@ impl Cmand {
         next.unwrap().unwrap()
     }
 
-    /// Which nodes it is told next to keep out.
+    /// The nodes that cmand is next told to keep out.
     pub(crate) async fn kept_out(&mut self) -> Vec<(NodeId, Option<BootId>)> {
         loop {
             if let Request::KeepOut { nodes } = self.request().await {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the tests of the daemon are made of: a directory with a configuration and an agent, the
-//! daemon, and what is asked and said.
+//! The fixtures of the daemon's tests: a directory with a configuration and an agent, the daemon,
+//! and requests and replies.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -173,7 +173,7 @@ pub(crate) async fn until(connection: &mut fenced_client::Connection, wanted: &S
     }
 }
 
-/// What the daemon tells of itself, as text.
+/// The daemon's status, as text.
 pub(crate) async fn status(dir: &Path) -> String {
     let socket = dir.join("fenced.sock");
     let ask = move || fenced_client::call(&socket, &fenced_client::Request::Status);
@@ -205,7 +205,7 @@ pub(crate) fn state(view: u64, victims: &[u32]) -> State {
     }
 }
 
-/// What agents wrote down of what they were asked.
+/// The requests that the agents recorded.
 pub(crate) fn asked(dir: &Path) -> String {
     std::fs::read_to_string(dir.join("agent.log")).unwrap_or_default()
 }
@@ -258,7 +258,7 @@ impl Lab {
         self.client.0.send(request).await.unwrap();
     }
 
-    /// What the daemon tells of itself, as text.
+    /// The daemon's status, as text.
     pub(crate) async fn status(&self) -> String {
         status(&self.dir).await
     }
@@ -279,7 +279,7 @@ impl Lab {
         text
     }
 
-    /// What agents wrote down.
+    /// The requests that the agents recorded.
     pub(crate) fn asked(&self) -> String {
         asked(&self.dir)
     }

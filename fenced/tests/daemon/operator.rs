@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What an operator says of victims, and when he is not believed.
+//! An operator's statements about victims, and when they are not believed.
 
 use cmand_client::NodeId;
 

@@ -198,7 +198,7 @@ async fn a_loop_that_is_stuck_keeps_nothing_alive() {
     ptrace::seize(thread, ptrace::Options::empty()).unwrap();
     ptrace::interrupt(thread).unwrap();
     waitpid(thread, Some(WaitPidFlag::__WALL)).unwrap();
-    // What was on its way.
+    // Drain the messages that were on their way.
     while hear(limit / 10).await.is_some() {}
     assert_eq!(hear(2 * limit).await, None);
     ptrace::detach(thread, None).unwrap();

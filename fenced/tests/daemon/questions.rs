@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What operators ask, and that asking changes nothing.
+//! Operators' queries, which must change nothing.
 
 use std::path::Path;
 

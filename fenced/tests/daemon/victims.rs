@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who is a victim, what is done to it, and when it is one no longer.
+//! How a node becomes a victim, is fenced, and is cleared.
 
 use cmand_client::Event;
 use cmand_client::NodeId;

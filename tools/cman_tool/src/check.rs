@@ -20,7 +20,7 @@ use crate::command_line::explain;
 pub(crate) struct Checked {
     /// Path of the file that was checked.
     file: String,
-    /// What is wrong, by line; empty if nothing is.
+    /// The errors, by line; empty if there are none.
     errors: Vec<Mistake>,
     /// How many nodes and fence devices the file has.
     nodes: usize,

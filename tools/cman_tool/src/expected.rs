@@ -154,8 +154,8 @@ fn check_breaker(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What makes so many votes the expected ones: votes of nodes that are away go or come back, and
-/// what is more than all of them have is for nodes to come.
+/// The steps that set the expected votes to `votes`. Votes of absent nodes are removed or restored;
+/// votes beyond the total of all nodes are for future nodes.
 fn steps(config: &Config, members: &BTreeSet<u32>, votes: u32) -> anyhow::Result<Vec<Step>> {
     let expected = config.cluster.expected_votes;
     if votes == expected {
@@ -166,7 +166,7 @@ fn steps(config: &Config, members: &BTreeSet<u32>, votes: u32) -> anyhow::Result
     let all = counted + absent.values().sum::<u32>();
     let surplus = expected - counted;
     let mut steps = Vec::new();
-    // Who is away, the last of them first.
+    // The absent nodes, last first.
     let away = config.nodes.iter().rev();
     for node in away.filter(|node| node.votes > 0 && !members.contains(&node.id)) {
         if counted >= votes + node.votes {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `cman_tool import`: a cluster.toml from corosync.conf, and from Pacemaker's configuration what
-//! fences.
+//! `cman_tool import`: a cluster.toml from corosync.conf, and its fencing from Pacemaker's
+//! configuration.
 //!
 //! [`convert`] is pure but for the names it has resolved. Rule: nothing that changes how the
-//! cluster behaves is dropped in silence. What has no equivalent becomes a remark with its line;
-//! what only the operator knows becomes a remark that makes the result incomplete, and the reader
-//! of cluster.toml has the last word on that.
+//! cluster behaves is dropped in silence. A setting that has no equivalent becomes a remark with
+//! its line; what only the operator knows becomes a remark that makes the result incomplete, and
+//! the reader of cluster.toml has the last word on that.
 
 mod corosync;
 mod pacemaker;
@@ -57,14 +57,14 @@ const QUORUM: [(&str, &str); 5] = [
     ),
 ];
 
-/// What keeps the last nodes going, and after which time it does.
+/// The option that keeps the last nodes going, and the option for its delay.
 const LAST_MAN: &str = "last_man_standing";
 const WINDOW: &str = "last_man_standing_window";
 
-/// What decides a tie.
+/// The option that decides a tie.
 const BREAKER: &str = "auto_tie_breaker";
 
-/// Which node decides a tie.
+/// The option that names the node that decides a tie.
 const TIE_BREAKER: &str = "auto_tie_breaker_node";
 
 /// Timers of totem; here they are derived from the detection time.
@@ -88,7 +88,7 @@ const TIMERS: [&str; 17] = [
     "miss_count_const",
 ];
 
-/// What of totem has an equivalent that needs no configuration, or none that anybody misses.
+/// Totem options whose equivalent needs no configuration, or that nobody misses.
 const SETTLED: [&str; 13] = [
     "version",
     "cluster_name",
@@ -116,7 +116,7 @@ pub(crate) struct Remark {
     pub(crate) open: bool,
 }
 
-/// What the import has made, and what the operator must know of it.
+/// The result of the import, with remarks for the operator.
 #[derive(Debug, Serialize)]
 pub(crate) struct Imported {
     /// The configuration, remarks included.

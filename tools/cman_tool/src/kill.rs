@@ -14,7 +14,7 @@ use crate::command_line::tell;
 use crate::nodes;
 use crate::select::find;
 
-/// Has each of these nodes fenced. What cannot be done for one keeps nobody from the others.
+/// Has each of these nodes fenced. A failure for one node does not stop the others.
 pub(crate) fn kill(options: &Options, names: &[String]) -> anyhow::Result<u8> {
     let known = nodes(options)?;
     let mut status = exit::OK;

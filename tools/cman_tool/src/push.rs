@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::check;
 
-/// What a new file would change in the configuration that is in force.
+/// The changes that a new file would make to the configuration in force.
 #[derive(Debug, Serialize)]
 pub(crate) struct Differences {
     /// Version of the configuration that is in force.
@@ -26,7 +26,7 @@ pub(crate) struct Differences {
 /// One thing that is different.
 #[derive(Debug, Serialize)]
 pub(crate) struct Difference {
-    /// The key, and of what.
+    /// The key, and the item that it belongs to.
     what: String,
     /// Why a cluster that runs cannot take it; none if it can.
     obstacle: Option<&'static str>,
@@ -46,7 +46,7 @@ pub(crate) fn parse(present: &str) -> anyhow::Result<Config> {
     config.context("the configuration in force is not understood; are the versions equal?")
 }
 
-/// What a file changes of the configuration with this text.
+/// The differences between a file and the configuration with this text.
 pub(crate) fn diff(present: &str, file: &Path) -> anyhow::Result<Differences> {
     let old = parse(present)?;
     let new = config::load(file)?;

@@ -69,7 +69,7 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> std::io::Result<(
     writeln!(out, "Node addresses: {addresses}")
 }
 
-/// What an accepted configuration means.
+/// Explains the consequences of an accepted configuration.
 pub(crate) fn accepted(out: &mut impl Write, beside: &[String]) -> std::io::Result<()> {
     writeln!(
         out,

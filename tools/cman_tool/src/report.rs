@@ -44,7 +44,7 @@ const OUTPUT_LIMIT: usize = 64 << 20;
 /// Between two looks whether a command has ended.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// What is asked, and the file its answer goes to. `HOURS` stands for how far logs go back.
+/// Each command, and the file its answer goes to. `HOURS` stands for how far logs go back.
 const COMMANDS: [(&str, &[&str]); 25] = [
     ("cman_tool/status.json", &["cman_tool", "status", "--json"]),
     ("cman_tool/nodes.json", &["cman_tool", "nodes", "--json"]),
@@ -154,7 +154,7 @@ const FILES: [&str; 9] = [
 /// Deepest directory that is looked into, below those of [`FILES`].
 const DEPTH_LIMIT: u32 = 6;
 
-/// What to make.
+/// The parameters of the report.
 #[derive(Debug)]
 pub(crate) struct Request<'a> {
     /// The archive; in the current directory and with a name of its own unless given.
@@ -320,7 +320,7 @@ impl Archive<'_> {
     }
 }
 
-/// What a command says, errors included.
+/// The output of a command, errors included.
 fn said(words: &[&str]) -> String {
     let line = words.join(" ");
     let text = |output: [Vec<u8>; 2]| String::from_utf8_lossy(&output.concat()).into_owned();
@@ -382,7 +382,7 @@ fn end_of(pipe: Option<impl Read>) -> Vec<u8> {
     kept
 }
 
-/// What the operator is told.
+/// Prints the result for the operator.
 pub(crate) fn render(out: &mut impl Write, place: &Path, is_of_all: bool) -> std::io::Result<()> {
     let more = if is_of_all {
         ""

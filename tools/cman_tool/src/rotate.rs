@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::keygen;
 
-/// What has changed, and what is left to do.
+/// The result of a key rotation, and the remaining work.
 #[derive(Debug, Serialize)]
 pub(crate) struct Rotated {
     /// Name of the key that all members use now.

@@ -26,7 +26,7 @@ pub(crate) fn until_member(options: &Options, quorate: bool, limit_s: u64) -> an
     loop {
         let missing = match ask(options, &limit) {
             Ok(status) => missing(&status, quorate)?,
-            // One that is being restarted is asked again.
+            // A cmand that is being restarted is asked again.
             Err(error) if limit.is_over() || is_broken(&error) => Some(error.to_string()),
             Err(error) => return Err(error),
         };
@@ -62,7 +62,7 @@ pub(crate) fn until_gone(options: &Options, limit_s: u64) -> u8 {
     }
 }
 
-/// What this node still lacks, in words.
+/// The condition that this node does not meet yet, in words.
 fn missing(status: &Status, quorate: bool) -> anyhow::Result<Option<String>> {
     match status.membership {
         Membership::Member if status.quorate || !quorate => Ok(None),

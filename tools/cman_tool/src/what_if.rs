@@ -9,7 +9,7 @@ use cluster_rt::config::TieBreaker;
 use cmand_client::Node;
 use serde::Serialize;
 
-/// What follows when members fail.
+/// The consequences of member failures.
 #[derive(Debug, Serialize)]
 pub(crate) struct WhatIf {
     /// Votes of the members that are heard.
@@ -18,7 +18,7 @@ pub(crate) struct WhatIf {
     quorum: u32,
     /// So many members can fail at once, whichever they are, and the others go on.
     any: usize,
-    /// What follows when one fails.
+    /// The consequence of each single failure.
     nodes: Vec<Loss>,
 }
 
@@ -31,11 +31,11 @@ struct Loss {
     name: String,
     /// Votes that are lost with the member.
     votes: u32,
-    /// What the others do then.
+    /// The reaction of the other members.
     others: Others,
 }
 
-/// What members do when another one fails.
+/// The reaction of the remaining members when a member fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Others {
@@ -48,7 +48,7 @@ enum Others {
 }
 
 impl WhatIf {
-    /// What follows from a configuration and the nodes as cmand shows them.
+    /// Derives the consequences from a configuration and the nodes as cmand shows them.
     pub(crate) fn new(config: &Config, nodes: &[Node]) -> Self {
         let members: Vec<&Node> = nodes
             .iter()
@@ -143,7 +143,7 @@ mod tests {
 
     use super::*;
 
-    /// What follows in a cluster of nodes with these votes, the last `away` of them no members.
+    /// The consequences in a cluster of nodes with these votes, the last `away` of them no members.
     fn what_if(votes: &[u32], away: usize, quorum: &str) -> WhatIf {
         let mut text = format!("[cluster]\nname = \"a\"\n{quorum}\n");
         let (mut nodes, votes_count) = (Vec::new(), votes.len());

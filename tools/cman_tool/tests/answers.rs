@@ -59,7 +59,7 @@ where
     }
 }
 
-/// What the tool does while cmand says so.
+/// Runs the tool against a cmand that gives these answers.
 async fn with_cmand(
     place: &Place,
     arguments: &str,
@@ -248,7 +248,7 @@ const FILE: &str = "[cluster]\nname = \"alpha\"\nconfig_version = 7\n\
                     [[node]]\nid = 2\nname = \"n2\"\naddress = \"192.0.2.12\"\n\
                     # Slow.\n[[node]]\nid = 3\nname = \"n3\"\naddress = \"192.0.2.13\"\n";
 
-/// What a command has all members take, and says.
+/// The configuration that a command pushes to all members, and the command's output.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "all else that is asked here is the status"

@@ -64,7 +64,7 @@ pub(crate) struct Resource {
     pub(crate) master: i32,
     /// The lock whose request finds out the master; 0: none.
     pub(crate) first_lock: u32,
-    /// What the lock manager notes about it.
+    /// The lock manager's flags for the resource.
     pub(crate) flags: u32,
     /// Whether it is in the list of masters that a recovery works on.
     pub(crate) root: u32,
@@ -114,7 +114,7 @@ pub(crate) struct Lock {
     pub(crate) pid: u32,
     /// Flags of the last request.
     pub(crate) exflags: u32,
-    /// What the lock manager notes about it.
+    /// The lock manager's flags for the lock.
     pub(crate) flags: u32,
     /// Where it is queued.
     pub(crate) queue: Queue,
@@ -141,7 +141,7 @@ pub(crate) struct Idle {
     pub(crate) name: Name,
     /// Node that masters it.
     pub(crate) master: i32,
-    /// Node that keeps who masters it.
+    /// The directory node, which records the resource's master.
     pub(crate) directory: i32,
     /// Id of the node that was queried.
     pub(crate) this_node: i32,
@@ -176,7 +176,7 @@ pub(crate) fn resources(text: &str) -> anyhow::Result<Vec<Resource>> {
                 let lock = lock(line).with_context(context)?;
                 last(&mut all).with_context(context)?.locks.push(lock);
             }
-            // What a later kernel may add.
+            // A later kernel may add other kinds.
             Some(_) | None => {}
         }
     }

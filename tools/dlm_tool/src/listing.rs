@@ -63,13 +63,13 @@ pub(crate) fn lockdebug(
     Ok(render::lockdebug(out, &all, detail)?)
 }
 
-/// What our module counts beside that.
+/// The count of waits that our module keeps for a lockspace.
 fn waits(name: &str) -> Option<u64> {
     let lockspace = dlm_client::Client::open().and_then(|mut client| client.lockspace(name));
     lockspace.ok().map(|lockspace| lockspace.waits)
 }
 
-/// What debugfs shows of a lockspace, and where.
+/// The path and contents of a lockspace's debugfs file.
 fn listing(common: &Common, name: &str, kind: &str) -> anyhow::Result<(PathBuf, Vec<u8>)> {
     if name.contains('/') {
         // No lockspace has such a name, and files elsewhere are not meant.

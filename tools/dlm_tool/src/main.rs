@@ -134,8 +134,8 @@ impl Common {
         )?)
     }
 
-    /// Does what the kernel asks dlm_controld for: one that does not answer would be waited for
-    /// without a word.
+    /// Runs an operation for which the kernel asks dlm_controld. The kernel would wait silently for
+    /// a daemon that does not answer.
     fn through_the_daemon<T: Send + 'static>(
         &self,
         name: &str,
@@ -153,7 +153,7 @@ impl Common {
         }
     }
 
-    /// What a lockspace waits for, in the words of `dlm_tool ls`.
+    /// The condition that a lockspace waits for, in the words of `dlm_tool ls`.
     fn waits_for(&self, name: &str) -> String {
         let all = match self.ask(&Request::Lockspaces) {
             Ok(Reply::Lockspaces(all)) => all,
@@ -390,7 +390,7 @@ fn troubles(common: &Common) -> Vec<String> {
     }
 }
 
-/// What our module says of itself when another daemon than ours steers it.
+/// The status of our module when a daemon other than ours controls it.
 fn steered_otherwise() -> Option<dlm_client::Status> {
     let status = dlm_client::Client::open().and_then(|mut client| client.status());
     let status = status.ok()?;

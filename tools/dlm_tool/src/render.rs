@@ -263,7 +263,7 @@ fn node_history(out: &mut impl Write, node: &Node) -> Result<()> {
     )
 }
 
-/// What `dlm_tool join` says before it waits.
+/// The text that `dlm_tool join` prints before it waits.
 pub(crate) fn joining(out: &mut impl Write, name: &str, mode: u32, flags: u32) -> Result<()> {
     write!(out, "Joining lockspace \"{name}\" permission {mode:o}")?;
     if flags != 0 {

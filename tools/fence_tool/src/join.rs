@@ -89,7 +89,7 @@ fn is_in_time(limit_s: i64, is_so: impl Fn() -> anyhow::Result<bool>) -> anyhow:
     }
 }
 
-/// What cmand says; its socket is beside that of fenced.
+/// The status of cmand; its socket is beside that of fenced.
 fn cluster(options: &Options) -> anyhow::Result<cmand_client::Status> {
     let socket = options.socket.with_file_name("cmand.sock");
     let request = cmand_client::Request::Status;

@@ -45,11 +45,11 @@ use crate::wait::Before;
 /// How long the storage of a node may take to be switched on: an agent's usual limit, and more.
 const UNFENCE_LIMIT: Duration = Duration::from_secs(90);
 
-/// Of a daemon that is of another version.
+/// The error for a reply from a daemon of another version.
 const OTHER: &str =
     "the reply of fenced does not fit the request: restart fenced if it was upgraded";
 
-/// What an operator types to say that a node is off.
+/// The word that an operator types to say that a node is off.
 const CONFIRMATION: &str = "absolutely";
 
 /// Query the fence domain.
@@ -165,7 +165,7 @@ fn main() -> ExitCode {
     command_line::main(GONE, run)
 }
 
-/// Carries out the command; what it answers is the exit status.
+/// Carries out the command and returns the exit status.
 fn run(options: &Options) -> anyhow::Result<u8> {
     let out = &mut Output::new();
     let yes = |is_yes| if is_yes { exit::OK } else { exit::NO };
@@ -269,7 +269,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
                 bail!("node {node} is not a victim; `fence_tool ls -n` shows who is");
             }
             let victim = fenced_client::Node {
-                // Of a tie the node is silent, whatever the last view says.
+                // In a tie the node is silent, whatever the last view says.
                 member: victim.member && !is_in_tie,
                 ..victim
             };
@@ -397,7 +397,7 @@ fn said() -> anyhow::Result<bool> {
     Ok(word == CONFIRMATION)
 }
 
-/// What the operator types; none if there is nobody.
+/// The operator's input; none if there is nobody.
 fn typed() -> anyhow::Result<Option<String>> {
     let mut line = String::new();
     if std::io::stdin().lock().read_line(&mut line)? == 0 {

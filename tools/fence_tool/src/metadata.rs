@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What an agent says of itself, and what fenced makes of that. Asks the agent, and no daemon.
+//! An agent's metadata, and how fenced interprets it. Asks the agent, and no daemon.
 
 use std::io::Write;
 
@@ -9,23 +9,23 @@ use fence_agent::Kind;
 use fence_agent::Metadata;
 use serde::Serialize;
 
-/// What `fence_tool metadata` shows of an agent; the fields are the keys of its JSON.
+/// The data that `fence_tool metadata` shows of an agent; the fields are the keys of its JSON.
 #[derive(Debug, Serialize)]
 pub(crate) struct Agent {
     /// Name or path of the agent, as it was asked for.
     agent: String,
-    /// What it is for, in its own words.
+    /// The agent's description of itself.
     about: String,
     /// Actions it knows.
     actions: Vec<String>,
-    /// What it is asked for unless the configuration says.
+    /// The action used unless the configuration names one.
     default_action: &'static str,
-    /// What it proves that it has ended well: power (the boot of the node has ended), fabric (it is
-    /// cut off and may run on), crash (it has said so itself) or companion (nothing).
+    /// The meaning of the agent's success: power (the boot of the node has ended), fabric (the node
+    /// is cut off and may run on), crash (the node has said so itself) or companion (nothing).
     kind: &'static str,
     /// Such a node is switched on again in its next boot, without an operator.
     unfences_at_start: bool,
-    /// What `fence_tool test` asks; empty: nothing.
+    /// The action that `fence_tool test` uses; empty: none.
     question: &'static str,
     options: Vec<AgentOption>,
 }
@@ -58,7 +58,7 @@ impl Agent {
 
     fn of(agent: &str, metadata: &Metadata) -> Self {
         let options = metadata.parameters();
-        // Of two names of the same the new one stands for both.
+        // If an option has two names, the new name stands for both.
         let options = options.filter(|(_, option)| !option.is_deprecated);
         Self {
             agent: agent.to_owned(),

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `fence_tool fence --wait`: whether a node was fenced since that was asked for.
 //!
-//! That it is no victim says little: a tie may end by itself, and a fenced that has just joined
-//! does not know yet who is one. What counts is a new entry of the history that all fence daemons
-//! keep.
+//! It proves little that the node is no victim: a tie may end by itself, and a fenced that has just
+//! joined does not know yet which nodes are victims. The proof is a new entry of the history that
+//! all fence daemons keep.
 
 use std::time::Duration;
 use std::time::Instant;
@@ -24,7 +24,7 @@ use crate::ask;
 /// How often it is asked.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What was known of a node before it was to be fenced.
+/// The state of a node before its fencing was requested.
 pub(crate) struct Before {
     why: Why,
     /// Seconds since the epoch.
@@ -88,7 +88,7 @@ impl Before {
             // Only this node can have decided the tie, and its clock is this one.
             return last.by == self.why.by && last.at >= self.at;
         }
-        // That the node was heard since is no other fencing.
+        // An entry that was only refuted since is not a new fencing.
         let refuted = last.refuted;
         let known = self.why.last.clone();
         known.map(|known| Past { refuted, ..known }).as_ref() != Some(last)

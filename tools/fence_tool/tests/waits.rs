@@ -27,8 +27,8 @@ fn status() -> Status {
     .unwrap()
 }
 
-/// What fenced says of the node: whether it is a victim, how many seconds after the epoch it was
-/// fenced last, and what the next victim waits for.
+/// The report of fenced on the node: whether it is a victim, how many seconds after the epoch it
+/// was fenced last, and what the next victim waits for.
 type Said = (bool, Option<u64>, Wait);
 
 fn why((victim, last, wait): Said) -> Why {
@@ -105,7 +105,7 @@ async fn it_ends_when_the_node_is_fenced_and_fails_when_it_is_not() {
     let unknown = (false, None, Wait::Messages);
     let (output, ..) = fence(&socket, &[none, victim, victim, fenced]).await;
     assert_eq!(output.status.code(), Some(0), "{output:?}");
-    // Who has just joined knows neither victims nor what was done before.
+    // A fenced that has just joined knows neither victims nor what was done before.
     let (output, fenced_at, asked) = fence(&socket, &[unknown, none, unknown, none, fenced]).await;
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert_eq!((fenced_at, asked), (2, 5));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the package archive says, read as text: where the mirror is, which kernel to take.
+//! The package archive's metadata, read as text: where the mirror is, which kernel to take.
 //!
 //! Pure functions over the files and outputs of apt; nothing here touches the system. Rules: the
 //! mirror is the one this machine already uses; a kernel counts only if image, headers and source
@@ -155,7 +155,7 @@ pub(crate) fn codename(os_release: &str) -> Option<&str> {
 /// A kernel all of whose parts the archive has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Kernel {
-    /// What `uname -r` says, for example `7.2.12+deb13-amd64`.
+    /// The output of `uname -r`, for example `7.2.12+deb13-amd64`.
     pub release: String,
     /// The Debian version of all three packages.
     pub version: String,

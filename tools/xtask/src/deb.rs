@@ -4,7 +4,7 @@
 //! debhelper makes them in a root of Debian 13 that is new each time. The programs are built on
 //! this machine, as Debian 13 has an older Rust than they need; what they ask of the C library is
 //! found out in that root, where a program that asks for a newer one does not start. Rule: a
-//! package that lintian finds an error in is none.
+//! package that lintian finds an error in is rejected.
 
 use std::fs;
 use std::path::Path;
@@ -34,7 +34,7 @@ use crate::step::Step;
 use crate::step::Turn;
 use crate::step::seconds;
 
-/// What packages are made and tried with.
+/// The root in which packages are built and tested.
 const ROOT: Recipe<'_> = Recipe {
     packages: &["debhelper", "dh-dkms", "kmod", "lintian", "systemd"],
     finish: "",
@@ -52,7 +52,7 @@ const GUIDE: &str = include_str!("../packages/guide.sh");
 /// Builds the module by DKMS, in a copy of the root with compilers.
 const DKMS: &str = include_str!("../packages/dkms.sh");
 
-/// Who maintains the packages, unless the variables of Debian's tools say it.
+/// The maintainer of the packages, unless the variables of Debian's tools name one.
 const MAINTAINER: (&str, &str) = ("Conclave packagers", "packagers@conclave.invalid");
 
 /// Makes all packages; where they are.
@@ -167,7 +167,7 @@ fn in_fresh_root(
     log.run(name, &mut command)
 }
 
-/// What the templates of `tools/packaging/debian` leave open.
+/// The values that the templates of `tools/packaging/debian` leave open.
 #[derive(Debug)]
 struct Names {
     version: String,

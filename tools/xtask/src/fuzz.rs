@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `cargo xtask fuzz`: what `tests/fuzz` throws at everything that reads what others say.
+//! `cargo xtask fuzz`: runs the targets of `tests/fuzz` against all parsers of foreign input.
 //!
 //! Targets are libFuzzer's, built by the stable compiler: its coverage is asked for by flags that
-//! need no nightly. There is no sanitizer, for what is fuzzed has no `unsafe`; overflows and
-//! assertions panic. What was found lies in `target/fuzz/found`, and is tried first next time.
+//! need no nightly. There is no sanitizer, because the fuzzed code has no `unsafe`; overflows and
+//! assertions panic. Findings are kept in `target/fuzz/found`, and are tried first next time.
 
 use std::fs;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ const RUNS_PLANTED: u64 = 500_000;
 /// Where the targets are built, apart from everything else: their flags are their own.
 const TRIPLE: &str = "x86_64-unknown-linux-gnu";
 
-/// What `cargo fuzz` asks of the compiler, without a sanitizer.
+/// The compiler flags of `cargo fuzz`, without a sanitizer.
 const FLAGS: &str = "-Cpasses=sancov-module \
     -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
@@ -112,7 +112,7 @@ pub(crate) fn run(layout: &Layout, names: &[String], runs: u64) -> Result<(u64, 
     let names = chosen(layout, names)?;
     build(layout, &names)?;
     let (mut passed, mut failed) = (0, 0);
-    // One a processor: a target has one thread.
+    // One target per processor: a target has one thread.
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     for some in names.chunks(processors) {
         let started = some.iter().map(|name| {
@@ -122,7 +122,8 @@ pub(crate) fn run(layout: &Layout, names: &[String], runs: u64) -> Result<(u64, 
             child.with_context(|| format!("starting the target {name}"))
         });
         let started = started.collect::<Result<Vec<_>>>()?;
-        // What they say fits the pipe until it is read; only one that found something says more.
+        // Their output fits the pipe until it is read; only a target that found something prints
+        // more.
         for (name, child) in some.iter().zip(started) {
             let output = child.wait_with_output().context("waiting for a target")?;
             let text = String::from_utf8_lossy(&output.stderr);
@@ -169,7 +170,7 @@ pub(crate) fn run_planted(layout: &Layout, names: &[String]) -> Result<(u64, u64
     Ok((passed, failed))
 }
 
-/// What libFuzzer counted, in a few words.
+/// libFuzzer's counters, in a few words.
 fn coverage(text: &str) -> String {
     let units = text.lines().find_map(|line| {
         let count = line.strip_prefix("stat::new_units_added:")?;

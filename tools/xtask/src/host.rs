@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What this machine must offer: programs, space, rights, a mirror.
+//! The requirements on this machine: programs, space, rights, a mirror.
 //!
 //! The only step that needs root is installing packages, and it happens only if a program is
 //! missing. Rule: whatever is missing is named together with the command that cures it.

@@ -21,8 +21,8 @@ use crate::root;
 use crate::root::Recipe;
 use crate::run::Log;
 
-/// What nodes have of Debian: the stock stack, its consumers, fence agents with emulators of their
-/// devices, and what scenarios call.
+/// The Debian packages of a node: the stock stack, its consumers, fence agents with emulators of
+/// their devices, and what scenarios call.
 pub(crate) const NODE: Recipe<'_> = Recipe {
     packages: &[
         "corosync",
@@ -68,7 +68,7 @@ const PACK: &str = "cd /mnt; rm -f root.part
 /// The target for which static programs are built.
 const TARGET: &str = "x86_64-unknown-linux-gnu";
 
-/// What image and initramfs depend on beside packages and init.
+/// The inputs of image and initramfs beside packages and init.
 pub(crate) fn key() -> String {
     format!("{PACK}\n{}", DRIVERS.join(" "))
 }
@@ -193,7 +193,7 @@ fn load_order(dep: &str, builtin: &str, wanted: &[&str]) -> Result<Vec<PathBuf>>
             }
             bail!("the kernel has no driver {name}, without which no node can boot");
         };
-        // modules.dep lists what is needed first last.
+        // modules.dep lists dependencies in reverse load order.
         for module in needed.iter().rev().chain([path]) {
             if !order.iter().any(|have| have == Path::new(module)) {
                 order.push(PathBuf::from(module));

@@ -78,7 +78,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 /// Programs that write completions: those that people type.
 const TOOLS: [&str; 3] = ["cman_tool", "dlm_tool", "fence_tool"];
 
-/// What DKMS builds the module with, beside its sources.
+/// The script that DKMS builds the module with, beside its sources.
 const TREE_SCRIPT: &str = "tools/xtask/kernel/tree.sh";
 
 /// Builds the programs and installs all below `destdir`. `version` names the directory of the
@@ -124,7 +124,7 @@ pub(crate) fn install(layout: &Layout, destdir: &Path, version: &str) -> Result<
     )
 }
 
-/// Builds what is installed; where it is.
+/// Builds the programs to install and returns their directory.
 fn programs(layout: &Layout) -> Result<PathBuf> {
     let mut command = cargo(layout.workspace());
     command.args(["build", "--release"]);

@@ -78,7 +78,7 @@ impl Kind {
 const MAKE_UML: &str =
     "tree=$2 dir=$3; shift 4; make -C \"$tree\" M=\"$dir\" $* -j$(nproc) modules";
 
-/// What to build, and how.
+/// The target and options of a build.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
     /// The kernel that the modules are built for.
@@ -205,7 +205,7 @@ fn print_words(lines: &[String]) {
         .for_each(|line| eprintln!("{line}"));
 }
 
-/// What make says about itself.
+/// Whether a line is a message of make about itself.
 fn is_chatter(line: &str) -> bool {
     ["make", "# ", "Skipping BTF"]
         .iter()

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `cargo xtask`: the developer's commands.
 //!
-//! What each does is in the module of its name; this file only reads the command line and prints
-//! the error. Nothing depends on this crate, and it links nothing of ours: it must build while
-//! everything else does not.
+//! Each command is implemented in the module of its name; this file only reads the command line and
+//! prints the error. Nothing depends on this crate, and it links nothing of ours: it must build
+//! while everything else does not.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool answers on standard output"

@@ -25,18 +25,18 @@ pub(crate) const PAGES: [(&str, &str); 7] = [
     ("dlm_tool", "tools/dlm_tool/man/dlm_tool.8"),
 ];
 
-/// What a program or a page knows.
+/// The commands and options that a program or a page lists.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Known {
     options: BTreeSet<String>,
     commands: BTreeSet<String>,
 }
 
-/// What pages and programs say differently.
+/// The differences between pages and programs.
 pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
     let mut build = cargo(layout.workspace());
-    // With the tests, for these have been built: alone the programs would ask other features of
-    // what they depend on.
+    // Include the tests, which are already built: the programs alone would need other features of
+    // their dependencies.
     build.args(["build", "--quiet", "--workspace", "--bins", "--tests"]);
     run::visible("cargo build", &mut build)?;
     let mut found = Vec::new();
@@ -78,7 +78,7 @@ fn help(program: &Path, command: &[&str]) -> Result<String> {
 }
 
 fn of_help(text: &str) -> Known {
-    // Further in are the rest of what is said of one.
+    // Lines with deeper indentation continue the description of an entry.
     let first_word = |line: &str| {
         let word = line.strip_prefix("  ")?.split(' ').next()?;
         (!word.is_empty()).then(|| word.to_owned())

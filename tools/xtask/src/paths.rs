@@ -94,7 +94,7 @@ impl Layout {
         self.target().join("kmod")
     }
 
-    /// What changes with our code and is mounted at `/opt/conclave` in a node.
+    /// The directory that changes with our code and is mounted at `/opt/conclave` in a node.
     pub(crate) fn payload(&self) -> PathBuf {
         self.target().join("payload")
     }

@@ -192,7 +192,7 @@ fn missing_rights(rights: Rights, stderr: &str) -> String {
     }
 }
 
-/// What a root consists of.
+/// The contents of a root.
 #[derive(Debug)]
 pub(crate) struct Recipe<'a> {
     /// Packages beside the essential ones.

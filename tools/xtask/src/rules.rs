@@ -71,7 +71,7 @@ const TRACEPOINTS: &str = "kmod/trace.c";
 /// Most lines that file may have.
 const TRACEPOINTS_LINES: usize = 40;
 
-/// What is wrong with one file.
+/// The violations in one file.
 fn check(path: &str, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     let Some(kind) = Kind::of(path) else {
@@ -102,7 +102,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// Which rules apply; none to documents, test data and files others write.
+    /// The rules that apply; none to documents, test data and files others write.
     fn of(path: &str) -> Option<Kind> {
         let name = path.rsplit('/').next().unwrap_or(path);
         if path.contains("/fixtures/") || path.contains("/transcripts/") || name == "Cargo.lock" {

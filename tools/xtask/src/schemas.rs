@@ -2,9 +2,9 @@
 //! Schemas of what tools print as JSON, against what they do print.
 //!
 //! The files below `tools/*/fixtures` are the tools' answers under review. Rules: each of them is
-//! as its schema says, and no field of it is missing there, so that who writes a program against a
-//! schema is told of everything. Only the part of JSON Schema that ours use is understood; more is
-//! an error.
+//! as its schema says, and no field of it is missing there, so that the author of a program written
+//! against a schema is told of everything. Only the part of JSON Schema that ours use is
+//! understood; more is an error.
 
 use std::fs;
 
@@ -42,7 +42,7 @@ const ANSWERS: [(&str, &str); 18] = [
     ("dlm_tool-trace", "dlm_tool/fixtures/trace.json"),
 ];
 
-/// What answers and schemas say differently.
+/// The differences between answers and schemas.
 pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
     let tools = layout.workspace().join("tools");
     let read = |path: String| -> Result<Value> {
@@ -67,7 +67,7 @@ pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
     Ok(found)
 }
 
-/// Adds to `wrong` what of `value` is not as `schema` says. `at` is its place.
+/// Adds to `wrong` the parts of `value` that violate `schema`. `at` is its place.
 fn compare(root: &Value, schema: &Value, value: &Value, at: &str, wrong: &mut Vec<String>) {
     if let Some(reference) = schema["$ref"].as_str() {
         let found = root.pointer(reference.trim_start_matches('#'));

@@ -80,7 +80,7 @@ const TOOLCHAIN: Recipe<'_> = Recipe {
 /// Packages whose versions decide what a kernel tree contains.
 const COMPILERS: [&str; 4] = ["rustc", "rust-src", "bindgen", "gcc-14"];
 
-/// What setup made and the builds need.
+/// The results of setup that the builds need.
 #[derive(Debug)]
 pub(crate) struct Prepared {
     /// How the root is entered.
@@ -104,7 +104,7 @@ pub(crate) struct Options {
     pub(crate) fast: bool,
 }
 
-/// What a step does.
+/// The work of a step.
 #[derive(Debug, Clone, Copy)]
 enum Work {
     Packages,
@@ -159,7 +159,7 @@ pub(crate) fn run(layout: &Layout, options: Options) -> Result<Prepared> {
         })
     };
     all(short)?;
-    // Who does not need these need not wait for them either.
+    // A checkout that does not need these need not wait for them either.
     drop(turn);
     let _turn = if long.is_empty() {
         None

@@ -58,7 +58,7 @@ mod tests {
         \t/* size: 800, cachelines: 13, members: 111 */\n};\nstruct file_lock {\n\
         \tint a;\n\t/* size: 192, cachelines: 3 */\n};\n";
 
-    /// What the script says of two lists; nothing if they agree.
+    /// The script's output for two lists; nothing if they agree.
     fn compare(name: &str, ours: &str, theirs: &str) -> Option<String> {
         let dir = std::env::temp_dir().join(format!("xtask-{name}-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();

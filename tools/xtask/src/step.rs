@@ -24,7 +24,7 @@ use crate::run::Log;
 pub(crate) struct Step {
     /// Name of stamp and log.
     pub name: String,
-    /// What it does, in the words of the user.
+    /// The step's description, in the words of the user.
     pub what: String,
     /// About how long it takes on two cores, for the announcement.
     pub about: Duration,
@@ -104,7 +104,7 @@ impl Turn {
         Self::take_in(&layout.setup(), name)
     }
 
-    /// The same at what is in `dir`.
+    /// Waits for the turn `name` at the contents of `dir`.
     pub(crate) fn take_in(dir: &Path, name: &str) -> Result<Turn> {
         fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
         let path = dir.join(format!("{name}.lock"));

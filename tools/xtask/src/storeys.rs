@@ -3,8 +3,8 @@
 //!
 //! Pure: from the texts of the files to what is wrong with them. An import is every path that
 //! begins with `crate::` or `super::`, in a `use` or not. A file may use what its parent module
-//! has, as Rust means it; that counts neither as a way up nor towards a circle. What stands above
-//! reaches down by names, what stands below reaches up by a table of hooks.
+//! has, as Rust means it; that counts neither as a way up nor towards a circle. Upper storeys call
+//! down by name; lower storeys call up by a table of hooks.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 /// The root of the module, which names everything.
 const MAIN: &str = "kmod/dlm_main.rs";
 
-/// Whose imports among themselves are not looked at here: it is a crate of its own in user space.
+/// The core's internal imports are not checked here: it is a crate of its own in user space.
 const CORE: &str = "kmod/lockcore/";
 
 /// Parts of `kmod/` that are no part of the module.
@@ -52,7 +52,7 @@ struct Import {
     path: Vec<String>,
 }
 
-/// What is wrong with the imports of these files, given by path and text.
+/// The violations in the imports of these files, given by path and text.
 pub(crate) fn violations(files: &BTreeMap<String, String>) -> Vec<String> {
     let modules = modules(files);
     let mut found = Vec::new();
@@ -109,7 +109,7 @@ fn modules(files: &BTreeMap<String, String>) -> BTreeMap<Module, &str> {
         .collect()
 }
 
-/// Which storey a file stands in, counted from the ground.
+/// The storey that a file stands in, counted from the ground.
 fn storey(path: &str) -> Option<usize> {
     let inner = path.strip_prefix("kmod/")?.strip_suffix(".rs")?;
     let first = inner.split('/').next()?;
@@ -140,7 +140,7 @@ fn resolve<'a>(
             break;
         }
     }
-    // Whoever reads from the root itself reads upwards, unless it is for all that a test uses.
+    // An import from the root itself goes upwards, unless it is the glob import of a test.
     let is_parent = module.starts_with(&target);
     let is_root = target.is_empty() && rest.first().is_some_and(|word| word != "*");
     if is_parent && !(is_root && is_from_root) {

@@ -36,7 +36,7 @@ use crate::step::seconds;
 pub(crate) enum Extent {
     /// Everything that boots no machine.
     Quick,
-    /// What a change has to pass.
+    /// The checks that a change has to pass.
     Whole,
     /// All of that, and what takes hours.
     Long,
@@ -242,7 +242,7 @@ pub(crate) fn test(layout: &Layout, extent: Extent) -> Result<()> {
         };
         run::visible("oracle", vm(layout).args(["oracle", "--seeds", seeds]))
     });
-    // That every figure is produced; how large it is says nothing here.
+    // Checks that every figure is produced; its value does not matter here.
     report.part("benches", |_| {
         run::visible("bench", vm(layout).args(["bench", "--quick"]))
     });

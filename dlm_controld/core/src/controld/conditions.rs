@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The conditions under which a lockspace goes on: the rule this crate is for.
-//! Only reads; whoever asks does what the answer allows.
+//! The conditions under which a lockspace goes on: the rule this crate is for. This module only
+//! reads; the caller acts on the answer.
 
 use crate::lockspace::Kernel;
 use crate::lockspace::Lockspace;
@@ -9,7 +9,7 @@ use crate::report::Wait;
 
 use super::Controld;
 
-/// What an advancing lockspace may do.
+/// The step that a lockspace may take next.
 pub(super) enum Step {
     Wait(Wait),
     Send,
@@ -28,8 +28,8 @@ impl Controld {
         }
     }
 
-    /// What keeps the pending change from its next step. The order is that of
-    /// the steps; the first that applies is the one to tell.
+    /// The condition that blocks the pending change. Conditions are checked in the order of the
+    /// steps, and the first that applies is reported.
     pub(super) fn obstacle(&self, lockspace: &Lockspace) -> Option<Wait> {
         match lockspace.stage {
             Stage::Waiting => return Some(Wait::Protocol),

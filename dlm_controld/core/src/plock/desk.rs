@@ -43,14 +43,14 @@ const EINVAL: i32 = 22;
 const EDEADLK: i32 = 35;
 const ENOSYS: i32 = 38;
 
-/// What is to be done, in this order.
+/// An action for the caller to carry out. Effects are carried out in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send something to a group.
     Send {
         /// Group of the lockspace.
         group: String,
-        /// What its members are to be told.
+        /// The message for the group's members.
         payload: Vec<u8>,
     },
     /// Answer the kernel.
@@ -59,7 +59,7 @@ pub enum Effect {
     Notice {
         /// Lockspace that it is about.
         lockspace: String,
-        /// What happened there.
+        /// The event to report.
         notice: Notice,
     },
 }
@@ -124,7 +124,7 @@ impl Desk {
     }
 
     /// The kernel asks for something. To be followed by [`Desk::flush`], once for all requests that
-    /// are there. What this node decides alone is answered at once.
+    /// are there. Requests that this node decides alone are answered at once.
     pub fn handle_request(&mut self, now: Instant, record: Record, fx: &mut Vec<Effect>) {
         let (id, ticket) = (record.fsid(), self.next_ticket);
         self.next_ticket += 1;
@@ -196,7 +196,8 @@ impl Desk {
         });
     }
 
-    /// A lockspace is started with the group view of this number: who failed in it is fenced.
+    /// A lockspace is started with the group view of this number: the nodes that failed in that
+    /// change are fenced.
     pub fn handle_start(&mut self, lockspace: &str, change: u64, fx: &mut Vec<Effect>) {
         self.feed(lockspace, fx, |core, said| core.handle_start(change, said));
     }
@@ -213,7 +214,7 @@ impl Desk {
         self.feed_all(fx, |core, said| core.handle_timeout(now, said));
     }
 
-    /// What this node keeps for a lockspace; `None` if it has none of this name.
+    /// This node's POSIX lock state for a lockspace; `None` if it has none of this name.
     #[must_use]
     pub fn lockspace(&self, name: &str) -> Option<&Plocks> {
         let space = self.spaces.get(&global_id(name))?;

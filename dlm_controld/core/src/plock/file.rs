@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The locks of one file and who waits for them.
+//! The locks of one file and their waiters.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ impl Asked {
     }
 }
 
-/// See the head of this file. Nobody waits in it whom nothing keeps from having the lock.
+/// See the head of this file. Every waiter is blocked by a conflicting lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct File {
     held: BTreeMap<Owner, Ranges>,
@@ -145,7 +145,7 @@ impl File {
         ended
     }
 
-    /// Takes out who waits for the lock that a cancel means.
+    /// Removes the waiting request that a cancel refers to.
     pub(crate) fn cancel(&mut self, cancel: &Asked) -> Option<Asked> {
         let is_meant = |asked: &Asked| asked.is_meant_by(cancel);
         let at = self.waiting.iter().position(is_meant)?;

@@ -52,7 +52,7 @@ pub struct Config {
     /// Where members cache so many files, all together, this node keeps no others alone: every user
     /// may lock as many different files as there are, and all members list them.
     pub cached_limit: usize,
-    /// What is kept at most while the state is handed on; the same at all members.
+    /// The limits on buffering during a state transfer; the same at all members.
     pub limits: Limits,
 }
 
@@ -85,14 +85,14 @@ impl Config {
 pub struct Plocks {
     config: Config,
     transfer: Transfer<Event, Vec<Entry>>,
-    /// What all members keep.
+    /// The state that all members keep.
     state: State,
     /// The locks of files that this node owns.
     private: Table,
     /// Requests that are to be sent.
     outbox: Vec<Request>,
-    /// By file, how many requests are to be sent or on their way: what is asked later must not
-    /// overtake them. Only kept with ownership.
+    /// By file, how many requests are to be sent or on their way: later requests must not overtake
+    /// them. Only kept with ownership.
     sent: BTreeMap<u64, u32>,
     /// Files that this node owns and has said to have no use for.
     dropped: BTreeSet<u64>,
@@ -107,7 +107,7 @@ pub struct Plocks {
 }
 
 impl Plocks {
-    /// Of a node that is in no group yet.
+    /// Creates the state of a node that is in no group yet.
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self {
@@ -316,7 +316,7 @@ impl Plocks {
         }
     }
 
-    /// Sends the state to who joined.
+    /// Sends the state to the joiners.
     fn offer(&mut self, as_of: Mark, fx: &mut Vec<Effect>) {
         let entries = self.state.entries();
         let mut parts: Vec<Vec<Entry>> = entries
@@ -465,8 +465,8 @@ impl Plocks {
         }
     }
 
-    /// Recalls files whose waiters wait for somebody who waits in a file that all members keep:
-    /// that may be a part of a circle, which only all of it together shows.
+    /// Recalls files whose waiters wait for a lock owner that waits in a file that all members
+    /// keep. They may be part of a deadlock, which shows only when all its files are seen together.
     fn recall_chains(&mut self, fx: &mut Vec<Effect>) {
         if !self.private.has_waiters() || !self.state.table.has_waiters() {
             return;

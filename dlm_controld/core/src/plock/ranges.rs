@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What one lock owner holds in one file.
+//! The ranges that one lock owner holds in one file.
 
 use super::Range;
 

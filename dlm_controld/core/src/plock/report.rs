@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a node shows of the POSIX locks of a lockspace.
+//! A node's report of the POSIX locks of a lockspace.
 
 use cmand_view::NodeId;
 
@@ -26,7 +26,7 @@ pub enum Listed {
     Lock {
         /// Inode number of the file that is locked.
         number: u64,
-        /// Owner of the lock, or who waits for it.
+        /// The lock owner that holds the lock or waits for it.
         owner: Owner,
         /// Process that asked for it, on the node of its owner.
         pid: u32,

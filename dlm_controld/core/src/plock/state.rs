@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What all members of the group keep alike: a function of what the group was told, in its order.
+//! The replicated state of the group: a function of the group's events, in their order.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ pub(crate) enum Event {
         caches: bool,
         requests: Vec<Request>,
     },
-    /// The lockspace was started with the group view of this number: who failed until then is
-    /// fenced.
+    /// The lockspace was started with the group view of this number: all nodes that failed until
+    /// then are fenced.
     Started { change: u64 },
     /// An owner recalls a file from itself.
     Recall { from: NodeId, number: u64 },
@@ -48,7 +48,7 @@ pub(crate) enum Event {
     Drop { from: NodeId, numbers: Vec<u64> },
 }
 
-/// What an event led to, for those it is about.
+/// The outcome of an event, for the nodes that it concerns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// A request is decided.
@@ -61,7 +61,7 @@ pub(crate) enum Outcome {
     Purged(NodeId),
 }
 
-/// Who keeps the locks of a file, if not all members in their tables as usual.
+/// The caching state of a file. Without one, all members keep the file's locks in their tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Cache {
     /// This node alone keeps them; the others know only that.
@@ -79,15 +79,15 @@ pub(crate) struct State {
     pub(crate) caches: BTreeMap<u64, Cache>,
     /// Nodes that failed and may not be fenced yet, by the number of the group view.
     pub(crate) failed: BTreeMap<NodeId, u64>,
-    /// What failed nodes have locked is not known here: this is asked for until they are fenced.
+    /// Requests deferred until the failed nodes are fenced, because their locks are not known here.
     pub(crate) blind: Option<Vec<Asked>>,
     /// See [`super::Config::cancels_recalled`].
     pub(crate) cancels_recalled: bool,
 }
 
 impl State {
-    /// The state of a group in which nobody is left who knows it, after these events. Only those
-    /// who are gone have asked for anything in them.
+    /// The state of a group after these events, when no remaining member knows the earlier state.
+    /// All requests in the events are from departed nodes.
     pub(crate) fn founded(heard: Vec<Event>) -> Self {
         let mut state = Self::default();
         let mut out = Vec::new();
@@ -112,7 +112,7 @@ impl State {
                 left,
                 failed,
             } => {
-                // What the node had before it came back is gone with its former incarnation.
+                // A node that came back has lost the locks of its former incarnation.
                 for node in joined.into_iter().chain(left) {
                     self.failed.remove(&node);
                     self.purge(node, out);
@@ -176,7 +176,7 @@ impl State {
         }
     }
 
-    /// Decides what was put off, if nobody is left whose locks are not known.
+    /// Decides the deferred requests, if no node with unknown locks is left.
     fn see(&mut self, out: &mut Vec<Outcome>) {
         let is_over = self.failed.is_empty();
         let put_off = self.blind.take_if(|_| is_over);
@@ -254,7 +254,7 @@ impl State {
         }
     }
 
-    /// From now on all members keep the locks of a file: those who waited for that come first.
+    /// From now on all members keep the locks of a file: queued requests come first.
     fn share(&mut self, number: u64, out: &mut Vec<Outcome>) {
         if let Some(Cache::Recalled { queue, .. }) = self.caches.insert(number, Cache::Shared) {
             for asked in queue {
@@ -263,7 +263,7 @@ impl State {
         }
     }
 
-    /// Ends what a node waits for.
+    /// Ends the waiting requests of a node.
     fn silence(&mut self, node: NodeId) {
         self.table.silence(node);
         for cache in self.caches.values_mut() {
@@ -377,7 +377,7 @@ impl State {
     }
 }
 
-/// Puts a request off, unless it ends the waiting of another one that was put off.
+/// Defers a request, unless it cancels another deferred request.
 fn put_off(all: &mut Vec<Asked>, asked: Asked, out: &mut Vec<Outcome>) {
     let is_cancel = matches!(asked.request.operation, Operation::Cancel { .. });
     let meant = all.iter().position(|other| other.is_meant_by(&asked));

@@ -111,7 +111,7 @@ impl Table {
         self.settle(number, granted.then(|| asked.owner()), decided);
     }
 
-    /// After a change of a file: grants what is free, refuses who waits in a circle now, and
+    /// After a change of a file: grants what is free, refuses waiters that are now deadlocked, and
     /// forgets the file if nothing is left. `holder` has a lock there that it had not before.
     pub(crate) fn settle(
         &mut self,
@@ -125,8 +125,8 @@ impl Table {
             decided.push(decide(&woken, Answer::Done));
             holders.push(woken.owner());
         }
-        // Who waits here waits for a new holder now. That is a circle only if the holder waits as
-        // well, by another thread.
+        // The waiters here now wait for a new holder. That is a deadlock only if the holder waits
+        // as well, in another thread.
         if holders.iter().any(|owner| self.is_waiting(*owner)) {
             self.refuse_circles(number, decided);
         }
@@ -135,7 +135,7 @@ impl Table {
         }
     }
 
-    /// Refuses who waits in a file and, by others, for itself.
+    /// Refuses the waiters in a file that wait, through others, for themselves.
     pub(crate) fn refuse_circles(&mut self, number: u64, decided: &mut Vec<Decided>) {
         let waiting = self.files.get(&number).map(File::waiting);
         for asked in waiting.unwrap_or_default().to_vec() {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What members say to each other about POSIX locks.
+//! The messages that members exchange about POSIX locks.
 //!
 //! Binary, since there is a message for every lock; all numbers little-endian. The first byte is
-//! the version, which no JSON begins with: in the same group travel the messages of
-//! [`crate::wire`]. A version may only be raised together with that of the daemons' protocol: all
-//! members must understand the same. What does not parse is dropped whole.
+//! the version, which no JSON begins with: the messages of [`crate::wire`] travel in the same
+//! group. A version may only be raised together with that of the daemons' protocol: all members
+//! must understand the same. A message that does not parse is dropped whole.
 //!
 //! | Kind, byte 1 | Then |
 //! |---|---|
@@ -91,7 +91,7 @@ pub(crate) enum Entry {
     PutOff(Asked),
 }
 
-/// What a member sends to the lockspace's group about POSIX locks.
+/// A message that a member sends to the lockspace's group about POSIX locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Message {
     /// A change of the common state, which every member applies.

@@ -13,13 +13,13 @@ use crate::kernel::State;
 /// Members of a change, their shares of the directory, and whether there is none.
 type Agreed = (Vec<NodeId>, BTreeMap<NodeId, u32>, bool);
 
-/// What the checker remembers.
+/// The state of the checker.
 #[derive(Default)]
 pub(crate) struct Checker {
-    /// What each change was started with, by lockspace and number.
+    /// The parameters that each change was started with, by lockspace and number.
     changes: BTreeMap<(String, u64), Agreed>,
-    /// Who may hold locks of a lockspace: from its first start until it has left
-    /// or its boot was ended.
+    /// The nodes that may hold locks of a lockspace: each from its first start until it has left or
+    /// its boot was ended.
     holders: BTreeSet<(String, NodeId)>,
 }
 

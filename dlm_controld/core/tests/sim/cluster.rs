@@ -57,7 +57,7 @@ pub(crate) enum Planted {
     FencedForgets,
 }
 
-/// What cmand tells a node.
+/// An event from cmand to a node.
 #[derive(Debug, Clone)]
 enum Told {
     View(View),
@@ -71,7 +71,7 @@ enum Told {
     Expelled,
 }
 
-/// What a node asks of cmand and fenced.
+/// A node's request to cmand or fenced.
 #[derive(Debug, Clone)]
 enum Asked {
     Join(String),
@@ -87,7 +87,7 @@ struct Daemon {
     outbox: VecDeque<Asked>,
     fence: VecDeque<FenceState>,
     quorate: bool,
-    /// What cmand told last, received or not.
+    /// The quorum state that cmand told last, received or not.
     told_quorate: bool,
     expelled: bool,
 }
@@ -140,7 +140,7 @@ pub(crate) struct Cluster {
     groups: BTreeMap<String, Group>,
     fenced: Fenced,
     checker: Checker,
-    /// What happened, for a failure's message.
+    /// Recent events, for a failure's message.
     trace: VecDeque<String>,
 }
 
@@ -205,7 +205,7 @@ impl Cluster {
         self.trace.push_back(line);
     }
 
-    /// What happened last.
+    /// The most recent events.
     pub(crate) fn story(&self) -> String {
         self.trace.iter().map(|line| format!("{line}\n")).collect()
     }
@@ -409,7 +409,7 @@ impl Cluster {
             return;
         }
         if !self.nodes[at].kernel.lockspaces.is_empty() {
-            // What an earlier daemon left can only be ended by a reset.
+            // Only a reset removes the lockspaces that an earlier daemon left.
             self.fenced.victims.insert(self.nodes[at].id);
             return self.tell_fence_state();
         }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use dlm_controld_core::Start;
 
-/// What a lockspace does.
+/// The state of a lockspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
     Absent,
@@ -28,14 +28,14 @@ pub(crate) enum Job {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) result: i32,
-    /// Which lockspace of this name the core answers, in its words.
+    /// The incarnation of the lockspace that the core answers, as the core numbers it.
     pub(crate) incarnation: u64,
-    /// Which one asked. The module is not told: it gives the answer to whoever
-    /// waits when it comes.
+    /// The serial number of the lockspace that asked. The module is not told: it gives the answer
+    /// to the task that waits when the answer comes.
     pub(crate) serial: Option<u64>,
 }
 
-/// Who waits for an answer.
+/// The request that waits for an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pending {
     None,
@@ -58,14 +58,14 @@ pub(crate) struct Lockspace {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Kernel {
     pub(crate) lockspaces: BTreeMap<String, Lockspace>,
-    /// What the daemon wants done, by lockspace. A lockspace that goes with its task leaves them.
+    /// The daemon's jobs, by lockspace. A lockspace that goes with its task leaves them.
     pub(crate) jobs: BTreeMap<String, VecDeque<Job>>,
     last_serial: u64,
     /// Names under which a task was killed: there an answer may meet another question than its own.
     killed: BTreeSet<String>,
 }
 
-/// What became of an answer.
+/// The outcome of giving an answer to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answered {
     /// The lockspace goes on.
@@ -109,8 +109,8 @@ impl Kernel {
         }
     }
 
-    /// The task that waits for an answer is killed, and its lockspace goes with it. What it waited
-    /// for; a join is taken back by a leave for which nobody waits.
+    /// The task that waits for an answer is killed, and its lockspace goes with it. Returns its
+    /// pending request; a join is taken back by a leave for which nobody waits.
     pub(crate) fn kill_task(&mut self, name: &str) -> Pending {
         let pending = self
             .lockspaces
@@ -159,7 +159,7 @@ impl Kernel {
 }
 
 impl Lockspace {
-    /// What is wrong with an answer to its question.
+    /// The mismatch between an answer and its request, if any.
     fn wrong(&self, name: &str, answer: Answer) -> Option<String> {
         if answer.serial != Some(self.serial) {
             return Some(format!("{name} takes an answer to one before it"));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Which victims agents of this daemon are run against, when, and what comes of it.
+//! Schedules this daemon's agents against victims, and handles their results.
 //!
 //! Several at the same time where no device fences two of them; against one victim never more than
 //! one run, here and in the whole domain (`runs.rs`).
@@ -24,7 +24,7 @@ use crate::wire::Message;
 /// daemon must not run out of memory when most of a large cluster has failed.
 pub(super) const PARALLEL_LIMIT: usize = 8;
 
-/// What an agent of this daemon does about a victim.
+/// The state of this daemon's agent for a victim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Agent {
     /// Against this incarnation of it: the run waits until all daemons know of its agent, or that
@@ -35,7 +35,7 @@ pub(super) enum Agent {
         /// An agent may be at work: all daemons have heard of it, and it has not ended well.
         is_acting: bool,
     },
-    /// It failed; not before this time again.
+    /// The agent failed; it is not run again before this time.
     Pausing(Instant),
 }
 
@@ -47,7 +47,8 @@ impl Domain {
         running.map(|(node, _)| *node)
     }
 
-    /// Who fences, and who does when those before have begun nothing for long: daemons hang.
+    /// The nodes in the order in which they fence. Daemons can hang, so a node takes over when
+    /// those before it have begun nothing for long.
     pub(super) fn line(&self) -> impl Iterator<Item = NodeId> {
         let is_victim = |node: &NodeId| self.victims.contains_key(node);
         let sound = self.transfer.knowing().filter(move |node| !is_victim(node));
@@ -106,8 +107,8 @@ impl Domain {
         })
     }
 
-    /// The agents of the [`Effect::Fence`] of this run have ended: with what success, or what each
-    /// of them said. `at` is the wall clock, seconds since the epoch.
+    /// The agents of the [`Effect::Fence`] of this run have ended: with a success, or with the
+    /// error of each. `at` is the wall clock, seconds since the epoch.
     pub fn handle_agent(
         &mut self,
         now: Instant,
@@ -131,8 +132,8 @@ impl Domain {
                 incarnation,
                 ..
             }) if *known == run => *incarnation,
-            // It was cleared while the agent ran. Perhaps it is a victim again: what it does now
-            // this run has not ended.
+            // The victim was cleared while the agent ran. If the node is a victim again, this run
+            // does not count for the new failure.
             Some(Agent::Running { .. } | Agent::Pausing(_)) | None => return,
         };
         self.agents.remove(&node);
@@ -241,14 +242,14 @@ impl Domain {
         });
     }
 
-    /// Which of a node's methods comes first when it must be fenced.
+    /// The method to try first when a node must be fenced.
     #[must_use]
     pub fn next_method(&self, node: NodeId) -> u32 {
         self.first_method(node, self.boot_of(node))
     }
 
-    /// Which method comes first against a boot: the one after that which said it had ended it, and
-    /// is not to be trusted.
+    /// The method to try first against a boot. A method that wrongly reported the end of this boot
+    /// is not trusted, so the next method comes first.
     pub(super) fn first_method(&self, node: NodeId, boot_id: Option<BootId>) -> u32 {
         let lied = self.ended_by(node, boot_id);
         let lied = lied.and_then(|record| record.method);

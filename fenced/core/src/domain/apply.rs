@@ -36,11 +36,11 @@ impl Domain {
     pub(super) fn found(&mut self, now: Instant, fx: &mut Vec<Effect>) {
         self.set_aside();
         self.awaited = self.transfer.knowing().collect();
-        // That view came before the domain was there; what was said since is later. Who failed in
-        // it was seen, and is not trusted to be off.
+        // That view came before the domain was there; what was said since is later. A node that
+        // failed in it was seen, and is not trusted to be off.
         let mut view = self.view.as_deref().cloned();
         if let Some(view) = &mut view {
-            // One that was back at once has nothing of before, or its daemons would have refused.
+            // A node that was back at once has no old state, or its daemons would have refused.
             let members = view.members.clone();
             let is_back = |gone: &Departed| members.iter().any(|now| now.node == gone.member.node);
             view.departed
@@ -153,8 +153,8 @@ impl Domain {
                 victim,
                 record,
             } => {
-                // A daemon that took over may have switched it off and not on again: its word
-                // counts.
+                // A daemon that took over may have switched the node off and not on again: its
+                // report counts.
                 let held = self.claims.get(&node);
                 if held.is_some_and(|claim| claim.run.id.by != from && claim.until > now) {
                     return;
@@ -164,7 +164,8 @@ impl Domain {
                 if self.victims.get(&node).is_some_and(same) {
                     self.settle(node, record, fx);
                 } else if from == self.config.node {
-                    // It went out before that later incarnation failed; nothing else would follow.
+                    // The message was sent before that later incarnation failed; nothing else would
+                    // follow.
                     self.agents.remove(&node);
                 }
             }
@@ -177,7 +178,7 @@ impl Domain {
                 // An accusation that comes late must not hit the boot after.
                 let is_over =
                     member.is_some_and(|member| boot_id.is_some_and(|boot| boot != member.boot));
-                // Nor the one that was fenced a second time.
+                // Nor must it have the same boot fenced a second time.
                 let record = self.history.get(&node);
                 let is_fenced =
                     boot_id.is_some() && record.is_some_and(|record| record.boot_id == boot_id);
@@ -215,14 +216,14 @@ impl Domain {
                 }
             }
             Change::Acknowledge { node, by, at } => {
-                // An operator who knows that it runs is not to be told so.
+                // An operator who knows that the node runs needs no warning that it does.
                 let runs = self.member(node).is_some();
                 if let Some(victim) = self.victims.get(&node) {
                     let record = Record {
                         how: How::Override,
                         by,
                         at,
-                        // What it does later is another failure.
+                        // A later failure of a running node is a new failure.
                         ended: victim.incarnation.filter(|_| !runs),
                         boot_id: victim.boot_id.filter(|_| !runs),
                         method: None,
@@ -236,7 +237,7 @@ impl Domain {
         }
     }
 
-    /// The word that this boot had ended was wrong.
+    /// The report that this boot had ended was wrong.
     pub(super) fn apply_returned(
         &mut self,
         now: Instant,
@@ -284,7 +285,7 @@ impl Domain {
                 .get(&member.node)
                 .and_then(|record| record.ended);
             if fenced == Some(member.incarnation) {
-                // It failed because it was fenced.
+                // The node failed because it was fenced.
                 continue;
             }
             let victim = Victim {
@@ -317,7 +318,8 @@ impl Domain {
                 self.settle(member.node, record, fx);
             }
         }
-        // Who was a member already when it was fenced stays one until its silence is noticed.
+        // A node that was a member already when it was fenced stays one until its silence is
+        // noticed.
         let joined = |member: &&Member| view.joined.contains(&member.node);
         for member in view.members.iter().filter(joined) {
             self.apply_returned(now, member.node, member.incarnation, member.boot, fx);
@@ -356,7 +358,7 @@ impl Domain {
     /// A node is a victim no longer, as is agreed on at this place in the order.
     pub(super) fn settle(&mut self, node: NodeId, record: Record, fx: &mut Vec<Effect>) {
         let victim = self.victims.get(&node);
-        // One that was fenced before it was accused has its entry.
+        // A victim that was fenced before it was accused has its entry.
         if victim.is_none_or(|victim| !victim.is_fenced) {
             let reason = victim.map_or(Reason::Failed, |victim| victim.reason.clone());
             self.note(node, reason, record);

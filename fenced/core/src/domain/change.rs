@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What changes the state of the domain, in the group's order.
+//! The events that change the state of the domain, in the group's order.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) struct Said {
     pub(super) change: Change,
 }
 
-/// What changes the state.
+/// An event that changes the state.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
     View(View),
@@ -73,7 +73,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// What it costs to keep, roughly, bytes.
+    /// The approximate size in memory, bytes.
     pub(super) fn weight(&self) -> usize {
         let more = match self {
             Self::View(view) => (view.members.len() + view.departed.len()) * size_of::<Member>(),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the fence domain wants done.
+//! The effects of the fence domain.
 
 use group_transfer::TooLarge;
 
@@ -10,7 +10,7 @@ use crate::victim::Reason;
 use crate::victim::Record;
 use crate::wire::Message;
 
-/// What the domain wants done.
+/// An action that the domain asks its caller to carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send this to the group.
@@ -22,14 +22,14 @@ pub enum Effect {
         node: NodeId,
         /// Number of the run: its result counts for nothing else.
         run: u64,
-        /// Which attempt, from 1.
+        /// The number of the attempt, from 1.
         attempt: u32,
-        /// Which of the node's methods comes first; those before it come last.
+        /// The index of the method to try first; those before it come last.
         first: u32,
         /// Whether to log it in full.
         verbose: bool,
-        /// It decides a tie: only a method that cuts power counts, and a run against a victim is
-        /// not ended for it.
+        /// The run decides a tie: only a method that cuts power counts, and a run against a victim
+        /// is not ended for it.
         is_tie: bool,
     },
     /// The agent that this run wanted to start
@@ -94,8 +94,7 @@ pub enum Effect {
         /// How it was fenced.
         record: Record,
     },
-    /// The domain was founded here or its state arrived, and nothing more is to come of what was
-    /// known before.
+    /// The domain was founded here or its state arrived, and no more saved state is awaited.
     Known,
     /// Too much was said before the state arrived: it was asked for anew.
     GaveUp {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What this daemon knows of the attempts to fence a victim, its own and those of others.
+//! This daemon's record of the attempts to fence a victim, its own and those of others.
 //!
 //! Not part of what is agreed on: times are of this node's clock, and texts are what runs said in
 //! the group since this daemon knows the state. Only times and numbers decide anything.
@@ -20,11 +20,11 @@ pub struct Effort {
     pub not_before: Instant,
     /// Runs that this daemon has begun.
     pub attempts: u32,
-    /// Whose run was heard of last.
+    /// The node whose run was heard of last.
     pub by: Option<NodeId>,
-    /// What that run is doing; empty once it has ended.
+    /// The current step of that run; empty once it has ended.
     pub doing: String,
-    /// What the last run said that failed; empty if none has.
+    /// The error of the last failed run; empty if none has failed.
     pub failure: String,
 }
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What outlives all fence daemons: victims, and how nodes were fenced.
+//! The state that outlives all fence daemons: victims, and how nodes were fenced.
 //!
-//! Each daemon keeps the state. Those who found a domain anew all say what they kept, and nothing
-//! counts as known before the last of them has; who joins a domain says what is news to it. Of two
-//! that kept something of the same node, the later one is right ([`Place`](crate::victim::Place)).
+//! Each daemon keeps the state. All founders of a new domain send their saved state, and nothing
+//! counts as known before the last of them has; a joiner sends the entries that the domain lacks.
+//! The later of two entries for the same node wins ([`Place`](crate::victim::Place)).
 
 use super::Domain;
 use super::Effect;
@@ -18,12 +18,12 @@ use crate::victim::Victim;
 use crate::wire::Message;
 
 impl Domain {
-    /// What this daemon kept of the last domain that it knew. To be said before it joins.
+    /// Sets the state that this daemon saved from its last domain. Call this before it joins.
     pub fn remember(&mut self, kept: Contents) {
         self.kept = kept;
     }
 
-    /// What is to be kept; `None`: what was kept before, as the state is not known.
+    /// The state to save; `None` if the state is not known, so that the saved state stays.
     #[must_use]
     pub fn memory(&self) -> Option<Contents> {
         let victims = self.victims.iter();
@@ -38,7 +38,7 @@ impl Domain {
         })
     }
 
-    /// What is known gives way to another state.
+    /// Moves the current state to `kept`, to make room for another state.
     pub(super) fn set_aside(&mut self) {
         let victims = std::mem::take(&mut self.victims);
         let history = std::mem::take(&mut self.history);
@@ -56,7 +56,7 @@ impl Domain {
         self.unfenced_here.clear();
     }
 
-    /// Says what was kept: all of it, or what is news to the domain, if anything.
+    /// Sends the saved state: all of it, or the entries that the domain lacks, if any.
     pub(super) fn say_kept(&mut self, is_founder: bool, fx: &mut Vec<Effect>) {
         let mut kept = std::mem::take(&mut self.kept);
         if !is_founder {
@@ -92,17 +92,18 @@ impl Domain {
         let is_back = member.is_some_and(|member| victim.is_over(member));
         let is_trusted = self.is_trusted_unseen(node) && victim.reason == Reason::Unseen;
         let known = self.victims.get(&node);
-        // One that needs no agent any more must not replace one that does.
+        // A victim that needs no agent any more must not replace one that does.
         let says_more = victim.boot_id.is_some() && !victim.is_fenced;
         let is_better = known.is_none_or(|known| known.boot_id.is_none() && says_more);
-        // One that was seen may still write, whatever the file says now; only of a node that never
-        // was does the file say that there is nothing to fear.
+        // A node that was seen may still write, whatever the file says now. Absence from the file
+        // clears only a node that was never seen.
         let is_configured = self.config.nodes.contains(&node);
         let is_feared = is_configured || victim.reason != Reason::Unseen;
         is_feared && is_better && !is_ended && !is_back && !is_trusted
     }
 
-    /// A victim of before is back after a reboot: whoever kept it and comes later is told so.
+    /// Records that an earlier victim is back after a reboot, for daemons that saved it as a victim
+    /// and join later.
     fn note_return(&mut self, node: NodeId, victim: &Victim) {
         let member = self.member(node);
         let is_back = member.is_some_and(|member| victim.is_over(member));
@@ -141,8 +142,9 @@ impl Domain {
             let member = self.member(node);
             let is_back = member.is_some_and(|member| Some(member.boot) != record.boot_id);
             if record.cut_off == Some(CutOff::Fenced) && is_back {
-                // Who kept this may have missed the rest. A member in another boot that is still
-                // cut off can write nothing; one that is not must not be put out for it.
+                // The daemon that saved this may have missed later events. A member in another boot
+                // that is still cut off can write nothing; one that is not must not be put out for
+                // it.
                 record.cut_off = Some(CutOff::Unfenced);
             }
             let victim = self.victims.get(&node);
@@ -153,7 +155,7 @@ impl Domain {
                 victim.reason == Reason::Failed && is_that_incarnation
             };
             if victim.is_some_and(is_ended) {
-                // It failed because it was fenced, and that was told later than it was done.
+                // The node failed because it was fenced, and that was told later than it was done.
                 let place = record.place;
                 self.clear(node, record, fx);
                 if let Some(record) = self.history.get_mut(&node) {
@@ -175,7 +177,7 @@ impl Domain {
             if self.is_news(node, &victim) {
                 self.accuse(now, node, victim, fx);
                 if self.member(node).is_none() {
-                    // It may be about to join, as after a loss of power everywhere.
+                    // The node may be about to join, as after a loss of power everywhere.
                     let due = now.after(self.config.post_join_delay_ms);
                     if let Some(effort) = self.efforts.get_mut(&node) {
                         effort.not_before = due;

@@ -2,7 +2,7 @@
 //! One run at a time against a victim, also when the master changes, hangs or dies.
 //!
 //! A run announces each agent in the group, with the time it may take, and starts it when it hears
-//! that itself: whoever comes back from a pause has then read what the others said meanwhile.
+//! that itself: a daemon that comes back from a pause has then read what the others said meanwhile.
 //! Another daemon takes over when that time is over on its own clock, and names the run that it
 //! takes the place of; if the master stays, only when the victim has been one for long: it may
 //! hang, or not reach the fence device. Of two that do so at once the first one counts, by the
@@ -33,9 +33,9 @@ impl Claim {
 }
 
 impl Domain {
-    /// A run wants to start an agent; what it does until it is heard of again takes `limit_ms` at
-    /// most, and is called `doing` for people. It may when [`Effect::Begin`] says so;
-    /// [`Effect::Abandon`]: it has no business any more.
+    /// A run wants to start an agent. The step takes at most `limit_ms` until the run is heard of
+    /// again; `doing` describes it for people. [`Effect::Begin`] lets the agent start;
+    /// [`Effect::Abandon`] ends the run.
     pub fn handle_begin(
         &mut self,
         now: Instant,
@@ -147,7 +147,7 @@ impl Domain {
             self.set_acting(node, true);
             fx.push(Effect::Begin { node, run: number });
         } else {
-            // It was given up while this was on its way.
+            // The run was given up while this message was on its way.
             self.end_run(node, number, String::new(), fx);
         }
     }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Which of two nodes is spared in a tie: the one with more lockspaces in use, as more work hangs
-//! on it, and of two with the same number the one that the configuration names. Their votes are
-//! the same.
+//! Chooses the node that is spared in a tie: the one with more lockspaces in use, as more work
+//! hangs on it, and of two with the same number the one that the configuration names. Their votes
+//! are the same.
 //!
 //! In a tie nobody can be asked. So each daemon says in the group how many lockspaces its node
 //! uses, and both go by what was agreed on last. A change that only one of them has heard when the
@@ -23,7 +23,7 @@ impl Domain {
         }
     }
 
-    /// For those who joined; that a node uses none needs no word.
+    /// Tells joiners how many lockspaces this node uses; a count of 0 needs no message.
     pub(super) fn say_lockspaces(&self, fx: &mut Vec<Effect>) {
         let lockspaces = self.own_lockspaces;
         if lockspaces > 0 {
@@ -35,7 +35,7 @@ impl Domain {
         self.lockspaces.insert(node, count);
     }
 
-    /// How much longer than the other node this one waits before it fences that in a tie,
+    /// How much longer than the other node this one waits before it fences that node in a tie,
     /// milliseconds; 0 for the one that is spared.
     #[must_use]
     pub fn tie_delay_ms(&self, other: NodeId) -> u64 {

@@ -54,25 +54,25 @@ struct Bus {
     /// By default one for all.
     devices: BTreeMap<NodeId, BTreeSet<u32>>,
     limits: Limits,
-    /// Who asked for the state anew.
+    /// The nodes that asked for the state anew.
     gave_up: Vec<NodeId>,
-    /// Who said of which node that its boot had not ended.
+    /// Pairs of a reporting node and the node whose boot had not ended.
     returned: Vec<(NodeId, NodeId)>,
     /// The method that comes first in the last run.
     first: u32,
-    /// What runs come to that end well.
+    /// The result of successful runs.
     success: Success,
     /// Agents that may start: (by, victim).
     begun: Vec<(NodeId, NodeId)>,
     /// Runs that have no business any more: (by, victim).
     abandoned: Vec<(NodeId, NodeId)>,
-    /// What daemons keep on disk.
+    /// The state that daemons keep on disk.
     kept: BTreeMap<NodeId, Contents>,
-    /// Whose run against which node was ended, as its tie is over.
+    /// Runs that were ended because their tie is over, by node and target.
     spared: Vec<(NodeId, NodeId)>,
     /// Ties that were broken, by whom.
     broken: Vec<(NodeId, Tie, Fencing)>,
-    /// Who may open its way to storage, by which attempt.
+    /// Each node that may open its way to storage, by which attempt.
     opened: Vec<(NodeId, u64)>,
 }
 

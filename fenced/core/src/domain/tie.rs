@@ -52,7 +52,7 @@ pub(super) struct Ended {
     at: Instant,
 }
 
-/// What a tie waits for.
+/// The condition that a tie waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TieWait {
     /// An operator: this node never was in a view.

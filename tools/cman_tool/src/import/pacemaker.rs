@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Fence devices of a Pacemaker cluster, from the output of `cibadmin --query`.
 //!
-//! What Pacemaker derives while it runs (which device knows which node) is written down here, so a
-//! remark says where that is a guess. Without levels Pacemaker tries one device after the other, by
-//! priority: each becomes a method of its own.
+//! The mapping that Pacemaker derives while it runs (which device knows which node) is written down
+//! here, so a remark says where that is a guess. Without levels Pacemaker tries one device after
+//! the other, by priority: each becomes a method of its own.
 
 use std::collections::BTreeMap;
 
@@ -156,7 +156,7 @@ impl Primitive {
     fn usage(&self, node: &str) -> Option<Use> {
         let hosts = self.hosts();
         let plug = match &hosts {
-            // One that is for one node has no plugs, or has its own among its options.
+            // A device that is for one node has no plugs, or has its own among its options.
             Some(hosts) => match hosts.get(node)? {
                 Some(plug) => Some(*plug),
                 None => (hosts.len() > 1 && !self.has_plug()).then_some(node),

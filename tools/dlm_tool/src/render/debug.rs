@@ -177,7 +177,7 @@ fn lock(out: &mut impl Write, lock: &Lock, master: i32, detail: Detail) -> Resul
     )
 }
 
-/// What a message is called, by its number in the lock manager's protocol.
+/// The name of a message, by its number in the lock manager's protocol.
 fn message(number: u32) -> &'static str {
     match number {
         1 => "request",

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What will be done to a node, and whether its devices answer, as text for people.
+//! A node's fencing plan, and whether its devices answer, as text for people.
 
 use std::io::Write;
 

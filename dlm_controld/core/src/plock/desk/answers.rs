@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Which requests of a lockspace are not answered, and in which order answers may be written.
+//! The unanswered requests of a lockspace, and the order in which answers may be written.
 //!
-//! The kernel finds the request of an answer by what both say if the request may wait. Otherwise it
-//! takes the first that fits, and [`Matching`] says what it looks at; so those answers are written
-//! in the order of the requests, the rest when they come. Pure.
+//! If a request may wait, the kernel matches the answer to it by their fields. Otherwise it takes
+//! the first that fits, and [`Matching`] says what it looks at; so those answers are written in the
+//! order of the requests, the rest when they come. Pure.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;

@@ -51,7 +51,7 @@ impl Record {
         bytes
     }
 
-    /// What it says.
+    /// The fields of the record.
     #[must_use]
     pub fn fields(&self) -> &dlm_uapi::plock::Record {
         &self.fields
@@ -83,7 +83,7 @@ impl Record {
         self.fields.optype == LOCK
     }
 
-    /// What is asked for; `None` if it makes no sense.
+    /// The request in this record; `None` if it is invalid.
     pub(crate) fn request(&self, ticket: u64) -> Option<Request> {
         let fields = &self.fields;
         let exclusive = fields.ex != 0;

@@ -44,7 +44,7 @@ fn nodes_with_and_without_ownership_go_together() {
     }
 }
 
-/// What a member says may make no sense together, as after a fault in it: nobody ends for that.
+/// A faulty member may send inconsistent messages: no daemon exits because of them.
 #[test]
 fn members_that_say_nonsense_end_nobody() {
     let (own, peer) = (NodeId(1), NodeId(2));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What must hold when no more faults come and nothing is left to do.
+//! The conditions that must hold when no more faults come and nothing is left to do.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

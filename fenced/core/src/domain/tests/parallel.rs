@@ -30,7 +30,7 @@ fn victims_without_a_common_device_are_fenced_at_the_same_time() {
     let mut bus = rack(9, 3, devices);
     let n5 = NodeId(5);
     assert_eq!(bus.fenced, [(N1, N3), (N1, n5)], "n4 shares one with n3");
-    // What ends one run says nothing of another victim.
+    // The end of one run says nothing of another victim.
     let run = bus.runs[&(N1, N3)];
     bus.agent_run(N1, n5, run, true);
     assert!(bus.pending.is_empty());

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What can be asked afterwards: who fenced whom, and what failed before.
+//! The history: who fenced whom, and what failed before.
 
 use super::*;
 use crate::victim::Reason;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What outlives all fence daemons.
+//! The state that outlives all fence daemons.
 
 use super::*;
 

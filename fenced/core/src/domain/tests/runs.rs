@@ -158,7 +158,7 @@ fn a_boot_accused_after_it_was_fenced_is_not_fenced_again() {
         bus.pending.push_back((N3, accuse));
         let message = bus.pending.pop_front().unwrap().1;
         bus.event(&Event::Message(N3, message));
-        // Who accused it waits until it was a victim and is none any more.
+        // The accuser waits until it was a victim and is none any more.
         assert_eq!(bus.victims(N3), [N2], "member: {is_member}");
         bus.run();
         bus.assert_agreed();

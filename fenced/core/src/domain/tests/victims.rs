@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who becomes a victim, who has it fenced, and what all daemons know of that.
+//! The choice of victims and of the node that fences them, as all daemons see it.
 
 use super::*;
 
@@ -137,7 +137,7 @@ fn a_joiner_knows_nothing_until_the_snapshot_and_then_everything() {
     bus.daemon_join(3);
     assert_eq!(bus.domains[&N3].state(), State::default());
     assert_eq!(bus.domains[&N3].wait(), Wait::Messages);
-    // What happens between the group view and the snapshot counts, too.
+    // Events between the group view and the snapshot count, too.
     bus.agent(N1, N2, true);
     bus.run();
     bus.assert_agreed();
@@ -387,7 +387,7 @@ fn a_joiner_that_gave_up_asks_anew_and_misses_no_victim() {
     bus.daemon_join(1);
     bus.run();
     bus.daemon_join(2);
-    // What is said before the state arrives is more than it may write down.
+    // More messages come before the state than the joiner may buffer.
     bus.pending.push_front((N1, accuse(2)));
     bus.pending.push_front((N1, accuse(3)));
     bus.run();

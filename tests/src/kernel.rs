@@ -433,7 +433,7 @@ pub enum Held {
     /// It came out of the conversation with this incarnation, and is the next to be delivered.
     Received {
         /// Incarnation of the node that sent it.
-        life: u64,
+        incarnation: u64,
         /// Its bytes, without the envelope of the conversation.
         packet: Vec<u8>,
     },
@@ -451,7 +451,7 @@ pub enum Held {
 /// Another node, as the kernel was told of it.
 pub struct Link {
     /// Which incarnation of it, as membership was last told.
-    pub life: u64,
+    pub incarnation: u64,
     /// It is in the view, as membership was last told.
     pub up: bool,
     /// Its connections and the conversation. An address is the number of the link it is on.
@@ -481,7 +481,7 @@ impl Link {
             ..config
         };
         Self {
-            life: config.incarnation,
+            incarnation: config.incarnation,
             up: false,
             machine: Connections::new(NodeId(own), NodeId(node), config),
             sockets: BTreeMap::new(),
@@ -499,8 +499,8 @@ impl Link {
     pub fn describe(&self) -> String {
         let peer = self.machine.peer();
         format!(
-            "life {:x} up: {} users {} sends on {:?}, reads {:?} {} version {:?} unacked {} held {} {:?}",
-            self.life,
+            "incarnation {:x} up: {} users {} sends on {:?}, reads {:?} {} version {:?} unacked {} held {} {:?}",
+            self.incarnation,
             self.up,
             peer.users(),
             self.machine.sending(),
@@ -518,7 +518,7 @@ impl Link {
 #[derive(Default)]
 pub struct Kernel {
     /// This node's own incarnation, as membership numbers them.
-    pub life: u64,
+    pub incarnation: u64,
     /// The other nodes.
     pub links: BTreeMap<u32, Link>,
     /// The best link to each of them, of which that was said.

@@ -46,8 +46,8 @@ const EINTR: i32 = -4;
 pub struct Owner {
     /// Id of the machine.
     pub node: u32,
-    /// Incarnation of that machine.
-    pub life: u32,
+    /// The boot number of that machine.
+    pub boot: u32,
     /// How its kernel names the owner.
     pub id: u64,
 }
@@ -271,9 +271,9 @@ impl Plocks {
             let claim = claims.entry(asked.owner).or_default();
             claim.set(now, Some(asked.record.ex != 0));
         }
-        let Owner { node, life, id } = asked.owner;
+        let Owner { node, boot, id } = asked.owner;
         // Former incarnations of the machine went when it joined again.
-        let is_over = |owner: &Owner| owner.node == node && owner.life < life;
+        let is_over = |owner: &Owner| owner.node == node && owner.boot < boot;
         for wait in self.waited.iter_mut().filter(|wait| is_over(&wait.owner)) {
             wait.until = wait.until.min(now);
         }
@@ -365,8 +365,8 @@ mod tests {
     use super::*;
 
     fn owner(node: u32) -> Owner {
-        let (life, id) = (1, 0);
-        Owner { node, life, id }
+        let (boot, id) = (1, 0);
+        Owner { node, boot, id }
     }
 
     fn lock(number: u64, ex: u8, wait: u8) -> Record {

@@ -24,14 +24,14 @@ impl Views {
     ///
     /// # Errors
     /// It does not fit to those that were told before.
-    pub fn told(&mut self, node: u32, life: u64, view: &View) -> Result<(), Violation> {
+    pub fn told(&mut self, node: u32, incarnation: u64, view: &View) -> Result<(), Violation> {
         self.count += 1;
         let number = view.number;
-        let before = self.last.insert((node, life), number);
+        let before = self.last.insert((node, incarnation), number);
         if before.is_some_and(|before| before >= number) {
             return broken(format!("node {node}: view {number} follows {before:?}"));
         }
-        let is_in = |member: &Member| member.node.0 == node && member.incarnation.0 == life;
+        let is_in = |member: &Member| member.node.0 == node && member.incarnation.0 == incarnation;
         if !view.members.iter().any(is_in) {
             return broken(format!("node {node} is not in its own view {number}"));
         }
@@ -57,9 +57,9 @@ mod tests {
     use super::*;
 
     fn view(number: u64, tag: u64, members: &[(u32, u64)]) -> View {
-        let member = |(node, life): &(u32, u64)| Member {
+        let member = |(node, incarnation): &(u32, u64)| Member {
             node: NodeId(*node),
-            incarnation: Incarnation(*life),
+            incarnation: Incarnation(*incarnation),
             boot: BootId([0; 16]),
         };
         View {
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn views_of_a_life_follow_each_other() {
+    fn views_of_an_incarnation_follow_each_other() {
         let mut views = Views::default();
         views.told(1, 7, &view(2, 5, &[(1, 7)])).unwrap();
         assert!(views.told(1, 7, &view(2, 5, &[(1, 7)])).is_err());

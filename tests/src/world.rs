@@ -49,13 +49,13 @@ enum Event {
     /// A request for a connection arrives.
     Dial { connection: u64 },
     /// A kernel looks after a connection and sends.
-    Look { node: u32, life: u32, with: u32 },
+    Look { node: u32, boot: u32, with: u32 },
     /// A kernel reads connections and delivers.
-    Receive { node: u32, life: u32, with: u32 },
+    Receive { node: u32, boot: u32, with: u32 },
     /// Something in a kernel is due.
-    Timer { node: u32, life: u32 },
+    Timer { node: u32, boot: u32 },
     /// A kernel that was without quorum for a moment has it again.
-    Quorate { node: u32, life: u32 },
+    Quorate { node: u32, boot: u32 },
     /// A datagram of a cmand arrives.
     Datagram {
         link: LinkId,
@@ -76,21 +76,21 @@ enum Event {
     /// A daemon says something to another one on its machine.
     Line {
         node: u32,
-        life: u32,
+        boot: u32,
         from: Process,
         to: Process,
         line: Box<Line>,
     },
     /// A service manager starts a daemon.
-    Begin { node: u32, life: u32, who: Who },
+    Begin { node: u32, boot: u32, who: Who },
     /// The kernel notices that a daemon's socket is closed.
-    Closed { node: u32, life: u32, who: Who },
+    Closed { node: u32, boot: u32, who: Who },
     /// An operator looks after a machine that says it must be reset.
-    Operator { node: u32, life: u32 },
+    Operator { node: u32, boot: u32 },
     /// Something in a fenced is due.
     FenceTimer { node: u32, process: u64 },
     /// A fence agent that a node runs resets a machine.
-    Agent { node: u32, life: u32, victim: u32 },
+    Agent { node: u32, boot: u32, victim: u32 },
     /// A fence agent says how it ended.
     AgentSays {
         node: u32,
@@ -112,19 +112,19 @@ enum Event {
     /// The kernel carries out what its lock daemon wants.
     Control { node: u32, process: u64 },
     /// A client does something.
-    Client { node: u32, life: u32 },
+    Client { node: u32, boot: u32 },
     /// A client joins or leaves the lockspace.
-    Mount { node: u32, life: u32 },
+    Mount { node: u32, boot: u32 },
     /// Something happens to POSIX locks of a machine.
     Plock {
         node: u32,
-        life: u32,
+        boot: u32,
         step: plock::Step,
     },
     /// A machine gets power.
     Boot { node: u32 },
     /// The configuration file of a machine becomes the right one.
-    Correct { node: u32, life: u32 },
+    Correct { node: u32, boot: u32 },
     /// The parts of the network come together.
     Mend,
     /// Other links fail than before.
@@ -434,13 +434,13 @@ impl World {
                 self.dialled(connection);
                 Ok(())
             }
-            Event::Look { node, life, with } => {
-                self.look(node, life, with);
+            Event::Look { node, boot, with } => {
+                self.look(node, boot, with);
                 Ok(())
             }
-            Event::Receive { node, life, with } => self.receive(node, life, with),
-            Event::Timer { node, life } => self.timer(node, life),
-            Event::Quorate { node, life } => self.quorate_again(node, life),
+            Event::Receive { node, boot, with } => self.receive(node, boot, with),
+            Event::Timer { node, boot } => self.timer(node, boot),
+            Event::Quorate { node, boot } => self.quorate_again(node, boot),
             Event::Datagram {
                 link,
                 from,
@@ -456,38 +456,38 @@ impl World {
             } => self.updated(node, process, update),
             Event::Line {
                 node,
-                life,
+                boot,
                 from,
                 to,
                 line,
             } => {
-                if self.is_life(node, life) {
+                if self.is_current_boot(node, boot) {
                     return self.line(node, from, to, *line);
                 }
                 Ok(())
             }
-            Event::Begin { node, life, who } => {
-                if self.is_life(node, life) {
+            Event::Begin { node, boot, who } => {
+                if self.is_current_boot(node, boot) {
                     return self.begin(node, who);
                 }
                 Ok(())
             }
-            Event::Closed { node, life, who } => {
-                if self.is_life(node, life) {
+            Event::Closed { node, boot, who } => {
+                if self.is_current_boot(node, boot) {
                     return self.closed(node, who);
                 }
                 Ok(())
             }
-            Event::Operator { node, life } => {
-                if self.is_life(node, life) {
+            Event::Operator { node, boot } => {
+                if self.is_current_boot(node, boot) {
                     self.operator(node);
                 }
                 Ok(())
             }
             Event::Unfence { node } => self.unfence(node),
             Event::FenceTimer { node, process } => self.fence_timer(node, process),
-            Event::Agent { node, life, victim } => {
-                self.agent_acts(node, life, victim);
+            Event::Agent { node, boot, victim } => {
+                self.agent_acts(node, boot, victim);
                 Ok(())
             }
             Event::AgentSays {
@@ -504,11 +504,11 @@ impl World {
                 report,
             } => self.report(node, process, report),
             Event::Control { node, process } => self.control(node, process),
-            Event::Client { node, life } => self.client(node, life),
-            Event::Mount { node, life } => self.mount(node, life),
-            Event::Plock { node, life, step } => self.plock(node, life, step),
-            Event::Correct { node, life } => {
-                if self.is_life(node, life) {
+            Event::Client { node, boot } => self.client(node, boot),
+            Event::Mount { node, boot } => self.mount(node, boot),
+            Event::Plock { node, boot, step } => self.plock(node, boot, step),
+            Event::Correct { node, boot } => {
+                if self.is_current_boot(node, boot) {
                     self.correct_file(node);
                 }
                 Ok(())
@@ -534,9 +534,9 @@ impl World {
         }
     }
 
-    fn is_life(&self, node: u32, life: u32) -> bool {
+    fn is_current_boot(&self, node: u32, boot: u32) -> bool {
         let machine = self.machines.get(&node);
-        machine.is_some_and(|machine| machine.up && machine.life == life)
+        machine.is_some_and(|machine| machine.up && machine.boot == boot)
     }
 
     /// Something goes wrong, by the weights of the plan.

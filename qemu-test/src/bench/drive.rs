@@ -118,7 +118,7 @@ pub struct Driver {
     nodes: BTreeMap<u32, Driven>,
     spaces: BTreeMap<String, Space>,
     /// How often each node was started.
-    lives: BTreeMap<u32, u64>,
+    incarnations: BTreeMap<u32, u64>,
     ids: u32,
 }
 
@@ -156,7 +156,7 @@ impl Driver {
             wire,
             nodes: BTreeMap::new(),
             spaces: BTreeMap::new(),
-            lives: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             ids: 0,
         }
     }
@@ -180,8 +180,8 @@ impl Driver {
         };
         node.sh(&module.load(node.kind())).await?.ok()?;
         let bench = Bench::load(node).await?;
-        let life = self.lives.entry(id).or_insert(0);
-        *life += 1;
+        let incarnation = self.incarnations.entry(id).or_insert(0);
+        *incarnation += 1;
         let own = self.identity(node);
         let hand = Hand::start(node, way, self.wire, own).await?;
         for (peer, driven) in &self.nodes {
@@ -206,7 +206,7 @@ impl Driver {
         Identity {
             id: node.id(),
             address: node.address(),
-            life: self.lives.get(&node.id()).copied().unwrap_or(1),
+            incarnation: self.incarnations.get(&node.id()).copied().unwrap_or(1),
         }
     }
 

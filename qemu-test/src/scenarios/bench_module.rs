@@ -76,7 +76,7 @@ const CHAIN: u64 = 300;
 
 /// Tasks of a storm, and how many locks each of them uses up.
 const STORMERS: u32 = 8;
-const LIVES: u64 = 400;
+const LOCKS_PER_STORMER: u64 = 400;
 
 /// More than a storm takes under lockdep on a busy host.
 const STORM_LIMIT: Duration = Duration::from_secs(100);
@@ -290,7 +290,7 @@ async fn storm(bench: &Bench, name: &str) -> Result<()> {
         };
         let command = Storm {
             place,
-            count: LIVES,
+            count: LOCKS_PER_STORMER,
             seed: 1 + u64::from(task),
         };
         let bench = bench.clone();

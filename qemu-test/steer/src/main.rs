@@ -3,15 +3,15 @@
 //! it holds both roles of the netlink family until its input ends.
 //!
 //! ```text
-//! cluster NAME NODE LIFE ADDRESS       who this node is
-//! node NODE LIFE ADDRESS up|down       a peer as the view has it
+//! cluster NAME NODE INCARNATION ADDRESS       the identity of this node
+//! node NODE INCARNATION ADDRESS up|down       a peer as the view has it
 //! forget NODE
 //! quorum yes|no
-//! stop LOCKSPACE                       returns when it has stopped
-//! change LOCKSPACE                     the same, for a change of members; this node stays one
+//! stop LOCKSPACE                              returns when it has stopped
+//! change LOCKSPACE                            the same, for a change of members; this node stays one
 //! start LOCKSPACE ID NODE,NODE,… [FAILED,…]
 //! nodir LOCKSPACE ID NODE,NODE,… [FAILED,…]   the same, without a directory
-//! answer LOCKSPACE RESULT              of a join or leave that waits
+//! answer LOCKSPACE RESULT                     of a join or leave that waits
 //! ```
 //!
 //! Each line is answered by `done` or `error WORDS`. The module's events come in between, as
@@ -120,14 +120,14 @@ impl Steer {
     fn node(
         &mut self,
         node: &str,
-        life: &str,
+        incarnation: &str,
         address: &str,
         state: &str,
         key: Option<WireKey>,
     ) -> Result<()> {
         Ok(self.membership.node_set(&NodeUpdate {
             node: number(node)?,
-            incarnation: life.parse().context("the incarnation")?,
+            incarnation: incarnation.parse().context("the incarnation")?,
             address: address.parse().context("the address")?,
             links: Vec::new(),
             up: choice(state, "up", "down")?,
@@ -139,20 +139,22 @@ impl Steer {
     fn carry_out(&mut self, line: &str) -> Result<()> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
-            ["cluster", name, node, life, address] => Ok(self.membership.cluster_set(
+            ["cluster", name, node, incarnation, address] => Ok(self.membership.cluster_set(
                 name,
                 number(node)?,
-                life.parse().context("the incarnation")?,
+                incarnation.parse().context("the incarnation")?,
                 address.parse().context("the address")?,
                 &[],
             )?),
-            ["node", node, life, address, state] => self.node(node, life, address, state, None),
-            ["node", node, life, address, state, key] => {
+            ["node", node, incarnation, address, state] => {
+                self.node(node, incarnation, address, state, None)
+            }
+            ["node", node, incarnation, address, state, key] => {
                 let bytes = key
                     .as_bytes()
                     .try_into()
                     .context("a key has 32 characters")?;
-                self.node(node, life, address, state, Some(WireKey(bytes)))
+                self.node(node, incarnation, address, state, Some(WireKey(bytes)))
             }
             ["forget", node] => Ok(self.membership.node_del(number(node)?)?),
             ["quorum", state] => Ok(self.membership.quorum_set(choice(state, "yes", "no")?)?),

@@ -28,8 +28,8 @@ fn name_of(resource: u64) -> Vec<u8> {
 
 impl World {
     /// A client joins the lockspace, or leaves it.
-    pub(super) fn mount(&mut self, node: u32, life: u32) -> Result<(), Violation> {
-        if !self.is_life(node, life) {
+    pub(super) fn mount(&mut self, node: u32, boot: u32) -> Result<(), Violation> {
+        if !self.is_current_boot(node, boot) {
             return Ok(());
         }
         let (shard_bits, toss_ms) = (self.plan.shard_bits, self.plan.toss_ms);
@@ -39,7 +39,7 @@ impl World {
         if machine.daemon.is_none() {
             if machine.mount == Mount::Out {
                 // Nobody is there to ask.
-                self.after(500, Event::Mount { node, life });
+                self.after(500, Event::Mount { node, boot });
             }
             return Ok(());
         }
@@ -47,7 +47,7 @@ impl World {
             Mount::Out => {
                 if machine.kernel.stop_by.is_some() {
                     // The transport takes leave first.
-                    self.after(50, Event::Mount { node, life });
+                    self.after(50, Event::Mount { node, boot });
                     return Ok(());
                 }
                 machine.mount = Mount::Joining;
@@ -58,12 +58,12 @@ impl World {
                 self.start_transport(node);
                 self.say(node, Report::Join);
                 if leaves {
-                    self.after(pause, Event::Mount { node, life });
+                    self.after(pause, Event::Mount { node, boot });
                 }
             }
             Mount::In if !healed && machine.generation > 0 => {
                 if !self.programs_end(node)? {
-                    self.after(50, Event::Mount { node, life });
+                    self.after(50, Event::Mount { node, boot });
                     return Ok(());
                 }
                 self.machine(node).mount = Mount::Leaving;
@@ -82,8 +82,8 @@ impl World {
     }
 
     /// A client does something.
-    pub(super) fn client(&mut self, node: u32, life: u32) -> Result<(), Violation> {
-        if !self.is_life(node, life) {
+    pub(super) fn client(&mut self, node: u32, boot: u32) -> Result<(), Violation> {
+        if !self.is_current_boot(node, boot) {
             return Ok(());
         }
         let pause = if self.healed {
@@ -91,7 +91,7 @@ impl World {
         } else {
             self.random.within(1, self.plan.client_ms)
         };
-        self.after(pause, Event::Client { node, life });
+        self.after(pause, Event::Client { node, boot });
         if self.machine(node).mount == Mount::Leaving {
             return self.try_as_leaver(node);
         }

@@ -215,8 +215,8 @@ impl World {
         match line {
             Line::News(News::View(told)) => {
                 if let Some(daemon) = &mut self.machine(node).daemon {
-                    let lives = told.members.iter();
-                    daemon.members = lives.map(|m| (m.node.0, m.incarnation.0)).collect();
+                    let told_members = told.members.iter();
+                    daemon.members = told_members.map(|m| (m.node.0, m.incarnation.0)).collect();
                 }
                 self.decide(node, |controld, now, fx| {
                     controld.handle_view(now, told, fx)
@@ -385,9 +385,9 @@ impl World {
         };
         let links = &machine.kernel.links;
         let is_known = |member: &NodeId| match daemon.members.get(&member.0) {
-            Some(life) if member.0 != node => {
+            Some(incarnation) if member.0 != node => {
                 let link = links.get(&member.0);
-                link.is_some_and(|link| link.up && link.life == *life)
+                link.is_some_and(|link| link.up && link.incarnation == *incarnation)
             }
             Some(_) | None => true,
         };
@@ -442,7 +442,7 @@ impl World {
         self.check_start(node, start)?;
         let now_ms = self.now_ms;
         let machine = self.machine(node);
-        let own_life = machine.kernel.life;
+        let own_incarnation = machine.kernel.incarnation;
         let mut args = StartArgs {
             id: start.id,
             members: KVec::new(),
@@ -452,16 +452,16 @@ impl World {
         let mut known = true;
         for (NodeId(member), weight) in &start.weights {
             let link = machine.kernel.links.get(member);
-            let life = if *member == node {
-                Some(own_life)
+            let incarnation = if *member == node {
+                Some(own_incarnation)
             } else {
-                link.map(|link| link.life)
+                link.map(|link| link.incarnation)
             };
-            known &= life.is_some();
+            known &= incarnation.is_some();
             let member = StartMember {
                 node: NodeId(*member),
                 weight: *weight,
-                incarnation: life.unwrap_or(0),
+                incarnation: incarnation.unwrap_or(0),
             };
             known &= args.members.push(member, GFP).is_ok();
         }
@@ -515,10 +515,10 @@ impl World {
         machine.slots.clear();
         machine.done = false;
         machine.holds = false;
-        let life = machine.life;
+        let boot = machine.boot;
         self.stop_transport(node);
         let pause = self.random.within(100, 4_000);
-        self.after(pause, Event::Mount { node, life });
+        self.after(pause, Event::Mount { node, boot });
         Ok(())
     }
 }

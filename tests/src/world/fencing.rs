@@ -134,7 +134,7 @@ impl World {
                 } => {
                     trace!(self, "node {node} fenced: {other} is cleared: {record:?}");
                     let machine = self.machine(other.0);
-                    let boot = super::membership::boot(other.0, machine.life);
+                    let boot = super::membership::boot(other.0, machine.boot);
                     if record.cut_off == Some(CutOff::Fenced) {
                         self.after(UNFENCE_MS, Event::Unfence { node: other.0 });
                         continue;
@@ -192,7 +192,7 @@ impl World {
                 .collect()
         });
         for (other, machine) in &mut self.machines {
-            let boot = super::membership::boot(*other, machine.life);
+            let boot = super::membership::boot(*other, machine.boot);
             if machine.lie == Lie::Believed && !history.contains(&(*other, Some(boot))) {
                 machine.lie = Lie::None;
             }
@@ -223,7 +223,7 @@ impl World {
     /// An operator resets a machine that was cut off from storage, switches its storage on, and
     /// says so; again until a fence daemon has heard it.
     pub(super) fn unfence(&mut self, node: u32) -> Result<(), Violation> {
-        let boot = super::membership::boot(node, self.machine(node).life);
+        let boot = super::membership::boot(node, self.machine(node).boot);
         let knows = |fenced: &&Fenced| {
             let mut kept = fenced.domain.kept_out();
             kept.any(|kept| kept == (NodeId(node), None))
@@ -464,7 +464,7 @@ impl World {
             self,
             "node {node}: an agent runs against node {victim}, fails: {fails}"
         );
-        let life = self.machine(node).life;
+        let boot = self.machine(node).boot;
         let lies = !fails && self.lies_about(node, victim);
         let cuts_off = !fails && !lies && self.cuts_off(node, victim);
         if cuts_off {
@@ -473,7 +473,7 @@ impl World {
             trace!(self, "node {node}: the agent lies about node {victim}");
             self.machine(victim).lie = Lie::Told;
         } else if !fails && self.mistake != Some(Mistake::AgentLies) {
-            self.after(act_ms, Event::Agent { node, life, victim });
+            self.after(act_ms, Event::Agent { node, boot, victim });
         }
         self.after(
             say_ms,
@@ -514,7 +514,7 @@ impl World {
         let member = machine
             .cmand
             .as_ref()
-            .and_then(|cmand| cmand.life_of(victim));
+            .and_then(|cmand| cmand.incarnation_of(victim));
         if member.is_some() && member == failed {
             return false;
         }
@@ -525,9 +525,9 @@ impl World {
     }
 
     /// An agent resets a machine, whatever that does by then.
-    pub(super) fn agent_acts(&mut self, node: u32, life: u32, victim: u32) {
+    pub(super) fn agent_acts(&mut self, node: u32, boot: u32, victim: u32) {
         // It has no power any more; perhaps its word was on the way already.
-        if !self.is_life(node, life) && self.random.percent(50) {
+        if !self.is_current_boot(node, boot) && self.random.percent(50) {
             return;
         }
         trace!(self, "node {victim} is reset by an agent of node {node}");

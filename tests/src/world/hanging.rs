@@ -141,12 +141,12 @@ impl World {
             return;
         }
         let kernel = &self.machine(node).kernel;
-        let life = Incarnation(kernel.life);
+        let incarnation = Incarnation(kernel.incarnation);
         let up = kernel.links.iter().filter(|(_, link)| link.up);
         let up: Vec<u32> = up.map(|(other, _)| *other).collect();
         let keys = Keys::new(CLUSTER, &KEY);
         for other in up {
-            let word = keys.last_word(NodeId(node), life, NodeId(other), LinkId(0));
+            let word = keys.last_word(NodeId(node), incarnation, NodeId(other), LinkId(0));
             self.put_datagram(node, endpoint(other, LinkId(0)), &word);
         }
     }

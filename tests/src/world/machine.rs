@@ -47,7 +47,7 @@ pub(super) struct Lost {
     pub(super) resource: u64,
     node: u32,
     /// Incarnation of the node that had it.
-    life: u64,
+    incarnation: u64,
 }
 
 /// Whether an agent said that it had ended this incarnation of a machine, and had not.
@@ -64,7 +64,8 @@ pub(super) enum Lie {
 /// One machine; everything but power, incarnation, place and disk is of its present incarnation.
 pub(super) struct Machine {
     pub(super) up: bool,
-    pub(super) life: u32,
+    /// The number of the machine's boot, from 1.
+    pub(super) boot: u32,
     pub(super) side: u32,
     /// Whether its configuration file lists only itself, in this incarnation of the machine.
     pub(super) own_file: bool,
@@ -100,7 +101,7 @@ impl Machine {
     pub(super) fn off() -> Self {
         Self {
             up: false,
-            life: 0,
+            boot: 0,
             side: 0,
             own_file: false,
             memory: (0, RememberedConfig::Nothing),
@@ -125,10 +126,10 @@ impl Machine {
     }
 
     /// The same machine, with nothing left of its present incarnation.
-    fn anew(&self, up: bool, life: u32) -> Self {
+    fn anew(&self, up: bool, boot: u32) -> Self {
         Self {
             up,
-            life,
+            boot,
             side: self.side,
             own_file: false,
             memory: self.memory,
@@ -216,17 +217,17 @@ impl World {
         if machine.up {
             return;
         }
-        let life = machine.life + 1;
-        *machine = machine.anew(true, life);
+        let boot = machine.boot + 1;
+        *machine = machine.anew(true, boot);
         self.choose_file(node);
-        trace!(self, "node {node} boots, life {life}");
+        trace!(self, "node {node} boots, boot {boot}");
         for who in [Who::Cmand, Who::Fenced, Who::Controld] {
             self.begin_later(node, who, 300);
         }
         let delay = self.random.within(0, 2_000);
-        self.after(delay, Event::Mount { node, life });
+        self.after(delay, Event::Mount { node, boot });
         let delay = self.random.within(1, 500);
-        self.after(delay, Event::Client { node, life });
+        self.after(delay, Event::Client { node, boot });
         self.begin_programs(node);
     }
 
@@ -239,10 +240,10 @@ impl World {
         }
         let machine = self.machine(node);
         machine.own_file = true;
-        let life = machine.life;
+        let boot = machine.boot;
         trace!(self, "node {node} has a file of its own");
         let pause = self.random.within(2_000, 10_000);
-        self.after(pause, Event::Correct { node, life });
+        self.after(pause, Event::Correct { node, boot });
     }
 
     /// The file of a machine is corrected, and it is started again.
@@ -259,10 +260,10 @@ impl World {
         if !machine.up {
             return;
         }
-        let life = machine.life;
-        let incarnation = machine.kernel.life;
-        *machine = machine.anew(false, life);
-        trace!(self, "node {node} is without power, life {life}");
+        let boot = machine.boot;
+        let incarnation = machine.kernel.incarnation;
+        *machine = machine.anew(false, boot);
+        trace!(self, "node {node} is without power, boot {boot}");
         let kept = self
             .truth
             .of_node(node)
@@ -270,7 +271,7 @@ impl World {
         let lost = kept.map(|(_, lock)| Lost {
             resource: lock.resource,
             node,
-            life: incarnation,
+            incarnation,
         });
         let lost: Vec<Lost> = lost.collect();
         for machine in self.machines.values_mut().filter(|other| other.up) {
@@ -370,7 +371,7 @@ impl World {
         let Some(machine) = self.machines.get(&node).filter(|machine| machine.up) else {
             return;
         };
-        let life = machine.life;
+        let boot = machine.boot;
         let due = machine.kernel.next_timeout();
         let Some(due) = due.into_iter().chain(self.next_look(node)).min() else {
             return;
@@ -390,12 +391,12 @@ impl World {
         };
         let at = due.max(now_ms) + late;
         self.machine(node).kernel.timer_ms = Some(at);
-        self.at(at, Event::Timer { node, life });
+        self.at(at, Event::Timer { node, boot });
     }
 
-    pub(super) fn timer(&mut self, node: u32, life: u32) -> Result<(), Violation> {
+    pub(super) fn timer(&mut self, node: u32, boot: u32) -> Result<(), Violation> {
         let now_ms = self.now_ms;
-        if !self.is_life(node, life) {
+        if !self.is_current_boot(node, boot) {
             return Ok(());
         }
         let kernel = &mut self.machine(node).kernel;
@@ -421,25 +422,25 @@ impl World {
         self.settle(node)?;
         // By the time, so that nothing is drawn for it.
         if recovers && (now_ms + u64::from(node)).is_multiple_of(FLAP_ONE_IN) {
-            return self.flap(node, life);
+            return self.flap(node, boot);
         }
         Ok(())
     }
 
     /// Quorum goes in the middle of a recovery, and comes back before anybody has stopped anything.
-    fn flap(&mut self, node: u32, life: u32) -> Result<(), Violation> {
+    fn flap(&mut self, node: u32, boot: u32) -> Result<(), Violation> {
         if self.healed || !self.machine(node).kernel.quorate {
             return Ok(());
         }
         self.set_quorate(node, false)?;
         self.machine(node).kernel.flaps = true;
-        self.after(self.now_ms % FLAP_MS, Event::Quorate { node, life });
+        self.after(self.now_ms % FLAP_MS, Event::Quorate { node, boot });
         Ok(())
     }
 
     /// Unless membership has said something else since.
-    pub(super) fn quorate_again(&mut self, node: u32, life: u32) -> Result<(), Violation> {
-        if self.is_life(node, life) && self.machine(node).kernel.flaps {
+    pub(super) fn quorate_again(&mut self, node: u32, boot: u32) -> Result<(), Violation> {
+        if self.is_current_boot(node, boot) && self.machine(node).kernel.flaps {
             return self.set_quorate(node, true);
         }
         Ok(())
@@ -592,11 +593,15 @@ impl World {
         };
         // It has recovered from every node that is no member in that incarnation.
         let links = &machine.kernel.links;
-        let has_life = |lost: &Lost| links.get(&lost.node).is_some_and(|l| l.life == lost.life);
+        let is_same_incarnation = |lost: &Lost| {
+            links
+                .get(&lost.node)
+                .is_some_and(|l| l.incarnation == lost.incarnation)
+        };
         let is_member = |lost: &Lost| recovery.slots().any(|slot| slot.node.0 == lost.node);
         machine
             .mourned
-            .retain(|lost| is_member(lost) && has_life(lost));
+            .retain(|lost| is_member(lost) && is_same_incarnation(lost));
     }
 
     /// Locking goes on at a node: nobody else may rely on locks that it does not know of.

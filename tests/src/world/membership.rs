@@ -58,7 +58,7 @@ impl Cmand {
     }
 
     /// Which incarnation of a node is in the view.
-    pub(super) fn life_of(&self, node: u32) -> Option<Incarnation> {
+    pub(super) fn incarnation_of(&self, node: u32) -> Option<Incarnation> {
         let member = self.view.as_ref()?.member(NodeId(node))?;
         Some(member.incarnation)
     }
@@ -70,24 +70,28 @@ pub(super) enum Update {
     /// This node is this incarnation.
     Own(u64),
     /// Whether another node is up, and in which incarnation.
-    Node { other: u32, life: u64, up: bool },
+    Node {
+        other: u32,
+        incarnation: u64,
+        up: bool,
+    },
     /// The best link to another node.
     BestLink { other: u32, link: LinkId },
     /// Whether this node may act.
     Quorum(bool),
 }
 
-pub(super) fn boot(node: u32, life: u32) -> BootId {
+pub(super) fn boot(node: u32, boot_number: u32) -> BootId {
     let mut bytes = [0; 16];
     bytes[..4].copy_from_slice(&node.to_be_bytes());
-    bytes[12..].copy_from_slice(&life.to_be_bytes());
+    bytes[12..].copy_from_slice(&boot_number.to_be_bytes());
     BootId(bytes)
 }
 
 impl World {
     fn cmand_config(&mut self, node: u32) -> Config {
         let machine = self.machine(node);
-        let (life, own_file) = (machine.life, machine.own_file);
+        let (boot_number, own_file) = (machine.boot, machine.own_file);
         let (view_floor, mut remembered) = machine.memory;
         if self.mistake == Some(Mistake::FileForgotten) {
             remembered = RememberedConfig::Nothing;
@@ -120,7 +124,7 @@ impl World {
             key: KEY.to_vec(),
             node: NodeId(node),
             incarnation: Incarnation(self.random.next_u64()),
-            boot: boot(node, life),
+            boot: boot(node, boot_number),
             nodes: nodes.collect(),
             priorities: BTreeMap::new(),
             expected_votes,
@@ -239,11 +243,11 @@ impl World {
                     view.quorate
                 );
                 let cmand = self.machine(node).cmand.as_mut();
-                let life = cmand.map_or(0, |cmand| {
+                let incarnation = cmand.map_or(0, |cmand| {
                     cmand.view = Some(view.clone());
                     cmand.incarnation
                 });
-                self.views.told(node, life, &view)?;
+                self.views.told(node, incarnation, &view)?;
                 self.check_links(&view)?;
                 self.check_kept_out(&view)?;
                 self.tell_subscribers(node, &News::View(view));
@@ -261,8 +265,15 @@ impl World {
                 incarnation,
                 up,
             } => {
-                let (other, life) = (other.0, incarnation.0);
-                self.update(node, Update::Node { other, life, up });
+                let (other, incarnation) = (other.0, incarnation.0);
+                self.update(
+                    node,
+                    Update::Node {
+                        other,
+                        incarnation,
+                        up,
+                    },
+                );
             }
             Effect::Group(group) => {
                 let ended = group.members.iter().all(|member| member.0 != node);
@@ -588,15 +599,21 @@ impl World {
             return Ok(());
         }
         match update {
-            Update::Own(life) => {
-                trace!(self, "node {node}: the kernel is {life:x}");
+            Update::Own(incarnation) => {
+                trace!(self, "node {node}: the kernel is {incarnation:x}");
                 self.forget_peers(node);
-                self.machine(node).kernel.life = life;
+                self.machine(node).kernel.incarnation = incarnation;
                 let order = self.incarnations.len();
-                self.incarnations.entry((node, life)).or_insert(order);
+                self.incarnations
+                    .entry((node, incarnation))
+                    .or_insert(order);
                 Ok(())
             }
-            Update::Node { other, life, up } => self.configure(node, other, life, up),
+            Update::Node {
+                other,
+                incarnation,
+                up,
+            } => self.configure(node, other, incarnation, up),
             Update::BestLink { other, link } => self.prefer(node, other, link),
             Update::Quorum(quorate) => self.set_quorate(node, quorate),
         }

@@ -156,8 +156,8 @@ impl World {
         self.posix.nodes.entry(node).or_default()
     }
 
-    pub(super) fn plock(&mut self, node: u32, life: u32, step: Step) -> Result<(), Violation> {
-        if !self.is_life(node, life) {
+    pub(super) fn plock(&mut self, node: u32, boot: u32, step: Step) -> Result<(), Violation> {
+        if !self.is_current_boot(node, boot) {
             return Ok(());
         }
         match step {
@@ -251,7 +251,7 @@ impl World {
     }
 
     fn look_for_unused(&mut self, node: u32) {
-        let life = self.machine(node).life;
+        let boot = self.machine(node).boot;
         let Some(served) = &mut self.posix_of(node).served else {
             return;
         };
@@ -261,7 +261,7 @@ impl World {
         if served.timer_ms.is_none_or(|at| at > due) {
             served.timer_ms = Some(due);
             let step = Step::Look;
-            self.at(due, Event::Plock { node, life, step });
+            self.at(due, Event::Plock { node, boot, step });
         }
     }
 
@@ -369,9 +369,9 @@ impl World {
     /// There is something to read at the device.
     pub(super) fn read_later(&mut self, node: u32) {
         let delay = self.posix.random.within(0, self.plan.daemon_ms);
-        let life = self.machine(node).life;
+        let boot = self.machine(node).boot;
         let step = Step::Read;
-        self.after(delay, Event::Plock { node, life, step });
+        self.after(delay, Event::Plock { node, boot, step });
     }
 
     fn read_requests(&mut self, node: u32) -> Result<(), Violation> {

@@ -129,13 +129,13 @@ impl World {
         let machine = self.machine(node);
         let last = machine.line_ms.entry((from.0, to.0)).or_default();
         *last = (*last).max(now_ms + delay);
-        let (at, life) = (*last, machine.life);
+        let (at, boot) = (*last, machine.boot);
         let line = Box::new(line);
         self.at(
             at,
             Event::Line {
                 node,
-                life,
+                boot,
                 from,
                 to,
                 line,
@@ -181,8 +181,8 @@ impl World {
 
     pub(super) fn begin_later(&mut self, node: u32, who: Who, most_ms: u64) {
         let delay = self.random.within(50, most_ms);
-        let life = self.machine(node).life;
-        self.after(delay, Event::Begin { node, life, who });
+        let boot = self.machine(node).boot;
+        self.after(delay, Event::Begin { node, boot, who });
     }
 
     /// The service manager starts a daemon.
@@ -197,7 +197,7 @@ impl World {
             (Who::Cmand, ..) if has_leftovers => {
                 trace!(
                     self,
-                    "node {node}: cmand finds lockspaces of an earlier life"
+                    "node {node}: cmand finds lockspaces of an earlier incarnation"
                 );
                 self.need_reset(node);
                 Ok(())
@@ -255,8 +255,8 @@ impl World {
 
     /// Only a reset helps this machine.
     pub(super) fn need_reset(&mut self, node: u32) {
-        let life = self.machine(node).life;
-        self.after(OPERATOR_MS, Event::Operator { node, life });
+        let boot = self.machine(node).boot;
+        self.after(OPERATOR_MS, Event::Operator { node, boot });
     }
 
     /// An operator resets a machine that said so, unless the cluster is about to do it.
@@ -304,8 +304,8 @@ impl World {
         }
         if matches!(who, Who::Cmand | Who::Controld) {
             let delay = self.random.within(0, CLOSE_MS);
-            let life = self.machine(node).life;
-            self.after(delay, Event::Closed { node, life, who });
+            let boot = self.machine(node).boot;
+            self.after(delay, Event::Closed { node, boot, who });
         }
         match why {
             End::Failed => self.begin_later(node, who, RESTART_MS),

@@ -57,15 +57,15 @@ impl World {
 
     fn act_later(&mut self, node: u32, most_ms: u64) {
         let pause = self.posix.random.within(1, most_ms);
-        let life = self.machine(node).life;
+        let boot = self.machine(node).boot;
         let step = Step::Program;
-        self.after(pause, Event::Plock { node, life, step });
+        self.after(pause, Event::Plock { node, boot, step });
     }
 
     fn owner(&self, node: u32, place: usize) -> Owner {
-        let life = self.machines.get(&node).map_or(0, |machine| machine.life);
+        let boot = self.machines.get(&node).map_or(0, |machine| machine.boot);
         let id = place as u64 + 1;
-        Owner { node, life, id }
+        Owner { node, boot, id }
     }
 
     fn program(&mut self, node: u32, place: usize) -> &mut Program {

@@ -45,7 +45,8 @@ enum Segment {
 #[derive(Debug)]
 pub(super) struct End {
     pub(super) node: u32,
-    pub(super) life: u32,
+    /// The number of the machine's boot, from 1.
+    pub(super) boot: u32,
     /// Of the node, when this end was made.
     pub(super) incarnation: u64,
     /// The peer of the node that it belongs to.
@@ -71,10 +72,10 @@ pub(super) struct End {
 }
 
 impl End {
-    fn new(node: u32, life: u32, incarnation: u64, with: u32) -> Self {
+    fn new(node: u32, boot: u32, incarnation: u64, with: u32) -> Self {
         Self {
             node,
-            life,
+            boot,
             incarnation,
             with,
             name: None,
@@ -160,15 +161,15 @@ impl World {
 
     fn identity(&self, node: u32) -> (u32, u64) {
         let machine = self.machines.get(&node);
-        machine.map_or((0, 0), |machine| (machine.life, machine.kernel.life))
+        machine.map_or((0, 0), |machine| (machine.boot, machine.kernel.incarnation))
     }
 
     /// Begins to connect on a link.
     pub(super) fn dial(&mut self, node: u32, to: u32, link: LinkId, name: ConnectionId) -> Socket {
         let id = self.next_connection;
         self.next_connection += 1;
-        let (life, incarnation) = self.identity(node);
-        let mut own = End::new(node, life, incarnation, to);
+        let (boot, incarnation) = self.identity(node);
+        let mut own = End::new(node, boot, incarnation, to);
         own.name = Some(name);
         own.state = SocketState::Connecting;
         let ends = [own, End::new(to, 0, 0, node)];
@@ -212,13 +213,13 @@ impl World {
         if !self.listens(to) {
             return self.push((id, 0), Segment::Reset);
         }
-        let (life, incarnation) = self.identity(to);
+        let (boot, incarnation) = self.identity(to);
         self.push((id, 0), Segment::Accepted);
         let name = self.link(to, from).map(|link| link.machine.name());
         let Some(end) = self.end_of((id, 1)) else {
             return;
         };
-        (end.life, end.incarnation) = (life, incarnation);
+        (end.boot, end.incarnation) = (boot, incarnation);
         match name {
             Some(name) => {
                 (end.name, end.state) = (Some(name), SocketState::Established);
@@ -351,10 +352,10 @@ impl World {
         let sender = &mut connection.ends[1 - side];
         let doubled = sender.retransmits.min(8);
         sender.retransmits += 1;
-        let (node, life) = (sender.node, sender.life);
+        let (node, boot) = (sender.node, sender.boot);
         let has_socket = sender.name.is_some();
         let at = now_ms + (RESEND_MS << doubled).min(RESEND_MS_MAX);
-        if !self.is_life(node, life) {
+        if !self.is_current_boot(node, boot) {
             // Nobody is left who would.
             if let Some(end) = self.end_of((id, side)) {
                 end.coming.clear();

@@ -193,31 +193,31 @@ impl World {
 
     /// Has the work that sends run.
     pub(super) fn look_later(&mut self, node: u32, with: u32) {
-        let life = self.machines.get(&node).map_or(0, |machine| machine.life);
+        let boot = self.machines.get(&node).map_or(0, |machine| machine.boot);
         let Some(link) = self.link(node, with) else {
             return;
         };
         if !std::mem::replace(&mut link.looks, true) {
             let delay = self.random.below(2);
-            self.after(delay, Event::Look { node, life, with });
+            self.after(delay, Event::Look { node, boot, with });
         }
     }
 
     /// Has the work that reads run.
     pub(super) fn receive_later(&mut self, node: u32, with: u32) {
-        let life = self.machines.get(&node).map_or(0, |machine| machine.life);
+        let boot = self.machines.get(&node).map_or(0, |machine| machine.boot);
         let Some(link) = self.link(node, with) else {
             return;
         };
         if !std::mem::replace(&mut link.reads, true) {
             let delay = self.random.below(2);
-            self.after(delay, Event::Receive { node, life, with });
+            self.after(delay, Event::Receive { node, boot, with });
         }
     }
 
     /// Sees to the connection and sends what there is to send.
-    pub(super) fn look(&mut self, node: u32, life: u32, with: u32) {
-        if !self.is_life(node, life) {
+    pub(super) fn look(&mut self, node: u32, boot: u32, with: u32) {
+        if !self.is_current_boot(node, boot) {
             return;
         }
         if let Some(link) = self.link(node, with) {
@@ -278,8 +278,8 @@ impl World {
     }
 
     /// Reads what there is on the connections of a peer, and delivers it.
-    pub(super) fn receive(&mut self, node: u32, life: u32, with: u32) -> Result<(), Violation> {
-        if !self.is_life(node, life) {
+    pub(super) fn receive(&mut self, node: u32, boot: u32, with: u32) -> Result<(), Violation> {
+        if !self.is_current_boot(node, boot) {
             return Ok(());
         }
         let Some(link) = self.link(node, with) else {
@@ -457,7 +457,7 @@ impl World {
             link.held.push_back(Held::Read { id, sender, packet });
             return Ok(());
         }
-        let (life, up) = (link.life, link.up);
+        let (incarnation, up) = (link.incarnation, link.up);
         let delivered = self.talk(node, with, |now_ms, machine, sink| {
             machine
                 .receive(now_ms, id, &packet, sink)
@@ -466,11 +466,18 @@ impl World {
         let Some(packet) = delivered.flatten() else {
             return Ok(());
         };
-        self.check_sender(node, with, sender, life, up)?;
+        self.check_sender(node, with, sender, incarnation, up)?;
         if self.deliver(node, with, &packet)? {
             return Ok(());
         }
-        self.hold(node, with, Held::Received { life, packet });
+        self.hold(
+            node,
+            with,
+            Held::Received {
+                incarnation,
+                packet,
+            },
+        );
         Ok(())
     }
 
@@ -480,7 +487,7 @@ impl World {
         node: u32,
         with: u32,
         (_, incarnation): (u32, u64),
-        life: u64,
+        expected: u64,
         up: bool,
     ) -> Result<(), Violation> {
         if !up {
@@ -488,10 +495,10 @@ impl World {
                 "node {node} takes packets of {with}, which is down"
             ));
         }
-        let order = |life: u64| self.incarnations.get(&(with, life)).copied();
-        if order(incarnation) < order(life) {
+        let order = |incarnation: u64| self.incarnations.get(&(with, incarnation)).copied();
+        if order(incarnation) < order(expected) {
             return broken(format!(
-                "node {node} takes packets of {with} as {incarnation:x}, which is {life:x}"
+                "node {node} takes packets of {with} as {incarnation:x}, which is {expected:x}"
             ));
         }
         Ok(())
@@ -499,11 +506,11 @@ impl World {
 
     /// There is no memory for it now: it is tried again later.
     fn hold(&mut self, node: u32, with: u32, held: Held) {
-        let life = self.machines.get(&node).map_or(0, |machine| machine.life);
+        let boot = self.machines.get(&node).map_or(0, |machine| machine.boot);
         if let Some(link) = self.link(node, with) {
             link.held.push_front(held);
             link.reads = true;
-            self.after(NO_MEMORY_MS, Event::Receive { node, life, with });
+            self.after(NO_MEMORY_MS, Event::Receive { node, boot, with });
         }
     }
 
@@ -515,10 +522,20 @@ impl World {
             };
             match link.held.pop_front() {
                 None => return Ok(true),
-                Some(Held::Received { life, .. }) if link.machine.is_over(life) => {}
-                Some(Held::Received { life, packet }) => {
+                Some(Held::Received { incarnation, .. }) if link.machine.is_over(incarnation) => {}
+                Some(Held::Received {
+                    incarnation,
+                    packet,
+                }) => {
                     if !self.deliver(node, with, &packet)? {
-                        self.hold(node, with, Held::Received { life, packet });
+                        self.hold(
+                            node,
+                            with,
+                            Held::Received {
+                                incarnation,
+                                packet,
+                            },
+                        );
                         return Ok(false);
                     }
                 }
@@ -541,15 +558,15 @@ impl World {
         &mut self,
         node: u32,
         other: u32,
-        life: u64,
+        incarnation: u64,
         up: bool,
     ) -> Result<(), Violation> {
         trace!(
             self,
-            "node {node}: the kernel hears node {other} {life:x} up: {up}"
+            "node {node}: the kernel hears node {other} {incarnation:x} up: {up}"
         );
         let config = Config {
-            incarnation: life,
+            incarnation,
             addresses: self.addresses(node, other),
             is_up: up,
             proof: self.proof(),
@@ -558,7 +575,7 @@ impl World {
         let link = links
             .entry(other)
             .or_insert_with(|| crate::kernel::Link::new(node, other, config));
-        (link.life, link.up) = (life, up);
+        (link.incarnation, link.up) = (incarnation, up);
         self.talk(node, other, |_, machine, sink| {
             machine.configure(config, sink);
         });
@@ -584,9 +601,12 @@ impl World {
     pub(super) fn prefer(&mut self, node: u32, other: u32, link: LinkId) -> Result<(), Violation> {
         let kernel = &mut self.machine(node).kernel;
         kernel.best_links.insert(other, link.0);
-        let known = kernel.links.get(&other).map(|link| (link.life, link.up));
+        let known = kernel
+            .links
+            .get(&other)
+            .map(|link| (link.incarnation, link.up));
         match known {
-            Some((life, up)) => self.configure(node, other, life, up),
+            Some((incarnation, up)) => self.configure(node, other, incarnation, up),
             None => Ok(()),
         }
     }

@@ -58,9 +58,9 @@ fn key(one: NodeIncarnation, other: NodeIncarnation) -> Key {
         false => (other, one),
     };
     let mut bytes = [0; 32];
-    for (place, life) in bytes.chunks_mut(16).zip([first, second]) {
-        place[..4].copy_from_slice(&life.node.0.to_le_bytes());
-        place[8..].copy_from_slice(&life.incarnation.to_le_bytes());
+    for (place, identity) in bytes.chunks_mut(16).zip([first, second]) {
+        place[..4].copy_from_slice(&identity.node.0.to_le_bytes());
+        place[8..].copy_from_slice(&identity.incarnation.to_le_bytes());
     }
     Key::new(bytes)
 }
@@ -79,14 +79,14 @@ impl World {
         if self.plan.clear_wire {
             return Incoming::clear().expect("no allocation is made to fail here");
         }
-        let life = |node, incarnation| NodeIncarnation {
+        let identity = |node, incarnation| NodeIncarnation {
             node: NodeId(node),
             incarnation,
         };
         let kernel = self.machines.get(&node).map(|machine| &machine.kernel);
-        let own = life(node, kernel.map_or(0, |kernel| kernel.life));
+        let own = identity(node, kernel.map_or(0, |kernel| kernel.incarnation));
         let link = kernel.and_then(|kernel| kernel.links.get(&with));
-        let peer = life(with, link.map_or(0, |l| l.machine.config().incarnation));
+        let peer = identity(with, link.map_or(0, |l| l.machine.config().incarnation));
         let mut nonce = [0; NONCE_LEN];
         for place in nonce.chunks_mut(8) {
             place.copy_from_slice(&self.random.below(u64::MAX).to_le_bytes());

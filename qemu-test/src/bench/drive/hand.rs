@@ -46,7 +46,7 @@ pub struct Identity {
     /// Address its lock manager listens on.
     pub address: Ipv4Addr,
     /// Incarnation of the node; a new one with each boot.
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 /// How lock managers of ours speak to each other.
@@ -122,10 +122,14 @@ impl Hand {
     }
 
     async fn introduce(&self, own: Identity) -> Result<()> {
-        let Identity { id, address, life } = own;
+        let Identity {
+            id,
+            address,
+            incarnation,
+        } = own;
         match self.way {
             Way::Netlink => {
-                self.tell(&format!("cluster {CLUSTER} {id} {life} {address}"))
+                self.tell(&format!("cluster {CLUSTER} {id} {incarnation} {address}"))
                     .await?;
                 self.tell("quorum yes").await
             }
@@ -341,12 +345,16 @@ impl Hand {
     }
 
     fn state_line(&self, peer: Identity, state: &str) -> String {
-        let Identity { id, address, life } = peer;
+        let Identity {
+            id,
+            address,
+            incarnation,
+        } = peer;
         let key = match self.wire {
             Wire::Authenticated => key(self.own, peer),
             Wire::Clear => String::new(),
         };
-        format!("node {id} {life} {address} {state} {key}")
+        format!("node {id} {incarnation} {address} {state} {key}")
     }
 
     /// Lets go of a node without lockspaces: its lock manager can be unloaded then.
@@ -370,8 +378,8 @@ fn key(one: Identity, other: Identity) -> String {
     } else {
         (other, one)
     };
-    let lives = [first, second].map(|life| format!("{:08}{:08}", life.id, life.life));
-    lives.concat()
+    let halves = [first, second].map(|end| format!("{:08}{:08}", end.id, end.incarnation));
+    halves.concat()
 }
 
 fn comma(ids: &[u32]) -> String {

@@ -14,7 +14,7 @@ pub(crate) struct Line<'a> {
 pub(crate) struct Bad<'a> {
     /// The word or key.
     pub(crate) word: &'a str,
-    /// What is wrong with it.
+    /// The reason why it is wrong.
     pub(crate) why: &'static str,
 }
 
@@ -28,7 +28,7 @@ impl<'a> Line<'a> {
         Self { verb, rest }
     }
 
-    /// Its first word.
+    /// The first word of the command.
     pub(crate) fn verb(&self) -> &'a str {
         self.verb
     }

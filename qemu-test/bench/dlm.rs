@@ -8,9 +8,9 @@
 //! | [`Batch`] | locks with their status blocks, registered with the lockspace |
 //! | [`Locks`] | a batch in the hands of the one task that uses it |
 //!
-//! What the lock manager may write to lives in batches. A batch goes when all its locks are
-//! gone and every completion was taken, or when its lockspace was released: no callback comes then.
-//! A command that is killed with operations under way leaves its batch to the release.
+//! Memory that the lock manager may write to is kept in batches. A batch is freed when all its
+//! locks are gone and every completion was taken, or when its lockspace was released: no callback
+//! comes then. A command that is killed with operations under way leaves its batch to the release.
 //!
 //! Callbacks may come in any context, also in softirq inside of `dlm_lock()`: they push the lock on
 //! a list without a lock and wake whoever waits, and nothing else.
@@ -235,7 +235,7 @@ impl Event {
     }
 }
 
-/// What the user of a lock asked for last.
+/// The last operation that the user of a lock asked for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// There is no lock, and nothing is under way.
@@ -296,7 +296,7 @@ pub(crate) struct Batch {
     held: Cell<u32>,
 }
 
-/// What a batch of kept locks is known by; the first part of the names in it.
+/// The key of a batch of kept locks, and the first part of their names.
 pub(crate) type Tag = [u8; 8];
 
 // SAFETY: by the invariants cells and status blocks are used by one task at a time; `is_used`, with
@@ -382,7 +382,7 @@ unsafe extern "C" fn completed(argument: *mut c_void) {
     let mut last = batch.completed.load(Ordering::Relaxed);
     loop {
         slot.next.store(last, Ordering::Relaxed);
-        // Release: who takes the list sees the status block and `next`.
+        // Release: the task that takes the list sees the status block and `next`.
         match batch.completed.compare_exchange_weak(
             last,
             index as u32,
@@ -791,7 +791,7 @@ impl Locks<'_> {
         }
     }
 
-    /// Makes a call. What it changes here is changed before, as it may complete before it returns.
+    /// Makes a call. The state here is changed first, as the call may complete before it returns.
     fn call(&self, slot: &Slot, stage: Stage, call: impl FnOnce() -> c_int) -> Result {
         let (batch, before) = (&self.batch, slot.stage.replace(stage));
         batch.outstanding.set(batch.outstanding.get() + 1);
@@ -849,7 +849,7 @@ impl Locks<'_> {
                 if !self.batch.done.wait_for(limit) {
                     return false;
                 }
-                // What did not go well is not held, or will be left to the release.
+                // After a failed operation the lock is not held, or is left to the release.
                 let _ = self.take();
             }
             true

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! dlmbench.ko: makes lock operations as a file system does and measures them.
 //!
-//! It knows the four calls of `include/linux/dlm.h` and nothing else, so that the very same source
-//! runs on any `dlm.ko`. A program writes a command line to `/dev/dlmbench`; the write returns when
-//! the command has ended, or fails. What it found is then read from the same file. Commands run in
-//! the writing task, which may be killed; several files may run commands side by side.
+//! The module knows the four calls of `include/linux/dlm.h` and nothing else, so that the very same
+//! source runs on any `dlm.ko`. A program writes a command line to `/dev/dlmbench`; the write
+//! returns when the command has ended, or fails. The result is then read from the same file.
+//! Commands run in the writing task, which may be killed; several files may run commands side by
+//! side.
 //!
 //! ```text
 //! create ls=NAME [softirq=0|1] [lvblen=32]    join a lockspace; its controller has to answer
@@ -105,8 +106,8 @@ impl PinnedDrop for Bench {
 /// An open file: the answer to its last command.
 ///
 /// The operations that `kernel::miscdevice` makes have no owner, so an open file holds the module
-/// itself. What is left of the race, the last instructions of the release, is behind the end of
-/// the program, and whoever unloads a bench has waited for that.
+/// itself. A race remains in the last instructions of the release. They are over when the program
+/// has ended, and whoever unloads a bench has waited for that.
 #[pin_data]
 struct Open {
     #[pin]

@@ -16,7 +16,7 @@ const EXACT: u64 = 2 * STEPS as u64;
 /// Buckets in all, for any `u64`.
 pub(crate) const BUCKETS: usize = EXACT as usize + (64 - 9) * STEPS;
 
-/// What was counted, over storage that its user has reserved.
+/// Counts of values, in storage that the caller has reserved.
 pub(crate) struct Histogram<S> {
     buckets: S,
     count: u64,

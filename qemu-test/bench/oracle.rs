@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the lock manager makes of traces (`trace.rs`): `trace`.
+//! The verb `trace`: plays traces (`trace.rs`) on the lock manager.
 
 use kernel::prelude::*;
 

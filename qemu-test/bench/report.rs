@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a command answers: lines `name value`, or one line that says why it failed.
+//! The answer of a command: lines `name value`, or one line that says why it failed.
 
 use kernel::{
     fmt,
@@ -24,7 +24,7 @@ pub(crate) fn times() -> Result<Times> {
 pub(crate) enum Fault<'a> {
     /// The line is wrong; nothing was done.
     Line(Bad<'a>),
-    /// What was tried, and the error it ended with.
+    /// The operation that failed, and its error.
     Failed(&'static str, Error),
 }
 
@@ -47,7 +47,7 @@ impl From<kernel::alloc::AllocError> for Fault<'_> {
 }
 
 impl Fault<'_> {
-    /// What the write of the line returns.
+    /// The error that the write of the line returns.
     pub(crate) fn error(&self) -> Error {
         match self {
             Fault::Line(_) => EINVAL,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the families of verbs have in common: their keys, names, clock and loops.
+//! The common parts of the verbs: their keys, names, clock and loops.
 
 use kernel::{
     current,
@@ -31,7 +31,7 @@ use crate::spaces::{
     Space, //
 };
 
-/// What a verb comes to.
+/// The result of a verb.
 pub(crate) type Outcome<'a> = Result<(), Fault<'a>>;
 
 /// Most locks of a batch: 48 bytes each are reserved for them.
@@ -132,7 +132,7 @@ pub(crate) fn mode<'a>(line: &Line<'a>, without: Mode) -> Result<Mode, Fault<'a>
     })
 }
 
-/// What the loops that measure begin with: the lockspace, the first name, and locks in NL that
+/// The initial state of the measuring loops: the lockspace, the first name, and locks in NL that
 /// keep their resources.
 pub(crate) struct Setting {
     pub(crate) space: Arc<Space>,

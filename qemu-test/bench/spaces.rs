@@ -37,7 +37,7 @@ pub(crate) struct Space {
     lockspace: Arc<Lockspace>,
     /// How often loops that run on and on were told to end.
     stops: AtomicU32,
-    /// What storms have seen.
+    /// The counts of all storms.
     storm: Arc<Seen>,
     #[pin]
     meeting: Mutex<Meeting>,
@@ -127,7 +127,7 @@ impl Space {
         self.lockspace.enter()
     }
 
-    /// What storms have seen here.
+    /// The counts of all storms in this lockspace.
     pub(crate) fn storm(&self) -> &Arc<Seen> {
         &self.storm
     }

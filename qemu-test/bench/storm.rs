@@ -21,7 +21,7 @@ use crate::setting::{
 /// Longest chain: each lock has a callback.
 const CHAIN_MAX: u64 = 4096;
 
-/// `storm`: `n` lives of one lock on four names. Says what all storms of the lockspace have seen.
+/// `storm`: `n` cycles of one lock on four names. Reports the counts of the lockspace's storms.
 pub(crate) fn storm<'a>(line: &Line<'a>, report: &mut Report) -> Outcome<'a> {
     let [a, b, c, d, e] = Setting::KEYS;
     line.check_keys(&[a, b, c, d, e, "n", "seed"])?;

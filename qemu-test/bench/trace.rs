@@ -21,7 +21,7 @@
 /// Resources of a trace.
 pub(crate) const NAMES: usize = 2;
 
-/// Its locks. The first ones keep the resources, in NL until the end.
+/// The number of locks in a trace. The first ones keep the resources, in NL until the end.
 pub(crate) const LOCKS: usize = NAMES + 5;
 
 /// Length of a value block.
@@ -36,7 +36,7 @@ const STEPS: usize = 40;
 /// `DLM_EUNLOCK`, negative in a completion: the lock is gone.
 const EUNLOCK: i32 = 0x10002;
 
-/// `DLM_ECANCEL`, the same: what waited was taken back.
+/// `DLM_ECANCEL`, the same: the waiting operation was cancelled.
 const ECANCEL: i32 = 0x10001;
 
 /// `DLM_SBF_DEMOTED`: the granted mode was given up.
@@ -61,7 +61,7 @@ const ALTCW: u32 = 0x1_0000;
 const FORCEUNLOCK: u32 = 0x2_0000;
 const TIMEOUT: u32 = 0x4_0000;
 
-/// What any lock may be asked for with, and one operation in how many asks for it.
+/// The flags that any lock may use, each with N: one operation in N sets the flag.
 const FLAGS: [(u32, u64); 13] = [
     (VALBLK, 2),
     (NOQUEUE, 6),
@@ -78,8 +78,8 @@ const FLAGS: [(u32, u64); 13] = [
     (CANCEL, 200),
 ];
 
-/// What has an operation queued that could be served at once, or be told something, if the lock
-/// manager looked again.
+/// Flags that can leave an operation queued although the lock manager would serve or notify it at
+/// once if it looked again.
 const UNUSUAL: u32 = NODLCKWT | HEADQUE | NOORDER | ALTPR | ALTCW;
 
 /// Conversions that `QUECVT` is for: granted mode by row, wanted by column.
@@ -92,7 +92,7 @@ const QUEUED_CONVERSIONS: [[u8; 6]; 6] = [
     [0, 0, 0, 0, 0, 0],
 ];
 
-/// Which function of the lock manager is called, and on what.
+/// The function of the lock manager that is called, and its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
     /// `dlm_lock()` for a new lock on the resource of this number.
@@ -103,7 +103,7 @@ pub(crate) enum Call {
     Unlock,
 }
 
-/// What happens to the value block of the status block before the call.
+/// The change to the value block of the status block before the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Block {
     /// Nothing: it may not be touched, or need not be.
@@ -125,13 +125,13 @@ pub(crate) struct Operation {
     pub(crate) mode: i32,
     /// `DLM_LKF_*`.
     pub(crate) flags: u32,
-    /// What is done to the value block before the call.
+    /// The change to the value block before the call.
     pub(crate) block: Block,
     /// Whether there is a blocking callback from now on.
     pub(crate) tells: bool,
 }
 
-/// What there is to compare.
+/// An answer of the lock manager, for comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     /// The call returned this.
@@ -215,7 +215,7 @@ pub(crate) fn digest(so_far: u64, word: u64) -> u64 {
         .rotate_left(29)
 }
 
-/// What follows from the answers so far for one lock.
+/// The state of one lock, as derived from the answers so far.
 #[derive(Clone, Copy, Default)]
 struct Known {
     exists: bool,
@@ -223,7 +223,7 @@ struct Known {
     waits: bool,
     was_granted: bool,
     asked: i32,
-    /// What it holds, where that is beyond doubt.
+    /// The granted mode, if it is certain.
     held: Option<i32>,
     /// A cancel was asked for since its last request or conversion.
     was_cancelled: bool,
@@ -412,7 +412,7 @@ impl Player {
         }
         in_order(&told, |answer| show(operation, answer));
         if operation.flags & CONVDEADLK != 0 {
-            // It may have given up its mode meanwhile.
+            // The lock may have given up its mode meanwhile.
             self.locks[lock].held = None;
         }
     }

@@ -151,7 +151,7 @@ pub(crate) fn take<'a>(line: &Line<'a>, report: &mut Report) -> Outcome<'a> {
     if locks.held() > 0 || locks.outstanding() > 0 || locks.len() < count {
         return Err(Fault::Failed("a tag with too few free locks", EBUSY));
     }
-    // What was taken goes again if this fails.
+    // The locks that were taken are released if this fails.
     locks.keep(false);
     let mut waits = times()?;
     let begin = now();

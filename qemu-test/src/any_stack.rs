@@ -8,7 +8,7 @@ use crate::stack::BIN;
 use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
 
-/// Who rules the lock managers of a cluster.
+/// The stack that controls the lock managers of a cluster.
 #[derive(Debug)]
 pub enum AnyStack {
     /// cmand, fenced and our dlm_controld.

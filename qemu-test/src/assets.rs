@@ -64,7 +64,7 @@ impl Assets {
     /// Files of that file system, as a tree.
     pub fn image_tree(&self) -> Result<PathBuf> {
         self.find("setup/image/root/usr/sbin/corosync", "setup")?;
-        // What is mounted must not be a link.
+        // The path to mount must not be a symbolic link.
         let tree = self.target.join("setup/image/root");
         tree.canonicalize()
             .with_context(|| tree.display().to_string())
@@ -123,7 +123,7 @@ impl Assets {
         self.find("setup/image/busybox", "setup")
     }
 
-    /// What `cargo xtask bench` leaves of a bench.
+    /// The result file that `cargo xtask bench` writes for a bench.
     pub fn bench_result(&self, name: &str) -> PathBuf {
         self.target.join("bench").join(format!("{name}.json"))
     }
@@ -145,8 +145,8 @@ impl Assets {
     }
 }
 
-/// Of a kind of User Mode Linux: the directory of its kernel, the option of commands that make
-/// something for it, and the directory of what is built for it.
+/// The names for a kind of User Mode Linux: the directory of its kernel, the option of commands
+/// that make something for it, and the directory of what is built for it.
 fn names(kind: Kind) -> Result<(&'static str, &'static str, &'static str)> {
     match kind {
         Kind::Qemu => bail!("a virtual machine has the distribution's kernel"),

@@ -3,7 +3,7 @@
 //!
 //! In place of the [switch](crate::switch) where figures are taken: no process stands between two
 //! nodes and takes a processor from them, and a full socket makes the sender wait, so nothing is
-//! lost. What it cannot do is cut, delay or lose. User Mode Linux only.
+//! lost. Cables cannot be cut, and cannot delay or lose frames. User Mode Linux only.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +16,7 @@ use nix::sys::socket::sockopt::SndBuf;
 /// Bytes in flight in one direction: as many as in a port of the switch.
 const SOCKET_BUFFER: usize = 512 << 10;
 
-/// All cables of a cluster. Both ends stay open here while a node is off: what is sent to it is
+/// All cables of a cluster. Both ends stay open here while a node is off: frames sent to it are
 /// lost, and its end works again when it is back.
 #[derive(Debug)]
 pub(crate) struct Cables {

@@ -31,7 +31,7 @@ const STEP: Duration = Duration::from_millis(10);
 struct Look {
     /// When it was asked for, on the host.
     asked: Instant,
-    /// What the clock showed.
+    /// The time that the clock showed.
     shown: Duration,
     /// When the answer was there, on the host.
     answered: Instant,

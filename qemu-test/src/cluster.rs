@@ -198,7 +198,7 @@ impl Cluster {
         second.context("the cluster was made with one network")
     }
 
-    /// What the power switch was asked by nodes.
+    /// The log of the nodes' requests to the power switch.
     pub fn power_log(&self) -> &PowerLog {
         &self.power_log
     }

@@ -19,7 +19,7 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// What a kernel says when something is wrong with it.
+/// Kernel messages that indicate a fault.
 const SIGNS: [&str; 28] = [
     "Kernel panic",
     "Oops",

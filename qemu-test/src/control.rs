@@ -35,13 +35,13 @@ use tokio::sync::watch;
 pub struct Boot {
     /// The kernel's boot id.
     pub id: String,
-    /// What init said.
+    /// The greeting from init.
     pub hello: Hello,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Which machine's stream counts; bytes from earlier ones are ignored.
+    /// The epoch of the machine whose stream counts; bytes from earlier ones are ignored.
     epoch: u64,
     outgoing: Option<mpsc::UnboundedSender<Vec<u8>>>,
     pending: HashMap<u64, mpsc::UnboundedSender<Event>>,

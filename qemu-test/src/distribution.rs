@@ -101,7 +101,7 @@ impl Distribution {
                        grep -q ' /dev/shm ' /proc/mounts || mount -t tmpfs none /dev/shm";
         node.sh(prepare).await?.ok()?;
         let corosync = node.spawn_argv("corosync", &["corosync", "-f"])?;
-        // It answers once it has formed a membership, of whomever.
+        // Corosync answers once it has formed any membership.
         wait_beside(node, &corosync, "corosync-quorumtool -s | grep -q Nodes:").await?;
         let mut all = self.daemons.lock().unwrap_or_else(PoisonError::into_inner);
         all.insert(

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What the nodes of a failed scenario said last: printed with the verdict, because a machine that
-//! runs tests for others keeps no logs for them.
+//! The last output of the nodes of a failed scenario. It is printed with the verdict, because a
+//! machine that runs tests for others keeps no logs for them.
 
 use std::fs;
 use std::path::Path;

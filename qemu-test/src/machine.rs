@@ -50,7 +50,7 @@ mod fd {
     pub(super) const NETWORKS: i32 = 20;
 }
 
-/// What a node's machines are made from.
+/// The specification of a node's machines.
 #[derive(Clone, Debug)]
 pub(crate) struct MachineSpec {
     pub(crate) kind: Kind,
@@ -59,7 +59,7 @@ pub(crate) struct MachineSpec {
     pub(crate) counts_instructions: bool,
     /// See [`ClusterSpec::is_traced`](crate::spec::ClusterSpec::is_traced).
     pub(crate) is_traced: bool,
-    /// Of its first network interface; the third octet counts them.
+    /// The address of the first network interface; the third octet numbers the interfaces.
     pub(crate) mac: Mac,
     pub(crate) memory_mib: u32,
     pub(crate) cpus: u32,

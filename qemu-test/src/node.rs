@@ -76,7 +76,7 @@ pub(crate) struct Inner {
     pub(crate) spec: MachineSpec,
     pub(crate) run: Arc<Run>,
     pub(crate) switch: Switch,
-    /// That of the second network, if there is one.
+    /// The switch of the second network, if there is one.
     pub(crate) second_switch: Option<Switch>,
     /// In place of the switch, if the cluster is wired so.
     pub(crate) cables: Option<Arc<Cables>>,
@@ -106,27 +106,27 @@ pub struct Node {
 }
 
 impl Node {
-    /// Its number, from 1.
+    /// The node's number, from 1.
     pub fn id(&self) -> u32 {
         self.inner.id
     }
 
-    /// Its name: `n1` for number 1.
+    /// The node's name: `n1` for number 1.
     pub fn name(&self) -> &str {
         &self.inner.spec.name
     }
 
-    /// What it is made of.
+    /// The kind of machine that the node runs on.
     pub fn kind(&self) -> Kind {
         self.inner.spec.kind
     }
 
-    /// Its address on the cluster's network.
+    /// The node's address on the cluster's network.
     pub fn address(&self) -> Ipv4Addr {
         self.inner.address
     }
 
-    /// Its address on the second network, if there is one.
+    /// The node's address on the second network, if there is one.
     pub fn second_address(&self) -> Option<Ipv4Addr> {
         let [_, _, network, id] = self.address().octets();
         let second = self.inner.second_switch.as_ref();
@@ -440,7 +440,7 @@ impl Node {
         Ok(output)
     }
 
-    /// Starts a program that goes on running. What it writes is kept in `NODE.NAME.log`.
+    /// Starts a program that goes on running. Its output is kept in `NODE.NAME.log`.
     pub fn spawn(&self, name: &str, program: Program) -> Result<Running> {
         let replies = self.inner.control.request(Op::Run(program))?;
         let log = format!("{}.{name}.log", self.name());

@@ -8,7 +8,7 @@
 //! blocking callback, and their order. Digests of many seeds are compared first; where they differ
 //! the first differing seed is looked for and shown up to the step that differs.
 //!
-//! That differences are seen is tried in each run, with a mistake planted in our core.
+//! Each run plants a mistake in our core to check that differences are detected.
 
 use std::cell::Cell;
 use std::io::Write;
@@ -137,7 +137,7 @@ struct Other {
 
 impl Other {
     async fn ask(&self, first: u64, count: u64, shows: bool) -> Result<Traced> {
-        // What a resource was before is not forgotten at once.
+        // Use new names: the lock manager remembers a resource's earlier state for a while.
         let names = self.names.get();
         self.names.set(names + count * trace::NAMES as u64);
         let trace = Trace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The power switch of a cluster: what a fence agent on a node talks to.
+//! The power switch of a cluster. Fence agents on the nodes talk to it.
 //!
 //! Transport: a byte stream; on a node the device `/dev/virtio-ports/conclave.power`, whose other
 //! end is [`serve`] here. One JSON object a line, at most [`LINE_LEN_MAX`] bytes, both directions.
@@ -19,10 +19,10 @@
 //!   longer; one that was off is started, one that was paused runs. It does not wait for the boot;
 //! - on: the machine's process runs (also if it did).
 //!
-//! What a client must know: the stream is the node's, not the client's. It can hold replies to an
-//! earlier client or boot (choose random ids, skip all others) and an unfinished request (begin
-//! with a newline; empty lines are ignored). The device can be open once at a time (EBUSY: retry).
-//! No reply in time means failure. A node that resets itself gets no reply.
+//! The stream belongs to the node, not to the client. It can hold replies to an earlier client or
+//! boot (choose random ids, skip all others) and an unfinished request (begin with a newline; empty
+//! lines are ignored). The device can be open once at a time (EBUSY: retry). No reply in time means
+//! failure. A node that resets itself gets no reply.
 //!
 //! The switch knows nothing of clusters: like any power switch it does what it is told.
 
@@ -45,7 +45,7 @@ use tokio::time::Instant;
 /// Longest line the switch reads.
 pub const LINE_LEN_MAX: usize = guest_init::protocol::FRAME_LEN_MAX;
 
-/// What can be asked.
+/// An action that a client can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
@@ -66,7 +66,7 @@ pub enum Action {
 pub struct Request {
     /// Chosen by the client.
     pub id: u64,
-    /// What to do.
+    /// The action to carry out.
     pub action: Action,
     /// To which node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -95,15 +95,15 @@ pub struct Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PowerState {
-    /// Its process exists, whatever the guest does.
+    /// The machine's process exists, whatever the guest does.
     On,
     /// There is no process.
     Off,
-    /// It is being started or ended.
+    /// The machine is being started or ended.
     Unknown,
 }
 
-/// What the switch is connected to.
+/// The machines that the switch is connected to.
 pub trait Plugs: Clone + Send + Sync + 'static {
     /// Names of all plugs, by which agents ask for them.
     fn names(&self) -> Vec<String>;
@@ -124,9 +124,9 @@ pub struct PowerEvent {
     pub at: Instant,
     /// The node that asked for it.
     pub by: String,
-    /// What was asked.
+    /// The request that the switch received.
     pub request: Request,
-    /// What was answered.
+    /// The reply of the switch.
     pub reply: Reply,
 }
 

@@ -67,8 +67,7 @@ impl Qmp {
         self.execute_with(command, json!({})).await
     }
 
-    /// Carries out a command of the monitor for people, of those that answer nothing: what they
-    /// answer is a complaint.
+    /// Runs a human monitor command that prints nothing on success. Any output is an error.
     pub(crate) async fn execute_human(&self, line: &str) -> Result<()> {
         let arguments = json!({ "command-line": line });
         let answer = self

@@ -84,9 +84,9 @@ impl Run {
 pub struct Leftover {
     /// The run's directory.
     pub dir: PathBuf,
-    /// Its process id.
+    /// The id of the process.
     pub pid: u32,
-    /// What it was started as.
+    /// The name that the process was started with.
     pub name: String,
 }
 

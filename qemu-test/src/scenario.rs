@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a scenario is, and how one is run to its verdict.
+//! The definition of a scenario, and the code that runs it to its verdict.
 //!
 //! A scenario boots clusters through its [`Ctx`], acts, and returns `Ok` or the first thing that
 //! was wrong. It ends early when a console raises the alarm or its time is up. Whatever the end,
@@ -33,13 +33,13 @@ use crate::session;
 use crate::spec::ClusterSpec;
 use crate::spec::Kind;
 
-/// What the function of a scenario returns.
+/// The future that the function of a scenario returns.
 pub type ScenarioFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 /// A scenario of the registry ([`crate::scenarios::ALL`]).
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// Its name on the command line.
+    /// The name of the scenario on the command line.
     pub name: &'static str,
     /// One line for the list.
     pub about: &'static str,
@@ -47,16 +47,16 @@ pub struct Scenario {
     pub rungs: &'static [Kind],
     /// More time than it ever needs on a busy host.
     pub limit: Duration,
-    /// What must happen for it to pass.
+    /// The outcome that counts as a pass.
     pub expect: Expect,
     /// Boots clusters, acts, and returns the first thing that was wrong.
     pub run: fn(Ctx) -> ScenarioFuture,
 }
 
-/// What must happen for a scenario to pass.
+/// The outcome that a scenario needs to pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expect {
-    /// It returns `Ok` and no console raises the alarm.
+    /// The scenario returns `Ok` and no console raises the alarm.
     Success,
     /// A console raises the alarm with this text in its excerpt: the scenario plants a fault.
     Alarm(&'static str),
@@ -65,9 +65,9 @@ pub enum Expect {
 /// A scenario on a kind of node.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
-    /// What is done and must be true.
+    /// The scenario to run.
     pub scenario: &'static Scenario,
-    /// What the nodes are made of: virtual machines, or a flavour of User Mode Linux.
+    /// The kind of the nodes: virtual machines, or a flavour of User Mode Linux.
     pub kind: Kind,
 }
 
@@ -113,7 +113,7 @@ impl fmt::Display for Verdict {
         match &self.result {
             Ok(()) => Ok(()),
             Err(error) => {
-                // One line says it; what belongs to it follows, indented.
+                // The first line is the summary; the details follow, indented.
                 let text = format!("{error:#}");
                 let (first, rest) = text.trim_end().split_once('\n').unwrap_or((&text, ""));
                 write!(
@@ -136,7 +136,7 @@ pub struct Options {
     pub keep: bool,
     /// Print the story as it happens.
     pub narrate: bool,
-    /// What scenarios that go by chance begin with.
+    /// The seed of randomized scenarios.
     pub seed: u64,
     /// How long scenarios go on that have no end of their own; none: as each has it.
     pub time: Option<Duration>,
@@ -153,7 +153,7 @@ struct Inner {
     phases: Mutex<Vec<(String, Duration)>>,
 }
 
-/// What a scenario works with; clones are the same.
+/// The context of a scenario; clones share it.
 #[derive(Clone, Debug)]
 pub struct Ctx {
     inner: Arc<Inner>,
@@ -294,7 +294,7 @@ pub async fn run(
     let mut interrupt = std::pin::pin!(interrupt);
     let mut is_interrupted = false;
     let result = tokio::select! {
-        // The alarm first: what it has broken is then not taken for the cause.
+        // Check the alarm first, so that a resulting failure is not taken for the cause.
         biased;
         alarm = ctx.watchdog().wait() => Err(anyhow!("{alarm}")),
         result = (case.scenario.run)(ctx.clone()) => result,

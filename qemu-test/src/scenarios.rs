@@ -118,7 +118,7 @@ pub static LONG: &[Scenario] = &[
     soak::SCENARIO,
 ];
 
-/// Those that run by default, and then the long ones.
+/// The default scenarios, and then the long ones.
 pub fn every() -> impl Iterator<Item = &'static Scenario> {
     ALL.iter().chain(LONG)
 }
@@ -147,7 +147,7 @@ pub fn find(word: &str) -> Result<Case> {
     Ok(Case { scenario, kind })
 }
 
-/// What a run without names runs, one kind of node after the other: the scenarios of a test on
+/// The cases of a run without names, one kind of node after the other: the scenarios of a test on
 /// their cheapest kind; `is_long`: all scenarios on every kind.
 pub fn cases(kinds: &[Kind], is_long: bool) -> Vec<Case> {
     let long = if is_long { LONG } else { &[] };

@@ -27,7 +27,7 @@ use crate::cluster::Cluster;
 use crate::node::program_of;
 use crate::run::socket_path;
 
-/// What can be done to a cluster from outside.
+/// A request to a cluster from outside.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {

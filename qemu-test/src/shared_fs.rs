@@ -21,7 +21,7 @@ pub struct FileSystem {
     pub check: &'static str,
     /// Name of the lockspace that the file system makes when it is mounted.
     pub lockspace: &'static str,
-    /// What the kernel says when the journal of a dead node has been replayed.
+    /// The kernel's message when the journal of a dead node has been replayed.
     pub replayed: &'static str,
     /// Whether its nodes count free blocks on their own and add them up later.
     pub adds_up: bool,

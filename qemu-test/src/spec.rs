@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a cluster of nodes is to look like.
+//! The specification of a cluster of nodes.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -68,7 +68,7 @@ pub struct GuestFile {
 /// A cluster to be booted.
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
-    /// What the nodes are made of.
+    /// The kind of machine that the nodes run on.
     pub kind: Kind,
     /// How many; they are called n1, n2, ... and have the addresses 10.77.C.1, 10.77.C.2, ...
     pub nodes: u32,
@@ -105,7 +105,7 @@ impl ClusterSpec {
         let (memory_mib, cpus) = match kind {
             Kind::Qemu => (768, 1),
             Kind::Uml | Kind::Fast => (256, 2),
-            // Its shadow takes an eighth, and what was freed is kept for a while.
+            // KASAN's shadow takes an eighth, and freed memory is kept for a while.
             Kind::Kasan => (512, 1),
         };
         ClusterSpec {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The daemons on the nodes of a cluster: configured, started in their order, asked through their
-//! tools. Not what they should do: that is each scenario's.
+//! tools. Each scenario defines their expected behaviour.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,12 +35,12 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// Between two looks at a state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Which lock manager the nodes load.
+/// The lock manager that the nodes load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Module {
     /// Our `dlm.ko`.
     Ours,
-    /// The one of the distribution's kernel.
+    /// The module of the distribution's kernel.
     InTree,
 }
 
@@ -49,7 +49,7 @@ impl Module {
     #[must_use]
     pub fn load(self, kind: Kind) -> String {
         match (self, kind) {
-            // What it needs is a module there, and built in on User Mode Linux.
+            // The cipher library is a module under QEMU, and built in on User Mode Linux.
             (Module::Ours, Kind::Qemu) => {
                 "modprobe libchacha20poly1305 && insmod /opt/conclave/kmod/dlm.ko".to_owned()
             }
@@ -304,7 +304,7 @@ impl Stack {
         self.cluster.node(id).sh(&script).await
     }
 
-    /// What `cman_tool status` says on a node.
+    /// The output of `cman_tool status` on a node.
     pub async fn status(&self, id: u32) -> Result<Value> {
         json(self.cluster.node(id), "cman_tool status --json").await
     }

@@ -51,7 +51,7 @@ pub struct Link {
     pub longest: Option<usize>,
 }
 
-/// What the switch has done so far.
+/// The counters of the switch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Frames handed to a node.
@@ -164,7 +164,7 @@ impl Switch {
         self.lock().links.clear();
     }
 
-    /// What it has done so far.
+    /// The current counters of the switch.
     pub fn counters(&self) -> Counters {
         self.lock().counters
     }

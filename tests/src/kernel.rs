@@ -25,14 +25,14 @@ use dlm_core::platform::{Arc, GFP};
 /// Bytes of a value block.
 pub const LVB_LEN: usize = 8;
 
-/// What lockcore wants done.
+/// An action that lockcore requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send a packet.
     Send {
         /// To this node.
         to: u32,
-        /// It must arrive, in order.
+        /// The packet must arrive, in order.
         sequenced: bool,
         /// The packet without envelope.
         packet: Vec<u8>,
@@ -154,7 +154,7 @@ pub struct Space {
     sink: RefCell<Sink>,
     list: List,
     shard_bits: u32,
-    /// It had no directory when it was stopped.
+    /// The lockspace had no directory when it was stopped.
     was_nodir: bool,
 }
 
@@ -282,7 +282,7 @@ impl Space {
         }
     }
 
-    /// Its id, as it is put into packets.
+    /// Sets the lockspace id that is put into packets.
     pub fn set_id(&mut self, id: u32) {
         self.sink.borrow_mut().lockspace = id;
     }
@@ -361,7 +361,7 @@ impl Space {
         }
     }
 
-    /// What was asked for since the last time.
+    /// Takes the effects requested since the last call.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut *self.list.borrow_mut())
     }
@@ -375,12 +375,12 @@ impl Space {
     }
 }
 
-/// What the machine of a peer wants done.
+/// An action that the state machine of a peer requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wanted {
     /// A connection is to be made.
     Connect(ConnectionId),
-    /// What follows goes into this connection.
+    /// Later packets go into this connection.
     SendOn(ConnectionId),
     /// A packet for the connection that is sent on.
     Transmit(Vec<u8>),
@@ -430,41 +430,42 @@ impl ConnectionEffects for LinkSink {
 /// A packet that waits for memory, or for one that does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Held {
-    /// It came out of the conversation with this incarnation, and is the next to be delivered.
+    /// The packet came out of the conversation with this incarnation, and is the next to be
+    /// delivered.
     Received {
         /// Incarnation of the node that sent it.
         incarnation: u64,
-        /// Its bytes, without the envelope of the conversation.
+        /// The packet's bytes, without the envelope of the conversation.
         packet: Vec<u8>,
     },
-    /// It was read from a connection, and the conversation has not seen it.
+    /// The packet was read from a connection, and the conversation has not seen it.
     Read {
         /// Connection on which it was read.
         id: ConnectionId,
         /// The node that sent it, and its incarnation.
         sender: (u32, u64),
-        /// Its bytes as they were read.
+        /// The packet's bytes as they were read.
         packet: Vec<u8>,
     },
 }
 
 /// Another node, as the kernel was told of it.
 pub struct Link {
-    /// Which incarnation of it, as membership was last told.
+    /// The peer's incarnation, as membership was last told.
     pub incarnation: u64,
-    /// It is in the view, as membership was last told.
+    /// The peer is in the view, as membership was last told.
     pub up: bool,
-    /// Its connections and the conversation. An address is the number of the link it is on.
+    /// The peer's connections and the conversation. An address is the number of the link it is on.
     pub machine: Connections<u8>,
     /// The sockets of its connections.
     pub sockets: BTreeMap<ConnectionId, (u64, usize)>,
-    /// What goes into the connection that is sent on.
+    /// The bytes queued for the sending connection.
     pub out: Vec<u8>,
     /// Connection that `out` goes to: the last that was sent on; none before the first.
     pub out_of: Option<ConnectionId>,
-    /// What is in the middle of being sent, as it travels.
+    /// The bytes that are being sent, in their wire form.
     pub sealed: Vec<u8>,
-    /// What waits for memory, in order.
+    /// The packets that wait for memory, in order.
     pub held: VecDeque<Held>,
     /// The work that sends was asked for.
     pub looks: bool,
@@ -494,7 +495,7 @@ impl Link {
         }
     }
 
-    /// Its state in one line.
+    /// The link's state in one line.
     #[must_use]
     pub fn describe(&self) -> String {
         let peer = self.machine.peer();
@@ -525,13 +526,13 @@ pub struct Kernel {
     pub best_links: BTreeMap<u32, u8>,
     /// Whether it was told that this node may act for the cluster.
     pub quorate: bool,
-    /// It was told the opposite for a moment, and will hear again that the node may act.
+    /// The kernel has lost quorum for a moment, and will hear again that the node may act.
     pub flaps: bool,
     /// The lockspace, if this node has it.
     pub space: Option<Space>,
     /// Whether it has connections: it has a lockspace, or takes leave of its peers.
     pub running: bool,
-    /// It takes leave, and waits for its peers until then.
+    /// The time until which a leaving kernel waits for its peers.
     pub stop_by: Option<u64>,
     /// When the timer goes off that was set last.
     pub timer_ms: Option<u64>,

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Seeded simulation of a whole cluster.
 //!
-//! What runs is the source that the kernel module and the daemons run: membership with its sealed
-//! datagrams, the fence domain, the protocol of lockspaces, shards, recovery, and conversations
-//! with peers. Around it are models: machines with power and processes, a network that delays,
-//! loses and breaks, fence agents, and clients ([`world`]). One number decides everything, so that
-//! a run can be repeated; [`truth`] checks after each step what clients may rely on, [`plocks`]
-//! what programs with POSIX locks may, and [`views`] what daemons may.
+//! The simulator runs the source that the kernel module and the daemons run: membership with its
+//! sealed datagrams, the fence domain, the protocol of lockspaces, shards, recovery, and
+//! conversations with peers. Around it are models: machines with power and processes, a network
+//! that delays, loses and breaks, fence agents, and clients ([`world`]). One number decides
+//! everything, so that a run can be repeated; [`truth`] checks after each step what clients may
+//! rely on, [`plocks`] what programs with POSIX locks may, and [`views`] what daemons may.
 //!
 //! A run has two parts. First things go wrong, as the [`plan`] of the seed has it, and nothing may
 //! be broken. Then everything is healed, and all that was asked for must be done.
@@ -43,17 +43,17 @@ pub enum Mistake {
     ReturnIgnored,
     /// cmand keeps nobody out that was cut off from storage.
     KeptIn,
-    /// Of two nodes that do not hear each other each is told that the other one was fenced.
+    /// Two nodes do not hear each other, and each is told that the other was fenced.
     TieUnfenced,
     /// cmand does not ask whether its clients work.
     HangsIgnored,
     /// cmand sends on the first link only.
     OneLink,
-    /// What is said about POSIX locks counts before it is in the group's order.
+    /// A message about POSIX locks counts before it is in the group's order.
     AnsweredEarly,
-    /// POSIX locks of who failed go before that is fenced.
+    /// The POSIX locks of a failed node are purged before the node is fenced.
     PurgedEarly,
-    /// Who joins answers for POSIX locks without the state of the others.
+    /// A joining node answers for POSIX locks without the state of the others.
     JoinedBlind,
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a seed decides about a run before it begins: sizes, speeds, and which faults how often.
+//! The parameters that a seed decides before a run: sizes, speeds, and which faults how often.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use crate::random::Random;
 pub struct Plan {
     /// Machines: 2 to 5, unless more are asked for.
     pub nodes: u32,
-    /// Of two nodes one goes on when the other is fenced.
+    /// One of two nodes goes on when the other is fenced.
     pub two_node: bool,
     /// Then the one with the higher id gives the other one so much time, ms.
     pub tie_delay_ms: u64,
@@ -53,7 +53,7 @@ pub struct Plan {
     /// Fence agents that cut a node off from storage and leave it its power, percent of those
     /// against a node that holds nothing.
     pub cut_off_percent: u64,
-    /// What a fence daemon keeps while the domain's state is on its way.
+    /// Limits on the data that a fence daemon keeps while the domain's state is on its way.
     pub fence_limits: Limits,
     /// Nodes by this number have a fence device in common.
     pub fenced_together: u32,
@@ -75,7 +75,7 @@ pub struct Plan {
     pub hang_ms: u64,
     /// One daemon is stopped for good when all have come to rest.
     pub hangs_for_good: bool,
-    /// What goes wrong, by weight.
+    /// The weights of the faults.
     pub weights: Weights,
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What programs may rely on in POSIX locks, seen from above: the checkers.
+//! The checkers of the guarantees that POSIX locks give to programs.
 //!
 //! Knows nothing of who keeps the locks: only what programs asked for and were told, and which
 //! machines have power. A lock counts as held from the moment a program was told so until it asks
@@ -26,10 +26,10 @@ use crate::truth::{Violation, broken};
 /// Bytes of a file that are told apart; the last one stands for the rest of the file.
 pub const BYTES: u64 = 6;
 
-/// It still is so.
+/// The end time of a state that still holds.
 const STILL: u64 = u64::MAX;
 
-/// It was so when its machine lost power, and others find that out later.
+/// The end time of a state that held when its machine lost power. Other nodes learn that later.
 const GONE: u64 = STILL - 1;
 
 /// Errno of a lock that is refused at once.
@@ -68,14 +68,14 @@ impl Until {
     }
 }
 
-/// What is known of one program and one byte.
+/// The known state of one program and one byte.
 #[derive(Debug, Clone, Copy, Default)]
 struct Claim {
     /// The program was told that it has a lock.
     told: Until,
     /// Since when that is as it is.
     since: u64,
-    /// It asks for a shared lock instead of its exclusive one, and may have that already.
+    /// The program asks for a shared lock instead of its exclusive one, and may have that already.
     yields: bool,
     /// Whoever keeps the locks may have had one there.
     may: Until,
@@ -121,7 +121,7 @@ fn bytes_of(record: &Record) -> impl Iterator<Item = (u64, u64)> + use<> {
 #[derive(Debug, Default)]
 pub struct Plocks {
     claims: BTreeMap<(u64, u64), BTreeMap<Owner, Claim>>,
-    /// What is not answered; a program asks for one thing at a time.
+    /// The unanswered requests; a program asks for one thing at a time.
     asked: BTreeMap<Owner, Asked>,
     /// Waits that are over, as long as an answer may depend on them.
     waited: Vec<Asked>,
@@ -183,7 +183,7 @@ impl Plocks {
         claims.any(|claim| claim.held().is_some())
     }
 
-    /// What the programs of a node hold, or else ask for.
+    /// The locks that the programs of a node hold, or else ask for.
     #[must_use]
     pub fn of_node(&self, node: u32) -> Option<String> {
         let of_byte = |(place, claims): (&(u64, u64), &BTreeMap<Owner, Claim>)| {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What clients may rely on, seen from above: the checkers.
+//! The checkers of the guarantees that clients may rely on.
 //!
 //! Knows nothing of how locks are managed: only what clients asked for, what they were told, and
 //! which machines have power. A lock counts as held from the moment its grant was decided until its
@@ -22,7 +22,7 @@ impl std::fmt::Display for Violation {
     }
 }
 
-/// What a client waits for.
+/// The operation that a client waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pending {
     /// The grant of a new lock.
@@ -42,15 +42,15 @@ pub enum Pending {
 pub struct Lock {
     /// Id of the machine whose client has the lock.
     pub node: u32,
-    /// What is locked.
+    /// The resource that is locked.
     pub resource: u64,
-    /// Its id, once it has one.
+    /// The lock's id, once it has one.
     pub id: Option<LockId>,
-    /// What it holds, as far as the client knows.
+    /// The granted mode, as far as the client knows.
     pub granted: Option<Mode>,
-    /// What it waits for.
+    /// The operation in progress.
     pub pending: Option<Pending>,
-    /// It carries a value block.
+    /// The lock carries a value block.
     pub has_lvb: bool,
     /// The client's copy of it.
     pub buffer: u64,
@@ -101,7 +101,7 @@ impl Lock {
     pub fn held(&self) -> Option<Mode> {
         match (self.pending, self.granted) {
             (Some(Pending::Unlock | Pending::Forced | Pending::Request), _) => None,
-            // What it holds meanwhile is not defined.
+            // The mode held during this conversion is not defined.
             (Some(Pending::Convert(Mode::Pr)), Some(Mode::Cw))
             | (Some(Pending::Convert(Mode::Cw)), Some(Mode::Pr)) => Some(Mode::Nl),
             (Some(Pending::Down(mode)), _) => Some(mode),
@@ -248,7 +248,7 @@ impl Truth {
             (Some(Pending::Convert(_)), Status::Unlocked) => false,
             (Some(Pending::Down(_)), status) => status == Status::Granted,
             (Some(Pending::Unlock), status) => status == Status::Unlocked,
-            // What was under way may end first.
+            // The operation in progress may end first.
             (Some(Pending::Forced | Pending::Request | Pending::Convert(_)), _) => true,
         };
         // Clients are not told their mode, and ask for nothing that may cost them the one they had.
@@ -283,7 +283,7 @@ impl Truth {
             self.note_holders(resource);
             return Ok(());
         }
-        // Who goes back to the mode it had may have lost it.
+        // A lock that goes back to its former mode may have lost that mode.
         self.check_together(handle)?;
         if status == Status::Granted {
             let reads = matches!(pending, Some(Pending::Request | Pending::Convert(_)));
@@ -319,8 +319,8 @@ impl Truth {
         Ok(())
     }
 
-    /// Who gets a mode that excludes writers reads what the last writer wrote, or is told that it
-    /// may not be that.
+    /// A client that gets a mode that excludes writers reads the last writer's value, or is told
+    /// that the value may be stale.
     fn check_value(
         &mut self,
         handle: u64,
@@ -359,7 +359,7 @@ impl Truth {
                 lock.node, value.latest
             ));
         }
-        // The one that is read now is the one that lasts.
+        // The value that was just read is the valid value from now on.
         value.latest = read;
         Ok(())
     }

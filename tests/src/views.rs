@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What daemons may rely on in views: no two that may act have the same number, and each node's
-//! follow each other.
+//! The guarantees of views: no two quorate views have the same number, and each node's views follow
+//! each other.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::truth::{Violation, broken};
 /// All views that anybody was told of.
 #[derive(Debug, Default)]
 pub struct Views {
-    /// Those that may act, by number.
+    /// The quorate views, by number.
     quorate: BTreeMap<u64, (u64, Vec<Member>)>,
     /// The last one of each incarnation of a node.
     last: BTreeMap<(u32, u64), u64>,

@@ -2,9 +2,9 @@
 //! A run: machines, wires, daemons and clients on one clock, driven by one seed.
 //!
 //! Everything that happens is an event at a time; events of the same time happen in the order in
-//! which they were made. What belongs to an incarnation of a machine that is over falls. First
-//! things go wrong for a while, then everything is healed and must come to rest: every operation
-//! completed, every lock given up, nothing left behind.
+//! which they were made. Events of a machine's earlier boot are dropped. First things go wrong for
+//! a while, then everything is healed and must come to rest: every operation completed, every lock
+//! given up, nothing left behind.
 
 mod client;
 mod daemon;
@@ -135,7 +135,7 @@ enum Event {
     Inspect,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Summary {
     /// How many events the run was made of.
@@ -576,7 +576,7 @@ impl World {
                 trace!(self, "node {node} crashes");
                 self.power_off(node);
                 if self.random.percent(30) {
-                    // It comes back by itself, before anybody fences it.
+                    // The node comes back by itself, before anybody fences it.
                     let pause = self.random.within(100, 4_000);
                     self.after(pause, Event::Boot { node });
                 }
@@ -621,7 +621,7 @@ impl World {
         }
     }
 
-    /// What is not as it should be at the end.
+    /// The problems that remain at the end of a run.
     fn unrest(&self) -> impl Iterator<Item = Unrest<'_>> {
         let machines = self.machines.iter().flat_map(|(node, machine)| {
             let unrest = machine

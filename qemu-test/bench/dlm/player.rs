@@ -2,7 +2,7 @@
 //! Plays traces (`trace.rs`) on the lock manager of this node.
 //!
 //! Only in a lockspace whose callbacks come in softirq, and whose only member is this node: there
-//! whatever follows from an operation is told before it returns. What is told later belongs to no
+//! whatever follows from an operation is told before it returns. A later callback belongs to no
 //! operation, and makes the trace differ.
 
 use super::*;
@@ -32,7 +32,7 @@ struct Played {
     told: Cell<*const Told>,
 }
 
-/// What callbacks have said since the last look, in order.
+/// The callbacks since the last check, in order.
 struct Told {
     len: AtomicU32,
     words: [AtomicU64; TOLD_MAX],
@@ -148,7 +148,7 @@ impl Manager for Player<'_> {
         } else {
             None
         };
-        // SAFETY: the lockspace lives by the lease of who plays; the lock stays until it has ended.
+        // SAFETY: the lockspace is kept by the player's lease; the lock stays until it has ended.
         let returned = unsafe {
             if operation.call == Call::Unlock {
                 let lkid = (*lock.lksb.get()).sb_lkid;

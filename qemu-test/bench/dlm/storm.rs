@@ -12,10 +12,10 @@
 //! | `Cancelled` | its request is cancelled while its grant is being told |
 //! | `Chained` | that callback requests another lock, whose callback requests the next |
 //!
-//! What must hold: callbacks of one lock come one at a time; every lock ends with one completion,
-//! and nothing comes after it; nobody is told that an EX lock is his while it is somebody else's.
-//! Callbacks call the lock manager here, which the distribution's cannot bear in a lockspace whose
-//! callbacks come in softirq.
+//! Invariants: callbacks of one lock come one at a time; every lock ends with one completion, and
+//! nothing comes after it; EX is never granted to two owners at once. Callbacks call the lock
+//! manager here, which the distribution's module does not allow in a lockspace whose callbacks come
+//! in softirq.
 
 use super::*;
 
@@ -38,7 +38,7 @@ enum Plan {
     Chained,
 }
 
-/// Those that go on by themselves.
+/// The plans that go on by themselves.
 const PLANS: [Plan; 6] = [
     Plan::Waits,
     Plan::UnlocksInside,
@@ -48,7 +48,7 @@ const PLANS: [Plan; 6] = [
     Plan::Cancelled,
 ];
 
-/// Who is to look at a completion.
+/// The receiver of a completion.
 enum Tell {
     /// Nobody: the callback did what follows.
     Nobody,
@@ -58,7 +58,7 @@ enum Tell {
     End,
 }
 
-/// What a storm has seen.
+/// The counts of a storm.
 #[derive(Default)]
 pub(crate) struct Seen {
     /// Completions that were told, of all locks.
@@ -73,7 +73,7 @@ pub(crate) struct Seen {
     pub(crate) shared: AtomicU32,
     /// Completions that no operation can have, and calls that were refused.
     pub(crate) wrong: AtomicU32,
-    /// Who holds EX on the names of the storm, as far as they were told.
+    /// The holders of EX on the names of the storm, as far as they were told.
     holders: [AtomicU32; NAMES],
 }
 
@@ -88,8 +88,8 @@ fn count(counter: &AtomicU32) {
 ///
 /// # Invariants
 ///
-/// Neither moved nor freed before its end was told: what is not told in time is never freed. `seen`
-/// and `next`, if not null, live as long. `handle` is not released before.
+/// An actor is neither moved nor freed before its end is reported; if the report is late, the actor
+/// is never freed. `seen` and `next`, if not null, live as long. `handle` is not released before.
 #[pin_data]
 struct Actor {
     lksb: UnsafeCell<Lksb>,
@@ -306,7 +306,7 @@ impl Actor {
         }
     }
 
-    /// One incarnation, from the request to the end.
+    /// One lock, from the request to the end.
     fn live(&self) -> Result {
         self.begin();
         match self.plan.get() {
@@ -338,7 +338,7 @@ fn random(state: &mut u64) -> usize {
 }
 
 impl Lease {
-    /// `count` lives of a lock on names that all threads share. [`ETIMEDOUT`]: a completion was
+    /// `count` cycles of a lock on names that all threads share. [`ETIMEDOUT`]: a completion was
     /// lost.
     pub(crate) fn storm(
         &self,

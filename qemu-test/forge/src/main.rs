@@ -2,7 +2,7 @@
 //! A program that speaks on the lock wire as if it were a node's lock manager, for tests: it knows
 //! everything an ordinary user of a node can know, and has no key.
 //!
-//! It prints what became of its connections and ends; a flood it holds until its input ends.
+//! It prints the outcome of its connections and ends. It holds a flood until its input ends.
 
 use std::io::ErrorKind;
 use std::io::Read;

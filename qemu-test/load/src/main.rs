@@ -28,7 +28,7 @@ const GROUP: &str = "load";
 /// Bytes of a message.
 const LENGTH: usize = 64;
 
-/// Messages on their way at once: enough to keep every node busy. What cmand takes at most is
+/// Messages on their way at once: enough to keep every node busy. The limit of cmand is in the
 /// thousands.
 const WINDOW: u64 = 512;
 

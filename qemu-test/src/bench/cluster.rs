@@ -219,7 +219,7 @@ impl Cluster<'_> {
         numbers.with_context(|| format!("{program}: {said:?}"))
     }
 
-    /// What half of the messages and nine in ten took at most, µs.
+    /// The median and the 90th percentile of message latency, µs.
     async fn latency(&self, count: u32) -> Result<[f64; 2]> {
         let numbers = self.load("latency", count).await?;
         numbers.try_into().ok().context("two numbers are printed")

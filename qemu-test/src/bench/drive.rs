@@ -3,8 +3,8 @@
 //! in the order that the daemons keep: all members stop, then all are told the new members, then
 //! all start. Both lock managers are driven the same way; [`hand`] knows how each is told.
 //!
-//! Nothing is agreed between nodes here, as one task tells all of them: what is measured is the
-//! lock manager alone.
+//! Nothing is agreed between nodes here, as one task tells all of them: only the lock manager is
+//! measured.
 
 pub mod hand;
 
@@ -36,7 +36,7 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// More time than a recovery takes, of a million locks on a busy host.
 pub const RECOVERY_LIMIT: Duration = Duration::from_secs(300);
 
-/// What all members of a lockspace agree on.
+/// The settings that all members of a lockspace agree on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpaceSpec {
     /// Name of the lockspace.
@@ -67,7 +67,7 @@ pub struct Recovery {
     /// From the word to start until all members had reported the end of their recovery, as seen
     /// from here.
     pub total: Duration,
-    /// What each member's kernel says.
+    /// The report of each member's kernel.
     pub nodes: BTreeMap<u32, Recovered>,
 }
 
@@ -210,7 +210,7 @@ impl Driver {
         }
     }
 
-    /// Which lock manager it is.
+    /// The lock manager in use.
     #[must_use]
     pub fn module(&self) -> Module {
         self.module

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What is measured: the definition of each figure with its bar, its samples, and the row that
-//! comes of them.
+//! Figures: the definition of each figure with its bar, its samples, and the row that comes of
+//! them.
 //!
 //! Rule: a figure that was not produced is an error that names it, never a row without a number.
 
@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use crate::stack::Module;
 
-/// Which way a figure gets better.
+/// The direction in which a figure improves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Better {
     /// Costs: time, instructions, bytes.
@@ -24,7 +24,7 @@ pub enum Better {
     More,
 }
 
-/// What a bar is put on.
+/// The quantity that a bar applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Of {
     /// The figure of our lock manager alone.
@@ -36,7 +36,7 @@ pub enum Of {
 /// A limit that a figure has to keep: the most of a cost, the least of a rate.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bar {
-    /// What it is put on.
+    /// The quantity that the bar applies to.
     pub of: Of,
     /// The most of a cost or the least of a rate, in the unit of what it is put on.
     pub limit: f64,
@@ -45,13 +45,13 @@ pub struct Bar {
 /// A figure of a bench.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Figure {
-    /// Its name, for good: results of different days are compared by it.
+    /// The permanent name: results of different days are compared by it.
     pub name: &'static str,
     /// Unit of its values, as the table shows it.
     pub unit: &'static str,
-    /// Which way it gets better.
+    /// The direction in which the figure improves.
     pub better: Better,
-    /// Its bar, if it has one.
+    /// The bar of the figure, if it has one.
     pub bar: Option<Bar>,
     /// Whether the peer has such a figure too.
     pub has_peer: bool,
@@ -125,7 +125,7 @@ impl Figure {
 /// A figure as it came out; its fields are the keys of the result, and no others.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Row {
-    /// What is measured, unique in a bench.
+    /// The name of the figure, unique in a bench.
     pub figure: String,
     /// Unit of `ours` and `peer`.
     pub unit: String,

@@ -127,7 +127,7 @@ impl Bench {
 
 /// A command line and what it is answered.
 pub trait Command {
-    /// What the module's answer means, read into a type.
+    /// The module's answer in parsed form.
     type Answer;
     /// The command line that the module is given.
     fn line(&self) -> String;

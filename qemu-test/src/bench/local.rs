@@ -191,8 +191,8 @@ pub(super) async fn each_instructions(
     Ok(found)
 }
 
-/// Instructions of one pair, the median of some rounds: what the kernel does for itself now and
-/// then is in few of them. A nanosecond of the clock is an instruction.
+/// Instructions of one pair, the median of some rounds: the kernel's background work affects only a
+/// few rounds. A nanosecond of the clock is an instruction.
 pub(super) async fn instructions_of(bench: &Bench, command: &Pair, rounds: u32) -> Result<f64> {
     let warm = Pair {
         count: WARM,

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a lock on a resource of its own costs in memory: as slab objects, and as memory that is
+//! The memory cost of a lock on a resource of its own: as slab objects, and as memory that is
 //! missing afterwards, in which slabs' holes and everything beside them count.
 //!
-//! What the bench itself needs for a lock is reserved before, so that it is in neither.
+//! The bench reserves its own memory for the locks beforehand, so neither figure includes it.
 
 use anyhow::Context;
 use anyhow::Result;
@@ -126,7 +126,7 @@ struct Cost {
     memory: f64,
 }
 
-/// What it costs the first node that node `taker` takes so many locks.
+/// The cost to the first node when node `taker` takes `count` locks.
 async fn cost_of(driver: &Driver, taker: u32, count: u64) -> Result<Cost> {
     let (bench, payer) = (driver.bench(taker)?, driver.bench(1)?);
     let [lockspace, tag] = [SPACE, "memory"].map(str::to_owned);

@@ -132,7 +132,7 @@ impl Namespaces {
         command
     }
 
-    /// Runs a program on a node to its end: what it printed.
+    /// Runs a program on a node to its end and returns its output.
     pub(super) async fn run(&self, node: u32, argv: &[&str], limit: Duration) -> Result<String> {
         let what = || format!("node {node}: {}", argv.join(" "));
         let output = tokio::time::timeout(limit, self.on(node, argv).output()).await;
@@ -202,7 +202,7 @@ pub(super) struct Busy(Child);
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        // What enters a process namespace stays outside; the worker is its child.
+        // The process that enters a PID namespace stays outside it; the worker is its child.
         if let Some(Ok(pid)) = self.0.id().map(child_of) {
             end(pid);
         }
@@ -221,7 +221,7 @@ fn child_of(pid: u32) -> Result<u32> {
 }
 
 fn end(pid: u32) {
-    // It may have ended by itself.
+    // The process may have ended by itself.
     let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
 }
 
@@ -286,7 +286,7 @@ impl Daemon {
         Ok(Duration::from_nanos(total).as_secs_f64())
     }
 
-    /// Its resident memory, MB.
+    /// The resident memory of the process, MB.
     pub(super) fn resident(&self) -> Result<f64> {
         let path = format!("/proc/{}/status", self.pid);
         let text = fs::read_to_string(&path).with_context(|| path.clone())?;

@@ -31,7 +31,7 @@ const fn rate(name: &'static str) -> Figure {
     Figure::rate(name, "1/s").with_bar(Of::Ratio, BAR)
 }
 
-/// What this bench measures: locks and unlocks a second.
+/// The figures of this bench: locks and unlocks a second.
 pub(super) const FIGURES: &[Figure] = &[
     rate("alone, one process"),
     rate("alone, 16 processes"),
@@ -64,7 +64,7 @@ pub(super) const OWNED: Case = Case {
 const PING_PONG: &str = "/opt/conclave/clients/ping_pong";
 
 impl Case {
-    /// Its name, as the figures begin with it.
+    /// The name, which is the prefix of the figures.
     pub(super) fn name(self) -> &'static str {
         self.name
     }
@@ -118,7 +118,7 @@ async fn spun(node: &Node, processes: usize, count: u64) -> Result<f64> {
 /// Locks a second of one of the nodes while all pass the bytes of a file round.
 async fn ping_pong(nodes: &[Node], seconds: usize) -> Result<f64> {
     let bytes = nodes.len() + 1;
-    // It ends its lines as terminals want them.
+    // The program ends its lines for a terminal.
     let script = format!("{PING_PONG} {MOUNT}/ping-pong {bytes} | stdbuf -o0 tr '\\r' '\\n'");
     let mut players = Vec::new();
     for node in nodes {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a change of members costs, and whom it keeps waiting.
+//! The cost of a membership change, and the delays that it causes.
 //!
 //! | Case | Before | What happens |
 //! | --- | --- | --- |
@@ -82,7 +82,7 @@ enum Locks {
     Halves,
 }
 
-/// What happens to the last node while the first one locks and unlocks.
+/// The event on the last node while the first one locks and unlocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
     /// The last node dies.
@@ -142,7 +142,7 @@ const OF_CASE: usize = 7;
 /// The figures of the cases with 100,000 resources.
 pub(super) const FIGURES: &[Figure] = BOTH.0;
 
-/// Those of the cases with a million, whose locks take minutes to make.
+/// The figures of the cases with a million locks, which take minutes to create.
 pub(super) const MILLION: &[Figure] = BOTH.1;
 
 /// The longest that a recovery keeps a shard from operations, with the interrupts of that time.
@@ -180,7 +180,7 @@ const fn figures() -> [Figure; 1 + CASES.len() * OF_CASE] {
 }
 
 impl Case {
-    /// Its name, as the figures begin with it.
+    /// The name, which is the prefix of the figures.
     pub(super) fn name(&self) -> &'static str {
         self.names.case
     }
@@ -200,7 +200,7 @@ impl Case {
         let bench = sample.driver.bench(1)?;
         let calm = probe(&bench, SPACE, CALM, PAUSE);
         let calm = bench.run(&calm, STEP_LIMIT).await?;
-        // Whose processor time and bytes can be read before and after: a dead one works no more.
+        // Count only nodes whose processor time and bytes can be read both before and after.
         let counted = match self.change {
             Change::Death => 1..=last - 1,
             Change::Join => 1..=last,
@@ -237,7 +237,7 @@ impl Case {
         match self.locks {
             Locks::On(id) => take(driver, id, 0, count, Mode::Ex).await,
             Locks::Shared => {
-                // Who asks first is the master.
+                // The node that asks first is the master.
                 take(driver, 3, 0, count, Mode::Nl).await?;
                 take(driver, 1, 0, count, Mode::Pr).await?;
                 take(driver, 2, 0, count, Mode::Pr).await
@@ -274,7 +274,7 @@ pub(super) async fn longest_hold(sample: &mut Sample<'_>) -> Result<()> {
 
 /// A number that our module logged at the end of its last recovery.
 async fn logged(node: &Node, key: &str) -> Result<f64> {
-    // It follows the line that says that the recovery is done, so one may be missing still.
+    // The number is logged after the line that ends the recovery, so it may still be missing.
     let all = format!("test $(dmesg | grep -c {key}=) = $(dmesg | grep -c 'generation .* done')");
     node.wait_for_sh(&all, STEP_LIMIT).await?;
     let last = format!("dmesg | grep -o '{key}=[0-9]*' | tail -n 1 | cut -d= -f2");
@@ -303,7 +303,7 @@ async fn take(driver: &Driver, id: u32, first: u64, count: u64, mode: Mode) -> R
     Ok(())
 }
 
-/// What nodes have used so far.
+/// The resources that nodes have used so far.
 struct Used {
     cpu: Duration,
     bytes: u64,

@@ -244,7 +244,7 @@ fn median_echo(text: &str) -> Option<f64> {
     times.get(times.len() / 2).map(|ms| ms * 1e3)
 }
 
-/// What a flight came to.
+/// The result of a flight.
 struct Flown {
     /// Pairs a second.
     rate: f64,
@@ -273,7 +273,7 @@ async fn fly(benches: &[Bench; 2], depth: u32, count: u64) -> Result<Flown> {
     })
 }
 
-/// What nodes have counted since their boot.
+/// The counters of the nodes since their boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Counts {
     packets: u64,

@@ -29,8 +29,8 @@ impl Size {
         }
     }
 
-    /// Which User Mode Linux nodes are: checks of sizes that mean nothing run on the one that
-    /// finds mistakes, which the scenarios need anyway.
+    /// The flavour of User Mode Linux for the nodes. Checks, whose sizes mean nothing, run on the
+    /// debug flavour, which the scenarios need anyway.
     pub(super) fn kind(self) -> Kind {
         self.pick(Kind::Fast, Kind::Uml)
     }
@@ -38,7 +38,7 @@ impl Size {
 
 /// A lock manager on nodes that have just booted, and the sheet its figures go to.
 pub(super) struct Sample<'a> {
-    /// Whose lock manager is measured.
+    /// The lock manager that is measured.
     pub(super) side: Module,
     pub(super) cluster: Arc<Cluster>,
     pub(super) driver: Driver,

@@ -3,7 +3,7 @@
 //!
 //! A bench has parts. A sample of a part is a cluster that has just booted, on which one lock
 //! manager is measured; samples of ours and of the distribution's alternate, and which of both goes
-//! first alternates too: what changes on the host in the meantime meets both.
+//! first alternates too: a change on the host in the meantime affects both.
 //!
 //! Rule: a kernel that shows any sign of trouble gives no figure, and neither does a sample that
 //! ended early: its bench fails.
@@ -53,11 +53,11 @@ const SAMPLE_LIMIT: Duration = Duration::from_secs(900);
 /// A bench: figures that are measured and shown together.
 #[derive(Clone, Copy, Debug)]
 pub struct Suite {
-    /// Its name on the command line.
+    /// The name of the bench on the command line.
     pub name: &'static str,
     /// One line about it.
     pub about: &'static str,
-    /// What it measures.
+    /// The figures that the bench measures.
     pub figures: &'static [Figure],
     parts: &'static [Part],
 }
@@ -173,7 +173,7 @@ pub fn find(name: &str) -> Result<&'static Suite> {
     })
 }
 
-/// What is measured in one boot.
+/// The measurements of one boot.
 #[derive(Clone, Copy, Debug)]
 enum Part {
     Local,
@@ -183,7 +183,7 @@ enum Part {
     Queued,
     Messages,
     Directory,
-    /// Of our lock manager only.
+    /// Applies to our lock manager only.
     Hold,
     WireAuth,
     Memory(memory::Locks),
@@ -261,8 +261,8 @@ impl Part {
         Ok(load::with_module(spec, assets.uml_bench_module(kind)?))
     }
 
-    /// What stands in the column of ours, or of the peer: two lock managers, but where two wires
-    /// of ours are compared.
+    /// The contender in our column or in the peer's. The columns are the two lock managers, except
+    /// where two wire modes of ours are compared.
     fn contender(self, side: Module) -> (Module, Wire) {
         match (self, side) {
             (Part::WireAuth, Module::Ours) => (Module::Ours, Wire::Authenticated),
@@ -271,8 +271,8 @@ impl Part {
         }
     }
 
-    /// What is measured under whole cluster stacks, ours or the distribution's, and not with
-    /// lockspaces formed by hand.
+    /// Measures the parts that run under whole cluster stacks, ours or the distribution's, and not
+    /// with lockspaces formed by hand.
     async fn measure_stack(self, sample: &mut StackSample<'_>) -> Option<Result<()>> {
         match self {
             Part::Plock(case) => Some(case.measure(sample).await),
@@ -432,7 +432,7 @@ pub(crate) async fn on_cluster<T>(
     let watchdog = Watchdog::default();
     let cluster = Arc::new(Cluster::prepare(host, &watchdog, name, spec)?);
     let result = tokio::select! {
-        // The alarm first: what it has broken is then not taken for the cause.
+        // Check the alarm first, so that a resulting failure is not taken for the cause.
         biased;
         alarm = watchdog.wait() => Err(anyhow!("{alarm}")),
         result = async {

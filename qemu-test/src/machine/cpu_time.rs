@@ -19,7 +19,7 @@ pub(super) fn of_group(leader: u32) -> Result<Duration> {
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
         .filter(|process| group_of(*process) == Some(leader));
-    // One that has ended since it was listed has no clock.
+    // A process that has ended since it was listed has no clock.
     let times = processes.filter_map(|process| {
         let clock = clock_getcpuclockid(Pid::from_raw(process)).ok()?;
         clock_gettime(clock).ok().map(Duration::from)

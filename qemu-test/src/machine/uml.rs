@@ -51,8 +51,8 @@ pub(super) fn arguments(spec: &MachineSpec, links: usize) -> Result<Vec<String>>
 }
 
 /// A disk as an argument: without a lock on its file (`c`) or a search for a copy-on-write header
-/// (`d`). What is written is in the host's memory when the write ends, and there the others read
-/// it: it need not be on the host's own disk, which a power cut of a node does not touch.
+/// (`d`). Written data is in the host's memory when the write ends, and there the others read it:
+/// it need not be on the host's own disk, which a power cut of a node does not touch.
 fn disk_word(number: usize, disk: &Disk) -> Result<String> {
     let path = utf8(&disk.path)?;
     if path.contains([',', ':']) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Programs on nodes: what a finished one has left, and one that goes on running.
+//! Programs on nodes: the output of a finished program, and the handle of a running program.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -34,16 +34,16 @@ const ERROR_TAIL: usize = 2000;
 /// How long a signal or a line may take to be delivered.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// What a program has left.
+/// The result of a finished program.
 #[derive(Clone, Debug)]
 pub struct Output {
     node: String,
     command: String,
     /// How it ended.
     pub exit: Exit,
-    /// Its standard output.
+    /// The program's standard output.
     pub stdout: Vec<u8>,
-    /// Its standard error.
+    /// The program's standard error.
     pub stderr: Vec<u8>,
 }
 

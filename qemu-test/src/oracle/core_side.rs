@@ -58,7 +58,7 @@ pub(super) fn digest(first: u64, count: u64) -> u64 {
     all
 }
 
-/// What a user gave with the last operation on a lock that was accepted.
+/// The user's arguments to the last accepted operation on a lock.
 #[derive(Clone, Copy)]
 struct User {
     lock: usize,

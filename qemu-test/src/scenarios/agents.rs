@@ -91,7 +91,7 @@ struct Habit {
     name: &'static str,
     /// The method that fences n3.
     by: &'static str,
-    /// What the log says of the agent; nothing if it did well.
+    /// The log text about the agent; empty if the agent succeeded.
     said: &'static str,
 }
 
@@ -130,7 +130,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("killed", lab.loses_its_master()).await
 }
 
-/// What is no fencing is refused before anything depends on it.
+/// An action that does not fence is refused before anything depends on it.
 async fn wrong_actions(node: &Node) -> Result<()> {
     for action in ["status", "monitor", "list", "on"] {
         let wrong = CONFIG.replace(

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The ruler is measured: every command of the benchmark module, small, on one node and on two.
-//! What it says is compared with what must be so and with what the lock manager shows. Then a
-//! death, a return and a leave without any daemon.
+//! A test of the measuring tool: every command of the benchmark module, small, on one node and on
+//! two. Its answers are compared with the expected values and with what the lock manager shows.
+//! Then a death, a return and a leave without any daemon.
 
 use std::time::Duration;
 
@@ -561,8 +561,8 @@ fn recovery_makes_sense(recovery: &Recovery, members: &[u32]) -> Result<()> {
     Ok(())
 }
 
-/// A node stands still while another one wants more of it than there should be room for: who wants
-/// it waits, and so does no more than a limit; then all of it is done.
+/// A node stands still while another node sends it more requests than there is room for. The caller
+/// waits, and the backlog stays within a limit. Afterwards all requests complete.
 async fn a_crowd_waits_outside(cluster: &Cluster, driver: &Driver) -> Result<()> {
     const WANTED: u32 = 30_000;
     // A packet has 200 bytes, and a megabyte may wait.
@@ -606,7 +606,7 @@ pub(super) async fn death_and_return(cluster: &Cluster, driver: &mut Driver) -> 
     let (probed, died) = probed(&first, name, driver.die(name, 2)).await?;
     recovery_makes_sense(&died, &[1])?;
     ensure!(probed.wait.count > 0, "{probed:?}");
-    // What the dead one had can be had, what the survivor has it still has.
+    // The dead node's locks are free, and the survivor keeps its own.
     let again = first
         .run(&take(name, "yours", KEPT, Mode::Ex), STEP_LIMIT)
         .await?;

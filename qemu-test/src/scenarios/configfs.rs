@@ -154,7 +154,7 @@ async fn killed_join(node: &Node) -> Result<()> {
     next.say("quit").await
 }
 
-/// What the distribution's daemon writes when this node has joined `k`.
+/// The entries that the distribution's daemon writes when this node has joined `k`.
 const JOINED: &str = r#"
 s=/sys/kernel/dlm/k
 echo 8 >$s/id; mkdir $c/spaces/k $c/spaces/k/nodes/1; echo 1 >$s/control; echo 0 >$s/event_done
@@ -282,7 +282,7 @@ async fn rivals(node: &Node) -> Result<()> {
         .wait_for_line(STEP_LIMIT, |line| line == "ready")
         .await?;
     tell(&program, &format!("cluster beta 1 1 {}", node.address())).await?;
-    // What programs look for, and what the distribution's daemon would do next.
+    // Check the entries that programs look for, and the distribution's daemon's next steps.
     sh(
         node,
         "mkdir $c; holds $c/cluster_name beta; holds $c/recover_callbacks 1
@@ -304,7 +304,8 @@ async fn tell(program: &Running, line: &str) -> Result<()> {
     Ok(())
 }
 
-/// Who holds the monitor dies: lockspaces stop, and nobody who waits for an answer waits for ever.
+/// The process that holds the monitor dies: lockspaces stop, and nobody who waits for an answer
+/// waits for ever.
 async fn death_of_the_daemon(node: &Node) -> Result<()> {
     let monitor = [
         "sh",
@@ -352,7 +353,7 @@ async fn death_of_the_daemon(node: &Node) -> Result<()> {
     waits.say("create d").await?;
     waits.expect("create d").await?;
     ensure!(!waits.has("ok create"), "joined without a daemon");
-    // One that comes back goes on with the lockspace.
+    // A daemon that comes back goes on with the lockspace.
     let daemon = node.spawn("monitor", held)?;
     daemon
         .wait_for_line(STEP_LIMIT, |line| line == "open")

@@ -3,8 +3,8 @@
 //! lockspace can never go on, so it must be fenced before the others recover. And what leads
 //! there: lockspaces joined and left by `dlm_tool`, a daemon that stays while there are some.
 //!
-//! The same on both modules: who decides is the daemon. At the end the last daemon of the cluster
-//! is killed.
+//! The same on both modules: the daemon decides. At the end the last daemon of the cluster is
+//! killed.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who masters what, where nodes keep unequal shares of the directory or where there is none: ours
-//! and the distribution's lock manager must come to the same master for every name, or two nodes
-//! hold what one may hold. Then a node dies and comes back, and masters move.
+//! The choice of masters where nodes keep unequal shares of the directory or where there is none:
+//! ours and the distribution's lock manager must come to the same master for every name, or two
+//! nodes hold incompatible locks. Then a node dies and comes back, and masters move.
 //!
 //! The distribution's masters most, and only waits itself: there a request that is refused before
 //! its caller has noted it is used after it was freed.
@@ -114,7 +114,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     Ok(())
 }
 
-/// What n1 holds nobody else is given.
+/// No other node is granted a lock that n1 holds.
 async fn held_elsewhere(clients: &[Client]) -> Result<()> {
     for client in clients {
         for n in 0..HELD {

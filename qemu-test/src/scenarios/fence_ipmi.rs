@@ -147,7 +147,7 @@ async fn ask(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// What the agent says of the methods that fail.
+/// The agent's messages for the methods that fail.
 const FAILURES: [(&str, &str); 2] = [
     ("wrong", "Unable to obtain correct plug status"),
     ("silent", "Connection timed out"),

@@ -65,7 +65,7 @@ iscsiadm -m node --login
 until test -b /dev/sda; do sleep 0.1; done
 "#;
 
-/// What makes the disk a fence device; the agent's metadata say the rest.
+/// The settings that make the disk a fence device; the agent's metadata say the rest.
 const DEVICE: &str = "agent = \"fence_scsi\"\noptions = { devices = \"/dev/sda\" }\n";
 
 /// Writes through every cache.

@@ -135,7 +135,7 @@ pub(super) const OCFS2: Scenario = scenario!(
     }
 );
 
-/// What a scenario is about.
+/// The parameters of a scenario.
 struct Plan {
     file_system: FileSystem,
     /// The lock manager of each node.
@@ -146,7 +146,7 @@ struct Plan {
     is_cut: bool,
     /// Nodes that lose their power, one after the other.
     victims: &'static [u32],
-    /// They lose their dlm_controld instead.
+    /// The victims lose their dlm_controld instead.
     kills_daemon: bool,
     /// Settings of the section `[dlm]`, for our daemons.
     dlm: &'static str,
@@ -447,8 +447,8 @@ impl Mounted {
         nodes.filter(|node| node.id() != id).collect()
     }
 
-    /// What the kernels say of journals from now on is of a recovery: a mount looks through them,
-    /// too.
+    /// Makes sure that later kernel messages about journals come from a recovery: a mount scans the
+    /// journals, too.
     async fn forget_journals(&self, victim: u32) -> Result<()> {
         for node in self.all_but(victim) {
             node.sh("dmesg --clear").await?.ok()?;

@@ -33,7 +33,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run: |ctx| Box::pin(run(ctx)),
 };
 
-/// What `timeout` ends with when the time is over.
+/// The exit status of `timeout` when the time is over.
 const TIMED_OUT: i32 = 124;
 
 async fn run(ctx: Ctx) -> Result<()> {

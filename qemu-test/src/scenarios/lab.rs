@@ -18,7 +18,7 @@ use crate::node::Running;
 use crate::stack::BIN;
 use crate::stack::STEP_LIMIT;
 
-/// What the machines are made of.
+/// The files that implement the machines.
 const FILES: [(&str, &str); 3] = [
     ("/lab/off", include_str!("agents/off.sh")),
     ("/lab/start", include_str!("agents/start.sh")),
@@ -102,12 +102,12 @@ impl Lab {
         running.with_context(|| format!("no {name} was started on n{id}"))
     }
 
-    /// What a tool says on n1.
+    /// The output of a tool on n1.
     pub(super) async fn tool(&self, name: &str, words: &str) -> Result<String> {
         self.tool_on(1, name, words).await
     }
 
-    /// What a tool says on a machine.
+    /// The output of a tool on a machine.
     pub(super) async fn tool_on(&self, id: u32, name: &str, words: &str) -> Result<String> {
         let socket = if name == "cman_tool" {
             "cmand"
@@ -145,8 +145,8 @@ impl Lab {
         serde_json::from_str(&text).with_context(|| format!("{name} {words}: {text}"))
     }
 
-    /// Has a machine fenced, waits until everybody believes it, and boots it again; what the master
-    /// has logged.
+    /// Has a machine fenced, waits until everybody believes it, and boots it again. Returns the
+    /// master's log.
     pub(super) async fn fence(&mut self, id: u32) -> Result<String> {
         let since = self.daemon(1, "fenced")?.position();
         self.tool("fence_tool", &format!("fence {id} --yes"))
@@ -154,8 +154,8 @@ impl Lab {
         self.comes_back(id, since).await
     }
 
-    /// Waits until everybody believes that a machine was fenced, and boots it again; what the
-    /// master has logged since that position.
+    /// Waits until everybody believes that a machine was fenced, and boots it again. Returns the
+    /// master's log since that position.
     pub(super) async fn comes_back(&mut self, id: u32, since: usize) -> Result<String> {
         let master = self.daemon(1, "fenced")?.clone();
         let fenced = format!("fenced node={id}");

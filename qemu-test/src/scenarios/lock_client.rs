@@ -12,8 +12,8 @@ use crate::node::Running;
 use crate::node::program_of;
 use crate::stack::STEP_LIMIT;
 
-/// A lock client on a node. What happens to its locks it prints as it happens, also between two
-/// commands, so a line is looked for from the command on that leads to it.
+/// A lock client on a node. It prints lock events as they happen, also between two commands, so the
+/// search for a line starts at the command that causes it.
 pub(super) struct Client {
     program: Running,
     /// How many lines it had written at the last command.
@@ -34,7 +34,7 @@ impl Client {
         })
     }
 
-    /// Gives it a command; what comes of it is in its lines.
+    /// Sends the client a command; the result appears in its output.
     pub(super) async fn say(&self, command: &str) -> Result<()> {
         *self.since.lock().await = self.program.position();
         self.program.send_line(command).await

@@ -156,8 +156,8 @@ async fn die_and_return(cluster: &Cluster, stack: &Stack) -> Result<()> {
     refused(victim, "lvchange -aey vg/one").await
 }
 
-/// What changes a volume group for all is done only when no other node has it started. lvmlockd
-/// counts them in configfs.
+/// A volume group is changed for all nodes only when no other node has it started. lvmlockd counts
+/// the nodes in configfs.
 async fn rename_and_remove(cluster: &Cluster) -> Result<()> {
     let first = cluster.node(1);
     for node in cluster.nodes() {

@@ -129,7 +129,7 @@ async fn matches(node: &Node) -> Result<()> {
     step(node, "echo check >/sys/block/md0/md/sync_action").await?;
     let idle = "grep -q idle /sys/block/md0/md/sync_action";
     node.wait_for_sh(idle, STEP_LIMIT).await?;
-    // It would be idle, and the count 0, if nothing had been compared.
+    // The array would also be idle, and the count 0, if nothing had been compared.
     step(node, "grep -q check /sys/block/md0/md/last_sync_action").await?;
     let differences = node.sh("cat /sys/block/md0/md/mismatch_cnt").await?.ok()?;
     let differences = differences.text();

@@ -65,7 +65,8 @@ async fn transfer(cluster: &Cluster, mib: u32) -> Result<f64> {
     let [n1, n2] = [1, 2].map(|id| cluster.node(id));
     let fill = format!("dd if=/dev/urandom of=/tmp/data bs=1M count={mib} 2>/dev/null");
     n1.sh(&fill).await?.ok()?;
-    // Its input never ends: it would close its side, and the sender stop at once.
+    // The listener's input never ends. Otherwise it would close its side, and the sender would stop
+    // at once.
     let listen = "rm -f /tmp/got /tmp/silence; /tmp/busybox mkfifo /tmp/silence; \
         exec /tmp/busybox nc -l -p 5001 <>/tmp/silence >/tmp/got";
     let server = n2.spawn_argv("listen", &["sh", "-c", listen])?;

@@ -87,7 +87,7 @@ async fn status(from: &Node, id: u64) -> Result<PowerState> {
         .with_context(|| format!("no state in {reply:?}"))
 }
 
-/// What a fence agent does, in shell.
+/// Sends a request from the shell, as a fence agent does.
 async fn ask(from: &Node, id: u64, action: Action, plug: Option<&str>) -> Result<Reply> {
     let plug = plug.map(str::to_owned);
     let request = serde_json::to_string(&Request { id, action, plug })?;

@@ -76,8 +76,8 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("back", come_back(&cluster, &stack)).await
 }
 
-/// What is asked of the node that is cut off, each by a program of its own, as each waits for its
-/// answer: the lock it has before, and what it wants then.
+/// The requests to the node that is cut off: the lock held before, and the operation wanted then.
+/// Each has a program of its own, as each waits for its answer.
 const QUESTIONS: [(&str, &str); 4] = [
     ("lock x door EX", "convert x PR"),
     ("lock x cellar EX", "unlock x"),
@@ -149,7 +149,7 @@ async fn cut_off(cluster: &Cluster, stack: &Stack, asking: &Asking) -> Result<()
     Ok(())
 }
 
-/// Its links are whole again, and it is reset: it is kept out until an operator speaks.
+/// The node's links are restored and the node is reset. It is kept out until an operator speaks.
 async fn come_back(cluster: &Cluster, stack: &Stack) -> Result<()> {
     let node = cluster.node(CUT);
     node.rejoin();

@@ -194,7 +194,7 @@ async fn rotate(stack: &Stack, nodes: &[u32]) -> Result<()> {
     Ok(())
 }
 
-/// Offers the cluster a file on the second node; what comes of it.
+/// Offers the cluster a file on the second node and returns the result.
 async fn offer(stack: &Stack, file: &str) -> Result<String> {
     let node = stack.node(2);
     node.write_file("/root/new.toml", file.as_bytes(), 0o600)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Allocations fail in the lock manager's threads and in the programs that call it: what has no
-//! memory is refused or tried again, and nothing is lost.
+//! Allocations fail in the lock manager's threads and in the programs that call it: an operation
+//! without memory is refused or tried again, and nothing is lost.
 
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ fn load(node: &Node) -> Result<Running> {
 
 /// A program creates and releases lockspaces; each step is refused or done, and done in the end.
 async fn come_and_go(node: &Node) -> Result<()> {
-    // It takes hundreds of them: with every tenth refused it would never be done.
+    // This takes hundreds of allocations: if every tenth failed, it would never finish.
     node.sh(&format!("echo 1 >{HOW_MANY}")).await?.ok()?;
     let client = Client::start(node)?;
     client.say("may-fail").await?;

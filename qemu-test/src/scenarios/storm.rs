@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A storm: three nodes write to a shared GFS2, and one thing after the other happens to them, as a
-//! seed has it. What was written and synced must be there afterwards, the same for everybody.
+//! seed has it. Data that was written and synced must be there afterwards, the same for everybody.
 //!
 //! A node unmounts and mounts, or leaves the cluster and joins again; its fenced is killed and
 //! started again; its power goes, its cmand or dlm_controld is killed, or its links are cut: then
@@ -62,7 +62,7 @@ const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
                     dd of=/mnt/shared/load.$(hostname) conv=notrunc,fsync status=none; \
                     do :; done";
 
-/// What happens to a node.
+/// An event that happens to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
     Remount,
@@ -99,9 +99,9 @@ struct Storm {
     ctx: Ctx,
     cluster: Arc<Cluster>,
     stack: Stack,
-    /// Who writes on each node.
+    /// The writing program of each node.
     load: Mutex<BTreeMap<u32, Running>>,
-    /// What was written and synced: file and checksum, the oldest first.
+    /// The data that was written and synced: file and checksum, the oldest first.
     files: Vec<(String, String)>,
     written: u64,
 }
@@ -283,7 +283,7 @@ impl Storm {
             self.unmount(id).await?;
         }
         let check = format!("{} {DISK}", GFS2_TOOLS.check);
-        // What a dead node had not added to the sum of free blocks may be missing in it; see
+        // The sum of free blocks may lack the changes that a dead node had not yet added; see
         // `shared_fs.rs`.
         let checked = self
             .cluster

@@ -55,8 +55,8 @@ const UNITS: [(&str, &str); 3] = [
 /// Where the distribution's packages would have them.
 const UNIT_DIR: &str = "/usr/lib/systemd/system";
 
-/// What of the distribution is pulled in and has nothing to do with us: an emulated machine takes
-/// minutes for it. The journal stays, by its sockets.
+/// Prunes the distribution's units that are pulled in and have nothing to do with us: an emulated
+/// machine takes minutes for them. The journal stays, by its sockets.
 pub(super) const PRUNE: &str = "cd /usr/lib/systemd/system
     rm -rf /etc/systemd/system/*.wants sysinit.target.wants local-fs.target.wants
     rm -rf multi-user.target.wants timers.target.wants /etc/rc?.d
@@ -230,8 +230,8 @@ async fn restart_in_use(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// What refused to stop works on without its unit. With nothing in use any more it leaves when it
-/// is told to once more, and the unit can start again.
+/// A daemon that refused to stop works on without its unit. With nothing in use any more it leaves
+/// when it is told to once more, and the unit can start again.
 async fn end_refused(cluster: &Cluster, stack: &Stack) -> Result<()> {
     let node = cluster.node(1);
     let names = ["dlm_controld", "fenced", "cmand"];

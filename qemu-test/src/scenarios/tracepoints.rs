@@ -101,7 +101,7 @@ async fn switch(node: &Node, on: u32) -> Result<()> {
 /// `door` as tracepoints show names.
 const DOOR: &str = "res_name=646f6f72";
 
-/// What n1 did and was told, by events in this order; packets by kind.
+/// Checks the order of the events for n1's calls and callbacks, and the packets by kind.
 fn told_in_order(trace: &str) -> Result<()> {
     let mut lines = trace.lines();
     let mut lock = "";

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A member of a lockspace dies, and its fencing takes as long as we like. Meanwhile programs go on
-//! with what their node alone has locked; what nodes share waits. The same while the node comes
-//! back and joins.
+//! with resources that only their node has locked; operations on shared resources wait. The same
+//! while the node comes back and joins.
 
 use std::time::Duration;
 

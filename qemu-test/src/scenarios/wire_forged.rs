@@ -87,7 +87,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     stack.stop().await
 }
 
-/// What n1 knows of a node, as its own tool shows it.
+/// The state of a peer on n1, as n1's own tool shows it.
 async fn wire(node: &Node, peer: u32) -> Result<Value> {
     let status = json(node, "dlm_tool status --json").await?;
     let peers = status["wire"].as_array().cloned().unwrap_or_default();

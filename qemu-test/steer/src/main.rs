@@ -8,7 +8,7 @@
 //! forget NODE
 //! quorum yes|no
 //! stop LOCKSPACE                              returns when it has stopped
-//! change LOCKSPACE                            the same, for a change of members; this node stays one
+//! change LOCKSPACE                            the same, for a member change; this node stays in
 //! start LOCKSPACE ID NODE,NODE,… [FAILED,…]
 //! nodir LOCKSPACE ID NODE,NODE,… [FAILED,…]   the same, without a directory
 //! answer LOCKSPACE RESULT                     of a join or leave that waits

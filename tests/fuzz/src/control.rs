@@ -6,7 +6,7 @@
 
 use crate::input::Input;
 
-/// What is known: verbs, keys, and values that have been trouble elsewhere.
+/// The dictionary: verbs, keys, and values that have been trouble elsewhere.
 const WORDS: [&str; 48] = [
     "status",
     "nodes",

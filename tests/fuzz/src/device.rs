@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a program writes to a device of the lock manager.
+//! The bytes that a program writes to a device of the lock manager.
 
 use dlm_core::lockcore::mode::Mode;
 use dlm_uapi::device::Command;

@@ -54,7 +54,7 @@ const FORMING_MS: u64 = 30_000;
 /// How long they then go on, milliseconds.
 const GOING_ON_MS: u64 = 400;
 
-/// What one datagram for node 1 was: when it came, from whom, and its bytes.
+/// One datagram for node 1: its arrival time, sender and bytes.
 #[derive(Debug, Clone)]
 pub struct Heard {
     /// When it arrived at node 1, by the simulated clock.
@@ -217,7 +217,7 @@ impl Node {
         }
     }
 
-    /// What it said since the last time, and to whom.
+    /// The datagrams sent since the last call, with their receivers.
     fn said(&mut self) -> impl Iterator<Item = (u32, Vec<u8>)> + use<> {
         let said = std::mem::take(&mut self.said);
         said.into_iter().filter_map(|(to, bytes)| {
@@ -269,7 +269,7 @@ pub fn run(data: &[u8]) {
     );
 }
 
-/// What members say to each other.
+/// The messages that members exchange.
 ///
 /// # Panics
 /// What was recorded is no packet of ours.

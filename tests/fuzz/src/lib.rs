@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What strangers, peers, programs and operators can say to the cluster stack, with any content.
+//! Arbitrary input to the cluster stack from strangers, peers, programs and operators.
 //!
 //! Each module is one target: `run` takes the bytes of one input and panics when it has found a
 //! fault; `seeds` makes inputs that reach far, which lie in `corpus/NAME`. Here is no libFuzzer:

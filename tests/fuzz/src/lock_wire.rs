@@ -70,7 +70,7 @@ struct Node {
     now_ms: u64,
     wire: Wire,
     locks: Vec<LockId>,
-    /// It was told something after which it may be in any state, but must not fall over.
+    /// The node got input after which it may be in any state, but it must not crash.
     is_lied_to: bool,
 }
 
@@ -344,7 +344,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// What two honest nodes say to each other, as inputs for the first.
+/// The packets that two honest nodes exchange, as inputs for the first.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     (0..6).map(dialogue).collect()

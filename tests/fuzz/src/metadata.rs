@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What a fence agent says of itself.
+//! The metadata of a fence agent.
 
 use fence_agent::Metadata;
 

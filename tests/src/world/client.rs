@@ -16,7 +16,7 @@ use super::{Event, World, trace};
 use crate::kernel::Space;
 use crate::truth::{Lock, Pending, Violation, broken};
 
-/// What is in a buffer that the lock manager is to fill.
+/// The initial content of a buffer that the lock manager is to fill.
 const GARBAGE: u64 = 0xdead_beef;
 
 /// Pause of a client that only clears up, ms.
@@ -97,7 +97,7 @@ impl World {
         }
         let machine = self.machine(node);
         let space = machine.kernel.space.as_ref();
-        // Who creates a lockspace has it when the first recovery is over.
+        // A new lockspace can be used when its first recovery is over.
         if machine.mount != Mount::In || space.is_none() || machine.generation == 0 {
             return Ok(());
         }

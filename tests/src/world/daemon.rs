@@ -62,7 +62,7 @@ impl Daemon {
     }
 }
 
-/// What the kernel tells its lock daemon.
+/// A message from the kernel to its lock daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Report {
     /// A client creates the lockspace, and waits for the daemon.
@@ -80,7 +80,7 @@ pub(super) enum Report {
 }
 
 impl World {
-    /// What the files of a node say to its lock daemon.
+    /// The lock daemon's configuration, as the node's files give it.
     pub(super) fn daemon_config(&self, node: u32) -> Config {
         let wants_nodir = self.plan.nodir && node % 2 == 1;
         Config {
@@ -470,7 +470,7 @@ impl World {
             known &= args.failed.push(NodeId(*failed), GFP).is_ok();
         }
         for NodeId(renewed) in &start.renewed {
-            // What slot it had means nothing any more, and it is given another one.
+            // The node's old slot is no longer valid; it is given a new slot.
             machine.slots.remove(renewed);
         }
         let Some(space) = machine.kernel.space.as_mut() else {
@@ -489,7 +489,7 @@ impl World {
         self.settle(node)
     }
 
-    /// Who waits in the kernel for the lock daemon goes on.
+    /// Resumes the task that waits in the kernel for the lock daemon.
     fn answered(&mut self, node: u32, result: i32) -> Result<(), Violation> {
         trace!(self, "node {node}: the daemon answers {result}");
         match self.machine(node).mount {

@@ -42,7 +42,7 @@ pub(super) struct Fenced {
     told: FenceState,
     /// Boots that cmand was told have ended.
     ended: Vec<(NodeId, BootId)>,
-    /// Whom cmand was told to keep out, once the state was known.
+    /// The nodes that cmand was told to keep out, once the state was known.
     kept_out: Option<Vec<(NodeId, Option<BootId>)>>,
     next_request: u64,
     timer_ms: Option<u64>,
@@ -124,7 +124,7 @@ impl World {
                     trace!(self, "node {node} fenced: {tie:?} is broken");
                     self.ask_cmand(node, Ask::TieBroken(tie, fencing));
                 }
-                // What its agent has asked for happens all the same.
+                // An action that the agent has already requested still happens.
                 Effect::Spare { .. } | Effect::Open { .. } => {}
                 Effect::Changed => self.tell_state(node),
                 Effect::Answered { .. } => {}
@@ -457,7 +457,7 @@ impl World {
             return;
         };
         let act_ms = self.random.within(10, AGENT_MS);
-        // It may look for long whether what it did had its effect.
+        // The agent may take a long time to verify its action.
         let say_ms = act_ms + self.random.within(0, self.plan.agent_ms);
         let fails = !self.healed && self.random.percent(self.plan.agent_fails_percent);
         trace!(
@@ -526,7 +526,7 @@ impl World {
 
     /// An agent resets a machine, whatever that does by then.
     pub(super) fn agent_acts(&mut self, node: u32, boot: u32, victim: u32) {
-        // It has no power any more; perhaps its word was on the way already.
+        // The agent's node has lost power, but the command may have been sent already.
         if !self.is_current_boot(node, boot) && self.random.percent(50) {
             return;
         }

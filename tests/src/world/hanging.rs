@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Daemons that are stopped, not dead: what is for them waits. And what cmand makes of it: it asks
-//! its clients whether they work, and its kernel whether lock messages get through. What a kernel
-//! says for a cmand that has gone is here, too.
+//! Daemons that are stopped, not dead: their messages wait. To detect hangs, cmand asks its clients
+//! whether they work, and its kernel whether lock messages get through. The message that a kernel
+//! sends for a dead cmand is here, too.
 
 use cmand_core::seal::Keys;
 use cmand_core::{DeadWire, Incarnation, LinkId, NodeId};
@@ -71,8 +71,8 @@ impl World {
         if let Some(process) = self.running(node, who) {
             trace!(self, "node {node}: {who:?} hangs until {until}");
             self.summary.hangs += 1;
-            // What came meanwhile waits for the end of an earlier stop: this one may not end
-            // before.
+            // Messages may be waiting for the end of an earlier stop, so this stop must not end
+            // sooner.
             let hangs = self.machine(node).hangs.entry(process).or_default();
             *hangs = until.max(*hangs);
         }
@@ -91,7 +91,7 @@ impl World {
         true
     }
 
-    /// Which daemon of a node is stopped for good.
+    /// The daemon of a node that is stopped for good.
     pub(super) fn hanging(&self, node: u32) -> Option<Who> {
         let machine = self.machines.get(&node)?;
         let mut hangs = machine.hangs.iter();

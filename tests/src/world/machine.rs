@@ -22,7 +22,7 @@ use super::{Event, World, trace};
 use crate::kernel::{Effect, Kernel, Link};
 use crate::truth::{Truth, Violation, broken};
 
-/// Of so many steps of recoveries one is followed by a moment without quorum.
+/// One recovery step in this many is followed by a moment without quorum.
 const FLAP_ONE_IN: u64 = 23;
 
 /// Such a moment is shorter, ms.
@@ -55,13 +55,13 @@ pub(super) struct Lost {
 pub(super) enum Lie {
     /// No agent has said so wrongly.
     None,
-    /// It is about to say so, or has.
+    /// An agent is about to say so, or has.
     Told,
     /// The fence domain believes it.
     Believed,
 }
 
-/// One machine; everything but power, incarnation, place and disk is of its present incarnation.
+/// One machine; everything but power, boot number, place and disk belongs to its present boot.
 pub(super) struct Machine {
     pub(super) up: bool,
     /// The number of the machine's boot, from 1.
@@ -69,9 +69,9 @@ pub(super) struct Machine {
     pub(super) side: u32,
     /// Whether its configuration file lists only itself, in this incarnation of the machine.
     pub(super) own_file: bool,
-    /// What cmand keeps on disk.
+    /// The state that cmand keeps on disk.
     pub(super) memory: (u64, RememberedConfig),
-    /// What fenced keeps on disk.
+    /// The state that fenced keeps on disk.
     pub(super) fence_memory: Contents,
     /// Nothing runs until then, as on a virtual machine that gets no time.
     pub(super) paused_until: u64,
@@ -91,7 +91,8 @@ pub(super) struct Machine {
     pub(super) slots: BTreeMap<u32, u16>,
     pub(super) done: bool,
     pub(super) holds: bool,
-    /// What others had locked when they failed, until a recovery without them has ended here.
+    /// The locks that other nodes had when they failed, until a recovery without them has ended
+    /// here.
     pub(super) mourned: Vec<Lost>,
     pub(super) lie: Lie,
 }
@@ -138,7 +139,7 @@ impl Machine {
         }
     }
 
-    /// What is not as it should be at the end of a run.
+    /// A problem that remains at the end of a run.
     pub(super) fn unrest(&self) -> Option<Unrest<'_>> {
         let Some(space) = self.kernel.space.as_ref().filter(|_| self.up) else {
             return why(move || {
@@ -345,7 +346,7 @@ impl World {
         Ok(taken)
     }
 
-    /// Who asks for a lockspace that is not here is told so.
+    /// A node that asks for a lockspace that is not here is told so.
     fn answer_not_ready(&mut self, node: u32, from: u32, header: &Header, packet: &[u8]) {
         let question = Rcom::decode(packet).filter(|rcom| rcom.kind == RcomKind::Status);
         let Some(question) = question else {
@@ -591,7 +592,7 @@ impl World {
         else {
             return;
         };
-        // It has recovered from every node that is no member in that incarnation.
+        // This node has recovered from every node that is no member in that incarnation.
         let links = &machine.kernel.links;
         let is_same_incarnation = |lost: &Lost| {
             links

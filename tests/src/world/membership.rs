@@ -31,18 +31,18 @@ pub(super) const KEY: [u8; 32] = [7; 32];
 pub(super) struct Cmand {
     pub(super) process: u64,
     pub(super) core: Core,
-    /// Which incarnation of cmand this is.
+    /// The incarnation of this cmand.
     pub(super) incarnation: u64,
     /// Clients that hear of views.
     pub(super) subscribers: Vec<Process>,
-    /// Which client is a member of a group.
+    /// The client that is the member of each group.
     owners: BTreeMap<String, Process>,
-    /// Who hears of boots that were fenced and are heard.
+    /// The client that is told when a fenced boot is heard again.
     watcher: Option<Process>,
     /// The fenced that is told of ties, and sees to the fencing.
     tie_breaker: Option<Process>,
     tie: Option<Tie>,
-    /// Whom it was told to keep out, and when.
+    /// The nodes that cmand was told to keep out, and when.
     kept_out: Vec<(NodeId, Option<BootId>, u64)>,
     view: Option<cmand_core::View>,
     quorate: Option<bool>,
@@ -57,14 +57,14 @@ impl Cmand {
         self.quorate == Some(true) && !self.expelled
     }
 
-    /// Which incarnation of a node is in the view.
+    /// The incarnation of a node in the view.
     pub(super) fn incarnation_of(&self, node: u32) -> Option<Incarnation> {
         let member = self.view.as_ref()?.member(NodeId(node))?;
         Some(member.incarnation)
     }
 }
 
-/// What cmand tells the kernel.
+/// A message from cmand to the kernel.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Update {
     /// This node is this incarnation.

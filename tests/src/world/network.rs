@@ -24,7 +24,7 @@ const CUT_MS_MAX: u64 = 15_000;
 
 /// The links of a run.
 pub(super) struct Network {
-    /// Of its own, so that a run with one link is what it was before there were several.
+    /// A separate generator, so that additional links do not change runs with one link.
     random: Random,
     /// Directions that carry nothing: link, from, to.
     cut: BTreeSet<(LinkId, u32, u32)>,

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! POSIX locks on each machine: the kernel's requests, and what dlm_controld does with them.
 //!
-//! Both are the source that runs there: `lockcore/plock.rs` and `plock/desk.rs`. What the desk
-//! wants said goes to the lockspace's group by way of cmand, and it hears of quorum, of the group
-//! and of starts when dlm_controld does. Who asks is in `program.rs`. There are POSIX locks in runs
-//! of an even seed; others are what they were without.
+//! Both are the source that runs there: `lockcore/plock.rs` and `plock/desk.rs`. The desk's
+//! messages go to the lockspace's group by way of cmand, and the desk hears of quorum, of the group
+//! and of starts when dlm_controld does. The requesting programs are in `program.rs`. There are
+//! POSIX locks in runs of an even seed; other runs are not affected.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -25,7 +25,7 @@ use crate::plocks;
 use crate::random::Random;
 use crate::truth::{Violation, broken};
 
-/// What happens to POSIX locks of a machine.
+/// An event for the POSIX locks of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// A program does something.
@@ -53,9 +53,9 @@ struct Served {
 /// The POSIX locks of a machine in one incarnation.
 #[derive(Default)]
 pub(super) struct Node {
-    /// The kernel's; who asks is a program by its place.
+    /// The kernel's requests; each names its program by index.
     pub(super) requests: Requests<usize>,
-    /// What dlm_controld has read and owes an answer to.
+    /// The requests that dlm_controld has read and owes an answer to.
     owed: Vec<Fields>,
     served: Option<Served>,
     pub(super) programs: [Program; PROGRAMS],
@@ -65,13 +65,13 @@ pub(super) struct Node {
 
 /// The POSIX locks of a run.
 pub(super) struct Posix {
-    /// Of its own, so that a run without POSIX locks is what it was before there were any.
+    /// A separate generator, so that runs without POSIX locks are not affected.
     pub(super) random: Random,
     pub(super) enabled: bool,
     seed: u64,
     pub(super) nodes: BTreeMap<u32, Node>,
     pub(super) truth: plocks::Plocks,
-    /// What members that know the state have at each place, as a number.
+    /// The hash of the lock table at each place, from members that know the state.
     tables: BTreeMap<Place, (u32, u64)>,
 }
 
@@ -115,7 +115,8 @@ impl Posix {
     }
 }
 
-/// What all members must have alike, as a number: of a file that one node keeps, only that.
+/// A hash of the state that all members must share. If one node keeps a file, only that fact counts
+/// for the file.
 fn table_of(plocks: &Plocks) -> u64 {
     let mut hasher = DefaultHasher::new();
     let mut cached = None;
@@ -173,8 +174,8 @@ impl World {
         }
     }
 
-    /// That part of the running dlm_controld. One that ends under a lockspace has its machine
-    /// reset, so none has to read again what another one had read.
+    /// The plock part of the running dlm_controld. If a daemon ends while it has a lockspace, its
+    /// machine is reset, so no daemon has to read its predecessor's requests again.
     fn served(&mut self, node: u32) -> Option<&mut Served> {
         let daemon = self.machine(node).daemon.as_ref()?;
         let (process, cmand) = (daemon.process, daemon.cmand);
@@ -348,7 +349,7 @@ impl World {
         ))
     }
 
-    /// The lockspace is started: the locks of who failed may go, so nobody may rely on them.
+    /// The lockspace is started: the locks of failed nodes may go, so nobody may rely on them.
     pub(super) fn start_desk(&mut self, node: u32, start: &Start) -> Result<(), Violation> {
         if !self.posix.enabled {
             return Ok(());
@@ -413,7 +414,7 @@ impl World {
         };
         posix.owed.remove(at);
         if (answer.optype, answer.rv) == (CANCEL, 0) {
-            // It is the answer to the lock, too.
+            // This answers the lock request, too.
             let lock = Fields {
                 optype: LOCK,
                 wait: 1,
@@ -442,7 +443,7 @@ impl World {
         is_ours && client.0 == Who::Controld
     }
 
-    /// What is left of POSIX locks at the end of a run.
+    /// The POSIX lock state that remains at the end of a run.
     pub(super) fn posix_unrest(&self) -> Option<Unrest<'_>> {
         if !self.posix.enabled {
             return None;

@@ -2,8 +2,8 @@
 //! The daemons of a machine as processes: how they begin, talk and end.
 //!
 //! Each is connected with the others as on a real machine: cmand with both of its clients, fenced
-//! with dlm_controld. What one says arrives in order and late; that it has ended comes behind
-//! that. A service manager starts them again, but for reasons that would stay.
+//! with dlm_controld. A daemon's messages arrive in order and late, and the notice of its end
+//! follows them. A service manager starts daemons again, unless the cause is permanent.
 
 use fenced_core::Domain;
 
@@ -36,7 +36,7 @@ pub(super) enum Who {
 /// A run of a daemon: the number is never the same for two of them.
 pub(super) type Process = (Who, u64);
 
-/// What a daemon says to another one.
+/// A message from one daemon to another.
 #[derive(Debug, Clone)]
 pub(super) enum Line {
     /// From a client to cmand.
@@ -51,7 +51,7 @@ pub(super) enum Line {
     Gone,
 }
 
-/// What a client wants of cmand.
+/// A request from a client to cmand.
 #[derive(Debug, Clone)]
 pub(super) enum Ask {
     /// Views and quorum from now on.
@@ -71,7 +71,7 @@ pub(super) enum Ask {
     Pong,
 }
 
-/// What cmand tells its clients.
+/// A message from cmand to its clients.
 #[derive(Debug, Clone)]
 pub(super) enum News {
     View(cmand_core::View),
@@ -98,7 +98,7 @@ pub(super) enum News {
     Refused,
 }
 
-/// What dlm_controld wants of fenced.
+/// A request from dlm_controld to fenced.
 #[derive(Debug, Clone)]
 pub(super) enum Plea {
     /// The state from now on.
@@ -163,7 +163,7 @@ impl World {
     ) -> Result<(), Violation> {
         if self.running(node, to.0) != Some(to) {
             if !matches!(line, Line::Gone) {
-                // It had ended before it accepted the connection.
+                // The receiver had ended before it accepted the connection.
                 self.say_to(node, to, from, Line::Gone);
             }
             return Ok(());

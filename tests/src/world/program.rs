@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Programs that lock files of the lockspace's file system: they lock, wait, unlock and close, get
-//! signals and are killed. What the kernel does for them is what `kmod/plock.rs` does.
+//! signals and are killed. The kernel serves them as `kmod/plock.rs` does.
 
 use dlm_core::lockcore::plock::{GivenUp, Handle};
 use dlm_core::uapi::plock::{FLAG_CLOSE, GET, LOCK, Record, UNLOCK};
@@ -28,11 +28,11 @@ const QUIET_MS: u64 = 200;
 pub(super) struct Program {
     /// How often there was another one in its place.
     number: u32,
-    /// What it waits for.
+    /// The request that the program waits for.
     asks: Option<(Handle, Record)>,
     /// A signal has come for it since it asked.
     signalled: bool,
-    /// It ends when it is answered.
+    /// The program ends when it is answered.
     killed: bool,
 }
 

@@ -27,10 +27,10 @@ const RESEND_MS: u64 = 200;
 /// The longest pause, as lock managers have it.
 const RESEND_MS_MAX: u64 = 1_000;
 
-/// One end of a connection: its number and 0 for who made it, 1 for who accepted it.
+/// One end of a connection: its number and 0 for the connecting side, 1 for the accepting side.
 pub(super) type Socket = (u64, usize);
 
-/// What one end sends to the other.
+/// A segment that one end sends to the other.
 #[derive(Debug)]
 enum Segment {
     /// The connection is made.
@@ -47,11 +47,11 @@ pub(super) struct End {
     pub(super) node: u32,
     /// The number of the machine's boot, from 1.
     pub(super) boot: u32,
-    /// Of the node, when this end was made.
+    /// The node's incarnation when this end was made.
     pub(super) incarnation: u64,
     /// The peer of the node that it belongs to.
     pub(super) with: u32,
-    /// What the node's kernel calls it; `None`: it has it no more, or not yet.
+    /// The kernel's id of the connection; `None`: the kernel no longer has it, or not yet.
     pub(super) name: Option<ConnectionId>,
     state: SocketState,
     /// On the way to this end, with times of arrival.
@@ -67,7 +67,7 @@ pub(super) struct End {
     has_lost: bool,
     /// How often in a row what this end has sent was repeated.
     retransmits: u32,
-    /// Its last attempt to send took nothing.
+    /// This end's last attempt to send took nothing.
     is_blocked: bool,
 }
 
@@ -126,15 +126,15 @@ pub(super) struct Tcp {
     /// The network that it goes over.
     link: LinkId,
     pub(super) ends: [End; 2],
-    /// What comes in on an end, as the kernel there reads it; `None`: nobody has read it yet.
+    /// The input of each end, as the kernel there reads it; `None`: nobody has read it yet.
     pub(super) incoming: [Option<Incoming<Plain>>; 2],
-    /// What seals that which an end sends.
+    /// The sealer of each end's output.
     pub(super) sealers: [Option<Sealer<Plain>>; 2],
-    /// Who made it is no node.
+    /// A forger made the connection, not a node.
     pub(super) is_forged: bool,
 }
 
-/// What reading came to.
+/// The result of a read.
 pub(super) enum Read {
     Bytes(Vec<u8>),
     /// There is nothing now.
@@ -267,7 +267,7 @@ impl World {
         }
         let at = now_ms + delay;
         match (end.coming.back_mut(), segment) {
-            // Nothing comes behind it; what is sent is lost.
+            // Nothing follows a reset; later data is lost.
             (Some((_, Segment::Reset)), _) => {}
             (Some((last, Segment::Bytes(before))), Segment::Bytes(bytes)) if *last >= at => {
                 before.extend(bytes);
@@ -302,7 +302,7 @@ impl World {
         }
     }
 
-    /// What is on the way to an end arrives.
+    /// Delivers the segments that are on the way to an end.
     pub(super) fn arrive(&mut self, id: u64, side: usize) {
         let now_ms = self.now_ms;
         let Some(connection) = self.connections.get_mut(&id) else {
@@ -310,7 +310,7 @@ impl World {
         };
         let end = &mut connection.ends[side];
         if end.looked_at.is_none_or(|at| at > now_ms) {
-            // It was put off.
+            // The arrival was postponed.
             return;
         }
         end.looked_at = None;
@@ -461,7 +461,7 @@ impl World {
         if is_told && in_order {
             self.push((id, 1 - side), Segment::End);
         } else if is_told {
-            // What it had not brought out yet goes with it.
+            // Data that the closing end had not yet transmitted is lost.
             let len = other.pending() - other.unread.len();
             other.cut(len * percent / 100);
             self.push((id, 1 - side), Segment::Reset);

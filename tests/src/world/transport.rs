@@ -266,7 +266,7 @@ impl World {
         sent != Some(0)
     }
 
-    /// What is put on a connection, sealed if it must be.
+    /// The bytes to put on a connection, sealed if necessary.
     fn sealed(&mut self, (id, side): Socket, plain: Vec<u8>) -> Vec<u8> {
         let connection = self.connections.get_mut(&id);
         let Some(sealer) = connection.and_then(|c| c.sealers[side].as_mut()) else {
@@ -579,7 +579,7 @@ impl World {
         self.talk(node, other, |_, machine, sink| {
             machine.configure(config, sink);
         });
-        // It may have connected before it was known to be up.
+        // The peer may have connected before it was known to be up.
         self.receive_later(node, other);
         self.check_stopped(node);
         Ok(())
@@ -660,7 +660,7 @@ impl World {
         trace!(self, "node {node} has no connections any more");
         self.machine(node).kernel.stop_by = None;
         for with in &links {
-            // What the last words made is sent.
+            // Send the output that the last messages produced.
             while self.push_out(node, *with) {}
         }
         self.machine(node).kernel.running = false;

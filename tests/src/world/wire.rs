@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Who speaks on the lock wire: the keys that membership gives the kernels, a cipher that is quick
-//! and keeps nothing secret, and a forger that connects from a node's address without its key.
+//! Authentication on the lock wire: the keys that membership gives the kernels, a cipher that is
+//! quick and keeps nothing secret, and a forger that connects from a node's address without its
+//! key.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -66,7 +67,7 @@ fn key(one: NodeIncarnation, other: NodeIncarnation) -> Key {
 }
 
 impl World {
-    /// What kernels prove to each other.
+    /// The proof that kernels give each other.
     pub(super) fn proof(&self) -> Proof {
         match self.plan.clear_wire {
             true => Proof::None,
@@ -114,7 +115,7 @@ impl World {
         self.dial_forged(from, to, name);
     }
 
-    /// What it says when it is connected.
+    /// The bytes that the forger sends once it is connected.
     pub(super) fn forged_words(&mut self, from: u32, to: u32) -> Vec<u8> {
         let seq = self.random.below(2_000) as u32;
         match self.random.below(4) {

@@ -86,7 +86,7 @@ pub struct Hand {
     node: Node,
     way: Way,
     program: Running,
-    /// Who asks the program something holds this until it has answered.
+    /// A caller holds this from its request to the program until the answer.
     turn: Mutex<()>,
     /// The kernel's log.
     log: Running,
@@ -186,7 +186,7 @@ impl Hand {
     pub async fn peer_down(&self, peer: Identity) -> Result<()> {
         match self.way {
             Way::Netlink => self.tell(&self.state_line(peer, "down")).await,
-            // Its entry goes when all have stopped.
+            // The peer's entry is removed when all nodes have stopped.
             Way::Configfs => Ok(()),
         }
     }
@@ -276,7 +276,7 @@ impl Hand {
         self.requests().position()
     }
 
-    /// What shows requests of joins and leaves.
+    /// The program whose output shows join and leave requests.
     fn requests(&self) -> &Running {
         match self.way {
             Way::Netlink => &self.program,

@@ -53,7 +53,7 @@ impl Command for Chain {
     }
 }
 
-/// What all storms and chains of a lockspace have seen on a node.
+/// The counts of all storms and chains of a lockspace on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stormed {
     /// Completions that were told, of all locks.

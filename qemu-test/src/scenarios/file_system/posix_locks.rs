@@ -97,8 +97,8 @@ impl Mounted {
         keeper.quit().await
     }
 
-    /// Who would wait for itself is told so, but for locks that belong to open files: on our lock
-    /// manager these wait.
+    /// A program that would deadlock is told so. Locks that belong to open files are an exception:
+    /// on our lock manager they wait.
     pub(super) async fn lock_in_a_circle(&self, is_ours: bool) -> Result<()> {
         let one = PlockClient::start(self.cluster.node(1), LOCKED).await?;
         let two = PlockClient::start(self.cluster.node(2), LOCKED).await?;

@@ -18,6 +18,10 @@ use crate::wire::FileSummary;
 /// are lost or late.
 const BEATS: u64 = 8;
 
+/// Heartbeats are never rarer, whatever the detection time: a probe of a fenced node takes up to
+/// three long intervals, and fenced waits ten seconds for it.
+const SHORT_INTERVAL_MS_MAX: u64 = 1250;
+
 /// A cluster with more nodes leaves out every second heartbeat while none is lost: see
 /// `core/step.rs`.
 const SMALL_CLUSTER: usize = 8;
@@ -147,7 +151,7 @@ impl Config {
     /// The time between two heartbeats while one is missing.
     #[must_use]
     pub fn short_interval_ms(&self) -> u64 {
-        (self.detection_ms / BEATS).max(1)
+        (self.detection_ms / BEATS).clamp(1, SHORT_INTERVAL_MS_MAX)
     }
 
     /// A lost message is sent again after this time: a few times per heartbeat, long against the

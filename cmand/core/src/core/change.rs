@@ -261,13 +261,16 @@ impl Core {
         }
     }
 
-    /// The time between two heartbeats, by the shortest detection time that anybody may go by.
+    /// The time between two heartbeats. During a change it is the short interval of the shortest
+    /// detection time that any node may go by.
     pub(super) fn beat_ms(&self) -> u64 {
-        let before = self.others.before.as_ref();
-        let shortest = before.map(|before| Config {
+        let Some(before) = &self.others.before else {
+            return self.calm_interval_ms();
+        };
+        let shortest = Config {
             detection_ms: before.shortest_ms,
             ..self.config.clone()
-        });
-        shortest.as_ref().unwrap_or(&self.config).interval_ms()
+        };
+        shortest.short_interval_ms()
     }
 }

@@ -260,8 +260,7 @@ impl Core {
         if peer.addresses.len() < 2 {
             return None;
         }
-        let notice_ms = self.config.interval_ms() + self.config.short_interval_ms();
-        let limit_ms = self.config.detection_ms - notice_ms;
+        let limit_ms = self.config.detection_ms - self.config.short_interval_ms() * 2;
         let links = || peer.addresses.keys().copied();
         let is_steady = |link: &LinkId| remote_link(peer, *link).is_some_and(Link::is_steady);
         Some(HeardOn {

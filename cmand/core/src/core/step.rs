@@ -36,6 +36,16 @@ impl Core {
         self.pacemaker(now).map_or(0, |_| PATIENCE_MS)
     }
 
+    /// The time between two heartbeats while none is missing. With several links it stays short:
+    /// a loss on one of them shows in no echo, and two in a row would pass for a dead link.
+    pub(super) fn calm_interval_ms(&self) -> u64 {
+        if self.peers.values().any(|peer| peer.addresses.len() > 1) {
+            self.config.short_interval_ms()
+        } else {
+            self.config.interval_ms()
+        }
+    }
+
     /// A heartbeat is missing when the one before it is this old; none in a small cluster, which
     /// has no shorter interval to go back to.
     fn missing_ms(&self) -> Option<u64> {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Clusters that are large enough to leave out every second heartbeat.
 
+use crate::Effect;
 use crate::NodeId;
 
 use super::cluster::Cluster;
@@ -41,6 +42,15 @@ fn a_large_cluster_at_rest_sends_half_the_heartbeats_also_with_a_node_down() {
 }
 
 #[test]
+fn with_two_links_no_heartbeat_is_left_out() {
+    let mut cluster = Cluster::new(1, NODES);
+    (cluster.links, cluster.faults.delay_ms_max) = (2, 0);
+    cluster.start_all();
+    cluster.run(3 * DETECTION_MS);
+    assert_eq!(rounds(&mut cluster), 80);
+}
+
+#[test]
 fn a_node_whose_heartbeats_are_lost_sends_more() {
     let mut cluster = at_rest(NODES);
     cluster.cut.insert((NodeId(NODES), NodeId(5)));
@@ -76,4 +86,24 @@ fn half_an_hour_of_loss_and_pauses_costs_no_view() {
         cluster.run(2000 + jitter_ms);
         assert!(has_first_view(&cluster), "round {round}");
     }
+}
+
+#[test]
+fn a_probe_ends_before_fenced_gives_up_even_with_the_longest_detection_time() {
+    let mut cluster = Cluster::new(1, NODES);
+    for node in (1..=NODES).map(NodeId) {
+        let mut config = cluster.config(node);
+        config.detection_ms = 60_000;
+        cluster.start_with(node, config);
+    }
+    cluster.run_until(120_000, Cluster::is_whole).unwrap();
+    let asker = cluster.nodes.get_mut(&NodeId(1)).unwrap();
+    let (core, mut fx) = (asker.core.as_mut().unwrap(), Vec::new());
+    core.probe(cluster.now, 7, NodeId(2), None, &mut fx)
+        .unwrap();
+    for ms in 0..9000 {
+        core.handle_timeout(cluster.now.after(ms), &mut fx);
+    }
+    let is_answer = |effect: &Effect| matches!(effect, Effect::Probed { alive: false, .. });
+    assert!(fx.iter().any(is_answer));
 }

@@ -325,6 +325,9 @@ impl Actor {
             if self.is_over.load(Ordering::Acquire) {
                 return Ok(());
             }
+            // On one processor, others get to ask for the lock only if its holder gives way.
+            // SAFETY: may be called by any task that can sleep.
+            unsafe { bindings::yield_() };
             self.unlock(0);
         }
     }

@@ -46,7 +46,6 @@ use crate::stack::Module;
 pub(super) const OURS: Scenario = Scenario {
     name: "bench-module",
     about: "what the benchmark module says of our lock manager makes sense",
-    // Not with KASAN, whose one processor is too fast for tasks to meet.
     rungs: &[Kind::Uml, Kind::Kasan, Kind::Qemu],
     limit: Duration::from_secs(400),
     expect: Expect::Success,

@@ -19,7 +19,6 @@ use crate::stack::Module;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "module-load",
     about: "our dlm.ko loads, shows its devices, carries GFS2's symbols and unloads",
-    // Not with KASAN, which on User Mode Linux goes on guarding what an unloaded module had.
     rungs: &[Kind::Uml, Kind::Kasan, Kind::Qemu],
     limit: Duration::from_secs(240),
     expect: Expect::Success,

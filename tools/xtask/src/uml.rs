@@ -29,6 +29,9 @@ const PATCHES: [&str; 3] = [
 /// for all of them; it is part of no other's key.
 const FAST_PATCH: &str = include_str!("../kernel/04-um-hz.patch");
 
+/// Like [`FAST_PATCH`], for [`Flavour::Kasan`].
+const KASAN_PATCH: &str = include_str!("../kernel/05-um-kasan-unload.patch");
+
 /// A way to configure the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flavour {
@@ -78,7 +81,8 @@ impl Flavour {
     /// Everything the kernel depends on beside its source.
     pub(crate) fn key(self) -> String {
         let own = match self {
-            Flavour::Smp | Flavour::Kasan => "",
+            Flavour::Smp => "",
+            Flavour::Kasan => KASAN_PATCH,
             Flavour::Fast => FAST_PATCH,
         };
         let (args, fragment, patches) = (self.make_args(), self.fragment(), PATCHES.concat());
@@ -118,7 +122,7 @@ fn patch(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) -> Result<()> {
     let source = inside::source(&kernel.release);
     let pristine = format!("{source}.pristine");
     let file = kernels.in_root(inside::KERNELS).join("um.patch");
-    fs::write(&file, PATCHES.concat() + FAST_PATCH)
+    fs::write(&file, PATCHES.concat() + FAST_PATCH + KASAN_PATCH)
         .with_context(|| format!("writing {}", file.display()))?;
     let script = "cd $1; pristine=$2; patch=$3
         for file in $(sed -n 's,^+++ b/,,p' $patch); do

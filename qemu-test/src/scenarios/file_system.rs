@@ -251,6 +251,10 @@ async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
     if let AnyStack::Ours(stack) = &all.control {
         ctx.phase("silence", stack.longest_silence().await?);
     }
+    if ctx.kind() == Kind::Kasan {
+        // KASAN merges no caches, so GFS2 cannot be unloaded without a warning: see above.
+        return Ok(());
+    }
     all.control.stop().await
 }
 

@@ -3,7 +3,8 @@
 //! and by two; and direct writes at random places, by all three in files of their own.
 //!
 //! With two nodes each looks at and removes the files that the other one made, so every lock has to
-//! move. The writes need no lock after the first one: they show the disk.
+//! move. The writes need no lock after the first one: they show the disk. At last one node does its
+//! work again with `lock_nolock`: no lock manager can make it faster than that.
 
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ use super::figure::Figure;
 use super::figure::Of;
 use super::stacks::StackSample;
 use crate::node::Node;
+use crate::node::program_of;
+use crate::shared_fs::DISK;
+use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
 
 const fn rate(name: &'static str) -> Figure {
@@ -30,6 +34,9 @@ pub(super) const FIGURES: &[Figure] = &[
     rate("stat, 2"),
     rate("unlink, 2"),
     rate("random write, 3"),
+    Figure::rate("create, nolock", "1/s"),
+    Figure::rate("stat, nolock", "1/s"),
+    Figure::rate("unlink, nolock", "1/s"),
 ];
 
 /// More time than one kind of operation takes on a busy host.
@@ -46,10 +53,22 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
             sample.add(&format!("{verb}, {workers}"), rate)?;
         }
     }
-    sample.add(
-        "random write, 3",
-        together(&nodes, "write", 0, count).await?,
-    )
+    let rate = together(&nodes, "write", 0, count).await?;
+    sample.add("random write, 3", rate)?;
+    for node in &nodes {
+        let unmount = program_of(&["umount", MOUNT]);
+        node.run(unmount, LIMIT).await?.ok()?;
+    }
+    let mount = format!("{},lockproto=lock_nolock {DISK} {MOUNT}", GFS2_TOOLS.mount);
+    nodes[0]
+        .sh(&format!("{mount} && rm -f {MOUNT}/*"))
+        .await?
+        .ok()?;
+    for verb in ["create", "stat", "unlink"] {
+        let rate = together(&nodes[..1], verb, 0, count).await?;
+        sample.add(&format!("{verb}, nolock"), rate)?;
+    }
+    Ok(())
 }
 
 /// Shares `count` operations among nodes. Each takes the files of the node `shift` places on.

@@ -23,12 +23,16 @@ use crate::node::Node;
 use crate::node::program_of;
 use crate::stack::Module;
 
+/// The larger of the two costs at a million locks, over the smaller.
+const APART: &str = "slab and memory apart";
+
 /// The figures of memory, in the order of the table.
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("slab at 100,000", "B/lock"),
     Figure::cost("memory at 100,000", "B/lock"),
     Figure::cost("slab at 1,000,000", "B/lock").with_bar(Of::Ours, 270.0),
     Figure::cost("memory at 1,000,000", "B/lock").with_bar(Of::Ours, 270.0),
+    Figure::cost(APART, "x").with_bar(Of::Ours, 1.1),
     Figure::cost("directory record", "B").with_bar(Of::Ours, 40.0),
 ];
 
@@ -78,6 +82,10 @@ impl Locks {
         let cost = cost_of(&sample.driver, 1, count).await?;
         sample.add(self.slab, cost.slab)?;
         sample.add(self.memory, cost.memory)?;
+        if self.full == 1_000_000 {
+            let smaller = cost.slab.min(cost.memory).max(1.0);
+            sample.add(APART, cost.slab.max(cost.memory) / smaller)?;
+        }
         // A check of ours, not a figure.
         if sample.side == Module::Ours {
             list_and_drop(&sample.driver, count).await?;

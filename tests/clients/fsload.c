@@ -43,8 +43,11 @@ static int operate(const char *verb, const char *path, int file)
 {
 	struct stat status;
 
-	if (!strcmp(verb, "create"))
-		return mknod(path, S_IFREG | 0600, 0);
+	/* Not mknod(): GFS2 reserves 32 blocks for a new file until it is closed. */
+	if (!strcmp(verb, "create")) {
+		file = creat(path, 0600);
+		return file < 0 ? -1 : close(file);
+	}
 	if (!strcmp(verb, "stat"))
 		return stat(path, &status);
 	if (!strcmp(verb, "unlink"))

@@ -198,6 +198,11 @@ impl Case {
         let locks = sample.size.pick(self.resources, 2000);
         self.take_locks(&sample.driver, locks).await?;
         let bench = sample.driver.bench(1)?;
+        if sample.side == Module::InTree {
+            // With a million resources it keeps the probe waiting for more than a minute.
+            let patient = "echo 0 >/proc/sys/kernel/hung_task_timeout_secs";
+            bench.node().sh(patient).await?.ok()?;
+        }
         let calm = probe(&bench, SPACE, CALM, PAUSE);
         let calm = bench.run(&calm, STEP_LIMIT).await?;
         // Count only nodes whose processor time and bytes can be read both before and after.

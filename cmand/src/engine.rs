@@ -62,6 +62,10 @@ const UNSENT: usize = 256;
 /// Longest wait, so that a clock that jumps does no harm.
 const WAIT_MS_MAX: u64 = 1000;
 
+/// A wait up to this long, as between group messages, is timed without reading the clock again,
+/// which is a system call on some machines. It ends late by the length of a turn, at most this.
+const SHORT_WAIT_MS: u64 = 32;
+
 /// A client that waits for an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Caller {
@@ -469,10 +473,11 @@ impl Thread {
             self.carry_out(&mut core, clock(), command);
         }
         let mut inbox = Inbox::new();
+        let mut now = clock();
         loop {
             self.outputs.flush();
-            let ready = self.wait(&core);
-            let now = clock();
+            let ready = self.wait(&core, now);
+            now = clock();
             self.observer.look(&mut core, now);
             for link in ready.links {
                 self.receive(&mut core, now, link, &mut inbox);
@@ -489,9 +494,12 @@ impl Thread {
         }
     }
 
-    fn wait(&self, core: &Core) -> Ready {
-        let now = clock();
-        let wait = core.next_timeout().map_or(WAIT_MS_MAX, |at| at.since(now));
+    /// Waits for input or the core's next timer; `turn` is when the last turn of the loop began.
+    fn wait(&self, core: &Core, turn: Instant) -> Ready {
+        let wait = core.next_timeout().map_or(WAIT_MS_MAX, |at| {
+            let is_short = at.since(turn) <= SHORT_WAIT_MS;
+            at.since(if is_short { turn } else { clock() })
+        });
         // Rounded up, so as not to wake before the time has come.
         let wait = u16::try_from(wait.min(WAIT_MS_MAX)).unwrap_or(u16::MAX);
         let sockets = self.outputs.sockets.iter().map(AsFd::as_fd);

@@ -24,6 +24,8 @@ pub(super) fn spec(size: Size, nodes: u32) -> ClusterSpec {
     ClusterSpec {
         // As for the other benches: see `Part::spec`.
         cpus: 1,
+        // corosync needs 170 MB beside 10,000 cached inodes.
+        memory_mib: 512,
         // See the scenarios of file systems.
         append: "slab_merge".to_owned(),
         ..spec.with_shared_disk(DISK_MIB)

@@ -72,6 +72,11 @@ fn a_killed_daemon_is_missed_at_once_whatever_its_control_group_was_told() {
     for daemon in [&n1, &n2, &n3] {
         daemon.wait_for_members(3);
     }
+    // An ordinary thread hands over the last words after the view: not in the same instant.
+    let sent = n3.counter("packets_out");
+    wait_for("two more heartbeats", || {
+        (n3.counter("packets_out") >= sent + 4).then_some(())
+    });
     let companion = companion(&n3);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
         kill(companion, signal).unwrap();
@@ -81,7 +86,9 @@ fn a_killed_daemon_is_missed_at_once_whatever_its_control_group_was_told() {
     for daemon in [&n1, &n2] {
         daemon.wait_for_members(2);
         assert!(begun.elapsed() < DETECTION / 2, "{:?}", begun.elapsed());
-        let log = daemon.log();
+        // Another thread writes the log.
+        let is_written = |log: &String| log.contains(" failed=3 ") && log.contains(&ended(3));
+        let log = wait_for("the log", || Some(daemon.log()).filter(is_written));
         assert_eq!(log.matches(&ended(3)).count(), 1, "{log}");
         assert!(!log.contains("dropped a packet"), "{log}");
     }

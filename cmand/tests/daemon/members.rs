@@ -38,8 +38,12 @@ fn a_killed_node_is_out_within_two_seconds_and_comes_back() {
     assert_eq!(view.departed[0].member.node.0, 3);
     assert_eq!(view.departed[0].why, Departure::NodeFailed);
     n3.wait();
-    let nodes = n2.nodes();
-    assert!(!nodes[2].member && !nodes[2].heard && nodes[2].incarnation.is_none());
+    // The watcher is on n1: n2 may get the view later, and may have had no last word yet.
+    n2.wait_for_members(2);
+    let nodes = wait_for("n3 to be missed", || {
+        Some(n2.nodes()).filter(|all| !all[2].heard)
+    });
+    assert!(!nodes[2].member && nodes[2].incarnation.is_none());
     n3 = place.start("n3", "n3", &config);
     n3.wait_for_members(3);
     let joined = watcher.next_view();

@@ -18,7 +18,7 @@ use crate::wire::FileSummary;
 /// are lost or late.
 const BEATS: u64 = 8;
 
-/// Heartbeats are never rarer, whatever the detection time: a probe of a fenced node takes up to
+/// The longest short interval, whatever the detection time: a probe of a fenced node takes up to
 /// three long intervals, and fenced waits ten seconds for it.
 const SHORT_INTERVAL_MS_MAX: u64 = 1250;
 

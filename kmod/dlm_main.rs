@@ -41,9 +41,14 @@ module! {
     },
 }
 
+fn has_extensions() -> bool {
+    *module_parameters::extensions.value() != 0
+}
+
 /// The transport's calls into the layers above it.
 static TRANSPORT_HOOKS: transport::Hooks = transport::Hooks {
     deliver: lockspace::deliver,
+    has_extensions,
     suspicion_changed: control::notify_peer,
     peer_appeared: debugfs::peer_added,
     peer_gone: debugfs::peer_removed,
@@ -52,7 +57,7 @@ static TRANSPORT_HOOKS: transport::Hooks = transport::Hooks {
 /// The calls from lockspaces into the module's interfaces.
 static LOCKSPACE_HOOKS: lockspace::Hooks = lockspace::Hooks {
     local: controller::local,
-    has_extensions: || *module_parameters::extensions.value() != 0,
+    has_extensions,
     has_controller: controller::has_controller,
     ask_join: controller::ask_join,
     ask_leave: controller::ask_leave,

@@ -5,6 +5,7 @@
 //! out until there is none. A stream in which a packet has an impossible length is not one of
 //! packets: the connection must be given up.
 
+use super::wire::compress::Decompressor;
 use super::wire::header::{packet_length, Malformed};
 use super::wire::PACKET_MAX;
 use crate::platform::{KVec, Result, GFP_MAY_WAIT};
@@ -60,66 +61,82 @@ impl Buffer {
         self.bytes.get(self.start..self.end).unwrap_or(&[])
     }
 
-    /// The first `count` bytes of it are done with.
-    pub(super) fn consume(&mut self, count: usize) {
-        self.start = self.start.saturating_add(count).min(self.end);
+    /// Consumes the first `count` bytes of it, and returns them.
+    pub(super) fn take(&mut self, count: usize) -> &[u8] {
+        let start = self.start;
+        self.start = start.saturating_add(count).min(self.end);
+        self.bytes.get(start..self.start).unwrap_or(&[])
     }
 }
 
+/// Length of the first packet of a stream that is not compressed, if it is there as a whole.
+fn whole_length(stream: &[u8]) -> Result<Option<usize>, Malformed> {
+    let length = packet_length(stream).transpose()?;
+    Ok(length.filter(|length| *length <= stream.len()))
+}
+
 /// Cuts packets out of a byte stream.
-pub struct Framer(Buffer);
+pub struct Framer {
+    buffer: Buffer,
+    /// Is there if the packets come compressed.
+    decompressor: Option<Decompressor>,
+}
 
 impl Framer {
     /// Creates the framer for a new connection.
     pub fn new() -> Result<Self> {
-        Ok(Self(Buffer::new(BUFFER_LEN)?))
+        Ok(Self {
+            buffer: Buffer::new(BUFFER_LEN)?,
+            decompressor: None,
+        })
+    }
+
+    /// The same for a connection whose packets are compressed.
+    pub fn compressed() -> Result<Self> {
+        Ok(Self {
+            decompressor: Some(Decompressor::new()?),
+            ..Self::new()?
+        })
     }
 
     /// Where the next bytes of the stream go; never empty once [`Framer::next_packet`] found no
     /// whole packet.
     pub fn space(&mut self) -> &mut [u8] {
-        self.0.space()
+        self.buffer.space()
     }
 
     /// The first `count` bytes of the last [`Framer::space`] were filled.
     pub fn filled(&mut self, count: usize) {
-        self.0.filled(count);
+        self.buffer.filled(count);
     }
 
     /// The first bytes of the stream came elsewhere.
     pub(super) fn begin_with(&mut self, bytes: &[u8]) {
-        self.0.begin_with(bytes);
-    }
-
-    /// Length of the first packet, if it is there as a whole.
-    fn first(&self) -> Result<Option<usize>, Malformed> {
-        let unread = self.0.unread();
-        let Some(length) = packet_length(unread) else {
-            return Ok(None);
-        };
-        let length = length?;
-        Ok((length <= unread.len()).then_some(length))
+        self.buffer.begin_with(bytes);
     }
 
     /// Whether there is a whole packet.
     pub(super) fn has_packet(&self) -> Result<bool, Malformed> {
-        Ok(self.first()?.is_some())
+        Ok(match &self.decompressor {
+            Some(decompressor) => decompressor.measure(self.buffer.unread())?.is_some(),
+            None => whole_length(self.buffer.unread())?.is_some(),
+        })
     }
 
     /// Takes the first packet out, if it is there as a whole.
     pub fn next_packet(&mut self) -> Result<Option<&[u8]>, Malformed> {
-        let Some(length) = self.first()? else {
+        let Self {
+            buffer,
+            decompressor,
+        } = self;
+        let Some(decompressor) = decompressor else {
+            return Ok(whole_length(buffer.unread())?.map(|length| buffer.take(length)));
+        };
+        let Some(extent) = decompressor.measure(buffer.unread())? else {
             return Ok(None);
         };
-        let start = self.0.start;
-        self.0.consume(length);
-        Ok(self.0.bytes.get(start..start + length))
-    }
-
-    /// Forgets everything: for the next connection.
-    pub fn clear(&mut self) {
-        self.0.start = 0;
-        self.0.end = 0;
+        let packet = decompressor.restore(buffer.take(extent.compressed), extent);
+        packet.map(Some).ok_or(Malformed)
     }
 }
 
@@ -176,8 +193,6 @@ mod tests {
             framer.space()[12..14].copy_from_slice(&length.to_le_bytes());
             framer.filled(14);
             assert_eq!(framer.next_packet(), Err(Malformed));
-            framer.clear();
-            assert_eq!(framer.next_packet(), Ok(None));
         }
     }
 }

@@ -11,7 +11,9 @@ mod tests;
 
 use super::fault::{fault, Fault};
 use super::framer::{Buffer, Framer};
-use super::secure::{Cipher, Opener, Refusal, Sealer, Session, PREFACE_MAX, SEALED_MAX};
+use super::outgoing::Outgoing;
+use super::secure::{Cipher, Opener, Refusal, Session, COMPRESSION, PREFACE_MAX, SEALED_MAX};
+use super::wire::compress::Compressor;
 use super::wire::header::Malformed;
 use crate::platform::{Error, Result};
 
@@ -55,8 +57,8 @@ impl From<Error> for Ended {
 pub enum Greeted<C> {
     /// More has to come.
     NotYet,
-    /// The peer is proven; what is sent to it is sealed by this.
-    Proven(Sealer<C>),
+    /// The peer is proven; what is sent to it goes through this.
+    Proven(Outgoing<C>),
     /// The peer is believed without a proof. Only a planted mistake does that.
     Believed,
 }
@@ -175,7 +177,11 @@ impl<C: Cipher> Incoming<C> {
             return Ok((Greeted::NotYet, said));
         }
         let mut raw = Buffer::new(SEALED_LEN)?;
-        let framer = Framer::new()?;
+        let is_compressed = session.extensions().has(COMPRESSION);
+        let framer = match is_compressed {
+            true => Framer::compressed()?,
+            false => Framer::new()?,
+        };
         raw.begin_with(buffer.get(..*filled).unwrap_or(&[]));
         let Phase::Greeting { session, .. } = core::mem::replace(&mut self.0, Phase::Over) else {
             return Ok((Greeted::NotYet, said));
@@ -188,7 +194,8 @@ impl<C: Cipher> Incoming<C> {
             raw,
             framer,
         };
-        Ok((Greeted::Proven(sealer), said))
+        let compressor = is_compressed.then(Compressor::default);
+        Ok((Greeted::Proven(Outgoing { compressor, sealer }), said))
     }
 
     /// Takes the first packet out, if it is there as a whole.
@@ -205,7 +212,7 @@ impl<C: Cipher> Incoming<C> {
                     let Some(taken) = opener.take(raw.unread(), framer.space())? else {
                         return Ok(None);
                     };
-                    raw.consume(taken.used);
+                    raw.take(taken.used);
                     framer.filled(taken.plain);
                 }
                 Ok(framer.next_packet()?)

@@ -26,6 +26,7 @@ pub mod lvb;
 pub mod members;
 pub mod mode;
 pub mod name;
+pub mod outgoing;
 pub mod peer;
 pub mod plock;
 pub mod queue;

@@ -25,6 +25,10 @@
 //! | 32 | 8 | incarnation of whom it is for |
 //! | 40 | 32 | nonce, never used before |
 //!
+//! An end that knows [`Extensions`] begins its nonce with "EXTENDS" and a byte of their bits. An
+//! earlier one takes that for chance, and 24 random bytes are left. The keys depend on both hellos,
+//! so nobody between the ends can change what they announce.
+//!
 //! | Off | Size | A record |
 //! |---|---|---|
 //! | 0 | 4 | bytes sealed, n, at most [`RECORD_MAX`] |
@@ -47,6 +51,8 @@ mod tests;
 use core::marker::PhantomData;
 
 use super::members::NodeId;
+use super::wire::put;
+use super::word::word;
 
 /// Bytes of a hello.
 pub const HELLO_LEN: usize = 72;
@@ -72,6 +78,19 @@ pub const NONCE_LEN: usize = 32;
 
 const MAGIC: &[u8; 8] = b"CONCLAVE";
 const VERSION: u32 = 1;
+
+/// Where the nonce of a hello begins.
+const NONCE_AT: usize = HELLO_LEN - NONCE_LEN;
+
+/// The beginning of a nonce that announces extensions.
+const EXTENDS: &[u8; 7] = b"EXTENDS";
+
+word! {
+    /// Extensions of a sealed connection. One is used when both ends have announced it.
+    pub struct Extensions(u8);
+    /// Packets are compressed before they are sealed (`wire/compress.rs`).
+    COMPRESSION = 0x1;
+}
 
 /// The first bytes of an in-tree node's packets, without the minor version before them.
 const CLEAR: [u8; 3] = [0, 3, 0];
@@ -319,6 +338,7 @@ enum State<C> {
     Keyed {
         sealer: Sealer<C>,
         opener: Opener<C>,
+        extensions: Extensions,
         is_proven: bool,
     },
     /// Something was wrong.
@@ -356,6 +376,28 @@ impl<C: Cipher> Session<C> {
             has_said_hello: false,
             has_proven_itself: false,
             state: State::Greeting,
+        }
+    }
+
+    /// Announces extensions to the peer. Without any the hello is that of an earlier version.
+    #[must_use]
+    pub fn announcing(mut self, extensions: Extensions) -> Self {
+        if extensions != Extensions::NONE {
+            put(&mut self.hello, NONCE_AT, EXTENDS);
+            put(
+                &mut self.hello,
+                NONCE_AT + EXTENDS.len(),
+                &[extensions.raw()],
+            );
+        }
+        self
+    }
+
+    /// The extensions that both ends have announced; none before the peer's hello.
+    pub fn extensions(&self) -> Extensions {
+        match self.state {
+            State::Keyed { extensions, .. } => extensions,
+            State::Greeting | State::Refused(_) => Extensions::NONE,
         }
     }
 
@@ -462,10 +504,18 @@ impl<C: Cipher> Session<C> {
         self.state = State::Keyed {
             sealer: Sealer(direction(own)),
             opener: Opener(direction(other)),
+            extensions: announced(&self.hello).among(announced(theirs)),
             is_proven: false,
         };
         Ok(Some(HELLO_LEN))
     }
+}
+
+/// The extensions that a hello announces.
+fn announced(hello: &[u8; HELLO_LEN]) -> Extensions {
+    let nonce = hello.get(NONCE_AT..).unwrap_or(&[]);
+    let bits = nonce.strip_prefix(EXTENDS).and_then(<[u8]>::first);
+    bits.map_or(Extensions::NONE, |bits| Extensions::from_raw(*bits))
 }
 
 /// A hello of `from`, for `to`.

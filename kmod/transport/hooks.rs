@@ -13,6 +13,8 @@ use crate::lockcore::members::NodeId;
 pub(crate) struct Hooks {
     /// Takes one packet of a peer: a lock message or a recovery message, the next in order.
     pub(crate) deliver: fn(from: NodeId, packet: &[u8]) -> Delivered,
+    /// Whether connections announce and use extensions of the lock protocol.
+    pub(crate) has_extensions: fn() -> bool,
     /// There is a new reason to doubt a peer, or none any more.
     pub(crate) suspicion_changed: fn(NodeId, Suspicion),
     /// Membership has named a peer. An error is logged and changes nothing else.

@@ -23,13 +23,11 @@ use crate::lockcore::connection::{
     CONNECTIONS_MAX, //
 };
 use crate::lockcore::incoming::Incoming;
-use crate::lockcore::secure::{
-    Sealer,
-    Session, //
-};
+use crate::lockcore::outgoing::Outgoing;
+use crate::lockcore::secure::Session;
 
 /// See the head of this file. `incoming` is guarded by its mutex, which only the peer's work item
-/// for receiving takes, and `sealer` by its own, for the work item that sends: until the peer is
+/// for receiving takes, and `outgoing` by its own, for the work item that sends: until the peer is
 /// proven, that one does nothing here.
 #[pin_data]
 pub(super) struct Link<E: Events> {
@@ -40,7 +38,7 @@ pub(super) struct Link<E: Events> {
     #[pin]
     pub(super) incoming: Mutex<Incoming<Library>>,
     #[pin]
-    pub(super) sealer: Mutex<Option<Sealer<Library>>>,
+    pub(super) outgoing: Mutex<Option<Outgoing<Library>>>,
 }
 
 impl<E: Events> Link<E> {
@@ -62,7 +60,7 @@ impl<E: Events> Link<E> {
                 socket,
                 is_sealed,
                 incoming <- new_mutex!(incoming, "dlm_incoming"),
-                sealer <- new_mutex!(None, "dlm_sealer"),
+                outgoing <- new_mutex!(None, "dlm_outgoing"),
             }),
             GFP_KERNEL,
         )

@@ -75,10 +75,12 @@ use crate::lockcore::peer::{
     PeerState, //
 };
 use crate::lockcore::secure::{
+    Extensions,
     Key,
     NodeIncarnation,
     Session,
-    Side, //
+    Side,
+    COMPRESSION, //
 };
 use crate::lockcore::wire::options;
 use send::Outbox;
@@ -371,7 +373,12 @@ impl PeerNode {
             incarnation: config.incarnation,
         };
         let key = state.key.clone();
+        let extensions = match (self.shared.hooks.has_extensions)() {
+            true => COMPRESSION,
+            false => Extensions::NONE,
+        };
         let session = key.map(|key| Session::new(side, self.own, peer, key, &nonce));
+        let session = session.map(|session| session.announcing(extensions));
         (config, state.machine.address(), session)
     }
 

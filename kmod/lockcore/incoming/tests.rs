@@ -4,7 +4,7 @@
 use super::*;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::secure::host::Host;
-use crate::lockcore::secure::{Key, NodeIncarnation, Side, NONCE_LEN};
+use crate::lockcore::secure::{Extensions, Key, NodeIncarnation, Side, NONCE_LEN};
 use crate::lockcore::wire::header::{Command, Header};
 
 fn session(side: Side, key: u8) -> Session<Host> {
@@ -30,16 +30,20 @@ fn packet(length: usize, fill: u8) -> Vec<u8> {
 /// An end with what it has heard and said.
 struct End {
     incoming: Incoming<Host>,
-    sealer: Option<Sealer<Host>>,
+    outgoing: Option<Outgoing<Host>>,
     said: Vec<u8>,
     packets: Vec<Vec<u8>>,
 }
 
 impl End {
     fn new(side: Side, key: u8) -> Self {
+        Self::announcing(side, key, Extensions::NONE)
+    }
+
+    fn announcing(side: Side, key: u8, extensions: Extensions) -> Self {
         let mut end = End {
-            incoming: Incoming::greeting(session(side, key)),
-            sealer: None,
+            incoming: Incoming::greeting(session(side, key).announcing(extensions)),
+            outgoing: None,
             said: Vec::new(),
             packets: Vec::new(),
         };
@@ -61,8 +65,8 @@ impl End {
                 let mut out = [0; PREFACE_MAX];
                 let (greeted, len) = self.incoming.greet(&mut out)?;
                 self.said.extend(&out[..len]);
-                if let Greeted::Proven(sealer) = greeted {
-                    self.sealer = Some(sealer);
+                if let Greeted::Proven(outgoing) = greeted {
+                    self.outgoing = Some(outgoing);
                 }
             }
             while let Some(packet) = self.incoming.next_packet()? {
@@ -77,9 +81,10 @@ impl End {
     }
 
     fn seal(&mut self, plain: &[u8]) -> Vec<u8> {
-        let mut out = vec![0; Sealer::<Host>::sealed_len(plain.len())];
-        assert!(self.sealer.as_mut().expect("proven").seal(plain, &mut out));
-        out
+        let mut out = vec![0; Outgoing::<Host>::room_for(plain.len())];
+        let outgoing = self.outgoing.as_mut().expect("proven");
+        let len = outgoing.write(&mut plain.to_vec(), &mut out).unwrap();
+        out[..len].to_vec()
     }
 }
 
@@ -90,9 +95,11 @@ fn packets_come_out_as_they_went_in_whatever_the_pieces() {
         .enumerate()
         .map(|(n, length)| packet(length, n as u8))
         .collect();
-    for size in [1, 7, 20, 72, 92, 93, 1000, 4096, 100_000] {
-        let mut one = End::new(Side::Connector, 5);
-        let mut two = End::new(Side::Acceptor, 5);
+    let sizes = [1, 7, 20, 72, 92, 93, 1000, 4096, 100_000];
+    let cases = [Extensions::NONE, COMPRESSION].map(|both| sizes.map(|size| (both, size)));
+    for (both, size) in cases.concat() {
+        let mut one = End::announcing(Side::Connector, 5, both);
+        let mut two = End::announcing(Side::Acceptor, 5, both);
         two.hear(&one.says(), size).unwrap();
         one.hear(&two.says(), size).unwrap();
         // The first data follows the proof at once.
@@ -102,6 +109,28 @@ fn packets_come_out_as_they_went_in_whatever_the_pieces() {
         let back = two.seal(&packets.concat());
         one.hear(&back, size).unwrap();
         assert_eq!(one.packets, packets, "pieces of {size}");
+    }
+}
+
+#[test]
+fn packets_are_compressed_only_if_both_ends_announce_it() {
+    let (none, later) = (Extensions::NONE, Extensions::from_raw(0x81));
+    let packets = vec![packet(112, 7); 10];
+    for (of_one, of_two, is_compressed) in [
+        (none, COMPRESSION, false),
+        (COMPRESSION, none, false),
+        (COMPRESSION, later.without(COMPRESSION), false),
+        (COMPRESSION, later, true),
+    ] {
+        let mut one = End::announcing(Side::Connector, 5, of_one);
+        let mut two = End::announcing(Side::Acceptor, 5, of_two);
+        two.hear(&one.says(), 100).unwrap();
+        one.hear(&two.says(), 100).unwrap();
+        two.hear(&one.says(), 100).unwrap();
+        let sealed = one.seal(&packets.concat());
+        assert_eq!(sealed.len() < 200, is_compressed, "{of_one:?} {of_two:?}");
+        two.hear(&sealed, 100).unwrap();
+        assert_eq!(two.packets, packets);
     }
 }
 

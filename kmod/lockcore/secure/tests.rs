@@ -164,6 +164,21 @@ fn golden_bytes() {
 }
 
 #[test]
+fn extensions_are_announced_in_the_nonce_and_cannot_be_taken_away() {
+    let session = Session::new(Side::Connector, ONE, TWO, Key::new([7; 32]), &[0xa1; 32]);
+    let [mut one, mut two] = ends();
+    one.phase = Some(Phase::Greets(Box::new(session.announcing(COMPRESSION))));
+    let mut hello = one.preface();
+    assert_eq!(
+        hello[NONCE_AT..],
+        [&b"EXTENDS\x01"[..], &[0xa1; 24]].concat()
+    );
+    hello[NONCE_AT + 7] = 0;
+    two.hear(&hello).unwrap();
+    assert_eq!(one.hear(&two.preface()), Err(Refusal::NotAuthentic));
+}
+
+#[test]
 fn the_stream_may_come_in_any_pieces() {
     for size in [1, 3, 71, 72, 73, 1000] {
         let [mut one, mut two] = ends();

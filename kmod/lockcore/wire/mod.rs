@@ -8,10 +8,11 @@
 //! Layouts are tables at the top of each file:
 //! [`header`] what every packet begins with, and the packets that are nothing else;
 //! [`options`] the envelope of a sequenced packet; [`message`] lock messages;
-//! [`rcom`] recovery messages; [`names`] the block of names in one of them; [`batch`] many of them
-//! in one, which is our extension.
+//! [`rcom`] recovery messages; [`names`] the block of names in one of them. Two are our
+//! extensions: [`batch`] many recovery messages in one; [`compress`] packets as differences.
 
 pub mod batch;
+pub mod compress;
 pub mod header;
 pub mod message;
 pub mod names;

@@ -139,7 +139,7 @@ impl PeerNode {
         }
         match greeted {
             Greeted::NotYet => return Ok(()),
-            Greeted::Proven(sealer) => *link.sealer.lock() = Some(sealer),
+            Greeted::Proven(outgoing) => *link.outgoing.lock() = Some(outgoing),
             Greeted::Believed => {}
         }
         self.with(|machine, fx| machine.proven(recent_ms(), link.id, fx));

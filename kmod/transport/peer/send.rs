@@ -32,10 +32,8 @@ use crate::lockcore::connection::{
     Port,
     Proof, //
 };
-use crate::lockcore::secure::{
-    Sealer,
-    Side, //
-};
+use crate::lockcore::outgoing::Outgoing;
+use crate::lockcore::secure::Side;
 
 /// Buffers larger than this are given back when they are empty.
 const BUFFER_KEPT: usize = 256 * 1024;
@@ -80,17 +78,15 @@ impl Outbox {
             self.len = self.plain.len();
             return true;
         };
-        let len = Sealer::<Library>::sealed_len(self.plain.len());
-        if self.sealed.len() < len {
-            grow(&mut self.sealed, len);
+        let room = Outgoing::<Library>::room_for(self.plain.len());
+        if self.sealed.len() < room {
+            grow(&mut self.sealed, room);
         }
-        let mut sealer = link.sealer.lock();
-        let out = self.sealed.get_mut(..len);
-        let (Some(sealer), Some(out)) = (Option::as_mut(&mut sealer), out) else {
-            return false;
-        };
-        self.len = len;
-        sealer.seal(&self.plain, out)
+        let mut outgoing = link.outgoing.lock();
+        let written = Option::as_mut(&mut outgoing)
+            .and_then(|outgoing| outgoing.write(&mut self.plain, &mut self.sealed));
+        self.len = written.unwrap_or(0);
+        written.is_some()
     }
 
     /// Goes on with `link`. What is left of another one is repeated by the conversation.

@@ -15,6 +15,7 @@
 //! | 5 | lock, flags | a client unlocks or cancels |
 //! | 6 | | the connection breaks and is made again |
 //! | 7 | | node 2 fails and comes back |
+//! | 8 | | as 6, and the new connection is compressed |
 
 use dlm_core::lockcore::flags::LockFlags;
 use dlm_core::lockcore::framer::Framer;
@@ -30,6 +31,7 @@ use dlm_core::lockcore::recovery::State;
 use dlm_core::lockcore::shard::Conversion;
 use dlm_core::lockcore::shard::Request;
 use dlm_core::lockcore::shard::Stop;
+use dlm_core::lockcore::wire::compress::Compressor;
 use dlm_core::lockcore::wire::header::Command;
 use dlm_core::lockcore::wire::header::Header;
 use dlm_core::lockcore::wire::message::Message;
@@ -176,9 +178,14 @@ impl Node {
     }
 
     fn reconnect(&mut self) {
-        self.framer.clear();
+        self.framer = Framer::new().expect("there is memory");
         self.peer.disconnected();
         self.peer.connected(self.now_ms, &mut self.wire);
+    }
+
+    fn reconnect_compressed(&mut self) {
+        self.reconnect();
+        self.framer = Framer::compressed().expect("there is memory");
     }
 
     /// As the shell of the module does.
@@ -286,7 +293,7 @@ impl Node {
     fn fail_other(&mut self) {
         self.space.stop(Stop::Shared);
         self.run();
-        self.framer.clear();
+        self.framer = Framer::new().expect("there is memory");
         self.peer = Peer::new(NodeId(self.own), NodeId(3 - self.own));
         self.peer.connected(self.now_ms, &mut self.wire);
         self.start(true);
@@ -315,7 +322,7 @@ pub fn run(data: &[u8]) {
         let Some(what) = input.byte() else {
             break;
         };
-        match what % 8 {
+        match what % 9 {
             0 => {
                 let bytes = input.bytes();
                 node.hear(bytes);
@@ -329,7 +336,8 @@ pub fn run(data: &[u8]) {
             4 => node.convert(input.small(64), input.small(7), input.long()),
             5 => node.unlock(input.small(64), input.long()),
             6 => node.reconnect(),
-            _ => node.fail_other(),
+            7 => node.fail_other(),
+            _ => node.reconnect_compressed(),
         }
         node.wire.bytes.clear();
         node.check();
@@ -356,11 +364,20 @@ fn dialogue(seed: u32) -> Vec<u8> {
     let mut random = crate::input::Random(u64::from(seed) + 1);
     let (mut one, mut two) = (Node::new(1), Node::new(2));
     let mut script = Vec::new();
-    let talk = |one: &mut Node, two: &mut Node, script: &mut Vec<u8>| {
+    let mut compressor = (seed % 2 == 1).then(Compressor::default);
+    if compressor.is_some() {
+        script.push(8);
+        one.reconnect_compressed();
+    }
+    let mut talk = |one: &mut Node, two: &mut Node, script: &mut Vec<u8>| {
         for _ in 0..64 {
             let said = std::mem::take(&mut one.wire.bytes);
             two.hear(&said);
-            let answer = std::mem::take(&mut two.wire.bytes);
+            let mut answer = std::mem::take(&mut two.wire.bytes);
+            if let Some(compressor) = &mut compressor {
+                let len = compressor.compress(&mut answer).expect("these are packets");
+                answer.truncate(len);
+            }
             if said.is_empty() && answer.is_empty() {
                 break;
             }

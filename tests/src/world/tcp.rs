@@ -13,7 +13,8 @@ use std::collections::VecDeque;
 use cmand_core::LinkId;
 use dlm_core::lockcore::connection::{ConnectionId, Ending, SocketState};
 use dlm_core::lockcore::incoming::Incoming;
-use dlm_core::lockcore::secure::{Sealer, Side};
+use dlm_core::lockcore::outgoing::Outgoing;
+use dlm_core::lockcore::secure::Side;
 
 use super::wire::Plain;
 use super::{Event, World, trace};
@@ -128,8 +129,8 @@ pub(super) struct Tcp {
     pub(super) ends: [End; 2],
     /// The input of each end, as the kernel there reads it; `None`: nobody has read it yet.
     pub(super) incoming: [Option<Incoming<Plain>>; 2],
-    /// The sealer of each end's output.
-    pub(super) sealers: [Option<Sealer<Plain>>; 2],
+    /// The stream that each end writes, once its peer is proven.
+    pub(super) outgoing: [Option<Outgoing<Plain>>; 2],
     /// A forger made the connection, not a node.
     pub(super) is_forged: bool,
 }
@@ -177,7 +178,7 @@ impl World {
             link,
             ends,
             incoming: [Some(self.incoming(node, to, Side::Connector)), None],
-            sealers: [None, None],
+            outgoing: [None, None],
             is_forged: false,
         };
         self.connections.insert(id, connection);

@@ -11,7 +11,8 @@ use dlm_core::lockcore::connection::{
     Addresses, Config, ConnectionId, Connections, Ending, Seen, SocketState,
 };
 use dlm_core::lockcore::incoming::{Ended, Greeted, Incoming};
-use dlm_core::lockcore::secure::{PREFACE_MAX, Sealer};
+use dlm_core::lockcore::outgoing::Outgoing;
+use dlm_core::lockcore::secure::PREFACE_MAX;
 use dlm_core::platform::fail;
 
 use super::tcp::{Read, Socket};
@@ -267,13 +268,14 @@ impl World {
     }
 
     /// The bytes to put on a connection, sealed if necessary.
-    fn sealed(&mut self, (id, side): Socket, plain: Vec<u8>) -> Vec<u8> {
+    fn sealed(&mut self, (id, side): Socket, mut plain: Vec<u8>) -> Vec<u8> {
         let connection = self.connections.get_mut(&id);
-        let Some(sealer) = connection.and_then(|c| c.sealers[side].as_mut()) else {
+        let Some(outgoing) = connection.and_then(|c| c.outgoing[side].as_mut()) else {
             return plain;
         };
-        let mut sealed = vec![0; Sealer::<Plain>::sealed_len(plain.len())];
-        assert!(sealer.seal(&plain, &mut sealed), "there is a nonce left");
+        let mut sealed = vec![0; Outgoing::<Plain>::room_for(plain.len())];
+        let len = outgoing.write(&mut plain, &mut sealed);
+        sealed.truncate(len.expect("these are whole packets, and there is a nonce left"));
         sealed
     }
 
@@ -414,9 +416,9 @@ impl World {
                 self.put(socket, &out[..len]);
                 match greeted {
                     Greeted::NotYet => return Ok(true),
-                    Greeted::Proven(sealer) => {
+                    Greeted::Proven(outgoing) => {
                         if let Some(connection) = self.connections.get_mut(&socket.0) {
-                            connection.sealers[socket.1] = Some(sealer);
+                            connection.outgoing[socket.1] = Some(outgoing);
                         }
                     }
                     Greeted::Believed => {}

@@ -9,7 +9,8 @@ use dlm_core::lockcore::connection::{ConnectionId, Proof};
 use dlm_core::lockcore::incoming::Incoming;
 use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::secure::{
-    Cipher, HELLO_LEN, Key, NONCE_LEN, NodeIncarnation, RECORD_TAG, Session, Side,
+    COMPRESSION, Cipher, Extensions, HELLO_LEN, Key, NONCE_LEN, NodeIncarnation, RECORD_TAG,
+    Session, Side,
 };
 use dlm_core::lockcore::wire::header::{ack, fin};
 
@@ -92,7 +93,13 @@ impl World {
         for place in nonce.chunks_mut(8) {
             place.copy_from_slice(&self.random.below(u64::MAX).to_le_bytes());
         }
-        Incoming::greeting(Session::new(side, own, peer, key(own, peer), &nonce))
+        // One end in four is of an earlier version.
+        let extensions = match nonce[0] % 4 {
+            0 => Extensions::NONE,
+            _ => COMPRESSION,
+        };
+        let session = Session::new(side, own, peer, key(own, peer), &nonce);
+        Incoming::greeting(session.announcing(extensions))
     }
 
     /// A program on a machine connects to another one from its address, and says what a node might

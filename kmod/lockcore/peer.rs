@@ -33,6 +33,7 @@
 //!     └───────────────────────────────────────────────────────────────────────────┘
 //! ```
 
+mod buffers;
 mod ring;
 #[cfg(test)]
 mod tests;
@@ -45,6 +46,7 @@ use super::wire::options::{self, Envelope, OPTIONS_LEN};
 use super::wire::rcom::{Rcom, RcomKind, NOT_READY, RCOM_LEN};
 use super::wire::INNER_MAX;
 use crate::platform::{code, KVec, Result, GFP};
+use buffers::Buffers;
 use ring::Ring;
 
 /// Sequenced packets on their way at most. Stock nodes acknowledge after 256 they received, so a
@@ -171,6 +173,7 @@ pub struct Peer {
     /// How many of `kept` ever were on one.
     ever_on_wire: usize,
     kept_bytes: usize,
+    buffers: Buffers,
     /// Outside the sequence, waiting for a connection, or for the next conversation.
     plain: Ring<KVec<u8>>,
     /// To be sent in the next conversation, in order, in envelopes without a number.
@@ -209,6 +212,7 @@ impl Peer {
             on_wire: 0,
             ever_on_wire: 0,
             kept_bytes: 0,
+            buffers: Buffers::new(),
             plain: Ring::new(),
             later: Ring::new(),
             expected: 0,
@@ -373,9 +377,9 @@ impl Peer {
         Ok(())
     }
 
-    fn enveloped(&self, seq: u32, inner: &[u8]) -> Result<KVec<u8>> {
+    fn enveloped(&mut self, seq: u32, inner: &[u8]) -> Result<KVec<u8>> {
         let command = Header::decode(inner).ok_or(code::EINVAL)?.command;
-        let mut packet = KVec::with_capacity(OPTIONS_LEN + inner.len(), GFP)?;
+        let mut packet = self.buffers.take(OPTIONS_LEN + inner.len())?;
         let envelope = options::encode(self.own, seq, command, inner.len());
         packet.extend_from_slice(&envelope, GFP)?;
         packet.extend_from_slice(inner, GFP)?;
@@ -599,7 +603,9 @@ impl Peer {
             return;
         }
         for _ in 0..count {
-            self.drop_oldest();
+            if let Some(packet) = self.drop_oldest() {
+                self.buffers.give_back(packet);
+            }
         }
         if count > 0 {
             self.counts.acked_at = now_ms;

@@ -441,6 +441,24 @@ fn leave(pair: &mut Pair, at: usize) {
 }
 
 #[test]
+fn a_steady_flow_of_lock_messages_needs_no_memory() {
+    let mut pair = established();
+    for round in 0..20 {
+        // The first rounds are the only ones that may allocate.
+        fail::after((round >= 10).then_some(0));
+        for at in 0..2 {
+            for _ in 0..64 {
+                pair.sides[at].send(pair.now_ms, 64);
+            }
+            pair.flush(at);
+            pair.drain();
+        }
+    }
+    fail::after(None);
+    assert_eq!(pair.sides.each_ref().map(|side| side.got), [20 * 64; 2]);
+}
+
+#[test]
 fn one_ends_and_then_the_other() {
     use PeerState::{CloseWait, Closed, FinWait1, FinWait2};
     let mut pair = established();

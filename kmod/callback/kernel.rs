@@ -99,6 +99,7 @@ impl Call {
 
     /// Calls it. Without any lock: it may sleep, unless the lockspace's user said that it does not,
     /// and may call in.
+    #[inline(always)]
     pub(crate) fn run(self) {
         match self.what {
             What::Completion(status, flags) => self.caller.complete(status.errno(), flags.raw()),
@@ -221,6 +222,7 @@ impl Calls {
     }
 
     /// Queues a completion, for which there is room since its operation was accepted.
+    #[inline(always)]
     pub(crate) fn queue_completion(&mut self, call: Call) {
         if !self.is_closed && self.queue.push(call).is_err() {
             pr_err_once!("a completion was lost: somebody waits for ever\n");

@@ -118,6 +118,7 @@ impl<T> Queue<T> {
 
     /// Queues at the end; gives the value back if the room that is left is promised to others. A
     /// promised completion is to be forgotten before: then there is room.
+    #[inline(always)]
     pub fn push(&mut self, value: T) -> Result<(), T> {
         if !self.has_room() {
             return Err(value);

@@ -208,41 +208,36 @@ impl ShardCell {
     fn tell(&self, limit: usize) -> bool {
         let (mut told, mut is_trimmed) = (0, false);
         while told < limit {
-            let mut batch = [const { None::<Call> }; BATCH];
-            let mut taken = 0;
-            {
-                let mut inner = self.inner.lock();
-                let Inner { shard, calls, .. } = &mut *inner;
-                for place in &mut batch {
-                    *place = calls.next(shard);
-                    if place.is_none() {
-                        break;
-                    }
-                    taken += 1;
-                }
-                if taken == 0 {
-                    if calls.is_roomy() && !is_trimmed {
-                        // Still with the turn, which keeps the shard here, and for which the
-                        // completion may wait that frees memory. Without any to move to, it stays
-                        // large.
-                        drop(inner);
-                        let _ = self.make_room(GFP_NOWAIT);
-                        is_trimmed = true;
-                        continue;
-                    }
-                    let left = self.turn.give_up();
+            let mut inner = self.inner.lock();
+            let Inner { shard, calls, .. } = &mut *inner;
+            let Some(first) = calls.next(shard) else {
+                if calls.is_roomy() && !is_trimmed {
+                    // Still with the turn, which keeps the shard here, and for which the completion
+                    // may wait that frees memory. Without any to move to, it stays large.
                     drop(inner);
-                    self.settle(left);
-                    return true;
+                    let _ = self.make_room(GFP_NOWAIT);
+                    is_trimmed = true;
+                    continue;
                 }
+                let left = self.turn.give_up();
+                drop(inner);
+                self.settle(left);
+                return true;
+            };
+            // Most often it is alone, and a batch is a lot to clear and to copy.
+            let mut others: Option<[Option<Call>; BATCH - 1]> = None;
+            if calls.is_due() {
+                others = Some(core::array::from_fn(|_| calls.next(shard)));
             }
+            drop(inner);
             self.teller.store(task::pid(), ordering::Relaxed);
-            // Each is taken out of its place: a batch is a lot to copy.
-            for call in batch.iter_mut().filter_map(Option::take) {
+            first.run();
+            told += 1;
+            for call in others.iter_mut().flatten().filter_map(Option::take) {
                 call.run();
+                told += 1;
             }
             self.teller.store(0, ordering::Relaxed);
-            told += taken;
         }
         false
     }
@@ -329,6 +324,8 @@ impl QuickVisit<'_> {
         Some(())
     }
 
+    // Out of line, it would have every visit and call written to the stack first.
+    #[inline(always)]
     fn end_by_worker(mut self, call: Call) -> Option<()> {
         self.inner.calls.queue_completion(call);
         let is_asleep = self.cell.turn.take();

@@ -14,6 +14,8 @@
 //!
 //! Callbacks may come in any context, also in softirq inside of `dlm_lock()`: they push the lock on
 //! a list without a lock and wake whoever waits, and nothing else.
+//!
+//! The way of an operation through this file is inlined: its instructions are in every figure.
 
 mod player;
 pub(crate) mod storm;
@@ -661,6 +663,7 @@ impl Locks<'_> {
     /// lock is not free; else as `dlm_lock()`. With `tells` it gets blocking callbacks: the
     /// in-tree lock manager tells another node of them in a request only, so they have to be asked
     /// for here if conversions are to have them.
+    #[inline(always)]
     pub(crate) fn request(
         &self,
         index: usize,
@@ -693,6 +696,7 @@ impl Locks<'_> {
 
     /// Converts a lock that is held, with its value block if it has one; with blocking callbacks
     /// from the grant on if `tells` is set. [`EBUSY`] if it is not held; else as `dlm_lock()`.
+    #[inline(always)]
     pub(crate) fn convert(&self, index: usize, mode: Mode, tells: bool) -> Result {
         let slot = self.slot_in(index, Stage::Held)?;
         let flags = if self.batch.lvbs.is_empty() {
@@ -722,6 +726,7 @@ impl Locks<'_> {
     }
 
     /// Unlocks a lock that is held. [`EBUSY`] if it is not; else as `dlm_unlock()`.
+    #[inline(always)]
     pub(crate) fn unlock(&self, index: usize) -> Result {
         let slot = self.slot_in(index, Stage::Held)?;
         // SAFETY: nothing is under way for the lock, so the status block is ours.
@@ -742,6 +747,7 @@ impl Locks<'_> {
 
     /// Waits for the next completion and returns its lock. [`EINTR`] if the task is killed before;
     /// [`EIO`] if the lock manager did not do what it was asked for.
+    #[inline(always)]
     pub(crate) fn next(&self) -> Result<usize> {
         self.batch.done.wait_killable()?;
         self.take()
@@ -792,19 +798,22 @@ impl Locks<'_> {
     }
 
     /// Makes a call. The state here is changed first, as the call may complete before it returns.
+    #[inline(always)]
     fn call(&self, slot: &Slot, stage: Stage, call: impl FnOnce() -> c_int) -> Result {
         let (batch, before) = (&self.batch, slot.stage.replace(stage));
         batch.outstanding.set(batch.outstanding.get() + 1);
-        let result = kernel::error::to_result(call());
-        if result.is_err() {
-            // Not accepted: nothing has changed and no completion comes.
-            slot.stage.set(before);
-            batch.outstanding.set(batch.outstanding.get() - 1);
+        let errno = call();
+        if errno >= 0 {
+            return Ok(());
         }
-        result
+        // Not accepted: nothing has changed and no completion comes.
+        slot.stage.set(before);
+        batch.outstanding.set(batch.outstanding.get() - 1);
+        Err(Error::from_errno(errno))
     }
 
     /// Takes the completion that a wait let pass.
+    #[inline(always)]
     fn take(&self) -> Result<usize> {
         let batch = &self.batch;
         if batch.taken.get() == NONE {

@@ -52,6 +52,7 @@ pub(crate) fn failed<'a>(what: &'static str) -> impl Fn(Error) -> Fault<'a> {
 }
 
 /// [`EINTR`] once the task has a signal: it wants to end.
+#[inline(always)]
 pub(crate) fn check_signal() -> Result {
     if current!().signal_pending() {
         Err(EINTR)

@@ -72,7 +72,7 @@ struct Round<'a> {
 
 impl Round<'_> {
     /// Takes the lock, or converts it to EX, and waits for the completion.
-    #[inline]
+    #[inline(always)]
     fn up(&self) -> Result {
         if self.is_conversion {
             self.locks.convert(0, Mode::Exclusive, false)?;
@@ -84,7 +84,7 @@ impl Round<'_> {
     }
 
     /// Unlocks it, or converts it to NL, and waits for the completion.
-    #[inline]
+    #[inline(always)]
     fn down(&self) -> Result {
         if self.is_conversion {
             self.locks.convert(0, Mode::Null, false)?;

@@ -5,6 +5,9 @@
 //! With two nodes each looks at and removes the files that the other one made, so every lock has to
 //! move. The writes need no lock after the first one: they show the disk. At last one node does its
 //! work again with `lock_nolock`: no lock manager can make it faster than that.
+//!
+//! Two figures beside each rate say what limits it: how often GFS2 called the lock manager for an
+//! operation, by its own count, and for how much of the time the disks of the nodes had a request.
 
 use std::time::Duration;
 
@@ -37,6 +40,20 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::rate("create, nolock", "1/s"),
     Figure::rate("stat, nolock", "1/s"),
     Figure::rate("unlink, nolock", "1/s"),
+    Figure::cost("create, 1 locks", "1/op"),
+    Figure::cost("create, 1 disk", "% busy"),
+    Figure::cost("stat, 1 locks", "1/op"),
+    Figure::cost("stat, 1 disk", "% busy"),
+    Figure::cost("unlink, 1 locks", "1/op"),
+    Figure::cost("unlink, 1 disk", "% busy"),
+    Figure::cost("create, 2 locks", "1/op"),
+    Figure::cost("create, 2 disk", "% busy"),
+    Figure::cost("stat, 2 locks", "1/op"),
+    Figure::cost("stat, 2 disk", "% busy"),
+    Figure::cost("unlink, 2 locks", "1/op"),
+    Figure::cost("unlink, 2 disk", "% busy"),
+    Figure::cost("random write, 3 locks", "1/op"),
+    Figure::cost("random write, 3 disk", "% busy"),
 ];
 
 /// More time than one kind of operation takes on a busy host.
@@ -49,12 +66,14 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
     let count = sample.size.pick(10_000, 30);
     for workers in [1, 2] {
         for (verb, shift) in [("create", 0), ("stat", 1), ("unlink", 1)] {
-            let rate = together(&nodes[..workers], verb, shift, count).await?;
-            sample.add(&format!("{verb}, {workers}"), rate)?;
+            let work = together(&nodes[..workers], verb, shift, count);
+            profiled(sample, &format!("{verb}, {workers}"), count, work).await?;
         }
     }
-    let rate = together(&nodes, "write", 0, count).await?;
-    sample.add("random write, 3", rate)?;
+    // Ten thousand would take half a second, too little for a figure.
+    let writes = 10 * count;
+    let work = together(&nodes, "write", 0, writes);
+    profiled(sample, "random write, 3", writes, work).await?;
     for node in &nodes {
         let unmount = program_of(&["umount", MOUNT]);
         node.run(unmount, LIMIT).await?.ok()?;
@@ -69,6 +88,62 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
         sample.add(&format!("{verb}, nolock"), rate)?;
     }
     Ok(())
+}
+
+/// Takes the rate of `count` operations, and the figures that say what limits it.
+async fn profiled(
+    sample: &mut StackSample<'_>,
+    name: &str,
+    count: usize,
+    work: impl Future<Output = Result<f64>>,
+) -> Result<()> {
+    let before = Counters::of(sample.cluster.nodes()).await?;
+    let rate = work.await?;
+    let after = Counters::of(sample.cluster.nodes()).await?;
+    let (count, locks) = (count as f64, (after.locks - before.locks) as f64);
+    let disk_s = (after.disk_ms - before.disk_ms) as f64 / 1e3;
+    sample.add(name, rate)?;
+    sample.add(&format!("{name} locks"), locks / count)?;
+    sample.add(&format!("{name} disk"), 100.0 * disk_s * rate / count)
+}
+
+/// Sums over all nodes, since they mounted or booted.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Counters {
+    /// Calls of `dlm_lock` and `dlm_unlock` by GFS2.
+    locks: u64,
+    /// Time in which the shared disk had a request.
+    disk_ms: u64,
+}
+
+impl Counters {
+    async fn of(nodes: &[Node]) -> Result<Self> {
+        let script = format!(
+            "cat /sys/class/block/$(basename $(readlink -f {DISK}))/stat \
+                 /sys/kernel/debug/gfs2/*/sbstats"
+        );
+        let mut counters = Self::default();
+        for node in nodes {
+            let text = node.sh(&script).await?.ok()?.text();
+            let added = counters.add(&text);
+            added.with_context(|| format!("{}: no counters in {text:?}", node.name()))?;
+        }
+        Ok(counters)
+    }
+
+    /// Adds a line of the disk's `stat`, and GFS2's `sbstats` behind it: a line for each kind of
+    /// lock and counter, with a number for each processor.
+    fn add(&mut self, text: &str) -> Option<()> {
+        const IO_TICKS: usize = 9;
+        let (disk, locks) = text.split_once('\n')?;
+        self.disk_ms += disk.split_whitespace().nth(IO_TICKS)?.parse::<u64>().ok()?;
+        let counts = locks.lines().filter_map(|line| line.split_once(" dlm:"));
+        let counts: Vec<&str> = counts.flat_map(|(_, n)| n.split_whitespace()).collect();
+        for count in &counts {
+            self.locks += count.parse::<u64>().ok()?;
+        }
+        (!counts.is_empty()).then_some(())
+    }
 }
 
 /// Shares `count` operations among nodes. Each takes the files of the node `shift` places on.
@@ -93,4 +168,19 @@ async fn together(nodes: &[Node], verb: &str, shift: usize, count: usize) -> Res
         longest_s = longest_s.max(said.parse().context(said)?);
     }
     Ok((each * nodes.len()) as f64 / longest_s)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counters_are_read() {
+        let disk = "  1 2 3 4 5 6 7 8 0 120 11 0 0 0 0 16 17\n";
+        let locks = "inode   dlm:  30  4\ninode queue:  99 9\niopen   dlm:  6  0\n";
+        let mut counters = Counters::default();
+        counters.add(&[disk, locks].concat()).unwrap();
+        assert_eq!((counters.locks, counters.disk_ms), (40, 120));
+        assert_eq!(counters.add(disk), None);
+    }
 }

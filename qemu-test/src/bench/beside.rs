@@ -28,15 +28,15 @@ pub(super) fn probe(bench: &Bench, lockspace: &str, time: Duration, pause: Durat
     }
 }
 
-/// Runs a probe from before something happens until after it.
+/// Runs a probe from before something happens until after it, whatever time the probe names.
 pub(super) async fn beside_probe<T>(
     bench: &Bench,
-    lockspace: &str,
-    pause: Duration,
+    mut command: Probe,
     happens: impl Future<Output = Result<T>>,
 ) -> Result<(Probed, T)> {
-    let mut command = probe(bench, lockspace, RECOVERY_LIMIT, pause);
+    command.time = RECOVERY_LIMIT;
     command.place.meet = 2;
+    let lockspace = &command.place.lockspace;
     let starter = Pair {
         place: Place {
             meet: 2,

@@ -11,6 +11,7 @@ use anyhow::Result;
 use anyhow::bail;
 use clap::Args;
 
+use super::local;
 use super::profile;
 use super::sample::Size;
 use super::suite;
@@ -40,7 +41,7 @@ pub struct BenchArgs {
     /// One sample of each with small counts: shows that every figure is produced, not its size
     #[arg(long)]
     pub quick: bool,
-    /// Instead of figures: instructions of one pair of lock and unlock by function
+    /// Instead of figures: instructions of one pair of operations by function
     #[arg(long, conflicts_with = "quick")]
     pub profile: bool,
     /// Instead of running them: list the benches
@@ -134,12 +135,13 @@ async fn profiles(suites: &[&Suite], target: &Path) -> Result<()> {
         bail!("there is a profile of {PROFILED} only");
     }
     let host = host(target)?;
-    for module in [Module::Ours, Module::InTree] {
-        let profile = profile::take(&host, module).await;
-        let whose = suite::whose(module);
-        let profile = profile.with_context(|| format!("profile of {whose}"))?;
-        let title = format!("{PROFILED}: {whose}, lock+unlock softirq");
-        writeln!(std::io::stdout(), "{}", profile.table(&title))?;
+    for single in &local::SINGLES {
+        for module in [Module::Ours, Module::InTree] {
+            let title = format!("{PROFILED}: {}, {}", suite::whose(module), single.time);
+            let profile = profile::take(&host, module, single).await;
+            let profile = profile.with_context(|| format!("profile of {title}"))?;
+            writeln!(std::io::stdout(), "{}", profile.table(&title))?;
+        }
     }
     Ok(())
 }

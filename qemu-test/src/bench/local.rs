@@ -46,14 +46,15 @@ pub(super) const FIGURES: &[Figure] = &[
 ];
 
 /// An operation on an existing resource, in a kind of lockspace, with the names of its figures.
-struct Single {
-    lockspace: &'static str,
-    is_conversion: bool,
-    time: &'static str,
+pub(super) struct Single {
+    pub(super) lockspace: &'static str,
+    pub(super) is_conversion: bool,
+    pub(super) time: &'static str,
     instructions: &'static str,
 }
 
-const SINGLES: [Single; 4] = [
+/// Each operation in each kind of lockspace.
+pub(super) const SINGLES: [Single; 4] = [
     Single {
         lockspace: SOFTIRQ,
         is_conversion: false,
@@ -84,7 +85,7 @@ const SINGLES: [Single; 4] = [
 const IN_FLIGHT: &str = "64 in flight queued instructions";
 
 /// The lockspace whose callbacks come in softirq; also the one of all rates.
-pub(super) const SOFTIRQ: &str = "softirq";
+const SOFTIRQ: &str = "softirq";
 
 /// The lockspace whose callbacks a worker calls.
 const QUEUED: &str = "queued";
@@ -101,7 +102,8 @@ pub(super) const MEMORY_MIB: u32 = 512;
 const WARM: u64 = 200;
 
 impl Single {
-    fn command(&self, count: u64) -> Pair {
+    /// So many pairs of it.
+    pub(super) fn command(&self, count: u64) -> Pair {
         Pair {
             place: Place::new(self.lockspace, "single"),
             count,
@@ -165,30 +167,16 @@ pub(super) async fn instructions(sample: &mut Sample<'_>) -> Result<()> {
     form(&mut sample.driver).await?;
     let bench = sample.driver.bench(1)?;
     let (rounds, count) = sample.size.pick((9, 1000), (3, 100));
-    for (name, each) in each_instructions(&bench, count, rounds).await? {
-        sample.add(name, each)?;
-    }
-    Ok(())
-}
-
-/// The same by the names of their figures.
-pub(super) async fn each_instructions(
-    bench: &Bench,
-    count: u64,
-    rounds: u32,
-) -> Result<Vec<(&'static str, f64)>> {
-    let mut found = Vec::new();
     for single in &SINGLES {
-        let each = instructions_of(bench, &single.command(count), rounds).await?;
-        found.push((single.instructions, each));
+        let each = instructions_of(&bench, &single.command(count), rounds).await?;
+        sample.add(single.instructions, each)?;
     }
     let mut each = Vec::new();
     for _ in 0..rounds {
-        let pairs_per_s = flight(bench, QUEUED, "flight", count, false).await?;
+        let pairs_per_s = flight(&bench, QUEUED, "flight", count, false).await?;
         each.push(1e9 / pairs_per_s);
     }
-    found.push((IN_FLIGHT, median(&each)));
-    Ok(found)
+    sample.add(IN_FLIGHT, median(&each))
 }
 
 /// Instructions of one pair, the median of some rounds: the kernel's background work affects only a

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Instructions of one pair of lock and unlock by function: where the figure of `local` comes from.
+//! Instructions of one pair of operations by function: where the figures of `local` come from.
 //!
 //! QEMU writes down each instruction that the kernel of a machine executes, for a while out of a
-//! long row of pairs. How many pairs these were is in the trace as well: each begins with one call
-//! of `dlm_lock`.
+//! long row of pairs. How many pairs these were is in the trace as well: each has one call of
+//! `dlm_lock`, or two if they are conversions.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -20,21 +20,22 @@ use anyhow::ensure;
 use tokio::time::Instant;
 
 use super::beside::beside_probe;
+use super::beside::probe;
 use super::drive::Driver;
 use super::drive::Wire;
-use super::load::Pair;
-use super::load::Place;
+use super::load::Probe;
 use super::local;
+use super::local::Single;
 use super::suite;
 use crate::cluster::Host;
 use crate::node::Node;
 use crate::spec::ClusterSpec;
 use crate::stack::Module;
 
-/// Length of the trace: more than fifty pairs of a lock manager that needs 30,000 instructions.
-const TRACE_LEN: u64 = 200 << 20;
+/// Length of the trace: more than twenty-five pairs of a lock manager that needs 30,000 instructions.
+const TRACE_LEN: u64 = 100 << 20;
 
-/// With which each pair begins.
+/// The function by whose calls pairs are counted.
 const ENTRY: &str = "dlm_lock [dlm]";
 
 /// Functions that are listed; the rest is summed up.
@@ -49,35 +50,38 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Instructions by address.
 type Counts = BTreeMap<u64, u64>;
 
-/// Takes the profile of a lock manager.
-pub(super) async fn take(host: &Host, module: Module) -> Result<Profile> {
+/// Takes the profile of an operation of a lock manager.
+pub(super) async fn take(host: &Host, module: Module, single: &Single) -> Result<Profile> {
     let spec = ClusterSpec {
         is_traced: true,
         ..suite::counting_spec()
     };
-    let name = format!("profile-{}", suite::whose(module));
+    let name = format!("profile-{}-{}", suite::whose(module), single.time).replace([' ', '+'], "-");
     suite::on_cluster(host, &name, &spec, async |cluster| {
         let mut driver = Driver::start(&cluster, module, Wire::Authenticated).await?;
         local::form(&mut driver).await?;
         let bench = driver.bench(1)?;
         let symbols = Symbols::of(bench.node()).await?;
-        let figure = local::instructions_of(&bench, &command(1000), 3).await?;
-        let figures = local::each_instructions(&bench, 1000, 3).await?;
+        let figure = local::instructions_of(&bench, &single.command(1000), 3).await?;
         let file = cluster.dir().join("trace");
         let trace = trace(bench.node(), &file);
-        beside_probe(&bench, local::SOFTIRQ, Duration::ZERO, trace).await?;
+        let pairs = Probe {
+            is_conversion: single.is_conversion,
+            ..probe(&bench, single.lockspace, TRACE_LIMIT, Duration::ZERO)
+        };
+        beside_probe(&bench, pairs, trace).await?;
         // Written to its end only when the machine has ended.
         bench.node().power_off().await?;
         let counts = count(&file)?;
         fs::remove_file(&file).with_context(|| format!("removing {}", file.display()))?;
-        let profile = Profile::new(&symbols, &counts, figure)?;
+        let profile = Profile::new(&symbols, &counts, single.is_conversion, figure)?;
         let file = host.assets.bench_addresses(&name);
         let what = || format!("writing {}", file.display());
         if let Some(dir) = file.parent() {
             fs::create_dir_all(dir).with_context(what)?;
         }
         fs::write(&file, by_address(&symbols, &counts)).with_context(what)?;
-        Ok(Profile { figures, ..profile })
+        Ok(profile)
     })
     .await
 }
@@ -96,14 +100,6 @@ fn by_address(symbols: &Symbols, counts: &Counts) -> String {
         }
     }
     text
-}
-
-fn command(count: u64) -> Pair {
-    Pair {
-        place: Place::new(local::SOFTIRQ, "single"),
-        count,
-        is_conversion: false,
-    }
 }
 
 /// Writes a trace of what happens on the node meanwhile.
@@ -199,33 +195,38 @@ pub(super) struct Profile {
     functions: Vec<(String, f64)>,
     /// Instructions of one pair as the clock counts them, without a trace.
     figure: f64,
-    /// The same of every kind of pair.
-    figures: Vec<(&'static str, f64)>,
 }
 
 impl Profile {
-    fn new(symbols: &Symbols, counts: &Counts, figure: f64) -> Result<Self> {
+    fn new(symbols: &Symbols, counts: &Counts, is_conversion: bool, figure: f64) -> Result<Self> {
         let entry = symbols.address(ENTRY)?;
-        let pairs = counts.get(&entry).copied().unwrap_or(0);
-        ensure!(pairs > 1, "the trace has {pairs} calls of {ENTRY}");
+        let calls = counts.get(&entry).copied().unwrap_or(0);
+        ensure!(calls > 1, "the trace has {calls} calls of {ENTRY}");
+        let pairs = calls as f64 / if is_conversion { 2.0 } else { 1.0 };
         let mut of_name = BTreeMap::<&str, u64>::new();
         for (address, count) in counts {
             *of_name.entry(symbols.name(*address)).or_insert(0) += count;
         }
         let mut functions: Vec<(String, f64)> = of_name
             .into_iter()
-            .map(|(name, count)| (name.to_owned(), count as f64 / pairs as f64))
+            .map(|(name, count)| (name.to_owned(), count as f64 / pairs))
             .collect();
         functions.sort_by(|(_, a), (_, b)| b.total_cmp(a));
-        Ok(Profile {
-            functions,
-            figure,
-            figures: Vec::new(),
-        })
+        Ok(Profile { functions, figure })
     }
 
     fn total(&self) -> f64 {
         self.functions.iter().map(|(_, count)| count).sum()
+    }
+
+    /// Instructions of the functions of a module; `None`: of the kernel itself.
+    fn total_of(&self, module: Option<&str>) -> f64 {
+        let is_of = |name: &str| match module {
+            Some(module) => name.ends_with(&format!(" [{module}]")),
+            None => !name.ends_with(']'),
+        };
+        let functions = self.functions.iter().filter(|(name, _)| is_of(name));
+        functions.fold(0.0, |sum, (_, count)| sum + count)
     }
 
     /// As text: the functions with the most instructions, and the rest as one line.
@@ -234,15 +235,18 @@ impl Profile {
         let mut text = format!(
             "{title}: {total:.0} instructions of a pair by trace, {figure:.0} by the clock\n"
         );
-        for (name, figure) in &self.figures {
-            let _ = writeln!(text, "{figure:8.0}          {name}");
-        }
+        let [ours, bench, kernel] =
+            [Some("dlm"), Some("dlmbench"), None].map(|of| self.total_of(of));
+        // Writing to a string does not fail.
+        let _ = writeln!(
+            text,
+            "lock manager {ours:.0}, bench {bench:.0}, kernel {kernel:.0}"
+        );
         let (shown, others) = self.functions.split_at(SHOWN.min(self.functions.len()));
         let rest: f64 = others.iter().map(|(_, count)| count).sum();
         let rest = (!others.is_empty()).then(|| (format!("({} others)", others.len()), rest));
         for (name, count) in shown.iter().chain(&rest) {
             let percent = 100.0 * count / total;
-            // Writing to a string does not fail.
             let _ = writeln!(text, "{count:8.1} {percent:5.1} %  {name}");
         }
         text
@@ -299,7 +303,7 @@ mod tests {
             (0xffff_ffff_c000_1000, 10),
             (0xffff_ffff_c000_1008, 10),
         ]);
-        let profile = Profile::new(&symbols(), &counts, 17.0).unwrap();
+        let profile = Profile::new(&symbols(), &counts, false, 17.0).unwrap();
         let wanted = [("dlm::lock [dlm]", 10.0), ("two", 6.0), (ENTRY, 2.0)];
         assert_eq!(
             profile.functions,
@@ -307,11 +311,14 @@ mod tests {
         );
         assert_eq!(
             profile.table("ours"),
-            "ours: 18 instructions of a pair by trace, 17 by the clock\n    \
+            "ours: 18 instructions of a pair by trace, 17 by the clock\n\
+             lock manager 12, bench 0, kernel 6\n    \
              10.0  55.6 %  dlm::lock [dlm]\n     6.0  33.3 %  two\n     \
              2.0  11.1 %  dlm_lock [dlm]\n"
         );
+        let conversions = Profile::new(&symbols(), &counts, true, 17.0).unwrap();
+        assert_eq!(conversions.total(), 36.0);
         let none = Counts::from([(0xffff_ffff_8100_0014, 40)]);
-        assert!(Profile::new(&symbols(), &none, 17.0).is_err());
+        assert!(Profile::new(&symbols(), &none, false, 17.0).is_err());
     }
 }

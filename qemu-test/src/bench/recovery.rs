@@ -203,8 +203,8 @@ impl Case {
             let patient = "echo 0 >/proc/sys/kernel/hung_task_timeout_secs";
             bench.node().sh(patient).await?.ok()?;
         }
-        let calm = probe(&bench, SPACE, CALM, PAUSE);
-        let calm = bench.run(&calm, STEP_LIMIT).await?;
+        let probe = probe(&bench, SPACE, CALM, PAUSE);
+        let calm = bench.run(&probe, STEP_LIMIT).await?;
         // Count only nodes whose processor time and bytes can be read both before and after.
         let counted = match self.change {
             Change::Death => 1..=last - 1,
@@ -220,7 +220,7 @@ impl Case {
                 Change::Join => driver.join(SPACE, last).await,
             }
         };
-        let (stall, recovery) = beside_probe(&bench, SPACE, PAUSE, change).await?;
+        let (stall, recovery) = beside_probe(&bench, probe, change).await?;
         ensure!(
             u128::from(stall.span.total_ns()) > recovery.total.as_nanos(),
             "the probe did not run all the time: {stall:?} {recovery:?}"

@@ -53,6 +53,9 @@
 //! 10. Nothing unauthenticated, foreign, replayed or stale changes any state.
 //! 11. Who is heard on any link is heard: a link that fails, loses packets, comes and goes, or
 //!     works in one direction costs no view.
+//!
+//! The core asserts its own part of rules 2 to 4, before it sends and after it has received. It
+//! asserts on its own state only: input that is wrong is refused before.
 
 pub mod agreement;
 mod config;

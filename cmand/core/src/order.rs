@@ -149,6 +149,24 @@ impl Order {
         self.stable
     }
 
+    pub(crate) fn delivered(&self) -> u64 {
+        self.delivered
+    }
+
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.frozen
+    }
+
+    /// Asserts rule 4 at the top of the crate, before others are told what is stable and after they
+    /// have said what they have. Only the end of a view delivers more than is stable.
+    fn assert_places(&self) {
+        let places = [self.delivered, self.stable, self.received, self.highest];
+        assert!(
+            places.is_sorted(),
+            "delivered <= stable <= received <= highest: {places:?}"
+        );
+    }
+
     /// Bytes waiting to be delivered to this node itself.
     pub(crate) fn waiting(&self) -> usize {
         self.outgoing.iter().map(|chunk| chunk.bytes.len()).sum()
@@ -226,6 +244,7 @@ impl Order {
 
     /// At the leader: gives a chunk its place.
     fn place(&mut self, sender: NodeId, number: u64, chunk: Chunk, out: &mut Out) {
+        assert!(!self.frozen, "nothing new is ordered after a promise");
         let entry = Entry {
             sequence: self.highest + 1,
             sender,
@@ -246,6 +265,7 @@ impl Order {
     }
 
     fn order(&self, entry: Entry) -> Message {
+        self.assert_places();
         Message::Order {
             view: self.view,
             entries: vec![entry],
@@ -286,6 +306,7 @@ impl Order {
         }
         self.take_stable(from, stable);
         self.note_received(from, placed.unwrap_or(0));
+        self.assert_places();
         let ack = Message::Ack {
             view: self.view,
             received: self.received,
@@ -342,6 +363,7 @@ impl Order {
 
     /// At the leader: tells the others what all have.
     fn tell_stable(&self, out: &mut Out) {
+        self.assert_places();
         let (view, stable) = (self.view, self.stable);
         let others = self.followers.keys().filter(|node| **node != self.me);
         out.extend(others.map(|node| (*node, Message::Stable { view, stable })));
@@ -415,6 +437,7 @@ impl Order {
     pub(crate) fn next_stable(&mut self) -> Option<Whole> {
         let limit = self.stable.min(self.received);
         let whole = self.next_up_to(limit);
+        self.assert_places();
         // Entries that every member has are no longer needed.
         let over = self.delivered.min(self.stable);
         while let Some(first) = self.log.first_entry()

@@ -667,7 +667,9 @@ impl Controld {
                 self.told.remove(name);
                 return;
             };
+            lockspace.assert_stopped_for_change();
             let step = self.next_step(lockspace);
+            self.assert_may_take(&step, lockspace);
             let Some(lockspace) = self.lockspaces.get_mut(name) else {
                 return;
             };

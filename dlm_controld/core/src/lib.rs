@@ -43,6 +43,9 @@
 //!    stopped its kernel since whatever it ran before.
 //! 5. A join or leave request of the kernel is answered at most once, and a
 //!    joining kernel is answered only after it was started.
+//!
+//! The core asserts its own part of rules 1 to 4 (`controld/conditions.rs`). It asserts on its own
+//! state only: no message, view or request of the kernel can make an assertion fail.
 
 mod controld;
 mod effect;

@@ -175,6 +175,14 @@ impl Lockspace {
         self.leave.is_some() || self.abandoned
     }
 
+    /// Asserts rule 4 at the top of the crate, after each input.
+    pub(crate) fn assert_stopped_for_change(&self) {
+        assert!(
+            self.change.is_none() || self.kernel != Kernel::Started,
+            "a kernel is told to stop as soon as its group changes"
+        );
+    }
+
     /// Whether the kernel was never started in it.
     pub(crate) fn is_fresh(&self) -> bool {
         self.started.is_none()

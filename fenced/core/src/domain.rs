@@ -10,6 +10,7 @@ mod change;
 mod effect;
 mod effort;
 mod recall;
+mod rules;
 mod runs;
 mod spared;
 mod tie;
@@ -562,6 +563,7 @@ impl Domain {
     }
 
     fn offer(&mut self, as_of: Mark, fx: &mut Vec<Effect>) {
+        self.assert_agreed();
         let victims = self.victims.iter();
         let (history, claims) = (self.history.iter(), self.claims.iter());
         let all = Contents {

@@ -27,6 +27,8 @@
 //!    has no state before all founders have said theirs.
 //! 8. No daemon claims a state ([`Domain::state`] with a view above 0) before
 //!    it has the domain's state or has founded the domain.
+//!
+//! The domain asserts its own part of rules 1, 3, 4 and 6 (`domain/rules.rs`).
 
 pub mod domain;
 pub mod past;

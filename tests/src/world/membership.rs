@@ -364,6 +364,9 @@ impl World {
             Effect::Probed { .. } => {
                 return broken(format!("node {node}: a probe nobody asked for"));
             }
+            Effect::Log { text, .. } if text.contains("has other groups") => {
+                return broken(format!("node {node}: {text}"));
+            }
             Effect::Log { text, .. } => trace!(self, "node {node} cmand: {text}"),
         }
         Ok(())

@@ -72,6 +72,10 @@ impl Core {
     /// (Again) says what this node has, to the proposer it promised.
     fn promise(&mut self, to: NodeId, fx: &mut dyn Sink) {
         let order = self.view.as_ref().map(|installed| &installed.order);
+        assert!(
+            order.is_none_or(super::Order::is_frozen),
+            "a node freezes its order before it promises"
+        );
         let message = Message::Promise {
             ballot: self.acceptor.promised,
             base: self.view_id(),

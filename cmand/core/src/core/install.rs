@@ -61,6 +61,14 @@ impl Core {
             };
             return self.post(from, &fetch, fx);
         }
+        if survives && self.at_the_end(value.flush).0 != value.groups {
+            // The table is the proposer's word, so a wrong one must not trip an assertion.
+            self.acceptor.pending = None;
+            let text = format!("view {} has other groups than this node", value.id.number);
+            log(fx, Level::Warn, text.clone());
+            return self.outvoted(now, &text, fx);
+        }
+        self.assert_legal(&value);
         let Some(mut carried) = self.carry_over(now, &value, fx) else {
             return;
         };
@@ -115,10 +123,14 @@ impl Core {
                 outgoing: std::mem::take(&mut self.waiting),
             });
         };
+        assert!(
+            installed.order.delivered() >= value.flush,
+            "a member delivers all messages of a view before it installs the next"
+        );
         assert_eq!(
             installed.groups.encode(),
             value.groups,
-            "members that delivered the same operations have the same groups"
+            "the delivered operations make the groups that their preview made"
         );
         let (outgoing, entries) = installed.order.end();
         self.previous = Some((installed.value.id, entries));
@@ -289,6 +301,9 @@ impl Core {
             self.outvoted_since = None;
         }
         if self.told_quorate != Some(quorate) {
+            if quorate {
+                self.assert_may_act(now);
+            }
             self.told_quorate = Some(quorate);
             self.quorate_at = now;
             let reason = self.quorum_reason(now);

@@ -402,6 +402,7 @@ impl Core {
                     self.proposer = Proposer::Idle { not_before };
                     return;
                 }
+                self.assert_legal(&value);
                 value
             }
         };
@@ -433,7 +434,7 @@ impl Core {
     }
 
     /// The group table at the end of the present view, and whose clean leave is agreed then.
-    fn at_the_end(&self, flush: u64) -> (Vec<u8>, BTreeSet<NodeId>) {
+    pub(super) fn at_the_end(&self, flush: u64) -> (Vec<u8>, BTreeSet<NodeId>) {
         let Some(installed) = &self.view else {
             return (crate::groups::Groups::default().encode(), BTreeSet::new());
         };

@@ -402,6 +402,40 @@ impl Core {
             && self.accounts_for_all(value)
     }
 
+    /// Asserts rule 2 at the top of the crate in other words than [`Config::ground`] has: before
+    /// this node proposes a value of its own, and before it installs one that it has found legal.
+    pub(super) fn assert_legal(&self, value: &Value) {
+        let members = value.members.iter().map(|(member, _)| member.node);
+        let twice = u64::from(self.config.votes(members)) * 2;
+        let expected = u64::from(self.config.expected_votes);
+        if value.quorate {
+            let is_tie = twice == expected && self.config.ties != Ties::Nobody;
+            assert!(
+                twice > expected || is_tie,
+                "a quorate view has a majority, or half and a rule for ties: {value:?}"
+            );
+        } else {
+            let only_left = value.departed.iter().all(|(_, fate)| *fate == Fate::Left);
+            assert!(
+                twice <= expected && value.base.is_some() && only_left,
+                "a view without quorum is its predecessor after clean leaves: {value:?}"
+            );
+        }
+    }
+
+    /// Asserts the rule of who may act, before clients are told that this node may.
+    pub(super) fn assert_may_act(&self, now: Instant) {
+        let view = self.view.as_ref();
+        assert!(
+            view.is_some_and(|installed| installed.value.quorate),
+            "a node acts only in a quorate view"
+        );
+        assert!(
+            u64::from(self.votes_heard(now)) * 2 >= u64::from(self.config.expected_votes),
+            "a node that acts hears at least half of the votes"
+        );
+    }
+
     /// Whether a successor of this node's view says of each of its members what became of it.
     fn accounts_for_all(&self, value: &Value) -> bool {
         let base = self.view.as_ref().map(|installed| &installed.value);

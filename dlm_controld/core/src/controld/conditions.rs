@@ -28,6 +28,37 @@ impl Controld {
         }
     }
 
+    /// Asserts the rules at the top of the crate before a step is taken: before this node sends its
+    /// START, and again before it starts the kernel on those of all members.
+    pub(super) fn assert_may_take(&self, step: &Step, lockspace: &Lockspace) {
+        let starts = match step {
+            Step::Wait(_) => return,
+            Step::Send => false,
+            Step::Start => true,
+        };
+        assert!(
+            self.quorate && !self.halted,
+            "a lockspace goes on only with quorum"
+        );
+        assert_eq!(
+            lockspace.kernel,
+            Kernel::Stopped,
+            "a change begins with a stopped kernel"
+        );
+        for (node, failure) in &lockspace.failures {
+            assert!(
+                failure.fenced && !self.fencing.is_victim(*node, failure.cause),
+                "a lockspace goes on only when its failed members are fenced: node={node}"
+            );
+        }
+        let change = lockspace.change.as_ref().expect("a step has its change");
+        assert_eq!(change.sent, starts, "one START precedes each start");
+        assert!(
+            !starts || change.missing().is_empty(),
+            "a kernel starts only on the STARTs of all members: {change:?}"
+        );
+    }
+
     /// The condition that blocks the pending change. Conditions are checked in the order of the
     /// steps, and the first that applies is reported.
     pub(super) fn obstacle(&self, lockspace: &Lockspace) -> Option<Wait> {

@@ -108,9 +108,9 @@ impl File {
 
     /// Gives a lock that nothing stands in the way of.
     pub(crate) fn grant(&mut self, asked: &Asked) {
-        debug_assert!(
+        assert!(
             self.is_free_for(asked),
-            "a lock is granted that is not free"
+            "only a lock that is free is granted"
         );
         let held = Held {
             range: asked.request.range,

@@ -8,6 +8,7 @@
 mod checker;
 mod cluster;
 mod kernel;
+mod nonsense;
 mod rng;
 
 use cluster::Cluster;

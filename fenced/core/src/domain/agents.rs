@@ -173,6 +173,10 @@ impl Domain {
                 self.agents.insert(node, agent);
                 let boot_id = victim.boot_id;
                 self.note_ended(now, node, boot_id, (success, at), fx);
+                assert!(
+                    self.victims.contains_key(&node),
+                    "a result clears its victim only when it comes back in the group's order"
+                );
             }
             (Some(_), None) => {
                 let pause = Agent::Pausing(now.after(RETRY_DELAY_MS));
@@ -185,6 +189,7 @@ impl Domain {
 
     /// Starts the agents that nothing speaks against.
     pub(super) fn act(&mut self, now: Instant, fx: &mut Vec<Effect>) {
+        self.assert_scheduled();
         if self.is_known() && !self.is_told {
             self.is_told = true;
             fx.push(Effect::Known);
@@ -195,6 +200,7 @@ impl Domain {
             let Some(victim) = self.victims.get(&node).cloned() else {
                 return;
             };
+            self.assert_may_run(now, node);
             self.begin_run(node, &victim, fx);
         }
     }

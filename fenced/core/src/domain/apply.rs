@@ -324,6 +324,7 @@ impl Domain {
         for member in view.members.iter().filter(joined) {
             self.apply_returned(now, member.node, member.incarnation, member.boot, fx);
         }
+        self.assert_accounted(view);
     }
 
     fn is_victim(&self, gone: &Departed) -> bool {
@@ -341,6 +342,7 @@ impl Domain {
         victim: Victim,
         fx: &mut Vec<Effect>,
     ) {
+        self.assert_agreed();
         let delay = match victim.reason {
             Reason::Unseen => self.config.post_join_delay_ms,
             Reason::Failed | Reason::Accused(_) => self.config.post_fail_delay_ms,
@@ -379,6 +381,7 @@ impl Domain {
 
     /// Nothing more is to be done to a node, and this was done last.
     pub(super) fn clear(&mut self, node: NodeId, mut record: Record, fx: &mut Vec<Effect>) {
+        self.assert_agreed();
         // Whatever else is done to it: its storage is off until somebody switches it on, by the
         // method that cut it off.
         let before = self.history.get(&node).copied();

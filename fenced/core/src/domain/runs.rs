@@ -46,7 +46,7 @@ impl Domain {
     ) {
         if self.is_run_of_tie(node, run) {
             // Without a majority nobody hears anything.
-            fx.push(Effect::Begin { node, run });
+            self.let_start(node, run, fx);
             return;
         }
         if !self.is_running(node, run) {
@@ -71,6 +71,11 @@ impl Domain {
         }));
         // A tie may have waited for the agent before.
         self.act_on_tie(now, fx);
+    }
+
+    fn let_start(&self, node: NodeId, run: u64, fx: &mut Vec<Effect>) {
+        self.assert_may_start(node, run);
+        fx.push(Effect::Begin { node, run });
     }
 
     fn set_acting(&mut self, victim: NodeId, acts: bool) {
@@ -145,7 +150,7 @@ impl Domain {
         let number = id.number;
         if self.is_running(node, number) {
             self.set_acting(node, true);
-            fx.push(Effect::Begin { node, run: number });
+            self.let_start(node, number, fx);
         } else {
             // The run was given up while this message was on its way.
             self.end_run(node, number, String::new(), fx);

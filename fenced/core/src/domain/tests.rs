@@ -15,6 +15,7 @@ use crate::victim::How;
 use crate::victim::Success;
 
 mod heard;
+mod nonsense;
 mod parallel;
 mod past;
 mod recall;

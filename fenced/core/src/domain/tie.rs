@@ -247,6 +247,10 @@ impl Domain {
         let Some(open) = &mut self.tie else {
             return;
         };
+        assert!(
+            matches!(open.stage, Stage::Waiting(Some(due)) if due <= now),
+            "a run without quorum needs a tie whose delay is over, or an operator's word"
+        );
         self.runs += 1;
         let run = self.runs;
         open.stage = Stage::Running { run };

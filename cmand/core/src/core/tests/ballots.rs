@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Single steps of a ballot that seeded runs meet too rarely.
 
+use crate::Effect;
 use crate::Member;
 use crate::NodeId;
 use crate::ViewId;
@@ -132,4 +133,21 @@ fn what_may_have_been_decided_is_proposed_again() {
         Some((attempt, decided)),
         "the value of the latest ballot"
     );
+}
+
+#[test]
+fn a_view_with_a_wrong_group_table_is_not_installed_and_trips_no_assertion() {
+    let (mut cluster, view, _) = five();
+    let installed = cluster.core(5).view.as_ref().unwrap();
+    let mut value = installed.value.clone();
+    (value.base, value.flush) = (Some(view), installed.order.received());
+    value.id.number += 1;
+    value.groups.push(0);
+    let now = cluster.now;
+    let core = cluster.nodes.get_mut(&NodeId(5)).unwrap().core.as_mut();
+    let mut fx = Vec::new();
+    core.unwrap().handle_install(now, NodeId(1), value, &mut fx);
+    let is_refusal = |effect: &Effect| matches!(effect, Effect::Log { text, .. } if text.contains("has other groups"));
+    assert!(fx.iter().any(is_refusal), "{fx:?}");
+    assert!(!fx.iter().any(|effect| matches!(effect, Effect::View(_))));
 }

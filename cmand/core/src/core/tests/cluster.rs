@@ -340,6 +340,9 @@ impl Cluster {
                     node.remembered = config;
                 }
             }
+            Effect::Log { text, .. } if text.contains("has other groups") => {
+                panic!("n{node}: {text}")
+            }
             Effect::Tie(tie) => self.nodes.get_mut(&node).unwrap().tie = tie,
             Effect::Left => {
                 let slot = self.nodes.get_mut(&node).unwrap();

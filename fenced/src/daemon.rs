@@ -35,6 +35,7 @@ use fenced_core::Domain;
 use fenced_core::Effect;
 use fenced_core::NodeId;
 use fenced_core::wire::Message;
+use fenced_core::wire::WireError;
 
 pub(crate) use self::settings::Settings;
 use crate::agent::Agents;
@@ -76,6 +77,12 @@ pub(crate) enum DaemonError {
     Refused(cmand_client::Refusal),
     #[error("the cluster went on without this node: {0}; reset it")]
     Expelled(String),
+    #[error(
+        "a message of the fence daemon on node {from} cannot be read: {why}. This daemon ends, so \
+         that the next one gets the domain's state anew. If that happens again, install the same \
+         release on both nodes"
+    )]
+    Unreadable { from: NodeId, why: WireError },
     #[error("setting up signals: {0}")]
     Signals(std::io::Error),
     #[error("starting a thread: {0}")]
@@ -90,6 +97,7 @@ impl DaemonError {
             Self::Bind(BindError::System { .. })
             | Self::Cmand(_)
             | Self::Refused(_)
+            | Self::Unreadable { .. }
             | Self::Signals(_)
             | Self::Thread(_) => exit::FAILED,
             Self::Expelled(_) => exit::RESET,
@@ -493,6 +501,7 @@ impl Daemon {
                     };
                     self.domain_step(step).await
                 }
+                Err(why) if why.is_fatal() => Err(DaemonError::Unreadable { from, why }),
                 Err(error) => {
                     tracing::warn!(%from, %error, "message dropped");
                     Ok(())

@@ -102,6 +102,7 @@ pub(crate) fn status(
         master: domain.master().map_or(0, |node| node.0),
         wait: wait(domain.wait()),
         view: domain.state().view,
+        protocol: domain.protocol(),
         nodes: names.iter().map(node).collect(),
         last_failure: last_failure.to_owned(),
         tie: domain.tie().map(|(node, wait)| fenced_client::Tie {

@@ -309,6 +309,9 @@ pub struct Status {
     pub wait: Wait,
     /// Number of the last cluster view taken into account.
     pub view: u64,
+    /// The highest protocol that all members know; 0 from a daemon that does not say.
+    #[serde(default)]
+    pub protocol: u32,
     /// All configured nodes.
     pub nodes: Vec<Node>,
     /// The error of the last attempt, one line; empty if it succeeded.

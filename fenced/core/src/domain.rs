@@ -14,6 +14,7 @@ mod rules;
 mod runs;
 mod spared;
 mod tie;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -180,6 +181,10 @@ pub struct Domain {
     lockspaces: BTreeMap<NodeId, u32>,
     /// The same of this node, as its clients say it.
     own_lockspaces: u32,
+    /// The highest protocol of each member that has said one since the last join.
+    protocols: BTreeMap<NodeId, u32>,
+    /// The highest protocol of this daemon.
+    own_protocol: u32,
     /// Agent runs so far.
     runs: u64,
     tie: Option<tie::Open>,
@@ -212,6 +217,8 @@ impl Domain {
             agents: BTreeMap::new(),
             lockspaces: BTreeMap::new(),
             own_lockspaces: 0,
+            protocols: BTreeMap::new(),
+            own_protocol: crate::wire::PROTOCOL,
             runs: 0,
             tie: None,
             ended_last: None,
@@ -421,6 +428,7 @@ impl Domain {
         if !group.joined.is_empty() {
             self.say_lockspaces(fx);
         }
+        self.say_protocol(group, fx);
         self.take_turn(now, turn, fx);
         let left = group.departed.iter();
         let left = left.filter(|(_, why)| *why == Departure::Left);
@@ -524,6 +532,7 @@ impl Domain {
                 }
             }
             Message::Uses { lockspaces } => self.note_lockspaces(from, lockspaces),
+            Message::Knows { protocol } => self.note_protocol(from, protocol),
             Message::Recall { content, is_last } => {
                 let recall = Change::Recall {
                     from,

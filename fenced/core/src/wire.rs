@@ -2,16 +2,19 @@
 //! The messages that fence daemons exchange in the domain's group.
 //!
 //! JSON with a version: these messages are few and small, and a person who
-//! reads a capture should see what was decided. A message of another version,
-//! or one that does not parse, is dropped and logged, never guessed at.
+//! reads a capture should see what was decided.
 //!
-//! Daemons of version 1 that know neither [`Message::Part`] nor [`Message::Ask`] drop those: such a
-//! daemon does not come to know a state that needs several messages, and never takes a part of it
-//! for the whole. A daemon that does not know [`Message::Returned`] or [`Message::Unfence`]
-//! believes agents as it did before. A domain that is founded together with a daemon that does not
-//! know [`Message::Recall`] waits for that daemon's message until it has gone. A daemon that does
-//! not know [`Message::Uses`] goes by the configuration alone in a tie, so that both nodes may be
-//! fenced there.
+//! # Daemons of different releases
+//! 1. A reader ignores fields that it does not know. So a release may add a field that changes no
+//!    decision, and needs nobody's consent for it.
+//! 2. Everything else that is new belongs to a new protocol: a message, a variant, a field that
+//!    decides something. It is sent only while all members know that protocol
+//!    ([`Domain::protocol`](crate::Domain::protocol)), and with that number as its version.
+//! 3. A daemon that cannot read a message of another daemon ends ([`WireError::is_fatal`]): the
+//!    others may have acted on it. Its successor gets the domain's state anew. This happens to a
+//!    daemon of an earlier release that joins while such a message is on its way.
+//!
+//! Bytes without a version are of no fence daemon. All members drop them alike.
 
 use group_transfer::Mark;
 use group_transfer::Part;
@@ -26,8 +29,11 @@ use crate::snapshot::Contents;
 use crate::victim::Record;
 use crate::victim::Victim;
 
-/// Version of these messages.
-pub const VERSION: u32 = 1;
+/// The protocol that every release knows. All present messages belong to it.
+pub const FIRST_PROTOCOL: u32 = 1;
+
+/// The highest protocol that this build knows.
+pub const PROTOCOL: u32 = FIRST_PROTOCOL + cfg!(feature = "next-release") as u32;
 
 /// A message between the daemons of a fence domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,6 +131,11 @@ pub enum Message {
         /// Number of lockspaces in use on the sender's node.
         lockspaces: u32,
     },
+    /// The sender knows a later protocol than the first. It says so whenever a daemon joins.
+    Knows {
+        /// The highest protocol that the sender knows.
+        protocol: u32,
+    },
     /// An operator says that the storage of a node is switched on again.
     Unfence {
         /// Id of the node in the configuration.
@@ -155,19 +166,39 @@ pub struct Snapshot {
 
 #[derive(Serialize, Deserialize)]
 struct Envelope {
+    /// The protocol that a reader must know.
     version: u32,
     message: Message,
+    /// The field that the next release adds.
+    #[cfg(feature = "next-release")]
+    #[serde(default)]
+    later: bool,
 }
 
 /// Why bytes are not a message.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
-    /// Not JSON, or not of these messages.
-    #[error("does not parse: {0}")]
+    /// The bytes have no version, so no fence daemon of any release has sent them.
+    #[error("it is of no fence daemon: {0}")]
+    Foreign(serde_json::Error),
+    /// The version is known, and the contents are not.
+    #[error("it does not parse: {0}")]
     Json(#[from] serde_json::Error),
-    /// The message has another version.
-    #[error("is of version {0}, this daemon speaks {VERSION}")]
+    /// The message needs a protocol that this build does not know.
+    #[error("it needs protocol {0}, and this daemon knows none after {PROTOCOL}")]
     Version(u32),
+}
+
+impl WireError {
+    /// Whether other daemons may have read the message. This daemon's state may then differ from
+    /// theirs, and it must end.
+    #[must_use]
+    pub fn is_fatal(&self) -> bool {
+        match self {
+            Self::Foreign(_) => false,
+            Self::Json(_) | Self::Version(_) => true,
+        }
+    }
 }
 
 impl Message {
@@ -230,6 +261,7 @@ impl Message {
             | Self::Recall { .. }
             | Self::Open { .. }
             | Self::Uses { .. }
+            | Self::Knows { .. }
             | Self::Unfence { .. }
             | Self::Acknowledge { .. } => None,
         }
@@ -241,8 +273,10 @@ impl Message {
     /// None for the messages of this type; the signature is the encoder's.
     pub fn encode(&self) -> Result<Vec<u8>, WireError> {
         let envelope = Envelope {
-            version: VERSION,
+            version: FIRST_PROTOCOL,
             message: self.clone(),
+            #[cfg(feature = "next-release")]
+            later: true,
         };
         Ok(serde_json::to_vec(&envelope)?)
     }
@@ -256,8 +290,8 @@ impl Message {
         struct Version {
             version: u32,
         }
-        let Version { version } = serde_json::from_slice(bytes)?;
-        if version != VERSION {
+        let Version { version } = serde_json::from_slice(bytes).map_err(WireError::Foreign)?;
+        if version > PROTOCOL {
             return Err(WireError::Version(version));
         }
         let envelope: Envelope = serde_json::from_slice(bytes)?;
@@ -267,6 +301,8 @@ impl Message {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
     use crate::victim::CutOff;
     use crate::victim::How;
@@ -386,6 +422,10 @@ mod tests {
                 r#"{"uses":{"lockspaces":2}}"#.into(),
             ),
             (
+                Message::Knows { protocol: 2 },
+                r#"{"knows":{"protocol":2}}"#.into(),
+            ),
+            (
                 Message::Unfence {
                     node: n,
                     request: 9,
@@ -463,12 +503,30 @@ mod tests {
             ),
         ];
         for (message, golden) in cases {
-            let golden = format!(r#"{{"version":1,"message":{golden}}}"#);
+            let of_releases = ["", r#","later":true"#]
+                .map(|more| format!(r#"{{"version":1,"message":{golden}{more}}}"#));
             assert_eq!(
                 String::from_utf8(message.encode().unwrap()).unwrap(),
-                golden
+                of_releases[usize::from(cfg!(feature = "next-release"))]
             );
-            assert_eq!(Message::decode(golden.as_bytes()).unwrap(), message);
+            for golden in of_releases {
+                assert_eq!(Message::decode(golden.as_bytes()).unwrap(), message);
+            }
+            let mut later: Value = serde_json::from_str(&golden).unwrap();
+            let kinds = later.as_object_mut().unwrap();
+            kinds.values_mut().for_each(add_fields);
+            let later = format!(r#"{{"version":1,"message":{later}}}"#);
+            assert_eq!(Message::decode(later.as_bytes()).unwrap(), message);
+        }
+    }
+
+    /// Adds an unknown field to each object.
+    fn add_fields(value: &mut Value) {
+        if let Some(items) = value.as_array_mut() {
+            items.iter_mut().for_each(add_fields);
+        } else if let Some(fields) = value.as_object_mut() {
+            fields.values_mut().for_each(add_fields);
+            fields.insert("unheard_of".to_owned(), Value::Bool(true));
         }
     }
 
@@ -488,7 +546,18 @@ mod tests {
                 "length {length}"
             );
         }
-        let newer = br#"{"version":2,"message":{"unheard_of":{}}}"#;
-        assert!(matches!(Message::decode(newer), Err(WireError::Version(2))));
+    }
+
+    #[test]
+    fn what_another_daemon_may_have_read_is_fatal() {
+        for (bytes, is_fatal) in [
+            (r#"{"version":3,"message":{"ask":{}}}"#, true),
+            (r#"{"version":1,"message":{"unheard_of":{}}}"#, true),
+            (r#"{"message":{"ask":{}}}"#, false),
+            ("hello", false),
+        ] {
+            let error = Message::decode(bytes.as_bytes()).unwrap_err();
+            assert_eq!(error.is_fatal(), is_fatal, "{bytes}: {error}");
+        }
     }
 }

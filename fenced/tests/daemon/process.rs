@@ -89,6 +89,24 @@ async fn the_daemon_says_what_is_wrong_and_ends_with_a_status_of_its_own() {
     assert_eq!(status.code(), Some(i32::from(cluster_rt::exit::RESET)));
 }
 
+#[tokio::test]
+async fn it_drops_foreign_bytes_and_ends_at_a_message_that_others_may_have_read() {
+    let mut lab = Lab::begin(&place("unreadable")).await;
+    let message = |payload: &str| Event::Message {
+        group: "fence:default".into(),
+        from: NodeId(2),
+        payload: payload.into(),
+    };
+    lab.cmand.say(message("hello"));
+    lab.cmand.say(view(2, &[1, 2, 3], &[]));
+    lab.until(2, &[]).await;
+    let later = r#"{"version":9,"message":{"unheard_of":{}}}"#;
+    lab.cmand.say(message(later));
+    let status = tokio::time::timeout(LIMIT, lab.daemon.wait()).await;
+    let failed = i32::from(cluster_rt::exit::FAILED);
+    assert_eq!(status.unwrap().unwrap().code(), Some(failed));
+}
+
 /// The domain without this node's daemon.
 fn departed(number: u64) -> Event {
     Event::Group(GroupView {

@@ -2,8 +2,8 @@
 //! A rolling upgrade of daemons and module, one node after the other, while the others lock.
 //!
 //! The next release is a build whose daemons know a later protocol and put a field more into their
-//! heartbeats. The earlier module is ours without its extensions of the lock protocol. At the end a
-//! kernel update leaves one node without our module.
+//! heartbeats and into the messages of the fence domain. The earlier module is ours without its
+//! extensions of the lock protocol. At the end a kernel update leaves one node without our module.
 
 use std::time::Duration;
 
@@ -90,15 +90,17 @@ async fn join(stack: &Stack, id: u32) -> Result<Client> {
     Ok(client)
 }
 
-/// The protocols that cmand and dlm_controld use on a node, which has understood every packet.
-async fn protocols(stack: &Stack, id: u32) -> Result<[u64; 2]> {
+/// The protocols that the three daemons use on a node. Its cmand has understood every packet, and
+/// its fenced every message, or it would have ended.
+async fn protocols(stack: &Stack, id: u32) -> Result<[u64; 3]> {
     let cmand = stack.status(id).await?;
     ensure!(
         cmand["counters"]["dropped_malformed"] == 0,
         "n{id}: {cmand}"
     );
+    let fenced = json(stack.node(id), "fence_tool ls --json").await?;
     let dlm_controld = json(stack.node(id), "dlm_tool status --json").await?;
-    Ok([cmand, dlm_controld].map(|status| status["protocol"].as_u64().unwrap_or(0)))
+    Ok([cmand, fenced, dlm_controld].map(|status| status["protocol"].as_u64().unwrap_or(0)))
 }
 
 /// Replaces everything on a node that masters resources of the others. Their locks stay.
@@ -113,6 +115,12 @@ async fn upgrade(stack: &Stack, clients: &mut [Client], id: u32) -> Result<()> {
     stack.use_featured(id).await?;
     stack.start_on(id).await?;
     clients[at] = join(stack, id).await?;
+    let knows = || async {
+        let domain = json(stack.node(id), "fence_tool ls --json").await?;
+        Ok(domain["wait"] == "none" && domain["members"] == serde_json::json!(ALL))
+    };
+    let what = format!("n{id} knows the fence domain's state");
+    stack.wait(&what, STEP_LIMIT, knows).await?;
     lock_all(&clients[at], id, "EX noqueue", "status=EAGAIN").await
 }
 

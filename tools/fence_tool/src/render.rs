@@ -138,6 +138,7 @@ pub(crate) mod tests {
             victim_count: 1,
             victim_now: 2,
             master: 1,
+            protocol: 1,
             wait: Wait::Fencing,
             view: 4,
             nodes: vec![node(1, true, false), dead, was],

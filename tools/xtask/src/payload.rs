@@ -41,8 +41,9 @@ const PROGRAMS: [&str; 10] = [
 ];
 
 /// The programs that have cargo features, and all of those.
-const FEATURED: [&str; 3] = ["cmand", "dlm_controld", "dlm_tool"];
-const FEATURES: &str = "cmand/bpf,cmand/next-release,dlm_controld/next-release,dlm_tool/bpf";
+const FEATURED: [&str; 4] = ["cmand", "fenced", "dlm_controld", "dlm_tool"];
+const FEATURES: &str =
+    "cmand/bpf,cmand/next-release,fenced/next-release,dlm_controld/next-release,dlm_tool/bpf";
 
 /// Packs the image from what is in the directories beside it.
 const PACK: &str = "cd /mnt; rm -f payload.part

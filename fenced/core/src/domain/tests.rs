@@ -20,6 +20,7 @@ mod parallel;
 mod past;
 mod recall;
 mod runs;
+mod versions;
 mod victims;
 
 const N1: NodeId = NodeId(1);

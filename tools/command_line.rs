@@ -275,26 +275,41 @@ pub(crate) mod tests {
         }
     }
 
+    /// A command and all below it, each with the words by which it is called.
+    fn verbs(command: &Command) -> Vec<(String, &Command)> {
+        let name = command.get_name();
+        let below = command.get_subcommands().flat_map(verbs);
+        let below = below.map(|(words, below)| (format!("{name} {words}"), below));
+        [(name.to_owned(), command)]
+            .into_iter()
+            .chain(below)
+            .collect()
+    }
+
     /// Checks that there is a schema for each command but those that answer nothing, or no JSON.
     pub(crate) fn have_schemas(tool: &Command, without: &[&str]) {
-        fn names(command: &Command, name: &str) -> Vec<String> {
-            let below: Vec<&Command> = command.get_subcommands().collect();
-            if below.is_empty() {
-                return vec![name.to_owned()];
-            }
-            let below = below.into_iter();
-            let name_of = |below: &Command| format!("{name}-{}", below.get_name());
-            below
-                .flat_map(|below| names(below, &name_of(below)))
-                .collect()
-        }
-        let name = tool.get_name();
         let schemas = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../schemas");
-        for command in names(tool, name) {
+        let last = verbs(tool).into_iter();
+        for (words, _) in last.filter(|(_, command)| !command.has_subcommands()) {
+            let command = words.replace(' ', "-");
             let is_there = schemas.join(format!("{command}.json")).exists();
-            let is_needed = !without.contains(&&command[name.len() + 1..]);
+            let is_needed = !without.contains(&&command[tool.get_name().len() + 1..]);
             assert_eq!(is_there, is_needed, "{command}");
         }
+    }
+
+    /// Checks that the help of each command is in `fixtures/usage.txt`, the file under review.
+    pub(crate) fn have_reviewed_help(tool: &Command) {
+        let usage = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/usage.txt");
+        let usage = std::fs::read_to_string(usage).unwrap();
+        let wanted = verbs(tool).into_iter();
+        let wanted = wanted.map(|(words, _)| format!("$ {words} --help"));
+        let missing = wanted.filter(|wanted| usage.lines().all(|line| line != wanted));
+        let missing = missing.collect::<Vec<_>>().join("\n");
+        assert!(
+            missing.is_empty(),
+            "add these lines to fixtures/usage.txt, and run the tests with REWRITE=1:\n{missing}"
+        );
     }
 
     fn tool() -> Command {

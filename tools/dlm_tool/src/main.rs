@@ -431,10 +431,7 @@ fn join(out: &mut impl Write, common: &Common, how: &Join) -> anyhow::Result<()>
     let minor = common.through_the_daemon(name, "joining", create)?;
     control::set_mode(name, *mode)?;
     if common.json {
-        return json(
-            out,
-            &serde_json::json!({ "lockspace": name, "minor": minor }),
-        );
+        return json(out, &render::joined(name, minor));
     }
     Ok(writeln!(out, "done")?)
 }
@@ -448,7 +445,7 @@ fn leave(out: &mut impl Write, common: &Common, name: &str) -> anyhow::Result<()
     let remove = move || Control::open()?.remove(&asked);
     common.through_the_daemon(name, "leaving", remove)?;
     if common.json {
-        return json(out, &serde_json::json!({ "lockspace": name }));
+        return json(out, &render::left(name));
     }
     Ok(writeln!(out, "done")?)
 }
@@ -462,6 +459,11 @@ mod tests {
     #[test]
     fn the_manual_says_what_to_use_instead() {
         command_line::tests::are_in_the_manual(GONE, include_str!("../man/dlm_tool.8"));
+    }
+
+    #[test]
+    fn every_command_has_its_help_under_review() {
+        command_line::tests::have_reviewed_help(&Options::command());
     }
 
     #[test]

@@ -431,6 +431,11 @@ mod tests {
     }
 
     #[test]
+    fn every_command_has_its_help_under_review() {
+        command_line::tests::have_reviewed_help(&Options::command());
+    }
+
+    #[test]
     fn answers_in_json_have_schemas() {
         let silent = ["join", "fence", "unfence", "ack", "completions"];
         command_line::tests::have_schemas(&Options::command(), &silent);

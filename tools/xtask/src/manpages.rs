@@ -28,6 +28,7 @@ pub(crate) const PAGES: [(&str, &str); 7] = [
 /// The commands and options that a program or a page lists.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Known {
+    /// Each as `--long`, as `-s`, and as `-s, --long` where it has both names.
     options: BTreeSet<String>,
     commands: BTreeSet<String>,
 }
@@ -96,25 +97,71 @@ fn of_help(text: &str) -> Known {
         .filter(|line| line.starts_with('-'));
     Known {
         commands: commands.collect(),
-        options: options.flat_map(long_options).collect(),
+        options: options.flat_map(of_line).collect(),
     }
 }
 
-/// Words after `--`.
+/// The options in a line of help, which begins with the short one if there is any.
+fn of_line(line: &str) -> Vec<String> {
+    let mut options = long_options(line);
+    options.extend(short_option(line));
+    options.extend(pairs(line));
+    options
+}
+
+/// The options that a page describes. A short one counts where it is bold by itself or stands
+/// before its long one: others are those of other programs. The section on older tools has short
+/// options that ours lack.
+fn of_page(plain: &str) -> BTreeSet<String> {
+    let mut options: BTreeSet<String> = long_options(plain).into_iter().collect();
+    let own = plain.split(".SH COMMANDS OF OLD").next().unwrap_or(plain);
+    let bold = own
+        .split("\\fB")
+        .skip(1)
+        .chain(own.lines().filter_map(|line| {
+            let mut macros = [".B ", ".BI ", ".BR ", ".RB ( "].into_iter();
+            macros.find_map(|name| line.strip_prefix(name))
+        }));
+    options.extend(bold.filter_map(short_option));
+    let text = own.replace("\\fR, \\fB", ", ").replace(" \", \" ", ", ");
+    options.extend(pairs(&text));
+    options
+}
+
+/// The short option that a text begins with.
+fn short_option(text: &str) -> Option<String> {
+    let mut rest = text.strip_prefix('-')?.chars();
+    let letter = rest.next().filter(char::is_ascii_alphabetic)?;
+    let ends = rest.next().is_none_or(|next| !next.is_ascii_alphanumeric());
+    ends.then(|| format!("-{letter}"))
+}
+
+/// Each `-s, --long`.
+fn pairs(text: &str) -> Vec<String> {
+    let pair = |(at, _)| {
+        let short = short_option(text.get(usize::checked_sub(at, 2)?..at)?)?;
+        let long = long_options(&text[at..]).into_iter().next()?;
+        Some(format!("{short}, {long}"))
+    };
+    text.match_indices(", --").filter_map(pair).collect()
+}
+
+/// Words that begin with `--`.
 fn long_options(text: &str) -> Vec<String> {
     let is_part = |c: &char| c.is_ascii_alphanumeric() || *c == '-';
     let words = text.split("--").skip(1);
     let words = words.map(|word| word.chars().take_while(is_part).collect::<String>());
-    words.filter(|word| !word.is_empty()).collect()
+    let words = words.filter(|word| !word.is_empty());
+    words.map(|word| format!("--{word}")).collect()
 }
 
 fn compare(page: &str, text: &str, known: &Known) -> Vec<String> {
     let plain = text.replace("\\-", "-");
-    let described: BTreeSet<String> = long_options(&plain).into_iter().collect();
+    let described = of_page(&plain);
     let missing = known.options.difference(&described);
-    let missing = missing.map(|option| format!("{page}: nothing about --{option}"));
+    let missing = missing.map(|option| format!("{page}: nothing about {option}"));
     let unknown = described.difference(&known.options);
-    let unknown = unknown.map(|option| format!("{page}: the program does not know --{option}"));
+    let unknown = unknown.map(|option| format!("{page}: the program does not know {option}"));
     let commands = known.commands.iter().filter(|command| {
         let heads = [format!("\\fB{command}\\fR"), format!("\n.B {command}\n")];
         !heads.iter().any(|head| plain.contains(head.as_str()))
@@ -135,16 +182,32 @@ mod tests {
         let known = of_help(HELP);
         let names = |set: &BTreeSet<String>| set.iter().cloned().collect::<Vec<_>>().join(" ");
         assert_eq!(names(&known.commands), "leave ls");
-        assert_eq!(names(&known.options), "here no-load");
-        let page = "\\fBls\\fR\n.TP\n.B leave\n\\-\\-no\\-load\n\\-\\-here\n";
+        assert_eq!(names(&known.options), "--here --no-load -n -n, --no-load");
+        let page = "\\fBls\\fR\n.TP\n.B leave\n.BR \\-n \", \" \\-\\-no\\-load\n\\-\\-here\n";
         assert!(compare("x.8", page, &known).is_empty());
-        let page = "\\fBls\\fR\n\\-\\-no\\-load\n\\-\\-ghost\n";
+        let page = "\\fBls\\fR\n\\fB\\-n\\fR, \\fB\\-\\-no\\-load\\fR\n\\-\\-ghost\n";
         assert_eq!(
             compare("x.8", page, &known),
             [
                 "x.8: nothing about --here",
                 "x.8: the program does not know --ghost",
                 "x.8: nothing about the command leave",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_short_option_that_is_missing_or_of_another_long_one_is_named() {
+        let known = of_help("Options:\n  -a, --all  All\n  -e <VOTES>  So many\n      --json\n");
+        let page = "\\fB\\-a\\fR, \\fB\\-\\-json\\fR \\-\\-all\n.B \\-x\n.B kill \\-s\n\
+                    .SH COMMANDS OF OLD\n.B \\-d\n";
+        assert_eq!(
+            compare("x.8", page, &known),
+            [
+                "x.8: nothing about -a, --all",
+                "x.8: nothing about -e",
+                "x.8: the program does not know -a, --json",
+                "x.8: the program does not know -x",
             ]
         );
     }

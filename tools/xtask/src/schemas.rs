@@ -1,78 +1,88 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Schemas of what tools print as JSON, against what they do print.
 //!
-//! The files below `tools/*/fixtures` are the tools' answers under review. Rules: each of them is
-//! as its schema says, and no field of it is missing there, so that the author of a program written
-//! against a schema is told of everything. Only the part of JSON Schema that ours use is
-//! understood; more is an error.
+//! The files below `tools/*/fixtures` are the tools' answers under review. Rules: each schema has
+//! such an answer, the answer is as the schema says, and no field of it is missing there, so that
+//! the author of a program written against a schema is told of everything. Only the part of JSON
+//! Schema that ours use is understood; more is an error.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::path::Path;
 
 use anyhow::Context;
 use anyhow::Result;
 use serde_json::Value;
+use serde_json::json;
 
 use crate::paths::Layout;
 
-/// Schemas, and the answers that must be as they say.
-const ANSWERS: [(&str, &str); 18] = [
-    ("cman_tool-status", "cman_tool/fixtures/status-alone.json"),
-    ("cman_tool-nodes", "cman_tool/fixtures/nodes.json"),
-    ("cman_tool-key-rotate", "cman_tool/fixtures/key-rotate.json"),
-    ("cman_tool-links", "cman_tool/fixtures/links.json"),
-    (
-        "cman_tool-config-diff",
-        "cman_tool/fixtures/config-diff.json",
-    ),
-    (
-        "cman_tool-quorum-what-if",
-        "cman_tool/fixtures/what-if.json",
-    ),
-    ("fence_tool-ls", "fence_tool/fixtures/ls.json"),
-    ("fence_tool-plan", "fence_tool/fixtures/plan.json"),
-    ("fence_tool-why", "fence_tool/fixtures/why.json"),
-    ("fence_tool-history", "fence_tool/fixtures/history.json"),
-    ("fence_tool-test", "fence_tool/fixtures/test.json"),
-    ("fence_tool-metadata", "fence_tool/fixtures/metadata.json"),
-    ("dlm_tool-ls", "dlm_tool/fixtures/ls.json"),
-    ("dlm_tool-status", "dlm_tool/fixtures/status.json"),
-    ("dlm_tool-plocks", "dlm_tool/fixtures/plocks.json"),
-    ("dlm_tool-lockdump", "dlm_tool/fixtures/lockdump.json"),
-    ("dlm_tool-lockdebug", "dlm_tool/fixtures/lockdebug.json"),
-    ("dlm_tool-trace", "dlm_tool/fixtures/trace.json"),
-];
+/// Schemas by the names of their files, as they refer to each other.
+type Schemas = BTreeMap<String, Value>;
 
 /// The differences between answers and schemas.
 pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
     let tools = layout.workspace().join("tools");
-    let read = |path: String| -> Result<Value> {
-        let text =
-            fs::read_to_string(tools.join(&path)).with_context(|| format!("reading {path}"))?;
-        serde_json::from_str(&text).with_context(|| format!("parsing {path}"))
-    };
+    let mut all = Schemas::new();
+    for entry in fs::read_dir(tools.join("schemas")).context("reading tools/schemas")? {
+        let entry = entry.context("reading tools/schemas")?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        all.insert(name, read(&entry.path())?);
+    }
     let mut found = Vec::new();
-    for (schema, answer) in ANSWERS {
-        let place = format!("schemas/{schema}.json");
-        let schema = read(place.clone())?;
+    for (name, schema) in &all {
         let mut wrong = Vec::new();
-        compare(&schema, &schema, &read(answer.to_owned())?, "", &mut wrong);
+        match answer(&tools, name) {
+            Ok(answer) => compare((&all, schema), schema, &answer, "", &mut wrong),
+            Err(error) => wrong.push(format!("no answer under review: {error:#}")),
+        }
         wrong.sort();
         wrong.dedup();
-        found.extend(
-            wrong
-                .into_iter()
-                .map(|what| format!("tools/{place}: {answer}: {what}")),
-        );
+        let wrong = wrong.into_iter();
+        found.extend(wrong.map(|what| format!("tools/schemas/{name}: {what}")));
     }
     Ok(found)
 }
 
-/// Adds to `wrong` the parts of `value` that violate `schema`. `at` is its place.
-fn compare(root: &Value, schema: &Value, value: &Value, at: &str, wrong: &mut Vec<String>) {
+/// The answer that the schema `TOOL-VERB.json` is about: as a rule `TOOL/fixtures/VERB.json`.
+fn answer(tools: &Path, schema: &str) -> Result<Value> {
+    let (tool, file) = match schema {
+        // It has the answers of the other tools, as its test shows.
+        "cman_tool-services.json" => {
+            return Ok(json!({
+                "fence_domain": answer(tools, "fence_tool-ls.json")?,
+                "lockspaces": answer(tools, "dlm_tool-ls.json")?,
+            }));
+        }
+        "cman_tool-status.json" => ("cman_tool", "status-alone.json"),
+        "cman_tool-quorum-what-if.json" => ("cman_tool", "what-if.json"),
+        _ => schema.split_once('-').context("it is not TOOL-VERB.json")?,
+    };
+    read(&tools.join(tool).join("fixtures").join(file))
+}
+
+fn read(path: &Path) -> Result<Value> {
+    let text = fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+    serde_json::from_str(&text).with_context(|| format!("parsing {}", path.display()))
+}
+
+/// Adds to `wrong` the parts of `value` that violate `schema`. `at` is its place. `root` has all
+/// schemas, and the one that `schema` is a part of.
+fn compare(
+    root: (&Schemas, &Value),
+    schema: &Value,
+    value: &Value,
+    at: &str,
+    wrong: &mut Vec<String>,
+) {
     if let Some(reference) = schema["$ref"].as_str() {
-        let found = root.pointer(reference.trim_start_matches('#'));
+        let (all, own) = root;
+        let found = match reference.strip_prefix('#') {
+            Some(pointer) => own.pointer(pointer).map(|part| (own, part)),
+            None => all.get(reference).map(|other| (other, other)),
+        };
         return match found {
-            Some(schema) => compare(root, schema, value, at, wrong),
+            Some((whole, schema)) => compare((all, whole), schema, value, at, wrong),
             None => wrong.push(format!("{reference} is not there")),
         };
     }
@@ -135,7 +145,6 @@ fn compare(root: &Value, schema: &Value, value: &Value, at: &str, wrong: &mut Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn answers_are_as_their_schemas_say() {
@@ -154,7 +163,7 @@ mod tests {
         });
         let wrong = |value: Value| {
             let mut wrong = Vec::new();
-            compare(&schema, &schema, &value, "", &mut wrong);
+            compare((&Schemas::new(), &schema), &schema, &value, "", &mut wrong);
             wrong.join("; ")
         };
         assert_eq!(wrong(json!({ "a": ["x"], "b": null })), "");

@@ -213,6 +213,12 @@ fn json_is_as_under_review() {
         "status.json",
         &serde_json::to_vec_pretty(&daemon()).unwrap(),
     );
+    for (fixture, answer) in [
+        ("join.json", joined("web", 57)),
+        ("leave.json", left("web")),
+    ] {
+        check(fixture, &serde_json::to_vec_pretty(&answer).unwrap());
+    }
 }
 
 #[test]

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The JSON that a tool prints, as files under review; `REWRITE=1` writes them anew.
+//!
+//! `cargo xtask check` compares these files with the schemas. Mounted by the tests of each tool.
+#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
+
+use cluster_rt::server::Input;
+use cluster_rt::server::Server;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The directory in which a tool runs, with the socket of a daemon that the test plays.
+pub(crate) struct Place(pub(crate) PathBuf);
+
+impl Place {
+    pub(crate) fn new(name: &str) -> Self {
+        let name = format!("{}-{name}-{}", env!("CARGO_PKG_NAME"), std::process::id());
+        let place = std::env::temp_dir().join(name);
+        std::fs::create_dir_all(&place).unwrap();
+        Self(place)
+    }
+
+    /// Runs a command with `--json`, and compares its answer with `fixtures/VERB.json`. `say` gives
+    /// the daemon's replies.
+    pub(crate) async fn check<Q, R>(
+        &self,
+        program: &str,
+        (verb, arguments): (&str, &[&str]),
+        mut say: impl FnMut(Q) -> R,
+    ) where
+        Q: DeserializeOwned + Send + 'static,
+        R: Serialize,
+    {
+        let name = verb.replace(' ', "-");
+        let socket = self.0.join(format!("{name}.sock"));
+        let mut daemon: Server<Q> = Server::bind(&socket).unwrap();
+        let mut tool = Command::new(program);
+        tool.args(verb.split(' ')).args(arguments).arg("--json");
+        tool.arg("--socket").arg(socket).current_dir(&self.0);
+        let mut tool = tokio::task::spawn_blocking(move || tool.output().unwrap());
+        let output = loop {
+            let input = tokio::select! {
+                output = &mut tool => break output.unwrap(),
+                input = daemon.next() => input,
+            };
+            if let Input::Request {
+                client,
+                id,
+                request,
+                ..
+            } = input
+            {
+                daemon.reply(client, id, Ok(say(request)));
+            }
+        };
+        assert!(!output.stdout.is_empty(), "{verb}: {output:?}");
+        let said = String::from_utf8(output.stdout).unwrap();
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/{name}.json"));
+        if std::env::var_os("REWRITE").is_some() {
+            std::fs::write(&path, &said).unwrap();
+        }
+        assert_eq!(
+            said,
+            std::fs::read_to_string(&path).unwrap(),
+            "{verb}: if that is meant, REWRITE=1 writes the file anew"
+        );
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}

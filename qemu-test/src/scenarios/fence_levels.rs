@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Methods one after the other, each with its attempts and its time, and what operators are told of
 //! it: beforehand, meanwhile on another node, and afterwards on all, also when every fence daemon
-//! was killed since.
+//! was killed since. The first method is Debian's `fence_kdump`.
 
 use std::time::Duration;
 
@@ -27,23 +27,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run: |ctx| Box::pin(run(ctx)),
 };
 
-const AGENTS: [(&str, &str); 2] = [
-    // As the stock one of this name: it switches nothing, and waits for the word of the machine.
-    (
-        "/lab/fence_kdump",
-        "#!/bin/sh\ncase \"$*\" in *metadata*) echo '<resource-agent><parameters>\
-         <parameter name=\"nodename\"/><parameter name=\"timeout\"/></parameters><actions>\
-         <action name=\"off\"/><action name=\"monitor\"/></actions></resource-agent>'; exit 0;; esac\n\
-         left=$(sed -n 's/^timeout=//p')0\n\
-         until test -e /lab/crashed; do\n\
-         left=$((left - 1)); test $left -gt 0 || exit 1; sleep 0.1\n\
-         done\n",
-    ),
-    (
-        "/lab/stuck",
-        "#!/bin/sh\ncase \"$*\" in *metadata*) exec cat /lab/metadata.xml;; esac\nexec sleep 1000\n",
-    ),
-];
+/// Debian's program that a dump kernel runs.
+const KDUMP_SEND: &str = "/usr/libexec/fence-agents/fence_kdump_send";
+
+const AGENTS: [(&str, &str); 1] = [(
+    "/lab/stuck",
+    "#!/bin/sh\ncase \"$*\" in *metadata*) exec cat /lab/metadata.xml;; esac\nexec sleep 1000\n",
+)];
 
 const CONFIG: &str = r#"
 [cluster]
@@ -53,7 +43,7 @@ key_file = "/lab/key"
 clean_start = true
 [[fence_device]]
 name = "word"
-agent = "/lab/fence_kdump"
+agent = "/usr/sbin/fence_kdump"
 timeout_s = 3
 [[fence_device]]
 name = "stuck"
@@ -77,7 +67,7 @@ name = "n3"
 address = "127.0.0.3"
 [[node.fence]]
 name = "word"
-devices = [ { device = "word" } ]
+devices = [ { device = "word", nodename = "127.0.0.3" } ]
 [[node.fence]]
 name = "stuck"
 devices = [ { device = "stuck", plug = "n3" } ]
@@ -137,8 +127,14 @@ async fn levels(lab: &mut Lab) -> Result<()> {
 /// A machine that says that it has crashed is fenced by its word, and nobody presses a button.
 async fn crash(lab: &mut Lab) -> Result<()> {
     let since = lab.daemon(1, "fenced")?.position();
-    lab.node.sh("touch /lab/crashed; /lab/off n3").await?.ok()?;
+    // The agent believes only the address of n3, and the sender cannot be bound to one. A datagram
+    // to an address of this machine's own comes from that address.
+    let crash = "ip address add 127.0.0.3/32 dev lo && /lab/off n3";
+    let words = [KDUMP_SEND, "-i", "1", "127.0.0.3"];
+    lab.node.sh(crash).await?.ok()?;
+    let dump_kernel = lab.node.spawn_argv("fence_kdump_send", &words)?;
     lab.comes_back(3, since).await?;
+    dump_kernel.stop(STEP_LIMIT).await?;
     let past = lab.json("fence_tool", "history --json").await?;
     ensure!(
         past[1]["method"] == "word" && past[1]["cut_off"] == false,

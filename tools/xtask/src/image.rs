@@ -28,6 +28,7 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
         "corosync",
         "dlm-controld",
         "fence-agents-ipmilan",
+        "fence-agents-kdump",
         "fence-agents-scsi",
         "fence-virt",
         "fence-virtd",

@@ -11,6 +11,7 @@
 //! or it is not to be used.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::mpsc;
 use std::sync::mpsc::RecvTimeoutError;
@@ -117,6 +118,7 @@ pub(crate) fn start(
             configured: configured(config),
             best: BTreeMap::new(),
             nodes: BTreeMap::new(),
+            obsolete: BTreeSet::new(),
         },
         usage,
         reports,
@@ -176,7 +178,7 @@ impl Known {
 
     fn tell_all(&mut self, client: &mut Client) -> Result<(), dlm_client::Error> {
         self.tell_cluster(client)?;
-        self.forget_removed(client)?;
+        self.forget_obsolete(client)?;
         for node in self.nodes.keys() {
             if let Some(update) = self.node_update(*node) {
                 client.node_set(&update)?;
@@ -185,18 +187,15 @@ impl Known {
         client.quorum_set(self.quorate)
     }
 
-    /// A node that the file does not have any more: another one may get its address.
-    fn forget_removed(&mut self, client: &mut Client) -> Result<(), dlm_client::Error> {
-        let nodes = self.nodes.keys().copied();
-        let is_removed = |node: &u32| !self.configured.nodes.contains_key(node);
-        for node in nodes.filter(is_removed).collect::<Vec<u32>>() {
+    /// Has the kernel forget nodes that were removed or have moved.
+    fn forget_obsolete(&mut self, client: &mut Client) -> Result<(), dlm_client::Error> {
+        while let Some(&node) = self.obsolete.first() {
             match client.node_del(node) {
                 // The kernel was never told of this node.
                 Err(error) if error.errno() == Some(Errno::ENOENT) => {}
                 other => other?,
             }
-            self.nodes.remove(&node);
-            self.best.remove(&node);
+            self.obsolete.remove(&node);
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::net::SocketAddr;
 
@@ -92,12 +93,15 @@ pub(crate) struct Known {
     pub(crate) best: BTreeMap<u32, u8>,
     /// Incarnation and state of every node that was ever up.
     pub(crate) nodes: BTreeMap<u32, (u64, bool)>,
+    /// Nodes that the kernel has to forget before it is told of others, which may have their
+    /// addresses now.
+    pub(crate) obsolete: BTreeSet<u32>,
 }
 
 impl Known {
     pub(crate) fn note(&mut self, update: &Update) {
         match *update {
-            Update::Configured(ref configured) => self.configured.clone_from(configured),
+            Update::Configured(ref configured) => self.configure(configured),
             Update::Node {
                 node,
                 incarnation,
@@ -115,6 +119,22 @@ impl Known {
                 self.nodes.clear();
             }
         }
+    }
+
+    /// A node that is removed is forgotten, and so is one that moves while it is down. A node that
+    /// moves while it is up had moved before: this node was away, and corrects the address.
+    fn configure(&mut self, new: &Configured) {
+        let old = std::mem::replace(&mut self.configured, new.clone());
+        self.nodes.retain(|node, (_, up)| {
+            let before = old.nodes.get(node).map(|place| place.address);
+            let place = new.nodes.get(node);
+            let stays = place.is_some_and(|place| *up || Some(place.address) == before);
+            if !stays {
+                self.obsolete.insert(*node);
+                self.best.remove(node);
+            }
+            stays
+        });
     }
 
     pub(crate) fn node_update(&self, node: u32) -> Option<NodeUpdate> {
@@ -237,6 +257,7 @@ mod tests {
             configured: three(),
             best: BTreeMap::new(),
             nodes: BTreeMap::new(),
+            obsolete: BTreeSet::new(),
         }
     }
 
@@ -275,6 +296,33 @@ mod tests {
         known.note(&Update::Rejoin(8));
         assert!(known.node_update(4).is_none());
         assert_eq!(known.incarnation, 8);
+    }
+
+    #[test]
+    fn a_node_that_moves_or_goes_is_forgotten_unless_it_is_up() {
+        let mut known = known();
+        let (node, incarnation, up) = (3, 5, false);
+        known.note(&update(2, 9));
+        known.note(&Update::Node {
+            node,
+            incarnation,
+            up,
+        });
+        known.note(&Update::Configured(three()));
+        assert!(known.obsolete.is_empty());
+        let mut moved = three();
+        moved.nodes.insert(2, place(22, Wire::InTree, &[0]));
+        moved.nodes.insert(3, place(33, Wire::InTree, &[0]));
+        known.note(&Update::Configured(moved.clone()));
+        assert_eq!(known.obsolete, BTreeSet::from([3]));
+        let address = |known: &Known, node| Some(known.node_update(node)?.address);
+        assert_eq!(address(&known, 2), Some([10, 0, 0, 22].into()));
+        assert_eq!(address(&known, 3), None);
+        known.note(&update(3, 6));
+        assert_eq!(address(&known, 3), Some([10, 0, 0, 33].into()));
+        moved.nodes.remove(&2);
+        known.note(&Update::Configured(moved));
+        assert_eq!(known.obsolete, BTreeSet::from([2, 3]));
     }
 
     #[test]

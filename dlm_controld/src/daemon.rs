@@ -586,9 +586,10 @@ impl Daemon {
         match event {
             cmand_client::Event::View(view) => {
                 let members = view.members.iter().map(|member| member.node).collect();
-                let mut nodes = view.members.iter().map(|member| member.node);
                 // The file may have changed after it was read, and before this daemon was told so.
-                if !nodes.all(|node| self.settings.nodes.contains(&node)) {
+                let mut nodes = view.members.iter().map(|member| member.node);
+                let knows_all = nodes.all(|node| self.settings.nodes.contains(&node));
+                if self.core.view().is_none() || !knows_all {
                     self.learn_nodes();
                 }
                 self.history
@@ -640,13 +641,17 @@ impl Daemon {
             cmand_client::Event::Returned { .. } | cmand_client::Event::Tie(_) => Ok(()),
             cmand_client::Event::Config { .. } => {
                 self.learn_nodes();
+                // A member may have moved while this node was away.
+                if let Some(view) = self.core.view() {
+                    self.workers.set_members(report::members(view));
+                }
                 Ok(())
             }
             cmand_client::Event::Expelled { reason } => Err(DaemonError::Expelled(reason)),
         }
     }
 
-    /// The configuration has other nodes now, perhaps.
+    /// The configuration has other nodes or addresses now, perhaps.
     fn learn_nodes(&mut self) {
         match self.settings.learn_nodes() {
             Ok(()) => self.history.configure(&self.settings.nodes),

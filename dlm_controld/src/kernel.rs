@@ -77,8 +77,7 @@ pub(crate) struct Identity {
     pub(crate) log_debug: bool,
 }
 
-/// The node addresses, shared by all clones. Nodes are added while the cluster runs; no address
-/// changes.
+/// The node addresses, shared by all clones. Nodes are added and moved while the cluster runs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Addresses(Arc<Mutex<BTreeMap<u32, IpAddr>>>);
 

@@ -100,6 +100,7 @@ pub use core::PROTOCOL;
 pub use core::PeerStatus;
 pub use core::Standing;
 pub use core::Status;
+pub use core::member_cannot_move;
 pub use effect::Effect;
 pub use effect::Level;
 pub use effect::RequestError;

@@ -105,6 +105,8 @@ pub(crate) struct Peer {
     pub(crate) misplaced: Option<(Incarnation, Instant)>,
     /// When a second holder of its id was last told that it is refused.
     pub(crate) refused_at: Option<Instant>,
+    /// When it is offered this node's file, while it waits to join and misses a node.
+    pub(crate) offer_at: Option<Instant>,
     /// Packets from its address that were sealed with another key.
     pub(crate) unopened: Option<Unopened>,
     /// Whether its configuration differs from ours.
@@ -134,6 +136,7 @@ impl Peer {
             rival: None,
             retired: VecDeque::new(),
             refused_at: None,
+            offer_at: None,
             unopened: None,
             other_config: false,
             was_heard: false,

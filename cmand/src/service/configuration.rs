@@ -146,6 +146,9 @@ impl Service<'_> {
             let name = &node.name;
             format!("{name} is a member: stop cmand on {name} first")
         })?;
+        if own.address != node.address {
+            return Err(cmand_core::member_cannot_move(&node.name));
+        }
         let own = convert::endpoints(own, port);
         address::check(&own, &convert::endpoints(node, port))?;
         // After such complaints, fenced would keep its old devices. Only the service that owns a
@@ -356,10 +359,14 @@ impl Service<'_> {
                 let looked = self.look_at(&text).and_then(|new| {
                     // Nobody joins with other nodes or votes, so this is a file that is being left.
                     let live = convert::live_config(&new);
-                    let is_same = live.counts_as(&convert::live_config(present));
-                    is_same
-                        .then_some(new)
-                        .ok_or("it has other nodes or votes".to_owned())
+                    if !live.counts_as(&convert::live_config(present)) {
+                        return Err("it has other nodes or votes".to_owned());
+                    }
+                    // The nodes may be up, and the kernel refuses an address that is another's.
+                    if hands_on_an_address(present, &new) {
+                        return Err("a node has the address that another one had".to_owned());
+                    }
+                    Ok(new)
                 });
                 self.replace_file(&name, text, looked, |new| {
                     Command::TakeConfig(Box::new(new))
@@ -497,6 +504,15 @@ impl Service<'_> {
         let known = self.setup.config.node(node.0);
         known.map_or_else(|| format!("node {node}"), |node| node.name.clone())
     }
+}
+
+/// Whether a node moves to an address that another node has in the old configuration.
+fn hands_on_an_address(old: &Config, new: &Config) -> bool {
+    new.nodes.iter().any(|node| {
+        let others = old.nodes.iter().filter(|other| other.id != node.id);
+        let mut addresses = others.flat_map(config::Node::addresses);
+        addresses.any(|(_, address)| address == node.address)
+    })
 }
 
 fn encode(word: &Word) -> Vec<u8> {

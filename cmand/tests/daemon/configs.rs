@@ -82,15 +82,7 @@ fn a_second_network_and_other_times_come_while_the_cluster_runs() {
 fn a_fourth_node_comes_and_another_one_goes_while_the_cluster_runs() {
     let place = Place::new();
     let [n1, n2, mut n3] = place.three();
-    let versioned = |nodes: &[(u32, u8)], version: u32| {
-        let text = place.config("alpha", "key", nodes);
-        text.replacen(
-            "port = ",
-            &format!("config_version = {version}\nport = "),
-            1,
-        )
-    };
-    let four = versioned(&[(1, 1), (2, 2), (3, 3), (4, 4)], 1);
+    let four = versioned(&place, 1, &[(1, 1), (2, 2), (3, 3), (4, 4)]);
     push(&n2, &four).unwrap();
     for daemon in [&n1, &n2, &n3] {
         let status = wait_for("the file", || {
@@ -102,7 +94,7 @@ fn a_fourth_node_comes_and_another_one_goes_while_the_cluster_runs() {
     }
     let n4 = place.start("n4", "n4", &four);
     n4.wait_for_members(4);
-    let three = versioned(&[(1, 1), (2, 2), (4, 4)], 2);
+    let three = versioned(&place, 2, &[(1, 1), (2, 2), (4, 4)]);
     let refusal = push(&n4, &three).unwrap_err();
     let expected = "n3 is a member: stop cmand on n3 first";
     assert!(refusal.message.contains(expected), "{refusal}");
@@ -125,6 +117,71 @@ fn a_fourth_node_comes_and_another_one_goes_while_the_cluster_runs() {
     });
     assert!(reason.contains("another configuration"), "{reason}");
     assert_eq!(n1.status().members, 3);
+}
+
+/// A file with a version and these nodes, each with the last part of its address.
+fn versioned(place: &Place, version: u32, nodes: &[(u32, u8)]) -> String {
+    let text = place.config("alpha", "key", nodes);
+    let with_version = format!("config_version = {version}\nport = ");
+    text.replacen("port = ", &with_version, 1)
+}
+
+fn stop(daemon: &mut Daemon) {
+    daemon.signal(Signal::SIGTERM);
+    daemon.wait();
+}
+
+#[test]
+fn a_node_that_is_down_moves_with_one_push_and_joins_at_its_new_address() {
+    let place = Place::new();
+    let [n1, n2, mut n3] = place.three();
+    let new = versioned(&place, 1, &[(1, 1), (2, 2), (3, 33)]);
+    for daemon in [&n1, &n3] {
+        let refusal = push(daemon, &new).unwrap_err();
+        let remedy = "stop the daemons on n3, push the file on another node";
+        assert!(refusal.message.contains(remedy), "{refusal}");
+    }
+    stop(&mut n3);
+    let view = n1.wait_for_members(2).view;
+    push(&n1, &new).unwrap();
+    wait_for("the file", || (file(&place, 2) == new).then_some(()));
+    assert_eq!(n1.status().view, view);
+    let (_, log) = place.start("old", "n3", &place.three_config()).wait();
+    assert!(log.contains("or its configured address"), "{log}");
+    let n3 = place.start("n3", "n3", &new);
+    for daemon in [&n1, &n2, &n3] {
+        daemon.wait_for_members(3);
+    }
+    let link = n2.nodes().remove(2).links.remove(0);
+    assert_eq!(link.address, place.address(33).to_string());
+}
+
+#[test]
+fn one_of_two_nodes_moves_while_the_other_one_goes_on_alone() {
+    let place = Place::new();
+    let two = |version, host| {
+        versioned(&place, version, &[(1, 1), (2, host)]) + "[quorum]\ntwo_node = true\n"
+    };
+    let [n1, mut n2] = ["n1", "n2"].map(|name| place.start(name, name, &two(1, 2)));
+    n2.wait_for_members(2);
+    stop(&mut n2);
+    n1.wait_for_members(1);
+    push(&n1, &two(2, 22)).unwrap();
+    place.start("n2", "n2", &two(2, 22)).wait_for_members(2);
+}
+
+#[test]
+fn who_was_away_during_a_move_refuses_nobody_and_is_given_the_file() {
+    let place = Place::new();
+    // The third node has moved, and the fourth one was down.
+    let old = versioned(&place, 1, &[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)]);
+    let new = versioned(&place, 2, &[(1, 1), (2, 2), (3, 33), (4, 4), (5, 5)]);
+    let [n1, _n2, _n3] = ["n1", "n2", "n3"].map(|name| place.start(name, name, &new));
+    n1.wait_for_members(3);
+    let n4 = place.start("n4", "n4", &old);
+    n4.wait_for_members(4);
+    assert_eq!(file(&place, 4), new);
+    assert!(!n4.log().contains("refused a node"), "{}", n4.log());
 }
 
 #[test]

@@ -55,8 +55,8 @@ const START: &[u8] = b"1";
 /// The configuration written to the kernel.
 #[derive(Default)]
 struct Told {
-    /// Members with a `comms` entry, and which incarnation it is for.
-    comms: Members,
+    /// Members with a `comms` entry, and the incarnation and address that it is for.
+    comms: BTreeMap<u32, (u64, IpAddr)>,
     /// Nodes of each lockspace, and the weight that was written for each.
     spaces: BTreeMap<String, BTreeMap<NodeId, u32>>,
     /// Held open for as long as this process steers the module.
@@ -155,7 +155,8 @@ impl<F: Files> Configfs<F> {
         Ok(())
     }
 
-    fn add_comms(&self, node: u32) -> Result<(), KernelError> {
+    /// Returns the address that was written.
+    fn add_comms(&self, node: u32) -> Result<IpAddr, KernelError> {
         let address = self
             .identity
             .addresses
@@ -168,7 +169,7 @@ impl<F: Files> Configfs<F> {
         if node == self.identity.node {
             self.write(&entry.join("local"), b"1")?;
         }
-        Ok(())
+        Ok(address)
     }
 
     fn node(&self, lockspace: &str, node: NodeId) -> PathBuf {
@@ -275,17 +276,19 @@ impl<F: Files> Kernel for Configfs<F> {
         Ok(())
     }
 
-    /// Entries of departed nodes are removed first. This node's entry stays: without it the module
-    /// has no identity.
+    /// Entries of departed nodes are removed first, and those with an address that the file has
+    /// corrected. This node's entry stays: without it the module has no identity.
     fn set_members(&self, members: &Members) -> Result<(), KernelError> {
         let mut told = self.told();
         let own = self.identity.node;
-        let stays =
-            |node: &u32, incarnation: &u64| members.get(node) == Some(incarnation) || *node == own;
+        let stays = |node: &u32, (incarnation, address): &(u64, IpAddr)| {
+            let is_there = self.identity.addresses.of(*node) == Some(*address);
+            members.get(node) == Some(incarnation) && is_there || *node == own
+        };
         let gone: Vec<u32> = told
             .comms
             .iter()
-            .filter(|(n, incarnation)| !stays(n, incarnation))
+            .filter(|(n, entry)| !stays(n, entry))
             .map(|(n, _)| *n)
             .collect();
         for node in gone {
@@ -296,8 +299,8 @@ impl<F: Files> Kernel for Configfs<F> {
         for (node, incarnation) in own_first.chain(members.iter().filter(|(node, _)| **node != own))
         {
             if !told.comms.contains_key(node) {
-                self.add_comms(*node)?;
-                told.comms.insert(*node, *incarnation);
+                let address = self.add_comms(*node)?;
+                told.comms.insert(*node, (*incarnation, address));
             }
         }
         Ok(())

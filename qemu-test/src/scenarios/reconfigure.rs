@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A cluster in use gets a second network and another way to fence, by one file on one node. Nobody
 //! is fenced for it, locks go on, and both are used when a node fails; that one has the old file,
-//! and gets the present one when it joins again. Then a fourth node comes and another one goes,
-//! while the others are busy with locks; and at last all change their key under the same load.
+//! and gets the present one when it joins again. Then a fourth node comes, and another one gets a
+//! new address and goes, while the others are busy with locks; and at last all change their key
+//! under the same load.
 
 use std::time::Duration;
 
@@ -123,13 +124,16 @@ async fn run(ctx: Ctx) -> Result<()> {
     clients[0].say("unlock b").await?;
     client.expect_any("ast d status=0 mode=EX").await?;
 
-    let without = without_node(&file(3), 3);
+    ctx.timed("moves", moves(&stack, &file(3), &clients[0]))
+        .await?;
+
+    let without = without_node(&file(4), 3);
     let refused = offer(&stack, &without).await?;
     ensure!(refused.contains("stop cmand on n3 first"), "{refused}");
     let goes = async {
         stack.stop_on(3).await?;
         stack.wait_for_view(1, &[1, 2, 4], STEP_LIMIT).await?;
-        give(&stack, &without, 3, &[1, 2, 4]).await
+        give(&stack, &without, 4, &[1, 2, 4]).await
     };
     let load = no_update_is_lost(&cluster, LOCKSPACE, &[1, 4]);
     ctx.timed("goes", async {
@@ -166,7 +170,7 @@ async fn run(ctx: Ctx) -> Result<()> {
         ensure!(count["expected_votes"] == expected, "{command}: {count}");
     }
     for id in [1, 2, 4] {
-        has_version(&stack, id, 7).await?;
+        has_version(&stack, id, 8).await?;
         let status = stack.status(id).await?;
         let votes = (&status["expected_votes"], &status["quorum"]);
         ensure!(votes == (&3.into(), &2.into()), "n{id}: {status}");
@@ -178,6 +182,38 @@ async fn run(ctx: Ctx) -> Result<()> {
         .filter_map(|event| event.request.plug.as_ref());
     ensure!(plugs.all(|plug| plug == "n3"), "{events:?}");
     Ok(())
+}
+
+/// The third node gets another address by version 3 of the file, and exchanges a lock with the
+/// first one from there.
+async fn moves(stack: &Stack, file: &str, first: &Client) -> Result<()> {
+    let node = stack.node(3);
+    let (old, [a, b, c, _]) = (node.address(), node.address().octets());
+    let new = format!("{a}.{b}.{c}.103");
+    let file = file.replace(&format!("\"{old}\""), &format!("\"{new}\""));
+    let refused = offer(stack, &file).await?;
+    ensure!(refused.contains("stop the daemons on n3"), "{refused}");
+    stack.stop_on(3).await?;
+    stack.wait_for_view(2, &[1, 2, 4], STEP_LIMIT).await?;
+    give(stack, &file, 3, &[1, 2, 4]).await?;
+    let script = format!("ip addr add {new}/24 dev vec0");
+    node.sh(&script).await?.ok()?;
+    stack.prepare(3).await?;
+    node.write_file("/etc/cluster/cluster.toml", file.as_bytes(), 0o600)
+        .await?;
+    stack.start_daemons(3).await?;
+    stack.wait_for_view(3, &[1, 2, 3, 4], STEP_LIMIT).await?;
+    let client = Client::start(node)?;
+    client.create(LOCKSPACE).await?;
+    client.say("lock g porch EX").await?;
+    client.expect("ast g status=0").await?;
+    first.say("lock h porch EX").await?;
+    client.say("unlock g").await?;
+    first.expect_any("ast h status=0 mode=EX").await?;
+    let status = stack.tool(1, "dlm_tool status").await?.text();
+    let wire = format!("wire 3 authenticated at {new}");
+    ensure!(status.contains(&wire), "{status}");
+    client.release(LOCKSPACE).await
 }
 
 /// Gives these members one key after the other; they stay in their view.

@@ -8,7 +8,8 @@
 //! shorter detection time, and heartbeats come as often as that time requires: a node that takes
 //! the file late does not seem silent.
 //!
-//! Other nodes and votes come with a view: see `recount`.
+//! Other nodes and votes come with a view: see `recount`. For another address on link 0 see
+//! `moves`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -93,6 +94,8 @@ impl Config {
 pub(super) struct Others {
     /// The digest of one that members may take before this node.
     pub(super) expected: Option<u64>,
+    /// The time from which the expected file, which moves a node, holds up joins.
+    pub(super) moving_since: Option<Instant>,
     /// Until all others have taken the present one.
     before: Option<Before>,
 }
@@ -118,15 +121,20 @@ impl Core {
     pub fn expect_config(&mut self, live: &LiveConfig, fx: &mut dyn Sink) -> Result<(), String> {
         let new = self.config.with(live.clone());
         let digest = new.digest();
+        let moved = self.config.moved(&new);
+        moved.iter().try_for_each(|node| self.may_move(*node))?;
         if new.majorities() != self.majorities {
             self.expect_recount(new, live, fx)?;
         }
+        // The time of the next heartbeat is exact enough for a limit of seconds.
+        self.others.moving_since = (!moved.is_empty()).then_some(self.beat_at);
         self.others.expected = Some(digest);
         Ok(())
     }
 
     /// The expected change is not taken: somebody objected, or another view ended it.
     pub fn forget_config(&mut self, fx: &mut dyn Sink) {
+        self.others.moving_since = None;
         if self.forget_recount(fx) {
             self.others.expected = None;
         }
@@ -175,8 +183,10 @@ impl Core {
         let expected = self.others.expected.filter(|known| *known != digest);
         self.others = Others {
             expected,
+            moving_since: None,
             before: Some(before),
         };
+        self.forget_moved(&self.config.moved(&new));
         (self.digest, self.majorities) = (digest, majorities);
         // Until all have it: the longest time to judge by.
         self.config = Config {

@@ -201,7 +201,7 @@ impl Core {
             .filter(|(incarnation, _)| *incarnation == header.incarnation);
         let (_, since) = known.unwrap_or((header.incarnation, now));
         peer.misplaced = Some((header.incarnation, since));
-        if now.since(since) >= patience_ms {
+        if now.since(since) >= patience_ms && !self.only_others_hear(now, header.from) {
             self.refuse(now, header, from, "its configured address", fx);
         }
     }
@@ -334,6 +334,7 @@ impl Core {
         }
         self.log_kept_out(from, boot, fx);
         self.agree(from);
+        self.look_at_joiner(now, (from, at), &beat, fx);
         if beat.view.is_some() && beat.view == self.view_id() {
             self.note_stopped(from, beat.stopped);
         }

@@ -7,6 +7,9 @@
 //! old file would keep a cluster from starting. A daemon takes only what is newer than its own, and
 //! joins with that as a new incarnation. Nothing is founded so: what the node remembers of its last
 //! view is still the old file.
+//!
+//! A node that was away while another one moved has the same digest (`moves`). It is recognised by
+//! its heartbeats: it waits to join, and does not hear a node that this one hears.
 
 use super::Core;
 use super::Standing;
@@ -18,6 +21,7 @@ use crate::LiveConfig;
 use crate::NodeId;
 use crate::RememberedConfig;
 use crate::Sink;
+use crate::peer::Peer;
 use crate::seal::Header;
 use crate::wire::Heartbeat;
 use crate::wire::Message;
@@ -36,6 +40,31 @@ impl Core {
         is_waiting && (self.view.is_some() || is_clusters)
     }
 
+    /// A node with this node's digest is heard. It is offered the file when it has missed another
+    /// node for a detection time.
+    pub(super) fn look_at_joiner(
+        &mut self,
+        now: Instant,
+        (node, at): (NodeId, Endpoint),
+        beat: &Heartbeat,
+        fx: &mut dyn Sink,
+    ) {
+        let detection_ms = self.config.detection_ms;
+        let is_missed = |(other, peer): (&NodeId, &Peer)| {
+            *other != node && peer.heard(now, detection_ms).is_some() && !beat.heard.contains(other)
+        };
+        let misses = self.needs_file(node, beat) && self.peers.iter().any(is_missed);
+        let Some(peer) = self.peers.get_mut(&node) else {
+            return;
+        };
+        if !misses {
+            peer.offer_at = None;
+        } else if now >= *peer.offer_at.get_or_insert(now.after(detection_ms)) {
+            peer.offer_at = Some(now.after(OFFER_MS));
+            fx.push(Effect::Behind { node, at });
+        }
+    }
+
     /// Sends this node's file to one that [`Effect::Behind`] told of.
     pub fn offer_config(&mut self, node: NodeId, at: Endpoint, text: String, fx: &mut dyn Sink) {
         self.post_to(node, at, &Message::Offer { text }, fx);
@@ -52,8 +81,13 @@ impl Core {
     ) {
         let is_joining = self.standing == Standing::Joining && self.view.is_none();
         let (from, incarnation) = (header.from, header.incarnation);
-        let is_heeded = self.strangers.acts(from, incarnation)
-            || !self.hears_a_view(now) && self.strangers.has_met(from, incarnation);
+        let peer = self.peers.get(&from);
+        let heard = peer.and_then(|peer| peer.heard(now, self.config.detection_ms));
+        let heard = heard.filter(|(remote, _)| remote.incarnation == incarnation);
+        let acts =
+            self.strangers.acts(from, incarnation) || heard.is_some_and(|(_, beat)| beat.quorate);
+        let is_alive = self.strangers.has_met(from, incarnation) || heard.is_some();
+        let is_heeded = acts || is_alive && !self.hears_a_view(now);
         if is_joining && is_heeded {
             fx.push(Effect::Offered { from, text });
         }

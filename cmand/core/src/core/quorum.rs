@@ -295,7 +295,8 @@ impl Core {
         }
         let present = self.config.nodes.keys();
         for node in present.filter(|node| !new.nodes.contains_key(node)) {
-            self.may_drop(*node)?;
+            let why = format!("only a file that has {} says how", self.config.name(*node));
+            self.may_drop(*node, &why)?;
         }
         if !self.config.is_majority(ids()) {
             return Err(format!(

@@ -46,8 +46,8 @@ use crate::wire::Message;
 /// Keys that are not in force and whose users are told so.
 const LEFT: usize = 4;
 
-/// Nobody joins for so long while members agree on a key: longer than an operator waits for it. A
-/// member that does not hear how it ended must not keep others out for ever.
+/// Nobody joins for so long while members agree on a key or a move: longer than an operator waits
+/// for it. A member that does not hear how it ended must not keep others out for ever.
 const AGREEING_MS: u64 = 5000;
 
 /// A node with a key that is not in force is told so at most this often.
@@ -404,15 +404,16 @@ impl Core {
         }
     }
 
-    /// While members agree on a key, no node may join that would lack it. Returns `members` without
-    /// the joining nodes; `None` if no change is needed, or if the members cannot go on without
-    /// those nodes.
+    /// While members agree on a key, no node may join that would lack it. The same holds while they
+    /// agree on a move (`moves`). Returns `members` without the joining nodes; `None` if no change
+    /// is needed, or if the members cannot go on without those nodes.
     pub(super) fn without_joiners(&self, now: Instant, members: &[Member]) -> Option<Vec<Member>> {
-        let next = self.ring.next.as_ref()?;
-        let is_new = match next.stage {
-            Stage::Offered(since) => now.since(since) < AGREEING_MS,
-            Stage::Doubted(_) => false,
-        };
+        let key_since = self.ring.next.as_ref().and_then(|next| match next.stage {
+            Stage::Offered(since) => Some(since),
+            Stage::Doubted(_) => None,
+        });
+        let since = key_since.max(self.others.moving_since)?;
+        let is_new = now.since(since) < AGREEING_MS;
         let view = self.view.as_ref().filter(|_| is_new)?;
         let stays = |member: &&Member| view.value.has(member.node, member.incarnation);
         let stayers: Vec<Member> = members.iter().filter(stays).copied().collect();

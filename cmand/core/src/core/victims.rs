@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Nodes that have to be fenced: this node agrees to no configuration without one of them, for only
-//! the file says how.
+//! the file says how. None of them moves either (`moves`).
 //!
 //! The fence daemon says who they are, and of which view it has heard. A change of the file may be
 //! under way while a view takes effect, and reach this node before that word does. So until then
@@ -61,17 +61,18 @@ impl Core {
         is_known && victims.named.is_empty()
     }
 
-    /// Whether a configuration may be without this node.
+    /// Whether a configuration may be without this node, or without its present address. `why`
+    /// tells the operator what a victim has to do with that.
     ///
     /// # Errors
     /// Why not, for the operator.
-    pub(super) fn may_drop(&self, node: NodeId) -> Result<(), String> {
+    pub(super) fn may_drop(&self, node: NodeId, why: &str) -> Result<(), String> {
         let victims = &self.victims;
         let name = self.config.name(node);
         if victims.named.contains(&node) {
             return Err(format!(
-                "{name} has to be fenced, and only a file that has {name} says how: have it \
-                 fenced, or say `fence_tool ack {name}` when it is off, and push again"
+                "{name} has to be fenced, and {why}: have it fenced, or say \
+                 `fence_tool ack {name}` when it is off, and push again"
             ));
         }
         if victims.spoken_of.is_some() && victims.unaccounted.contains_key(&node) {

@@ -3,8 +3,8 @@
 //!
 //! Rule: settings that the kernel was told once and keeps must not change. A setting that a daemon
 //! reads only when it starts is no obstacle if the daemon can start again meanwhile. Whether
-//! members can go over to other nodes and votes depends on who they are, and is for cmand's core to
-//! say.
+//! members can go over to other nodes, votes and first addresses depends on who they are, and is
+//! for cmand's core to say.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +78,7 @@ impl Changes {
         let of = |key: &str| format!("{key} of {}", old.name);
         self.note(&of("name"), old.name != new.name, Some(IDENTITY));
         self.note(&of("votes"), old.votes != new.votes, None);
-        self.note(&of("address"), old.address != new.address, Some(KERNEL));
+        self.note(&of("address"), old.address != new.address, None);
         self.note(&of("wire"), old.wire != new.wire, Some(KERNEL));
         self.note(&of("weight"), old.weight != new.weight, Some(KERNEL));
         let priority = old.fence_priority != new.fence_priority;
@@ -150,7 +150,7 @@ mod tests {
                 "id = 2\nvotes = 0",
                 &[("expected_votes", true), ("votes of n2", true)],
             ),
-            ("10.0.0.2", "10.0.0.3", &[("address of n2", false)]),
+            ("10.0.0.2", "10.0.0.3", &[("address of n2", true)]),
             (
                 "id = 2",
                 "id = 2\nring1_addr = \"10.1.0.2\"",

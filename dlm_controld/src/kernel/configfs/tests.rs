@@ -130,6 +130,21 @@ fn a_node_that_is_down_or_another_incarnation_loses_its_entry() {
 }
 
 #[test]
+fn a_node_that_has_moved_gets_an_entry_with_its_new_address() {
+    let backend = begun(&[]);
+    let members = Members::from([(1, 10), (2, 20)]);
+    backend.set_members(&members).unwrap();
+    backend.files.take();
+    let moved = [(2, IpAddr::from([192, 0, 2, 22]))];
+    backend.identity.addresses.learn(moved);
+    backend.set_members(&members).unwrap();
+    let journal = backend.files.take();
+    assert_eq!(journal.len(), 4, "{journal:?}");
+    assert_eq!(journal[0], "rmdir C/cluster/comms/2");
+    assert!(journal[3].contains("192, 0, 2, 22,"), "{journal:?}");
+}
+
+#[test]
 fn a_join_writes_the_id_the_members_and_starts_before_the_answer() {
     let backend = begun(&["web"]);
     backend.start(&start(&[1, 2], &[], &[])).unwrap();

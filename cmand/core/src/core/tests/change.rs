@@ -229,3 +229,61 @@ fn what_is_told_to_all_comes_in_one_order_and_joins_no_group() {
     assert_eq!((told(1), told(1)), (told(2), told(3)));
     assert!(cluster.core(1).groups().is_empty());
 }
+
+/// The file of three nodes with the third one at an address where nobody is.
+fn moved(cluster: &mut Cluster) -> LiveConfig {
+    let mut live = live(3, 1, DETECTION_MS);
+    let there = endpoint(NodeId(33), LinkId(0));
+    let third = live.nodes.get_mut(&NodeId(3)).unwrap();
+    third.addresses.insert(there.link, there.address);
+    cluster.strays.extend([there]);
+    live
+}
+
+#[test]
+fn a_node_moves_only_when_it_is_no_member_and_no_victim() {
+    let mut cluster = whole(9, 3, 1);
+    let live = moved(&mut cluster);
+    let expect = |cluster: &mut Cluster, victims: &[NodeId]| {
+        cluster.with(NodeId(1), |core, _, fx| {
+            core.keep_listed(9, victims);
+            core.expect_config(&live, fx)
+        })
+    };
+    let refusal = expect(&mut cluster, &[]).unwrap_err();
+    assert!(refusal.contains("stop the daemons on n3"), "{refusal}");
+    cluster.crash(NodeId(3));
+    cluster.run(3 * DETECTION_MS);
+    let refusal = expect(&mut cluster, &[NodeId(3)]).unwrap_err();
+    assert!(refusal.contains("n3 has to be fenced"), "{refusal}");
+    expect(&mut cluster, &[]).unwrap();
+}
+
+#[test]
+fn a_node_does_not_join_at_its_old_address_while_members_take_its_move() {
+    for is_taken in [true, false] {
+        let mut cluster = whole(10, 3, 1);
+        let live = moved(&mut cluster);
+        cluster.crash(NodeId(3));
+        cluster.run(3 * DETECTION_MS);
+        for node in [NodeId(1), NodeId(2)] {
+            cluster.with(node, |core, _, fx| {
+                core.keep_listed(9, &[]);
+                core.expect_config(&live, fx).unwrap();
+            });
+        }
+        cluster.start(NodeId(3));
+        cluster.run(2 * DETECTION_MS);
+        assert_eq!(cluster.history.last_view(1).number, 2);
+        for node in [NodeId(1), NodeId(2)] {
+            cluster.with(node, |core, now, fx| match is_taken {
+                true => core.take_config(now, live.clone(), fx),
+                false => core.forget_config(fx),
+            });
+        }
+        cluster.run(DETECTION_MS);
+        let view = cluster.history.last_view(1);
+        let expected = if is_taken { (2, 2) } else { (3, 3) };
+        assert_eq!((view.number, view.members.len()), expected);
+    }
+}

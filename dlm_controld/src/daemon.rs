@@ -590,7 +590,7 @@ impl Daemon {
                 let mut nodes = view.members.iter().map(|member| member.node);
                 let knows_all = nodes.all(|node| self.settings.nodes.contains(&node));
                 if self.core.view().is_none() || !knows_all {
-                    self.learn_nodes();
+                    self.reload().await?;
                 }
                 self.history
                     .view(moment(), &members, &report::failed(&view));
@@ -640,7 +640,7 @@ impl Daemon {
             // fenced handles these events and reports any victim.
             cmand_client::Event::Returned { .. } | cmand_client::Event::Tie(_) => Ok(()),
             cmand_client::Event::Config { .. } => {
-                self.learn_nodes();
+                self.reload().await?;
                 // A member may have moved while this node was away.
                 if let Some(view) = self.core.view() {
                     self.workers.set_members(report::members(view));
@@ -651,12 +651,19 @@ impl Daemon {
         }
     }
 
-    /// The configuration has other nodes or addresses now, perhaps.
-    fn learn_nodes(&mut self) {
-        match self.settings.learn_nodes() {
-            Ok(()) => self.history.configure(&self.settings.nodes),
-            Err(error) => tracing::error!(error, "the new configuration is not read"),
+    /// The configuration has other nodes, addresses or settings for POSIX locks now, perhaps.
+    async fn reload(&mut self) -> Result<(), DaemonError> {
+        if let Err(error) = self.settings.reload() {
+            tracing::error!(error, "the new configuration is not read");
+            return Ok(());
         }
+        self.history.configure(&self.settings.nodes);
+        let (now, settings) = (self.now(), self.settings.plock);
+        self.step_locks(|locks| {
+            locks.plocks.reconfigure(now, &settings);
+            vec![]
+        })
+        .await
     }
 
     async fn handle_reply(

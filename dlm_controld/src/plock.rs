@@ -71,6 +71,12 @@ impl Plocks {
         }
     }
 
+    /// Takes the settings that can change while locks are held: the rate and the drop rules.
+    pub(crate) fn reconfigure(&mut self, now: Instant, settings: &Settings) {
+        self.rate_limit = settings.rate_limit;
+        self.desk.take_drop_rules(now, &settings.core);
+    }
+
     /// The daemons have agreed on this version of their protocol; no lockspace is joined before.
     pub(crate) fn follow(&mut self, protocol: Option<u16>) {
         self.desk.follow(protocol);

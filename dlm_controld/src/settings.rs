@@ -79,14 +79,16 @@ impl Settings {
         })
     }
 
-    /// Reads the nodes from the file again. The other settings do not change while the daemon runs.
+    /// Reads the nodes and the settings for POSIX locks from the file again. The other settings do
+    /// not change while the daemon runs.
     ///
     /// # Errors
     /// The error in the file; nothing changed.
-    pub(crate) fn learn_nodes(&mut self) -> Result<(), String> {
+    pub(crate) fn reload(&mut self) -> Result<(), String> {
         let config = config::load(&self.file).map_err(|error| error.to_string())?;
         self.nodes = config.nodes.iter().map(|node| NodeId(node.id)).collect();
         self.identity.addresses.learn(addresses(&config));
+        self.plock = plock_settings(self.node, &config.dlm);
         Ok(())
     }
 }

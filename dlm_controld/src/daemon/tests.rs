@@ -784,3 +784,19 @@ async fn a_joiner_is_sent_many_locks_as_fast_as_cmand_delivers_them() {
     }
     assert!(all > 60 * 600 * 56, "{all}");
 }
+
+#[test]
+fn a_pushed_file_brings_addresses_and_settings_for_posix_locks() {
+    let file = sockets().own.with_file_name("cluster.toml");
+    let text = "[cluster]\nname = \"alpha\"\n[dlm]\nplock_rate_limit = 7\n\
+                [[node]]\nid = 1\nname = \"n1\"\naddress = \"192.0.2.1\"\n\
+                [[node]]\nid = 2\nname = \"n2\"\naddress = \"192.0.2.22\"\n";
+    std::fs::write(&file, text).unwrap();
+    let mut settings = Settings { file, ..settings() };
+    let of_the_backend = settings.identity.clone();
+    settings.reload().unwrap();
+    assert_eq!(settings.plock.rate_limit, 7);
+    let moved = of_the_backend.addresses.of(2);
+    assert_eq!(moved, Some([192, 0, 2, 22].into()));
+    std::fs::remove_dir_all(settings.file.parent().unwrap()).unwrap();
+}

@@ -134,12 +134,13 @@ pub(super) fn serve(
         };
         let locks = locks.upgrade()?;
         let now = since(begun);
-        let sent = runtime.block_on(async {
+        let limit = runtime.block_on(async {
             let mut locks = locks.lock().await;
             let messages = locks.plocks.handle_requests(now, records, more);
-            locks.send(messages).await
+            locks.send(messages).await?;
+            Ok::<_, CallError>(locks.plocks.rate_limit)
         });
-        sent.ok()?;
+        rate.set_limit(limit.ok()?);
     }
 }
 
@@ -157,6 +158,13 @@ impl Rate {
             limit: usize::try_from(limit).unwrap_or(usize::MAX),
             taken: 0,
             since: Instant::now(),
+        }
+    }
+
+    /// Another limit begins with a second of its own.
+    fn set_limit(&mut self, limit: u32) {
+        if usize::try_from(limit) != Ok(self.limit) {
+            *self = Self::new(limit);
         }
     }
 
@@ -198,6 +206,10 @@ mod tests {
         assert_eq!(rate.left(), 3);
         rate.take(3);
         assert_eq!(rate.left(), 0);
+        rate.set_limit(3);
+        assert_eq!(rate.left(), 0);
+        rate.set_limit(5);
+        assert_eq!(rate.left(), 5);
         assert_eq!(Rate::new(0).left(), usize::MAX);
     }
 }

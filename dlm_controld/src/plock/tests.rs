@@ -374,3 +374,28 @@ async fn a_thread_takes_requests_to_the_group_until_the_daemon_ends() {
     assert_eq!(thread.join().unwrap(), None);
     std::fs::remove_dir_all(&place).unwrap();
 }
+
+#[test]
+fn other_drop_rules_apply_to_a_file_that_is_cached_already() {
+    let mut core = plock::Config::new(OWN);
+    core.ownership = true;
+    let mut world = World::of(core);
+    for operation in [LOCK, UNLOCK] {
+        world.ask(record(operation, 5, 1));
+        let messages = world.take();
+        world.deliver(messages);
+    }
+    assert_eq!(world.plocks.next_timeout(), Some(Instant(10_000)));
+    (core.drop_time_ms, core.drop_age_ms) = (100, 50);
+    let settings = Settings {
+        enabled: true,
+        rate_limit: 9,
+        core,
+    };
+    world.plocks.reconfigure(world.now, &settings);
+    assert_eq!(world.plocks.rate_limit, 9);
+    assert_eq!(world.plocks.next_timeout(), Some(Instant(100)));
+    let messages = world.plocks.handle_timeout(Instant(100));
+    world.deliver(messages);
+    assert!(world.plocks.list("web", 0).unwrap().locks.is_empty());
+}

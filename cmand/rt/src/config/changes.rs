@@ -1,19 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The changes in a new configuration, and whether a running cluster can adopt them.
 //!
-//! Rule: settings that the kernel was told once and keeps must not change. A setting that a daemon
-//! reads only when it starts is no obstacle if the daemon can start again meanwhile. Whether
+//! Rule: settings that the kernel was told once and keeps must not change. Nor must those that
+//! dlm_controld reads only when it starts: it cannot start again under lockspaces. Whether
 //! members can go over to other nodes, votes and first addresses depends on who they are, and is
 //! for cmand's core to say.
 
 use std::collections::BTreeSet;
 
 use super::Config;
+use super::Dlm;
 use super::FenceDevice;
 use super::Node;
 
 const KERNEL: &str = "the kernel's lock manager goes by it as long as there are lockspaces";
 const IDENTITY: &str = "nodes know each other and themselves by it";
+const LOG_DEBUG: &str = "dlm_controld tells it to the kernel only when it starts";
+const ENABLE_PLOCK: &str = "programs may hold POSIX locks, and all nodes must keep them or none";
+const OWNERSHIP: &str = "dlm_controld tracks the POSIX locks under way by it from its start";
+const NODIR: &str = "a lockspace keeps its directory, or has none, until all nodes have left it";
 
 /// One thing that is different.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +65,7 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
     };
     all.note("[[fence_device]]", devices(old) != devices(new), None);
     all.note("[fence]", old.fence != new.fence, None);
-    all.note("[dlm]", old.dlm != new.dlm, Some(KERNEL));
+    all.compare_dlm(&old.dlm, &new.dlm);
     all.0
 }
 
@@ -72,6 +77,38 @@ impl Changes {
             let what = what.to_owned();
             self.0.push(Change { what, obstacle });
         }
+    }
+
+    fn compare_dlm(&mut self, old: &Dlm, new: &Dlm) {
+        // Without `..`, so that a new key is not forgotten here.
+        let Dlm {
+            log_debug,
+            enable_plock,
+            plock_ownership,
+            plock_rate_limit,
+            drop_resources_time_ms: time_ms,
+            drop_resources_count: count,
+            drop_resources_age_ms: age_ms,
+            ref nodir,
+        } = *new;
+        self.note("log_debug", old.log_debug != log_debug, Some(LOG_DEBUG));
+        let is_other = old.enable_plock != enable_plock;
+        self.note("enable_plock", is_other, Some(ENABLE_PLOCK));
+        let is_other = old.plock_ownership != plock_ownership;
+        self.note("plock_ownership", is_other, Some(OWNERSHIP));
+        for (key, old, new) in [
+            ("plock_rate_limit", old.plock_rate_limit, plock_rate_limit),
+            (
+                "drop_resources_time_ms",
+                old.drop_resources_time_ms,
+                time_ms,
+            ),
+            ("drop_resources_count", old.drop_resources_count, count),
+            ("drop_resources_age_ms", old.drop_resources_age_ms, age_ms),
+        ] {
+            self.note(key, old != new, None);
+        }
+        self.note("nodir", old.nodir != *nodir, Some(NODIR));
     }
 
     fn compare_nodes(&mut self, old: &Node, new: &Node) {
@@ -185,7 +222,7 @@ mod tests {
             (
                 "agent = \"x\"",
                 "agent = \"x\"\n[dlm]\nlog_debug = true",
-                &[("[dlm]", false)],
+                &[("log_debug", false)],
             ),
         ];
         for (from, to, expected) in cases {
@@ -200,5 +237,24 @@ mod tests {
         let expected = [("expected_votes", true), ("node n3 is new", true)];
         let new = found("[[fence_device]]", third);
         assert_eq!(new, expected.map(|(what, is)| (what.to_owned(), is)));
+    }
+
+    #[test]
+    fn each_key_of_the_lock_manager_is_taken_or_has_its_own_obstacle() {
+        for (key, value, obstacle) in [
+            ("log_debug", "true", Some(LOG_DEBUG)),
+            ("enable_plock", "false", Some(ENABLE_PLOCK)),
+            ("plock_ownership", "true", Some(OWNERSHIP)),
+            ("plock_rate_limit", "7", None),
+            ("drop_resources_time_ms", "700", None),
+            ("drop_resources_count", "7", None),
+            ("drop_resources_age_ms", "700", None),
+            ("nodir", "[\"web\"]", Some(NODIR)),
+        ] {
+            let new = parse(&format!("{OLD}[dlm]\n{key} = {value}\n")).unwrap();
+            let what = key.to_owned();
+            let expected = [Change { what, obstacle }];
+            assert_eq!(changes(&parse(OLD).unwrap(), &new), expected);
+        }
     }
 }

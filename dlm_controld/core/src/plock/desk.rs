@@ -106,6 +106,15 @@ impl Desk {
         self.config.cancels_recalled = protocol >= Some(CANCELS_RECALLED);
     }
 
+    /// Present and future lockspaces drop cached files by the rules of this configuration. Its
+    /// other settings are not taken.
+    pub fn take_drop_rules(&mut self, now: Instant, new: &Config) {
+        self.config.take_drop_rules(new);
+        for space in self.spaces.values_mut() {
+            space.core.take_drop_rules(now, new);
+        }
+    }
+
     /// Whether this node may act for the cluster. When it may, programs learn which locks they were
     /// given meanwhile.
     pub fn handle_quorum(&mut self, quorate: bool, fx: &mut Vec<Effect>) {

@@ -78,6 +78,14 @@ impl Config {
             },
         }
     }
+
+    /// Takes the rules for dropping cached files from another configuration. Each node applies its
+    /// own, so they can change at any time.
+    pub(super) fn take_drop_rules(&mut self, new: &Self) {
+        self.drop_time_ms = new.drop_time_ms;
+        self.drop_count = new.drop_count;
+        self.drop_age_ms = new.drop_age_ms;
+    }
 }
 
 /// See the head of this file.
@@ -264,6 +272,13 @@ impl Plocks {
         self.dropped.extend(unused.into_iter().filter(is_owned));
         self.look = None;
         self.plan(now);
+    }
+
+    /// Drops cached files by the rules of this configuration from now on. A shorter time between
+    /// two looks does not wait for the end of the longer one.
+    pub(super) fn take_drop_rules(&mut self, now: Instant, new: &Config) {
+        self.config.take_drop_rules(new);
+        self.look = self.look.map(|at| at.min(now.after(new.drop_time_ms)));
     }
 
     fn plan(&mut self, now: Instant) {

@@ -61,6 +61,7 @@ use crate::NodeId;
 use crate::RememberedConfig;
 use crate::Sink;
 use crate::ViewId;
+use crate::file_parts::FileParts;
 use crate::groups::Groups;
 use crate::order::Order;
 use crate::order::Out;
@@ -238,6 +239,8 @@ pub struct Core {
     fenced: Fenced,
     kept_out: KeptOut,
     victims: Victims,
+    /// The parts of files that were offered to this node while it waits to join.
+    offered: FileParts,
     attendance: Attendance,
     evidence: Evidence,
     /// The troubles that have been logged.
@@ -322,6 +325,7 @@ impl Core {
             fenced: Fenced::default(),
             kept_out: KeptOut::default(),
             victims: Victims::default(),
+            offered: FileParts::default(),
             attendance: Attendance::default(),
             evidence: Evidence::new(now),
             told_troubles: BTreeSet::new(),

@@ -16,6 +16,7 @@ use crate::wire::Chunk;
 use crate::wire::Malformed;
 use crate::wire::NODE_LIMIT;
 use crate::wire::Reader;
+use crate::wire::TELL_LIMIT;
 use crate::wire::Writer;
 
 /// Most groups at once. The table of this many groups with long names and many
@@ -86,7 +87,7 @@ impl Operation {
             3 if named && payload.is_empty() => Ok(Self::Fail(group)),
             4 if named && payload.len() <= PAYLOAD_LIMIT => Ok(Self::Send(group, payload.to_vec())),
             5 if !named && payload.is_empty() => Ok(Self::LeaveCluster),
-            6 if !named && payload.len() <= PAYLOAD_LIMIT => Ok(Self::Tell(payload.to_vec())),
+            6 if !named && payload.len() <= TELL_LIMIT => Ok(Self::Tell(payload.to_vec())),
             _ => Err(Malformed),
         }
     }
@@ -384,7 +385,7 @@ mod tests {
             Operation::Send("g".to_owned(), Vec::new()),
             Operation::Send("g".repeat(GROUP_NAME_LIMIT), long),
             Operation::LeaveCluster,
-            Operation::Tell(vec![7; 3000]),
+            Operation::Tell(vec![7; TELL_LIMIT]),
         ] {
             let chunks = operation.chunks();
             let (last, others) = chunks.split_last().unwrap();

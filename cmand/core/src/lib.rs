@@ -61,6 +61,7 @@ pub mod agreement;
 mod config;
 mod core;
 mod effect;
+mod file_parts;
 pub mod groups;
 pub mod handover;
 mod link;

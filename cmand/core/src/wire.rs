@@ -43,7 +43,7 @@
 //! 17 File       expected_votes u32, detection_ms u64, list (node u32, votes u32)
 //! 18 File       the same, ties u8 (0 nobody, 1 fencing, 2 lowest, 3 highest, 4 first of), list
 //!               node u32 (of 4), wait_for_all bool; where any of them is not the default
-//! 19 Offer      text bytes
+//! 19 Offer      digest u64, count u16, index u16, bytes
 //!
 //! chunk = more bool, bytes
 //! entry = sequence u64, sender u32, number u64, chunk
@@ -106,14 +106,35 @@ pub const NUMBER_LIMIT: u64 = 1 << 48;
 /// 65,536 such moves.
 pub const NUMBER_JUMP: u64 = 1 << 32;
 
-/// Longest configuration file that is offered.
-pub const FILE_LIMIT: usize = 32 * 1024;
+/// Longest configuration file that is offered: 4 KiB for each node of the largest cluster.
+pub const FILE_LIMIT: usize = 256 * 1024;
+
+/// Longest part of an offered file. It takes five of the smallest packets, so most parts arrive
+/// also where some packets are lost.
+pub const PART_LIMIT: usize = 2048;
+
+/// Longest payload that a daemon tells all members: a file as a JSON string, in which a character
+/// of valid TOML takes twice its bytes at most.
+pub const TELL_LIMIT: usize = 2 * FILE_LIMIT + 1024;
 
 /// Longest text of a refusal.
 pub const TEXT_LIMIT: usize = 512;
 
 /// In the place of `quorate`: the view is quorate, and a digest follows.
 const TAKES: u8 = 3;
+
+/// A part of a configuration file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FilePart {
+    /// Digest of the whole text; the same in all parts of a file, whoever sends them.
+    pub digest: u64,
+    /// The number of parts of the file, at least 1.
+    pub count: u16,
+    /// The place of this part, from 0.
+    pub index: u16,
+    /// At most [`PART_LIMIT`] bytes of the text; they may end in the middle of a character.
+    pub bytes: Vec<u8>,
+}
 
 /// Orders attempts to decide on the next view.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -457,10 +478,10 @@ pub enum Message {
         /// All that nodes must have the same in their files.
         summary: FileSummary,
     },
-    /// Sent to a node that goes by an older configuration file: the cluster's file.
+    /// Sent to a node that goes by an older configuration file: a part of the cluster's file.
     Offer {
-        /// The whole text of the file.
-        text: String,
+        /// The receiver collects the parts until it has all of one file.
+        part: FilePart,
     },
     /// The cluster does not take the receiver.
     Refuse {

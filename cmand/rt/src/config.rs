@@ -80,6 +80,9 @@ pub const ANSWER_MS_MAX: u32 = 3_600_000;
 /// its acknowledgements fit one datagram up to here.
 pub const NODE_LIMIT: usize = 64;
 
+/// Most bytes of a file that cmand can give to other nodes.
+pub const FILE_LIMIT: usize = 256 * 1024;
+
 /// Largest node id: the lock manager keeps ids in signed 32-bit fields.
 pub const NODE_ID_MAX: u32 = i32::MAX as u32;
 
@@ -247,6 +250,21 @@ pub struct Dlm {
     pub drop_resources_age_ms: u32,
     /// Lockspaces that have no directory: the node that would keep a name masters it.
     pub nodir: BTreeSet<String>,
+}
+
+/// Checks that cmand can give a file to other nodes. The daemons start with a longer one, too.
+///
+/// # Errors
+/// The length, the limit and the remedy.
+pub fn check_length(text: &str) -> Result<(), String> {
+    let length = text.len();
+    if length <= FILE_LIMIT {
+        return Ok(());
+    }
+    Err(format!(
+        "the file is too long to be given to other nodes: {length} bytes, and {FILE_LIMIT} at \
+         most. Shorten its comments, or move options of fence devices to an options_file"
+    ))
 }
 
 impl Config {

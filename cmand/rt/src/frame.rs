@@ -9,9 +9,9 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Most bytes of JSON in one frame from a client. Group payloads are the
-/// largest thing a client sends; they are bounded well below this.
-pub const REQUEST_LIMIT: usize = 256 * 1024;
+/// Most bytes of JSON in one frame from a client. A configuration file is the largest thing that
+/// a client sends; as a JSON string it has twice its bytes at most.
+pub const REQUEST_LIMIT: usize = 2 * crate::config::FILE_LIMIT + 1024;
 
 /// Most bytes of JSON in one frame from a daemon; debug dumps are the largest.
 pub const REPLY_LIMIT: usize = 8 * 1024 * 1024;

@@ -22,7 +22,6 @@ use cmand_client::RefusalKind;
 use cmand_client::Reply;
 use cmand_core::Endpoint;
 use cmand_core::NodeId;
-use cmand_core::PAYLOAD_LIMIT;
 use cmand_core::View;
 use cmand_core::agreement::Proposal;
 use cmand_core::agreement::Step;
@@ -42,6 +41,8 @@ use crate::known;
 
 /// Permission bits for users who are neither the owner of a file nor of its group.
 const OTHERS: u32 = 0o007;
+
+const _: () = assert!(config::FILE_LIMIT == FILE_LIMIT);
 
 /// A message between members about a configuration or a key.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -75,15 +76,9 @@ impl Service<'_> {
 
     /// The payload that proposes a file to all members, if the file is acceptable.
     fn proposal(&self, text: String) -> Result<Vec<u8>, String> {
+        config::check_length(&text)?;
         self.look_at(&text)?;
-        let payload = encode(&Word::Propose { text });
-        if payload.len() > PAYLOAD_LIMIT {
-            return Err(format!(
-                "the file is too long to be sent: {} bytes, and {PAYLOAD_LIMIT} at most",
-                payload.len()
-            ));
-        }
-        Ok(payload)
+        Ok(encode(&Word::Propose { text }))
     }
 
     /// The votes of a node are to be counted again, or no longer: proposes a file that says so. The
@@ -270,18 +265,11 @@ impl Service<'_> {
 
     fn present(&mut self) -> Result<(), Error> {
         let text = self.setup.text.clone();
-        let payload = encode(&Word::Present { text });
-        if payload.len() <= PAYLOAD_LIMIT {
-            let caller = None;
-            return self.engine.command(Command::Tell { caller, payload });
-        }
-        // Without versions nobody counts on it.
-        if self.setup.config.cluster.config_version > 0 {
-            self.complain(format!(
-                "this node's file is too long to be told to nodes that join: {} bytes, and \
-                 {PAYLOAD_LIMIT} at most. Shorten it, or copy it to them by hand",
-                payload.len()
-            ));
+        match config::check_length(&text) {
+            Ok(()) => return self.tell(&Word::Present { text }),
+            Err(reason) if self.setup.config.cluster.config_version > 0 => self.complain(reason),
+            // Without versions nobody counts on it.
+            Err(_) => {}
         }
         Ok(())
     }
@@ -412,7 +400,7 @@ impl Service<'_> {
     /// A node that joins has another file. One without a version is not known to be newer.
     pub(super) fn offer_file(&self, node: NodeId, at: Endpoint) -> Result<(), Error> {
         let text = self.setup.text.clone();
-        if self.setup.config.cluster.config_version == 0 || text.len() > FILE_LIMIT {
+        if self.setup.config.cluster.config_version == 0 {
             return Ok(());
         }
         let offer = Command::OfferConfig { node, at, text };

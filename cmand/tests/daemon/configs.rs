@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Another configuration while the cluster runs: for all members, or for none.
 
+use cluster_rt::config::FILE_LIMIT;
 use cmand_client::Event;
 use cmand_client::LinkState;
 use cmand_client::Refusal;
@@ -314,15 +315,41 @@ fn when_a_cluster_starts_the_newest_file_is_that_of_all() {
     }
 }
 
+/// The file with a comment that brings it to this length, and is twice as long in JSON.
+fn padded(text: &str, length: usize) -> String {
+    format!("{text}#{}\n", "\"".repeat(length - text.len() - 2))
+}
+
+#[test]
+fn the_longest_file_is_pushed_offered_and_presented() {
+    let place = Place::new();
+    let [n1, n2, mut n3] = place.three();
+    let refusal = push(&n1, &padded(&config(&place, 1, 0), FILE_LIMIT + 1)).unwrap_err();
+    assert!(refusal.message.contains("262144 at most"), "{refusal}");
+    // A node with other votes is offered the file; one with the same votes joins first.
+    for version in [1, 2] {
+        stop(&mut n3);
+        n1.wait_for_members(2);
+        let new = config(&place, version, 0).replacen("id = 2\n", "id = 2\nvotes = 2\n", 1);
+        let new = padded(&new, FILE_LIMIT);
+        push(&n1, &new).unwrap();
+        n3 = place.start("n3", "n3", &file(&place, 3));
+        n3.wait_for_members(3);
+        for daemon in [&n1, &n2, &n3] {
+            wait_for("the file", || (present(daemon) == new).then_some(()));
+        }
+    }
+}
+
 #[test]
 fn a_file_that_is_too_long_to_be_told_is_said_to_be() {
     let place = Place::new();
-    let long = format!("{}# {}\n", config(&place, 1, 0), "x".repeat(40_000));
+    let long = padded(&config(&place, 1, 0), FILE_LIMIT + 1);
     let start = |node| place.start(node, node, &long);
     let [n1, _n2, _n3] = ["n1", "n2", "n3"].map(start);
     let troubles = wait_for("the trouble", || {
         let status = n1.status();
         (!status.troubles.is_empty()).then_some(status.troubles)
     });
-    assert!(troubles[0].contains("too long to be told"), "{troubles:?}");
+    assert!(troubles[0].contains("too long to be given"), "{troubles:?}");
 }

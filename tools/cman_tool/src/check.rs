@@ -61,8 +61,8 @@ impl Checked {
 
 /// Checks a file. `name`: of this node, instead of the host's.
 pub(crate) fn check(file: &Path, name: Option<&str>) -> std::io::Result<Checked> {
-    let config = match config::load(file) {
-        Ok(config) => config,
+    let (config, text) = match config::load_text(file) {
+        Ok(loaded) => loaded,
         Err(error) => return Ok(Checked::failed(file, mistakes(error))),
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -75,7 +75,11 @@ pub(crate) fn check(file: &Path, name: Option<&str>) -> std::io::Result<Checked>
     });
     // An agent that does not end is not waited for.
     runtime.shutdown_background();
-    Ok(checked(file, &config, name, plan))
+    let mut checked = checked(file, &config, name, plan);
+    if let Err(message) = config::check_length(&text) {
+        checked.errors.insert(0, Mistake { line: 0, message });
+    }
+    Ok(checked)
 }
 
 fn checked(file: &Path, config: &Config, name: Option<&str>, plan: Plan) -> Checked {

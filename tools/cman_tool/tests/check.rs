@@ -131,3 +131,13 @@ fn a_file_that_cannot_be_read_is_named() {
     let said = String::from_utf8(output.stdout).unwrap();
     assert!(said.contains("/nonexistent/cluster.toml"), "{said}");
 }
+
+#[test]
+fn a_file_that_is_too_long_for_a_push_is_a_mistake() {
+    let dir = place("long");
+    let long = format!("{}# {}\n", text(&dir), "x".repeat(256 * 1024));
+    let (status, said) = check(&dir, &long, &[]);
+    assert!(said.contains("bytes, and 262144 at most"), "{said}");
+    assert_ne!(status, 0);
+    std::fs::remove_dir_all(&dir).unwrap();
+}

@@ -85,8 +85,8 @@ impl Core {
         if let Message::File { summary } = &message {
             self.compare_files(now, from, &header, summary, fx);
         }
-        if let Message::Offer { text } = &message {
-            self.take_offer(now, &header, text.clone(), fx);
+        if let Message::Offer { part } = &message {
+            self.take_offer(now, &header, part.clone(), fx);
         }
         if self.is_rival(&header) {
             return self.handle_rival(now, &header, from, message, fx);

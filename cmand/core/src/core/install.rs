@@ -22,6 +22,7 @@ use crate::Level;
 use crate::NodeId;
 use crate::Sink;
 use crate::View;
+use crate::file_parts::FileParts;
 use crate::groups::Groups;
 use crate::wire::Chunk;
 use crate::wire::Message;
@@ -157,6 +158,7 @@ impl Core {
         let order = Order::new(value.id, self.config.node, &members, carried.outgoing);
         self.floor = self.floor.max(number);
         self.changed = true;
+        self.offered = FileParts::default();
         self.acceptor.blocked = false;
         self.acceptor.pending = None;
         self.proposer = Proposer::Idle {

@@ -21,6 +21,7 @@ use crate::groups::Change;
 use crate::groups::GROUP_LIMIT;
 use crate::groups::Groups;
 use crate::groups::Operation;
+use crate::wire::TELL_LIMIT;
 
 /// Most bytes that may wait to be delivered; a thousand messages of 4 KiB. A client that sends
 /// faster than the cluster delivers is told to wait.
@@ -211,7 +212,7 @@ impl Core {
         fx: &mut dyn Sink,
     ) -> Result<(), RequestError> {
         self.check_open()?;
-        if payload.len() > PAYLOAD_LIMIT {
+        if payload.len() > TELL_LIMIT {
             return Err(RequestError::PayloadLength);
         }
         self.submit(now, &Operation::Tell(payload.to_vec()), fx);
@@ -281,18 +282,15 @@ impl Core {
 
     /// Delivers what every member has.
     pub(super) fn deliver(&mut self, now: Instant, fx: &mut dyn Sink) {
-        let mut any = false;
         while let Some((sender, bytes)) = self
             .view
             .as_mut()
             .and_then(|installed| installed.order.next_stable())
         {
-            any = true;
             self.execute(now, sender, &bytes, fx);
         }
-        if any {
-            self.pump(fx);
-        }
+        // Also when no operation is whole yet: one may have more chunks than the window.
+        self.pump(fx);
         self.look_after_leave(now, fx);
     }
 

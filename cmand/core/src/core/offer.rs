@@ -21,8 +21,10 @@ use crate::LiveConfig;
 use crate::NodeId;
 use crate::RememberedConfig;
 use crate::Sink;
+use crate::file_parts;
 use crate::peer::Peer;
 use crate::seal::Header;
+use crate::wire::FilePart;
 use crate::wire::Heartbeat;
 use crate::wire::Message;
 
@@ -67,16 +69,22 @@ impl Core {
 
     /// Sends this node's file to one that [`Effect::Behind`] told of.
     pub fn offer_config(&mut self, node: NodeId, at: Endpoint, text: String, fx: &mut dyn Sink) {
-        self.post_to(node, at, &Message::Offer { text }, fx);
+        let mut parts = file_parts::cut(&text);
+        // A full queue on the way drops the end of a burst, so each offer begins elsewhere.
+        let first = (self.packets as usize).checked_rem(parts.len());
+        parts.rotate_left(first.unwrap_or(0));
+        for part in parts {
+            self.post_to(node, at, &Message::Offer { part }, fx);
+        }
     }
 
     /// Somebody offers its file. Only who is known to be alive is listened to, and while there is a
     /// view that goes by this node's file, only who can act.
     pub(super) fn take_offer(
-        &self,
+        &mut self,
         now: Instant,
         header: &Header,
-        text: String,
+        part: FilePart,
         fx: &mut dyn Sink,
     ) {
         let is_joining = self.standing == Standing::Joining && self.view.is_none();
@@ -88,7 +96,10 @@ impl Core {
             self.strangers.acts(from, incarnation) || heard.is_some_and(|(_, beat)| beat.quorate);
         let is_alive = self.strangers.has_met(from, incarnation) || heard.is_some();
         let is_heeded = acts || is_alive && !self.hears_a_view(now);
-        if is_joining && is_heeded {
+        if is_joining
+            && is_heeded
+            && let Some(text) = self.offered.take(part)
+        {
             fx.push(Effect::Offered { from, text });
         }
     }

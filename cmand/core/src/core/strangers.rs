@@ -213,7 +213,7 @@ impl Core {
             Some(Ok(Message::File { summary })) => {
                 self.compare_files(now, from, header, &summary, fx)
             }
-            Some(Ok(Message::Offer { text })) => self.take_offer(now, header, text, fx),
+            Some(Ok(Message::Offer { part })) => self.take_offer(now, header, part, fx),
             Some(Ok(_)) => {}
         }
         if self.peers.contains_key(&header.from) {

@@ -7,6 +7,7 @@ use super::Chunk;
 use super::Entry;
 use super::FILE_LIMIT;
 use super::Fate;
+use super::FilePart;
 use super::FileSummary;
 use super::GROUPS_LIMIT;
 use super::Heartbeat;
@@ -16,6 +17,7 @@ use super::Message;
 use super::NODE_LIMIT;
 use super::NodeIdOrNone;
 use super::PACKED_LIMIT;
+use super::PART_LIMIT;
 use super::Reader;
 use super::TAKES;
 use super::TEXT_LIMIT;
@@ -110,7 +112,7 @@ fn read(from: &mut Reader<'_>) -> Result<Message, Malformed> {
             text: from.text(TEXT_LIMIT)?,
         },
         19 => Message::Offer {
-            text: from.text(FILE_LIMIT)?,
+            part: file_part(from)?,
         },
         17 => Message::File {
             summary: summary(from)?,
@@ -119,6 +121,19 @@ fn read(from: &mut Reader<'_>) -> Result<Message, Malformed> {
             summary: summary_with_rules(from)?,
         },
         _ => return Err(Malformed),
+    })
+}
+
+fn file_part(from: &mut Reader<'_>) -> Result<FilePart, Malformed> {
+    let (digest, count, index) = (from.u64()?, from.u16()?, from.u16()?);
+    if index >= count || usize::from(count) > FILE_LIMIT / PART_LIMIT {
+        return Err(Malformed);
+    }
+    Ok(FilePart {
+        digest,
+        count,
+        index,
+        bytes: from.bytes(PART_LIMIT)?.to_vec(),
     })
 }
 

@@ -117,7 +117,12 @@ impl Message {
                 out.u64(incarnation.0);
                 out.bytes(text.as_bytes());
             }
-            Self::Offer { text } => out.bytes(text.as_bytes()),
+            Self::Offer { part } => {
+                out.u64(part.digest);
+                out.u16(part.count);
+                out.u16(part.index);
+                out.bytes(&part.bytes);
+            }
             Self::File { summary } => {
                 out.u32(summary.expected_votes);
                 out.u64(summary.detection_ms);

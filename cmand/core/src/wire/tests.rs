@@ -196,7 +196,12 @@ fn messages() -> Vec<Message> {
             },
         },
         Message::Offer {
-            text: "[cluster]".to_owned(),
+            part: FilePart {
+                digest: 0xd1,
+                count: 3,
+                index: 2,
+                bytes: b"[cluster]".to_vec(),
+            },
         },
     ]
 }

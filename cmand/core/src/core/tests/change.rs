@@ -7,6 +7,8 @@ use crate::LiveConfig;
 use crate::NodeId;
 use crate::Standing;
 use crate::Ties;
+use crate::agreement::Word;
+use crate::wire::TELL_LIMIT;
 
 use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
@@ -207,6 +209,30 @@ fn a_link_comes_moves_and_goes_while_the_cluster_runs() {
     cluster.run(3 * DETECTION_MS);
     assert_eq!(states(&cluster), [LinkState::Up]);
     assert!(is_untouched(&cluster));
+}
+
+#[test]
+fn the_longest_word_is_told_to_all_with_loss_and_across_a_view() {
+    let mut long: Vec<u8> = (0..TELL_LIMIT).map(|byte| (byte % 251) as u8).collect();
+    // The simulated daemons read the first bytes as the number of a word.
+    long[..8].fill(0);
+    for (count, sender) in [(1, 1), (3, 1), (5, 2)] {
+        let mut cluster = whole(11, count, 1);
+        let text = String::new();
+        cluster.desk.words.push(Word::Present { text });
+        cluster.faults.loss_percent = 2;
+        let told = cluster.with(NodeId(sender), |core, now, fx| core.tell(now, &long, fx));
+        told.unwrap();
+        if count == 5 {
+            cluster.crash(NodeId(5));
+        }
+        cluster.run(5 * DETECTION_MS);
+        for node in 1..=count.min(4) {
+            let told = cluster.history.told.get(&NodeId(node));
+            let told = told.map_or(&[][..], Vec::as_slice);
+            assert!(told == std::slice::from_ref(&long), "{node} of {count}");
+        }
+    }
 }
 
 #[test]

@@ -70,7 +70,7 @@ pub(super) enum Planted {
 /// State shared by all simulated daemons, so that a message between them is only a number.
 #[derive(Debug, Default)]
 pub(super) struct Desk {
-    words: Vec<Word>,
+    pub(super) words: Vec<Word>,
     files: Vec<LiveConfig>,
     pub(super) planted: Option<Planted>,
     /// Each file that was taken, for each node that took it.

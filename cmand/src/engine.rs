@@ -701,6 +701,12 @@ impl Outputs {
         }
     }
 
+    /// This incarnation is over: its last words are taken back before the service ends the daemon.
+    fn end(&mut self, notice: Notice) {
+        self.kernel(known::Update::Ended);
+        self.notice(notice);
+    }
+
     /// This node has these addresses now, and the cluster these nodes.
     fn adopt(&mut self, own: Vec<Endpoint>, configured: known::Configured) {
         // Send the datagrams that were queued for the old addresses.
@@ -792,7 +798,7 @@ impl Sink for Outputs {
             Effect::Told { from, payload } => self.notice(Notice::Told { from, payload }),
             Effect::Expelled { reason } => {
                 tracing::error!(reason, "expelled: the others went on; reset this node");
-                self.notice(Notice::Expelled { reason });
+                self.end(Notice::Expelled { reason });
             }
             Effect::Rejoining {
                 incarnation,
@@ -802,8 +808,8 @@ impl Sink for Outputs {
                 self.kernel(known::Update::Rejoin(incarnation.0));
                 self.notice(Notice::Rejoining);
             }
-            Effect::Refused { reason } => self.notice(Notice::Refused { reason }),
-            Effect::Left => self.notice(Notice::Left),
+            Effect::Refused { reason } => self.end(Notice::Refused { reason }),
+            Effect::Left => self.end(Notice::Left),
             Effect::Probed { token, alive } => self.notice(Notice::Probed { token, alive }),
             Effect::Returned {
                 node,

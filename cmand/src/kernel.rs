@@ -8,7 +8,7 @@
 //! process is gone: so the socket of the role stays open as long as the process and the module do.
 //!
 //! The same thread gives all last words to the [`Companion`], also where there is no such module
-//! or it is not to be used.
+//! or it is not to be used. The first ones are given before the thread and the core start.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -114,6 +114,7 @@ pub(crate) fn start(
             port: config.cluster.port,
             incarnation,
             quorate: false,
+            has_ended: false,
             keys: Keys::new(&config.cluster.name, &secret.0),
             configured: configured(config),
             best: BTreeMap::new(),
@@ -130,14 +131,16 @@ pub(crate) fn start(
         is_behind: false,
         complaint: String::new(),
     };
+    let mut companion = Companion::start();
+    companion.keep(&keeper.known.last_words());
     let spawned = std::thread::Builder::new()
         .name("kernel".to_owned())
-        .spawn(move || keeper.run(&queue));
+        .spawn(move || keeper.run(&queue, companion));
     if let Err(error) = spawned {
         tracing::error!(
             %error,
-            "starting the kernel thread; the lock manager is told nothing, and nobody is told when \
-             cmand is killed"
+            "starting the kernel thread; the lock manager is told nothing, and the other nodes may \
+             not be told when cmand is killed"
         );
         return (None, findings);
     }
@@ -212,13 +215,14 @@ impl Known {
             }
             Update::Quorum(quorate) => client.quorum_set(*quorate),
             Update::Rejoin(_) => self.tell_cluster(client),
+            // The kernel has last words only for nodes that are up, and all are down by now.
+            Update::Ended => Ok(()),
         }
     }
 }
 
 impl Keeper {
-    fn run(&mut self, queue: &mpsc::Receiver<Update>) {
-        let mut companion = Companion::start();
+    fn run(&mut self, queue: &mpsc::Receiver<Update>, mut companion: Companion) {
         loop {
             let update = match queue.recv_timeout(LOOK) {
                 Ok(update) => Some(update),

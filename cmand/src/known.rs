@@ -42,6 +42,8 @@ pub(crate) enum Update {
     },
     /// This node is another incarnation now, which knows no nodes yet.
     Rejoin(u64),
+    /// This incarnation has left, or was expelled or refused: nobody is to be told of its end.
+    Ended,
     /// The cluster has another key: for connections that are made from now on, and last words.
     Key(Secret),
 }
@@ -87,6 +89,8 @@ pub(crate) struct Known {
     pub(crate) port: u16,
     pub(crate) incarnation: u64,
     pub(crate) quorate: bool,
+    /// See [`Update::Ended`].
+    pub(crate) has_ended: bool,
     pub(crate) keys: Keys,
     pub(crate) configured: Configured,
     /// The best link to each node of which that was said.
@@ -110,6 +114,7 @@ impl Known {
                 self.nodes.insert(node, (incarnation, up));
             }
             Update::Quorum(quorate) => self.quorate = quorate,
+            Update::Ended => self.has_ended = true,
             Update::BestLink { node, link } => {
                 self.best.insert(node, link);
             }
@@ -188,13 +193,14 @@ impl Known {
         self.keys.last_word(own.0, own.1, NodeId(node), link)
     }
 
-    /// The last words that go to all nodes that are up when this incarnation has ended, on each
-    /// link.
+    /// The last words that go to all other nodes when this incarnation has ended, on each link.
+    /// They depend on no view, so they are ready before the first one. A node that does not know
+    /// this incarnation ignores its word.
     pub(crate) fn last_words(&self) -> Vec<Word> {
         let own = self.configured.nodes.get(&self.node);
-        let up = self.nodes.iter().filter(|(_, (_, up))| *up);
-        let places = up.filter_map(|(node, _)| Some((*node, self.configured.nodes.get(node)?)));
-        let ways = places.flat_map(|(node, place)| {
+        let places = self.configured.nodes.iter();
+        let places = places.filter(|(node, _)| **node != self.node && !self.has_ended);
+        let ways = places.flat_map(|(&node, place)| {
             let links = place.links.iter();
             links.filter_map(move |(link, to)| Some((node, *link, *own?.links.get(link)?, *to)))
         });
@@ -253,6 +259,7 @@ mod tests {
             port: 5405,
             incarnation: 7,
             quorate: false,
+            has_ended: false,
             keys: Keys::new("alpha", &[7; 32]),
             configured: three(),
             best: BTreeMap::new(),
@@ -389,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_that_is_up_has_a_last_word_on_each_link() {
+    fn each_other_node_has_a_last_word_on_each_link_from_the_start_to_a_leave() {
         let mut known = known();
         let mut linked = three();
         for (node, links) in [(1, &[0, 1][..]), (2, &[0, 1]), (3, &[0, 1, 2])] {
@@ -397,9 +404,6 @@ mod tests {
             linked.nodes.insert(node.into(), place);
         }
         known.note(&Update::Configured(linked));
-        assert_eq!(known.last_words(), []);
-        known.note(&update(2, 9));
-        known.note(&update(3, 5));
         let ways = |known: &Known| -> Vec<String> {
             let words = known.last_words();
             words.iter().map(|word| format!("{word:?}")).collect()
@@ -414,16 +418,13 @@ mod tests {
         assert_eq!(ways(&known), all);
         // The kernel says the same as one of them.
         assert_eq!(known.last_words()[0].bytes, known.last_word(2).bytes);
-        let before = known.last_words();
-        known.note(&Update::Key(Secret(vec![8; 32])));
-        assert!(known.last_words().iter().all(|word| !before.contains(word)));
-        known.note(&Update::Node {
-            node: 2,
-            incarnation: 9,
-            up: false,
-        });
-        assert_eq!(ways(&known), all[2..]);
-        known.note(&Update::Rejoin(8));
+        for update in [Update::Key(Secret(vec![8; 32])), Update::Rejoin(8)] {
+            let before = known.last_words();
+            known.note(&update);
+            assert_eq!(ways(&known), all);
+            assert!(known.last_words().iter().all(|word| !before.contains(word)));
+        }
+        known.note(&Update::Ended);
         assert_eq!(known.last_words(), []);
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::ffi::OsString;
+use std::net::UdpSocket;
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,6 +16,8 @@ use nix::sys::signal::kill;
 use nix::unistd::Pid;
 
 use super::cluster::Daemon;
+use super::cluster::LIMIT;
+use super::cluster::PORT;
 use super::cluster::Place;
 use super::cluster::wait_for;
 
@@ -72,11 +75,6 @@ fn a_killed_daemon_is_missed_at_once_whatever_its_control_group_was_told() {
     for daemon in [&n1, &n2, &n3] {
         daemon.wait_for_members(3);
     }
-    // An ordinary thread hands over the last words after the view: not in the same instant.
-    let sent = n3.counter("packets_out");
-    wait_for("two more heartbeats", || {
-        (n3.counter("packets_out") >= sent + 4).then_some(())
-    });
     let companion = companion(&n3);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
         kill(companion, signal).unwrap();
@@ -95,6 +93,19 @@ fn a_killed_daemon_is_missed_at_once_whatever_its_control_group_was_told() {
     println!("killed daemon to new view: {:?}", begun.elapsed());
     wait_for_end(companion);
     n3.wait();
+}
+
+#[test]
+fn the_last_words_are_ready_before_the_first_heartbeat() {
+    let place = Place::new();
+    let n2 = UdpSocket::bind((place.address(2), PORT)).unwrap();
+    n2.set_read_timeout(Some(LIMIT)).unwrap();
+    let n1 = place.start("n1", "n1", &place.three_config());
+    let port_of_next = || n2.recv_from(&mut [0; 2048]).unwrap().1.port();
+    assert_eq!(port_of_next(), PORT);
+    n1.signal(Signal::SIGKILL);
+    // Only a last word comes from another port than the daemon's.
+    while port_of_next() == PORT {}
 }
 
 #[test]

@@ -141,7 +141,7 @@ async fn lose_module(stack: &Stack, id: u32) -> Result<()> {
     stack.start_daemons(id).await?;
     let said = format!("n{id} runs the kernel's own dlm.ko");
     for node in ALL {
-        for command in ["cman_tool status", "dlm_tool status"] {
+        for command in ["cman_tool status", "dlm_tool status", "fence_tool ls"] {
             let look = || async { Ok(stack.tool(node, command).await?.text().contains(&said)) };
             stack
                 .wait(&format!("n{node}: {command}"), STEP_LIMIT, look)

@@ -12,6 +12,8 @@ mod listing;
 mod locks;
 mod render;
 mod trace;
+#[path = "../../troubles.rs"]
+mod troubles;
 mod waiting;
 
 use std::io::Write;
@@ -362,7 +364,7 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
         (Err(_), Some(module)) => return status_of_module(out, common, &module, &peers),
         (Err(error), None) => return Err(error),
     };
-    let troubles = troubles(common);
+    let troubles = troubles::beside(&common.socket);
     if common.json {
         let mut value = serde_json::to_value(&status)?;
         if let Some(fields) = value.as_object_mut() {
@@ -377,17 +379,6 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
         writeln!(out, "trouble: {trouble}")?;
     }
     Ok(())
-}
-
-/// The troubles that cmand knows of, such as a node without our module. This tool works without
-/// cmand, so it waits only briefly.
-fn troubles(common: &Common) -> Vec<String> {
-    let socket = common.socket.with_file_name("cmand.sock");
-    let request = cmand_client::Request::Status;
-    match cmand_client::call_within(&socket, Duration::from_secs(1), &request) {
-        Ok(cmand_client::Reply::Status(status)) => status.troubles,
-        Ok(_) | Err(_) => Vec::new(),
-    }
 }
 
 /// The status of our module when a daemon other than ours controls it.

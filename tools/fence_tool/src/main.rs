@@ -11,6 +11,8 @@ mod command_line;
 mod join;
 mod metadata;
 mod render;
+#[path = "../../troubles.rs"]
+mod troubles;
 mod wait;
 
 use std::io::BufRead;
@@ -172,8 +174,10 @@ fn run(options: &Options) -> anyhow::Result<u8> {
     match &options.command {
         Command::Ls { nodes } => {
             let status = status(options)?;
-            show(options, out, &status, |out| {
-                render::ls(out, &status, *nodes)
+            let troubles = troubles::beside(&options.socket);
+            let listed = render::Listed { status, troubles };
+            show(options, out, &listed, |out| {
+                render::ls(out, &listed, *nodes)
             })?;
         }
         Command::Plan { node } => {

@@ -8,15 +8,26 @@ use std::io::Write;
 
 use fenced_client::Device;
 use fenced_client::Status;
+use serde::Serialize;
 
 pub(crate) use self::past::history;
 pub(crate) use self::past::why;
 pub(crate) use self::plan::plan;
 pub(crate) use self::plan::tested;
 
+/// The answer of `fence_tool ls`; the fields are the keys of its JSON.
+#[derive(Debug, Serialize)]
+pub(crate) struct Listed {
+    #[serde(flatten)]
+    pub(crate) status: Status,
+    /// A sentence about each thing that cmand finds wrong although the cluster works.
+    pub(crate) troubles: Vec<String>,
+}
+
 /// The listing of `fence_tool ls`: label padded to column 15, an empty line at
 /// the end; with `nodes`, a block with all nodes follows.
-pub(crate) fn ls(out: &mut impl Write, status: &Status, nodes: bool) -> std::io::Result<()> {
+pub(crate) fn ls(out: &mut impl Write, listed: &Listed, nodes: bool) -> std::io::Result<()> {
+    let Listed { status, troubles } = listed;
     writeln!(out, "fence domain")?;
     writeln!(out, "member count  {}", status.members.len())?;
     writeln!(out, "victim count  {}", status.victim_count)?;
@@ -42,6 +53,9 @@ pub(crate) fn ls(out: &mut impl Write, status: &Status, nodes: bool) -> std::io:
     }
     for device in status.devices.iter().filter(|device| is_silent(device)) {
         writeln!(out, "silent device {}: {}", device.name, device.failure)?;
+    }
+    for trouble in troubles {
+        writeln!(out, "trouble       {trouble}")?;
     }
     writeln!(out)?;
     if nodes {
@@ -161,16 +175,16 @@ pub(crate) mod tests {
         }
     }
 
-    fn rendered(status: &Status, nodes: bool) -> String {
-        let mut out = Vec::new();
-        ls(&mut out, status, nodes).unwrap();
+    fn rendered(status: Status, nodes: bool) -> String {
+        let (mut out, troubles) = (Vec::new(), Vec::new());
+        ls(&mut out, &Listed { status, troubles }, nodes).unwrap();
         String::from_utf8(out).unwrap()
     }
 
     #[test]
     fn the_listing_is_as_under_review() {
         assert_eq!(
-            rendered(&status(), false),
+            rendered(status(), false),
             include_str!("../fixtures/ls.txt")
         );
         let mut apart = node(4, false, false);
@@ -191,14 +205,18 @@ pub(crate) mod tests {
             ..status()
         };
         assert_eq!(
-            rendered(&failed, true),
+            rendered(failed, true),
             include_str!("../fixtures/ls-nodes.txt")
         );
     }
 
     #[test]
     fn the_json_is_as_under_review() {
-        let json = serde_json::to_string_pretty(&status()).unwrap();
+        let listed = Listed {
+            status: status(),
+            troubles: vec!["n3 runs the kernel's own dlm.ko".to_owned()],
+        };
+        let json = serde_json::to_string_pretty(&listed).unwrap();
         assert_eq!(json.trim(), include_str!("../fixtures/ls.json").trim());
     }
 }

@@ -389,6 +389,7 @@ mod tests {
 
     #[test]
     fn a_link_that_cannot_be_opened_keeps_none_after_it_from_being() {
+        let _alone = crate::alone_with_descriptors();
         let endpoints = endpoints();
         let taken = UdpSocket::bind(endpoints[1].address).unwrap();
         let mut sockets = Sockets {
@@ -407,6 +408,7 @@ mod tests {
 
     #[test]
     fn an_address_is_refused_that_another_program_has_and_not_one_that_this_node_has() {
+        let _alone = crate::alone_with_descriptors();
         let endpoints = endpoints();
         let own = UdpSocket::bind(endpoints[0].address).unwrap();
         check(&endpoints, &endpoints[..1]).unwrap();

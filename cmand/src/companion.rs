@@ -205,6 +205,7 @@ mod tests {
 
     #[test]
     fn a_process_that_does_not_read_stops_nobody_and_gets_whole_sets_and_the_newest() {
+        let _alone = crate::alone_with_descriptors();
         let mut companion = Companion::start_as(idle);
         // Several times what a pipe takes.
         for byte in 0..100 {
@@ -237,6 +238,7 @@ mod tests {
 
     #[test]
     fn a_process_that_cannot_last_is_started_less_and_less_often() {
+        let _alone = crate::alone_with_descriptors();
         let mut companion = Companion::start_as(|| Command::new("/no/such/program"));
         assert!(companion.running.is_none());
         for pause in [1, 2, 4, 8, 16, 32, 64, 64] {

@@ -149,3 +149,12 @@ fn describe(config: &Config, node: &config::Node, identity: &identity::Identity,
         "starting"
     );
 }
+
+/// Keeps tests that start a process apart from those that close a socket and open its port again.
+/// A child has copies of all descriptors until it runs its program.
+#[cfg(test)]
+fn alone_with_descriptors() -> std::sync::MutexGuard<'static, ()> {
+    static LOCK: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    LOCK.lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -4,12 +4,19 @@
 //! Who makes many requests one after the other would send a packet for each, for the task that
 //! sends runs as soon as it is woken. So, as Nagle's rule has it for bytes, what follows a
 //! transmission that the peer has not answered yet waits: for the peer's next packet, with whose
-//! answers it goes out, or for [`PAUSE_US`]. One operation after the other never waits, since each
-//! begins when the one before was answered. A transmission counts as answered when as many messages
-//! have come since as it had questions.
+//! answers it goes out, or for the end of a pause. One operation after the other never waits, since
+//! each begins when the one before was answered. A transmission counts as answered when as many
+//! messages have come since as it had questions.
+//!
+//! The pause grows with the questions that are unanswered. Behind a single one it is short, for a
+//! second task should hardly notice the first. Behind many it is as long as their answers take: an
+//! earlier end would only cut a batch in two.
 
-/// Longest wait for a packet of the peer, µs: a fraction of a round trip on a fast network.
-pub const PAUSE_US: u32 = 40;
+/// The pause for each unanswered question, µs: a fraction of a round trip on a fast network.
+const PAUSE_US: u32 = 40;
+
+/// Longest pause, µs.
+const PAUSE_US_MAX: u32 = 5 * PAUSE_US;
 
 /// With so many bytes nothing waits any more.
 const FULL: usize = 16 << 10;
@@ -36,7 +43,7 @@ impl Cork {
     }
 
     /// One more message is to go out, with or without an answer; `waiting` bytes are there with it.
-    /// Returns whether who sends has to be woken: otherwise he was, and has not looked yet.
+    /// Returns whether the sender has to be woken: otherwise it was, and has not looked yet.
     pub fn ask(&mut self, waiting: usize, has_answer: bool) -> bool {
         self.questions = self.questions.saturating_add(u32::from(has_answer));
         let is_news = !self.is_seen_to || waiting >= FULL;
@@ -44,9 +51,10 @@ impl Cork {
         is_news
     }
 
-    /// Whether who was woken to send `waiting` bytes should pause before he does.
-    pub fn pauses(&self, waiting: usize) -> bool {
-        waiting > 0 && waiting < FULL && self.unanswered > 0
+    /// How long the sender of `waiting` bytes pauses first, µs; `None`: not at all.
+    pub fn pause_us(&self, waiting: usize) -> Option<u32> {
+        let pauses = waiting > 0 && waiting < FULL && self.unanswered > 0;
+        pauses.then(|| self.unanswered.saturating_mul(PAUSE_US).min(PAUSE_US_MAX))
     }
 
     /// All that waited goes out; `len` bytes.
@@ -66,6 +74,24 @@ impl Cork {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Cork {
+        fn pauses(&self, waiting: usize) -> bool {
+            self.pause_us(waiting).is_some()
+        }
+    }
+
+    #[test]
+    fn the_pause_grows_with_the_unanswered_questions_up_to_a_limit() {
+        for (questions, pause_us) in [(1, 40), (2, 80), (5, 200), (64, 200)] {
+            let mut cork = Cork::new();
+            for _ in 0..questions {
+                cork.ask(100, true);
+            }
+            cork.sent(100);
+            assert_eq!(cork.pause_us(100), Some(pause_us));
+        }
+    }
 
     #[test]
     fn one_operation_after_the_other_never_waits() {

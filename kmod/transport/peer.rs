@@ -65,10 +65,7 @@ use crate::lockcore::connection::{
     Suspicion,
     CONNECTIONS_MAX, //
 };
-use crate::lockcore::cork::{
-    Cork,
-    PAUSE_US, //
-};
+use crate::lockcore::cork::Cork;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::peer::{
     PeerEffects,
@@ -458,13 +455,13 @@ impl PeerNode {
 
     /// Waits for what may go out together with what there is; see `lockcore/cork.rs`.
     fn pause_for_more(&self) {
-        let pauses = {
+        let pause_us = {
             let state = self.state.lock();
             let Wires { out, cork, .. } = &state.wires;
-            state.machine.is_open() && cork.pauses(out.len())
+            cork.pause_us(out.len()).filter(|_| state.machine.is_open())
         };
-        if pauses {
-            time::sleep_us(PAUSE_US);
+        if let Some(pause_us) = pause_us {
+            time::sleep_us(pause_us);
         }
     }
 
@@ -487,7 +484,8 @@ impl PeerNode {
             let wakes = !is_corked && cork.ask(out.len(), has_answer);
             // A task that asks waits for the answer; one that only tells goes on, and may have
             // more to say before another task has begun to send.
-            let is_ready = has_answer && wakes && machine.up().is_some() && !cork.pauses(out.len());
+            let pauses = cork.pause_us(out.len()).is_some();
+            let is_ready = has_answer && wakes && machine.up().is_some() && !pauses;
             let sent = Sent {
                 is_crowded: is_crowded(machine),
                 is_ready,

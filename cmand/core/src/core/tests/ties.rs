@@ -474,7 +474,7 @@ impl Duel {
 }
 
 #[test]
-fn of_two_nodes_never_both_act_apart_whatever_agents_do() {
+fn seeds_never_have_both_of_two_nodes_act_apart_whatever_agents_do() {
     let seeds = std::env::var("CORE_TEST_SEEDS").map_or(60, |seeds| seeds.parse().unwrap());
     let mut alone = 0;
     for seed in 0..seeds {

@@ -11,6 +11,7 @@
 //! A run has two parts. First things go wrong, as the [`plan`] of the seed has it, and nothing may
 //! be broken. Then everything is healed, and all that was asked for must be done.
 
+pub mod file;
 pub mod kernel;
 pub mod plan;
 pub mod plocks;

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use fenced_core::NodeId;
 use fenced_core::domain::{LIMITS, Limits};
 
+use crate::file::File;
 use crate::random::Random;
 
 /// The plan of one run.
@@ -14,9 +15,13 @@ use crate::random::Random;
 pub struct Plan {
     /// Machines: 2 to 5, unless more are asked for.
     pub nodes: u32,
-    /// One of two nodes goes on when the other is fenced.
-    pub two_node: bool,
-    /// Then the one with the higher id gives the other one so much time, ms.
+    /// The configuration file that all machines have at first.
+    pub file: File,
+    /// An operator pushes other files while things go wrong.
+    pub pushes: bool,
+    /// A machine that was fenced needs so much longer to boot, ms.
+    pub off_ms: u64,
+    /// In a tie of two nodes the one with the higher id gives the other one so much time, ms.
     pub tie_delay_ms: u64,
     /// Networks between the machines. Where there are several, some fail all the time.
     pub links: u8,
@@ -111,7 +116,50 @@ impl Plan {
     }
 
     /// All of it from a seed, but for the number of nodes if that is given.
-    pub fn new(random: &mut Random, nodes: Option<u32>) -> Self {
+    pub fn new(seed: u64, random: &mut Random, nodes: Option<u32>) -> Self {
+        let mut plan = Self::plain(random, nodes);
+        // A separate generator and four seeds of ten, so that the other seeds stay what they are.
+        let mut random = Random::new(seed.rotate_left(32));
+        match seed % 10 {
+            0 | 1 => plan.choose_options(&mut random),
+            6 | 7 => {
+                plan.pushes = true;
+                plan.choose_options(&mut random);
+            }
+            _ => {}
+        }
+        plan
+    }
+
+    /// Chooses votes, quorum options and more links.
+    fn choose_options(&mut self, random: &mut Random) {
+        if !self.file.two_node || self.pushes {
+            self.file = File::any(random, self.nodes, self.pushes);
+        }
+        if random.percent(15) {
+            self.links = random.pick(&[3, 3, 8]).unwrap_or(3);
+        }
+        if random.percent(30) {
+            self.off_ms = 10_000;
+        }
+        if self.file.window_ms.is_some() {
+            // Votes are left out only when a node is fenced and stays away in a quiet time.
+            (self.off_ms, self.disturb_ms) = (15_000, 12_000);
+            self.chaos_ms += 15_000;
+            self.agent_ms = self.agent_ms.min(300);
+            self.weights.crash += 6;
+        }
+        if self.file.breaker.is_some() && !self.is_calm() {
+            self.weights.partition += 4;
+        }
+        // Nobody is there to see through a lie in a tie.
+        if self.file.two_node || self.file.window_ms.is_some() {
+            self.agent_lies_percent = 0;
+        }
+    }
+
+    /// A plan with one vote for each node and a file that never changes.
+    fn plain(random: &mut Random, nodes: Option<u32>) -> Self {
         let calm = random.percent(10);
         let nodes = nodes.unwrap_or(random.within(2, 5) as u32);
         let resources = random.within(1, 12);
@@ -120,7 +168,9 @@ impl Plan {
         let two_node = nodes == 2 && !resources.is_multiple_of(4);
         Self {
             nodes,
-            two_node,
+            file: File::plain(nodes, two_node),
+            pushes: false,
+            off_ms: 0,
             tie_delay_ms: if locks.is_multiple_of(2) { 0 } else { 5_000 },
             links: if locks.is_multiple_of(3) { 2 } else { 1 },
             resources,

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The guarantees of views: no two quorate views have the same number, and each node's views follow
-//! each other.
+//! each other. A quorate view has the votes for it, by a count that is written from the rules.
 
 use std::collections::BTreeMap;
 
-use cmand_core::{Member, View};
+use cmand_core::{Breaker, Member, NodeId, Ties, View};
 
+use crate::file::File;
 use crate::truth::{Violation, broken};
 
 /// All views that anybody was told of.
@@ -17,9 +18,68 @@ pub struct Views {
     last: BTreeMap<(u32, u64), u64>,
     /// How many were told, counted per node.
     pub count: u64,
+    /// Views with half of the votes, after the other node was fenced.
+    pub ties_fenced: u64,
+    /// Views with half of the votes and the tie-breaker.
+    pub ties_broken: u64,
+}
+
+/// The node that breaks a tie in the successor of a view.
+fn breaker_of(file: &File, breaker: &Breaker, view: &View) -> Option<NodeId> {
+    let is_in = |node: &NodeId| view.member(*node).is_some();
+    match breaker {
+        Breaker::Lowest => file.voters().filter(is_in).min(),
+        Breaker::Highest => file.voters().filter(is_in).max(),
+        Breaker::FirstOf(nodes) => nodes.iter().copied().find(is_in),
+    }
 }
 
 impl Views {
+    /// Counts the votes of a view that a node is about to be told of. `before`: its last view.
+    ///
+    /// # Errors
+    /// The view is quorate and may not be so by this file.
+    pub fn count_votes(
+        &mut self,
+        file: &File,
+        before: Option<&View>,
+        view: &View,
+    ) -> Result<(), Violation> {
+        if !view.quorate {
+            return Ok(());
+        }
+        let members = || view.members.iter().map(|member| member.node);
+        let is_in = |node: NodeId| view.member(node).is_some();
+        let is_half = file.sum(members()) * 2 == file.expected_votes()
+            && file.sum(view.joined.iter().copied()) == 0;
+        let is_new = u64::from(!self.quorate.contains_key(&view.number));
+        let is_legal = match file.ties() {
+            _ if file.is_majority(members()) => {
+                let founds = view.joined.len() == view.members.len() && view.departed.is_empty();
+                !(founds && file.wait_for_all) || file.voters().all(is_in)
+            }
+            Ties::Nobody => false,
+            Ties::Fencing => {
+                self.ties_fenced += is_new;
+                let unfenced = view.departed.iter().filter(|gone| gone.fenced.is_none());
+                is_half && file.sum(unfenced.map(|gone| gone.member.node)) == 0
+            }
+            Ties::Breaker(breaker) => {
+                self.ties_broken += is_new;
+                // A node without votes may join, and does not know the view before.
+                let has_it = |before| breaker_of(file, &breaker, before).is_some_and(is_in);
+                is_half && before.is_none_or(has_it)
+            }
+        };
+        if !is_legal {
+            let (number, members) = (view.number, Vec::from_iter(members().map(|node| node.0)));
+            return broken(format!(
+                "view {number} of {members:?} is quorate, and may not be by {file:?}"
+            ));
+        }
+        Ok(())
+    }
+
     /// An incarnation of a node was told of a view.
     ///
     /// # Errors

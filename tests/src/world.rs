@@ -16,6 +16,7 @@ mod network;
 mod plock;
 mod process;
 mod program;
+mod push;
 mod tcp;
 mod transport;
 mod wire;
@@ -23,10 +24,12 @@ mod wire;
 use std::collections::{BTreeMap, VecDeque};
 
 use cmand_core::LinkId;
+use cmand_core::agreement::Word;
 use dlm_core::lockcore::shard::dump::Format;
 use dlm_core::platform::{fail, planted};
 
 use crate::Mistake;
+use crate::file::File;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::truth::{Truth, Violation, broken};
@@ -125,6 +128,10 @@ enum Event {
     Boot { node: u32 },
     /// The configuration file of a machine becomes the right one.
     Correct { node: u32, boot: u32 },
+    /// An operator pushes a configuration file.
+    Push,
+    /// An operator looks for files that only a person can mend.
+    MendFiles,
     /// The parts of the network come together.
     Mend,
     /// Other links fail than before.
@@ -166,6 +173,20 @@ pub struct Summary {
     pub deadlocks: u64,
     /// Operations of clients that were accepted while locking was stopped.
     pub gone_on: u64,
+    /// Views that went on with half of the votes because the other node was fenced.
+    pub ties_fenced: u64,
+    /// Views that went on with half of the votes and the tie-breaker.
+    pub ties_broken: u64,
+    /// Files that all members agreed to and that took effect.
+    pub pushes: u64,
+    /// How many of them changed votes or quorum options.
+    pub recounts: u64,
+    /// How many of them left out the votes of a lost node.
+    pub absences: u64,
+    /// Files that a joining node took from another node.
+    pub offers: u64,
+    /// Files that an operator had to copy or accept at the end.
+    pub mended: u64,
 }
 
 impl Summary {
@@ -187,6 +208,13 @@ impl Summary {
             plocks: self.plocks + other.plocks,
             deadlocks: self.deadlocks + other.deadlocks,
             gone_on: self.gone_on + other.gone_on,
+            ties_fenced: self.ties_fenced + other.ties_fenced,
+            ties_broken: self.ties_broken + other.ties_broken,
+            pushes: self.pushes + other.pushes,
+            recounts: self.recounts + other.recounts,
+            absences: self.absences + other.absences,
+            offers: self.offers + other.offers,
+            mended: self.mended + other.mended,
         }
     }
 }
@@ -206,6 +234,10 @@ pub struct World {
     next_process: u64,
     truth: Truth,
     views: Views,
+    /// All configuration files that anybody has or proposed.
+    files: Vec<File>,
+    /// All that members said about files; a payload is an index.
+    words: Vec<Word>,
     mistake: Option<Mistake>,
     summary: Summary,
     /// Nothing goes wrong any more.
@@ -277,7 +309,7 @@ pub fn run_sized(
 impl World {
     fn new(seed: u64, nodes: Option<u32>, mistake: Option<Mistake>, keep_trace: bool) -> Self {
         let mut random = Random::new(seed);
-        let plan = Plan::new(&mut random, nodes);
+        let plan = Plan::new(seed, &mut random, nodes);
         let mut world = Self {
             random,
             now_ms: 1_000,
@@ -290,6 +322,8 @@ impl World {
             next_process: 0,
             truth: Truth::default(),
             views: Views::default(),
+            files: vec![plan.file.clone()],
+            words: Vec::new(),
             mistake,
             summary: Summary::default(),
             healed: false,
@@ -309,6 +343,9 @@ impl World {
         world.change_links();
         let first = world.random.below(world.plan.disturb_ms);
         world.after(3_000 + first, Event::Disturb);
+        if world.plan.pushes {
+            world.after(3_000, Event::Push);
+        }
         world
     }
 
@@ -354,12 +391,14 @@ impl World {
 
     fn run(&mut self) -> Result<(), Violation> {
         let chaos_end = self.now_ms + self.plan.chaos_ms;
+        // An operator may have to copy a file first, and to accept it at the next look.
+        let rest_ms = REST_MS + u64::from(self.plan.pushes) * 2 * push::LOOK_MS;
         while let Some(((at_ms, number), event)) = self.events.pop_first() {
             self.now_ms = at_ms;
             if !self.healed && at_ms >= chaos_end {
                 self.heal();
             }
-            if self.healed && at_ms > chaos_end + REST_MS {
+            if self.healed && at_ms > chaos_end + rest_ms {
                 let unrest: Vec<String> = self.unrest().map(|what| what()).collect();
                 return broken(format!("no rest: {}", unrest.join("; ")));
             }
@@ -378,6 +417,8 @@ impl World {
         self.summary.completions = self.truth.completions;
         self.summary.reads = self.truth.reads;
         self.summary.views = self.views.count;
+        self.summary.ties_fenced = self.views.ties_fenced;
+        self.summary.ties_broken = self.views.ties_broken;
         self.summary.plocks = self.posix.truth.answers;
         self.summary.deadlocks = self.posix.truth.deadlocks;
         Ok(())
@@ -414,6 +455,8 @@ impl World {
             | Event::Unfence { .. }
             | Event::Correct { .. }
             | Event::Boot { .. }
+            | Event::Push
+            | Event::MendFiles
             | Event::Mend
             | Event::Links
             | Event::Disturb
@@ -525,6 +568,8 @@ impl World {
                 self.mend();
                 Ok(())
             }
+            Event::Push => self.push_file(),
+            Event::MendFiles => self.mend_files(),
             Event::Disturb => self.disturb(),
             Event::Inspect => {
                 self.inspect()?;
@@ -616,6 +661,9 @@ impl World {
         self.short_memory_until = 0;
         self.mend();
         self.network.heal();
+        if self.plan.pushes {
+            self.after(push::LOOK_MS, Event::MendFiles);
+        }
         for node in 1..=self.plan.nodes {
             self.after(4_000, Event::Boot { node });
         }
@@ -639,7 +687,8 @@ impl World {
         let plocks = std::iter::once_with(move || self.posix_unrest()).flatten();
         machines
             .chain(locks)
-            .chain(self.past_differs())
+            .chain(std::iter::once_with(|| self.past_differs()).flatten())
+            .chain(std::iter::once_with(|| self.files_differ()).flatten())
             .chain(plocks)
     }
 }

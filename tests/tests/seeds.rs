@@ -123,4 +123,7 @@ fn runs_are_worth_their_time() {
     assert!(total.gone_on > 500, "{total:?}");
     assert!(total.views > 600 && total.kills > 30, "{total:?}");
     assert!(total.plocks > 1_500 && total.deadlocks > 10, "{total:?}");
+    assert!(total.ties_fenced > 5 && total.ties_broken > 2, "{total:?}");
+    assert!(total.pushes > 30 && total.recounts > 20, "{total:?}");
+    assert!(total.absences > 1 && total.offers > 3, "{total:?}");
 }

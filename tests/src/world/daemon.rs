@@ -258,9 +258,10 @@ impl World {
             // The next one is there before its patience ends.
             Line::Gone if from.0 == Who::Fenced => Ok(()),
             Line::Gone | Line::News(News::Refused) => self.daemon_halts(node, End::Failed),
-            Line::Ask(_) | Line::Plea(_) | Line::News(News::Ping) => broken(format!(
-                "node {node}: {from:?} says {line:?} to dlm_controld"
-            )),
+            Line::News(News::Config) => Ok(()),
+            Line::Ask(_) | Line::Plea(_) | Line::Notice(_) | Line::News(News::Ping) => broken(
+                format!("node {node}: {from:?} says {line:?} to dlm_controld"),
+            ),
         }
     }
 
@@ -417,12 +418,9 @@ impl World {
     fn check_start(&self, node: u32, start: &Start) -> Result<(), Violation> {
         let daemon = self.machines.get(&node).and_then(|m| m.daemon.as_ref());
         let view = daemon.and_then(|daemon| daemon.controld.view());
-        let members = view.map_or(0, |view| view.members.len());
-        let is_half = members * 2 == self.plan.nodes as usize;
-        if members * 2 <= self.plan.nodes as usize && !(is_half && self.plan.two_node) {
-            return broken(format!(
-                "node {node} starts with {members} nodes in its view"
-            ));
+        // The votes of a quorate view were counted when cmand told of it.
+        if !view.is_some_and(|view| view.quorate) {
+            return broken(format!("node {node} starts in {view:?}"));
         }
         for (other, machine) in &self.machines {
             let uses = machine.up && machine.mount == Mount::In;

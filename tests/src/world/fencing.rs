@@ -10,7 +10,6 @@ use fenced_core::wire::Message;
 use fenced_core::{BootId, Config, Domain, Effect, Fencing, Instant, NodeId, Success, Tie};
 
 use super::machine::{Lie, Mount, Unrest};
-use super::membership::{ANSWER_MS, DETECTION_MS};
 use super::process::{Ask, End, Line, News, Plea, Process, Who};
 use super::{Event, World, trace};
 use crate::Mistake;
@@ -94,9 +93,9 @@ impl World {
             undefined: BTreeSet::new(),
             devices: self.plan.fence_devices(),
             yields_to: (1..node).map(NodeId).collect(),
-            detection_ms: DETECTION_MS,
+            detection_ms: self.file_of(node).detection_ms,
             tie_delay_ms: self.plan.tie_delay_ms,
-            deputy_ms: ANSWER_MS,
+            deputy_ms: self.file_of(node).answer_ms,
             limits: self.plan.fence_limits,
         }
     }
@@ -322,6 +321,10 @@ impl World {
         for watcher in fenced.watchers.clone() {
             self.say_to(node, own, watcher, Line::State(state.clone()));
         }
+        if self.plan.pushes {
+            let victims = state.victims.into_iter().collect();
+            self.ask_cmand(node, Ask::KeepListed(state.view, victims));
+        }
     }
 
     pub(super) fn tell_fenced(
@@ -375,6 +378,10 @@ impl World {
             Line::News(News::Tie(tie)) => self.domain(node, |domain, now, fx| {
                 domain.handle_tie(now, tie, fx);
             }),
+            Line::News(News::Config) => {
+                let config = self.fence_config(node);
+                self.domain(node, |domain, now, fx| domain.reconfigure(now, config, fx))
+            }
             Line::News(News::Expelled) => {
                 self.end(node, Who::Fenced, End::Reset);
                 Ok(())
@@ -412,7 +419,7 @@ impl World {
                 boot_id,
                 reason,
             }) => self.accuse(node, victim, boot_id, &reason),
-            Line::Ask(_) | Line::State(_) | Line::News(News::Ping) => {
+            Line::Ask(_) | Line::State(_) | Line::Notice(_) | Line::News(News::Ping) => {
                 broken(format!("node {node}: {from:?} says {line:?} to fenced"))
             }
         }
@@ -532,7 +539,7 @@ impl World {
         }
         trace!(self, "node {victim} is reset by an agent of node {node}");
         self.power_off(victim);
-        let pause = self.random.within(500, 5_000);
+        let pause = self.random.within(500, 5_000) + self.plan.off_ms;
         self.after(pause, Event::Boot { node: victim });
     }
 

@@ -7,12 +7,13 @@ use cmand_core::seal::Keys;
 use cmand_core::{DeadWire, Incarnation, LinkId, NodeId};
 use dlm_core::lockcore::connection::Suspicion;
 
-use super::membership::{ANSWER_MS, CLUSTER, KEY};
+use super::membership::{CLUSTER, KEY};
 use super::network::endpoint;
 use super::plock::Step;
 use super::process::{Line, News, Process, Who};
 use super::{Event, World, trace};
 use crate::Mistake;
+use crate::file::ANSWER_MS;
 use crate::truth::Violation;
 
 /// Time between two questions to the same client, ms.
@@ -55,6 +56,8 @@ impl World {
             | Event::Plock { .. }
             | Event::Boot { .. }
             | Event::Correct { .. }
+            | Event::Push
+            | Event::MendFiles
             | Event::Mend
             | Event::Links
             | Event::Disturb
@@ -85,6 +88,12 @@ impl World {
             return false;
         }
         let node = self.random.within(1, u64::from(self.plan.nodes)) as u32;
+        let file = self.file_of(node);
+        // The members put nobody out whose votes they need, now or after a recount.
+        let others = file.voters().filter(|other| other.0 != node);
+        if !file.is_majority(others) || !file.absent.is_empty() {
+            return false;
+        }
         let daemons = [Who::Fenced, Who::Controld];
         let who = self.random.pick(&daemons).unwrap_or(Who::Fenced);
         self.hang(node, who, u64::MAX);

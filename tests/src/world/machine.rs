@@ -69,6 +69,8 @@ pub(super) struct Machine {
     pub(super) side: u32,
     /// Whether its configuration file lists only itself, in this incarnation of the machine.
     pub(super) own_file: bool,
+    /// The cluster's configuration file on its disk, as an index of all files.
+    pub(super) file: usize,
     /// The state that cmand keeps on disk.
     pub(super) memory: (u64, RememberedConfig),
     /// The state that fenced keeps on disk.
@@ -105,6 +107,7 @@ impl Machine {
             boot: 0,
             side: 0,
             own_file: false,
+            file: 0,
             memory: (0, RememberedConfig::Nothing),
             fence_memory: Contents::default(),
             paused_until: 0,
@@ -133,6 +136,7 @@ impl Machine {
             boot,
             side: self.side,
             own_file: false,
+            file: self.file,
             memory: self.memory,
             fence_memory: self.fence_memory.clone(),
             ..Self::off()

@@ -4,22 +4,17 @@
 use std::collections::BTreeMap;
 
 use cmand_core::{
-    Absent, BootId, Config, Core, Departure, Effect, Incarnation, Instant, LinkId, NodeConfig,
-    NodeId, RememberedConfig, Tie, Ties,
+    Absent, BootId, Config, Core, Departure, Effect, Incarnation, Instant, LinkId, NodeId,
+    RememberedConfig, Tie,
 };
 
 use super::hanging::ASK_MS;
-use super::network::endpoint;
 use super::process::{Ask, Line, News, Process, Who};
+use super::push::Clerk;
 use super::{Event, World, trace};
 use crate::Mistake;
+use crate::file::DETECTION_MS;
 use crate::truth::{Violation, broken};
-
-/// After this silence a node is suspected, ms.
-pub(super) const DETECTION_MS: u64 = 1_000;
-
-/// After this silence of a daemon or a lock wire a node that is heard goes, ms.
-pub(super) const ANSWER_MS: u64 = 10_000;
 
 /// Name of the cluster.
 pub(super) const CLUSTER: &str = "sim";
@@ -31,6 +26,7 @@ pub(super) const KEY: [u8; 32] = [7; 32];
 pub(super) struct Cmand {
     pub(super) process: u64,
     pub(super) core: Core,
+    pub(super) clerk: Clerk,
     /// The incarnation of this cmand.
     pub(super) incarnation: u64,
     /// Clients that hear of views.
@@ -96,47 +92,29 @@ impl World {
         if self.mistake == Some(Mistake::FileForgotten) {
             remembered = RememberedConfig::Nothing;
         }
-        let listed = if own_file {
-            node..=node
-        } else {
-            1..=self.plan.nodes
-        };
-        let expected_votes = match self.mistake {
-            Some(Mistake::MinorityActs) => 1,
-            _ => listed.clone().count() as u32,
-        };
-        let links: Vec<_> = self.links().collect();
-        let clear_wire = self.plan.clear_wire;
-        let nodes = listed.map(|id| {
-            let config = NodeConfig {
-                name: format!("n{id}"),
-                addresses: links
-                    .iter()
-                    .map(|link| (*link, endpoint(id, *link).address))
-                    .collect(),
-                votes: 1,
-                locks_on_link_0: clear_wire,
-            };
-            (NodeId(id), config)
-        });
+        let mut live = self.live_config(self.file_of(node));
+        if own_file {
+            live.nodes.retain(|id, _| id.0 == node);
+            live.nodes.values_mut().for_each(|own| own.votes = 1);
+            live.absent = Absent::default();
+        }
+        if own_file || self.mistake == Some(Mistake::MinorityActs) {
+            live.expected_votes = 1;
+        }
         Config {
             cluster: CLUSTER.to_owned(),
             key: KEY.to_vec(),
             node: NodeId(node),
             incarnation: Incarnation(self.random.next_u64()),
             boot: boot(node, boot_number),
-            nodes: nodes.collect(),
-            priorities: BTreeMap::new(),
-            expected_votes,
-            ties: if self.plan.two_node {
-                Ties::Fencing
-            } else {
-                Ties::Nobody
-            },
-            wait_for_all: false,
-            absent: Absent::default(),
-            detection_ms: DETECTION_MS,
-            answer_ms: ANSWER_MS,
+            nodes: live.nodes,
+            priorities: live.priorities,
+            expected_votes: live.expected_votes,
+            ties: live.ties,
+            wait_for_all: live.wait_for_all,
+            absent: live.absent,
+            detection_ms: live.detection_ms,
+            answer_ms: live.answer_ms,
             view_floor,
             remembered,
             seed: self.random.next_u64(),
@@ -146,10 +124,14 @@ impl World {
     pub(super) fn begin_cmand(&mut self, node: u32, process: u64) -> Result<(), Violation> {
         let config = self.cmand_config(node);
         let incarnation = config.incarnation.0;
-        let core = Core::new(config, Instant(self.now_ms));
+        let mut core = Core::new(config, Instant(self.now_ms));
+        // Until fenced has spoken, nobody knows who has to be fenced.
+        core.keep_listed(0, &[]);
+        let clerk = Clerk::new(node, self.machine(node).file);
         self.machine(node).cmand = Some(Cmand {
             process,
             core,
+            clerk,
             incarnation,
             subscribers: Vec::new(),
             owners: BTreeMap::new(),
@@ -231,6 +213,9 @@ impl World {
     }
 
     fn do_membership(&mut self, node: u32, effect: Effect) -> Result<(), Violation> {
+        if let Effect::View(_) | Effect::Expelled { .. } | Effect::Rejoining { .. } = effect {
+            self.notify_clerk(node, effect.clone())?;
+        }
         match effect {
             Effect::Send { to, bytes } => self.put_datagram(node, to, &bytes),
             Effect::View(view) => {
@@ -242,6 +227,10 @@ impl World {
                     view.departed,
                     view.quorate
                 );
+                if let Some(cmand) = &self.machines[&node].cmand {
+                    let file = &self.files[cmand.clerk.counted];
+                    self.views.count_votes(file, cmand.view.as_ref(), &view)?;
+                }
                 let cmand = self.machine(node).cmand.as_mut();
                 let incarnation = cmand.map_or(0, |cmand| {
                     cmand.view = Some(view.clone());
@@ -296,13 +285,17 @@ impl World {
                 };
                 self.tell_owner(node, &name, message);
             }
-            Effect::Told { .. } => return broken(format!("node {node} was told something")),
             Effect::Key(_) => return broken(format!("node {node} has another key")),
-            // No node is given another file here.
-            Effect::Behind { .. } => {}
-            Effect::Count { .. } => return broken(format!("node {node} counts other votes")),
-            Effect::Reconfigured | Effect::Offered { .. } => {
-                return broken(format!("node {node} has another file"));
+            // A node with a file of its own is behind, too.
+            Effect::Behind { .. } => self.notify_clerk(node, effect)?,
+            Effect::Told { .. }
+            | Effect::Count { .. }
+            | Effect::Reconfigured
+            | Effect::Offered { .. } => {
+                if !self.plan.pushes {
+                    return broken(format!("node {node}: {effect:?}, and no file was pushed"));
+                }
+                self.notify_clerk(node, effect)?;
             }
             Effect::Expelled { reason } => {
                 trace!(self, "node {node} is expelled: {reason}");
@@ -445,7 +438,7 @@ impl World {
         }
     }
 
-    fn tell_subscribers(&mut self, node: u32, news: &News) {
+    pub(super) fn tell_subscribers(&mut self, node: u32, news: &News) {
         let Some(cmand) = &self.machine(node).cmand else {
             return;
         };
@@ -519,6 +512,11 @@ impl World {
                 })?;
                 return Ok(());
             }
+            Line::Ask(Ask::KeepListed(view, victims)) => {
+                cmand.core.keep_listed(view, &victims);
+                return Ok(());
+            }
+            Line::Notice(effect) => return self.tell_clerk(node, effect),
             Line::Ask(Ask::Pong) => return self.ponged(node, from),
             Line::Ask(Ask::KeepOut(nodes)) => return self.keep_out(node, &nodes),
             Line::Ask(Ask::Send(group, payload)) => {

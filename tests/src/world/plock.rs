@@ -301,7 +301,12 @@ impl World {
                 self.compare_tables(node)?;
                 Ok(true)
             }
-            Line::News(_) | Line::Ask(_) | Line::Plea(_) | Line::State(_) | Line::Gone => Ok(false),
+            Line::News(_)
+            | Line::Ask(_)
+            | Line::Plea(_)
+            | Line::State(_)
+            | Line::Notice(_)
+            | Line::Gone => Ok(false),
         }
     }
 

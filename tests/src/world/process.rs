@@ -47,6 +47,8 @@ pub(super) enum Line {
     Plea(Plea),
     /// From fenced to a client: who must still be fenced.
     State(FenceState),
+    /// From the core of cmand to its thread that keeps the configuration file.
+    Notice(cmand_core::Effect),
     /// The other end is no more.
     Gone,
 }
@@ -67,6 +69,8 @@ pub(super) enum Ask {
     TieBroken(cmand_core::Tie, cmand_core::Fencing),
     /// These nodes are kept out.
     KeepOut(Vec<(cmand_core::NodeId, Option<cmand_core::BootId>)>),
+    /// These nodes have to be fenced, as known at this view.
+    KeepListed(u64, Vec<cmand_core::NodeId>),
     /// The client works: the answer to cmand's question.
     Pong,
 }
@@ -90,6 +94,8 @@ pub(super) enum News {
     },
     /// The other one of two nodes is silent, or no longer.
     Tie(Option<cmand_core::Tie>),
+    /// The configuration file is another one now.
+    Config,
     /// The question whether the client works; it answers [`Ask::Pong`].
     Ping,
     /// The others went on without this node.

@@ -4,7 +4,6 @@
 //! Pure functions of what is heard. Every node computes who can form a legal set
 //! and leaves the proposal to the lowest of them.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
@@ -14,17 +13,46 @@ use super::quorum::Ground;
 use crate::Instant;
 use crate::Member;
 use crate::NodeId;
+use crate::wire::NODE_LIMIT;
+
+/// A set of configured nodes, one bit for each by its place in the file. A node that can form no
+/// legal set tries one for every candidate, after each heartbeat that brings news: with lists, 64
+/// nodes that start would spend most of their time on that.
+type Bits = u64;
+
+const _: () = assert!(NODE_LIMIT <= Bits::BITS as usize);
 
 /// The nodes that each node hears, and the candidates for the next view.
-struct Reach<'a> {
+struct Reach {
+    /// All configured nodes, in ascending order.
+    nodes: Vec<NodeId>,
     /// The other nodes that each candidate hears.
-    hears: BTreeMap<NodeId, Cow<'a, [NodeId]>>,
+    hears: BTreeMap<NodeId, Bits>,
     /// Members of the present view that stay.
     stayers: BTreeMap<NodeId, Member>,
     /// Nodes without a view that never were in the present one.
     joiners: BTreeMap<NodeId, Member>,
     /// New incarnations of members of the present view.
     returners: BTreeMap<NodeId, Member>,
+}
+
+impl Reach {
+    /// These nodes as a set, without those that are not configured.
+    fn bits(&self, nodes: &[NodeId]) -> Bits {
+        let (mut bits, mut next) = (0, 0);
+        for node in nodes {
+            // Heartbeats list most nodes, in ascending order.
+            let place = match self.nodes.get(next) {
+                Some(expected) if expected == node => Ok(next),
+                Some(_) | None => self.nodes.binary_search(node),
+            };
+            if let Ok(place) = place {
+                bits |= 1 << place;
+                next = place + 1;
+            }
+        }
+        bits
+    }
 }
 
 impl Core {
@@ -63,9 +91,10 @@ impl Core {
     }
 
     /// `None` when somebody heard is ahead of this node: it has to catch up first.
-    fn reach(&self, now: Instant) -> Option<Reach<'_>> {
+    fn reach(&self, now: Instant) -> Option<Reach> {
         let me = self.me();
         let mut reach = Reach {
+            nodes: self.config.nodes.keys().copied().collect(),
             hears: BTreeMap::new(),
             stayers: BTreeMap::new(),
             joiners: BTreeMap::new(),
@@ -88,7 +117,7 @@ impl Core {
                 incarnation: remote.incarnation,
                 boot: beat.boot,
             };
-            let hears = Cow::from(&beat.heard);
+            let hears = reach.bits(&beat.heard);
             let Some(installed) = &self.view else {
                 // Nodes that already have a view decide who joins it.
                 if beat.view.is_some() {
@@ -117,7 +146,7 @@ impl Core {
             }
             reach.hears.insert(*node, hears);
         }
-        reach.hears.insert(me.node, mine.into());
+        reach.hears.insert(me.node, reach.bits(&mine));
         match &self.view {
             None if self.may_found(now).is_ok() => {
                 reach.joiners.insert(me.node, me);
@@ -134,7 +163,7 @@ impl Core {
     /// The largest set the candidate can form, taking lower ids first, in which
     /// all hear each other. Incarnations that returned wait until the view without their
     /// old incarnations is made, unless there can be none without them.
-    fn legal_set(&self, reach: &Reach<'_>, candidate: NodeId) -> Option<(Vec<Member>, Ground)> {
+    fn legal_set(&self, reach: &Reach, candidate: NodeId) -> Option<(Vec<Member>, Ground)> {
         let none = BTreeSet::new();
         let leaving = self.view.as_ref().map_or(&none, |view| &view.leaving);
         [false, true].into_iter().find_map(|returners| {
@@ -145,8 +174,9 @@ impl Core {
     }
 }
 
-fn clique(reach: &Reach<'_>, candidate: NodeId, returners: bool) -> Vec<Member> {
-    let mut chosen: Vec<(Member, &[NodeId])> = Vec::with_capacity(reach.hears.len());
+fn clique(reach: &Reach, candidate: NodeId, returners: bool) -> Vec<Member> {
+    let mut chosen: Vec<Member> = Vec::with_capacity(reach.hears.len());
+    let (mut taken, mut heard_by_all) = (0, Bits::MAX);
     let first = reach
         .stayers
         .get(&candidate)
@@ -159,21 +189,14 @@ fn clique(reach: &Reach<'_>, candidate: NodeId, returners: bool) -> Vec<Member> 
         .chain(reach.joiners.values())
         .chain(last.values());
     for member in all {
-        let hears = reach.hears.get(&member.node).map_or(&[][..], |nodes| nodes);
-        let is_mutual = |(other, other_hears): &(Member, &[NodeId])| {
-            other.node != member.node && has(hears, other.node) && has(other_hears, member.node)
-        };
-        if chosen.iter().all(is_mutual) {
-            chosen.push((*member, hears));
+        let hears = reach.hears.get(&member.node).copied().unwrap_or(0);
+        let own = reach.bits(&[member.node]);
+        if own & heard_by_all & !taken != 0 && hears & taken == taken {
+            chosen.push(*member);
+            taken |= own;
+            heard_by_all &= hears;
         }
     }
-    chosen.sort_unstable_by_key(|(member, _)| member.node);
-    chosen.into_iter().map(|(member, _)| member).collect()
-}
-
-/// Like `contains`, but without an early end, so that the compiler compares many ids at once.
-fn has(nodes: &[NodeId], node: NodeId) -> bool {
-    nodes
-        .iter()
-        .fold(false, |has, other| has | (*other == node))
+    chosen.sort_unstable_by_key(|member| member.node);
+    chosen
 }

@@ -105,6 +105,7 @@ use propose::Proposer;
 use returned::Fenced;
 use ring::Ring;
 use strangers::Strangers;
+use tie::Outlived;
 use tie::Standoff;
 use troubles::Trouble;
 use victims::Victims;
@@ -246,6 +247,8 @@ pub struct Core {
     /// The troubles that have been logged.
     told_troubles: BTreeSet<Trouble>,
     standoff: Standoff,
+    /// The other of two voting nodes, while this node goes on because it was fenced.
+    outlived: Option<Outlived>,
     /// A cluster may begin without nodes that were never seen: an operator said so.
     waives: bool,
     /// The kernel's own lock manager is loaded although the file names ours.
@@ -330,6 +333,7 @@ impl Core {
             evidence: Evidence::new(now),
             told_troubles: BTreeSet::new(),
             standoff: Standoff::default(),
+            outlived: None,
             waives: false,
             lacks_module: false,
             config,

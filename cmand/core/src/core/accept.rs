@@ -280,7 +280,8 @@ impl Core {
         let must_wait = may_have_left && !self.local.is_empty();
         if is_newer && !must_wait {
             self.outvoted(now, &text, fx);
-        } else if must_wait || !self.is_quorate(now) {
+        } else if must_wait || (!self.is_quorate(now) && self.falsely_fenced().is_none()) {
+            // Where both of two nodes went on, their agents decide: neither gives way here.
             self.suspect_outvoted(now, &text, fx);
         }
     }

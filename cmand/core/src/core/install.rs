@@ -86,6 +86,7 @@ impl Core {
         self.evidence.begin_anew(now);
         self.note_attendance(now, &view);
         self.note_unaccounted(&view);
+        self.note_outlived(now, &view);
         log(fx, Level::Info, describe(&view));
         fx.push(Effect::View(view));
         if quorate {
@@ -235,6 +236,7 @@ impl Core {
         self.standing = Standing::Joining;
         self.view = None;
         self.previous = None;
+        self.outlived = None;
         self.acceptor = Acceptor::default();
         // The stored record of the recount stays: the other nodes may have adopted the recount.
         self.recount = None;

@@ -93,7 +93,8 @@
 //!
 //! # Who may act
 //! A member of a view may act while it hears a majority; where the view itself has none, by (b) and
-//! (c), while it hears all members that vote. Whoever is lost calls for the next decision.
+//! (c), while it hears all members that vote. Whoever is lost calls for the next decision. A node
+//! that went on by (b) and hears the fenced boot stops until that is fenced once more (`tie.rs`).
 
 use std::collections::BTreeSet;
 
@@ -485,7 +486,7 @@ impl Core {
     /// Whether this node may act for the cluster now.
     #[must_use]
     pub fn is_quorate(&self, now: Instant) -> bool {
-        self.acts(now) && self.conflict().is_none()
+        self.acts(now) && self.conflict().is_none() && self.falsely_fenced().is_none()
     }
 
     /// Whether this node has the votes to act, by its own file.

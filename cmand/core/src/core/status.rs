@@ -135,6 +135,11 @@ impl Core {
         if self.is_quorate(now) {
             return String::new();
         }
+        if let Some(member) = self.falsely_fenced() {
+            let name = self.config.name(member.node);
+            let remedy = self.remedy();
+            return format!("{name} was said to be fenced, and was heard since{remedy}");
+        }
         if let Some(conflict) = self.conflict().filter(|_| self.acts(now)) {
             return conflict;
         }

@@ -14,7 +14,9 @@
 //! off; and the fence daemon asked then whether the node lives, and it was silent (`probe`). Since
 //! that word no heartbeat of the boot has come that answers one which this node sent after it. One
 //! that comes before the ballot voids the word; one that comes later shows that the node was never
-//! fenced (`returned`).
+//! fenced (`returned`). Then the ground of the view is gone, and the tie is open again: this node
+//! does not act until the other one is fenced once more or is in a view with it. Only a node that
+//! votes is told of ties, so a member without votes is not stopped.
 //!
 //! The value of the ballot says how the node was fenced, and with it every member's fence daemon
 //! hears of it. `quorum` explains how the rule uses this, and why that is safe.
@@ -31,6 +33,7 @@ use crate::NodeId;
 use crate::Sink;
 use crate::Tie;
 use crate::Ties;
+use crate::View;
 use crate::wire::Fate;
 use crate::wire::Heartbeat;
 
@@ -43,7 +46,34 @@ pub(super) struct Standoff {
     confirmed: Option<(Fencing, Instant)>,
 }
 
+/// The other voting node, which a view has left behind as fenced.
+#[derive(Debug)]
+pub(super) struct Outlived {
+    member: Member,
+    /// Since when it is taken for dead; none: it was heard, and has to be fenced again.
+    dead_since: Option<Instant>,
+}
+
 impl Core {
+    /// A view takes effect.
+    pub(super) fn note_outlived(&mut self, now: Instant, view: &View) {
+        let is_back = |outlived: &mut Outlived| view.member(outlived.member.node).is_some();
+        self.outlived.take_if(is_back);
+        let fenced = view.departed.iter().find(|gone| gone.fenced.is_some());
+        if let Some(gone) = fenced.filter(|_| self.config.is_voter(self.config.node)) {
+            self.outlived = Some(Outlived {
+                member: gone.member,
+                dead_since: Some(now),
+            });
+        }
+    }
+
+    /// The node that was heard after this node went on because it was fenced.
+    pub(super) fn falsely_fenced(&self) -> Option<&Member> {
+        let outlived = self.outlived.as_ref()?;
+        outlived.dead_since.is_none().then_some(&outlived.member)
+    }
+
     /// The tie there is now. A node that leaves has nobody fenced: its leave may be agreed already,
     /// and the other one may go on.
     fn tie(&self, now: Instant) -> Option<Tie> {
@@ -52,7 +82,7 @@ impl Core {
             return None;
         }
         let other = self.config.voters().find(|node| *node != me)?;
-        if self.is_there(other, now) {
+        if self.is_there(other, now) && self.falsely_fenced().is_none() {
             return None;
         }
         let has_listened = now.since(self.born) >= self.config.detection_ms;
@@ -65,7 +95,7 @@ impl Core {
                 boot_id: None,
             }),
             (Standing::Member, Some(installed)) => {
-                let member = installed.value.member(other)?;
+                let member = installed.value.member(other).or(self.falsely_fenced())?;
                 let has_left = installed.leaving.contains(&other);
                 (!has_left).then_some(Tie {
                     view: installed.value.id.number,
@@ -113,12 +143,24 @@ impl Core {
         let text = format!("node fenced: going on without it: node={node}");
         log(fx, Level::Info, text);
         self.standoff.confirmed = Some((how, now));
+        if let Some(outlived) = &mut self.outlived {
+            outlived.dead_since = Some(now);
+        }
         self.changed = true;
         self.settle(now, fx);
     }
 
     /// A node has proven to be alive by an answer to a heartbeat of this one.
     pub(super) fn void_fencing(&mut self, from: NodeId, beat: &Heartbeat, fx: &mut dyn Sink) {
+        if let Some(Outlived { member, dead_since }) = &mut self.outlived
+            && (member.node, member.boot) == (from, beat.boot)
+            && dead_since.is_some_and(|since| Instant(beat.echo.1) > since)
+        {
+            let text = format!("fenced node lives: stopping until it is fenced again: node={from}");
+            log(fx, Level::Warn, text);
+            *dead_since = None;
+            self.changed = true;
+        }
         let Standoff {
             told: Some(tie),
             confirmed: Some((_, since)),

@@ -266,6 +266,44 @@ fn a_fenced_node_that_answers_before_the_view_is_decided_was_not_fenced() {
     );
 }
 
+/// Two nodes are cut off from each other, n1 goes on because its agent lies, and the cut heals.
+fn deceived() -> Cluster {
+    let mut cluster = whole(&[1, 1], Ties::Fencing);
+    cluster.isolate(1);
+    let told = wait_for_tie(&mut cluster, 1);
+    wait_for_tie(&mut cluster, 2);
+    confirm(&mut cluster, 1, &told, Some(0));
+    assert!(quorate(&cluster, 1));
+    cluster.run(500);
+    cluster.heal();
+    cluster
+}
+
+#[test]
+fn who_went_on_stops_when_it_hears_the_fenced_node_until_that_is_fenced_again() {
+    let mut cluster = deceived();
+    let told = wait_for_tie(&mut cluster, 1);
+    assert_eq!((told.view, told.node), (2, NodeId(2)));
+    cluster.run(5000);
+    assert!(!quorate(&cluster, 1) && !quorate(&cluster, 2));
+    let reason = reason(&cluster, 1);
+    let says = "n2 was said to be fenced, and was heard since; this node goes on once n2 is fenced";
+    assert!(reason.contains(says), "{reason}");
+    cluster.reset(2);
+    confirm(&mut cluster, 1, &told, Some(1));
+    assert!(quorate(&cluster, 1) && tie(&cluster, 1).is_none());
+}
+
+#[test]
+fn who_stopped_for_a_fenced_node_goes_on_with_its_next_boot() {
+    let mut cluster = deceived();
+    wait_for_tie(&mut cluster, 1);
+    cluster.reset(2);
+    cluster.start(NodeId(2));
+    assert!(cluster.run_until(3000, Cluster::is_whole).is_some());
+    assert!(quorate(&cluster, 1) && tie(&cluster, 1).is_none());
+}
+
 #[test]
 fn a_node_without_votes_stays_with_the_one_that_goes_on_and_may_join_it() {
     let mut cluster = whole(&[0, 1, 1], Ties::Fencing);

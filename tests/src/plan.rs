@@ -10,6 +10,9 @@ use fenced_core::domain::{LIMITS, Limits};
 use crate::file::File;
 use crate::random::Random;
 
+/// A cluster with more nodes gets a short plan: see [`Plan::fit_to_size`].
+const SMALL: u32 = 8;
+
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -41,6 +44,8 @@ pub struct Plan {
     pub daemon_ms: u64,
     /// Longest pause of a client between two operations, ms.
     pub client_ms: u64,
+    /// So long no machine or daemon fails, ms.
+    pub quiet_ms: u64,
     /// Until then things go wrong; afterwards everything is healed, ms.
     pub chaos_ms: u64,
     /// Longest pause between two things that go wrong, ms.
@@ -65,6 +70,8 @@ pub struct Plan {
     /// Fence agents that say they have done what they have not, percent of those against a node
     /// that holds nothing: others would be given it.
     pub agent_lies_percent: u64,
+    /// Fence agents say so in a tie of two nodes, whatever the other node holds.
+    pub lies_in_ties: bool,
     /// Boots with a configuration file in which there is only the node itself, percent.
     pub own_file_percent: u64,
     /// Nodes with an odd id want the lockspace without directory: it loses it when the first of
@@ -118,9 +125,11 @@ impl Plan {
     /// All of it from a seed, but for the number of nodes if that is given.
     pub fn new(seed: u64, random: &mut Random, nodes: Option<u32>) -> Self {
         let mut plan = Self::plain(random, nodes);
-        // A separate generator and four seeds of ten, so that the other seeds stay what they are.
+        // A separate generator and some seeds only, so that the other seeds stay what they are.
         let mut random = Random::new(seed.rotate_left(32));
         match seed % 10 {
+            // Odd seeds: the checkers of POSIX locks know of no lies.
+            1 | 9 if plan.file.two_node => plan.lie_in_ties(),
             0 | 1 => plan.choose_options(&mut random),
             6 | 7 => {
                 plan.pushes = true;
@@ -128,7 +137,37 @@ impl Plan {
             }
             _ => {}
         }
+        if plan.nodes > SMALL {
+            plan.fit_to_size();
+        }
         plan
+    }
+
+    /// Makes the run of a large cluster short, and still worth its time. Every node sends
+    /// heartbeats to every other one on each link, so a second costs by the square of the nodes.
+    /// With the faults of a small cluster no recovery of so many would ever end.
+    fn fit_to_size(&mut self) {
+        self.quiet_ms = 6_000;
+        self.chaos_ms = 14_000;
+        self.disturb_ms = 4_000;
+        self.weights.crash += 12;
+        self.weights.hang = 0;
+        self.links = self.links.min(2);
+        self.wire_ms = self.wire_ms.min(3);
+        self.daemon_ms = self.daemon_ms.min(20);
+        self.agent_ms = self.agent_ms.min(300);
+        self.lost_percent = self.lost_percent.min(1);
+        self.client_ms = 200;
+        (self.off_ms, self.own_file_percent) = (0, 0);
+        (self.leaves, self.hangs_for_good) = (false, false);
+    }
+
+    /// Two nodes are cut off from each other often, and for longer than their agents need.
+    fn lie_in_ties(&mut self) {
+        self.lies_in_ties = true;
+        self.agent_ms = self.agent_ms.min(300);
+        self.disturb_ms = self.disturb_ms.max(5_000);
+        self.weights.partition += 8;
     }
 
     /// Chooses votes, quorum options and more links.
@@ -152,7 +191,7 @@ impl Plan {
         if self.file.breaker.is_some() && !self.is_calm() {
             self.weights.partition += 4;
         }
-        // Nobody is there to see through a lie in a tie.
+        // Lies in ties have seeds and a checker of their own.
         if self.file.two_node || self.file.window_ms.is_some() {
             self.agent_lies_percent = 0;
         }
@@ -171,6 +210,7 @@ impl Plan {
             file: File::plain(nodes, two_node),
             pushes: false,
             off_ms: 0,
+            quiet_ms: 3_000,
             tie_delay_ms: if locks.is_multiple_of(2) { 0 } else { 5_000 },
             links: if locks.is_multiple_of(3) { 2 } else { 1 },
             resources,
@@ -188,7 +228,7 @@ impl Plan {
             doubled_percent: random.pick(&[0, 5]).unwrap_or(0),
             agent_ms: random.pick(&[10, 300, 15_000]).unwrap_or(10),
             agent_fails_percent: random.pick(&[0, 30]).unwrap_or(0),
-            // Nobody is there to see through it, and both nodes would go on.
+            lies_in_ties: false,
             agent_lies_percent: random.pick(&[0, 50]).filter(|_| !two_node).unwrap_or(0),
             cut_off_percent: random.pick(&[0, 50]).unwrap_or(0),
             fence_limits: Limits {

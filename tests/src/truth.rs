@@ -93,6 +93,8 @@ pub struct Truth {
     pub completions: u64,
     /// How many value blocks were checked when a client read them.
     pub reads: u64,
+    /// Two nodes go on apart because a fence agent lied: nothing holds between them.
+    pub is_split: bool,
 }
 
 impl Lock {
@@ -139,7 +141,13 @@ impl Truth {
     pub fn lock_of_others(&self, node: u32, resource: u64) -> Option<&Lock> {
         let is_other = |lock: &&Lock| lock.node != node && lock.resource == resource;
         let mut others = self.locks.values().filter(is_other);
-        others.find(|lock| Self::is_kept(lock))
+        others.find(|lock| Self::is_kept(lock) && !self.is_split)
+    }
+
+    /// The split is over. Nobody knows which value blocks were written last.
+    pub fn reunite(&mut self) {
+        self.is_split = false;
+        self.values.clear();
     }
 
     /// How many locks there are.
@@ -305,7 +313,7 @@ impl Truth {
         };
         for (other_handle, other) in &self.locks {
             let (same, held) = (other.resource == lock.resource, other.held());
-            if *other_handle == handle || !same {
+            if *other_handle == handle || !same || (self.is_split && other.node != lock.node) {
                 continue;
             }
             if let Some(held) = held.filter(|held| !go_together(mode, *held)) {
@@ -333,7 +341,7 @@ impl Truth {
         };
         let excludes_writers = lock.granted >= Some(Mode::Cw);
         // A mode with a smaller number is handed nothing.
-        if !excludes_writers || lock.granted <= before {
+        if !excludes_writers || lock.granted <= before || self.is_split {
             return Ok(());
         }
         let resource = lock.resource;

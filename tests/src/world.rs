@@ -8,6 +8,7 @@
 
 mod client;
 mod daemon;
+mod deceit;
 mod fencing;
 mod hanging;
 mod machine;
@@ -34,6 +35,7 @@ use crate::plan::Plan;
 use crate::random::Random;
 use crate::truth::{Truth, Violation, broken};
 use crate::views::Views;
+use deceit::Deceit;
 use machine::{Machine, Unrest};
 use membership::Update;
 use network::Network;
@@ -157,6 +159,8 @@ pub struct Summary {
     pub recoveries: u64,
     /// Machines that lost power.
     pub crashes: u64,
+    /// Machines that a fence agent reset.
+    pub fenced: u64,
     /// Connections that broke.
     pub cuts: u64,
     /// Connections that forgers made.
@@ -187,6 +191,12 @@ pub struct Summary {
     pub offers: u64,
     /// Files that an operator had to copy or accept at the end.
     pub mended: u64,
+    /// Views that one of two nodes made because its agent lied.
+    pub lies_believed: u64,
+    /// Heartbeats that proved such a lie, and stopped the node.
+    pub lies_heard: u64,
+    /// Fenced boots that a fence daemon reported as running, in runs with such lies.
+    pub lies_reported: u64,
 }
 
 impl Summary {
@@ -200,6 +210,7 @@ impl Summary {
             reads: self.reads + other.reads,
             recoveries: self.recoveries + other.recoveries,
             crashes: self.crashes + other.crashes,
+            fenced: self.fenced + other.fenced,
             cuts: self.cuts + other.cuts,
             forgeries: self.forgeries + other.forgeries,
             views: self.views + other.views,
@@ -215,6 +226,9 @@ impl Summary {
             absences: self.absences + other.absences,
             offers: self.offers + other.offers,
             mended: self.mended + other.mended,
+            lies_believed: self.lies_believed + other.lies_believed,
+            lies_heard: self.lies_heard + other.lies_heard,
+            lies_reported: self.lies_reported + other.lies_reported,
         }
     }
 }
@@ -246,6 +260,7 @@ pub struct World {
     short_memory_until: u64,
     network: Network,
     posix: Posix,
+    deceit: Deceit,
     trace: Option<VecDeque<String>>,
 }
 
@@ -330,6 +345,7 @@ impl World {
             short_memory_until: 0,
             network: Network::new(seed),
             posix: Posix::new(seed),
+            deceit: Deceit::default(),
             trace: keep_trace.then(VecDeque::new),
             plan,
         };
@@ -342,7 +358,7 @@ impl World {
         world.after(1_000, Event::Inspect);
         world.change_links();
         let first = world.random.below(world.plan.disturb_ms);
-        world.after(3_000 + first, Event::Disturb);
+        world.after(world.plan.quiet_ms + first, Event::Disturb);
         if world.plan.pushes {
             world.after(3_000, Event::Push);
         }

@@ -41,7 +41,7 @@
 //! | purged-early | a program is given what one on a node that runs on still holds |
 //! | joined-blind | who joins has other POSIX locks than the others |
 
-use sim::{Mistake, run};
+use sim::{Mistake, run, run_sized};
 
 /// Seeds within which a mistake must be found that none of [`FINDERS`] finds.
 const WITHIN: u64 = 2_000;
@@ -51,6 +51,9 @@ const CLEAN: u64 = 40;
 
 /// Seeds that found faults of the daemons.
 const MENDED: [u64; 5] = [5_274, 6_193, 7_362, 11_874, 12_308];
+
+/// Seeds in which agents lie in a tie of two nodes.
+const LIARS: [u64; 5] = [39, 59, 131, 169, 201];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
@@ -126,4 +129,25 @@ fn runs_are_worth_their_time() {
     assert!(total.ties_fenced > 5 && total.ties_broken > 2, "{total:?}");
     assert!(total.pushes > 30 && total.recounts > 20, "{total:?}");
     assert!(total.absences > 1 && total.offers > 3, "{total:?}");
+}
+
+#[test]
+fn agents_lie_in_ties_and_are_found_out() {
+    let runs = LIARS.map(|seed| run(seed, None, false).map_err(|(violation, _)| violation));
+    let sum = |total: sim::Summary, run: Result<_, _>| total.plus(&run.unwrap());
+    let total = runs.into_iter().fold(sim::Summary::default(), sum);
+    assert!(total.lies_believed >= 3, "{total:?}");
+    assert!(
+        total.lies_heard >= 2 && total.lies_reported >= 2,
+        "{total:?}"
+    );
+}
+
+#[test]
+#[ignore = "takes too long without --release; `cargo xtask test --long` runs it"]
+fn sixty_four_nodes_lock_lose_nodes_and_recover() {
+    let run = run_sized(2, Some(64), None, false);
+    let summary = run.map_err(|(violation, _)| violation).unwrap();
+    assert!(summary.grants > 100 && summary.fenced > 0, "{summary:?}");
+    assert!(summary.recoveries > 2 * 64, "{summary:?}");
 }

@@ -425,7 +425,7 @@ impl World {
         for (other, machine) in &self.machines {
             let uses = machine.up && machine.mount == Mount::In;
             let holds = self.truth.of_node(*other).next().is_some();
-            if uses && holds && !start.members.contains(&NodeId(*other)) {
+            if uses && holds && !start.members.contains(&NodeId(*other)) && !self.truth.is_split {
                 let members = &start.members;
                 return broken(format!(
                     "node {node} starts with {members:?} while node {other} has power and locks"
@@ -438,6 +438,7 @@ impl World {
     fn start(&mut self, node: u32, start: &Start) -> Result<(), Violation> {
         trace!(self, "node {node} starts {start:?}");
         self.check_start(node, start)?;
+        self.check_may_go_on(node, "starts a recovery")?;
         let now_ms = self.now_ms;
         let machine = self.machine(node);
         let own_incarnation = machine.kernel.incarnation;

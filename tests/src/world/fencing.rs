@@ -63,6 +63,11 @@ impl Fenced {
         }
     }
 
+    /// Whether this node is the other one of a tie.
+    pub(super) fn is_in_tie(&self, node: u32) -> bool {
+        self.domain.is_in_tie(NodeId(node))
+    }
+
     /// Nodes that must be fenced, as far as this daemon knows.
     pub(super) fn victims(&self) -> Vec<u32> {
         self.domain.victims().map(|(node, _)| node.0).collect()
@@ -146,9 +151,12 @@ impl World {
                     trace!(self, "node {node} fenced knows the state");
                     self.forget_lies(node);
                 }
+                Effect::Returned { node: other, .. } => {
+                    trace!(self, "node {node} fenced: {other} has returned");
+                    self.summary.lies_reported += u64::from(self.plan.lies_in_ties);
+                }
                 effect @ (Effect::Accused { .. }
                 | Effect::Abandon { .. }
-                | Effect::Returned { .. }
                 | Effect::GaveUp { .. }) => {
                     trace!(self, "node {node} fenced: {effect:?}");
                 }
@@ -473,8 +481,11 @@ impl World {
         );
         let boot = self.machine(node).boot;
         let lies = !fails && self.lies_about(node, victim);
-        let cuts_off = !fails && !lies && self.cuts_off(node, victim);
-        if cuts_off {
+        let lies_in_tie = !fails && self.lies_in_tie(node, victim);
+        let cuts_off = !fails && !lies && !lies_in_tie && self.cuts_off(node, victim);
+        if lies_in_tie {
+            trace!(self, "node {node}: the agent lies in the tie");
+        } else if cuts_off {
             trace!(self, "node {node}: the agent cuts off node {victim}");
         } else if lies {
             trace!(self, "node {node}: the agent lies about node {victim}");
@@ -538,6 +549,7 @@ impl World {
             return;
         }
         trace!(self, "node {victim} is reset by an agent of node {node}");
+        self.summary.fenced += 1;
         self.power_off(victim);
         let pause = self.random.within(500, 5_000) + self.plan.off_ms;
         self.after(pause, Event::Boot { node: victim });

@@ -286,6 +286,7 @@ impl World {
         self.truth.forget_node(node);
         self.posix.forget_node(node);
         self.truth.disturb();
+        self.end_deceit();
         self.power_cut(node);
     }
 
@@ -496,6 +497,7 @@ impl World {
                         "node {node} tells lock {handle} {status:?}, and was told that it may not act"
                     ));
                 }
+                self.check_may_go_on(node, "completes a lock")?;
                 if uses {
                     let lvb = lvb.as_deref();
                     self.truth.completed(handle, id, status, stale, mode, lvb)?;
@@ -620,7 +622,7 @@ impl World {
         for (other, machine) in &self.machines {
             let uses = machine.up && machine.mount == Mount::In;
             let holds = self.truth.of_node(*other).next().is_some();
-            if uses && holds && !members.contains(other) {
+            if uses && holds && !members.contains(other) && !self.truth.is_split {
                 return broken(format!(
                     "node {node} goes on with {members:?} while node {other} has power and locks"
                 ));
@@ -696,6 +698,9 @@ impl World {
             };
             if space.recovery.state() != State::Running || machine.mount != Mount::In {
                 continue;
+            }
+            if self.truth.is_split {
+                masters.clear();
             }
             let mut twice = None;
             space.each(|shard, _| {

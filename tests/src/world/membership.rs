@@ -37,7 +37,7 @@ pub(super) struct Cmand {
     watcher: Option<Process>,
     /// The fenced that is told of ties, and sees to the fencing.
     tie_breaker: Option<Process>,
-    tie: Option<Tie>,
+    pub(super) tie: Option<Tie>,
     /// The nodes that cmand was told to keep out, and when.
     kept_out: Vec<(NodeId, Option<BootId>, u64)>,
     view: Option<cmand_core::View>,
@@ -236,7 +236,10 @@ impl World {
                     cmand.view = Some(view.clone());
                     cmand.incarnation
                 });
-                self.views.told(node, incarnation, &view)?;
+                // The other node may make another view with the same number.
+                if !self.is_deceived_in(node, &view) {
+                    self.views.told(node, incarnation, &view)?;
+                }
                 self.check_links(&view)?;
                 self.check_kept_out(&view)?;
                 self.tell_subscribers(node, &News::View(view));
@@ -507,6 +510,9 @@ impl World {
                 return Ok(());
             }
             Line::Ask(Ask::TieBroken(tie, fencing)) => {
+                if cmand.tie == Some(tie) {
+                    self.believe_again(node);
+                }
                 self.member(node, |core, now, fx| {
                     core.confirm_fenced(now, &tie, fencing, fx);
                 })?;

@@ -109,7 +109,7 @@ impl World {
         }
         let sides: Vec<u32> = self.machines.values().map(|machine| machine.side).collect();
         trace!(self, "network falls apart: {sides:?}");
-        let pause = self.random.within(50, 6_000);
+        let pause = self.random.within(50, 6_000) + u64::from(self.plan.lies_in_ties) * 4_000;
         self.after(pause, Event::Mend);
     }
 
@@ -159,6 +159,6 @@ impl World {
         self.member(to, |core, now, fx| {
             core.handle_datagram(now, endpoint(from, link), bytes, fx);
         })?;
-        Ok(())
+        self.check_heard(link, (from, to), bytes)
     }
 }

@@ -159,6 +159,13 @@ pub(crate) fn test(layout: &Layout, extent: Extent) -> Result<()> {
     report.part("simulation", |_| {
         run::visible("sim", &mut sim(layout, &["--seeds", extent.seeds()]))
     });
+    if extent == Extent::Long {
+        report.part("simulation of 64 nodes", |tally| {
+            let mut command = cargo(layout.workspace());
+            command.args(["test", "--release", "--package", "sim", "--", "--ignored"]);
+            counted(&mut command, tally)
+        });
+    }
     for (core, filter, variable) in CORES {
         report.part(
             &format!("simulation of {core} {}", filter.join(" ")),

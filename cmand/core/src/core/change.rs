@@ -26,6 +26,7 @@ use crate::NodeId;
 use crate::Sink;
 use crate::Ties;
 use crate::peer::Peer;
+use crate::wire::Heartbeat;
 
 /// The part of a configuration that can change while a core runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -219,16 +220,22 @@ impl Core {
         }
     }
 
-    /// Whether a node with this digest goes by this node's file, or by one of those that count as
+    /// Whether the sender of a heartbeat goes by this node's file, or by one that counts as
     /// it. Where these have other nodes or votes, only members do: they take the present one before
     /// they can decide anything with it, and who joins might never.
-    pub(super) fn is_own_file(&self, from: NodeId, digest: u64) -> bool {
+    pub(super) fn is_own_file(&self, from: NodeId, beat: &Heartbeat) -> bool {
+        let digest = beat.config;
         if digest == self.digest {
             return true;
         }
         let is_expected = self.others.expected == Some(digest);
         let before = self.others.before.as_ref();
         let before = before.filter(|before| before.digests.contains(&digest));
+        // A node that waits to join with an earlier file does not listen to who has the present
+        // one. It has to be offered that, or neither its wait nor the change would ever end.
+        if before.is_some() && beat.joining && !self.is_member(from) {
+            return false;
+        }
         let is_recount = match before {
             Some(before) => before.is_recount,
             None => self.expects_recount(),

@@ -275,7 +275,7 @@ impl Core {
                 self.note_returned(now, (from, incarnation), &beat, fx);
             }
         }
-        let is_own_file = self.is_own_file(from, beat.config);
+        let is_own_file = self.is_own_file(from, &beat);
         let (detection_ms, late_ms) = (self.config.detection_ms, self.config.late_ms());
         let Some(peer) = self.peers.get_mut(&from) else {
             return;

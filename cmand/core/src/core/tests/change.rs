@@ -313,3 +313,23 @@ fn a_node_does_not_join_at_its_old_address_while_members_take_its_move() {
         assert_eq!((view.number, view.members.len()), expected);
     }
 }
+
+#[test]
+fn a_node_that_is_about_to_join_while_timers_change_is_offered_the_file() {
+    let mut cluster = Cluster::new(1, 3);
+    cluster.desk.offers = true;
+    let mut file = super::push::file(&[(1, 1), (2, 1), (3, 1)], crate::Ties::Nobody);
+    for slot in cluster.nodes.values_mut() {
+        slot.given = Some(file.clone());
+    }
+    cluster.start(NodeId(1));
+    cluster.start(NodeId(2));
+    cluster.run(3000);
+    cluster.start(NodeId(3));
+    cluster.run(150);
+    file.detection_ms *= 2;
+    cluster.push(NodeId(1), file.clone());
+    cluster.run(15_000);
+    assert_eq!(cluster.nodes[&NodeId(3)].given, Some(file));
+    assert_eq!(cluster.history.last_view(1).members.len(), 3);
+}

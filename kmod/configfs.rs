@@ -82,7 +82,7 @@ impl State {
 }
 
 global_mutex! {
-    /// See the head of this file.
+    /// All that was written in configfs.
     static STATE: State = State {
         cluster: Configuration::new(1),
         settings: Settings::DEFAULT,

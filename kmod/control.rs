@@ -141,7 +141,7 @@ struct State {
 }
 
 global_mutex! {
-    /// See the head of this file.
+    /// The sockets that hold the roles, and what they have said.
     static STATE: State = State {
         holders: Holders { membership: Holder::None, lockspaces: Holder::None },
         local: None,

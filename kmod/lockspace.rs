@@ -137,7 +137,7 @@ pub(crate) fn init(doors: &'static Hooks) {
 /// longer one would not fit a small buffer.
 const LVB_MAX: usize = 256;
 
-/// See the head of this file.
+/// A lockspace on this node: its shards, its recovery and its users.
 #[pin_data]
 pub(crate) struct Lockspace {
     name: Name,

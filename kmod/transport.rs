@@ -219,14 +219,14 @@ struct Running {
 }
 
 global_mutex! {
-    /// See the head of this file.
+    /// This node and its peers, while the module is loaded.
     static NET: Option<Net> = None;
     /// Makes the list usable.
     fn init_net;
 }
 
 global_mutex! {
-    /// See the head of this file.
+    /// The listener and the clock thread, while there are lockspaces.
     static RUNNING: Option<Running> = None;
     /// Makes start and stop usable.
     fn init_running;

@@ -20,7 +20,7 @@ use nix::net::if_::if_nametoindex;
 use crate::address::Sockets;
 use crate::datagrams;
 
-/// See the head of this file.
+/// The kernel's record of arrivals and of who had the processor, where BPF is used.
 pub(crate) struct Observer {
     own: NodeId,
     /// With the way to the thread that puts the filter on interfaces, which may have to wait.

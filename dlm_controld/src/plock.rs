@@ -48,7 +48,7 @@ pub(crate) struct Settings {
 /// A message for a lockspace's group.
 pub(crate) type Message = (String, Vec<u8>);
 
-/// See the head of this file.
+/// The daemon's side of POSIX locks: the device, the cores and their messages.
 pub(crate) struct Plocks {
     rate_limit: u32,
     desk: Desk,

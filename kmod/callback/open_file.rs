@@ -23,7 +23,7 @@ use kernel::{
 
 use super::ResultQueue;
 
-/// See the head of this file.
+/// A program's open device of a lockspace, with its locks and unread results.
 #[pin_data]
 pub(crate) struct OpenFile {
     #[pin]

@@ -14,7 +14,7 @@ const ROOM_MIN: usize = 32;
 /// Room above this is given back when little of it is promised.
 const ROOM_KEPT: usize = 1024;
 
-/// See the head of this file.
+/// The callbacks of a shard in order, with room for each promised completion.
 pub struct Queue<T> {
     /// A ring; every place behind the queued ones is `None`.
     ring: KVVec<Option<T>>,

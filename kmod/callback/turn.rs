@@ -30,7 +30,7 @@ const CLOSING: u32 = 0x4;
 /// One call that is inside; the bits from here on count them.
 const CALL: u32 = 0x8;
 
-/// See the head of this file.
+/// One word: whether a task calls a shard's callbacks, and how many tasks are inside.
 #[derive(Debug, Default)]
 pub struct Turn(AtomicU32);
 

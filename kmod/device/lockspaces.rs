@@ -21,7 +21,7 @@ struct LockspaceDevice {
 }
 
 global_mutex! {
-    /// See the head of this file.
+    /// The devices of the lockspaces that programs have made.
     static DEVICES: KVec<LockspaceDevice> = KVec::new();
     /// Makes the table usable; when the module is loaded, before everything else.
     fn init;

@@ -164,7 +164,7 @@ impl<T> KVec<T> {
         Ok(())
     }
 
-    /// Appends `value`.
+    /// Appends `value`; fails if the vector has to grow and cannot.
     pub fn push(&mut self, value: T, flags: Flags) -> Result<(), AllocError> {
         self.reserve(1, flags)?;
         self.0.push(value);
@@ -303,7 +303,7 @@ impl<'a, T> IntoIterator for &'a mut KVec<T> {
 pub struct KBox<T>(Box<T>);
 
 impl<T> KBox<T> {
-    /// Moves `value` there.
+    /// Moves `value` into memory of its own; fails without memory.
     pub fn new(value: T, _flags: Flags) -> Result<Self, AllocError> {
         fail::check()?;
         Ok(KBox(Box::new(value)))
@@ -333,7 +333,7 @@ impl<T> DerefMut for KBox<T> {
 pub struct Arc<T>(std::sync::Arc<T>);
 
 impl<T> Arc<T> {
-    /// Moves `value` there.
+    /// Moves `value` into shared memory; fails without memory.
     pub fn new(value: T, _flags: Flags) -> Result<Self, AllocError> {
         fail::check()?;
         Ok(Arc(std::sync::Arc::new(value)))
@@ -384,7 +384,7 @@ pub fn is_planted(mistake: u32) -> bool {
 pub enum Level {
     /// The operator must act.
     Error,
-    /// Odd but handled.
+    /// Something unusual happened and was handled.
     Warn,
     /// Recovery begins or ends.
     Info,

@@ -47,7 +47,7 @@ const fn chunk_len(size: usize) -> u32 {
 pub trait Key: Copy + Eq {
     /// The key that refers to no object.
     const NONE: Self;
-    /// From the number.
+    /// The key of the object with this number.
     fn new(raw: u32) -> Self;
     /// The key as a plain number: the place of the object in its arena.
     fn raw(self) -> u32;

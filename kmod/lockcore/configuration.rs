@@ -80,7 +80,7 @@ pub enum Step<A> {
     Up(Node<A>),
     /// It is down: what waits for it goes on waiting.
     Down(Node<A>),
-    /// It is forgotten.
+    /// The transport forgets this peer.
     Forget(NodeId),
 }
 
@@ -451,7 +451,7 @@ impl<A: Copy + PartialEq> Configuration<A> {
         Ok(())
     }
 
-    /// The same, read.
+    /// Reads the setting `release_recover` of a member of a lockspace.
     pub fn release_recover(&mut self, space: &[u8], node: NodeId) -> Result<bool, Refused> {
         Ok(self.member(space, node)?.counts_as_failed)
     }

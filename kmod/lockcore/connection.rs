@@ -148,7 +148,7 @@ pub struct Seen {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Suspicion {
-    /// It is not.
+    /// The peer is not doubted.
     None = 0,
     /// The connection broke although it was in use.
     Reset = 1,
@@ -181,6 +181,10 @@ pub enum Ending {
 
 /// The effects of the connection machine, in addition to those of the conversation.
 /// [`PeerEffects::transmit`] uses the connection last named by [`ConnectionEffects::send_on`].
+///
+/// The rules of [`PeerEffects`] hold. Making or releasing a socket may sleep, so the shell notes
+/// `connect` and `give_up`, and does them when the mutex of the peer is free: first it releases.
+/// `send_on` takes effect at once, for the packets that follow it belong to the new connection.
 pub trait ConnectionEffects: PeerEffects {
     /// Begins to make a connection. If that fails at once, [`Connections::not_begun`] follows;
     /// later, [`Seen`] shows it.
@@ -193,7 +197,7 @@ pub trait ConnectionEffects: PeerEffects {
     fn suspect(&mut self, suspicion: Suspicion);
 }
 
-/// See the head of this file.
+/// Decides which connection with one peer is made, sent on, read and given up.
 pub struct Connections<A> {
     config: Config<A>,
     /// Forgotten by membership, or the module is leaving.

@@ -21,7 +21,7 @@ const PAUSE_US_MAX: u32 = 5 * PAUSE_US;
 /// With so many bytes nothing waits any more.
 const FULL: usize = 16 << 10;
 
-/// See the head of this file.
+/// Decides whether messages for one peer go out at once or wait for more.
 #[derive(Debug, Default)]
 pub struct Cork {
     /// Messages that are to go out and have an answer.

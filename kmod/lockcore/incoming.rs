@@ -63,7 +63,7 @@ pub enum Greeted<C> {
     Believed,
 }
 
-/// See the head of this file.
+/// Turns the bytes of one connection into packets.
 pub struct Incoming<C>(Phase<C>);
 
 #[allow(

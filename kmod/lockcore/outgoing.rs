@@ -7,7 +7,7 @@
 use super::secure::{Cipher, Sealer};
 use super::wire::compress::Compressor;
 
-/// See the head of this file.
+/// Turns packets into the bytes of one connection.
 pub struct Outgoing<C> {
     pub(super) compressor: Option<Compressor>,
     pub(super) sealer: Sealer<C>,

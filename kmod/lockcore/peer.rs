@@ -79,7 +79,8 @@ const MEMORY_RETRY_MS: u64 = 10;
 /// The effects that the machine requests.
 ///
 /// Every method is called with the mutex of the peer held, and often with that of a shard. It must
-/// neither wait for the network nor deliver a packet.
+/// neither wait for the network nor deliver a packet. Packets must go out in the order of the
+/// calls, and none may be left out while the connection lasts.
 pub trait PeerEffects {
     /// Puts a whole packet on the connection, behind what was put there before.
     fn transmit(&mut self, packet: &[u8]);

@@ -88,7 +88,7 @@ pub enum GivenUp {
     Owed,
 }
 
-/// See the head of this file.
+/// The requests for POSIX locks that wait for the daemon or for their task.
 pub struct Requests<T> {
     entries: Arena<PlockIndex, Entry<T>>,
     /// Not read, oldest first.

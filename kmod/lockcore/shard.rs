@@ -50,7 +50,7 @@ mod stopped;
 mod sweep;
 mod unlock;
 
-pub use at_once::{may_end_at_once, Wish};
+pub use at_once::{may_end_at_once, PlainRequest};
 pub use effects::{Completion, Conversion, Effects, Received, Refused, Request, Status, Told};
 pub use recover::RebuildRecord;
 pub use saved::Drained;
@@ -171,7 +171,7 @@ pub struct Shard<O> {
     odd_replies: u64,
     waits: u64,
     /// Something was to be sent while it was blocked.
-    has_spoken: Cell<bool>,
+    has_sent_while_blocked: Cell<bool>,
 }
 
 impl<O> Shard<O> {
@@ -199,7 +199,7 @@ impl<O> Shard<O> {
             dropped: 0,
             odd_replies: 0,
             waits: 0,
-            has_spoken: Cell::new(false),
+            has_sent_while_blocked: Cell::new(false),
         })
     }
 
@@ -231,7 +231,7 @@ impl<O> Shard<O> {
         self.locks.has_strayed()
             || self.resources.has_strayed()
             || self.directory.is_broken()
-            || self.has_spoken.get()
+            || self.has_sent_while_blocked.get()
     }
 
     /// How much there is of what.

@@ -14,7 +14,7 @@
 //! stack left leaves its callbacks to the worker, as does one that has told much for others. One
 //! worker of a shard runs at a time; it is woken when it sleeps and there is something to tell.
 //!
-//! An operation of a kernel user first looks in ([`QuickVisit`]): if it can end at once, and
+//! An operation of a kernel user first tries a [`QuickVisit`]: if it can end at once, and
 //! nothing older is to be told, that is all. Else it comes again, as everybody else does
 //! ([`Lockspace::visit`]).
 
@@ -86,7 +86,7 @@ const FOR_OTHERS_MAX: usize = 8 * BATCH;
 /// Least stack for a callback and what it calls, or to send a packet.
 const STACK_MIN: usize = 6 << 10;
 
-/// See the head of this file.
+/// A shard with its mutex, its callback queue and the work item that empties that.
 #[pin_data]
 pub(crate) struct ShardCell {
     turn: Turn,
@@ -370,7 +370,7 @@ impl Lockspace {
     /// go the way of all others, through [`Lockspace::visit`], for the caller cannot be called
     /// back, something older is to be told first, or there is no room.
     #[inline(always)]
-    pub(super) fn look_in(&self, index: usize) -> Option<QuickVisit<'_>> {
+    pub(super) fn visit_quickly(&self, index: usize) -> Option<QuickVisit<'_>> {
         let calling = Calling::look();
         if calling.stack_left < STACK_MIN || trace::operations() {
             return None;
@@ -429,13 +429,13 @@ impl Lockspace {
         let calls_back = self.calls_back(visitor);
         // For the one callback that is told without having been queued.
         let mut direct = None;
-        let (result, due, teller, rest) = {
+        let (result, due, teller, deferred) = {
             let mut inner = cell.inner.lock();
             let Inner { shard, calls, .. } = &mut *inner;
             let turn = calls_back.then_some(&cell.turn);
             let mut fx = Fx::new(self, calls, turn, &mut direct);
             let result = f(shard, &mut fx);
-            let rest = fx.end();
+            let deferred = fx.end();
             if shard.is_broken() {
                 self.note_broken();
             }
@@ -444,9 +444,9 @@ impl Lockspace {
                 Visitor::Inner => shard.next_timeout(),
                 Visitor::Planner => None,
             };
-            let teller = if rest.is_direct {
+            let teller = if deferred.is_direct {
                 Teller::Caller
-            } else if rest.is_queued && calls.is_due() && cell.turn.take() {
+            } else if deferred.is_queued && calls.is_due() && cell.turn.take() {
                 if calls_back {
                     Teller::Caller
                 } else {
@@ -455,9 +455,9 @@ impl Lockspace {
             } else {
                 Teller::Nobody
             };
-            (result, due, teller, rest)
+            (result, due, teller, deferred)
         };
-        if let Some(peer) = rest.ready {
+        if let Some(peer) = deferred.ready {
             // A task with callbacks to call does that first: sending may wait for memory, and
             // that for what they do then. And who receives or recovers has other things to do.
             if visitor == Visitor::User && teller == Teller::Nobody {
@@ -471,7 +471,7 @@ impl Lockspace {
         }
         if let Some(call) = direct {
             call.run();
-            if !rest.is_queued {
+            if !deferred.is_queued {
                 if let Some(left) = cell.turn.end_turn() {
                     cell.settle(left);
                     // Nothing of the lockspace may be touched here: the callback may have released
@@ -485,7 +485,7 @@ impl Lockspace {
             Teller::Caller => self.tell_or_queue(index),
             Teller::Worker => self.queue_work(index),
         }
-        if let Some(peer) = rest.crowded.filter(|_| visitor == Visitor::User) {
+        if let Some(peer) = deferred.crowded.filter(|_| visitor == Visitor::User) {
             self.pause_for(peer);
         }
         cell.settle(cell.turn.leave());

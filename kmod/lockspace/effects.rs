@@ -63,7 +63,7 @@ pub(crate) struct Fx<'a> {
 
 /// The work that a call into a shard leaves to its caller, when the mutex is free.
 #[derive(Clone, Copy)]
-pub(super) struct Rest {
+pub(super) struct Deferred {
     /// There is something to call, with the shard's turn.
     pub(super) is_direct: bool,
     /// Callbacks were queued.
@@ -97,8 +97,8 @@ impl<'a> Fx<'a> {
 
     /// Returns the work that is left to do.
     #[inline]
-    pub(super) fn end(self) -> Rest {
-        Rest {
+    pub(super) fn end(self) -> Deferred {
+        Deferred {
             is_direct: self.is_direct,
             is_queued: self.is_queued,
             crowded: self.crowded,

@@ -85,7 +85,7 @@ pub(crate) struct Outlet {
     pub(crate) close: fn(&Lockspace),
 }
 
-/// See the head of this file.
+/// The functions by which lockspaces reach the interfaces above them.
 pub(crate) struct Hooks {
     /// This node, if the controller has named it.
     pub(crate) local: fn() -> Option<Local>,

@@ -52,9 +52,9 @@ use crate::lockcore::shard::{
     may_end_at_once,
     Conversion,
     Effects,
+    PlainRequest, //
     Refused,
     Request,
-    Wish, //
 };
 use crate::uapi::device::LockParams;
 
@@ -109,14 +109,14 @@ impl Lockspace {
             });
             match outcome {
                 Ok(value) => return Ok(value),
-                Err(error) => self.wait_for_better(index, wait, error, &mut tries)?,
+                Err(error) => self.wait_to_retry(index, wait, error, &mut tries)?,
             }
         }
     }
 
     /// Waits until an operation that was refused can be tried again, if it can.
     #[cold]
-    fn wait_for_better(&self, index: usize, wait: Wait, error: Refused, tries: &mut u32) -> Result {
+    fn wait_to_retry(&self, index: usize, wait: Wait, error: Refused, tries: &mut u32) -> Result {
         match error {
             Refused::NoMemory if *tries < MEMORY_TRIES => {
                 *tries += 1;
@@ -154,8 +154,8 @@ impl Lockspace {
         flags: LockFlags,
         caller: Caller,
     ) -> Option<()> {
-        let mut visit = self.look_in(self.shard_of(name.hash()))?;
-        let wish = Wish {
+        let mut visit = self.visit_quickly(self.shard_of(name.hash()))?;
+        let plain = PlainRequest {
             mode,
             flags,
             pid: visit.pid(),
@@ -163,7 +163,7 @@ impl Lockspace {
             wants_blocking: caller.wants_blocking(),
         };
         let owner = LockOwner::kernel(caller);
-        match visit.shard().request_at_once(name, wish, owner) {
+        match visit.shard().request_at_once(name, plain, owner) {
             Ok(id) => {
                 caller.store_lkid(id.raw());
                 visit.end(Call::granted(caller))
@@ -217,15 +217,15 @@ impl Lockspace {
         flags: LockFlags,
         caller: Caller,
     ) -> Option<()> {
-        let mut visit = self.look_in(self.shard_of(id.raw()))?;
-        let wish = Wish {
+        let mut visit = self.visit_quickly(self.shard_of(id.raw()))?;
+        let plain = PlainRequest {
             mode,
             flags,
             pid: visit.pid(),
             user: false,
             wants_blocking: caller.wants_blocking(),
         };
-        match visit.shard().convert_at_once(id, wish) {
+        match visit.shard().convert_at_once(id, plain) {
             Some(owner) => {
                 owner.set_caller(caller);
                 visit.end(Call::granted(caller))
@@ -265,7 +265,7 @@ impl Lockspace {
 
     #[inline(always)]
     fn unlock_at_once(&self, id: LockId, astarg: *mut c_void) -> Option<()> {
-        let mut visit = self.look_in(self.shard_of(id.raw()))?;
+        let mut visit = self.visit_quickly(self.shard_of(id.raw()))?;
         match visit.shard().unlock_at_once(id) {
             Some(LockOwner::Kernel(owner)) => {
                 let call = visit.calls().unlocked(owner, astarg);

@@ -25,7 +25,7 @@ use crate::ffi::time::{
     recent_ms, //
 };
 
-/// See the head of this file.
+/// The state of the thread that runs the transport's timeouts.
 pub(super) struct Clock {
     shared: Arc<Shared>,
     listener: Arc<Listener>,

@@ -110,7 +110,7 @@ struct Wires {
     cork: Cork,
 }
 
-/// See the head of this file.
+/// One peer with its sockets, its buffers and the two work items that serve them.
 #[pin_data]
 pub(super) struct PeerNode {
     node: NodeId,

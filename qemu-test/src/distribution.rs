@@ -36,7 +36,7 @@ pub struct Daemons {
     pub dlm_controld: Running,
 }
 
-/// See the head of this file.
+/// Debian's corosync and dlm_controld on the nodes of a cluster.
 #[derive(Debug)]
 pub struct Distribution {
     cluster: Arc<Cluster>,

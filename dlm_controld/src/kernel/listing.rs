@@ -45,7 +45,7 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(1);
 /// Lockspaces with their members.
 type Spaces = BTreeMap<String, BTreeSet<u32>>;
 
-/// See the head of this file.
+/// Keeps lockspaces and their members listed in configfs.
 pub(super) struct Listing<F>(Arc<Shared<F>>);
 
 struct Shared<F> {

@@ -24,7 +24,7 @@ pub(super) enum What {
     Wrote,
 }
 
-/// See the head of this file.
+/// The latest requests and answers, for `dlm_tool log_plock`.
 #[derive(Debug, Default)]
 pub(super) struct History(VecDeque<(Instant, What, Record)>);
 

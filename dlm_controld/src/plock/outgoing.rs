@@ -22,7 +22,7 @@ struct Sent {
     length: usize,
 }
 
-/// See the head of this file.
+/// Messages about POSIX locks that wait until cmand takes them.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     waiting: VecDeque<Message>,

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::metadata::Metadata;
 
-/// See the head of this file.
+/// The effect that an agent has on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// The power of the node was off: the boot that it was in has ended.

@@ -35,7 +35,7 @@ pub enum DeviceError {
     System {
         /// The action that failed.
         action: &'static str,
-        /// With which file.
+        /// The file that the action was tried on.
         path: PathBuf,
         /// The system's reason.
         source: io::Error,

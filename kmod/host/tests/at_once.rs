@@ -10,7 +10,7 @@ use dlm_core::lockcore::lkb::LockId;
 use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::mode::Mode;
 use dlm_core::lockcore::name::{HashedName, ResourceName};
-use dlm_core::lockcore::shard::{Conversion, Request, Shard, Wish};
+use dlm_core::lockcore::shard::{Conversion, PlainRequest, Request, Shard};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
 use support::shard::{name_in, shard_of, Sink};
 
@@ -24,8 +24,8 @@ fn name_of(node: u32, count: u32) -> ResourceName {
     name_in(1, 1, node, count)
 }
 
-fn wish(mode: Mode, flags: LockFlags) -> Wish {
-    Wish {
+fn asking(mode: Mode, flags: LockFlags) -> PlainRequest {
+    PlainRequest {
         mode: mode as i32,
         flags,
         pid: 42,
@@ -53,22 +53,27 @@ fn a_lock_is_taken_converted_and_given_up() {
     let (mut shard, mut fx) = shard(1);
     let name = name_of(1, 1);
     let hashed = HashedName::from(&name);
-    let new = shard.request_at_once(&hashed, wish(Mode::Ex, NOQUEUE), 7);
+    let new = shard.request_at_once(&hashed, asking(Mode::Ex, NOQUEUE), 7);
     assert_eq!(new, Err(7), "there is no resource yet");
     let keeper = lock(&mut shard, &name, Mode::Nl, &mut fx);
     for round in 0..200 {
         let id = shard
-            .request_at_once(&hashed, wish(Mode::Pr, LockFlags::NONE), round)
+            .request_at_once(&hashed, asking(Mode::Pr, LockFlags::NONE), round)
             .unwrap();
         shard.check().unwrap();
         assert_eq!(shard.owner(id), Some(&round));
-        let owner = shard.convert_at_once(id, wish(Mode::Ex, CONVERT)).unwrap();
+        let owner = shard
+            .convert_at_once(id, asking(Mode::Ex, CONVERT))
+            .unwrap();
         *owner += 1;
         shard.check().unwrap();
         // It is held in truth:
-        let other = shard.request_at_once(&hashed, wish(Mode::Cr, LockFlags::NONE), 8);
+        let other = shard.request_at_once(&hashed, asking(Mode::Cr, LockFlags::NONE), 8);
         assert_eq!(other, Err(8));
-        assert_eq!(shard.convert_at_once(keeper, wish(Mode::Cr, CONVERT)), None);
+        assert_eq!(
+            shard.convert_at_once(keeper, asking(Mode::Cr, CONVERT)),
+            None
+        );
         assert_eq!(shard.unlock_at_once(id), Some(round + 1));
         assert_eq!(shard.unlock_at_once(id), None);
         shard.check().unwrap();
@@ -77,7 +82,7 @@ fn a_lock_is_taken_converted_and_given_up() {
     assert_eq!(shard.unlock_at_once(keeper), Some(1));
     assert_eq!(shard.idle_count(), 1);
     assert!(shard.new_timeout().is_some());
-    let id = shard.request_at_once(&hashed, wish(Mode::Ex, LockFlags::NONE), 9);
+    let id = shard.request_at_once(&hashed, asking(Mode::Ex, LockFlags::NONE), 9);
     assert!(id.is_ok());
     assert_eq!((shard.idle_count(), shard.counts().locks), (0, 1));
     shard.check().unwrap();
@@ -101,7 +106,7 @@ fn many_locks_come_and_go_in_any_order() {
             let (id, owner) = held.swap_remove((state >> 20) as usize % held.len());
             assert_eq!(shard.unlock_at_once(id), Some(owner));
         } else {
-            let new = shard.request_at_once(&hashed, wish(Mode::Cw, LockFlags::NONE), owner);
+            let new = shard.request_at_once(&hashed, asking(Mode::Cw, LockFlags::NONE), owner);
             // Where there is no memory for more, the general way gets some.
             let id = new.unwrap_or_else(|_| lock(&mut shard, &name, Mode::Cw, &mut fx));
             held.push((id, *shard.owner(id).unwrap()));
@@ -123,22 +128,22 @@ fn nothing_ends_at_once_that_anything_is_against() {
     let hashed = HashedName::from(&name);
     let id = lock(&mut shard, &name, Mode::Pr, &mut fx);
     let before = shard.counts();
-    let plain = wish(Mode::Pr, LockFlags::NONE);
-    let none = |shard: &mut Shard<u32>, wish, why: &str| {
-        assert_eq!(shard.request_at_once(&hashed, wish, 5), Err(5), "{why}");
-        assert_eq!(shard.convert_at_once(id, wish), None, "{why}");
+    let plain = asking(Mode::Pr, LockFlags::NONE);
+    let none = |shard: &mut Shard<u32>, asked, why: &str| {
+        assert_eq!(shard.request_at_once(&hashed, asked, 5), Err(5), "{why}");
+        assert_eq!(shard.convert_at_once(id, asked), None, "{why}");
         shard.check().unwrap();
         assert_eq!(shard.counts(), before, "{why}");
     };
     for flags in [CANCEL, QUECVT, CONVDEADLK, EXPEDITE, VALBLK, IVVALBLK] {
         none(
             &mut shard,
-            wish(Mode::Pr, flags),
+            asking(Mode::Pr, flags),
             "a flag with rules of its own",
         );
     }
     for mode in [-1, 6, i32::MIN, i32::MAX] {
-        none(&mut shard, Wish { mode, ..plain }, "no mode");
+        none(&mut shard, PlainRequest { mode, ..plain }, "no mode");
     }
     shard.set_quorate(false);
     none(&mut shard, plain, "no quorum");
@@ -180,7 +185,7 @@ fn what_another_node_masters_does_not_end_here() {
     let name = name_of(2, 2);
     let id = lock(&mut shard, &name, Mode::Pr, &mut fx);
     assert_eq!(fx.sent.len(), 1);
-    let plain = wish(Mode::Pr, LockFlags::NONE);
+    let plain = asking(Mode::Pr, LockFlags::NONE);
     let hashed = HashedName::from(&name);
     for is_granted in [false, true] {
         assert_eq!(shard.request_at_once(&hashed, plain, 5), Err(5));
@@ -221,7 +226,7 @@ fn a_lock_that_waits_is_neither_converted_nor_unlocked_at_once() {
         lvb: None,
     };
     shard.convert(0, first, up, |_| {}, &mut fx).unwrap();
-    let down = wish(Mode::Nl, CONVERT);
+    let down = asking(Mode::Nl, CONVERT);
     for id in [first, second] {
         assert_eq!(shard.convert_at_once(id, down), None);
         assert_eq!(shard.unlock_at_once(id), None);
@@ -235,7 +240,7 @@ fn a_lock_that_waits_is_neither_converted_nor_unlocked_at_once() {
     assert_eq!(fx.told.len(), 3, "two grants and one cancel");
     assert!(shard.convert_at_once(second, down).is_some());
     assert!(shard
-        .convert_at_once(first, wish(Mode::Ex, CONVERT))
+        .convert_at_once(first, asking(Mode::Ex, CONVERT))
         .is_some());
     assert_eq!(shard.unlock_at_once(first), Some(1));
     shard.check().unwrap();

@@ -95,7 +95,7 @@ pub struct Addresses<A> {
 }
 
 impl<A: Copy + PartialEq> Addresses<A> {
-    /// A single one.
+    /// The list of a node that has one address.
     pub const fn one(first: A) -> Self {
         Self {
             first,
@@ -118,7 +118,7 @@ impl<A: Copy + PartialEq> Addresses<A> {
         }
     }
 
-    /// The best one.
+    /// The address that is tried first.
     pub fn first(&self) -> A {
         self.first
     }

@@ -27,7 +27,7 @@ pub(super) const GAP_MS: u64 = 200;
 /// When the connection is to be broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Repeat {
-    /// Not at all.
+    /// The connection stays as it is.
     No,
     /// When there is one and the peer is silent.
     Owed,

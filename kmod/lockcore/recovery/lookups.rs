@@ -31,7 +31,8 @@ pub(super) struct Lookups {
     sweep: Sweep,
     /// All shards were searched for resources without a master.
     is_walked: bool,
-    /// By ascending id. Answered ones stay until the window is filled again.
+    /// By ascending id. Answered ones stay until the window is filled again: they are removed in
+    /// one pass for each [`REFILL`] answers. A ring would stand still behind one slow node.
     asked: KVec<Question>,
     /// How many of them are not answered.
     under_way: usize,

@@ -27,7 +27,7 @@ pub(super) struct Heading {
     pub(super) is_batched: bool,
 }
 
-/// See the head of this file.
+/// The batches of recovery messages that are being filled.
 #[derive(Debug)]
 pub(super) struct Outbox {
     packet: KVec<u8>,

@@ -10,7 +10,7 @@
 //! nothing, and its general way says why: nothing is refused here.
 //!
 //! An operation that carries a value block, or finds an invalid one, takes the general path, as
-//! does every request with a flag that is more than a wish for an answer at once.
+//! does every request with a flag that does more than ask for an answer at once.
 
 use super::Shard;
 use crate::lockcore::arena::Key;
@@ -44,7 +44,7 @@ pub const fn may_end_at_once(flags: LockFlags) -> bool {
 
 /// A request or a conversion without a value block.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish {
+pub struct PlainRequest {
     /// Wanted mode, as the caller said it.
     pub mode: i32,
     /// The flags of the operation, including any other bits that the caller set.
@@ -76,7 +76,7 @@ impl<O> Lkb<O> {
     /// Whether it holds its mode and nothing else is to be said of it: every bit but these is about
     /// something under way, another node's lock or a recovery.
     #[inline(always)]
-    fn rests(&self) -> bool {
+    fn is_simply_granted(&self) -> bool {
         self.queue == Queue::Grant
             && self.waiting == Waiting::None
             && self.state.without(WANTS_BLOCKING | BOUNCED | LVB_UNSURE) == State::NONE
@@ -97,14 +97,14 @@ impl<O> Shard<O> {
     pub fn request_at_once(
         &mut self,
         name: &HashedName<'_>,
-        wish: Wish,
+        plain: PlainRequest,
         owner: O,
     ) -> Result<LockId, O> {
         let (own, r) = (self.own(), self.find(name.hash(), name.as_bytes()));
-        let is_plain = self.is_sound() && !wish.flags.has_any(SPECIAL | CONVERT);
+        let is_plain = self.is_sound() && !plain.flags.has_any(SPECIAL | CONVERT);
         let (Some(rsb), Some(mode), true) = (
             self.resources.find_mut(r),
-            Mode::from_raw(wish.mode),
+            Mode::from_raw(plain.mode),
             is_plain,
         ) else {
             return Err(owner);
@@ -125,11 +125,11 @@ impl<O> Shard<O> {
             links: rsb.queue(Queue::Grant).end(),
             peer: NodeId(0),
             remote_id: 0,
-            pid: wish.pid,
-            flags: wish.flags,
+            pid: plain.pid,
+            flags: plain.flags,
             lvb_seq: 0,
             since_ms: self.now_ms as u32,
-            state: blocking_state(wish.wants_blocking),
+            state: blocking_state(plain.wants_blocking),
             granted: Some(mode),
             requested: None,
             highest_bast: Mode::Nl,
@@ -138,7 +138,7 @@ impl<O> Shard<O> {
             queue: Queue::Grant,
             waiting: Waiting::None,
             sb_flags: StatusFlags::NONE,
-            shared: if wish.user {
+            shared: if plain.user {
                 SHARED_USER
             } else {
                 SharedFlags::NONE
@@ -157,12 +157,15 @@ impl<O> Shard<O> {
     /// Converts a lock of this node, and shows what the shell keeps with it. Its completion says
     /// that it was granted, and nothing else. `None`: nothing has changed.
     #[inline(always)]
-    pub fn convert_at_once(&mut self, id: LockId, wish: Wish) -> Option<&mut O> {
+    pub fn convert_at_once(&mut self, id: LockId, plain: PlainRequest) -> Option<&mut O> {
         let own = self.own();
         let i = id.index_in(self.config.shard, self.config.shard_bits);
-        let is_plain = self.is_sound() && may_end_at_once(wish.flags);
-        let mode = Mode::from_raw(wish.mode).filter(|_| is_plain)?;
-        let lock = self.locks.find_mut(i).filter(|lock| lock.rests())?;
+        let is_plain = self.is_sound() && may_end_at_once(plain.flags);
+        let mode = Mode::from_raw(plain.mode).filter(|_| is_plain)?;
+        let lock = self
+            .locks
+            .find_mut(i)
+            .filter(|lock| lock.is_simply_granted())?;
         let owner = lock.owner.as_mut()?;
         let rsb = self.resources.find_mut(lock.resource)?;
         if !rsb.is_quiet(own) || !rsb.admits(mode, lock.granted) {
@@ -171,15 +174,15 @@ impl<O> Shard<O> {
         rsb.unhold(lock.granted);
         rsb.hold(Some(mode));
         rsb.set(rsb_state::UNORDERED, false);
-        lock.flags = wish.flags | CONVERT;
+        lock.flags = plain.flags | CONVERT;
         lock.sb_flags = StatusFlags::NONE;
-        lock.pid = wish.pid;
+        lock.pid = plain.pid;
         lock.granted = Some(mode);
         lock.requested = None;
         lock.highest_bast = Mode::Nl;
         lock.last_completion = Some(mode);
         lock.last_blocking = None;
-        lock.state.set(WANTS_BLOCKING, wish.wants_blocking);
+        lock.state.set(WANTS_BLOCKING, plain.wants_blocking);
         Some(owner)
     }
 
@@ -193,7 +196,10 @@ impl<O> Shard<O> {
         if !self.is_sound() {
             return None;
         }
-        let lock = self.locks.find_mut(i).filter(|lock| lock.rests())?;
+        let lock = self
+            .locks
+            .find_mut(i)
+            .filter(|lock| lock.is_simply_granted())?;
         let r = lock.resource;
         let rsb = self.resources.find_mut(r)?;
         if lock.flags.has_any(VALUE_FLAGS) || !rsb.is_quiet(own) {

@@ -4,7 +4,7 @@
 //! On another master: up and between PR and CW waits for the reply; down is told to the master and
 //! is over at once, because nothing can be against it.
 
-use super::at_once::Wish;
+use super::at_once::PlainRequest;
 use super::effects::check_request;
 use super::grant::Outcome;
 use super::{Conversion, Effects, Refused, Shard, Status};
@@ -28,14 +28,14 @@ impl<O> Shard<O> {
         fx: &mut F,
     ) -> Result<(), Refused> {
         self.advance(now_ms);
-        let wish = Wish {
+        let plain = PlainRequest {
             mode: args.mode,
             flags: args.flags,
             pid: args.pid,
             user: false,
             wants_blocking: args.wants_blocking,
         };
-        if let Some(owner) = self.convert_at_once(id, wish) {
+        if let Some(owner) = self.convert_at_once(id, plain) {
             accept(owner);
             self.complete(id.index(self.config.shard_bits), Status::Granted, fx);
             return Ok(());

@@ -5,7 +5,7 @@
 //! the resource's list; they go on when the answer is there. Nothing but a refusal can happen to a
 //! request before it is accepted, and nothing but its completion after.
 
-use super::at_once::Wish;
+use super::at_once::PlainRequest;
 use super::effects::check_request;
 use super::grant::Outcome;
 use super::{Effects, Refused, Request, Shard, Status};
@@ -45,14 +45,14 @@ impl<O> Shard<O> {
     ) -> Result<LockId, Refused> {
         self.advance(now_ms);
         let name = name.into();
-        let wish = Wish {
+        let plain = PlainRequest {
             mode: args.mode,
             flags: args.flags,
             pid: args.pid,
             user: args.user,
             wants_blocking: args.wants_blocking,
         };
-        match self.request_at_once(&name, wish, args.owner) {
+        match self.request_at_once(&name, plain, args.owner) {
             Ok(id) => {
                 self.complete(id.index(self.config.shard_bits), Status::Granted, fx);
                 Ok(id)

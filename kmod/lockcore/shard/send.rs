@@ -64,7 +64,7 @@ impl<O> Shard<O> {
     /// about to change what it would be about. Then the lockspace is stopped for good.
     fn post<F: Effects<Owner = O>>(&self, to: NodeId, message: &Message<'_>, fx: &mut F) {
         if self.is_blocked() {
-            return self.has_spoken.set(true);
+            return self.has_sent_while_blocked.set(true);
         }
         fx.send(to, message);
     }

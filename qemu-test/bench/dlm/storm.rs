@@ -2,7 +2,7 @@
 //! Locks that are used in every way at once, by their callbacks and beside them: does the lock
 //! manager keep what it promises?
 //!
-//! | Plan of a lock's life | What is close together |
+//! | Plan of a lock | What is close together |
 //! | --- | --- |
 //! | `Waits` | nothing: request, wait, unlock |
 //! | `UnlocksInside` | the callback that says that it is granted unlocks it |

@@ -15,7 +15,7 @@ use crate::Departure;
 use crate::NodeId;
 use crate::View;
 
-/// See the head of this file.
+/// The nodes that have to be fenced, as far as this node knows.
 #[derive(Debug, Default)]
 pub(super) struct Victims {
     /// Number of the last view that the fence daemon has spoken of; none: nobody is fenced here.

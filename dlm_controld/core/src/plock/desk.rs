@@ -74,7 +74,7 @@ struct Space {
     withheld: Vec<u64>,
 }
 
-/// See the head of this file.
+/// Takes the kernel's requests for POSIX locks, and sees that each is answered.
 #[derive(Debug)]
 pub struct Desk {
     enabled: bool,

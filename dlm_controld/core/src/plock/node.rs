@@ -88,7 +88,7 @@ impl Config {
     }
 }
 
-/// See the head of this file.
+/// This node's part in the POSIX locks of one lockspace.
 #[derive(Debug, Clone)]
 pub struct Plocks {
     config: Config,

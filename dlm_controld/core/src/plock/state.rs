@@ -72,7 +72,7 @@ pub(crate) enum Cache {
     Shared,
 }
 
-/// See the head of this file.
+/// The POSIX locks that all members keep alike.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct State {
     pub(crate) table: Table,

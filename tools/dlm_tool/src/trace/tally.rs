@@ -111,7 +111,7 @@ impl Lock {
     }
 }
 
-/// See the head of this file.
+/// Waits and hold times by resource, summed up from the events of a trace.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     resources: BTreeMap<Vec<u8>, (Sums, BTreeMap<u32, Lock>)>,

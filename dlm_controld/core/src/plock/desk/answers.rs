@@ -23,7 +23,7 @@ pub enum Matching {
 /// File, lock owner and operation; zeros where they do not count.
 type Key = (u64, u64, u8);
 
-/// See the head of this file.
+/// The answers to the kernel's requests that are not delivered yet.
 #[derive(Debug)]
 pub(crate) struct Answers {
     matching: Matching,

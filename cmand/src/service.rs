@@ -599,8 +599,8 @@ impl Service<'_> {
             }
             Notice::Group(view) => self.handle_group(view)?,
             Notice::Message { group, message } => {
-                if let Some(owner) = self.owners.get(&group) {
-                    self.server.event(*owner, message);
+                if let Some(member) = self.member_of(&group) {
+                    self.server.event(member, message);
                 }
             }
             Notice::Expected { of, result } => self.expected(of, result)?,
@@ -725,14 +725,21 @@ impl Service<'_> {
         self.view = Some(view);
     }
 
+    /// The client that views and messages of a group are for. Until the core has answered its join,
+    /// they are of the membership before it, whose client is gone.
+    fn member_of(&self, group: &str) -> Option<ClientId> {
+        let is_unanswered = self.joins.values().any(|joined| joined == group);
+        self.owners.get(group).copied().filter(|_| !is_unanswered)
+    }
+
     fn handle_group(&mut self, view: GroupView) -> Result<(), Error> {
         let group = view.group.clone();
         let me = cmand_core::NodeId(self.setup.node.id);
         let ended = !view.members.contains(&me);
-        if let Some(owner) = self.owners.get(&group) {
-            let event = Event::Group(view);
-            self.server.event(*owner, event);
-        }
+        let Some(member) = self.member_of(&group) else {
+            return Ok(());
+        };
+        self.server.event(member, Event::Group(view));
         if ended { self.disown(&group) } else { Ok(()) }
     }
 

@@ -296,3 +296,37 @@ fn a_node_that_is_to_be_kept_out_is_a_member_only_when_it_may() {
     fenced.ask(&Request::KeepOut { nodes: Vec::new() }).unwrap();
     assert_eq!(fenced.next_view().joined, [third]);
 }
+
+/// The end of the old membership is agreed on just while the successor asks to join.
+#[test]
+fn a_client_that_follows_a_dead_one_at_once_is_told_nothing_of_its_membership() {
+    let place = Place::new();
+    let [_n1, _n2, n3] = place.three();
+    let join = Request::GroupJoin {
+        group: "locks".to_owned(),
+    };
+    let mut member = Client::subscribe(&n3, "first");
+    member.join("locks");
+    for round in 0..200 {
+        let mut next = Client::subscribe(&n3, "next");
+        drop(member);
+        let begun = std::time::Instant::now();
+        loop {
+            next.tell(&join);
+            let reply = loop {
+                match next.frame() {
+                    ServerFrame::Reply { reply, .. } => break reply,
+                    ServerFrame::Event(Event::Group(view)) => panic!("round {round}: {view:?}"),
+                    ServerFrame::Event(_) => {}
+                }
+            };
+            match reply {
+                Ok(_) => break,
+                Err(refusal) => assert!(begun.elapsed() < LIMIT, "{refusal}"),
+            }
+        }
+        assert_eq!(next.next_group().members.len(), 1, "round {round}");
+        assert_eq!(n3.status().groups, ["locks"], "round {round}");
+        member = next;
+    }
+}

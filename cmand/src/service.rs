@@ -103,6 +103,8 @@ struct Service<'a> {
     tie_breaker: Option<ClientId>,
     /// The tie that the core told last; none if there is none now.
     tie: Option<Tie>,
+    /// The nodes that have to be fenced, as the fence daemon said last.
+    victims: Vec<NodeId>,
     /// Joins that the core has not answered.
     joins: BTreeMap<(ClientId, u64), String>,
     view: Option<View>,
@@ -180,6 +182,7 @@ pub(crate) async fn run(
         watcher: None,
         tie_breaker: None,
         tie: None,
+        victims: Vec::new(),
         joins: BTreeMap::new(),
         view: None,
         quorum: None,
@@ -427,6 +430,7 @@ impl Service<'_> {
             }
             Request::KeepListed { view, nodes } => {
                 self.reply(caller, Ok(Reply::Done));
+                self.victims.clone_from(&nodes);
                 Some(Command::KeepListed { view, nodes })
             }
             Request::WatchTies => {

@@ -354,6 +354,7 @@ impl Service<'_> {
                     if hands_on_an_address(present, &new) {
                         return Err("a node has the address that another one had".to_owned());
                     }
+                    self.check_moves(&new)?;
                     Ok(new)
                 });
                 self.replace_file(&name, text, looked, |new| {
@@ -361,6 +362,27 @@ impl Service<'_> {
                 })
             }
         }
+    }
+
+    /// A file that a member only presents was not judged by the core, as a pushed one is. It may
+    /// have been edited by hand, so it moves neither a member nor a victim.
+    fn check_moves(&self, new: &Config) -> Result<(), String> {
+        let is_in_use = |node: NodeId| {
+            let view = self.view.as_ref();
+            view.is_some_and(|view| view.member(node).is_some()) || self.victims.contains(&node)
+        };
+        for old in &self.setup.config.nodes {
+            let moves = new
+                .node(old.id)
+                .is_some_and(|new| new.address != old.address);
+            if moves && is_in_use(NodeId(old.id)) {
+                let name = &old.name;
+                return Err(format!(
+                    "it has another address for {name}, which is a member or has to be fenced"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Takes the newer file of another node, if this one can.

@@ -172,6 +172,23 @@ fn one_of_two_nodes_moves_while_the_other_one_goes_on_alone() {
 }
 
 #[test]
+fn the_file_of_a_node_that_joins_moves_no_victim() {
+    let place = Place::new();
+    let old = versioned(&place, 1, &[(1, 1), (2, 2), (3, 3)]);
+    let n1 = place.start("n1", "n1", &old);
+    let (view, nodes) = (0, vec![cmand_client::NodeId(3)]);
+    let victims = Request::KeepListed { view, nodes };
+    wait_for("the socket", || {
+        cmand_client::call(&n1.socket, &victims).ok()
+    });
+    let edited = versioned(&place, 2, &[(1, 1), (2, 2), (3, 33)]);
+    let _n2 = place.start("n2", "n2", &edited);
+    let trouble = wait_for("the trouble", || n1.status().troubles.pop());
+    assert!(trouble.contains("another address for n3"), "{trouble}");
+    assert_eq!(file(&place, 1), old);
+}
+
+#[test]
 fn who_was_away_during_a_move_refuses_nobody_and_is_given_the_file() {
     let place = Place::new();
     // The third node has moved, and the fourth one was down.

@@ -281,7 +281,7 @@ impl Core {
         if is_newer && !must_wait {
             self.outvoted(now, &text, fx);
         } else if must_wait || (!self.is_quorate(now) && self.falsely_fenced().is_none()) {
-            // Where both of two nodes went on, their agents decide: neither gives way here.
+            // Where both of two nodes went on, their agents decide, unless one has a later view.
             self.suspect_outvoted(now, &text, fx);
         }
     }

@@ -60,7 +60,8 @@ impl Core {
         let is_back = |outlived: &mut Outlived| view.member(outlived.member.node).is_some();
         self.outlived.take_if(is_back);
         let fenced = view.departed.iter().find(|gone| gone.fenced.is_some());
-        if let Some(gone) = fenced.filter(|_| self.config.is_voter(self.config.node)) {
+        // Only a node that is told of ties could ever go on again.
+        if let Some(gone) = fenced.filter(|_| self.breaks_ties()) {
             self.outlived = Some(Outlived {
                 member: gone.member,
                 dead_since: Some(now),
@@ -74,11 +75,15 @@ impl Core {
         outlived.dead_since.is_none().then_some(&outlived.member)
     }
 
+    fn breaks_ties(&self) -> bool {
+        self.config.ties == Ties::Fencing && self.config.is_voter(self.config.node)
+    }
+
     /// The tie there is now. A node that leaves has nobody fenced: its leave may be agreed already,
     /// and the other one may go on.
     fn tie(&self, now: Instant) -> Option<Tie> {
         let me = self.config.node;
-        if self.config.ties != Ties::Fencing || !self.config.is_voter(me) {
+        if !self.breaks_ties() {
             return None;
         }
         let other = self.config.voters().find(|node| *node != me)?;

@@ -18,12 +18,14 @@ use super::LOG_FULL;
 use super::RETRY_DELAY_MS;
 use crate::BootId;
 use crate::Fencing;
+use crate::Incarnation;
 use crate::Instant;
 use crate::NodeId;
 use crate::Tie;
 use crate::victim::How;
 use crate::victim::Record;
 use crate::victim::Success;
+use crate::wire::Message;
 
 /// A tie and how far it has come.
 #[derive(Debug, Clone, Copy)]
@@ -93,12 +95,14 @@ impl Domain {
 
     /// The node of the tie may be a victim that was just fenced. It counts when the run ended less
     /// than a detection time ago: by cmand's word the node was silent for longer, so it has not
-    /// answered since.
+    /// answered since. A tie with a node that is no member begins when that is heard, and so refutes
+    /// the run.
     fn ended_just_now(&mut self, now: Instant, tie: &Tie) -> Option<Fencing> {
         let ended = self.ended_last.take()?;
         let is_same = ended.node == tie.node && tie.boot_id == Some(ended.boot_id);
         let is_recent = now.since(ended.at) < self.config.detection_ms;
-        (is_same && is_recent).then_some(ended.fencing)
+        let was_silent = self.member(tie.node).is_some();
+        (is_same && is_recent && was_silent).then_some(ended.fencing)
     }
 
     /// A run against a victim ended well; perhaps it is the node of a tie, too.
@@ -144,6 +148,23 @@ impl Domain {
         }
     }
 
+    /// A node that was heard after a view had left it behind as fenced is in a tie again, and a
+    /// victim as well. No view follows that tie, so a message tells the domain how it was fenced.
+    fn report_victim_of_tie(&self, fencing: Fencing, fx: &mut Vec<Effect>) {
+        let Some(Open { tie, .. }) = self.tie.filter(|open| self.member(open.tie.node).is_none())
+        else {
+            return;
+        };
+        let victim = self.victims.get(&tie.node);
+        if let Some(victim) = victim.filter(|v| v.boot_id.is_some() && v.boot_id == tie.boot_id) {
+            fx.push(Effect::Send(Message::Done {
+                node: tie.node,
+                victim: victim.clone(),
+                record: self.record_of(fencing, victim.incarnation, victim.boot_id),
+            }));
+        }
+    }
+
     /// Nothing more is to be done to the node of the tie.
     fn spare_in_tie(&self, fx: &mut Vec<Effect>) {
         if let Some(open) = &self.tie
@@ -177,6 +198,7 @@ impl Domain {
             at,
             method: None,
         };
+        self.report_victim_of_tie(fencing, fx);
         self.break_tie(fencing, fx);
         true
     }
@@ -287,6 +309,7 @@ impl Domain {
         // A node that only lost its storage may have this one fenced, and go on as well.
         if let Some((success, at)) = success.filter(|(success, _)| success.cut_off.is_none()) {
             let fencing = self.fencing_by_agent(success, at);
+            self.report_victim_of_tie(fencing, fx);
             self.break_tie(fencing, fx);
         }
         true
@@ -300,20 +323,30 @@ impl Domain {
         fx: &mut Vec<Effect>,
     ) {
         let is_known = !member.is_unseen();
-        let record = Record {
+        let ended = is_known.then_some(member.incarnation);
+        let record = self.record_of(fencing, ended, is_known.then_some(member.boot));
+        self.settle(member.node, record, fx);
+    }
+
+    fn record_of(
+        &self,
+        fencing: Fencing,
+        ended: Option<Incarnation>,
+        boot_id: Option<BootId>,
+    ) -> Record {
+        Record {
             how: match fencing.method {
                 Some(_) => How::Agent,
                 None => How::Override,
             },
             by: fencing.by,
             at: fencing.at,
-            ended: is_known.then_some(member.incarnation),
-            boot_id: is_known.then_some(member.boot),
+            ended,
+            boot_id,
             method: fencing.method,
             cut_off: None,
             took_ms: None,
             place: self.place,
-        };
-        self.settle(member.node, record, fx);
+        }
     }
 }

@@ -194,6 +194,52 @@ fn a_victim_that_was_just_fenced_is_not_fenced_for_the_tie() {
     }
 }
 
+/// n1 went on because n2 was said to be fenced, and hears it: n2 is a victim, and in a tie again.
+fn deceived() -> (Bus, Tie) {
+    let mut bus = two();
+    let (member, tie) = (bus.cluster[&N2], tie_with(&bus, N2));
+    let fencing = Fencing {
+        by: N1,
+        at: 1,
+        method: Some(0),
+    };
+    go_on_without(&mut bus, N2, fencing);
+    bus.hears(N1, member);
+    let view = bus.view;
+    (bus, Tie { view, ..tie })
+}
+
+#[test]
+fn a_node_that_is_fenced_for_a_second_tie_is_a_victim_no_longer() {
+    for is_acknowledged in [false, true] {
+        let (mut bus, tie) = deceived();
+        tell(&mut bus, N1, Some(tie));
+        bus.run();
+        assert_eq!((bus.victims(N1), bus.fenced.len()), (vec![N2], 1));
+        if is_acknowledged {
+            bus.one(N1, |domain, _, fx| {
+                assert!(domain.acknowledge_in_tie(N2, 2, fx));
+            });
+        } else {
+            bus.agent(N1, N2, true);
+        }
+        bus.run();
+        tell(&mut bus, N1, None);
+        bus.advance(60_000);
+        assert_eq!((bus.victims(N1), bus.fenced.len()), (vec![], 1));
+    }
+}
+
+#[test]
+fn a_run_that_a_heartbeat_has_refuted_breaks_no_tie() {
+    let (mut bus, tie) = deceived();
+    bus.run();
+    bus.agent(N1, N2, true);
+    bus.run();
+    tell(&mut bus, N1, Some(tie));
+    assert_eq!((bus.broken.len(), bus.fenced.len()), (0, 2));
+}
+
 #[test]
 fn a_run_against_a_victim_is_waited_for() {
     for success in [true, false] {

@@ -212,9 +212,13 @@ mod tests {
     fn very_many_records_come_and_go() {
         let mut directory = Directory::new(0).unwrap();
         let names = (0..625_000u32).map(u32::to_le_bytes);
-        for bytes in names.clone() {
-            let name = ResourceName::new(&bytes).unwrap();
-            directory.set(name_hash(&bytes), &name, NodeId(2)).unwrap();
+        // The second time as a recovery builds it anew.
+        for _ in 0..2 {
+            directory.clear();
+            for bytes in names.clone() {
+                let name = ResourceName::new(&bytes).unwrap();
+                directory.set(name_hash(&bytes), &name, NodeId(2)).unwrap();
+            }
         }
         let listed = (0..directory.pages()).flat_map(|page| directory.page(page));
         assert_eq!(listed.count(), 625_000);

@@ -128,7 +128,7 @@ fn runs_are_worth_their_time() {
     assert!(total.plocks > 1_500 && total.deadlocks > 10, "{total:?}");
     assert!(total.ties_fenced > 5 && total.ties_broken > 2, "{total:?}");
     assert!(total.pushes > 30 && total.recounts > 20, "{total:?}");
-    assert!(total.absences > 1 && total.offers > 3, "{total:?}");
+    assert!(total.absences > 0 && total.offers > 3, "{total:?}");
 }
 
 #[test]

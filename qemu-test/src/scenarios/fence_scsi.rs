@@ -143,14 +143,16 @@ async fn cut_off(cluster: &Cluster, stack: &Stack) -> Result<()> {
     for id in [1, 2] {
         cluster.node(id).sh(WRITE).await?.ok()?;
     }
-    // Heard again, it is kept out, and registers no key.
+    // Heard again, it is kept out, and registers no key. Its daemons end at the first answer, so
+    // only the node that gives that is sure to hear it.
     let cmand = stack.daemons(1)?.cmand;
     let since = cmand.position();
-    cluster.switch().heal_all();
+    cluster.switch().heal(CUT, 1);
     let is_kept_out = |line: &str| line.contains("node kept out: cut off from storage");
     cmand
         .wait_for_line_after(since, STEP_LIMIT, is_kept_out)
         .await?;
+    cluster.switch().heal_all();
     have_keys(cluster, &[1, 2]).await
 }
 

@@ -50,7 +50,7 @@ const WITHIN: u64 = 2_000;
 const CLEAN: u64 = 40;
 
 /// Seeds that found faults of the daemons.
-const MENDED: [u64; 6] = [1_307, 5_274, 6_193, 7_362, 11_874, 12_308];
+const MENDED: [u64; 7] = [1_307, 5_274, 6_193, 6_409, 7_362, 11_874, 12_308];
 
 /// Seeds in which agents lie in a tie of two nodes.
 const LIARS: [u64; 5] = [39, 59, 131, 169, 201];

@@ -8,6 +8,7 @@
 use super::Domain;
 use super::Effect;
 use crate::Instant;
+use crate::Member;
 use crate::NodeId;
 use crate::snapshot::Contents;
 use crate::victim::CutOff;
@@ -125,6 +126,14 @@ impl Domain {
         }
     }
 
+    /// The member whose boot has ended by a saved record, although it has agreed to a later view.
+    /// The agent or the operator was wrong, and the daemon that saved the record did not find out.
+    fn outlives(&self, node: NodeId, record: &Record) -> Option<Member> {
+        let member = *self.member(node)?;
+        let is_ended = record.is_of_power() && record.boot_id == Some(member.boot);
+        (is_ended && record.place.view < self.place.view).then_some(member)
+    }
+
     pub(super) fn apply_recall(
         &mut self,
         now: Instant,
@@ -137,6 +146,12 @@ impl Domain {
         past.for_each(|entry| self.past.add(entry));
         for (node, mut record) in content.history {
             if !self.is_later(node, &record) {
+                continue;
+            }
+            if let Some(member) = self.outlives(node, &record) {
+                // It clears nobody, and the boot is a victim before anybody can rely on it.
+                self.history.insert(node, record);
+                self.apply_returned(now, node, member.incarnation, member.boot, fx);
                 continue;
             }
             let member = self.member(node);

@@ -2,6 +2,7 @@
 //! The state that outlives all fence daemons.
 
 use super::*;
+use crate::victim::Place;
 
 fn kept_out(bus: &Bus, node: NodeId) -> Vec<(NodeId, Option<BootId>)> {
     bus.domains[&node].kept_out().collect()
@@ -33,6 +34,53 @@ fn victims_and_what_was_done_outlive_all_daemons() {
     let ended: Vec<_> = bus.domains[&N3].ended().collect();
     assert_eq!(ended, [(N2, member.boot)]);
     assert_eq!(bus.fenced.last(), Some(&(N1, N3)));
+}
+
+/// Each of two nodes had gone on because its agent lied, and the one that lost comes back.
+#[test]
+fn a_saved_record_of_a_boot_that_is_in_a_later_view_clears_nobody() {
+    for is_victim in [true, false] {
+        let mut bus = Bus::three();
+        let (member, view) = (bus.cluster[&N2], bus.view);
+        bus.cluster_view(Vec::new());
+        bus.pending.extend(is_victim.then(|| (N1, accuse(2))));
+        bus.run();
+        let place = Place {
+            view,
+            ..Place::default()
+        };
+        let record = Record {
+            how: How::Agent,
+            by: N3,
+            at: 1,
+            ended: Some(member.incarnation),
+            boot_id: Some(member.boot),
+            method: Some(0),
+            cut_off: None,
+            took_ms: None,
+            place,
+        };
+        let content = Contents {
+            history: vec![(N2, record)],
+            ..Contents::default()
+        };
+        let is_last = true;
+        bus.pending
+            .push_back((N3, Message::Recall { content, is_last }));
+        bus.pending.push_back((N1, accuse_boot(member)));
+        bus.run();
+        bus.assert_agreed();
+        assert_eq!((bus.victims(N1), &bus.fenced), (vec![N2], &vec![(N1, N2)]));
+    }
+}
+
+fn accuse_boot(member: Member) -> Message {
+    Message::Accuse {
+        node: member.node,
+        boot_id: Some(member.boot),
+        reason: "its dlm_controld failed".to_owned(),
+        request: 0,
+    }
 }
 
 #[test]

@@ -16,8 +16,8 @@
 //! without a lock (`PEERS`). Each peer has an `outbox`, which every sender takes: its work item for
 //! sending waits for it; the one for receiving, and an operation that sends its own question
 //! ([`flush`]), send when it is free. Each of its connections has `incoming`, which only the work
-//! item for receiving takes. Under either `outgoing` is taken, for a moment. `state` of a peer may be
-//! taken under all of these and under the mutex of a shard. Under `state` nothing is taken but
+//! item for receiving takes. Under either `outgoing` is taken, for a moment. `state` of a peer may
+//! be taken under all of these and under the mutex of a shard. Under `state` nothing is taken but
 //! socket locks and doorbells. Packets are delivered under `incoming` only.
 
 mod clock;

@@ -32,7 +32,7 @@ use crate::node::Node;
 use crate::spec::ClusterSpec;
 use crate::stack::Module;
 
-/// Length of the trace: more than twenty-five pairs of a lock manager that needs 30,000 instructions.
+/// Length of the trace: more than 25 pairs of a lock manager that needs 30,000 instructions.
 const TRACE_LEN: u64 = 100 << 20;
 
 /// The function by whose calls pairs are counted.

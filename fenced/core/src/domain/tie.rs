@@ -95,8 +95,8 @@ impl Domain {
 
     /// The node of the tie may be a victim that was just fenced. It counts when the run ended less
     /// than a detection time ago: by cmand's word the node was silent for longer, so it has not
-    /// answered since. A tie with a node that is no member begins when that is heard, and so refutes
-    /// the run.
+    /// answered since. A tie with a node that is no member begins when that is heard, and so
+    /// refutes the run.
     fn ended_just_now(&mut self, now: Instant, tie: &Tie) -> Option<Fencing> {
         let ended = self.ended_last.take()?;
         let is_same = ended.node == tie.node && tie.boot_id == Some(ended.boot_id);

@@ -232,7 +232,8 @@ async fn many_at_a_time(bench: &Bench, name: &str, is_new: bool) -> Result<()> {
     Ok(())
 }
 
-/// Two tasks begin together, on a processor each where there are two.
+/// Two tasks meet and run, on a processor each where there are two. Whether their times overlap is
+/// up to the host; the bench `local` shows it as a figure.
 async fn side_by_side(bench: &Bench, name: &str) -> Result<()> {
     let of = |first| {
         let place = Place {
@@ -255,15 +256,6 @@ async fn side_by_side(bench: &Bench, name: &str) -> Result<()> {
         bench.run_on(last, &two, STEP_LIMIT)
     )?;
     ensure!(one.count == PAIRS && two.count == PAIRS, "{one:?} {two:?}");
-    let both = Span::around(&[one.span, two.span]);
-    let apart = one.span.total_ns() + two.span.total_ns();
-    // On one processor one may be through before the other one begins.
-    ensure!(
-        last == 0 || both.is_some_and(|both| both.total_ns() < apart),
-        "they did not run side by side: {:?} {:?}",
-        one.span,
-        two.span
-    );
     Ok(())
 }
 

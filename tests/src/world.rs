@@ -103,6 +103,8 @@ enum Event {
         victim: u32,
         run: u64,
         success: Option<fenced_core::Success>,
+        /// It has done nothing to a victim that was idle when it began.
+        is_lie: bool,
     },
     /// An operator switches the storage of a machine on that was cut off.
     Unfence { node: u32 },
@@ -555,7 +557,12 @@ impl World {
                 victim,
                 run,
                 success,
-            } => self.agent_says(node, process, victim, run, success),
+                is_lie,
+            } => {
+                // The victim may have joined and taken locks meanwhile: see `lies_about`.
+                let success = success.filter(|_| !is_lie || self.holds_nothing(victim));
+                self.agent_says(node, process, victim, run, success)
+            }
             Event::DaemonTimer { node, process } => self.daemon_timer(node, process),
             Event::Report {
                 node,

@@ -504,11 +504,13 @@ impl World {
                     method: 0,
                     cut_off: cuts_off.then_some(CutOff::Fenced),
                 }),
+                is_lie: lies,
             },
         );
     }
 
-    /// Whether an agent lies about a victim: of one that holds something others would be given it.
+    /// Whether an agent lies about a victim. It never does about one that holds something: no
+    /// daemon can see through that while the victim is silent.
     fn lies_about(&mut self, node: u32, victim: u32) -> bool {
         let percent = self.plan.agent_lies_percent;
         self.is_idle(node, victim) && self.random.percent(percent)
@@ -536,10 +538,14 @@ impl World {
         if member.is_some() && member == failed {
             return false;
         }
-        let holds = self.truth.of_node(victim).next().is_some();
-        let machine = self.machine(victim);
-        let is_idle = machine.up && machine.kernel.space.is_none() && machine.mount == Mount::Out;
-        !self.healed && is_idle && !holds
+        !self.healed && self.machine(victim).up && self.holds_nothing(victim)
+    }
+
+    /// Whether a machine has neither a lock nor a lockspace.
+    pub(super) fn holds_nothing(&self, node: u32) -> bool {
+        let machine = &self.machines[&node];
+        let is_out = machine.kernel.space.is_none() && machine.mount == Mount::Out;
+        is_out && self.truth.of_node(node).next().is_none()
     }
 
     /// An agent resets a machine, whatever that does by then.

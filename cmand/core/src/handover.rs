@@ -10,16 +10,13 @@
 //! This does not stop somebody who has the old key and can *change* packets between the members in
 //! that moment, since only the old key says whose a public half is.
 
-use chacha20poly1305::ChaCha20Poly1305;
-use chacha20poly1305::KeyInit;
-use chacha20poly1305::Nonce;
-use chacha20poly1305::aead::Aead;
 use hkdf::Hkdf;
 use sha2::Sha256;
 use x25519_dalek::X25519_BASEPOINT_BYTES;
 use x25519_dalek::x25519;
 
 use crate::NodeId;
+use crate::aead;
 
 /// Random bytes of which nobody hears; for one handover.
 pub type Private = [u8; 32];
@@ -87,14 +84,14 @@ fn shared(private: &Private, other: &Public, halves: (&Public, &Public), to: Nod
 
 /// Each key seals one thing, so the nonce is always the same.
 fn seal(key: &[u8; 32], plain: &[u8]) -> Vec<u8> {
-    let cipher = ChaCha20Poly1305::new(&(*key).into());
-    let sealed = cipher.encrypt(&Nonce::default(), plain);
-    sealed.expect("a key can be sealed")
+    let mut sealed = plain.to_vec();
+    let tag = aead::seal(key, &aead::Nonce::default(), &[], &mut sealed);
+    sealed.extend(tag);
+    sealed
 }
 
 fn open(key: &[u8; 32], sealed: &[u8]) -> Option<Vec<u8>> {
-    let cipher = ChaCha20Poly1305::new(&(*key).into());
-    cipher.decrypt(&Nonce::default(), sealed).ok()
+    aead::open(key, &aead::Nonce::default(), &[], sealed)
 }
 
 #[cfg(test)]

@@ -57,6 +57,7 @@
 //! The core asserts its own part of rules 2 to 4, before it sends and after it has received. It
 //! asserts on its own state only: input that is wrong is refused before.
 
+mod aead;
 pub mod agreement;
 mod config;
 mod core;

@@ -24,19 +24,13 @@
 //! and link, and both are in its counter: the receiver in the lower half, the link above. So here,
 //! too, no two packets have the same counter.
 
-use chacha20poly1305::AeadInOut;
-use chacha20poly1305::ChaCha20Poly1305;
-use chacha20poly1305::KeyInit;
-use chacha20poly1305::Nonce;
-use chacha20poly1305::aead::Aead;
-use chacha20poly1305::aead::Payload;
-use chacha20poly1305::aead::inout::InOutBuf;
 use hkdf::Hkdf;
 use sha2::Digest;
 use sha2::Sha256;
 
 use crate::Incarnation;
 use crate::NodeId;
+use crate::aead;
 use crate::link::LinkId;
 
 /// Bytes before the sealed body.
@@ -211,7 +205,7 @@ impl std::fmt::Debug for Keys {
 /// The key of one incarnation of one sender.
 #[derive(Clone)]
 pub struct Key {
-    cipher: ChaCha20Poly1305,
+    bytes: aead::Key,
     /// The secret that it was derived from.
     of: Fingerprint,
 }
@@ -274,7 +268,7 @@ impl Keys {
             .expand(&info, &mut okm)
             .expect("32 bytes are within what HKDF can give");
         Key {
-            cipher: ChaCha20Poly1305::new(&okm.into()),
+            bytes: okm,
             of: self.name,
         }
     }
@@ -377,12 +371,8 @@ impl Keys {
         datagram.extend_from_slice(&head);
         datagram.extend_from_slice(body);
         let associated = self.associated(&head, header.link);
-        let place = InOutBuf::from(&mut datagram[HEADER..]);
         let nonce = nonce(header.counter);
-        let tag = key
-            .cipher
-            .encrypt_inout_detached(&nonce, &associated, place);
-        let tag = tag.expect("a body of a few hundred bytes can be sealed");
+        let tag = aead::seal(&key.bytes, &nonce, &associated, &mut datagram[HEADER..]);
         datagram.extend_from_slice(&tag);
         datagram
     }
@@ -393,19 +383,16 @@ impl Keys {
     /// [`Drop::Unauthenticated`].
     pub fn open(&self, key: &Key, header: &Header, datagram: &[u8]) -> Result<Vec<u8>, Drop> {
         let (head, sealed) = datagram.split_at_checked(HEADER).ok_or(Drop::Length)?;
-        let payload = Payload {
-            msg: sealed,
-            aad: &self.associated(head, header.link),
-        };
-        let opened = key.cipher.decrypt(&nonce(header.counter), payload);
-        opened.map_err(|_| Drop::Unauthenticated)
+        let associated = self.associated(head, header.link);
+        let opened = aead::open(&key.bytes, &nonce(header.counter), &associated, sealed);
+        opened.ok_or(Drop::Unauthenticated)
     }
 }
 
-fn nonce(counter: u64) -> Nonce {
+fn nonce(counter: u64) -> aead::Nonce {
     let mut nonce = [0; 12];
     nonce[4..].copy_from_slice(&counter.to_le_bytes());
-    nonce.into()
+    nonce
 }
 
 /// The counters that have been seen from one sender.

@@ -13,7 +13,7 @@
 //! - `NODLCKWT` without a blocking callback, which it calls all the same;
 //! - `ALTPR` or `ALTCW` for a lock that has that mode already, which it completes twice.
 //!
-//! So is what the two do differently on purpose: see "How it is compared" in ARCHITECTURE.md.
+//! So are the deliberate differences that docs/internals/lock-manager.md lists.
 //!
 //! Pure: the module plays traces on the lock manager it runs on, `cargo xtask oracle` plays them on
 //! ours in user space.

@@ -3,11 +3,11 @@
 //!
 //! | File | Made by |
 //! | --- | --- |
-//! | `setup/kernel/vmlinuz` | setup |
-//! | `setup/image/initramfs.cpio`, `setup/image/root.erofs` | setup |
-//! | `setup/image/root` | setup: the same files, for daemons in namespaces of this host |
+//! | `kernel` | setup: a link to the directory of the chosen kernel series |
+//! | `kernel/stock/vmlinuz`, `kernel/initramfs.cpio`, `kernel/root.erofs` | setup |
+//! | `setup/image/root` | setup: the files of `root.erofs`, for daemons in namespaces of this host |
 //! | `setup/image/init`, `setup/image/busybox` | setup: static programs for initramfs-only nodes |
-//! | `setup/uml/smp/linux` | setup with `--uml`; with `--fast` below `fast` |
+//! | `kernel/uml/smp/linux` | setup with `--uml`; with `--fast` below `fast` |
 //! | `payload/payload.erofs`, and what is in it beside it | payload |
 //! | `kmod/uml/dlm.ko` | kmod with `--uml`; with `--fast` below `uml-fast` |
 //! | `kmod/planted-uml/planted.ko` | kmod with `--uml --source qemu-test/planted` |
@@ -43,17 +43,17 @@ impl Assets {
 
     /// Kernel of QEMU nodes.
     pub fn kernel(&self) -> Result<PathBuf> {
-        self.find("setup/kernel/vmlinuz", "setup")
+        self.find("kernel/stock/vmlinuz", "setup")
     }
 
     /// Initramfs of QEMU nodes.
     pub fn initramfs(&self) -> Result<PathBuf> {
-        self.find("setup/image/initramfs.cpio", "setup")
+        self.find("kernel/initramfs.cpio", "setup")
     }
 
     /// Root file system of QEMU nodes.
     pub fn root_image(&self) -> Result<PathBuf> {
-        self.find("setup/image/root.erofs", "setup")
+        self.find("kernel/root.erofs", "setup")
     }
 
     /// Our own programs and modules for QEMU nodes; nodes boot without it as well.
@@ -81,7 +81,7 @@ impl Assets {
     pub fn uml(&self, kind: Kind) -> Result<PathBuf> {
         let (dir, option, _) = names(kind)?;
         self.find(
-            &format!("setup/uml/{dir}/linux"),
+            &format!("kernel/uml/{dir}/linux"),
             &format!("setup {option}"),
         )
     }
@@ -95,7 +95,7 @@ impl Assets {
     /// Directory with the modules of a User Mode Linux kernel, the in-tree lock manager among them.
     pub fn uml_modules(&self, kind: Kind) -> Result<PathBuf> {
         let (dir, option, _) = names(kind)?;
-        let modules = format!("setup/uml/{dir}/modules");
+        let modules = format!("kernel/uml/{dir}/modules");
         self.find(&format!("{modules}/dlm.ko"), &format!("setup {option}"))?;
         Ok(self.target.join(modules))
     }
@@ -104,6 +104,11 @@ impl Assets {
     pub fn uml_planted_module(&self) -> Result<PathBuf> {
         let command = "kmod --uml --source qemu-test/planted";
         self.find("kmod/planted-uml/planted.ko", command)
+    }
+
+    /// The module of the oldest supported release, for User Mode Linux.
+    pub fn uml_released_module(&self) -> Result<PathBuf> {
+        self.find("kmod/released-uml/dlm.ko", "vm run upgrade")
     }
 
     /// The module that measures lock managers, for User Mode Linux.

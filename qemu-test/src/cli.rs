@@ -20,6 +20,7 @@ use crate::cluster::Cluster;
 use crate::cluster::Host;
 use crate::console::Watchdog;
 use crate::evidence;
+use crate::machine::kvm;
 use crate::run::Run;
 use crate::run::leftovers;
 use crate::run::newest_session;
@@ -28,6 +29,7 @@ use crate::scenario::Case;
 use crate::scenario::Options;
 use crate::scenario::Verdict;
 use crate::scenarios;
+use crate::scenarios::Tier;
 use crate::session;
 use crate::session::Answer;
 use crate::session::Request;
@@ -44,8 +46,8 @@ const DEMO: &str = "main-job@qemu";
 /// Virtual machines: scenarios, and clusters to play with.
 #[derive(Clone, Debug, Subcommand)]
 pub enum VmCommand {
-    /// List all scenarios and the kinds of node they run on
-    List,
+    /// List scenarios and the kinds of node they run on
+    List(ListArgs),
     /// Run scenarios, one verdict line each
     Run(RunArgs),
     /// Boot a cluster and keep it up until interrupted
@@ -83,10 +85,21 @@ pub enum VmCommand {
     },
 }
 
+/// Arguments of `vm list`.
+#[derive(Clone, Debug, Args)]
+pub struct ListArgs {
+    /// Only those that this test tier runs
+    #[arg(long, value_name = "TIER", default_value = "long")]
+    pub tier: Tier,
+    /// Only those that `test --changed` adds for these paths, relative to the checkout
+    #[arg(long, value_name = "PATH", num_args = 1.., conflicts_with = "tier")]
+    pub guarding: Vec<String>,
+}
+
 /// Arguments of `vm run`.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// Scenarios as NAME (on the cheapest kind of node) or NAME@KIND; those of a test without any
+    /// Scenarios as NAME (on the cheapest kind of node) or NAME@KIND; by default, the full tier
     #[arg(value_name = "NAME[@KIND]")]
     pub names: Vec<String>,
     /// Without names: those on this kind of node only
@@ -95,6 +108,9 @@ pub struct RunArgs {
     /// Without names: the long ones, too, and each on every kind of node it can run on
     #[arg(long, conflicts_with = "names")]
     pub long: bool,
+    /// Run as the default test tier does: 5 s detection time, one processor per node, dev programs
+    #[arg(long)]
+    pub tolerant: bool,
     /// Run the whole list so many times
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub repeat: u32,
@@ -139,7 +155,7 @@ pub struct ExecArgs {
 /// Carries out a command. `target` is the workspace's target directory.
 pub async fn run(command: VmCommand, target: &Path) -> Result<ExitCode> {
     match command {
-        VmCommand::List => list(),
+        VmCommand::List(args) => list(&args),
         VmCommand::Run(args) => run_command(args, target).await,
         VmCommand::Up(args) => up(args, target).await,
         VmCommand::Exec(args) => {
@@ -163,9 +179,13 @@ pub async fn run(command: VmCommand, target: &Path) -> Result<ExitCode> {
     }
 }
 
-fn list() -> Result<ExitCode> {
+fn list(args: &ListArgs) -> Result<ExitCode> {
+    let selected: Vec<_> = match args.guarding.is_empty() {
+        true => scenarios::of_tier(args.tier).collect(),
+        false => scenarios::guarding(&args.guarding).collect(),
+    };
     let mut out = std::io::stdout().lock();
-    for scenario in scenarios::every() {
+    for scenario in selected {
         let rungs: Vec<_> = scenario.rungs.iter().map(Kind::to_string).collect();
         let (name, rungs) = (scenario.name, rungs.join(","));
         writeln!(out, "{name:<16} {rungs:<10} {}", scenario.about)?;
@@ -179,6 +199,7 @@ async fn run_command(args: RunArgs, target: &Path) -> Result<ExitCode> {
     let options = Options {
         keep: args.keep,
         narrate: false,
+        is_tolerant: args.tolerant,
         seed: args.seed,
         time: minutes.map(|minutes| Duration::from_secs(60 * minutes)),
     };
@@ -244,9 +265,18 @@ pub async fn run_cases(
 /// Tells the main job as it happens. With `shell` the cluster is left at work afterwards.
 pub async fn demo(target: &Path, shell: bool) -> Result<ExitCode> {
     let case = scenarios::find(DEMO)?;
+    match kvm() {
+        Ok(()) => say("demo: booting three virtual machines with KVM"),
+        Err(error) => say(&format!(
+            "demo: booting three emulated machines, which is slow: cannot open /dev/kvm: {error}; \
+             to use KVM, enable virtualization and join the group kvm"
+        )),
+    }
+    say("demo: failures are detected after 5 s, to allow for a busy host; the default is 1 s");
     let options = Options {
         keep: shell,
         narrate: true,
+        is_tolerant: true,
         ..Options::default()
     };
     let verdicts = run_cases(target, &[case], 1, options).await?;

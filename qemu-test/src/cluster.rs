@@ -66,6 +66,7 @@ pub struct Cluster {
     is_closed: Arc<AtomicBool>,
     dir: PathBuf,
     shared_disks: Vec<PathBuf>,
+    is_tolerant: bool,
 }
 
 impl Cluster {
@@ -161,6 +162,7 @@ impl Cluster {
             is_closed,
             dir,
             shared_disks: files.shared(),
+            is_tolerant: spec.is_tolerant,
         })
     }
 
@@ -201,6 +203,11 @@ impl Cluster {
     /// The log of the nodes' requests to the power switch.
     pub fn power_log(&self) -> &PowerLog {
         &self.power_log
+    }
+
+    /// Whether it was made for a loaded host; see [`ClusterSpec::tolerant`].
+    pub fn is_tolerant(&self) -> bool {
+        self.is_tolerant
     }
 
     /// Where its logs are.

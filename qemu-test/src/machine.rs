@@ -50,6 +50,12 @@ mod fd {
     pub(super) const NETWORKS: i32 = 20;
 }
 
+/// Succeeds if this process may use KVM.
+pub(crate) fn kvm() -> std::io::Result<()> {
+    let mut options = std::fs::File::options();
+    options.read(true).write(true).open("/dev/kvm").map(drop)
+}
+
 /// The specification of a node's machines.
 #[derive(Clone, Debug)]
 pub(crate) struct MachineSpec {

@@ -2,9 +2,10 @@
 //! The runner as a program; `cargo xtask vm` prepares what it needs and calls it.
 
 use std::io::Write;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::Context;
 use clap::Parser;
 use clap::Subcommand;
 use qemu_test::bench::command;
@@ -39,15 +40,19 @@ enum Command {
     Oracle(OracleArgs),
 }
 
+async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
+    let target = target()?;
+    match command {
+        Command::Vm(command) => cli::run(command, &target).await,
+        Command::Demo { shell } => cli::demo(&target, shell).await,
+        Command::Bench(args) => command::run(args, &target).await,
+        Command::Oracle(args) => oracle::run(args, &target).await,
+    }
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
-    let result = match Cli::parse().command {
-        Command::Vm(command) => cli::run(command, &target()).await,
-        Command::Demo { shell } => cli::demo(&target(), shell).await,
-        Command::Bench(args) => command::run(args, &target()).await,
-        Command::Oracle(args) => oracle::run(args, &target()).await,
-    };
-    match result {
+    match dispatch(Cli::parse().command).await {
         Ok(code) => code,
         Err(error) => {
             // Standard error may be closed; the exit code says it as well.
@@ -57,8 +62,12 @@ async fn main() -> ExitCode {
     }
 }
 
-/// The target directory of the checkout this was built from.
-fn target() -> std::path::PathBuf {
-    let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
-    crate_dir.parent().unwrap_or(crate_dir).join("target")
+/// Cargo's target directory, in which this program is `debug/qemu-test`.
+fn target() -> anyhow::Result<PathBuf> {
+    let program = std::env::current_exe().context("finding this program")?;
+    let target = program
+        .ancestors()
+        .nth(2)
+        .context("not in a target directory")?;
+    Ok(target.to_owned())
 }

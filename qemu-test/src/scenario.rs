@@ -37,7 +37,7 @@ use crate::spec::Kind;
 /// The future that the function of a scenario returns.
 pub type ScenarioFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
-/// A scenario of the registry ([`crate::scenarios::ALL`]).
+/// A scenario; [`crate::scenarios::every`] lists them.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
     /// The name of the scenario on the command line.
@@ -137,6 +137,8 @@ pub struct Options {
     pub keep: bool,
     /// Print the story as it happens.
     pub narrate: bool,
+    /// Tolerate a loaded host; see [`ClusterSpec::tolerant`].
+    pub is_tolerant: bool,
     /// The seed of randomized scenarios.
     pub seed: u64,
     /// How long scenarios go on that have no end of their own; none: as each has it.
@@ -228,7 +230,11 @@ impl Ctx {
     /// As [`Ctx::boot`], with all nodes off.
     pub fn prepare(&self, spec: &ClusterSpec) -> Result<Arc<Cluster>> {
         let name = self.inner.case.to_string();
-        let cluster = Cluster::prepare(self.host(), self.watchdog(), &name, spec)?;
+        let spec = match self.inner.options.is_tolerant {
+            true => spec.clone().tolerant(),
+            false => spec.clone(),
+        };
+        let cluster = Cluster::prepare(self.host(), self.watchdog(), &name, &spec)?;
         let cluster = Arc::new(cluster);
         lock(&self.inner.clusters).push(Arc::clone(&cluster));
         Ok(cluster)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The registry of scenarios. One file per scenario or family; the order here is that of a run.
+//! The scenarios, one file per scenario or family, and how a run selects them.
 
 mod agents;
 mod bench_module;
@@ -32,18 +32,19 @@ mod md_cluster;
 mod module_load;
 mod mtu;
 mod network;
+mod next_protocol;
 mod planted;
 pub(crate) mod plock_client;
 mod power;
 mod quorum_lost;
 mod reconfigure;
+mod registry;
 mod short_memory;
 mod soak;
 mod storm;
 mod systemd;
 mod tracepoints;
 mod unshared;
-mod upgrade;
 mod wire_forged;
 
 use anyhow::Context;
@@ -51,76 +52,29 @@ use anyhow::Result;
 use anyhow::bail;
 use clap::ValueEnum;
 
+use self::registry::REGISTRY;
+pub use self::registry::Tier;
 use crate::scenario::Case;
 use crate::scenario::Scenario;
 use crate::spec::Kind;
 
-/// The scenarios of a test. Each runs on the cheapest kind of node that can answer; with `--long`
-/// on all it can run on.
-pub static ALL: &[Scenario] = &[
-    boot::SCENARIO,
-    control::SCENARIO,
-    isolation::SCENARIO,
-    network::SCENARIO,
-    planted::REPORT,
-    planted::LOCK_ORDER,
-    planted::SLEEP,
-    power::SCENARIO,
-    fence_agent::SCENARIO,
-    fence_levels::SCENARIO,
-    fence_ipmi::SCENARIO,
-    fence_scsi::SCENARIO,
-    fence_race::SHORT,
-    module_load::SCENARIO,
-    daemon_death::OURS,
-    interrupted::SCENARIO,
-    wire_forged::SCENARIO,
-    devices::SCENARIO,
-    bench_module::OURS,
-    bench_module::INTREE,
-    configfs::SCENARIO,
-    tracepoints::SCENARIO,
-    load::SCENARIO,
-    short_memory::SCENARIO,
-    main_job::OURS,
-    quorum_lost::SCENARIO,
-    unshared::SCENARIO,
-    links::SCENARIO,
-    reconfigure::SCENARIO,
-    main_job::MIXED,
-    directory::SCENARIO,
-    file_system::GFS2,
-    file_system::GFS2_INTREE,
-    file_system::GFS2_STOCK_CONTROL,
-    lvmlockd::SCENARIO,
-    systemd::SCENARIO,
-];
-
-/// Scenarios that take minutes or repeat what another one shows: run by name, or with `--long`.
-pub static LONG: &[Scenario] = &[
-    main_job::MIXED_INTREE,
-    daemon_death::INTREE,
-    agents::SCENARIO,
-    fence_virt::SCENARIO,
-    fence_race::LONG,
-    hung_daemon::SCENARIO,
-    mtu::SCENARIO,
-    healed::SCENARIO,
-    file_system::GFS2_OWNED,
-    file_system::GFS2_MIXED,
-    file_system::GFS2_MIXED_STOCK_CONTROL,
-    file_system::OCFS2,
-    storm::SCENARIO,
-    md_cluster::SCENARIO,
-    upgrade::SCENARIO,
-    bpf::SCENARIO,
-    guide::SCENARIO,
-    soak::SCENARIO,
-];
-
-/// The default scenarios, and then the long ones.
+/// All scenarios.
 pub fn every() -> impl Iterator<Item = &'static Scenario> {
-    ALL.iter().chain(LONG)
+    of_tier(Tier::Long)
+}
+
+/// The scenarios that a test tier runs.
+pub fn of_tier(tier: Tier) -> impl Iterator<Item = &'static Scenario> {
+    let entries = REGISTRY.iter().filter(move |entry| entry.tier <= tier);
+    entries.map(|entry| &entry.scenario)
+}
+
+/// The scenarios outside the default tier that guard any of these paths.
+pub fn guarding(paths: &[String]) -> impl Iterator<Item = &'static Scenario> {
+    let entries = REGISTRY
+        .iter()
+        .filter(|entry| entry.tier > Tier::Default && paths.iter().any(|path| entry.guards(path)));
+    entries.map(|entry| &entry.scenario)
 }
 
 /// Finds a case by `NAME` (on its cheapest rung) or `NAME@KIND`.
@@ -147,16 +101,16 @@ pub fn find(word: &str) -> Result<Case> {
     Ok(Case { scenario, kind })
 }
 
-/// The cases of a run without names, one kind of node after the other: the scenarios of a test on
+/// The cases of a run without names, one kind of node after the other: those of the full tier on
 /// their cheapest kind; `is_long`: all scenarios on every kind.
 pub fn cases(kinds: &[Kind], is_long: bool) -> Vec<Case> {
-    let long = if is_long { LONG } else { &[] };
+    let tier = if is_long { Tier::Long } else { Tier::Full };
     let of_kind = |kind: Kind| {
         let is_run = move |scenario: &&Scenario| match is_long {
             true => scenario.rungs.contains(&kind),
             false => scenario.rungs.first() == Some(&kind),
         };
-        let run = ALL.iter().chain(long).filter(is_run);
+        let run = of_tier(tier).filter(is_run);
         run.map(move |scenario| Case { scenario, kind })
     };
     kinds.iter().copied().flat_map(of_kind).collect()
@@ -179,7 +133,7 @@ mod tests {
     #[test]
     fn a_test_runs_each_scenario_once_and_a_long_one_on_every_kind() {
         let kinds = [Kind::Uml, Kind::Kasan, Kind::Qemu];
-        assert_eq!(cases(&kinds, false).len(), ALL.len());
+        assert_eq!(cases(&kinds, false).len(), of_tier(Tier::Full).count());
         let rungs: usize = every().map(|scenario| scenario.rungs.len()).sum();
         assert_eq!(cases(&kinds, true).len(), rungs);
     }

@@ -95,6 +95,8 @@ pub struct ClusterSpec {
     /// Whether what its processor executes in the kernel can be written down, with
     /// [`Node::begin_trace`](crate::node::Node::begin_trace). QEMU only.
     pub is_traced: bool,
+    /// Whether the daemons and the checks allow for a loaded host; see [`ClusterSpec::tolerant`].
+    pub is_tolerant: bool,
     /// Decides which frames lossy links lose.
     pub seed: u64,
 }
@@ -121,6 +123,7 @@ impl ClusterSpec {
             has_second_network: false,
             counts_instructions: false,
             is_traced: false,
+            is_tolerant: false,
             seed: 1,
         }
     }
@@ -130,6 +133,17 @@ impl ClusterSpec {
     pub fn with_image(self) -> Self {
         ClusterSpec {
             has_image: true,
+            ..self
+        }
+    }
+
+    /// The same for a host that may stall the nodes for seconds: the daemons get a long detection
+    /// time, and each node gets one processor. A node that runs alone keeps its processors, so that
+    /// races between them are still tested.
+    pub fn tolerant(self) -> Self {
+        ClusterSpec {
+            is_tolerant: true,
+            cpus: if self.nodes == 1 { self.cpus } else { 1 },
             ..self
         }
     }

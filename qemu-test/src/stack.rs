@@ -35,6 +35,9 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// How long the kernel may lag behind cmand. Short: the others are about to give its locks away.
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
+/// The detection time of a cluster that tolerates a loaded host.
+const TOLERANT_DETECTION: &str = "detection_ms = 5000\n";
+
 /// Between two looks at a state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -111,6 +114,9 @@ impl Stack {
     /// The same with a line more in the section `[cluster]`.
     #[must_use]
     pub fn with_cluster(mut self, line: &str) -> Self {
+        if line.contains("detection_ms") {
+            self.config = self.config.replacen(TOLERANT_DETECTION, "", 1);
+        }
         let name = "name = \"conclave\"\n";
         self.config = self.config.replacen(name, &format!("{name}{line}\n"), 1);
         self
@@ -348,7 +354,11 @@ impl Stack {
         let last = format!("dmesg | grep 'dlm: {lockspace}: .*quor' | tail -n 1");
         let closed = format!("{last} | grep 'no quorum'");
         let node = self.cluster.node(id);
-        node.wait_for_sh(&closed, CLOSE_LIMIT).await.map(drop)
+        let limit = match self.cluster.is_tolerant() {
+            true => STEP_LIMIT,
+            false => CLOSE_LIMIT,
+        };
+        node.wait_for_sh(&closed, limit).await.map(drop)
     }
 
     /// Waits until the fence domain has no victims, as this node sees it.
@@ -440,9 +450,14 @@ pub fn without_node(config: &str, id: u32) -> String {
 const POWER: &str = "agent = \"fence_vm\"\n";
 
 fn config(cluster: &Cluster, modules: &BTreeMap<u32, Module>) -> String {
+    let detection = if cluster.is_tolerant() {
+        TOLERANT_DETECTION
+    } else {
+        ""
+    };
     // On a busy host nodes come up far apart, and one that is late is not to be fenced for it.
     let mut text = format!(
-        "[cluster]\nname = \"conclave\"\n[fence]\npost_join_delay_ms = 60000\n\
+        "[cluster]\nname = \"conclave\"\n{detection}[fence]\npost_join_delay_ms = 60000\n\
          [[fence_device]]\nname = \"vm\"\n{POWER}"
     );
     for node in cluster.nodes() {

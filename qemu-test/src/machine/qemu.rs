@@ -37,6 +37,10 @@ pub(super) fn arguments(spec: &MachineSpec) -> Result<Vec<String>> {
         line.add(&["-accel", "tcg,thread=single", "-icount", "shift=0"]);
         OWN_CLOCK
     } else {
+        // QEMU uses the first accelerator that works. Only TCG can trace instructions.
+        if !spec.is_traced && super::kvm().is_ok() {
+            line.add(&["-accel", "kvm"]);
+        }
         line.add(&["-accel", "tcg,thread=multi"]);
         HOST_CLOCK
     };

@@ -8,6 +8,7 @@
 //! check finds nothing to repair.
 
 mod posix_locks;
+mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use anyhow::ensure;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
+pub(super) use self::upgrade::UPGRADE;
 use super::plock_client::PlockClient;
 use crate::any_stack::AnyStack;
 use crate::cluster::Cluster;

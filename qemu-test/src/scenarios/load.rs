@@ -99,8 +99,9 @@ pub(super) async fn no_update_is_lost(
         is_fed: true,
         ..keeper
     };
-    let keeper = cluster.node(1).spawn("keeper", keeper)?;
-    // So n1 masters them: a value block that nobody holds is lost with a master that leaves.
+    let first = *nodes.first().context("no nodes")?;
+    let keeper = cluster.node(first).spawn("keeper", keeper)?;
+    // So that node masters them: a value block that nobody holds is lost with a master that leaves.
     keeper
         .wait_for_line(STEP_LIMIT, |line| line == "ready")
         .await?;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A rolling upgrade of daemons and module, one node after the other, while the others lock.
+//! A rolling upgrade to a future release, whose protocols take effect once all members have them.
 //!
 //! The next release is a build whose daemons know a later protocol and put a field more into their
 //! heartbeats and into the messages of the fence domain. The earlier module is ours without its
@@ -23,7 +23,7 @@ use crate::stack::Stack;
 use crate::stack::json;
 
 pub(super) const SCENARIO: Scenario = Scenario {
-    name: "upgrade",
+    name: "next-protocol",
     about: "daemons and module are replaced node by node in use; new protocols wait for all",
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(400),
@@ -124,7 +124,8 @@ async fn upgrade(stack: &Stack, clients: &mut [Client], id: u32) -> Result<()> {
     lock_all(&clients[at], id, "EX noqueue", "status=EAGAIN").await
 }
 
-async fn lock_all(client: &Client, step: u32, how: &str, result: &str) -> Result<()> {
+/// Requests the resources of one step, and expects this result for each.
+pub(super) async fn lock_all(client: &Client, step: u32, how: &str, result: &str) -> Result<()> {
     for number in 0..NAMES {
         let name = format!("r{step}.{number}");
         client.say(&format!("lock {name} {name} {how}")).await?;

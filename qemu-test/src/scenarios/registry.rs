@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The list of scenarios in the order of a run, each with its tier and the paths that it guards.
+//!
+//! `cargo xtask test --changed` runs a scenario when a guarded path or the scenario's own source
+//! has changed. The default tier has a time budget: adding a scenario means removing another.
+
+use clap::ValueEnum;
+
+use crate::scenario::Scenario;
+
+/// The first test tier that runs a scenario.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Tier {
+    /// `cargo xtask test`.
+    Default,
+    /// `cargo xtask test --full`.
+    Full,
+    /// `cargo xtask test --long`: scenarios that take minutes, or repeat another with a variation.
+    Long,
+}
+
+/// A scenario in the registry.
+#[derive(Debug)]
+pub(super) struct Entry {
+    /// The scenario.
+    pub(super) scenario: Scenario,
+    /// The first tier that runs it.
+    pub(super) tier: Tier,
+    /// Its source module.
+    module: &'static str,
+    /// Sets of guarded paths. A path also stands for the Rust module of that name.
+    guards: &'static [&'static [&'static str]],
+}
+
+impl Entry {
+    /// Whether the scenario guards this path, which is relative to the workspace.
+    pub(super) fn guards(&self, path: &str) -> bool {
+        let mut guarded = self.guards.iter().copied().flatten().chain([&self.module]);
+        guarded.any(|guard| {
+            let rest = path.strip_prefix(guard);
+            rest.is_some_and(|rest| matches!(rest, "" | ".rs") || rest.starts_with('/'))
+        })
+    }
+}
+
+/// The test rig: what boots nodes and talks to them.
+const RIG: &[&str] = &[
+    "qemu-test/init",
+    "qemu-test/src/cluster",
+    "qemu-test/src/control",
+    "qemu-test/src/machine",
+    "qemu-test/src/node",
+    "tools/xtask/src/image",
+];
+const SWITCH: &[&str] = &["qemu-test/src/switch", "qemu-test/src/cables"];
+const ALARM: &[&str] = &[
+    "qemu-test/src/console",
+    "qemu-test/planted",
+    "tools/xtask/kernel",
+];
+const POWER: &[&str] = &["qemu-test/src/power", "fenced/fence_vm/src"];
+const CMAND: &[&str] = &[
+    "cmand/src",
+    "cmand/core/src",
+    "cmand/rt/src",
+    "cmand/view",
+    "cmand/client",
+    "cmand/transfer",
+];
+const FENCED: &[&str] = &[
+    "fenced/src",
+    "fenced/core/src",
+    "fenced/client",
+    "tools/fence_tool/src",
+];
+const AGENTS: &[&str] = &[
+    "fenced/agent",
+    "fenced/src/agent",
+    "qemu-test/src/scenarios/lab",
+    "qemu-test/src/scenarios/agents",
+];
+const CONTROLD: &[&str] = &[
+    "dlm_controld/src",
+    "dlm_controld/core/src",
+    "dlm_controld/client",
+    "kmod/client",
+    "tools/dlm_tool/src",
+];
+const MODULE: &[&str] = &["kmod"];
+const WIRE: &[&str] = &[
+    "kmod/transport",
+    "kmod/lockcore/connection",
+    "kmod/lockcore/wire",
+];
+const STOCK: &[&str] = &[
+    "qemu-test/src/distribution",
+    "kmod/configfs",
+    "kmod/lockcore/configuration",
+];
+const UNITS: &[&str] = &[
+    "cmand/systemd",
+    "fenced/systemd",
+    "dlm_controld/systemd",
+    "cmand/rt/src/notify",
+];
+const GFS2: &[&str] = &["qemu-test/src/shared_fs", "kmod/capi", "kmod/plock"];
+
+macro_rules! registry {
+    ($($tier:ident $module:ident::$scenario:ident guards $($guards:expr),*;)*) => {
+        /// All scenarios.
+        pub(super) static REGISTRY: &[Entry] = &[$(Entry {
+            scenario: super::$module::$scenario,
+            tier: Tier::$tier,
+            module: concat!("qemu-test/src/scenarios/", stringify!($module)),
+            guards: &[$($guards),*],
+        }),*];
+    };
+}
+
+registry! {
+    Full boot::SCENARIO guards RIG, SWITCH, &["tools/xtask/kernel", "tools/xtask/src/uml"];
+    Full control::SCENARIO guards RIG;
+    Full isolation::SCENARIO guards SWITCH;
+    Full network::SCENARIO guards SWITCH;
+    Full planted::REPORT guards ALARM;
+    Default planted::LOCK_ORDER guards ALARM;
+    Full planted::SLEEP guards ALARM;
+    Full power::SCENARIO guards RIG, POWER;
+    Full fence_agent::SCENARIO guards POWER;
+    Full fence_levels::SCENARIO guards FENCED, AGENTS;
+    Full fence_ipmi::SCENARIO guards FENCED, AGENTS;
+    Full fence_scsi::SCENARIO guards FENCED, AGENTS;
+    Default fence_race::SHORT guards CMAND, FENCED;
+    Default module_load::SCENARIO guards MODULE, &["qemu-test/steer"];
+    Full daemon_death::OURS guards CMAND, CONTROLD, &["kmod/control"];
+    Full interrupted::SCENARIO guards CONTROLD, &["kmod/lockspace"];
+    Default wire_forged::SCENARIO guards WIRE, &["qemu-test/forge"];
+    Default devices::SCENARIO guards MODULE, &["tests/clients"];
+    Full bench_module::OURS guards MODULE, &["qemu-test/bench"];
+    Full bench_module::INTREE guards &["qemu-test/bench"];
+    Full configfs::SCENARIO guards STOCK, &["kmod/controller", "kmod/ffi"];
+    Full tracepoints::SCENARIO guards &["kmod/trace.c", "kmod/ffi/trace", "kmod/lockspace"];
+    Default load::SCENARIO guards MODULE, &["tests/clients"];
+    Full short_memory::SCENARIO guards MODULE;
+    Default main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
+    Default quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
+    Full unshared::SCENARIO guards MODULE;
+    Full links::SCENARIO guards CMAND, WIRE;
+    Full reconfigure::SCENARIO guards CMAND, FENCED, CONTROLD, &["tools/cman_tool/src"];
+    Default main_job::MIXED guards CONTROLD, MODULE;
+    Full directory::SCENARIO guards &["kmod/lockcore"];
+    Default file_system::GFS2 guards CONTROLD, MODULE, GFS2;
+    Full file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];
+    Full file_system::GFS2_STOCK_CONTROL guards STOCK, GFS2;
+    Full file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, &["tools/xtask/src/released"];
+    Full lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
+    Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"];
+
+    Long main_job::MIXED_INTREE guards WIRE, &["kmod/lockcore/recovery"];
+    Long daemon_death::INTREE guards &["dlm_controld/src/kernel"];
+    Long agents::SCENARIO guards AGENTS;
+    Long fence_virt::SCENARIO guards &["fenced/agent"];
+    Long fence_race::LONG guards &["cmand/core/src/core/tie", "fenced/core/src/domain/tie"];
+    Long hung_daemon::SCENARIO guards &["cmand/src/companion", "cmand/src/last_words"];
+    Long mtu::SCENARIO guards &["cmand/core/src/sizes", "cmand/core/src/wire/pieces"];
+    Long healed::SCENARIO guards WIRE;
+    Long file_system::GFS2_OWNED guards &["dlm_controld/core/src/plock"];
+    Long file_system::GFS2_MIXED guards WIRE;
+    Long file_system::GFS2_MIXED_STOCK_CONTROL guards STOCK;
+    Long file_system::OCFS2 guards GFS2;
+    Long storm::SCENARIO guards &["kmod/lockspace/lifecycle"];
+    Long md_cluster::SCENARIO guards &["kmod/capi"];
+    Long next_protocol::SCENARIO guards &[
+        "cmand/core/src/core/versions",
+        "fenced/core/src/domain/versions",
+        "dlm_controld/core/src/own_group",
+    ];
+    Long bpf::SCENARIO guards &["cmand/bpf", "tools/dlm_tool/src/trace"];
+    Long guide::SCENARIO guards UNITS, &["docs/guide.md", "tools/packaging"];
+    Long soak::SCENARIO guards &["cmand/core/src/core/detector"];
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn every_guarded_path_exists() {
+        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for entry in REGISTRY {
+            for guard in entry
+                .guards
+                .iter()
+                .copied()
+                .flatten()
+                .chain([&entry.module])
+            {
+                let path = workspace.join(guard);
+                let exists = path.exists() || path.with_extension("rs").exists();
+                assert!(exists, "{}: {guard}", entry.scenario.name);
+            }
+        }
+    }
+
+    #[test]
+    fn a_path_selects_the_scenarios_that_guard_it() {
+        let guarding = |path| {
+            let entries = REGISTRY.iter().filter(|entry| entry.guards(path));
+            entries.map(|entry| entry.scenario.name).collect::<Vec<_>>()
+        };
+        assert_eq!(guarding("docs/guide.md"), ["guide"]);
+        assert_eq!(
+            guarding("cmand/systemd/cmand.service"),
+            ["systemd", "guide"]
+        );
+        assert_eq!(guarding("qemu-test/src/scenarios/links.rs"), ["links"]);
+        assert!(guarding("qemu-test/src/clusters.rs").is_empty());
+        assert!(guarding("README.md").is_empty());
+    }
+}

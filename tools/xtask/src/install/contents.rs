@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The one list of what is shipped. The Debian and RPM packages are made of what it installs.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Context;
+use anyhow::Result;
+
+use super::files::put;
+use super::files::put_tree;
+use super::files::read;
+use super::files::write;
+use super::places::Places;
+use crate::kmod;
+use crate::manpages::PAGES;
+use crate::paths::Layout;
+use crate::run;
+use crate::series;
+use crate::sizes;
+
+/// Files of the checkout, and their places below `share`.
+const SHARED: [(&str, &str); 6] = [
+    ("cmand/man/cluster.toml.5", "man/man5/cluster.toml.5"),
+    (
+        "tools/packaging/etc/cluster.toml",
+        "doc/conclave/examples/cluster.toml",
+    ),
+    ("kmod/uapi/dlm.yaml", "conclave/dlm.yaml"),
+    ("README.md", "doc/conclave/README.md"),
+    ("ARCHITECTURE.md", "doc/conclave/ARCHITECTURE.md"),
+    ("tests/hazards.md", "doc/conclave/hazards.md"),
+];
+
+/// Directories of the checkout, and their places below `share`.
+const DIRECTORIES: [(&str, &str); 2] = [
+    ("docs", "doc/conclave"),
+    ("tools/schemas", "conclave/schemas"),
+];
+
+/// Files of `tools/packaging/etc`, and their places below `lib`.
+const SYSTEM: [(&str, &str); 2] = [
+    ("conclave.rules", "udev/rules.d/51-conclave.rules"),
+    ("modules-load.conf", "modules-load.d/conclave.conf"),
+];
+
+/// The programs that have a systemd unit.
+const DAEMONS: [&str; 3] = ["cmand", "fenced", "dlm_controld"];
+
+/// The programs that generate shell completions.
+const TOOLS: [&str; 3] = ["cman_tool", "dlm_tool", "fence_tool"];
+
+/// The script that DKMS builds the module with, beside its sources.
+const TREE_SCRIPT: &str = "tools/xtask/kernel/tree.sh";
+
+/// Installs the programs of the directory `built` and all files that belong to them.
+pub(super) fn user_space(layout: &Layout, built: &Path, places: &Places) -> Result<()> {
+    let from = layout.workspace();
+    let [sbin, share, lib] = [&places.sbin, &places.share, &places.lib].map(|to| places.staged(to));
+    for (program, page) in PAGES {
+        put(&built.join(program), &sbin.join(program), 0o755)?;
+        let place = share.join(format!("man/man8/{program}.8"));
+        put(&from.join(page), &place, 0o644)?;
+    }
+    for (source, place) in SHARED {
+        put(&from.join(source), &share.join(place), 0o644)?;
+    }
+    for (source, place) in DIRECTORIES {
+        put_tree(&from.join(source), &share.join(place))?;
+    }
+    for daemon in DAEMONS {
+        let unit = read(&from.join(format!("{daemon}/systemd/{daemon}.service")))?;
+        let place = lib.join(format!("systemd/system/{daemon}.service"));
+        write(&place, &places.unit(&unit))?;
+    }
+    let etc = from.join("tools/packaging/etc");
+    for (source, place) in SYSTEM {
+        put(&etc.join(source), &lib.join(place), 0o644)?;
+    }
+    // Where needrestart is installed, it would restart the daemons after a library upgrade.
+    let needrestart = places.staged("/etc/needrestart/conf.d");
+    let is_system_wide = places.is_found_by_systemd() && places.is_writable("/etc".as_ref());
+    if places.is_debian || (is_system_wide && needrestart.is_dir()) {
+        let place = needrestart.join("conclave.conf");
+        put(&etc.join("needrestart.conf"), &place, 0o644)?;
+    }
+    completions(built, &share, places.is_debian)
+}
+
+fn completions(built: &Path, share: &Path, is_debian: bool) -> Result<()> {
+    let zsh = if is_debian {
+        "vendor-completions"
+    } else {
+        "site-functions"
+    };
+    for tool in TOOLS {
+        for (shell, place) in [
+            ("bash", format!("bash-completion/completions/{tool}")),
+            ("zsh", format!("zsh/{zsh}/_{tool}")),
+            ("fish", format!("fish/vendor_completions.d/{tool}.fish")),
+        ] {
+            let mut command = Command::new(built.join(tool));
+            command.args(["completions", shell]);
+            let text = run::output("generating completions", &mut command)?;
+            write(&share.join(place), &text)?;
+        }
+    }
+    Ok(())
+}
+
+/// Installs the directory that DKMS builds in. The build works with Debian's kernels only.
+pub(super) fn module_sources(layout: &Layout, places: &Places, version: &str) -> Result<()> {
+    let from = layout.workspace();
+    let place = places.staged(format!("/usr/src/conclave-dlm-{version}"));
+    kmod::sync(&from.join("kmod"), &place.join("kmod"))?;
+    fs::remove_file(place.join("kmod").join(kmod::MANIFEST)).context("removing the manifest")?;
+    sizes::write(&place.join("sizes"))?;
+    put(&from.join(TREE_SCRIPT), &place.join("tree.sh"), 0o755)?;
+    let conf = read(&from.join("tools/packaging/dkms/dkms.conf"))?
+        .replace("@VERSION@", version)
+        .replace("@KERNELS@", &series::pattern());
+    write(&place.join("dkms.conf"), &conf)
+}

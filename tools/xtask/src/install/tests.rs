@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Installs stand-in programs and the real data files into temporary directories.
+
+use std::fs;
+
+use clap::Parser;
+
+use super::*;
+
+#[derive(Parser)]
+struct Line {
+    #[command(flatten)]
+    args: Args,
+}
+
+/// A temporary directory with `built/` for the programs and `root/` as the destination.
+struct Stage(PathBuf);
+
+impl Stage {
+    fn new(name: &str) -> Stage {
+        let dir = std::env::temp_dir().join(format!("install-{name}-{}", std::process::id()));
+        fs::create_dir_all(dir.join("built")).unwrap();
+        for name in names() {
+            std::os::unix::fs::symlink("/bin/true", dir.join("built").join(name)).unwrap();
+        }
+        Stage(dir)
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.0.join("root").join(path)
+    }
+
+    fn places(&self, options: &[&str]) -> Places {
+        let root = self.path("");
+        let words = ["install", "--destdir", root.to_str().unwrap()];
+        let line = Line::parse_from(words.iter().chain(options));
+        line.args.places().unwrap()
+    }
+
+    fn install(&self, options: &[&str]) {
+        let places = self.places(options);
+        copy(&Layout::find(), &self.0.join("built"), &places, "1.2").unwrap();
+    }
+
+    /// Checks that each unit in `lib` starts an installed program of `sbin`.
+    fn assert_units(&self, lib: &str, sbin: &str) {
+        for daemon in ["cmand", "fenced", "dlm_controld"] {
+            let unit = read(&self.path(&format!("{lib}/systemd/system/{daemon}.service")));
+            let start = format!("\nExecStart=/{sbin}/{daemon}\n");
+            assert!(unit.unwrap().contains(&start), "{start}");
+            assert!(self.path(sbin).join(daemon).is_file());
+        }
+    }
+}
+
+impl Drop for Stage {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+const DEBIAN_ONLY: [&str; 3] = [
+    "etc/needrestart/conf.d/conclave.conf",
+    "usr/share/zsh/vendor-completions/_cman_tool",
+    "usr/src/conclave-dlm-1.2/dkms.conf",
+];
+
+#[test]
+fn destdir_alone_gives_the_debian_layout() {
+    let stage = Stage::new("debian");
+    stage.install(&[]);
+    stage.assert_units("usr/lib", "usr/sbin");
+    for file in DEBIAN_ONLY {
+        assert!(stage.path(file).is_file(), "{file}");
+    }
+}
+
+#[test]
+fn a_prefix_gets_no_debian_files() {
+    let stage = Stage::new("usr");
+    stage.install(&["--prefix", "/usr", "--sbindir", "/usr/bin"]);
+    stage.assert_units("usr/lib", "usr/bin");
+    for file in DEBIAN_ONLY {
+        assert!(!stage.path(file).exists(), "{file}");
+    }
+    assert!(stage.path("usr/share/doc/conclave/internals").is_dir());
+}
+
+#[test]
+fn the_default_prefix_is_usr_local() {
+    let places = Line::parse_from(["install"]).args.places().unwrap();
+    assert_eq!(places.staged(&places.sbin), Path::new("/usr/local/sbin"));
+    assert_eq!(places.lib, Path::new("/usr/local/lib"));
+}
+
+#[test]
+fn systemd_finds_the_units_and_agents_of_any_prefix() {
+    let stage = Stage::new("opt");
+    fs::create_dir_all(stage.path("etc/needrestart/conf.d")).unwrap();
+    stage.install(&["--prefix", "/opt/conclave"]);
+    stage.assert_units("usr/local/lib", "opt/conclave/sbin");
+    let unit = read(&stage.path("usr/local/lib/systemd/system/fenced.service")).unwrap();
+    assert!(unit.contains("\nEnvironment=PATH=/opt/conclave/sbin:"));
+    assert!(stage.path("etc/needrestart/conf.d/conclave.conf").is_file());
+}
+
+#[test]
+fn an_open_program_keeps_its_contents() {
+    let stage = Stage::new("again");
+    let program = stage.path("usr/sbin/cmand");
+    write(&program, "old").unwrap();
+    let open = fs::File::open(&program).unwrap();
+    stage.install(&["--prefix", "/usr"]);
+    assert_eq!(std::io::read_to_string(open).unwrap(), "old");
+}
+
+#[test]
+fn an_unusable_destination_is_refused() {
+    let stage = Stage::new("refused");
+    write(&stage.path("opt"), "a file").unwrap();
+    let places = stage.places(&["--prefix", "/opt/conclave"]);
+    let error = places.check_writable().unwrap_err().to_string();
+    assert!(error.contains("opt/conclave/sbin; add --sudo"), "{error}");
+    assert!(Line::try_parse_from(["install", "--prefix", "/opt/a b"]).is_err());
+}

@@ -17,7 +17,6 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 
-use crate::apt;
 use crate::install;
 use crate::kmod;
 use crate::kmod::Kind;
@@ -28,15 +27,25 @@ use crate::root::Recipe;
 use crate::root::Rights;
 use crate::run;
 use crate::run::Log;
+use crate::series;
 use crate::setup::Prepared;
 use crate::step::Ledger;
 use crate::step::Step;
 use crate::step::Turn;
 use crate::step::seconds;
 
-/// The root in which packages are built and tested.
+/// The root in which the Debian and RPM packages are built and tested.
 const ROOT: Recipe<'_> = Recipe {
-    packages: &["debhelper", "dh-dkms", "kmod", "lintian", "systemd"],
+    packages: &[
+        "debhelper",
+        "dh-dkms",
+        "dkms",
+        "kmod",
+        "lintian",
+        "rpm",
+        "rpmlint",
+        "systemd",
+    ],
     finish: "",
 };
 
@@ -45,6 +54,9 @@ const BUILD: &str = include_str!("../packages/build.sh");
 
 /// Installs, tries and purges them there.
 const TRY: &str = include_str!("../packages/try.sh");
+
+/// Checks that apt warns about every kernel that would boot without the module.
+const KERNELS: &str = include_str!("../packages/kernels.sh");
 
 /// Follows the guide in three containers, each with a service manager.
 const GUIDE: &str = include_str!("../packages/guide.sh");
@@ -71,7 +83,7 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
     prepared.rights.remove_tree(&place)?;
     let names = Names::find(layout, prepared)?;
     let tree = place.join("work/tree");
-    install::install(layout, &tree, &names.version)?;
+    install::debian_tree(layout, &tree, &names.version)?;
     let updates = format!("usr/lib/modules/{}/updates/dlm.ko", names.release);
     install::put(
         &layout.kmod().join("x86/dlm.ko"),
@@ -88,7 +100,7 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
         &place.join("work/debian"),
     )?;
     fs::create_dir_all(place.join("out")).context("making the place of the packages")?;
-    in_fresh_root(layout, prepared, "packages", BUILD, &[])?;
+    in_fresh_root(layout, prepared, "packages", BUILD, &place)?;
     let out = place.join("out");
     eprintln!(
         "deb: packages in {} ({})",
@@ -99,9 +111,11 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
 }
 
 /// Installs the packages in a new root, asks the programs and the service manager what they think
-/// of it, and purges them; nothing may be left.
+/// of it, and purges them; nothing may be left. Then upgrades stand-in kernels beside them.
 pub(crate) fn try_packages(layout: &Layout, prepared: &Prepared) -> Result<()> {
-    in_fresh_root(layout, prepared, "packages-try", TRY, &[])
+    let place = layout.target().join("deb");
+    in_fresh_root(layout, prepared, "packages-try", TRY, &place)?;
+    in_fresh_root(layout, prepared, "packages-kernels", KERNELS, &place)
 }
 
 /// Follows `docs/guide.md` with the packages, as far as that goes without a kernel of the nodes'
@@ -139,7 +153,8 @@ fn root_of(layout: &Layout) -> PathBuf {
     layout.setup().join("deb-root")
 }
 
-fn make_root(layout: &Layout, prepared: &Prepared) -> Result<()> {
+/// Makes the packaging root, unless it exists.
+pub(crate) fn make_root(layout: &Layout, prepared: &Prepared) -> Result<()> {
     let step = Step {
         name: "deb-root".into(),
         what: "root with Debian's packaging tools".into(),
@@ -150,20 +165,17 @@ fn make_root(layout: &Layout, prepared: &Prepared) -> Result<()> {
     Ledger::open(layout)?.ensure(&step, work).map(drop)
 }
 
-fn in_fresh_root(
+/// Runs a script in a copy of the packaging root, with `place` as `/mnt` and `name` as its log.
+pub(crate) fn in_fresh_root(
     layout: &Layout,
     prepared: &Prepared,
     name: &str,
     script: &str,
-    args: &[&str],
+    place: &Path,
 ) -> Result<()> {
     let log = Log::create(&layout.logs(), name)?;
-    let place = layout.target().join("deb");
-    let mut words = vec!["sh", "-euc", script, "sh"];
-    words.extend(args);
-    let mut command = prepared
-        .rights
-        .fresh(&root_of(layout), Some(&place), &words);
+    let words = ["sh", "-euc", script, "sh"];
+    let mut command = prepared.rights.fresh(&root_of(layout), Some(place), &words);
     log.run(name, &mut command)
 }
 
@@ -235,19 +247,29 @@ impl Names {
             ("@VERSION@", self.version.as_str()),
             ("@RELEASE@", &self.release),
             ("@MAINTAINER@", &self.maintainer),
-            ("@SERIES@", &apt::series()),
+            ("@SERIES@", &series::joined(" or ")),
+            ("@KERNELS@", &series::pattern()),
+            ("@OLDEST@", &series::SUPPORTED[0].to_string()),
+            ("@SOURCES@", &source_packages()),
         ] {
             text = text.replace(name, value);
         }
         let open = text
             .split('@')
-            .nth(1)
-            .filter(|word| !word.is_empty() && word.chars().all(|c| c.is_ascii_uppercase()));
+            .skip(1)
+            .find(|word| !word.is_empty() && word.chars().all(|c| c.is_ascii_uppercase()));
         match open {
             Some(word) => bail!("nothing fills in @{word}@"),
             None => Ok(text),
         }
     }
+}
+
+/// The source packages of the supported series as alternatives of a dependency, newest first.
+fn source_packages() -> String {
+    let mut packages = series::SUPPORTED.map(|series| format!("linux-source-{series}"));
+    packages.reverse();
+    packages.join(" | ")
 }
 
 fn git(layout: &Layout, args: &[&str]) -> Option<String> {

@@ -1,0 +1,128 @@
+# SPDX-License-Identifier: GPL-2.0-only
+# Changes kernels and module packages with apt, and checks that it warns exactly when a kernel would
+# boot without the module. apt, dpkg and DKMS are real. The kernel packages are stand-ins, and the
+# DKMS build copies the prebuilt module; `cargo xtask deb --dkms` runs the real build.
+
+module=$(echo /mnt/out/conclave-dlm-module-*.deb)
+release=$(dpkg-deb -f "$module" Package | sed 's/^conclave-dlm-module-//')
+series=$(echo "$release" | cut -d. -f1,2)
+config=/etc/cluster/cluster.toml
+mkdir -p /tmp/debs /boot
+cd /tmp/debs
+dpkg-deb --fsys-tarfile "$module" | tar -xO --wildcards '*/dlm.ko' >/tmp/dlm.ko
+
+# The host name and the running kernel are those of a node.
+cat >/usr/local/bin/uname <<'END'
+#!/bin/sh
+case $1 in -n) echo n2.example.org ;; -r) cat /tmp/running ;; *) exec /usr/bin/uname "$@" ;; esac
+END
+chmod +x /usr/local/bin/uname
+echo "$release" >/tmp/running
+echo 'DPkg::Path "/usr/local/bin:/usr/sbin:/usr/bin";' >/etc/apt/apt.conf.d/00path
+PATH=/usr/local/bin:$PATH
+
+# pack NAME VERSION [FIELD]: makes NAME.deb of the directory NAME.
+pack() {
+	mkdir -p "$1/DEBIAN"
+	printf '%s\n' "Package: $1" "Version: $2" "Architecture: all" "Maintainer: none" \
+		"Description: stand-in" ${3:+"$3"} >"$1/DEBIAN/control"
+	dpkg-deb -Znone --build "$1" "$1.deb" >/dev/null
+}
+
+# pack_hooked NAME RELEASE HOOKS: a package that runs the kernel hooks, as Debian's do.
+pack_hooked() {
+	mkdir -p "$1/DEBIAN"
+	printf '#!/bin/sh\ndepmod %s\nexec /etc/kernel/%s/dkms %s\n' "$2" "$3" "$2" \
+		>"$1/DEBIAN/postinst"
+	chmod +x "$1/DEBIAN/postinst"
+	pack "$1" "${2%%+*}-1"
+}
+
+# kernel RELEASE: makes linux-image-RELEASE.deb and linux-headers-RELEASE.deb.
+kernel() {
+	mkdir -p "linux-image-$1/boot" "linux-headers-$1/usr/lib/modules/$1/build/include"
+	install -D /tmp/dlm.ko "linux-image-$1/usr/lib/modules/$1/kernel/fs/dlm/dlm.ko"
+	: >"linux-image-$1/boot/vmlinuz-$1"
+	echo CONFIG_RUST=y >"linux-headers-$1/usr/lib/modules/$1/build/.config"
+	pack_hooked "linux-image-$1" "$1" postinst.d
+	pack_hooked "linux-headers-$1" "$1" header_postinst.d
+}
+
+# run ARGUMENTS: apt-get, with its output in /tmp/said and its exit status in $status.
+run() {
+	echo "=== apt-get $*"
+	status=0
+	apt-get -y --no-install-recommends "$@" >/tmp/said 2>&1 || status=$?
+	cat /tmp/said
+}
+
+# silent ARGUMENTS: apt-get succeeds without a warning.
+silent() {
+	run "$@"
+	test "$status" = 0
+	test "$(grep -c 'conclave: WARNING' /tmp/said)" = 0
+}
+
+# warns RELEASE REMEDY ARGUMENTS: apt-get and the login message warn about this kernel only.
+warns() {
+	about=$1 remedy=$2
+	shift 2
+	run "$@"
+	test "$(sed -n 's/^conclave: WARNING: kernel \([^ ]*\).*/\1/p' /tmp/said)" = "$about"
+	grep -qF "$remedy" /tmp/said
+	/etc/update-motd.d/90-conclave | grep -F "$remedy"
+}
+
+# configure NODE: the sample configuration, with wire = "in-tree" for the nodes that match.
+configure() {
+	sed "/^name = \"$1\"/a wire = 'in-tree' # comment" /tmp/sample.toml >"$config"
+}
+
+next=$series.900+test-amd64 later=$series.901+test-amd64 foreign=99.1.0+test-amd64
+for one in 6.12.1+test-amd64 "$release" "$next" "$later" "$foreign"; do kernel "$one"; done
+dpkg-deb --fsys-tarfile /mnt/out/conclave_*.deb |
+	tar -xO --wildcards '*/examples/cluster.toml' >/tmp/sample.toml
+
+echo "A machine without a configuration, and then the prebuilt module."
+silent install /mnt/out/conclave_*.deb ./linux-image-6.12.*.deb "./linux-image-$release.deb"
+configure none
+silent install "$module"
+warns "$release" "Install conclave-dlm-module-$release" remove "conclave-dlm-module-$release"
+silent install "$module"
+warns "$next" "Install conclave-dlm-module-$next" install "./linux-image-$next.deb"
+
+echo "Only this node's wire counts."
+configure 'n[13]'
+warns "$next" "Install conclave-dlm-module" install --reinstall "./linux-image-$next.deb"
+configure n2
+silent remove "conclave-dlm-module-$release" "linux-image-$release"
+configure none
+
+echo "DKMS: no headers, no source, a failed build, a good build."
+pack compilers 1 "Provides: bc, bindgen, bison, flex, gcc-14, libdw-dev, libelf-dev, libssl-dev, \
+pahole, rust-src (= 1.85), rustc (= 1.85), zlib1g-dev"
+pack "linux-source-$series" "$series.899-1"
+warns "$next" "linux-headers-$next" \
+	install ./compilers.deb "./linux-source-$series.deb" /mnt/out/conclave-dlm-dkms_*.deb
+warns "$next" "linux-source-$series=$series.900-1" install "./linux-headers-$next.deb"
+pack "linux-source-$series" "$series.900-1"
+warns "$next" make.log install "./linux-source-$series.deb"
+test "$status" != 0
+echo 'MAKE[0]="cp /tmp/dlm.ko kmod/"' >/etc/dkms/conclave-dlm.conf
+silent install --fix-broken
+echo "$next" >/tmp/running
+
+echo "DKMS: a point release, an upgrade of the module before the reboot, a new series."
+pack "linux-source-$series" "$series.901-1"
+silent install "./linux-source-$series.deb" "./linux-image-$later.deb" "./linux-headers-$later.deb"
+warns "$next" "older kernel" install --reinstall /mnt/out/conclave-dlm-dkms_*.deb
+test "$status" = 0
+echo "$later" >/tmp/running
+warns "$foreign" "Upgrade Conclave" \
+	install "./linux-image-$foreign.deb" "./linux-headers-$foreign.deb"
+test "$status" = 0
+silent remove "linux-image-$foreign"
+warns "$later" "Install conclave-dlm-module" remove conclave-dlm-dkms
+
+echo "The hook is a conffile and outlives the package."
+silent remove conclave

@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: GPL-2.0-only
+# Builds the RPM packages of /mnt/conclave-*.tar.gz into /mnt/out and checks them with rpmlint.
+# Then installs, upgrades and removes the binary package, and checks what its scriptlets do.
+
+mkdir -p /build/SOURCES /tmp/bin /mnt/out
+PATH=/tmp/bin:$PATH
+
+# Stands in for the two cargo commands of the spec.
+cat >/tmp/bin/cargo <<'END'
+#!/bin/sh -eu
+verb=$1
+shift
+case $verb in
+build) mkdir target && cp -r /mnt/release target && strip target/release/* ;;
+xtask) CARGO_MANIFEST_DIR=$PWD/tools/xtask exec /mnt/xtask "$@" ;;
+*) exit 1 ;;
+esac
+END
+# Records what the scriptlets ask of systemd.
+printf '#!/bin/sh\necho "$*" >>/build/systemctl.log\n' >/tmp/bin/systemctl
+chmod +x /tmp/bin/*
+
+cp /mnt/conclave-*.tar.gz /build/SOURCES
+tar -C /build -xf /mnt/conclave-*.tar.gz --strip-components=4 --wildcards '*/tools/packaging/rpm/*'
+# The first three come from systemd-rpm-macros, which Debian lacks.
+cat >~/.rpmmacros <<'END'
+%_unitdir /usr/lib/systemd/system
+%_udevrulesdir /usr/lib/udev/rules.d
+%_modulesloaddir /usr/lib/modules-load.d
+%_topdir /build
+%debug_package %{nil}
+%_binary_payload w3.zstdio
+END
+# Debian's packages are not in the RPM database, hence --nodeps here and below.
+rpmbuild -ba --nodeps /build/conclave.spec
+cp /build/SRPMS/*.rpm /build/RPMS/*/*.rpm /mnt/out
+rpmlint --strict --rpmlintrc /build/conclave.rpmlintrc /build/conclave.spec /mnt/out/*.rpm
+
+# Scriptlets get a PATH of rpm's own.
+cp /tmp/bin/systemctl /usr/bin/systemctl
+mkdir -p /run/systemd/system
+rpm --install --nodeps /build/RPMS/*/*.rpm
+cman_tool --version
+rpm --reinstall --nodeps /build/RPMS/*/*.rpm
+test ! -e /build/systemctl.log
+rpm --erase conclave
+diff - /build/systemctl.log <<'END'
+stop dlm_controld.service
+stop fenced.service
+stop cmand.service
+--no-reload disable cmand.service fenced.service dlm_controld.service
+END
+test ! -e /usr/sbin/cmand

@@ -4,8 +4,10 @@
 use cmand_client::Request;
 use nix::sys::signal::Signal;
 
+use super::cluster::DETECTION;
 use super::cluster::Daemon;
 use super::cluster::Place;
+use super::cluster::detection_line;
 use super::cluster::wait_for;
 
 /// Waits until all expect so many votes by files that are the same; the file.
@@ -37,7 +39,7 @@ fn a_node_that_was_fenced_is_counted_again_when_it_is_back() {
     n3.wait();
     let view = n1.wait_for_members(2).view;
     let nodes = Vec::new();
-    cmand_client::call(&n1.socket, &Request::KeepListed { view, nodes }).unwrap();
+    n1.call(&Request::KeepListed { view, nodes }).unwrap();
     let left = expects(&place, &[(&n1, 1), (&n2, 2)], 2);
     let (start, end) = left.split_once("last_man_standing_window_s = 1\n").unwrap();
     assert!(start.contains("# Ours.\n[quorum]"), "{left}");
@@ -45,6 +47,7 @@ fn a_node_that_was_fenced_is_counted_again_when_it_is_back() {
     let n3 = place.start("n3", "n3", &text);
     n3.wait_for_members(3);
     let back = expects(&place, &[(&n1, 1), (&n2, 2), (&n3, 3)], 3);
-    let versioned = |version| format!("detection_ms = 1000\nconfig_version = {version}\n");
-    assert_eq!(back, text.replace("detection_ms = 1000\n", &versioned(2)));
+    let line = detection_line(DETECTION);
+    let versioned = format!("{line}config_version = 2\n");
+    assert_eq!(back, text.replace(&line, &versioned));
 }

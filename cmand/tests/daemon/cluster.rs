@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Starts daemons of a cluster on loopback addresses of their own, and ends them.
 
+use std::io::Write;
 use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
@@ -9,21 +12,33 @@ use std::process::Child;
 use std::process::Command;
 use std::process::ExitStatus;
 use std::process::Stdio;
+use std::sync::LazyLock;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::time::Instant;
 
+use cluster_rt::client::CallError;
+use cluster_rt::config::DETECTION_MS_MAX;
 use cmand_client::Node;
 use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
 use nix::sys::signal::Signal;
 use nix::sys::signal::kill;
+use nix::sys::wait::WaitPidFlag;
+use nix::sys::wait::WaitStatus;
+use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 
-/// Everything happens within this time, also on a busy machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(20);
+/// A step that takes this long is hung, even on a loaded host.
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+
+/// The detection time of the daemons: a host that stalls for a few seconds evicts no node.
+pub(crate) const DETECTION: Duration = Duration::from_secs(5);
+
+/// The longest detection time allowed, for tests which show that no timer is waited for.
+pub(crate) const LONGEST_DETECTION: Duration = Duration::from_millis(DETECTION_MS_MAX as u64);
 
 /// Path of the daemon under test.
 pub(crate) const CMAND: &str = env!("CARGO_BIN_EXE_cmand");
@@ -33,14 +48,58 @@ pub(crate) const PORT: u16 = 15405;
 /// Waits for a condition.
 pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
+    let mut pause = Duration::from_millis(5);
     loop {
         if let Some(found) = look() {
             return found;
         }
         assert!(begun.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(pause);
+        pause = (pause * 2).min(Duration::from_millis(100));
     }
 }
+
+/// The line of a configuration that sets the detection time.
+pub(crate) fn detection_line(detection: Duration) -> String {
+    format!("detection_ms = {}\n", detection.as_millis())
+}
+
+/// A configuration from [`Place::config`] with a different detection time.
+pub(crate) fn with_detection(config: &str, detection: Duration) -> String {
+    let line = detection_line(DETECTION);
+    assert!(config.contains(&line), "{config}");
+    config.replace(&line, &detection_line(detection))
+}
+
+/// Whether a test can have a network namespace. Some distributions deny that to ordinary users,
+/// and the test is then skipped with a notice. For root it is an error.
+pub(crate) fn has_namespaces() -> bool {
+    let mut probe = Command::new("unshare");
+    probe.args(["--map-root-user", "--net", "ip", "link", "set", "lo", "up"]);
+    let output = probe.output();
+    if output.as_ref().is_ok_and(|output| output.status.success()) {
+        return true;
+    }
+    let problem = format!("needs user namespaces, unshare and ip: {probe:?}: {output:?}");
+    assert!(!nix::unistd::geteuid().is_root(), "{problem}");
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("a test");
+    // Unlike `eprintln!`, this is not captured by the test harness.
+    writeln!(std::io::stderr(), "SKIPPED: {test} {problem}").unwrap();
+    false
+}
+
+/// The second byte of this process's loopback addresses. The bound socket reserves it against
+/// other processes that run these tests.
+static NETWORK: LazyLock<(u8, UdpSocket)> = LazyLock::new(|| {
+    let reserve = |byte| {
+        let socket = UdpSocket::bind((Ipv4Addr::new(127, byte, 0, 254), PORT));
+        Some((byte, socket.ok()?))
+    };
+    // Starting from the process id avoids the daemons that a killed run has left behind.
+    let mut bytes = (0..200).map(|step| 1 + ((std::process::id() + step) % 200) as u8);
+    bytes.find_map(reserve).expect("a free loopback network")
+});
 
 /// A directory and a loopback network of a test's own.
 pub(crate) struct Place {
@@ -54,10 +113,12 @@ impl Place {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let pid = std::process::id();
         let directory = std::env::temp_dir().join(format!("cmand-{pid}-{number}"));
+        // A failed run with the same process id may have left state files.
+        let _ = std::fs::remove_dir_all(&directory);
         std::fs::create_dir_all(&directory).unwrap();
         let place = Self {
             directory,
-            subnet: [1 + (pid % 200) as u8, number],
+            subnet: [NETWORK.0, number],
         };
         place.write_key("key", &[7; 32]);
         place
@@ -81,10 +142,9 @@ impl Place {
     /// A configuration of nodes with these ids and last parts of addresses.
     pub(crate) fn config(&self, cluster: &str, key: &str, nodes: &[(u32, u8)]) -> String {
         let key = self.file(key);
-        let mut text = format!(
-            "[cluster]\nname = {cluster:?}\nkey_file = {key:?}\nport = {PORT}\n\
-             detection_ms = 1000\n"
-        );
+        let mut text =
+            format!("[cluster]\nname = {cluster:?}\nkey_file = {key:?}\nport = {PORT}\n");
+        text += &detection_line(DETECTION);
         for (id, host) in nodes {
             let address = self.address(*host);
             text += &format!("[[node]]\nid = {id}\nname = \"n{id}\"\naddress = \"{address}\"\n");
@@ -131,7 +191,12 @@ impl Place {
 
     /// Starts nodes 1 to 3, in one view once this returns.
     pub(crate) fn three(&self) -> [Daemon; 3] {
-        let config = self.three_config();
+        self.three_with(DETECTION)
+    }
+
+    /// The same with this detection time.
+    pub(crate) fn three_with(&self, detection: Duration) -> [Daemon; 3] {
+        let config = with_detection(&self.three_config(), detection);
         let daemons = [1, 2, 3].map(|id| {
             let name = format!("n{id}");
             self.start(&name, &name, &config)
@@ -165,8 +230,13 @@ pub(crate) struct Daemon {
 }
 
 impl Daemon {
+    /// Sends one request and waits up to [`LIMIT`] for the reply.
+    pub(crate) fn call(&self, request: &Request) -> Result<Reply, CallError> {
+        cmand_client::call_within(&self.socket, LIMIT, request)
+    }
+
     pub(crate) fn try_status(&self) -> Option<Status> {
-        match cmand_client::call(&self.socket, &Request::Status) {
+        match self.call(&Request::Status) {
             Ok(Reply::Status(status)) => Some(*status),
             Ok(_) => panic!("not a status"),
             Err(_) => None,
@@ -178,7 +248,7 @@ impl Daemon {
     }
 
     pub(crate) fn nodes(&self) -> Vec<Node> {
-        match cmand_client::call(&self.socket, &Request::Nodes).unwrap() {
+        match self.call(&Request::Nodes).unwrap() {
             Reply::Nodes(nodes) => nodes,
             _ => panic!("not nodes"),
         }
@@ -200,9 +270,14 @@ impl Daemon {
         self.child.id()
     }
 
+    /// Sends a signal. After SIGSTOP, waits until all threads have stopped.
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.child.id() as i32);
         kill(pid, signal).unwrap();
+        if signal == Signal::SIGSTOP {
+            let status = waitpid(pid, Some(WaitPidFlag::WUNTRACED));
+            assert_eq!(status, Ok(WaitStatus::Stopped(pid, signal)));
+        }
     }
 
     /// Waits for the end: the exit status, and what was logged.

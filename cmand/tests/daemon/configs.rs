@@ -9,9 +9,11 @@ use cmand_client::Reply;
 use cmand_client::Request;
 use nix::sys::signal::Signal;
 
+use super::cluster::DETECTION;
 use super::cluster::Daemon;
 use super::cluster::Place;
 use super::cluster::wait_for;
+use super::cluster::with_detection;
 use super::groups::Client;
 
 /// The text of a configuration with a version, and a second link for the first `links` nodes.
@@ -37,7 +39,7 @@ fn push(daemon: &Daemon, text: &str) -> Result<Reply, Refusal> {
 }
 
 fn present(daemon: &Daemon) -> String {
-    match cmand_client::call(&daemon.socket, &Request::Config).unwrap() {
+    match daemon.call(&Request::Config).unwrap() {
         Reply::Config(text) => text,
         other => panic!("{other:?}"),
     }
@@ -53,7 +55,7 @@ fn a_second_network_and_other_times_come_while_the_cluster_runs() {
     let daemons = place.three();
     let view = daemons[0].status().view;
     let mut watcher = Client::subscribe(&daemons[2], "watcher");
-    let new = config(&place, 4, 3).replace("detection_ms = 1000", "detection_ms = 2000");
+    let new = with_detection(&config(&place, 4, 3), 2 * DETECTION);
     push(&daemons[1], &new).unwrap();
     watcher.until("the version", |event| {
         *event == Event::Config { version: 4 }
@@ -73,7 +75,7 @@ fn a_second_network_and_other_times_come_while_the_cluster_runs() {
             (new.clone(), new.clone())
         );
     }
-    let slower = config(&place, 5, 3).replace("detection_ms = 1000", "detection_ms = 2000");
+    let slower = with_detection(&config(&place, 5, 3), 2 * DETECTION);
     push(&daemons[0], &slower).unwrap();
     assert_eq!(daemons[0].status().config_version, 5);
     wait_for("the file on another node", || {
@@ -183,9 +185,7 @@ fn the_file_of_a_node_that_joins_moves_no_victim() {
     let n1 = place.start("n1", "n1", &old);
     let (view, nodes) = (0, vec![cmand_client::NodeId(3)]);
     let victims = Request::KeepListed { view, nodes };
-    wait_for("the socket", || {
-        cmand_client::call(&n1.socket, &victims).ok()
-    });
+    wait_for("the socket", || n1.call(&victims).ok());
     let edited = versioned(&place, 2, &[(1, 1), (2, 2), (3, 33)]);
     let _n2 = place.start("n2", "n2", &edited);
     let trouble = wait_for("the trouble", || n1.status().troubles.pop());

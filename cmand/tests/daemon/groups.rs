@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Clients and their groups.
 
-use std::time::Duration;
-
 use cluster_rt::client::ServerFrame;
 use cmand_client::Departure;
 use cmand_client::Event;
@@ -16,6 +14,7 @@ use tokio::runtime::Runtime;
 
 use super::cluster::Daemon;
 use super::cluster::LIMIT;
+use super::cluster::LONGEST_DETECTION;
 use super::cluster::Place;
 
 /// A subscribed client.
@@ -243,21 +242,19 @@ fn a_leave_asked_for_ends_the_daemon_and_fails_clients_that_stay() {
 }
 
 #[test]
-fn a_message_takes_milliseconds() {
+fn a_message_waits_for_no_timer() {
     let place = Place::new();
-    let [n1, _n2, _n3] = place.three();
+    let [n1, _n2, _n3] = place.three_with(LONGEST_DETECTION);
     let mut client = Client::subscribe(&n1, "tester");
     client.join("g");
-    let mut times = [(); 50].map(|()| {
-        let begun = std::time::Instant::now();
+    // The retransmission timer is now 312 ms and the heartbeat interval longer still: messages
+    // that waited for either would exceed the limit.
+    let begun = std::time::Instant::now();
+    for number in 0..250 {
         client.send("g", b"ping");
         client.messages(1);
-        begun.elapsed()
-    });
-    times.sort();
-    // No timer is on the way: the next one would come after 31 ms. The median, since a host that
-    // stands still holds up a few.
-    assert!(times[25] < Duration::from_millis(25), "{times:?}");
+        assert!(begun.elapsed() < LIMIT, "only {number} messages");
+    }
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn a_node_with_a_file_of_its_own_founds_nothing_until_an_operator_says_so() {
     });
     assert_eq!(n3.status().membership, Membership::Joining);
     assert!(n1.status().quorate && n2.status().quorate);
-    let accepted = cmand_client::call(&n3.socket, &Request::AcceptConfig).unwrap();
+    let accepted = n3.call(&Request::AcceptConfig).unwrap();
     assert!(
         matches!(&accepted, Reply::Accepted(beside) if beside.len() == 2),
         "{accepted:?}"
@@ -192,9 +192,10 @@ fn recorded_datagrams_change_nothing_in_this_incarnation_or_the_next() {
     let view = n2.wait_for_members(2).view;
     // Node 2 never got the packets sent before it listened: only later packets count as replays.
     relay.recorded.lock().unwrap().clear();
+    // Enough of them to include a heartbeat after the last messages about the view.
     let recorded = wait_for("some datagrams", || {
         let recorded = relay.recorded.lock().unwrap();
-        (recorded.len() > 3).then(|| recorded.clone())
+        (recorded.len() > 6).then(|| recorded.clone())
     });
     for datagram in &recorded {
         relay

@@ -8,7 +8,6 @@ use std::ffi::OsString;
 use std::net::UdpSocket;
 use std::path::Path;
 use std::path::PathBuf;
-use std::time::Duration;
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
@@ -17,12 +16,10 @@ use nix::unistd::Pid;
 
 use super::cluster::Daemon;
 use super::cluster::LIMIT;
+use super::cluster::LONGEST_DETECTION;
 use super::cluster::PORT;
 use super::cluster::Place;
 use super::cluster::wait_for;
-
-/// Long enough that nobody is found silent while a test waits.
-const DETECTION: Duration = Duration::from_secs(10);
 
 /// The line that the others log when the daemon of a node is gone.
 pub(crate) fn ended(node: u32) -> String {
@@ -75,17 +72,7 @@ fn wait_for_end(process: Pid) {
 #[test]
 fn a_killed_daemon_is_missed_at_once_whatever_its_control_group_was_told() {
     let place = Place::new();
-    let config = place.three_config().replace(
-        "detection_ms = 1000",
-        &format!("detection_ms = {}", DETECTION.as_millis()),
-    );
-    let [n1, n2, mut n3] = [1, 2, 3].map(|id| {
-        let name = format!("n{id}");
-        place.start(&name, &name, &config)
-    });
-    for daemon in [&n1, &n2, &n3] {
-        daemon.wait_for_members(3);
-    }
+    let [n1, n2, mut n3] = place.three_with(LONGEST_DETECTION);
     let companion = companion(&n3);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
         kill(companion, signal).unwrap();
@@ -94,7 +81,9 @@ fn a_killed_daemon_is_missed_at_once_whatever_its_control_group_was_told() {
     n3.signal(Signal::SIGKILL);
     for daemon in [&n1, &n2] {
         daemon.wait_for_members(2);
-        assert!(begun.elapsed() < DETECTION / 2, "{:?}", begun.elapsed());
+        // Only the death notice explains a view before the detection time is half over.
+        let took = begun.elapsed();
+        assert!(took < LONGEST_DETECTION / 2, "{took:?}");
         // Another thread writes the log.
         let is_written = |log: &String| log.contains(" failed=3 ") && log.contains(&ended(3));
         let log = wait_for("the log", || Some(daemon.log()).filter(is_written));

@@ -11,9 +11,12 @@ use cmand_client::Request;
 use nix::sys::signal::Signal;
 
 use super::cluster::CMAND;
+use super::cluster::DETECTION;
 use super::cluster::Daemon;
 use super::cluster::PORT;
 use super::cluster::Place;
+use super::cluster::detection_line;
+use super::cluster::has_namespaces;
 use super::cluster::wait_for;
 use super::groups::Client;
 use super::last_words::ended;
@@ -78,6 +81,7 @@ fn config(place: &Place) -> String {
         )
     });
     format!("[cluster]\nname = \"alpha\"\nkey_file = {key:?}\nport = {PORT}\n")
+        + &detection_line(DETECTION)
         + &nodes.collect::<String>()
 }
 
@@ -90,6 +94,9 @@ fn states(daemon: &Daemon, other: usize) -> Vec<LinkState> {
 
 #[test]
 fn a_killed_daemon_is_missed_at_once_without_the_first_network() {
+    if !has_namespaces() {
+        return;
+    }
     let place = Place::new();
     let network = Network::new();
     for (node, link) in [(1, 0), (2, 0), (3, 0), (1, 1), (2, 1), (3, 1)] {
@@ -114,6 +121,9 @@ fn a_killed_daemon_is_missed_at_once_without_the_first_network() {
 
 #[test]
 fn a_network_that_fails_costs_no_view_and_messages_go_on() {
+    if !has_namespaces() {
+        return;
+    }
     let place = Place::new();
     let network = Network::new();
     for (node, link) in [(1, 0), (2, 0), (3, 0), (2, 1), (3, 1)] {

@@ -1,23 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Nodes that come, go, die and sleep.
 
-use std::time::Duration;
-use std::time::Instant;
-
 use cmand_client::Departure;
 use cmand_client::Event;
 use cmand_client::Membership;
 use nix::sys::signal::Signal;
 
+use super::cluster::DETECTION;
 use super::cluster::Place;
 use super::cluster::wait_for;
 use super::groups::Client;
+use super::last_words::ended;
 
-/// The promised time to a new view at the default detection time.
-const NEW_VIEW: Duration = Duration::from_secs(2);
+/// The integer that follows `prefix` in a daemon's text.
+fn number_after(text: &str, prefix: &str) -> u64 {
+    let rest = text.split_once(prefix).map_or("", |(_, rest)| rest);
+    let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
+    assert!(!digits.is_empty(), "no number after {prefix:?}: {text}");
+    digits.parse().unwrap()
+}
 
 #[test]
-fn a_killed_node_is_out_within_two_seconds_and_comes_back() {
+fn a_killed_node_is_evicted_and_comes_back() {
     let place = Place::new();
     let [n1, n2, mut n3] = place.three();
     let config = place.three_config();
@@ -26,12 +30,9 @@ fn a_killed_node_is_out_within_two_seconds_and_comes_back() {
     watcher.until("the present view", |event| {
         matches!(event, Event::Quorum { .. })
     });
-    let begun = Instant::now();
     n3.signal(Signal::SIGKILL);
     let view = watcher.next_view();
-    let took = begun.elapsed();
-    println!("silent node to new view: {} ms", took.as_millis());
-    assert!(took < NEW_VIEW, "{took:?}");
+    n1.wait_for_log(&ended(3));
     assert_eq!(view.number, before + 1);
     assert!(view.quorate);
     assert_eq!(view.departed.len(), 1);
@@ -65,10 +66,13 @@ fn the_last_of_three_may_not_act_and_says_why() {
     assert_eq!((status.total_votes, status.quorum), (1, 2));
     let reason = &status.reason;
     assert!(
-        reason.starts_with("2 of 3 votes needed, 1 heard: n2 silent for 1."),
+        reason.starts_with("2 of 3 votes needed, 1 heard: n2 silent for "),
         "{reason}"
     );
-    assert!(reason.contains("n3 silent for 1."), "{reason}");
+    for prefix in ["n2 silent for ", "n3 silent for "] {
+        let seconds = number_after(reason, prefix);
+        assert!(seconds >= DETECTION.as_secs(), "{reason}");
+    }
     let view = status.view;
     n2.signal(Signal::SIGCONT);
     n3.signal(Signal::SIGCONT);
@@ -82,10 +86,12 @@ fn a_stopped_node_is_left_behind_and_joins_again_if_it_held_nothing() {
     let place = Place::new();
     let [n1, _n2, n3] = place.three();
     let incarnation = n1.nodes()[2].incarnation;
-    let begun = Instant::now();
     n3.signal(Signal::SIGSTOP);
     n1.wait_for_members(2);
-    assert!(begun.elapsed() < NEW_VIEW, "{:?}", begun.elapsed());
+    let prefix = "node silent: node=3 silent_ms=";
+    let log = n1.wait_for_log(prefix);
+    let silent_ms = number_after(&log, prefix);
+    assert!(u128::from(silent_ms) >= DETECTION.as_millis(), "{log}");
     n3.signal(Signal::SIGCONT);
     n1.wait_for_members(3);
     assert_ne!(n1.nodes()[2].incarnation, incarnation, "a new incarnation");

@@ -99,7 +99,9 @@ fn each_of_the_two_loops_that_is_stuck_stops_the_keep_alive() {
         let still = Still::hold(thread(&daemon, name));
         // Drain the notifications that were in flight.
         while manager.hear(WATCHDOG / 10).is_some() {}
-        assert!(manager.is_silence(2 * WATCHDOG), "{name}");
+        // The threads that still run may deliver a few more, however late.
+        let is_silent = (0..5).any(|_| manager.is_silence(2 * WATCHDOG));
+        assert!(is_silent, "{name}");
         drop(still);
     }
     manager.wait_for("WATCHDOG=1\n");

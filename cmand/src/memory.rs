@@ -4,9 +4,9 @@
 //! again can tell others that their view is not the latest; with the second a node whose file was
 //! changed does not found a cluster of its own.
 //!
-//! A file that makes no sense is said so: its number is not counted on, and no view
-//! is founded until one takes the node in or an operator accepts its configuration.
-//! A file that cannot be written is said so at every change.
+//! An unusable file is logged and preserved. Its number is ignored, and the node does not bootstrap
+//! a cluster until it has been admitted to one or an operator accepts its configuration.
+//! Every failed write is logged.
 
 use std::io;
 use std::path::Path;
@@ -14,15 +14,24 @@ use std::path::Path;
 use cluster_rt::keeper::Keeper;
 use cmand_core::RememberedConfig;
 
-/// How much of a file that makes no sense is shown, characters.
+/// How much of an unusable file is logged, in characters.
 const SHOWN: usize = 40;
 
-/// `NUMBER`, or `NUMBER DIGEST` with sixteen hexadecimal digits.
-fn parse(text: &str) -> Option<(u64, RememberedConfig)> {
-    let mut words = text.split_whitespace();
+/// Stands in place of the digest from an unusable file until the next quorate view.
+const UNKNOWN: &str = "unknown";
+
+/// What the operator can do about an unusable file.
+const REMEDY: &str = "This node can join a running cluster, but does not form a new one. If no \
+                      other node is quorate, check that this node has the latest configuration \
+                      and run `cman_tool config accept`";
+
+/// One line: `NUMBER`, `NUMBER DIGEST` with sixteen hexadecimal digits, or `NUMBER unknown`.
+fn parse(line: &str) -> Option<(u64, RememberedConfig)> {
+    let mut words = line.split_whitespace();
     let number = words.next()?.parse().ok()?;
     let config = match words.next() {
         None => RememberedConfig::Nothing,
+        Some(UNKNOWN) => RememberedConfig::Unreadable,
         Some(digits) if digits.len() == 16 => {
             RememberedConfig::Digest(u64::from_str_radix(digits, 16).ok()?)
         }
@@ -30,6 +39,23 @@ fn parse(text: &str) -> Option<(u64, RememberedConfig)> {
     };
     let is_whole = words.next().is_none() && number <= cmand_core::wire::NUMBER_LIMIT;
     is_whole.then_some((number, config))
+}
+
+/// The stored state, or why the file is unusable.
+fn read(path: &Path) -> Result<(u64, RememberedConfig), String> {
+    let text = match std::fs::read_to_string(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok((0, RememberedConfig::Nothing));
+        }
+        Err(error) => return Err(error.to_string()),
+    };
+    let shown: String = text.chars().take(SHOWN).collect();
+    // Without this check, "41 00ab..." cut to "4" would pass as an older view without a digest.
+    if !text.ends_with('\n') {
+        return Err(format!("it is truncated ({shown:?})"));
+    }
+    parse(&text).ok_or_else(|| format!("it is from a later release, or damaged ({shown:?})"))
 }
 
 /// The state that this node keeps on disk for its next incarnation, and the file it is in.
@@ -47,32 +73,16 @@ impl Memory {
     /// The system has no thread to give.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join("cmand.view");
-        let unreadable = (0, RememberedConfig::Unreadable);
-        let (view_floor, config) = match std::fs::read_to_string(&path) {
-            Ok(text) => parse(&text).unwrap_or_else(|| {
-                let said: String = text.chars().take(SHOWN).collect();
-                tracing::error!(
-                    path = %path.display(),
-                    ?said,
-                    "this is not what cmand keeps there; this node founds no view until \
-                     `cman_tool config accept`, or until a view takes it in"
-                );
-                unreadable
-            }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => (0, RememberedConfig::Nothing),
-            Err(error) => {
-                tracing::error!(
-                    path = %path.display(),
-                    %error,
-                    "not readable; this node founds no view until `cman_tool config accept`, or \
-                     until a view takes it in"
-                );
-                unreadable
-            }
-        };
         let cost = "should this node start again now, it may not know the latest view";
+        let ((view_floor, config), keeper) = match read(&path) {
+            Ok(state) => (state, Keeper::start(path, cost)?),
+            Err(cause) => (
+                (0, RememberedConfig::Unreadable),
+                Keeper::start_preserving(path, cost, &cause, REMEDY)?,
+            ),
+        };
         Ok(Self {
-            keeper: Keeper::start(path, cost)?,
+            keeper,
             view_floor,
             config,
         })
@@ -103,7 +113,7 @@ impl Memory {
             RememberedConfig::Nothing => format!("{view_floor}\n"),
             RememberedConfig::Digest(digest) => format!("{view_floor} {digest:016x}\n"),
             // Stays what it is for the next incarnation.
-            RememberedConfig::Unreadable => format!("{view_floor} unknown\n"),
+            RememberedConfig::Unreadable => format!("{view_floor} {UNKNOWN}\n"),
         };
         text.into_bytes()
     }
@@ -143,14 +153,19 @@ mod tests {
             "4 00000000000000ag",
             "4 00000000000000ab 1",
         ] {
-            std::fs::write(&path, nonsense).unwrap();
+            std::fs::write(&path, format!("{nonsense}\n")).unwrap();
             let unreadable = (0, RememberedConfig::Unreadable);
             assert_eq!(kept(&directory), unreadable, "{nonsense:?}");
+        }
+        let whole = "41 00000000000000ab\n";
+        for length in 0..whole.len() {
+            std::fs::write(&path, &whole[..length]).unwrap();
+            assert!(read(&path).unwrap_err().contains("truncated"), "{length}");
         }
         Memory::open(&directory)
             .unwrap()
             .keep(42, RememberedConfig::Unreadable);
-        assert_eq!(kept(&directory).1, RememberedConfig::Unreadable);
+        assert_eq!(kept(&directory), (42, RememberedConfig::Unreadable));
         Memory::open(&directory).unwrap().keep(42, digest);
         assert_eq!(kept(&directory), (42, digest));
         std::fs::remove_dir_all(&directory).unwrap();

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The state that outlives all fence daemons of the cluster: victims and how nodes were fenced, as
 //! this daemon knew it last. A domain that is founded anew gets it from the daemons that found it.
+//!
+//! An unusable file is logged and preserved, and the daemon starts without it: every node stores
+//! the whole state, so the other daemons supply it.
 
 use std::io;
 use std::path::Path;
@@ -16,6 +19,17 @@ const VERSION: u32 = 1;
 /// Name of the file in the directory that [`Memory::open`] is given.
 const FILE: &str = "fenced.state";
 
+/// What the operator can do about an unusable file.
+const REMEDY: &str = "fenced gets the state from the other nodes. If none of them has it, pending \
+                      victims and fabric-fenced nodes are forgotten: compare `fence_tool ls -n` \
+                      with the preserved file, and run `fence_tool fence` for each missing node";
+
+/// The part of the file that every version has.
+#[derive(Deserialize)]
+struct Head {
+    version: u32,
+}
+
 #[derive(Serialize, Deserialize)]
 struct Kept {
     version: u32,
@@ -28,6 +42,8 @@ struct Kept {
 #[derive(Debug)]
 pub(crate) struct Memory {
     last: Contents,
+    /// Whether the file is unusable, so that even an empty state has to be written.
+    is_unusable: bool,
     cluster: String,
     keeper: Keeper,
 }
@@ -39,19 +55,17 @@ impl Memory {
     /// The system has no thread to give.
     pub(crate) fn open(directory: &Path, cluster: &str) -> io::Result<Self> {
         let path = directory.join(FILE);
-        let last = read(&path, cluster).unwrap_or_else(|why| {
-            let aside = path.with_extension("unread");
-            let is_aside = std::fs::rename(&path, &aside);
-            let remedy = "nodes that were to be fenced, or are cut off from storage, may be \
-                          forgotten: look after them, then remove the file";
-            tracing::error!(path = %aside.display(), ?is_aside, why, remedy, "what was kept is not used");
-            Contents::default()
-        });
         let cost = "should all fence daemons end now, nodes that must be fenced may be forgotten";
+        let last = read(&path, cluster);
+        let keeper = match &last {
+            Ok(_) => Keeper::start(path, cost)?,
+            Err(cause) => Keeper::start_preserving(path, cost, cause, REMEDY)?,
+        };
         Ok(Self {
-            last,
+            is_unusable: last.is_err(),
+            last: last.unwrap_or_default(),
             cluster: cluster.to_owned(),
-            keeper: Keeper::start(path, cost)?,
+            keeper,
         })
     }
 
@@ -62,9 +76,10 @@ impl Memory {
 
     /// Keeps this, if it is something else.
     pub(crate) fn keep(&mut self, state: Contents) {
-        if state == self.last {
+        if state == self.last && !self.is_unusable {
             return;
         }
+        self.is_unusable = false;
         let kept = Kept {
             version: VERSION,
             cluster: self.cluster.clone(),
@@ -84,16 +99,28 @@ fn read(path: &Path, cluster: &str) -> Result<Contents, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Contents::default()),
         Err(error) => return Err(error.to_string()),
     };
-    let kept: Kept = serde_json::from_slice(&text).map_err(|error| error.to_string())?;
-    let version = kept.version;
-    if version != VERSION {
+    let damaged = |error: serde_json::Error| {
+        let what = if error.is_eof() {
+            "truncated"
+        } else {
+            "damaged"
+        };
+        format!("it is {what} ({error})")
+    };
+    // The version comes first: the rest of a later format need not parse.
+    let Head { version } = serde_json::from_slice(&text).map_err(damaged)?;
+    if version == 0 {
+        return Err("it is damaged (format 0)".to_owned());
+    }
+    if version > VERSION {
         return Err(format!(
-            "it is of version {version}, this daemon knows {VERSION}"
+            "it is from a later release (format {version}; this release reads {VERSION})"
         ));
     }
+    let kept: Kept = serde_json::from_slice(&text).map_err(damaged)?;
     if kept.cluster != cluster {
         return Err(format!(
-            "it is of the cluster {:?}, this is {cluster:?}",
+            "it belongs to the cluster {:?}, not to {cluster:?}",
             kept.cluster
         ));
     }
@@ -123,13 +150,20 @@ mod tests {
         assert!(of_another.last().is_empty());
         drop(of_another);
         assert!(directory.join("fenced.unread").exists());
-        for nonsense in [
-            "",
-            "{}",
-            r#"{"version":2,"state":{"victims":[],"history":[]}}"#,
+        let path = directory.join(FILE);
+        for (text, cause) in [
+            ("", "truncated"),
+            (r#"{"version":1,"clus"#, "truncated"),
+            ("{}", "damaged"),
+            (r#"{"version":2,"state":[]}"#, "later release"),
         ] {
-            std::fs::write(directory.join(FILE), nonsense).unwrap();
-            assert!(kept().is_empty(), "{nonsense}");
+            std::fs::write(&path, text).unwrap();
+            assert!(read(&path, "alpha").unwrap_err().contains(cause), "{text}");
+            assert!(kept().is_empty(), "{text}");
+            let mut memory = Memory::open(&directory, "alpha").unwrap();
+            memory.keep(Contents::default());
+            drop(memory);
+            assert_eq!(read(&path, "alpha"), Ok(Contents::default()), "{text}");
         }
         std::fs::remove_dir_all(&directory).unwrap();
     }

@@ -4,8 +4,12 @@
 //! A thread of its own writes, the newest text only, and tries again what could not be written. A
 //! disk that stalls holds up nobody: the daemon's loop tells the service manager and the cluster
 //! that it works.
+//!
+//! A file that the daemon could not use is never lost: it is replaced only after it has been
+//! preserved under a second name.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::mpsc::Receiver;
@@ -22,6 +26,9 @@ const RETRY: Duration = Duration::from_secs(30);
 /// How long the end of the daemon waits for the last text: its sockets are open meanwhile, and
 /// others wait for their end.
 const LAST: Duration = Duration::from_secs(2);
+
+/// Most preserved copies of one file. It bounds the search for a free name.
+const COPIES_MAX: u32 = 100;
 
 /// Hears whether a text was written, or what the system said.
 type Done = Box<dyn FnOnce(Result<(), String>) + Send>;
@@ -44,11 +51,35 @@ impl Keeper {
     /// # Errors
     /// The system has no thread to give.
     pub fn start(path: PathBuf, cost: &'static str) -> io::Result<Self> {
+        Self::spawn(path, cost, false)
+    }
+
+    /// Like [`Self::start`], for an existing file that the daemon cannot use. Preserves the file
+    /// and logs `cause` and `remedy`. Writes fail for as long as it cannot be preserved.
+    ///
+    /// # Errors
+    /// The thread cannot be created.
+    pub fn start_preserving(
+        path: PathBuf,
+        cost: &'static str,
+        cause: &str,
+        remedy: &str,
+    ) -> io::Result<Self> {
+        let copy = match preserve(&path) {
+            Ok(Some(copy)) => format!("it is preserved as {}", copy.display()),
+            Ok(None) => "there is no regular file to preserve".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        tracing::error!("cannot use {}: {cause}; {copy}. {remedy}", path.display());
+        Self::spawn(path, cost, true)
+    }
+
+    fn spawn(path: PathBuf, cost: &'static str, must_preserve: bool) -> io::Result<Self> {
         let (sender, texts) = channel();
         let (ends, end) = channel();
         let thread = std::thread::Builder::new().name("keeper".to_owned());
         thread.spawn(move || {
-            write_all(&path, cost, &texts);
+            write_all(&path, cost, must_preserve, &texts);
             drop(ends);
         })?;
         Ok(Self {
@@ -88,7 +119,7 @@ impl Drop for Keeper {
     }
 }
 
-fn write_all(path: &Path, cost: &str, texts: &Receiver<Text>) {
+fn write_all(path: &Path, cost: &str, mut must_preserve: bool, texts: &Receiver<Text>) {
     let mut next = texts.recv().ok();
     while let Some(Text(mut text, done)) = next {
         let mut waiting = Vec::from_iter(done);
@@ -96,7 +127,12 @@ fn write_all(path: &Path, cost: &str, texts: &Receiver<Text>) {
             text = later;
             waiting.extend(done);
         }
-        let written = write(path, &text);
+        let preserved = if must_preserve {
+            preserve(path).map(|_| must_preserve = false)
+        } else {
+            Ok(())
+        };
+        let written = preserved.and_then(|()| write(path, &text));
         for done in waiting {
             done(written.as_ref().map_err(ToString::to_string).copied());
         }
@@ -114,6 +150,36 @@ fn write_all(path: &Path, cost: &str, texts: &Receiver<Text>) {
     }
 }
 
+/// Links a regular file to the first free name of `STEM.unread`, `STEM.unread.1` and so on, unless
+/// it has one of them already. A hard link needs neither disk space nor a readable file, and the
+/// original stays, so a daemon that restarts before its first write finds the same problem.
+fn preserve(path: &Path) -> io::Result<Option<PathBuf>> {
+    let file = match std::fs::symlink_metadata(path) {
+        Ok(file) if !file.is_dir() => file,
+        Ok(_) | Err(_) => return Ok(None),
+    };
+    let failed = |why: String| {
+        let text = format!("preserving the unusable file failed: {why}; move it away");
+        Err(io::Error::other(text))
+    };
+    for number in 0..COPIES_MAX {
+        let copy = match number {
+            0 => path.with_extension("unread"),
+            _ => path.with_extension(format!("unread.{number}")),
+        };
+        match std::fs::hard_link(path, &copy) {
+            Ok(()) => return Ok(Some(copy)),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                if std::fs::symlink_metadata(&copy).is_ok_and(|copy| copy.ino() == file.ino()) {
+                    return Ok(Some(copy));
+                }
+            }
+            Err(error) => return failed(error.to_string()),
+        }
+    }
+    failed(format!("{COPIES_MAX} copies exist"))
+}
+
 fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     if let Some(directory) = path.parent() {
         files::make_directory(directory, files::PUBLIC_DIRECTORY)?;
@@ -124,6 +190,30 @@ fn write(path: &Path, text: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unusable_file_is_replaced_only_after_it_is_preserved() {
+        let directory = std::env::temp_dir().join(format!("keeper-copy-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let path = directory.join("a.state");
+        let read = |name: &str| std::fs::read_to_string(directory.join(name)).unwrap();
+        let replace = |old: &str| {
+            std::fs::write(&path, old).unwrap();
+            let keeper = Keeper::start_preserving(path.clone(), "", "", "").unwrap();
+            let (sender, written) = channel();
+            keeper.keep_and_tell(b"new".to_vec(), move |result| sender.send(result).unwrap());
+            written.recv().unwrap()
+        };
+        assert_eq!((replace("first"), replace("second")), (Ok(()), Ok(())));
+        let names = ["a.unread", "a.unread.1", "a.state"];
+        assert_eq!(names.map(read), ["first", "second", "new"]);
+        for number in 2..COPIES_MAX {
+            std::fs::File::create_new(directory.join(format!("a.unread.{number}"))).unwrap();
+        }
+        assert!(replace("third").unwrap_err().contains("move it away"));
+        assert_eq!(names.map(read), ["first", "second", "third"]);
+        std::fs::remove_dir_all(directory).unwrap();
+    }
 
     #[test]
     fn the_last_text_is_there_when_it_is_dropped() {

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Extracts fields and types from the JSON schemas, and numbers from the netlink specification.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::json;
+use crate::read;
+
+/// Every field of a schema: its possible types, its constants, and whether it is required.
+pub(super) fn fields(path: &Path) -> Vec<String> {
+    let root = json::parse(&read(path));
+    let mut facts = Vec::new();
+    walk(&root, &root, "$", &mut facts);
+    facts
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The schemas of which a value must match one, with local references resolved.
+fn alternatives<'a>(root: &'a Value, schema: &'a Value) -> Vec<&'a Value> {
+    if let Some(pointer) = schema["$ref"].as_str().and_then(|to| to.strip_prefix('#')) {
+        return alternatives(root, root.pointer(pointer).unwrap());
+    }
+    let inner = list(&schema["anyOf"]).iter().chain(list(&schema["oneOf"]));
+    let inner = inner.flat_map(|schema| alternatives(root, schema));
+    inner.chain([schema]).collect()
+}
+
+fn walk(root: &Value, schema: &Value, at: &str, facts: &mut Vec<String>) {
+    // All types are one fact: a field that becomes nullable breaks its readers.
+    let mut types = BTreeSet::new();
+    for schema in alternatives(root, schema) {
+        let kinds = list(&schema["type"]).iter();
+        let kinds = kinds.chain([&schema["type"], &schema["$ref"]]);
+        types.extend(kinds.filter_map(Value::as_str));
+        let constants = list(&schema["enum"]).iter().chain(schema.get("const"));
+        facts.extend(constants.map(|constant| format!("{at} may be {constant}")));
+        for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+            walk(root, field, &format!("{at}.{name}"), facts);
+        }
+        let required = list(&schema["required"]).iter().filter_map(Value::as_str);
+        facts.extend(required.map(|name| format!("{at}.{name} is required")));
+        for inner in [&schema["items"], &schema["additionalProperties"]] {
+            if inner.is_object() {
+                walk(root, inner, &format!("{at}[]"), facts);
+            }
+        }
+    }
+    facts.push(format!("{at} is {}", Vec::from_iter(types).join(" or ")));
+}
+
+/// The names and numbers of the family, its enums, attributes, operations and multicast groups.
+pub(super) fn netlink(yaml: &str) -> Vec<String> {
+    let spec: Value = serde_yaml_ng::from_str(yaml).unwrap();
+    let mut facts = vec![format!("family {}", spec["name"])];
+    let mut number = |set: &str, entries: &Value, mut next: u64| {
+        for entry in list(entries) {
+            let name = entry.get("name").unwrap_or(entry).as_str().unwrap();
+            let value = entry["value"].as_u64().unwrap_or(next);
+            let kind = entry["type"].as_str().map(|kind| format!(", {kind}"));
+            facts.push(format!(
+                "{set} {name} = {value}{}",
+                kind.unwrap_or_default()
+            ));
+            next = value + 1;
+        }
+    };
+    for set in list(&spec["definitions"]) {
+        let first = set["value-start"].as_u64().unwrap_or(0);
+        number(&format!("enum {}", set["name"]), &set["entries"], first);
+    }
+    for set in list(&spec["attribute-sets"]) {
+        number(&format!("set {}", set["name"]), &set["attributes"], 1);
+    }
+    number("operation", &spec["operations"]["list"], 1);
+    number("group", &spec["mcast-groups"]["list"], 0);
+    facts
+}

@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Checks the promises of `docs/compatibility.md` against the fixtures of earlier releases.
+//!
+//! `fixtures/RELEASE` never changes. A module `vRELEASE` holds what is specific to one release;
+//! the other tests run for every release in [`RELEASES`].
+#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod interface;
+mod json;
+mod messages;
+mod node;
+mod stored;
+mod unusable;
+mod v0_1_0;
+
+use std::path::Path;
+use std::path::PathBuf;
+
+/// The supported releases, oldest first.
+const RELEASES: [&str; 1] = ["0.1.0"];
+
+fn fixture(release: &str, name: &str) -> PathBuf {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
+    fixtures.join(release).join(name)
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    let path = path.as_ref();
+    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// The lines of a fixture. An empty one would let its test pass without checking anything.
+fn lines(release: &str, name: &str) -> Vec<String> {
+    let text = read(fixture(release, name));
+    assert!(!text.is_empty(), "{release}: {name} is empty");
+    text.lines().map(str::to_owned).collect()
+}

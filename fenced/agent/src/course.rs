@@ -372,10 +372,13 @@ mod tests {
         assert_eq!(tries(9, None, false).await, (1, "not now".to_owned()));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_agent_has_no_more_time_than_its_method_and_what_comes_too_late_is_a_failure() {
-        let mut method = method("m", "yes");
-        method.timeout = Some(Duration::from_secs(1));
+        let agent = crate::run::tests::script("too-late", "exec sleep 1000");
+        let mut method = method("m", agent.to_str().unwrap());
+        let timeout = Duration::from_secs(100);
+        method.timeout = Some(timeout);
+        method.calls[0].0.timeout = 2 * timeout;
         let level = course(Purpose::Victim, 0, &[method]).levels.remove(0);
         let limit = RefCell::new(Duration::ZERO);
         let leave = async |progress: Progress| {
@@ -384,7 +387,7 @@ mod tests {
         };
         let said = level.run("n2", leave).await.unwrap_err();
         assert!(said.contains("killed"), "{said}");
-        assert!(limit.into_inner() <= Duration::from_secs(1));
+        assert!(limit.into_inner() <= timeout);
     }
 
     #[test]

@@ -121,7 +121,7 @@ fn a_machine_that_is_still_on_after_off_is_a_failure() {
 #[test]
 fn status_tells_off_by_its_exit_status() {
     for (state, code) in [("on", 0), ("off", 2), ("unknown", 1)] {
-        let (path, _requests) = switch(state, move |request| {
+        let (path, _requests) = switch(&format!("status-{state}"), move |request| {
             vec![json!({"id": request["id"], "ok": true, "state": state})]
         });
         let output = agent(&format!(

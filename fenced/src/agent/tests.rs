@@ -236,7 +236,9 @@ async fn an_agent_starts_when_it_may_and_not_on_an_old_word() {
     // It was stopped for long between the word and the start.
     let old = Instant::now().checked_sub(LEAVE_AGE).unwrap();
     next().await.unwrap().give(old);
-    next().await.unwrap().give(Instant::now());
+    // A time in the future stays fresh however long the host stalls.
+    let fresh = Instant::now() + Duration::from_secs(3600);
+    next().await.unwrap().give(fresh);
     assert_eq!(next().await.unwrap_err(), Ok(done("m", 0)));
     agents.fence(Purpose::Victim, victim, "n2".into(), 2, at_once(&methods));
     let Some(Report::Begin { leave, .. }) = agents.next().await else {

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Agents: in which order they are asked, what they are told, and when they must not begin.
 
-use std::time::Duration;
-
 use cmand_client::BootId;
 use cmand_client::Event;
 use cmand_client::Incarnation;
@@ -10,13 +8,20 @@ use cmand_client::NodeId;
 use fenced_client::Reply;
 use fenced_client::Request;
 
-use crate::lab::LIMIT;
 use crate::lab::Lab;
 use crate::lab::agent;
 use crate::lab::place;
 use crate::lab::reconfigure;
 use crate::lab::until_written;
 use crate::lab::view;
+use crate::lab::wait_until;
+
+/// Whether the command line of any process contains this path.
+fn is_running(program: &str) -> bool {
+    let processes = std::fs::read_dir("/proc").unwrap().flatten();
+    let mut lines = processes.flat_map(|process| std::fs::read(process.path().join("cmdline")));
+    lines.any(|line| String::from_utf8_lossy(&line).contains(program))
+}
 
 #[tokio::test]
 async fn a_node_with_two_feeds_is_off_in_both_before_one_is_on_again() {
@@ -79,16 +84,8 @@ async fn a_run_against_a_node_that_is_back_is_ended_before_it_hits_the_healthy_o
     lab.cmand.say(Event::View(back));
     lab.until(3, &[]).await;
     // A shell that waits for a program ends with it: none of the run is left.
-    let deadline = tokio::time::Instant::now() + LIMIT;
-    let runs = || {
-        let mut pgrep = std::process::Command::new("pgrep");
-        let found = pgrep.args(["-f", &format!("{d}/agent")]).output().unwrap();
-        !found.stdout.is_empty()
-    };
-    while runs() {
-        assert!(tokio::time::Instant::now() < deadline, "the agent runs on");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let program = format!("{d}/agent");
+    wait_until("the end of the agent", async || !is_running(&program)).await;
     let log = lab.asked();
     assert!(!log.contains("pressed"), "{log}");
     let status = lab.status().await;
@@ -106,14 +103,8 @@ async fn a_password_is_told_to_the_agent_and_to_nobody_else() {
     agent(&dir, "o=$(cat); echo \"options read: $o\" >&2; exit 1");
     let mut lab = Lab::begin(&dir).await;
     lab.fail(2, &[1, 3], &[2]).await;
-    let deadline = tokio::time::Instant::now() + LIMIT;
-    let shown = loop {
-        let text = lab.status().await;
-        if text.contains("options read") {
-            break text;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "{text}");
-    };
+    lab.until_status("options read").await;
+    let shown = lab.status().await;
     assert!(
         shown.contains("password=***") && !shown.contains("hunter2"),
         "{shown}"
@@ -152,8 +143,7 @@ async fn no_agent_starts_before_the_group_knows_of_it() {
     };
     say(3, &other);
     say(1, &text);
-    let told = async { while !lab.status().await.contains(r#""victim_now":0"#) {} };
-    tokio::time::timeout(LIMIT, told).await.unwrap();
+    lab.until_status(r#""victim_now":0"#).await;
     assert_eq!(lab.asked(), "");
 }
 

@@ -20,7 +20,18 @@ use tokio::process::Command;
 
 use crate::cmand::Cmand;
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+/// A step that takes this long is hung, even on a loaded host.
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+
+/// Polls until a condition holds.
+pub(crate) async fn wait_until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let deadline = tokio::time::Instant::now() + LIMIT;
+    while !holds().await {
+        let is_in_time = tokio::time::Instant::now() < deadline;
+        assert!(is_in_time, "not within {LIMIT:?}: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
 
 /// Directory of one test, with a configuration and an agent that writes what it
 /// was told into `agent.log` and ends as `agent.exit` says.
@@ -90,12 +101,7 @@ pub(crate) async fn until_written(path: &Path, wanted: &str) -> String {
 
 /// Waits until there is a file of this name.
 pub(crate) async fn until_exists(path: &Path) {
-    let exists = async {
-        while !path.exists() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(LIMIT, exists).await.unwrap();
+    wait_until(&path.display().to_string(), async || path.exists()).await;
 }
 
 pub(crate) fn fenced(dir: &Path, node: &str) -> Child {
@@ -155,7 +161,7 @@ pub(crate) async fn subscribe(dir: &Path) -> fenced_client::Connection {
             tokio::time::Instant::now() < deadline,
             "fenced does not listen"
         );
-        tokio::task::yield_now().await;
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
@@ -176,7 +182,7 @@ pub(crate) async fn until(connection: &mut fenced_client::Connection, wanted: &S
 /// The daemon's status, as text.
 pub(crate) async fn status(dir: &Path) -> String {
     let socket = dir.join("fenced.sock");
-    let ask = move || fenced_client::call(&socket, &fenced_client::Request::Status);
+    let ask = move || fenced_client::call_within(&socket, LIMIT, &fenced_client::Request::Status);
     let reply = tokio::task::spawn_blocking(ask).await.unwrap().unwrap();
     serde_json::to_string(&reply).unwrap()
 }
@@ -261,6 +267,16 @@ impl Lab {
     /// The daemon's status, as text.
     pub(crate) async fn status(&self) -> String {
         status(&self.dir).await
+    }
+
+    /// Waits until the daemon's status contains this text.
+    pub(crate) async fn until_status(&self, text: &str) {
+        wait_until(text, async || self.status().await.contains(text)).await;
+    }
+
+    /// Waits until the daemon's log contains this text.
+    pub(crate) async fn until_logged(&self, text: &str) {
+        wait_until(text, async || self.dump().await.contains(text)).await;
     }
 
     /// The answer to a question.

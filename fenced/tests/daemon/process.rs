@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The daemon as a process: its end, its signals, its service manager, and strangers at its door.
 
+use std::process::Stdio;
 use std::time::Duration;
 
 use cmand_client::Departure;
@@ -14,6 +15,7 @@ use nix::unistd::Pid;
 use tokio::io::AsyncReadExt;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
+use tokio::process::Command;
 
 use crate::cmand::Cmand;
 use crate::lab::LIMIT;
@@ -201,24 +203,39 @@ async fn a_loop_that_is_stuck_keeps_nothing_alive() {
         heard.ok().map(|length| line[..length.unwrap()].to_vec())
     };
     let mut cmand = Cmand::bind(&dir);
-    let daemon = fenced_command(&dir, "n1")
+    // Without an agent there is no SIGCHLD, which would stop a traced thread.
+    std::fs::remove_file(dir.join("agent")).unwrap();
+    // Only root can attach to a running fenced, so attach to a shell that then executes it.
+    let fenced = fenced_command(&dir, "n1").into_std();
+    let mut daemon = Command::new("sh")
+        .args(["-c", "read -r line; exec \"$@\"", "sh"])
+        .arg(fenced.get_program())
+        .args(fenced.get_args())
         .env("NOTIFY_SOCKET", dir.join("notify"))
         .env("WATCHDOG_USEC", limit.as_micros().to_string())
+        .stdin(Stdio::piped())
+        .kill_on_drop(true)
         .spawn()
         .unwrap();
+    // Its first thread alone, which runs the loop.
+    let thread = Pid::from_raw(daemon.id().unwrap().cast_signed());
+    ptrace::seize(thread, ptrace::Options::empty()).unwrap();
+    drop(daemon.stdin.take());
     cmand.admit().await;
     assert_eq!(hear(LIMIT).await.unwrap(), b"READY=1\n");
     for _ in 0..3 {
         assert_eq!(hear(LIMIT).await.unwrap(), b"WATCHDOG=1\n");
     }
-    // Its first thread alone, which runs the loop.
-    let thread = Pid::from_raw(daemon.id().unwrap().cast_signed());
-    ptrace::seize(thread, ptrace::Options::empty()).unwrap();
     ptrace::interrupt(thread).unwrap();
     waitpid(thread, Some(WaitPidFlag::__WALL)).unwrap();
     // Drain the messages that were on their way.
     while hear(limit / 10).await.is_some() {}
-    assert_eq!(hear(2 * limit).await, None);
+    // The threads that still run may deliver a few more, however late.
+    let mut late = 0;
+    while hear(2 * limit).await.is_some() {
+        late += 1;
+        assert!(late < 5, "the keep-alives continue");
+    }
     ptrace::detach(thread, None).unwrap();
     assert_eq!(hear(LIMIT).await.unwrap(), b"WATCHDOG=1\n");
 }
@@ -239,8 +256,7 @@ async fn one_that_was_told_to_end_and_stayed_gives_way_to_the_next() {
     assert_eq!(status.unwrap().code(), Some(running), "nobody told it to");
     let pid = Pid::from_raw(lab.daemon.id().unwrap().cast_signed());
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
-    let stays = async { while !lab.dump().await.contains("staying") {} };
-    tokio::time::timeout(LIMIT, stays).await.unwrap();
+    lab.until_logged("staying").await;
     let _next = fenced(&dir, "n1");
     // It leaves as one that ends, and nobody is fenced for it.
     loop {

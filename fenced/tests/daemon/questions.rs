@@ -11,12 +11,12 @@ use fenced_client::Request;
 use fenced_client::Tested;
 use fenced_client::Why;
 
-use crate::lab::LIMIT;
 use crate::lab::Lab;
 use crate::lab::agent;
 use crate::lab::place;
 use crate::lab::refused;
 use crate::lab::until_written;
+use crate::lab::wait_until;
 
 const N2: NodeId = NodeId(2);
 
@@ -61,15 +61,8 @@ async fn an_operator_is_told_why_a_node_is_a_victim_and_later_how_that_ended() {
     let sound = why(&lab).await;
     assert!(!sound.victim && sound.member && sound.last.is_none());
     lab.fail(2, &[1, 3], &[2]).await;
-    let failed = async {
-        loop {
-            let why = why(&lab).await;
-            if !why.failure.is_empty() {
-                break why;
-            }
-        }
-    };
-    let victim = tokio::time::timeout(LIMIT, failed).await.unwrap();
+    wait_until("a failure", async || !why(&lab).await.failure.is_empty()).await;
+    let victim = why(&lab).await;
     assert!(victim.victim && !victim.member, "{victim:?}");
     assert_eq!((&*victim.reason, &*victim.by), ("failed", "n1"));
     assert!(

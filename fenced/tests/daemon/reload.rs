@@ -8,7 +8,6 @@ use cmand_client::Request;
 use cmand_client::View;
 
 use crate::cmand::Cmand;
-use crate::lab::LIMIT;
 use crate::lab::Lab;
 use crate::lab::agent;
 use crate::lab::fenced;
@@ -17,14 +16,7 @@ use crate::lab::place;
 use crate::lab::reconfigure;
 use crate::lab::subscribe;
 use crate::lab::until_written;
-
-impl Lab {
-    /// Waits until the daemon says this in its log.
-    async fn until_logged(&self, words: &str) {
-        let heard = async { while !self.dump().await.contains(words) {} };
-        tokio::time::timeout(LIMIT, heard).await.unwrap();
-    }
-}
+use crate::lab::wait_until;
 
 #[tokio::test]
 async fn another_configuration_mends_fencing_that_fails() {
@@ -229,16 +221,11 @@ async fn an_id_is_given_to_another_node_while_a_configuration_waits() {
     std::fs::write(dir.join("reached"), "").unwrap();
     lab.cmand.relay().await;
     lab.until(3, &[3]).await;
-    let has_both = async {
-        while lab
-            .dump()
-            .await
-            .matches("configuration is in force")
-            .count()
-            < 2
-        {}
-    };
-    tokio::time::timeout(LIMIT, has_both).await.unwrap();
+    wait_until("both configurations", async || {
+        let log = lab.dump().await;
+        log.matches("configuration is in force").count() >= 2
+    })
+    .await;
     let told = until_written(&dir.join("agent.log"), "n5").await;
     assert!(!told.contains("n3"), "{told}");
 }

@@ -9,7 +9,6 @@ use cmand_client::NodeId;
 use cmand_client::Request;
 
 use crate::cmand::Cmand;
-use crate::lab::LIMIT;
 use crate::lab::Lab;
 use crate::lab::agent;
 use crate::lab::asked;
@@ -25,6 +24,7 @@ use crate::lab::until;
 use crate::lab::until_exists;
 use crate::lab::until_written;
 use crate::lab::view;
+use crate::lab::wait_until;
 
 /// An agent that does not touch the power, and writes down what it was asked.
 fn fabric_agent(dir: &Path, on: &str) {
@@ -65,8 +65,8 @@ async fn a_node_cut_off_from_storage_is_kept_out_until_an_operator_unfences_it()
     assert_eq!(lab.cmand.kept_out().await, [(node, Some(boot))]);
     assert_eq!(lab.asked(), "off\non\n");
     lab.cmand.relay().await;
-    let agreed = async { while lab.status().await.contains(r#""cut_off":true"#) {} };
-    tokio::time::timeout(LIMIT, agreed).await.unwrap();
+    let is_unfenced = async || !lab.status().await.contains(r#""cut_off":true"#);
+    wait_until("the agreement", is_unfenced).await;
     lab.ask(&unfence).await;
     let why = refused(&mut lab.client).await;
     assert!(why.contains("is not cut off from storage"), "{why}");
@@ -166,6 +166,8 @@ async fn each_attempt_to_open_it_begins_when_the_others_have_heard_of_that() {
     let second = next_attempt(&mut cmand).await;
     fabric_agent(&dir, "automatic=\"1\" on_target=\"1\"");
     assert_eq!(asked(&dir), "");
+    // A daemon that stalls after the delivery announces the attempt again.
+    cmand.delivers.store(true, Ordering::SeqCst);
     cmand.say(second);
     until_written(&log, "on\n").await;
 }

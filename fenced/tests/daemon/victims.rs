@@ -4,7 +4,6 @@
 use cmand_client::Event;
 use cmand_client::NodeId;
 
-use crate::lab::LIMIT;
 use crate::lab::Lab;
 use crate::lab::member;
 use crate::lab::place;
@@ -147,8 +146,7 @@ async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
         ..tie
     };
     lab.cmand.say(Event::Tie(Some(begins)));
-    let waits = async { while !lab.status().await.contains(r#""wait":"operator""#) {} };
-    tokio::time::timeout(LIMIT, waits).await.unwrap();
+    lab.until_status(r#""wait":"operator""#).await;
     let acknowledge = fenced_client::Request::Acknowledge {
         node: NodeId(2),
         alive: None,

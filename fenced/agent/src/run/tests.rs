@@ -5,6 +5,9 @@ use std::time::Instant;
 
 use super::*;
 
+/// A step that takes this long is hung, even on a loaded host.
+const LIMIT: Duration = Duration::from_secs(60);
+
 /// An agent that runs this text.
 pub(crate) fn script(name: &str, text: &str) -> PathBuf {
     let path = std::env::temp_dir().join(format!("fence-agent-{}-{name}", std::process::id()));
@@ -30,7 +33,8 @@ fn call(name: &str, text: &str) -> Call {
         device: "test".into(),
         agent: script(name, text).to_str().unwrap().into(),
         options,
-        timeout: Duration::from_secs(20),
+        // A run that waits for its timeout exceeds the limit of the test.
+        timeout: 5 * LIMIT,
     }
 }
 
@@ -42,7 +46,8 @@ fn why(outcome: Outcome) -> String {
 }
 
 async fn reboot(call: &Call) -> Outcome {
-    run(call, Action::Reboot).await
+    let outcome = tokio::time::timeout(LIMIT, run(call, Action::Reboot)).await;
+    outcome.expect("the run ends")
 }
 
 #[tokio::test]
@@ -82,7 +87,7 @@ fn lives(pid: i32) -> bool {
 }
 
 async fn written_pid(path: &Path) -> i32 {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + LIMIT;
     loop {
         let text = std::fs::read_to_string(path).unwrap_or_default();
         if let Ok(pid) = text.trim().parse() {
@@ -98,7 +103,7 @@ async fn written_pid(path: &Path) -> i32 {
 }
 
 async fn dies(pid: i32) {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + LIMIT;
     while lives(pid) {
         assert!(Instant::now() < deadline, "process {pid} lives on");
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -111,55 +116,58 @@ fn pid_file(name: &str) -> PathBuf {
     path
 }
 
+/// Runs an agent until it has written a process id to `file`, then lets its timeout expire.
+async fn time_out(call: Call, file: &Path) -> (Outcome, i32) {
+    let task = tokio::spawn(async move { run(&call, Action::Reboot).await });
+    let pid = written_pid(file).await;
+    // A paused clock jumps to the next timer whenever the runtime is idle.
+    tokio::time::pause();
+    let begun = Instant::now();
+    let outcome = task.await.unwrap();
+    assert!(begun.elapsed() < LIMIT, "the agent was not killed");
+    tokio::time::resume();
+    (outcome, pid)
+}
+
 #[tokio::test]
 async fn a_hanging_agent_is_killed_with_its_children() {
     let file = pid_file("hang");
     let text = format!("sleep 1000 & echo $! > {}; wait", file.display());
-    let call = Call {
-        timeout: Duration::from_millis(700),
-        ..call("hang", &text)
-    };
-    let why = why(reboot(&call).await);
+    let (outcome, child) = time_out(call("hang", &text), &file).await;
+    let why = why(outcome);
     assert!(why.contains("no result in"), "{why}");
-    dies(written_pid(&file).await).await;
+    dies(child).await;
 }
 
 #[tokio::test]
 async fn an_agent_that_ignores_term_is_ended_all_the_same() {
-    let call = Call {
-        timeout: Duration::from_millis(700),
-        ..call("term", "trap '' TERM INT HUP; while :; do sleep 1; done")
-    };
-    let begun = Instant::now();
-    why(reboot(&call).await);
-    assert!(begun.elapsed() < Duration::from_secs(10));
+    let file = pid_file("term");
+    let text = format!(
+        "trap '' TERM INT HUP; echo $$ > {}; sleep 1000",
+        file.display()
+    );
+    let (outcome, agent) = time_out(call("term", &text), &file).await;
+    why(outcome);
+    dies(agent).await;
 }
 
 #[tokio::test]
 async fn a_child_that_keeps_the_output_open_costs_nothing_and_does_not_outlive_the_run() {
     let file = pid_file("child");
     let text = format!("sleep 1000 & echo $! > {}; exit 0", file.display());
-    let begun = Instant::now();
     assert_eq!(reboot(&call("child", &text)).await, Outcome::Success);
-    assert!(
-        begun.elapsed() < Duration::from_secs(10),
-        "{:?}",
-        begun.elapsed()
-    );
     dies(written_pid(&file).await).await;
 }
 
 #[tokio::test]
 async fn a_process_that_left_the_group_costs_nothing_either() {
     let file = pid_file("away");
-    let text = format!("setsid sleep 600 & echo $! > {}; exit 0", file.display());
-    let begun = Instant::now();
-    assert_eq!(reboot(&call("away", &text)).await, Outcome::Success);
-    assert!(
-        begun.elapsed() < Duration::from_secs(10),
-        "{:?}",
-        begun.elapsed()
+    // The agent exits only when its child has left the process group.
+    let text = format!(
+        "setsid sh -c 'echo $$ > {0}; exec sleep 600' & until test -s {0}; do sleep 0.05; done",
+        file.display()
     );
+    assert_eq!(reboot(&call("away", &text)).await, Outcome::Success);
     let pid = written_pid(&file).await;
     if ControlGroup::new().is_ok() {
         dies(pid).await;
@@ -244,8 +252,11 @@ async fn the_environment_is_the_services_without_what_is_its_own() {
     for name in ["PATH", "HOME", "LANG", "http_proxy", "PYTHONPATH"] {
         assert!(is_for_agents(name), "{name}");
     }
-    let text = "test -n \"$PATH\" && test -n \"$HOME\"";
-    assert_eq!(reboot(&call("environment", text)).await, Outcome::Success);
+    let mut text = "test -n \"$PATH\"".to_owned();
+    if std::env::var_os("HOME").is_some_and(|home| !home.is_empty()) {
+        text += " && test -n \"$HOME\"";
+    }
+    assert_eq!(reboot(&call("environment", &text)).await, Outcome::Success);
 }
 
 #[test]

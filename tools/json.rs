@@ -40,6 +40,7 @@ impl Place {
         let mut daemon: Server<Q> = Server::bind(&socket).unwrap();
         let mut tool = Command::new(program);
         tool.args(verb.split(' ')).args(arguments).arg("--json");
+        tool.args(["--timeout", "60"]);
         tool.arg("--socket").arg(socket).current_dir(&self.0);
         let mut tool = tokio::task::spawn_blocking(move || tool.output().unwrap());
         let output = loop {

@@ -75,6 +75,8 @@ mod tests {
 
     #[test]
     fn a_bare_name_is_a_file_of_this_directory() {
+        // The checkout may be read-only. No other test of this program uses a relative path.
+        std::env::set_current_dir(std::env::temp_dir()).unwrap();
         let name = format!("cman_tool-bare-{}.key", std::process::id());
         write(Path::new(&name)).unwrap();
         std::fs::remove_file(&name).unwrap();

@@ -29,7 +29,7 @@ fn victim() -> Status {
 async fn ack(socket: &Path, said: &str) -> (Output, Vec<Option<String>>) {
     let mut fenced: Server<Request> = Server::bind(socket).unwrap();
     let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_fence_tool"))
-        .args(["ack", "2", "--yes", "--socket"])
+        .args(["ack", "2", "--yes", "--timeout", "60", "--socket"])
         .arg(socket)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -26,7 +26,8 @@ fn play(socket: &Path, reply: impl Serialize + Send + Sync + 'static) {
 
 async fn ls(socket: &Path, more: &[&str]) -> String {
     let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_fence_tool"));
-    tool.arg("ls").args(more).arg("--socket").arg(socket);
+    tool.args(["ls", "--timeout", "60"]).args(more);
+    tool.arg("--socket").arg(socket);
     let output = tokio::task::spawn_blocking(move || tool.output().unwrap());
     let output = output.await.unwrap();
     assert!(output.status.success(), "{output:?}");

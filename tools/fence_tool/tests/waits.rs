@@ -5,7 +5,10 @@
 #![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use std::path::Path;
+use std::path::PathBuf;
 use std::process::Output;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering;
 
 use cluster_rt::server::Input;
 use cluster_rt::server::Server;
@@ -17,6 +20,14 @@ use fenced_client::Request;
 use fenced_client::Status;
 use fenced_client::Wait;
 use fenced_client::Why;
+
+/// A socket path that was not used before. The lock of a previous server may still be held by a
+/// child that another test is starting.
+fn new_socket(directory: &Path) -> PathBuf {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    directory.join(format!("fenced-{number}.sock"))
+}
 
 fn status() -> Status {
     serde_json::from_str(
@@ -59,11 +70,12 @@ fn why((victim, last, wait): Said) -> Why {
 
 /// Runs the tool, with a fenced that says one after the other of these, and the last one for ever.
 /// Answers how often it had been asked when it was to fence the node, and in all.
-async fn fence(socket: &Path, wait_s: &str, said: &[Said]) -> (Output, usize, usize) {
-    let mut fenced: Server<Request> = Server::bind(socket).unwrap();
+async fn fence(directory: &Path, wait_s: &str, said: &[Said]) -> (Output, usize, usize) {
+    let socket = new_socket(directory);
+    let mut fenced: Server<Request> = Server::bind(&socket).unwrap();
     let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_fence_tool"));
-    tool.args(["fence", "n2", "--yes", "--wait", wait_s, "--socket"]);
-    tool.arg(socket);
+    tool.args(["fence", "n2", "--yes", "--wait", wait_s]);
+    tool.args(["--timeout", "60", "--socket"]).arg(socket);
     let mut waits = tokio::task::spawn_blocking(move || tool.output().unwrap());
     let (mut asked, mut fenced_at) = (0, 0);
     loop {
@@ -99,15 +111,14 @@ async fn it_ends_when_the_node_is_fenced_and_fails_when_it_is_not() {
     let name = format!("fence_tool-waits-{}", std::process::id());
     let directory = std::env::temp_dir().join(name);
     std::fs::create_dir_all(&directory).unwrap();
-    let socket = directory.join("fenced.sock");
     let victim = (true, Some(5), Wait::Fencing);
     let (none, fenced) = ((false, Some(5), Wait::None), (false, Some(6), Wait::None));
     let unknown = (false, None, Wait::Messages);
-    let (output, ..) = fence(&socket, "60", &[none, victim, victim, fenced]).await;
+    let (output, ..) = fence(&directory, "60", &[none, victim, victim, fenced]).await;
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     // A fenced that has just joined knows neither victims nor what was done before.
     let (output, fenced_at, asked) =
-        fence(&socket, "60", &[unknown, none, unknown, none, fenced]).await;
+        fence(&directory, "60", &[unknown, none, unknown, none, fenced]).await;
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert_eq!((fenced_at, asked), (2, 5));
     for (said, want) in [
@@ -122,7 +133,7 @@ async fn it_ends_when_the_node_is_fenced_and_fails_when_it_is_not() {
         ),
         (&[unknown], "nothing was done"),
     ] {
-        let (output, ..) = fence(&socket, "1", said).await;
+        let (output, ..) = fence(&directory, "1", said).await;
         let text = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(1), "{text}");
         assert!(text.contains(want), "{text}");
@@ -131,10 +142,12 @@ async fn it_ends_when_the_node_is_fenced_and_fails_when_it_is_not() {
 }
 
 /// Runs `fence_tool join`, with a fenced that knows the domain when it is asked for the third time.
-async fn join(socket: &Path, arguments: &str) -> (Option<i32>, String) {
-    let mut fenced: Server<Request> = Server::bind(socket).unwrap();
+async fn join(directory: &Path, arguments: &str) -> (Option<i32>, String) {
+    let socket = new_socket(directory);
+    let mut fenced: Server<Request> = Server::bind(&socket).unwrap();
     let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_fence_tool"));
-    tool.args(arguments.split(' ')).arg("--socket").arg(socket);
+    tool.args(arguments.split(' '));
+    tool.args(["--timeout", "60", "--socket"]).arg(socket);
     let mut waits = tokio::task::spawn_blocking(move || tool.output().unwrap());
     let mut asked = 0;
     loop {
@@ -163,12 +176,11 @@ async fn joining_ends_when_the_node_is_in_the_domain() {
     let name = format!("fence_tool-joins-{}", std::process::id());
     let directory = std::env::temp_dir().join(name);
     std::fs::create_dir_all(&directory).unwrap();
-    let socket = directory.join("fenced.sock");
-    let joined = join(&socket, "-w -1 join -m 5").await;
+    let joined = join(&directory, "-w -1 join -m 5").await;
     assert_eq!(joined, (Some(0), String::new()));
-    let (code, why) = join(&socket, "join -w 0").await;
+    let (code, why) = join(&directory, "join -w 0").await;
     assert_eq!((code, why.as_str()), (Some(0), ""), "it is not waited for");
-    let (code, why) = join(&socket, "join -q 1").await;
+    let (code, why) = join(&directory, "join -q 1").await;
     assert_eq!(code, Some(1));
     assert!(why.contains("cmand is not running"), "{why}");
     std::fs::remove_dir_all(&directory).unwrap();

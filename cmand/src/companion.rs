@@ -243,9 +243,11 @@ mod tests {
         assert!(companion.running.is_none());
         for pause in [1, 2, 4, 8, 16, 32, 64, 64] {
             assert_eq!(companion.pause, Duration::from_secs(pause));
+            // No time has passed since a start in the future, however long the host stalls.
+            companion.started_at = Instant::now() + PAUSE_MAX;
             companion.look();
             assert_eq!(companion.pause, Duration::from_secs(pause), "not yet");
-            let Some(earlier) = companion.started_at.checked_sub(companion.pause) else {
+            let Some(earlier) = Instant::now().checked_sub(companion.pause) else {
                 return;
             };
             companion.started_at = earlier;

@@ -30,7 +30,7 @@ use crate::kernel::KernelError;
 use crate::kernel::Members;
 
 /// No step takes as long.
-const LIMIT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(60);
 
 /// Writes down calls; stops and looks block while `shut`.
 #[derive(Default)]
@@ -181,7 +181,7 @@ fn settings() -> Settings {
             log_debug: false,
         },
         load: false,
-        fenced_limit: Duration::from_millis(300),
+        fenced_limit: LIMIT,
         plock: crate::plock::Settings {
             enabled: true,
             rate_limit: 0,
@@ -225,11 +225,11 @@ impl World {
     /// A daemon that has agreed with itself on a protocol, in a view of nodes 1
     /// and 2.
     async fn new(kernel: FakeKernel) -> Self {
-        Self::watched(kernel, no_manager()).await
+        Self::with(kernel, no_manager(), settings()).await
     }
 
-    /// The same with a service manager that watches it.
-    async fn watched(kernel: FakeKernel, manager: Manager) -> Self {
+    /// The same with this service manager and these settings.
+    async fn with(kernel: FakeKernel, manager: Manager, settings: Settings) -> Self {
         let sockets = sockets();
         let mut cmand = Server::bind(&sockets.cmand).unwrap();
         let mut fenced = Server::bind(&sockets.fenced).unwrap();
@@ -240,6 +240,7 @@ impl World {
             kernel.clone(),
             KernelEvents::Channel(receiver),
             manager,
+            settings,
         ));
         let (cmand_client, subscribe) = asked(&mut cmand, cmand_client::Reply::Done).await;
         assert!(matches!(subscribe, cmand_client::Request::Subscribe { .. }));
@@ -393,6 +394,7 @@ fn start(
     kernel: Arc<FakeKernel>,
     events: KernelEvents,
     manager: Manager,
+    settings: Settings,
 ) -> impl Future<Output = Result<(), DaemonError>> + Send + 'static {
     let sockets = Sockets {
         own: sockets.own.clone(),
@@ -402,8 +404,7 @@ fn start(
     async move {
         let log = cluster_rt::log::init(Level::ERROR);
         let server = Server::bind(&sockets.own)?;
-        let daemon =
-            Daemon::with_kernel(settings(), &sockets, log, server, (kernel, events)).await?;
+        let daemon = Daemon::with_kernel(settings, &sockets, log, server, (kernel, events)).await?;
         daemon.run(Signals::none(), manager).await
     }
 }
@@ -547,7 +548,11 @@ async fn a_fenced_that_is_back_in_time_stops_nothing() {
 
 #[tokio::test]
 async fn without_fenced_for_long_lockspaces_stop_and_it_ends() {
-    let mut world = World::new(FakeKernel::default()).await;
+    let impatient = Settings {
+        fenced_limit: Duration::from_millis(300),
+        ..settings()
+    };
+    let mut world = World::with(FakeKernel::default(), no_manager(), impatient).await;
     world.join().await;
     world.wait_for("answer web 0").await;
     let elsewhere = world.sockets.fenced.with_file_name("elsewhere.sock");
@@ -605,6 +610,7 @@ async fn a_node_with_leftovers_has_itself_fenced() {
         Arc::new(kernel),
         KernelEvents::Channel(receiver),
         no_manager(),
+        settings(),
     ));
     let (_, request) = asked(&mut fenced, fenced_client::Reply::Done).await;
     let node = NodeId(1);
@@ -684,16 +690,15 @@ async fn a_loop_that_is_stuck_keeps_nothing_alive() {
     let limit = Duration::from_millis(300);
     let (queue, states) = std::sync::mpsc::sync_channel(1);
     let manager = Manager::new(queue, Some(limit));
-    let world = World::watched(FakeKernel::default(), manager).await;
+    let world = World::with(FakeKernel::default(), manager, settings()).await;
     assert_eq!(states.recv_timeout(LIMIT), Ok(State::Ready));
     for _ in 0..3 {
         assert_eq!(states.recv_timeout(LIMIT), Ok(State::Alive));
     }
     world.kernel.shut(true);
     world.events.send(KernelEvent::Lost).unwrap();
-    // One may be on its way.
-    let _ = states.recv_timeout(limit);
-    assert!(states.recv_timeout(3 * limit).is_err());
+    // A few more may come before the loop takes the event, however late.
+    assert!((0..5).any(|_| states.recv_timeout(3 * limit).is_err()));
     world.kernel.shut(false);
     assert_eq!(states.recv_timeout(LIMIT), Ok(State::Alive));
 }

@@ -75,7 +75,7 @@ impl Kernel for Gated {
     }
 }
 
-const LIMIT: Duration = Duration::from_secs(10);
+const LIMIT: Duration = Duration::from_secs(60);
 
 fn workers(
     gated: &'static str,

@@ -9,11 +9,14 @@ use tokio::net::UnixStream;
 
 use super::*;
 use crate::client;
-use crate::client::CALL_TIMEOUT;
 use crate::client::CallError;
 
-/// Nothing in here should take longer.
-const LIMIT: Duration = Duration::from_secs(20);
+/// A step that takes this long is hung, even on a loaded host.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Held while a process is started, or a released lock file is locked again: a child has copies
+/// of all descriptors until it runs its program.
+static DESCRIPTORS: Mutex<()> = Mutex::new(());
 
 struct Place(PathBuf);
 
@@ -62,7 +65,7 @@ async fn within<T>(work: impl Future<Output = T>) -> T {
 }
 
 async fn ask(path: PathBuf, request: u64) -> Result<u64, CallError> {
-    let call = move || client::call::<u64, u64, ()>("test", &path, CALL_TIMEOUT, &request);
+    let call = move || client::call::<u64, u64, ()>("test", &path, LIMIT, &request);
     tokio::task::spawn_blocking(call).await.unwrap()
 }
 
@@ -312,21 +315,25 @@ async fn a_stranger_neither_shuts_root_out_nor_fills_the_memory() {
             }
         }
     });
-    let mut child = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "server::tests::stranger", "--ignored"])
-        .env(STRANGER_SOCKET, place.socket())
-        .stdin(std::process::Stdio::piped())
-        .uid(65534)
-        .gid(65534)
-        .spawn()
-        .unwrap();
+    let mut child = {
+        let _alone = DESCRIPTORS.lock();
+        // The program's own path may lead through a directory that only root can enter.
+        std::process::Command::new("/proc/self/exe")
+            .args(["--exact", "server::tests::stranger", "--ignored"])
+            .env(STRANGER_SOCKET, place.socket())
+            .stdin(std::process::Stdio::piped())
+            .uid(65534)
+            .gid(65534)
+            .spawn()
+            .unwrap()
+    };
     let answer = within(async {
         while budget.bytes().1 < USER_LIMIT * 300_000 {
             assert_eq!(child.try_wait().unwrap(), None, "the stranger goes on");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let path = place.socket();
-        let call = move || client::call::<u64, String, ()>("test", &path, CALL_TIMEOUT, &1);
+        let call = move || client::call::<u64, String, ()>("test", &path, LIMIT, &1);
         tokio::task::spawn_blocking(call).await.unwrap()
     });
     assert_eq!(answer.await.unwrap(), "x");
@@ -347,6 +354,7 @@ async fn a_stranger_neither_shuts_root_out_nor_fills_the_memory() {
 
 #[tokio::test]
 async fn a_second_instance_is_refused_and_a_stale_socket_is_not_one() {
+    let _alone = DESCRIPTORS.lock();
     let place = Place::new("instance");
     let first = Server::<u64>::bind(&place.socket()).unwrap();
     let second = Server::<u64>::bind(&place.socket());

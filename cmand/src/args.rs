@@ -3,8 +3,11 @@
 
 use std::path::PathBuf;
 
+use clap::CommandFactory;
 use clap::Parser;
 use clap::ValueEnum;
+use clap::error::ErrorKind;
+use cmand_core::BootId;
 
 /// Cluster membership daemon
 ///
@@ -34,9 +37,29 @@ pub struct Args {
     #[arg(long, value_name = "USE", default_value = "auto")]
     pub kernel: KernelUse,
 
+    /// Boot id instead of the kernel's, for test clusters on one machine; needs --kernel off
+    #[arg(long, value_name = "UUID")]
+    pub boot: Option<BootId>,
+
     /// Log decisions too
     #[arg(long)]
     pub debug: bool,
+}
+
+impl Args {
+    /// Checks the rules that involve the values of several options.
+    ///
+    /// # Errors
+    /// `--boot` without `--kernel off`. A new boot id tells the cluster that the node's locks are
+    /// gone, which only the kernel's own boot id proves.
+    pub fn check(&self) -> Result<(), clap::Error> {
+        if self.boot.is_some() && self.kernel != KernelUse::Off {
+            let message = "--boot needs --kernel off: with a false boot id, a node that still \
+                           holds locks could escape fencing";
+            return Err(Self::command().error(ErrorKind::ArgumentConflict, message));
+        }
+        Ok(())
+    }
 }
 
 /// Use of the kernel's lock manager.
@@ -46,4 +69,23 @@ pub enum KernelUse {
     Auto,
     /// Not at all; for clusters without lock manager
     Off,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_boot_id_is_accepted_only_without_the_lock_manager() {
+        let accepts = |line: &str| {
+            let line = line.replace("ID", &BootId([7; 16]).to_string());
+            let args = Args::try_parse_from(line.split(' '));
+            args.and_then(|args| args.check()).is_ok()
+        };
+        assert!(accepts("cmand"));
+        assert!(accepts("cmand --boot ID --kernel off"));
+        assert!(!accepts("cmand --boot ID"));
+        assert!(!accepts("cmand --boot ID --kernel auto"));
+        assert!(!accepts("cmand --boot 7 --kernel off"));
+    }
 }

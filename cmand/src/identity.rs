@@ -29,31 +29,37 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn new() -> Result<Self, Error> {
-        let failed = |path: &str| {
-            let path = PathBuf::from(path);
-            move |source| Error::File {
-                what: "reading",
-                path,
-                source,
-            }
-        };
+    /// A new incarnation in the given boot, by default the kernel's.
+    pub(crate) fn new(boot: Option<BootId>) -> Result<Self, Error> {
         let mut random = [0; 16];
         File::open("/dev/urandom")
             .and_then(|mut file| file.read_exact(&mut random))
-            .map_err(failed("/dev/urandom"))?;
+            .map_err(unreadable("/dev/urandom"))?;
         let random = u128::from_le_bytes(random);
-        let text = std::fs::read_to_string(BOOT_ID).map_err(failed(BOOT_ID))?;
-        let boot = text.trim().parse().map_err(io::Error::other);
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         let ms = since.map_or(0, |since| since.as_millis() as u64);
         Ok(Self {
             incarnation: Incarnation(
                 (ms << RANDOM_BITS) | (random as u64 & ((1 << RANDOM_BITS) - 1)),
             ),
-            boot: boot.map_err(failed(BOOT_ID))?,
+            boot: boot.map_or_else(kernel_boot, Ok)?,
             seed: (random >> 64) as u64,
         })
+    }
+}
+
+fn kernel_boot() -> Result<BootId, Error> {
+    std::fs::read_to_string(BOOT_ID)
+        .and_then(|text| text.trim().parse().map_err(io::Error::other))
+        .map_err(unreadable(BOOT_ID))
+}
+
+fn unreadable(path: &str) -> impl FnOnce(io::Error) -> Error {
+    let path = PathBuf::from(path);
+    move |source| Error::File {
+        what: "reading",
+        path,
+        source,
     }
 }
 
@@ -63,8 +69,14 @@ mod tests {
 
     #[test]
     fn two_incarnations_differ_on_one_boot() {
-        let (a, b) = (Identity::new().unwrap(), Identity::new().unwrap());
+        let (a, b) = (Identity::new(None).unwrap(), Identity::new(None).unwrap());
         assert_ne!((a.incarnation, a.seed), (b.incarnation, b.seed));
         assert_eq!(a.boot, b.boot);
+    }
+
+    #[test]
+    fn a_given_boot_id_replaces_that_of_the_kernel() {
+        let boot = BootId([7; 16]);
+        assert_eq!(Identity::new(Some(boot)).unwrap().boot, boot);
     }
 }

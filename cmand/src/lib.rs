@@ -58,7 +58,10 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         what: "starting threads",
         source,
     })?;
-    let identity = identity::Identity::new()?;
+    let identity = identity::Identity::new(args.boot)?;
+    if let Some(boot) = args.boot {
+        tracing::warn!(%boot, "boot id set by --boot; this is safe only in a test cluster");
+    }
     let core = convert::core_config(&config, &node, key.0.clone(), &identity, &memory);
     let sockets = address::Sockets::new(&node, config.cluster.port)?;
     // One thread: what a client says goes through its reader and the service to the membership

@@ -14,6 +14,9 @@ fn main() -> ExitCode {
         return last_words::run();
     }
     let args = cmand::Args::parse();
+    if let Err(error) = args.check() {
+        error.exit();
+    }
     let blocked = match signals::block() {
         Ok(blocked) => blocked,
         Err(error) => return exit::report("cmand", &error, exit::FAILED),

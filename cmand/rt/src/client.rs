@@ -232,6 +232,8 @@ where
                 return Err(broken(sent.err().unwrap_or_else(end)));
             }
             Ok(n) => decoder.feed(&buffer[..n]),
+            // A read with a timeout fails when the process is stopped and continued.
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(broken(sent.err().unwrap_or(error))),
         }
     }

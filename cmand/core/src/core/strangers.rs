@@ -389,9 +389,9 @@ impl Core {
             }
             RememberedConfig::Unreadable => {
                 return Err(
-                    "what this node kept of its last view makes no sense: it waits for a \
-                     view that takes it in; where there is none any more, say \
-                     `cman_tool config accept`"
+                    "the state file cmand.view is unusable, so this node waits to join a running \
+                     cluster; if no other node is quorate, check that this node has the latest \
+                     configuration and run `cman_tool config accept`"
                         .to_owned(),
                 );
             }

@@ -12,6 +12,7 @@ use nix::sys::signal::Signal;
 
 use super::cluster::CMAND;
 use super::cluster::Place;
+use super::cluster::has_namespaces;
 use super::cluster::wait_for;
 use super::groups::Client;
 
@@ -97,6 +98,9 @@ fn run(command: &mut Command) {
 
 #[test]
 fn an_address_that_is_not_there_yet_is_waited_for() {
+    if !has_namespaces() {
+        return;
+    }
     let place = Place::new();
     let config = away(&place);
     let mut n1 = place.start_with("n1", "n1", &config, in_a_network());

@@ -12,11 +12,11 @@ use std::time::Duration;
 use anyhow::Context;
 use anyhow::Result;
 
-use crate::image::cargo;
+use crate::build;
+use crate::build::Profile;
 use crate::paths::Layout;
 use crate::root;
 use crate::root::Recipe;
-use crate::run;
 use crate::run::Log;
 use crate::setup::Prepared;
 use crate::step::Ledger;
@@ -49,15 +49,10 @@ pub(crate) fn command(layout: &Layout, prepared: &Prepared) -> Result<Command> {
 
 /// A directory with nothing but the tool.
 fn place(layout: &Layout) -> Result<PathBuf> {
-    let mut build = cargo(layout.workspace());
-    build.args(["build", "--quiet", "--package", "fence_tool"]);
-    run::visible("cargo build", &mut build)?;
+    let programs = build::programs(layout, Profile::Dev, &["fence_tool"])?;
     let place = layout.target().join("agents");
     fs::create_dir_all(&place).with_context(|| format!("creating {}", place.display()))?;
-    let (tool, copy) = (
-        layout.target().join("debug/fence_tool"),
-        place.join("fence_tool"),
-    );
+    let (tool, copy) = (programs.join("fence_tool"), place.join("fence_tool"));
     fs::copy(&tool, &copy).with_context(|| format!("copying {}", tool.display()))?;
     Ok(place)
 }

@@ -6,30 +6,16 @@
 //! have the same version.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use anyhow::Result;
 use anyhow::bail;
 
+use crate::series;
+use crate::series::Series;
+
 /// The suite of the toolchain root and the nodes.
 pub(crate) const SUITE: &str = "trixie";
-
-/// The series of kernels on which all tests have passed. Rust's interface inside the kernel changes
-/// from one to the next without notice, so a newer one is tried before it is named here. Of 7.3 the
-/// stock kernel passes; User Mode Linux warns about its own IPv6 at some boots
-/// (`__local_bh_enable_ip` in `ip6_dst_destroy`, 7.3.4), which fails the scenario it happens in.
-const SERIES: &[[u32; 2]] = &[[7, 2]];
-
-/// The series the module is written for, for people: `7.2`.
-pub(crate) fn series() -> String {
-    let names: Vec<String> = SERIES.iter().map(|[a, b]| format!("{a}.{b}")).collect();
-    names.join(" or ")
-}
-
-/// A regular expression for the releases of these series.
-pub(crate) fn series_pattern() -> String {
-    let names: Vec<String> = SERIES.iter().map(|[a, b]| format!("{a}[.]{b}")).collect();
-    format!("^({})[.]", names.join("|"))
-}
 
 /// One archive of a sources file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,31 +110,32 @@ fn parse_line(line: &str) -> Option<Source> {
     })
 }
 
-/// The Debian mirrors among `sources`; `codename` is the suite this machine runs.
-pub(crate) fn choose_mirrors(sources: &[Source], codename: &str) -> Result<Mirrors> {
+/// The Debian mirrors among `sources`, the apt sources of a machine with this os-release file.
+/// There are none on another distribution, or if no source is reachable from inside a root.
+pub(crate) fn choose_mirrors(sources: &[Source], os_release: &str) -> Option<Mirrors> {
+    let is_debian = os_release_field(os_release, "ID=") == Some("debian");
+    let codename = codename(os_release).filter(|_| is_debian)?;
     let with = |suite: String| {
         sources
             .iter()
-            .find(|source| source.suites.contains(&suite))
+            .find(|source| source.suites.contains(&suite) && source.uri.starts_with("http"))
             .map(|found| found.uri.clone())
     };
-    let Some(main) = with(codename.to_owned()) else {
-        bail!(
-            "no apt source of this machine offers {codename}; add a Debian mirror to \
-             /etc/apt/sources.list, or name one in the environment: CONCLAVE_MIRROR=<address>"
-        );
-    };
-    Ok(Mirrors {
-        main,
+    Some(Mirrors {
+        main: with(codename.to_owned())?,
         security: with(format!("{codename}-security")),
     })
 }
 
 /// `VERSION_CODENAME` of an os-release file.
 pub(crate) fn codename(os_release: &str) -> Option<&str> {
+    os_release_field(os_release, "VERSION_CODENAME=")
+}
+
+fn os_release_field<'a>(os_release: &'a str, prefix: &str) -> Option<&'a str> {
     os_release
         .lines()
-        .find_map(|line| line.strip_prefix("VERSION_CODENAME="))
+        .find_map(|line| line.strip_prefix(prefix))
         .map(|value| value.trim_matches('"'))
 }
 
@@ -159,8 +146,8 @@ pub(crate) struct Kernel {
     pub release: String,
     /// The Debian version of all three packages.
     pub version: String,
-    /// The package of the source, for example `linux-source-7.2`.
-    pub source: String,
+    /// The series of the release.
+    pub series: Series,
 }
 
 impl Kernel {
@@ -169,52 +156,69 @@ impl Kernel {
         let Kernel {
             release,
             version,
-            source,
+            series,
         } = self;
         [
             format!("linux-image-{release}={version}"),
             format!("linux-headers-{release}={version}"),
-            format!("{source}={version}"),
+            format!("linux-source-{series}={version}"),
         ]
     }
 }
 
-/// The newest kernel of our series in the output of `apt-cache madison`.
-pub(crate) fn newest_kernel(madison: &str) -> Result<Kernel> {
+/// The newest kernel of the `wanted` series in the output of `apt-cache madison`.
+///
+/// The default is the newest supported series. If the archive has moved past all of those, it is
+/// the oldest later series, on which the module is most likely to build.
+pub(crate) fn choose_kernel(madison: &str, wanted: Option<Series>) -> Result<Kernel> {
+    let kernels = complete_kernels(madison);
+    let offered: BTreeSet<Series> = kernels.iter().map(|kernel| kernel.series).collect();
+    let supported = offered.iter().rfind(|series| series.is_supported());
+    let later = offered.iter().find(|series| **series > series::NEWEST);
+    let chosen = wanted.or(supported.or(later).copied());
+    let newest = kernels
+        .into_iter()
+        .filter(|kernel| Some(kernel.series) == chosen)
+        .max_by(|a, b| compare_versions(&a.version, &b.version));
+    if let Some(kernel) = newest {
+        return Ok(kernel);
+    }
+    let offered: Vec<String> = offered.iter().map(Series::to_string).collect();
+    let remedy = match supported {
+        Some(series) => format!("use --kernel {series}"),
+        None => format!("use a mirror that has {SUITE}-backports (CONCLAVE_MIRROR)"),
+    };
+    bail!(
+        "the archive has no kernel {} with matching image, headers and source (it has: {}); \
+         {remedy}, or read the archive's index again with: cargo xtask setup --refresh",
+        wanted.map_or_else(|| series::joined(" or "), |series| series.to_string()),
+        offered.join(", ")
+    )
+}
+
+/// The standard amd64 kernels whose image, headers and source have the same version.
+fn complete_kernels(madison: &str) -> Vec<Kernel> {
     let offers: Vec<(&str, &str)> = madison.lines().filter_map(parse_offer).collect();
     let has = |name: &str, version: &str| offers.contains(&(name, version));
     offers
         .iter()
         .filter_map(|(name, version)| {
             let release = name.strip_prefix("linux-image-")?;
-            let numbers = release_numbers(release)?;
-            let source = format!("linux-source-{}.{}", numbers[0], numbers[1]);
-            let whole = has(&format!("linux-headers-{release}"), version)
-                && has(&source, version)
+            let [major, minor, _] = release_numbers(release)?;
+            let series = Series::new(major, minor);
+            let is_complete = has(&format!("linux-headers-{release}"), version)
+                && has(&format!("linux-source-{series}"), version)
                 && release.ends_with("-amd64")
                 && !["-rt-", "-cloud-"]
                     .iter()
-                    .any(|variant| release.contains(variant))
-                && SERIES.contains(&[numbers[0], numbers[1]]);
-            let (release, version) = (release.to_owned(), (*version).to_owned());
-            whole.then_some(Kernel {
-                release,
-                version,
-                source,
+                    .any(|variant| release.contains(variant));
+            is_complete.then(|| Kernel {
+                release: release.to_owned(),
+                version: (*version).to_owned(),
+                series,
             })
         })
-        .max_by(|a, b| compare_versions(&a.version, &b.version))
-        .map_or_else(|| bail!("{}", no_kernel(&offers)), Ok)
-}
-
-fn no_kernel(offers: &[(&str, &str)]) -> String {
-    let series = series();
-    format!(
-        "the archive has no {series} kernel whose image, headers and source agree \
-         ({} kernel packages seen); is {SUITE}-backports on your mirror? \
-         Try again later with: cargo xtask setup --refresh",
-        offers.len()
-    )
+        .collect()
 }
 
 fn parse_offer(line: &str) -> Option<(&str, &str)> {
@@ -295,6 +299,8 @@ fn number(digits: &str) -> u128 {
 mod tests {
     use super::*;
 
+    const DEBIAN: &str = "ID=debian\nVERSION_CODENAME=bookworm\n";
+
     const DEB822: &str = "Types: deb deb-src\n# a comment\nURIs: http://m.example/debian\n\
         Suites: bookworm bookworm-updates\nComponents: main\n\n\
         Types: deb\nURIs: http://m.example/security\nSuites: bookworm-security\n\n\
@@ -303,14 +309,14 @@ mod tests {
 
     #[test]
     fn both_formats_of_sources_are_read() {
-        let found = choose_mirrors(&parse_sources(DEB822), "bookworm").unwrap();
+        let found = choose_mirrors(&parse_sources(DEB822), DEBIAN).unwrap();
         assert_eq!(found.main, "http://m.example/debian");
         assert_eq!(found.security.as_deref(), Some("http://m.example/security"));
 
         let lines = "# deb http://no.example/ bookworm main\n\
             deb-src http://src.example/debian bookworm main\n\
             deb [arch=amd64 signed-by=/k.gpg] http://one.example/debian bookworm main contrib\n";
-        let found = choose_mirrors(&parse_sources(lines), "bookworm").unwrap();
+        let found = choose_mirrors(&parse_sources(lines), DEBIAN).unwrap();
         assert_eq!(
             found,
             Mirrors {
@@ -321,15 +327,14 @@ mod tests {
     }
 
     #[test]
-    fn only_disabled_sources_are_an_error_with_a_remedy() {
+    fn disabled_local_and_foreign_sources_are_no_mirrors() {
         let off = "Enabled: no\nTypes: deb\nURIs: http://off.example/debian\nSuites: bookworm\n";
-        let error = choose_mirrors(&parse_sources(off), "bookworm")
-            .unwrap_err()
-            .to_string();
-        assert!(
-            error.contains("bookworm") && error.contains("CONCLAVE_MIRROR"),
-            "{error}"
-        );
+        assert_eq!(choose_mirrors(&parse_sources(off), DEBIAN), None);
+        let local = "deb mirror+file:///etc/apt/mirrors/debian.list bookworm main\n";
+        assert_eq!(choose_mirrors(&parse_sources(local), DEBIAN), None);
+        let ubuntu = "ID=ubuntu\nID_LIKE=debian\nVERSION_CODENAME=noble\n";
+        let sources = parse_sources("deb http://m.example/ubuntu noble main\n");
+        assert_eq!(choose_mirrors(&sources, ubuntu), None);
     }
 
     #[test]
@@ -376,10 +381,9 @@ mod tests {
             offer("8.0.1+deb13-amd64", "8.0.1-1~bpo13+1", &ALL),
         ]
         .concat();
-        let kernel = newest_kernel(&madison).unwrap();
+        let kernel = choose_kernel(&madison, None).unwrap();
         assert_eq!(kernel.release, "7.2.12+deb13-amd64");
         assert_eq!(kernel.version, "7.2.12-1~bpo13+1");
-        assert_eq!(kernel.source, "linux-source-7.2");
         assert_eq!(kernel.packages()[2], "linux-source-7.2=7.2.12-1~bpo13+1");
     }
 
@@ -394,9 +398,38 @@ mod tests {
             offer("7.2.12+deb13-amd64", "7.2.12-1~bpo13+1", &["source"]),
         ]
         .concat();
-        let error = newest_kernel(&madison).unwrap_err().to_string();
+        let error = choose_kernel(&madison, None).unwrap_err().to_string();
         assert!(
-            error.contains("--refresh") && error.contains("3 kernel packages"),
+            error.contains("--refresh") && error.contains("trixie-backports"),
+            "{error}"
+        );
+    }
+
+    fn chosen(releases: &[&str], wanted: Option<&str>) -> Result<String> {
+        let offers = releases
+            .iter()
+            .map(|release| offer(&format!("{release}+deb13-amd64"), release, &ALL));
+        let wanted = wanted.map(|series| series.parse().unwrap());
+        Ok(choose_kernel(&offers.collect::<String>(), wanted)?.version)
+    }
+
+    #[test]
+    fn the_series_is_the_wanted_one_or_the_newest_supported_or_the_next() {
+        let all = ["6.12.90", "7.2.12", "7.3.8", "7.99.1", "8.0.1"];
+        assert_eq!(chosen(&all, None).unwrap(), "7.3.8");
+        assert_eq!(chosen(&all, Some("7.2")).unwrap(), "7.2.12");
+        assert_eq!(chosen(&all, Some("8.0")).unwrap(), "8.0.1");
+        let later = ["6.12.90", "8.0.1", "7.99.1"];
+        assert_eq!(chosen(&later, None).unwrap(), "7.99.1");
+        assert!(chosen(&["6.12.90"], None).is_err());
+    }
+
+    #[test]
+    fn a_missing_series_names_those_in_the_archive() {
+        let error = chosen(&["6.12.90", "7.3.8"], Some("7.2")).unwrap_err();
+        let error = error.to_string();
+        assert!(
+            error.contains("it has: 6.12, 7.3") && error.contains("--kernel 7.3"),
             "{error}"
         );
     }

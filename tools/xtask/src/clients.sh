@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-only
-# Compiles the test clients in directory $1, inside the root: see `clients` in payload.rs.
+# Compiles the test clients in directory $1 that match $2: see `clients` in payload.rs.
 cd $1; mkdir -p out
 on_nodes=/opt/conclave/clients
 lib32=i386/usr/lib/i386-linux-gnu
 libraries32="$lib32/libdlm_lt.so.3 $lib32/libc.so.6 $lib32/ld-linux.so.2"
-for file in *.c; do
+for file in $2; do
 	[ -e $file ] || continue
 	program=out/${file%.c}
 	[ -n "$(find . -maxdepth 1 -name '*.[ch]' -newer $program 2>&1)" ] || continue
@@ -37,8 +37,10 @@ for file in *.c; do
 		with="-Wl,--allow-shlib-undefined $(echo corosync/usr/lib/*/libcpg.so.4)" ;;
 	*) how= with='-ldlm -lpthread' ;;
 	esac
-	gcc -O2 -g -Wall -Wextra -Werror $how -o $program $file $with
+	gcc -O2 -g -Wall -Wextra -Werror $how -o program.part $file $with
+	mv program.part $program
 done
+[ "$2" = '*.c' ] || { mkdir -p runtime; exit; }
 if [ ! -e ping_pong ]; then
 	apt-get -qq update
 	(mkdir -p ctdb; cd ctdb; apt-get -qq download ctdb; dpkg-deb -x ctdb_*.deb .)

@@ -14,7 +14,8 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 
-use crate::image::cargo;
+use crate::build::cargo;
+use crate::host;
 use crate::paths::Layout;
 use crate::run;
 
@@ -73,6 +74,7 @@ fn chosen(layout: &Layout, names: &[String]) -> Result<Vec<String>> {
 
 /// Builds the targets.
 fn build(layout: &Layout, names: &[String]) -> Result<()> {
+    host::install_for_fuzzing(&run::Log::create(&layout.own_logs(), "fuzz")?)?;
     let mut command = cargo(layout.workspace());
     command
         .args(["build", "--quiet", "--release", "--package", "fuzz"])
@@ -105,6 +107,21 @@ fn target(layout: &Layout, name: &str, runs: u64, found: &str) -> Result<Command
         .arg(&grown)
         .arg(crate_dir(layout).join("corpus").join(name));
     Ok(command)
+}
+
+/// Runs the fuzz targets alone; fails if one of them finds something, or misses what is planted.
+pub(crate) fn command(layout: &Layout, names: &[String], long: bool, planted: bool) -> Result<()> {
+    let runs = if long { RUNS_LONG } else { RUNS };
+    let (passed, failed) = if planted {
+        run_planted(layout, names)?
+    } else {
+        run(layout, names, runs)?
+    };
+    println!("{passed} passed, {failed} failed");
+    if failed > 0 {
+        bail!("{failed} targets found something, or not what was planted");
+    }
+    Ok(())
 }
 
 /// Runs targets by name, all without one; prints a line for each and says what was counted.

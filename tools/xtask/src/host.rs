@@ -20,9 +20,7 @@ use crate::run;
 use crate::run::Log;
 
 /// Programs we call on the host, and the Debian 12 package that has each.
-const PROGRAMS: [(&str, &str); 6] = [
-    // libFuzzer is C++.
-    ("c++", "g++"),
+const PROGRAMS: [(&str, &str); 5] = [
     ("mmdebstrap", "mmdebstrap"),
     ("newuidmap", "uidmap"),
     ("qemu-system-x86_64", "qemu-system-x86"),
@@ -57,11 +55,21 @@ pub(crate) fn install_for_bpf(log: &Log) -> Result<()> {
     install(&["clang", "libelf-dev", "make", "pkg-config"], log)
 }
 
+/// Installs the C++ compiler that libFuzzer is built with, unless it is there.
+pub(crate) fn install_for_fuzzing(log: &Log) -> Result<()> {
+    if run::has_program("c++") {
+        return Ok(());
+    }
+    install(&["g++"], log)
+}
+
 /// Installs what is missing.
 pub(crate) fn install(packages: &[&str], log: &Log) -> Result<()> {
     let list = packages.join(" ");
     if !run::has_program("apt-get") {
-        bail!("this is no Debian system; install by its own means what contains: {list}");
+        bail!(
+            "this system has no apt-get; install the equivalents of these Debian packages: {list}"
+        );
     }
     let prefix: &[&str] = if nix::unistd::geteuid().is_root() {
         &[]
@@ -122,19 +130,16 @@ fn enough(free: u64, need_gib: u64, place: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The mirrors to use: from the environment, or those of this machine's apt.
-pub(crate) fn mirrors() -> Result<Mirrors> {
+/// The mirrors to use: from the environment, or the Debian mirrors of this machine's apt, if any.
+pub(crate) fn mirrors() -> Result<Option<Mirrors>> {
     if let Ok(main) = std::env::var("CONCLAVE_MIRROR") {
-        return Ok(Mirrors {
+        return Ok(Some(Mirrors {
             main,
             security: std::env::var("CONCLAVE_MIRROR_SECURITY").ok(),
-        });
+        }));
     }
-    let os_release = fs::read_to_string("/etc/os-release").context("reading /etc/os-release")?;
-    let codename = apt::codename(&os_release).context(
-        "/etc/os-release has no VERSION_CODENAME; name a Debian mirror in CONCLAVE_MIRROR",
-    )?;
-    apt::choose_mirrors(&sources()?, codename)
+    let os_release = fs::read_to_string("/etc/os-release").unwrap_or_default();
+    Ok(apt::choose_mirrors(&sources()?, &os_release))
 }
 
 fn sources() -> Result<Vec<Source>> {

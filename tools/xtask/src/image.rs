@@ -9,12 +9,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 
+use crate::apt::Kernel;
+use crate::build::cargo;
 use crate::kernel::Kernels;
 use crate::kernel::copy;
 use crate::root;
@@ -62,8 +63,8 @@ const DRIVERS: [&str; 7] = [
 ];
 
 /// Packs the root; uncompressed, as reading it is then cheapest under emulation.
-const PACK: &str = "cd /mnt; rm -f root.part
-    mkfs.erofs --quiet -T 0 --ignore-mtime root.part root
+const PACK: &str = "cd /mnt/linux-$1; rm -f root.part
+    mkfs.erofs --quiet -T 0 --ignore-mtime root.part ../image/root
     mv root.part root.erofs";
 
 /// The target for which static programs are built.
@@ -85,7 +86,7 @@ pub(crate) fn make_root(kernels: &Kernels<'_>, log: &Log) -> Result<()> {
 }
 
 /// Adds the stock modules and packs the root.
-pub(crate) fn pack_root(kernels: &Kernels<'_>, release: &str, log: &Log) -> Result<()> {
+pub(crate) fn pack_root(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) -> Result<()> {
     let image = kernels.layout.image();
     let modules = image.join("root/usr/lib/modules");
     kernels.rights.remove_tree(&modules)?;
@@ -93,20 +94,22 @@ pub(crate) fn pack_root(kernels: &Kernels<'_>, release: &str, log: &Log) -> Resu
     let mut command = kernels.rights.outside("cp");
     command
         .arg("-a")
-        .arg(kernels.layout.kernel().join("modules"))
-        .arg(modules.join(release));
+        .arg(kernels.layout.kernel(kernel.series).join("stock/modules"))
+        .arg(modules.join(&kernel.release));
     log.run("copying the modules", &mut command)?;
-    kernels.shell_with(&image, "mkfs.erofs", PACK, &[], log)?;
+    let series = kernel.series.to_string();
+    kernels.shell_with(&kernels.layout.setup(), "mkfs.erofs", PACK, &[&series], log)?;
     copy(&kernels.in_root("/bin/busybox"), &image.join("busybox"))
 }
 
 /// Builds init and packs the initramfs.
-pub(crate) fn pack_initramfs(kernels: &Kernels<'_>, log: &Log) -> Result<()> {
+pub(crate) fn pack_initramfs(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) -> Result<()> {
     let image = kernels.layout.image();
     fs::create_dir_all(&image).with_context(|| format!("creating {}", image.display()))?;
     let init = build_init(kernels, log)?;
     copy(&init, &image.join("init"))?;
-    let stage = image.join("initramfs");
+    let place = kernels.layout.kernel(kernel.series);
+    let stage = place.join("initramfs");
     kernels.rights.remove_tree(&stage)?;
     for dir in [
         "dev",
@@ -123,7 +126,7 @@ pub(crate) fn pack_initramfs(kernels: &Kernels<'_>, log: &Log) -> Result<()> {
         fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
     }
     copy(&init, &stage.join("init"))?;
-    let modules = kernels.layout.kernel().join("modules");
+    let modules = place.join("stock/modules");
     let read = |name: &str| {
         fs::read_to_string(modules.join(name)).with_context(|| format!("reading {name}"))
     };
@@ -138,7 +141,7 @@ pub(crate) fn pack_initramfs(kernels: &Kernels<'_>, log: &Log) -> Result<()> {
     let script = "cd /mnt/initramfs
         find . -mindepth 1 | LC_ALL=C sort | cpio --quiet -R 0:0 -o -H newc >../initramfs.part
         mv ../initramfs.part ../initramfs.cpio";
-    kernels.shell_with(&image, "cpio", script, &[], log)
+    kernels.shell_with(&place, "cpio", script, &[], log)
 }
 
 /// Init as a static program; it has a target directory of its own, as its flags differ.
@@ -165,13 +168,6 @@ fn build_init(kernels: &Kernels<'_>, log: &Log) -> Result<PathBuf> {
         );
     log.run("building init", &mut command)?;
     Ok(target.join(TARGET).join("release/guest-init"))
-}
-
-/// cargo, as this program was called by it, in `dir`.
-pub(crate) fn cargo(dir: &Path) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(dir);
-    command
 }
 
 /// The modules of `wanted` and all they need, each after those it needs; paths as in modules.dep.

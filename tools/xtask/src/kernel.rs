@@ -12,7 +12,6 @@ use std::path::PathBuf;
 use anyhow::Context;
 use anyhow::Result;
 
-use crate::apt;
 use crate::apt::Kernel;
 use crate::paths::Layout;
 use crate::paths::inside;
@@ -22,9 +21,6 @@ use crate::run::Log;
 
 /// How a tree is prepared, checked and built against; DKMS calls the same file.
 pub(crate) const TREE: &str = include_str!("../kernel/tree.sh");
-
-/// Where the packages are unpacked inside the root; everything in it can be removed again.
-const UNPACKED: &str = "/var/cache/conclave";
 
 /// Drivers a virtual machine can have; the others only make the node image larger.
 const USEFUL: &str = "drivers/(acpi|block|char|connector|dca|firmware|md|misc/[^/]*[.]ko|nvme|\
@@ -70,21 +66,20 @@ impl Kernels<'_> {
         self.layout.root().join(path.trim_start_matches('/'))
     }
 
-    /// Asks the archive for the newest kernel that can be built against.
-    pub(crate) fn choose(&self, log: &Log) -> Result<Kernel> {
-        self.shell("apt-get update", "apt-get update", &[], log)
+    /// The archive's kernel packages, as `apt-cache madison` lists them.
+    pub(crate) fn offers(&self, log: &Log) -> Result<String> {
+        self.shell("apt-get update", "apt-get update --error-on=any", &[], log)
             .context(
                 "the package archive cannot be reached; check the network, then call this again",
             )?;
         let script = "apt-cache pkgnames linux- | grep -E '^linux-(image|headers|source)-[0-9]' \
                       | xargs apt-cache madison";
-        let madison = run::output(
+        run::output(
             "asking apt for kernels",
             &mut self
                 .rights
                 .inside(&self.layout.root(), &["sh", "-c", script]),
-        )?;
-        apt::newest_kernel(&madison)
+        )
     }
 
     /// Downloads and unpacks the three packages. apt checks signatures and sizes.
@@ -100,11 +95,13 @@ impl Kernels<'_> {
             for part in headers source; do dpkg-deb -x linux-$part-*.deb $dir/$part; done
             rm -r $dir/debs";
         let packages = kernel.packages();
-        let mut args = vec![UNPACKED, kernel.release.as_str()];
+        let unpacked = unpacked(kernel);
+        let mut args = vec![unpacked.as_str(), kernel.release.as_str()];
         args.extend(packages.iter().map(String::as_str));
         self.shell("downloading the kernel packages", script, &args, log)
             .context(
-                "if the archive no longer has this version, run: cargo xtask setup --refresh",
+                "check the network; if the archive no longer has this version, run: \
+                 cargo xtask setup --refresh",
             )?;
         let config = format!("{}/.config", headers(kernel));
         self.shell(
@@ -117,50 +114,59 @@ impl Kernels<'_> {
 
     /// The stock kernel and its modules, decompressed and indexed, for the nodes.
     pub(crate) fn stock(&self, kernel: &Kernel, log: &Log) -> Result<()> {
-        let script = "image=$1/image; release=$2; keep=$3; cd $image
+        // Works on a copy, so that an interrupted run can be repeated.
+        let script = "image=$1/indexed; release=$2; keep=$3
+            rm -rf $image; cp -al $1/image $image; cd $image
             [ -e lib ] || mkdir lib; [ -e lib/modules ] || ln -s ../usr/lib/modules lib/modules
             boot=boot; end=-$release
             [ -e boot/vmlinuz-$release ] || { boot=lib/modules/$release; end=; }
             mkdir -p $1/stock; cp $boot/vmlinuz$end $1/stock/vmlinuz
             cp $boot/config$end $1/stock/config; cd lib/modules/$release
             find kernel/sound kernel/drivers -name '*.ko.xz' | grep -vE \"$keep\" | xargs -r rm -f
-            find . -name '*.ko.xz' -print0 | xargs -0 -r -n 64 -P 2 xz -d
+            find . -name '*.ko.xz' -print0 | xargs -0 -r -n 64 -P $(nproc) xz -df
             rm -f vmlinuz config; depmod -b $image $release";
         self.shell(
             "unpacking modules",
             script,
-            &[UNPACKED, &kernel.release, USEFUL],
+            &[&unpacked(kernel), &kernel.release, USEFUL],
             log,
         )?;
-        let image = self.in_root(UNPACKED).join("image");
-        let to = self.layout.kernel();
+        let unpacked = self.in_root(&unpacked(kernel));
+        let image = unpacked.join("indexed");
+        let to = self.layout.kernel(kernel.series).join("stock");
         self.rights.remove_tree(&to)?;
         fs::create_dir_all(&to).with_context(|| format!("creating {}", to.display()))?;
         for part in ["vmlinuz", "config"] {
-            copy(
-                &self.in_root(UNPACKED).join("stock").join(part),
-                &to.join(part),
-            )?;
+            copy(&unpacked.join("stock").join(part), &to.join(part))?;
         }
         let modules = image.join("usr/lib/modules").join(&kernel.release);
         fs::rename(&modules, to.join("modules")).context("moving the modules")?;
         fs::write(to.join("release"), format!("{}\n", kernel.release)).context("writing release")
     }
 
-    /// Unpacks the kernel source.
+    /// Unpacks the kernel source, and removes the trees of other releases of its series.
     pub(crate) fn unpack_source(&self, kernel: &Kernel, log: &Log) -> Result<()> {
         let script = "to=$1; tarball=$2; release=$3
-            for tree in ${to%/*}/*; do
+            for tree in ${to%/*}/$4.*; do
                 case ${tree##*/} in $release*) ;; *) rm -rf $tree ;; esac
             done
             rm -rf $to $to.part $to.pristine; mkdir -p $to.part
             tar -C $to.part --strip-components=1 -xf $tarball
             mv $to.part $to";
-        let tarball = format!("{UNPACKED}/source/usr/src/{}.tar.xz", kernel.source);
+        let series = kernel.series.to_string();
+        let tarball = format!(
+            "{}/source/usr/src/linux-source-{series}.tar.xz",
+            unpacked(kernel)
+        );
         self.shell(
             "unpacking",
             script,
-            &[&inside::source(&kernel.release), &tarball, &kernel.release],
+            &[
+                &inside::source(&kernel.release),
+                &tarball,
+                &kernel.release,
+                &series,
+            ],
             log,
         )
     }
@@ -175,10 +181,16 @@ impl Kernels<'_> {
     }
 }
 
+/// Where the kernel's packages are unpacked inside the root.
+fn unpacked(kernel: &Kernel) -> String {
+    format!("/var/cache/conclave/{}", kernel.series)
+}
+
 /// The kernel's headers inside the root.
 fn headers(kernel: &Kernel) -> String {
     format!(
-        "{UNPACKED}/headers/usr/src/linux-headers-{}",
+        "{}/headers/usr/src/linux-headers-{}",
+        unpacked(kernel),
         kernel.release
     )
 }

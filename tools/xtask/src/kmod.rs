@@ -104,7 +104,8 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
         layout,
         rights: prepared.rights,
     };
-    let place = format!("{}/{name}", own_place(&kernels)?);
+    let series = prepared.kernel.series;
+    let place = format!("{}/{name}-{series}", own_place(&kernels)?);
     let copy = kernels.in_root(&place);
     sync(&request.source, &copy)?;
     let log = Log::create(&layout.own_logs(), &name)?;
@@ -116,6 +117,9 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
     args.extend(more.as_deref().into_iter().chain(clippy));
     let made = kernels.shell("make", script, &args, &log);
     if made.is_err() {
+        if let Some(error) = series.unsupported("building the module", log.path()) {
+            return Err(error);
+        }
         print_words(&log.lines()?);
         bail!(
             "{} was not built; all output: {}",
@@ -181,7 +185,13 @@ pub(crate) fn build_for_figures(layout: &Layout, prepared: &Prepared) -> Result<
     build_all(layout, prepared, Kind::Uml(Flavour::Fast), &["kmod", BENCH])
 }
 
-fn build_all(layout: &Layout, prepared: &Prepared, kind: Kind, sources: &[&str]) -> Result<()> {
+/// Builds the modules of these directories of the workspace.
+pub(crate) fn build_all(
+    layout: &Layout,
+    prepared: &Prepared,
+    kind: Kind,
+    sources: &[&str],
+) -> Result<()> {
     for source in sources {
         let source = layout.workspace().join(source);
         build(

@@ -19,6 +19,9 @@ use crate::paths::Layout;
 
 mod agents;
 mod apt;
+mod build;
+mod changes;
+mod checks;
 mod deb;
 mod fuzz;
 mod hazards;
@@ -28,17 +31,23 @@ mod install;
 mod kernel;
 mod kmod;
 mod manpages;
+mod nodes;
 mod paths;
 mod payload;
+mod released;
+mod report;
 mod root;
+mod rpm;
 mod rules;
 mod run;
 mod schemas;
+mod series;
 mod setup;
 mod sizes;
 mod source;
 mod step;
 mod storeys;
+mod trial;
 mod uml;
 mod verify;
 
@@ -46,6 +55,9 @@ mod verify;
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 100)]
 struct Cli {
+    /// The kernel series to build for and boot, such as 7.2; the default is the newest supported.
+    #[arg(long, global = true, value_name = "SERIES")]
+    kernel: Option<series::Series>,
     #[command(subcommand)]
     command: Command,
 }
@@ -91,12 +103,12 @@ enum Command {
         #[arg(long)]
         without_module: bool,
     },
-    /// Install what a node has of us below a directory, at the places of a Debian system.
-    Install {
-        /// The directory that stands for the root of the system
-        #[arg(long, value_name = "DIR")]
-        destdir: PathBuf,
-    },
+    /// Build the daemons and tools, and install them with their units and manual pages.
+    Install(install::Args),
+    /// Build an RPM package of the daemons and tools in target/rpm, and check it with rpmlint.
+    Rpm,
+    /// Run a cluster of three nodes on loopback; needs no root and no virtual machine.
+    Try(trial::Args),
     /// Make Debian packages, in target/deb/out.
     Deb {
         /// Install, try and purge them in a root of their own, and follow docs/guide.md with them.
@@ -106,22 +118,10 @@ enum Command {
         #[arg(long)]
         dkms: bool,
     },
-    /// Check formatting, lints and the rules of the house; changes no file.
-    Check {
-        /// Only formatting and the rules, which takes seconds.
-        #[arg(long)]
-        quick: bool,
-    },
-    /// Run all checks and tests; the last line is "N passed, N failed".
-    Test {
-        /// Leave out what boots machines.
-        #[arg(long)]
-        quick: bool,
-        /// Hours: more seeds and inputs, mistakes planted for the fuzzers, all scenarios on every
-        /// kind of node.
-        #[arg(long, conflicts_with = "quick")]
-        long: bool,
-    },
+    /// Check formatting, lints and the project's rules; changes no file.
+    Check(checks::Args),
+    /// Run the checks and tests that CI runs; the last line is "N passed, N failed".
+    Test(verify::Args),
     /// Run the simulator: --seeds N, --seed S.
     #[command(disable_help_flag = true)]
     Sim {
@@ -173,7 +173,7 @@ enum Command {
 
 fn main() -> std::process::ExitCode {
     let cli = Cli::parse();
-    match dispatch(cli.command) {
+    match dispatch(Layout::find().for_series(cli.kernel), cli.command) {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("cargo xtask: {error:#}");
@@ -182,8 +182,7 @@ fn main() -> std::process::ExitCode {
     }
 }
 
-fn dispatch(command: Command) -> anyhow::Result<()> {
-    let layout = Layout::find();
+fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Setup {
             refresh,
@@ -235,16 +234,16 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
         }
         Command::Payload { without_module } => {
             let prepared = setup::run(&layout, setup::Options::default())?;
-            payload::build(&layout, &prepared, !without_module)
+            payload::build(&layout, &prepared, build::Profile::Release, !without_module)
         }
         Command::Agents => {
             let prepared = setup::run(&layout, setup::Options::default())?;
             let mut command = agents::command(&layout, &prepared)?;
             run::visible("agents", &mut command)
         }
-        Command::Install { destdir } => {
-            install::install(&layout, &destdir, env!("CARGO_PKG_VERSION"))
-        }
+        Command::Install(args) => install::run(&layout, &args),
+        Command::Rpm => rpm::build(&layout, &setup::run(&layout, setup::Options::default())?),
+        Command::Try(args) => trial::run(&layout, &args),
         Command::Deb { test, dkms } => {
             let prepared = setup::run(&layout, setup::Options::default())?;
             deb::build(&layout, &prepared)?;
@@ -257,149 +256,19 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
             }
             Ok(())
         }
-        Command::Check { quick } => verify::check(&layout, quick),
-        Command::Test { quick, long } => {
-            let extent = match (quick, long) {
-                (true, _) => verify::Extent::Quick,
-                (false, true) => verify::Extent::Long,
-                (false, false) => verify::Extent::Whole,
-            };
-            verify::test(&layout, extent)
-        }
-        Command::Sim { args } => run::become_command("sim", &mut verify::sim(&layout, &args)),
+        Command::Check(args) => checks::run(&layout, &args),
+        Command::Test(args) => verify::run(&layout, &args),
+        Command::Sim { args } => run::become_command("sim", verify::sim(&layout)?.args(args)),
         Command::Fuzz {
             names,
             long,
             planted,
-        } => verify::fuzz(&layout, &names, long, planted),
-        Command::Vm { args } => vm(&layout, &args),
-        Command::Bench { args } => bench(&layout, &args),
-        Command::Oracle { args } => oracle(&layout, &args),
-        Command::Demo { shell } => demo(&layout, shell),
+        } => fuzz::command(&layout, &names, long, planted),
+        Command::Vm { args } => nodes::vm(&layout, &args),
+        Command::Bench { args } => nodes::bench(&layout, &args),
+        Command::Oracle { args } => nodes::oracle(&layout, &args),
+        Command::Demo { shell } => nodes::demo(&layout, shell),
     }
-}
-
-/// Prepares what the machines are made of, if the verb starts any, and hands over to the runner.
-fn vm(layout: &Layout, args: &[OsString]) -> anyhow::Result<()> {
-    let args: Vec<&str> = args.iter().filter_map(|arg| arg.to_str()).collect();
-    let verb = args.first().copied().unwrap_or_default();
-    if matches!(verb, "run" | "up") && !args.iter().any(|arg| matches!(*arg, "--help" | "-h")) {
-        let list = run::output(
-            "listing the scenarios",
-            verify::vm(layout).args(["vm", "list"]),
-        )?;
-        let runs = |name| {
-            args.iter()
-                .any(|arg| *arg == "--long" || arg.split('@').next() == Some(name))
-        };
-        if runs("bpf") || runs("upgrade") {
-            payload::add_featured(layout)?;
-        }
-        if runs("guide") {
-            deb::build(layout, &setup::run(layout, setup::Options::default())?)?;
-        }
-        prepare_nodes(layout, needs_uml(&list, &args), needs_kasan(&args))?;
-    }
-    run::become_command("vm", verify::vm(layout).arg("vm").args(args))
-}
-
-/// The main job as a story, from nothing.
-fn demo(layout: &Layout, shell: bool) -> anyhow::Result<()> {
-    prepare_nodes(layout, false, false)?;
-    let mut command = verify::vm(layout);
-    command.arg("demo").args(shell.then_some("--shell"));
-    run::become_command("demo", &mut command)
-}
-
-/// Prepares what benches boot, unless nothing will be, and hands over to the runner. The quick ones
-/// run on the kernel of the scenarios.
-fn bench(layout: &Layout, args: &[OsString]) -> anyhow::Result<()> {
-    let has = |words: &[&str]| args.iter().any(|arg| words.iter().any(|word| arg == word));
-    if !has(&["--help", "-h", "--list"]) {
-        if needs_no_machines(args) {
-            prepare_nodes(layout, false, false)?;
-        } else if has(&["--quick"]) {
-            prepare_nodes(layout, true, false)?;
-        } else {
-            prepare_for_figures(layout, !has(&["--profile"]))?;
-        }
-    }
-    run::become_command("bench", verify::vm(layout).arg("bench").args(args))
-}
-
-/// Whether only benches are named that run on this host itself.
-fn needs_no_machines(args: &[OsString]) -> bool {
-    let is_name = |arg: &&str| arg.starts_with(|first: char| first.is_ascii_alphabetic());
-    let mut names = args.iter().filter_map(|arg| arg.to_str()).filter(is_name);
-    names.next() == Some("cluster") && names.all(|name| name == "cluster")
-}
-
-/// Prepares the node that the distribution's lock manager runs on, and hands over to the runner.
-fn oracle(layout: &Layout, args: &[OsString]) -> anyhow::Result<()> {
-    if !args.iter().any(|arg| arg == "--help" || arg == "-h") {
-        prepare_nodes(layout, true, false)?;
-    }
-    run::become_command("oracle", verify::vm(layout).arg("oracle").args(args))
-}
-
-fn prepare_for_figures(layout: &Layout, fast: bool) -> anyhow::Result<()> {
-    let options = setup::Options {
-        image: true,
-        fast,
-        ..Default::default()
-    };
-    let prepared = setup::run(layout, options)?;
-    if fast {
-        kmod::build_for_figures(layout, &prepared)?;
-    }
-    payload::build(layout, &prepared, true)
-}
-
-fn prepare_nodes(layout: &Layout, uml: bool, kasan: bool) -> anyhow::Result<()> {
-    let options = setup::Options {
-        image: true,
-        uml,
-        kasan,
-        ..Default::default()
-    };
-    let prepared = setup::run(layout, options)?;
-    if uml {
-        kmod::build_for_uml(layout, &prepared)?;
-    }
-    if kasan {
-        kmod::build_for_kasan(layout, &prepared)?;
-    }
-    payload::build(layout, &prepared, true)
-}
-
-/// Whether a command of the runner boots User Mode Linux. `list` is what its `vm list` prints: a
-/// scenario a line, its name, then the kinds of node it can run on, the default first.
-fn needs_uml(list: &str, args: &[&str]) -> bool {
-    let default_is_uml = |name: &str| {
-        list.lines()
-            .map(str::split_whitespace)
-            .find_map(|mut words| (words.next() == Some(name)).then(|| words.next())?)
-            .is_some_and(|kinds| kinds.starts_with("uml"))
-    };
-    let is_name = |arg: &str| {
-        arg.contains('@')
-            || list
-                .lines()
-                .any(|line| line.split_whitespace().next() == Some(arg))
-    };
-    let mut names = args.iter().filter(|arg| is_name(arg)).peekable();
-    if args.first() == Some(&"up") || args.contains(&"--kind") || args.contains(&"--kind=qemu") {
-        return args.iter().any(|arg| *arg == "uml" || *arg == "--kind=uml");
-    }
-    // Without names, all scenarios run on all kinds.
-    names.peek().is_none() || names.any(|name| name.ends_with("@uml") || default_is_uml(name))
-}
-
-/// Whether a command of the runner boots User Mode Linux with KASAN.
-fn needs_kasan(args: &[&str]) -> bool {
-    let is_asked = |arg: &&str| matches!(*arg, "kasan" | "--kind=kasan" | "--long");
-    args.iter()
-        .any(|arg| is_asked(arg) || arg.ends_with("@kasan"))
 }
 
 #[cfg(test)]
@@ -410,40 +279,5 @@ mod tests {
     fn command_line_is_consistent() {
         use clap::CommandFactory;
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn a_bench_on_this_host_needs_no_machines() {
-        let needs_none = |args: &[&str]| {
-            let args: Vec<OsString> = args.iter().map(OsString::from).collect();
-            needs_no_machines(&args)
-        };
-        assert!(needs_none(&["cluster"]) && needs_none(&["--samples", "1", "cluster"]));
-        assert!(!needs_none(&[]) && !needs_none(&["cluster", "local"]));
-        assert!(!needs_none(&["--quick"]));
-    }
-
-    #[test]
-    fn uml_is_prepared_only_for_those_who_boot_it() {
-        let list = "boot   uml,qemu  three nodes boot\nmain-job qemu  the story\n";
-        for args in [
-            &["run"][..],
-            &["run", "boot"],
-            &["run", "--repeat", "2"],
-            &["run", "main-job", "boot@uml"],
-        ] {
-            assert!(needs_uml(list, args), "{args:?}");
-        }
-        assert!(needs_uml(list, &["up", "--kind", "uml"]));
-        for args in [
-            &["run", "main-job"][..],
-            &["run", "boot@qemu"],
-            &["up", "--nodes", "3"],
-        ] {
-            assert!(!needs_uml(list, args), "{args:?}");
-        }
-        assert!(!needs_uml(list, &["run", "--kind", "qemu"]));
-        assert!(needs_kasan(&["run", "load@kasan"]) && needs_kasan(&["run", "--long"]));
-        assert!(!needs_kasan(&["run", "load"]) && !needs_uml(list, &["run", "boot@kasan"]));
     }
 }

@@ -10,9 +10,7 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
-use crate::image::cargo;
 use crate::paths::Layout;
-use crate::run;
 
 /// Programs, and where their pages are.
 pub(crate) const PAGES: [(&str, &str); 7] = [
@@ -33,19 +31,14 @@ struct Known {
     commands: BTreeSet<String>,
 }
 
-/// The differences between pages and programs.
-pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
-    let mut build = cargo(layout.workspace());
-    // Include the tests, which are already built: the programs alone would need other features of
-    // their dependencies.
-    build.args(["build", "--quiet", "--workspace", "--bins", "--tests"]);
-    run::visible("cargo build", &mut build)?;
+/// The differences between the pages and the built programs in the directory `programs`.
+pub(crate) fn violations(layout: &Layout, programs: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for (program, page) in PAGES {
         let path = layout.workspace().join(page);
         let text = std::fs::read_to_string(&path)
             .with_context(|| format!("reading {}", path.display()))?;
-        let program = layout.target().join("debug").join(program);
+        let program = programs.join(program);
         found.extend(compare(page, &text, &ask(&program)?));
     }
     Ok(found)

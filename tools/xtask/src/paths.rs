@@ -7,10 +7,14 @@
 use std::path::Path;
 use std::path::PathBuf;
 
+use crate::series::Series;
+
 /// Paths of one checkout.
 #[derive(Debug, Clone)]
 pub(crate) struct Layout {
     workspace: PathBuf,
+    target: PathBuf,
+    wanted_series: Option<Series>,
 }
 
 impl Layout {
@@ -22,7 +26,22 @@ impl Layout {
             .ancestors()
             .nth(2)
             .map_or(manifest.clone(), Path::to_path_buf);
-        Layout { workspace }
+        let target = std::env::var_os("CARGO_TARGET_DIR")
+            .and_then(|dir| std::path::absolute(dir).ok())
+            .unwrap_or_else(|| workspace.join("target"));
+        Layout {
+            workspace,
+            target,
+            wanted_series: None,
+        }
+    }
+
+    /// The same checkout, built for the kernel of this series instead of the default one.
+    pub(crate) fn for_series(self, wanted_series: Option<Series>) -> Layout {
+        Layout {
+            wanted_series,
+            ..self
+        }
     }
 
     /// A layout below any directory, for tests.
@@ -30,6 +49,8 @@ impl Layout {
     pub(crate) fn below(workspace: &Path) -> Layout {
         Layout {
             workspace: workspace.to_path_buf(),
+            target: workspace.join("target"),
+            wanted_series: None,
         }
     }
 
@@ -38,9 +59,9 @@ impl Layout {
         &self.workspace
     }
 
-    /// `target/`.
+    /// Cargo's target directory: `CARGO_TARGET_DIR`, or `target/` in the checkout.
     pub(crate) fn target(&self) -> PathBuf {
-        self.workspace.join("target")
+        self.target.clone()
     }
 
     /// Everything `setup` makes.
@@ -74,19 +95,25 @@ impl Layout {
         self.setup().join("root")
     }
 
-    /// The stock kernel: `vmlinuz`, `config`, `release`, `modules/`.
-    pub(crate) fn kernel(&self) -> PathBuf {
-        self.setup().join("kernel")
+    /// What nodes boot with the kernel of one series: `stock/` (`vmlinuz`, `config`, `release`,
+    /// `modules/`), `root.erofs`, `initramfs.cpio`, and `uml/` with a directory per flavour.
+    pub(crate) fn kernel(&self, series: Series) -> PathBuf {
+        self.setup().join(format!("linux-{series}"))
     }
 
-    /// The node image and its initramfs.
+    /// A link to the [`Layout::kernel`] that this checkout last built for; the runner follows it.
+    pub(crate) fn current_kernel(&self) -> PathBuf {
+        self.target().join("kernel")
+    }
+
+    /// The parts of the node image that all series share: `root/`, `init` and `busybox`.
     pub(crate) fn image(&self) -> PathBuf {
         self.setup().join("image")
     }
 
-    /// User Mode Linux kernels, one directory per flavour.
-    pub(crate) fn uml(&self) -> PathBuf {
-        self.setup().join("uml")
+    /// The series that `--kernel` asks for.
+    pub(crate) fn wanted_series(&self) -> Option<Series> {
+        self.wanted_series
     }
 
     /// Finished kernel modules of ours.

@@ -6,20 +6,20 @@
 
 use std::fs;
 use std::path::Path;
+use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::Context;
 use anyhow::Result;
 
+use crate::build;
+use crate::build::Profile;
 use crate::host;
-use crate::image::cargo;
 use crate::kernel::Kernels;
 use crate::kmod;
 use crate::kmod::Kind;
-use crate::kmod::Request;
 use crate::paths::Layout;
 use crate::paths::inside;
-use crate::run;
 use crate::run::Log;
 use crate::setup::Prepared;
 use crate::step::Turn;
@@ -40,31 +40,49 @@ const PROGRAMS: [&str; 10] = [
     "group-load",
 ];
 
+/// The programs that users get.
+pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(7).0;
+
+/// The only test client that the demo uses.
+const DEMO_CLIENT: &str = "dlmtest.c";
+
 /// The programs that have cargo features, and all of those.
 const FEATURED: [&str; 4] = ["cmand", "fenced", "dlm_controld", "dlm_tool"];
 const FEATURES: &str =
     "cmand/bpf,cmand/next-release,fenced/next-release,dlm_controld/next-release,dlm_tool/bpf";
 
 /// Packs the image from what is in the directories beside it.
-const PACK: &str = "cd /mnt; rm -f payload.part
+const PACK: &str = "cd /mnt; rm -f payload.part payload.old
     mkfs.erofs --quiet -T 0 --ignore-mtime --exclude-regex='^(payload[.]|runtime)' payload.part .
     mv payload.part payload.erofs";
 
 /// Builds everything that goes in, and packs it if something changed. Without `module` the module
 /// is what the last build made, or none: scenarios on the in-tree one do not need ours.
-pub(crate) fn build(layout: &Layout, prepared: &Prepared, module: bool) -> Result<()> {
-    let ours = module.then_some("kmod");
-    for source in ours.into_iter().chain([kmod::BENCH]) {
-        let source = layout.workspace().join(source);
-        let request = Request {
-            kind: Kind::X86,
-            source,
-            clippy: false,
-        };
-        kmod::build(layout, prepared, &request)?;
-    }
-    compile(layout, "")?;
+pub(crate) fn build(
+    layout: &Layout,
+    prepared: &Prepared,
+    profile: Profile,
+    module: bool,
+) -> Result<()> {
+    let modules: &[&str] = if module {
+        &["kmod", kmod::BENCH]
+    } else {
+        &[kmod::BENCH]
+    };
+    kmod::build_all(layout, prepared, Kind::X86, modules)?;
+    let programs = match profile {
+        Profile::Dev => build::workspace(layout)?,
+        Profile::Release => compile(layout, "")?,
+    };
+    pack(layout, prepared, &programs, None)
+}
 
+/// Packs the built programs and module with the one test client that the demo uses.
+pub(crate) fn pack_for_demo(layout: &Layout, prepared: &Prepared, programs: &Path) -> Result<()> {
+    pack(layout, prepared, programs, Some(DEMO_CLIENT))
+}
+
+fn pack(layout: &Layout, prepared: &Prepared, programs: &Path, client: Option<&str>) -> Result<()> {
     let _turn = Turn::take(layout, "payload")?;
     let begin = Instant::now();
     let kernels = Kernels {
@@ -73,43 +91,55 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, module: bool) -> Resul
     };
     let log = Log::create(&layout.logs(), "payload")?;
     let to = layout.payload();
-    let release = layout.target().join("release");
-    let mut is_changed = collect(&release, &to.join("bin"), &|name| PROGRAMS.contains(&name))?;
+    let image = to.join("payload.erofs");
+    // Without the image in place, an interrupted run is repeated from here.
+    let unchanged = to.join("payload.old");
+    let had_image = fs::rename(&image, &unchanged).is_ok();
+    let mut is_changed = collect(programs, &to.join("bin"), &|name| PROGRAMS.contains(&name))?;
     let modules = layout.kmod().join("x86");
     is_changed |= collect(&modules, &to.join("kmod"), &|name| name.ends_with(".ko"))?;
     let modules = layout.kmod().join("bench-x86");
     is_changed |= collect(&modules, &to.join("bench"), &|name| name.ends_with(".ko"))?;
-    is_changed |= clients(&kernels, &log)?;
-    if is_changed || !to.join("payload.erofs").exists() {
-        kernels.shell_with(&to, "mkfs.erofs", PACK, &[], &log)?;
-        eprintln!("payload: packed ({})", seconds(begin.elapsed()));
+    is_changed |= clients(&kernels, client, &log)?;
+    if had_image && !is_changed {
+        return fs::rename(&unchanged, &image).context("renaming the payload image");
     }
+    kernels.shell_with(&to, "mkfs.erofs", PACK, &[], &log)?;
+    eprintln!("payload: packed ({})", seconds(begin.elapsed()));
     Ok(())
 }
 
 /// Builds the programs with all their features, for the next [`build`] to pack beside the others.
 pub(crate) fn add_featured(layout: &Layout) -> Result<()> {
     host::install_for_bpf(&Log::create(&layout.logs(), "bpf")?)?;
-    compile(layout, FEATURES)?;
-    let (from, to) = (layout.target().join("release"), layout.payload());
+    add(layout, &compile(layout, FEATURES)?, "featured", &FEATURED)
+}
+
+/// Adds the programs of the oldest supported release for the next [`build`] to pack.
+pub(crate) fn add_released(layout: &Layout, programs: &Path) -> Result<()> {
+    add(layout, programs, "released", PRODUCT)
+}
+
+fn add(layout: &Layout, from: &Path, dir: &str, names: &[&str]) -> Result<()> {
+    let to = layout.payload();
     let image = to.join("payload.erofs");
-    if collect(&from, &to.join("featured"), &|name| {
-        FEATURED.contains(&name)
-    })? && image.exists()
-    {
+    if collect(from, &to.join(dir), &|name| names.contains(&name))? && image.exists() {
         fs::remove_file(&image).with_context(|| format!("removing {}", image.display()))?;
     }
     Ok(())
 }
 
-fn compile(layout: &Layout, features: &str) -> Result<()> {
-    let mut command = cargo(layout.workspace());
-    command.args(["build", "--release", "--features", features]);
-    for name in PROGRAMS {
-        command.args(["--package", name, "--bin", name]);
-    }
-    eprintln!("payload: building {} {features}", PROGRAMS.join(" "));
-    run::visible("building the programs", &mut command)
+fn compile(layout: &Layout, features: &str) -> Result<PathBuf> {
+    let programs = PROGRAMS
+        .iter()
+        .flat_map(|name| ["--package", name, "--bin", name]);
+    let selection = ["--features", features].into_iter().chain(programs);
+    build::targets(
+        layout,
+        Profile::Release,
+        "the programs of the nodes",
+        selection,
+    )
 }
 
 /// Makes `to` hold the files of `from` that are `wanted`, and no others. True if it changed.
@@ -134,10 +164,10 @@ fn collect(from: &Path, to: &Path, wanted: &dyn Fn(&str) -> bool) -> Result<bool
     Ok(is_changed)
 }
 
-/// Compiles `tests/clients/*.c`, each a program, inside the root. True if one changed. The
-/// program `ping_pong` is added out of ctdb, whose package would bring half of Samba. The libraries
+/// Compiles `tests/clients/*.c`, each a program, inside the root, or `only` one of them. True if
+/// one changed. The program `ping_pong` is added out of ctdb, whose package would bring half of Samba. The libraries
 /// they need, for nodes that have no root image, go to `runtime/`, at their paths.
-fn clients(kernels: &Kernels<'_>, log: &Log) -> Result<bool> {
+fn clients(kernels: &Kernels<'_>, only: Option<&str>, log: &Log) -> Result<bool> {
     let source = kernels.layout.workspace().join("tests/clients");
     let place = format!("{}/clients", inside::BUILD);
     let copy = kernels.in_root(&place);
@@ -146,7 +176,12 @@ fn clients(kernels: &Kernels<'_>, log: &Log) -> Result<bool> {
     }
     let script = include_str!("clients.sh");
     fs::create_dir_all(&copy).with_context(|| format!("creating {}", copy.display()))?;
-    kernels.shell("compiling the test clients", script, &[&place], log)?;
+    kernels.shell(
+        "compiling the test clients",
+        script,
+        &[&place, only.unwrap_or("*.c")],
+        log,
+    )?;
     kmod::sync(
         &copy.join("runtime"),
         &kernels.layout.payload().join("runtime"),

@@ -186,6 +186,7 @@ fn missing_rights(rights: Rights, stderr: &str) -> String {
                  \x20 apt-get install uidmap\n\
                  \x20 usermod --add-subuids 100000-165535 --add-subgids 100000-165535 {user}\n\
                  \x20 sysctl kernel.unprivileged_userns_clone=1   (where that setting exists)\n\
+                 \x20 sysctl kernel.apparmor_restrict_unprivileged_userns=0   (on Ubuntu)\n\
                  or run the command as root"
             )
         }
@@ -254,9 +255,6 @@ pub(crate) fn make(rights: Rights, recipe: &Recipe<'_>, place: &Path, log: &Log)
         .parent()
         .context("a root needs a directory to be in")?;
     fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
-    let sources = with_suffix(place, ".list");
-    fs::write(&sources, host::mirrors()?.lines(host::KEYRING))
-        .with_context(|| format!("writing {}", sources.display()))?;
 
     let mut command = rights.outside("mmdebstrap");
     command.args(["--mode=root", "--variant=minbase", "--format=directory"]);
@@ -271,7 +269,19 @@ pub(crate) fn make(rights: Rights, recipe: &Recipe<'_>, place: &Path, log: &Log)
             recipe.finish
         ));
     }
-    command.arg(SUITE).arg(&part).arg(&sources);
+    if let Some(mirrors) = host::mirrors()? {
+        let sources = with_suffix(place, ".list");
+        fs::write(&sources, mirrors.lines(host::KEYRING))
+            .with_context(|| format!("writing {}", sources.display()))?;
+        command.arg(SUITE).arg(&part).arg(&sources);
+    } else {
+        // mmdebstrap falls back to Debian's default mirror, but leaves out the backports.
+        command.arg(format!(
+            "--setup-hook=cd \"$1/etc/apt\"; mkdir -p sources.list.d; \
+             sed -n 's/ {SUITE} / {SUITE}-backports /p' sources.list >sources.list.d/backports.list"
+        ));
+        command.arg(SUITE).arg(&part);
+    }
     log.run("mmdebstrap", &mut command).context(
         "making a Debian root; if the archive was not reachable, check this machine's apt sources \
          and network, or name another mirror in CONCLAVE_MIRROR",

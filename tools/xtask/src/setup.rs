@@ -15,6 +15,7 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 
+use crate::apt;
 use crate::apt::Kernel;
 use crate::host;
 use crate::image;
@@ -25,6 +26,7 @@ use crate::root::Recipe;
 use crate::root::Rights;
 use crate::run;
 use crate::run::Log;
+use crate::series;
 use crate::sizes;
 use crate::step::Ledger;
 use crate::step::Step;
@@ -122,10 +124,30 @@ impl Work {
     fn is_long(self) -> bool {
         matches!(self, Work::Uml(_))
     }
+
+    /// Whether it may need porting to a new kernel series.
+    fn compiles_the_kernel(self) -> bool {
+        matches!(self, Work::Tree | Work::Sizes | Work::Uml(_))
+    }
 }
 
-/// Does what is not done yet.
+/// Does what is not done yet, and points this checkout at the chosen kernel.
 pub(crate) fn run(layout: &Layout, options: Options) -> Result<Prepared> {
+    let prepared = complete(layout, options)?;
+    let (link, kernel) = (
+        layout.current_kernel(),
+        layout.kernel(prepared.kernel.series),
+    );
+    if fs::read_link(&link).ok().as_ref() != Some(&kernel) {
+        // There is none before the first setup.
+        let _ = fs::remove_file(&link);
+        std::os::unix::fs::symlink(&kernel, &link)
+            .with_context(|| format!("creating {}", link.display()))?;
+    }
+    Ok(prepared)
+}
+
+fn complete(layout: &Layout, options: Options) -> Result<Prepared> {
     let ledger = Ledger::open(layout)?;
     let missing = host::missing_packages();
     if missing.is_empty()
@@ -153,9 +175,14 @@ pub(crate) fn run(layout: &Layout, options: Options) -> Result<Prepared> {
             if !ledger.is_done(&step) {
                 host::check_space(layout, STEP_GIB)?;
             }
-            ledger
-                .ensure(&step, |log| carry_out(work, &kernels, &kernel, log))
-                .map(drop)
+            let result = ledger.ensure(&step, |log| carry_out(work, &kernels, &kernel, log));
+            result.map(drop).map_err(|error| {
+                let log = layout.logs().join(format!("{}.log", step.name));
+                let unsupported = kernel.series.unsupported("preparing the kernel tree", &log);
+                unsupported
+                    .filter(|_| work.compiles_the_kernel())
+                    .unwrap_or(error)
+            })
         })
     };
     all(short)?;
@@ -175,9 +202,9 @@ fn announce(layout: &Layout, ledger: &Ledger, options: Options) -> Result<()> {
     let unknown = || Kernel {
         release: String::new(),
         version: String::new(),
-        source: String::new(),
+        series: layout.wanted_series().unwrap_or(series::NEWEST),
     };
-    let kernel = read_choice(layout).unwrap_or_else(unknown);
+    let kernel = read_choice(layout).unwrap_or_else(|_| unknown());
     let mut all = vec![toolchain_step(), choice_step(layout)];
     all.extend(
         steps(layout, &kernel, options)?
@@ -201,7 +228,7 @@ fn finished(layout: &Layout, ledger: &Ledger, options: Options) -> Result<Option
     if !ledger.is_done(&toolchain_step()) || !ledger.is_done(&choice_step(layout)) {
         return Ok(None);
     }
-    let Some(kernel) = read_choice(layout) else {
+    let Ok(kernel) = read_choice(layout) else {
         return Ok(None);
     };
     if !steps(layout, &kernel, options)?
@@ -271,45 +298,38 @@ fn compilers_file(layout: &Layout) -> std::path::PathBuf {
 fn choice_step(layout: &Layout) -> Step {
     // A root made anew knows no kernel; one of the same compilers can keep it.
     let compilers = fs::read_to_string(compilers_file(layout)).unwrap_or_default();
-    step("choice", "newest kernel of the archive", 15, compilers)
+    step("index", "list of the archive's kernels", 15, compilers)
 }
 
-/// The kernel chosen before, or now.
+/// The kernel to use. The archive's index is read once, so that the choice is stable.
 fn chosen(ledger: &Ledger, kernels: &Kernels<'_>, refresh: bool) -> Result<Kernel> {
-    if refresh || read_choice(kernels.layout).is_none() {
-        ledger.forget("choice")?;
+    let layout = kernels.layout;
+    if refresh || read_choice(layout).is_err() {
+        ledger.forget("index")?;
     }
-    ledger.ensure(&choice_step(kernels.layout), |log| {
-        let Kernel {
-            release,
-            version,
-            source,
-        } = kernels.choose(log)?;
-        eprintln!("setup: kernel {release} ({version})");
-        fs::write(
-            choice_file(kernels.layout),
-            format!("{release}\n{version}\n{source}\n"),
-        )
-        .context("writing the choice")
+    ledger.ensure(&choice_step(layout), |log| {
+        fs::write(offers_file(layout), kernels.offers(log)?).context("writing the list of kernels")
     })?;
-    read_choice(kernels.layout).context("the chosen kernel was not written")
+    let kernel = read_choice(layout)?;
+    eprintln!("setup: kernel {} ({})", kernel.release, kernel.version);
+    if !kernel.series.is_supported() {
+        let supported = series::joined(" or ");
+        let why = match layout.wanted_series() {
+            Some(_) => format!("the module is tested on kernel {supported} only"),
+            None => format!("the archive no longer has kernel {supported}"),
+        };
+        eprintln!("setup: {why}; trying the untested series {}", kernel.series);
+    }
+    Ok(kernel)
 }
 
-fn choice_file(layout: &Layout) -> std::path::PathBuf {
-    layout.setup().join("kernel.choice")
+fn offers_file(layout: &Layout) -> std::path::PathBuf {
+    layout.setup().join("kernel.offers")
 }
 
-fn read_choice(layout: &Layout) -> Option<Kernel> {
-    parse_choice(&fs::read_to_string(choice_file(layout)).ok()?)
-}
-
-fn parse_choice(text: &str) -> Option<Kernel> {
-    let mut lines = text.lines().map(str::to_owned);
-    Some(Kernel {
-        release: lines.next()?,
-        version: lines.next()?,
-        source: lines.next()?,
-    })
+fn read_choice(layout: &Layout) -> Result<Kernel> {
+    let offers = fs::read_to_string(offers_file(layout)).context("reading the list of kernels")?;
+    apt::choose_kernel(&offers, layout.wanted_series())
 }
 
 /// All steps after the choice of the kernel, in order.
@@ -320,7 +340,18 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
     let tree = format!("{packages}\n{compilers}");
     let mut list = Vec::new();
     let mut add = |name: &str, what: String, about_s: u64, key: String, work: Work| {
-        list.push((step(name, &what, about_s, key), work));
+        let name = match work {
+            Work::NodeRoot => name.to_owned(),
+            Work::Packages
+            | Work::Source
+            | Work::Tree
+            | Work::Sizes
+            | Work::Stock
+            | Work::NodeImage
+            | Work::Initramfs
+            | Work::Uml(_) => format!("{name}-{}", kernel.series),
+        };
+        list.push((step(&name, &what, about_s, key), work));
     };
     let of = |what: &str| format!("kernel {release}: {what}");
     let fetched = packages.clone();
@@ -402,8 +433,8 @@ fn carry_out(work: Work, kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) -> R
         Work::Sizes => sizes::check(kernels, kernel, log),
         Work::Stock => kernels.stock(kernel, log),
         Work::NodeRoot => image::make_root(kernels, log),
-        Work::NodeImage => image::pack_root(kernels, &kernel.release, log),
-        Work::Initramfs => image::pack_initramfs(kernels, log),
+        Work::NodeImage => image::pack_root(kernels, kernel, log),
+        Work::Initramfs => image::pack_initramfs(kernels, kernel, log),
         Work::Uml(flavour) => uml::build(kernels, kernel, flavour, log),
     }
 }
@@ -440,13 +471,11 @@ mod tests {
     use super::*;
 
     fn kernel() -> Kernel {
-        parse_choice("7.2.1+x-amd64\n7.2.1-1\nlinux-source-7.2\n").unwrap()
-    }
-
-    #[test]
-    fn choice_is_three_lines() {
-        assert_eq!(kernel().version, "7.2.1-1");
-        assert!(parse_choice("7.2.1\n").is_none());
+        Kernel {
+            release: "7.2.1+x-amd64".into(),
+            version: "7.2.1-1".into(),
+            series: series::Series::new(7, 2),
+        }
     }
 
     fn keys(dir: &Path, kernel: &Kernel) -> Vec<String> {

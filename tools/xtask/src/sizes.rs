@@ -35,7 +35,7 @@ pub(crate) fn write(dir: &Path) -> Result<()> {
 
 /// Fails if a structure differs.
 pub(crate) fn check(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) -> Result<()> {
-    let place = format!("{}/sizes", inside::BUILD);
+    let place = format!("{}/sizes-{}", inside::BUILD, kernel.series);
     write(&kernels.in_root(&place))?;
     let kdir = inside::kdir(&kernel.release);
     let args = ["sizes", kdir.as_str(), &place, &kernel.release];

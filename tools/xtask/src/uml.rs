@@ -117,7 +117,7 @@ pub(crate) fn build(
     kernels.shell("building User Mode Linux", script, &args, log)?;
     let config = fs::read_to_string(here.join(".config")).context("reading .config")?;
     check_fragment(&flavour.fragment(), &config)?;
-    install(kernels, &here, flavour)
+    install(kernels, kernel, &here, flavour)
 }
 
 /// Applies the patches to the pristine state of the files they touch.
@@ -138,8 +138,12 @@ fn patch(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) -> Result<()> {
     kernels.shell("patching", script, &[&source, &pristine, &patch], log)
 }
 
-fn install(kernels: &Kernels<'_>, tree: &Path, flavour: Flavour) -> Result<()> {
-    let to = kernels.layout.uml().join(flavour.name());
+fn install(kernels: &Kernels<'_>, kernel: &Kernel, tree: &Path, flavour: Flavour) -> Result<()> {
+    let to = kernels
+        .layout
+        .kernel(kernel.series)
+        .join("uml")
+        .join(flavour.name());
     let modules = to.join("modules");
     kernels.rights.remove_tree(&to)?;
     fs::create_dir_all(&modules).with_context(|| format!("creating {}", modules.display()))?;

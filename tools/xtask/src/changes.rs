@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The files that changed since a commit, for `cargo xtask test --changed`.
+//!
+//! This file lists what the package checks and the benches guard. What each scenario guards is in
+//! `qemu-test/src/scenarios/registry.rs`.
+
+use std::process::Command;
+
+use anyhow::Context;
+use anyhow::Result;
+
+use crate::paths::Layout;
+use crate::run;
+
+/// Prefixes of the paths that the package checks guard.
+const PACKAGES: [&str; 12] = [
+    "cmand/systemd/",
+    "dlm_controld/systemd/",
+    "docs/guide.md",
+    "fenced/systemd/",
+    "tools/packaging/",
+    "tools/xtask/kernel/tree.sh",
+    "tools/xtask/packages/",
+    "tools/xtask/src/deb",
+    "tools/xtask/src/install",
+    "tools/xtask/src/root.rs",
+    "tools/xtask/src/rpm",
+    "tools/xtask/src/series.rs",
+];
+
+/// Prefixes of the paths that the benches guard.
+const BENCHES: [&str; 5] = [
+    "qemu-test/bench/",
+    "qemu-test/load/",
+    "qemu-test/src/bench",
+    "tests/clients/cpgload.c",
+    "tests/clients/fsload.c",
+];
+
+/// Changed paths, relative to the workspace.
+#[derive(Debug)]
+pub(crate) struct Changes {
+    paths: Vec<String>,
+}
+
+impl Changes {
+    /// Everything that differs from the commit `base`, including uncommitted and new files. A moved
+    /// file counts in both places.
+    pub(crate) fn since(layout: &Layout, base: &str) -> Result<Changes> {
+        let git = |args: &[&str]| {
+            let mut command = Command::new("git");
+            run::output("git", command.current_dir(layout.workspace()).args(args))
+        };
+        let diff = ["diff", "-z", "--name-only", "--no-renames"];
+        let changed = git(&[&diff[..], &["--end-of-options", base, "--"]].concat())
+            .with_context(|| format!("cannot compare with {base:?}; name a commit or a branch"))?;
+        let new = git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
+        let paths = changed
+            .split_terminator('\0')
+            .chain(new.split_terminator('\0'));
+        Ok(Changes {
+            paths: paths.map(str::to_owned).collect(),
+        })
+    }
+
+    /// The changed paths.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.paths.iter().map(String::as_str)
+    }
+
+    /// Whether the package checks guard a changed path.
+    pub(crate) fn touch_packages(&self) -> bool {
+        self.touch(&PACKAGES)
+    }
+
+    /// Whether the benches guard a changed path.
+    pub(crate) fn touch_benches(&self) -> bool {
+        self.touch(&BENCHES)
+    }
+
+    fn touch(&self, prefixes: &[&str]) -> bool {
+        self.paths()
+            .any(|path| prefixes.iter().any(|prefix| path.starts_with(prefix)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn every_guarded_path_exists() {
+        for prefix in PACKAGES.iter().chain(&BENCHES) {
+            let path = Layout::find().workspace().join(prefix);
+            assert!(
+                path.exists() || path.with_extension("rs").exists(),
+                "{prefix}"
+            );
+        }
+    }
+
+    #[test]
+    fn committed_moved_and_new_files_count() {
+        let dir = std::env::temp_dir().join(format!("xtask-changes-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        let script = "git init -q; mkdir -p tools/packaging qemu-test/bench
+            commit() { git add .; git -c user.name=t -c user.email=t@t.invalid commit -qm c; }
+            echo a >tools/packaging/a; echo b >same; commit
+            git mv tools/packaging/a moved; commit; echo c >'qemu-test/bench/new file'";
+        let mut command = Command::new("sh");
+        command.current_dir(&dir).args(["-euc", script]);
+        command.env("GIT_CONFIG_GLOBAL", "/dev/null");
+        run::output("making a repository", &mut command).unwrap();
+        let layout = Layout::below(&dir);
+
+        let changes = Changes::since(&layout, "HEAD~").unwrap();
+        let paths: Vec<&str> = changes.paths().collect();
+        assert_eq!(
+            paths,
+            ["moved", "tools/packaging/a", "qemu-test/bench/new file"]
+        );
+        assert!(changes.touch_packages());
+        let changes = Changes::since(&layout, "HEAD").unwrap();
+        assert!(changes.touch_benches() && !changes.touch_packages());
+        let error = Changes::since(&layout, "nowhere").unwrap_err().to_string();
+        assert!(error.contains("name a commit"), "{error}");
+        fs::remove_dir_all(dir).unwrap();
+    }
+}

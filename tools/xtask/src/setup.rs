@@ -418,9 +418,9 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
     ];
     for (_, flavour) in flavours.into_iter().filter(|(is_wanted, _)| *is_wanted) {
         let what = of(&format!("User Mode Linux, {}", flavour.name()));
-        let key = format!("{tree}\n{}", flavour.key());
+        let key = format!("{tree}\n{}", flavour.key(kernel.series));
         let name = format!("uml-{}", flavour.name());
-        add(&name, what, 280, key, Work::Uml(flavour));
+        add(&name, what, 560, key, Work::Uml(flavour));
     }
     Ok(list)
 }

@@ -17,6 +17,7 @@ use crate::kernel::Kernels;
 use crate::kernel::copy;
 use crate::paths::inside;
 use crate::run::Log;
+use crate::series::Series;
 
 /// Changes to the kernel that User Mode Linux needs, in order; the reason heads each.
 const PATCHES: [&str; 6] = [
@@ -56,13 +57,22 @@ impl Flavour {
         }
     }
 
-    fn fragment(self) -> String {
+    fn fragment(self, series: Series) -> String {
         let own = match self {
             Flavour::Smp => include_str!("../kernel/uml-smp.config"),
             Flavour::Kasan => include_str!("../kernel/uml-kasan.config"),
             Flavour::Fast => include_str!("../kernel/uml-fast.config"),
         };
-        format!("{}{own}", include_str!("../kernel/uml-common.config"))
+        // From 7.3 on, CONFIG_SYSCTL includes it.
+        let older = if series < Series::new(7, 3) {
+            "CONFIG_PROC_SYSCTL=y\n"
+        } else {
+            ""
+        };
+        format!(
+            "{}{older}{own}",
+            include_str!("../kernel/uml-common.config")
+        )
     }
 
     /// Packages it is built with, beside those of the toolchain root.
@@ -82,13 +92,13 @@ impl Flavour {
     }
 
     /// Everything the kernel depends on beside its source.
-    pub(crate) fn key(self) -> String {
+    pub(crate) fn key(self, series: Series) -> String {
         let own = match self {
             Flavour::Smp => "",
             Flavour::Kasan => KASAN_PATCH,
             Flavour::Fast => FAST_PATCH,
         };
-        let (args, fragment, patches) = (self.make_args(), self.fragment(), PATCHES.concat());
+        let (args, fragment, patches) = (self.make_args(), self.fragment(series), PATCHES.concat());
         format!("{args}\n{fragment}\n{patches}{own}")
     }
 }
@@ -108,15 +118,16 @@ pub(crate) fn build(
     let tree = inside::uml(&kernel.release, flavour.name());
     let here = kernels.in_root(&tree);
     fs::create_dir_all(&here).with_context(|| format!("creating {}", here.display()))?;
-    fs::write(here.join("fragment"), flavour.fragment()).context("writing the fragment")?;
-    let script = "source=$1; tree=$2; release=$3; args=$4
-        make -C $source O=$tree $args KCONFIG_ALLCONFIG=$tree/fragment allnoconfig
-        make -C $source O=$tree $args -j$(nproc) linux modules";
+    let fragment = flavour.fragment(kernel.series);
+    fs::write(here.join("fragment"), &fragment).context("writing the fragment")?;
     let source = inside::source(&kernel.release);
-    let args = [&source, &tree, kernel.release.as_str(), flavour.make_args()];
-    kernels.shell("building User Mode Linux", script, &args, log)?;
+    let args = [&source, &tree, flavour.make_args()];
+    let script = "make -C $1 O=$2 $3 KCONFIG_ALLCONFIG=$2/fragment allnoconfig";
+    kernels.shell("configuring User Mode Linux", script, &args, log)?;
     let config = fs::read_to_string(here.join(".config")).context("reading .config")?;
-    check_fragment(&flavour.fragment(), &config)?;
+    check_fragment(&fragment, &config)?;
+    let script = "make -C $1 O=$2 $3 -j$(nproc) linux modules";
+    kernels.shell("building User Mode Linux", script, &args, log)?;
     install(kernels, kernel, &here, flavour)
 }
 
@@ -199,6 +210,7 @@ fn name_of(line: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::series::NEWEST;
 
     #[test]
     fn option_that_did_not_hold_is_named() {
@@ -237,7 +249,11 @@ mod tests {
             (Flavour::Kasan, false),
             (Flavour::Fast, true),
         ] {
-            assert_eq!(flavour.key().contains(FAST_PATCH), has_it, "{flavour:?}");
+            assert_eq!(
+                flavour.key(NEWEST).contains(FAST_PATCH),
+                has_it,
+                "{flavour:?}"
+            );
         }
     }
 
@@ -246,7 +262,10 @@ mod tests {
         for option in ["PROVE_LOCKING", "DEBUG_ATOMIC_SLEEP", "SMP"] {
             let line = format!("CONFIG_{option}=y");
             assert!(
-                Flavour::Smp.fragment().lines().any(|have| have == line),
+                Flavour::Smp
+                    .fragment(NEWEST)
+                    .lines()
+                    .any(|have| have == line),
                 "{line}"
             );
         }

@@ -18,7 +18,6 @@ use anyhow::ensure;
 use nix::sys::stat::Mode;
 
 pub(crate) use self::files::put;
-pub(crate) use self::files::read;
 pub(crate) use self::files::write;
 use self::places::Places;
 use crate::build;

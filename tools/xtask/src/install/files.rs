@@ -10,7 +10,7 @@ use anyhow::Context;
 use anyhow::Result;
 
 /// Reads a text file.
-pub(crate) fn read(file: &Path) -> Result<String> {
+pub(super) fn read(file: &Path) -> Result<String> {
     fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))
 }
 

@@ -5,6 +5,7 @@ use std::fs;
 
 use clap::Parser;
 
+use super::files::read;
 use super::*;
 
 #[derive(Parser)]

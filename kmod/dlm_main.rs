@@ -42,7 +42,8 @@ module! {
 }
 
 fn has_extensions() -> bool {
-    *module_parameters::extensions.value() != 0
+    // The method call accepts the reference of kernel 7.2 and the value of 7.3.
+    module_parameters::extensions.value().ne(&0)
 }
 
 /// The transport's calls into the layers above it.

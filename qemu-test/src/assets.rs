@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `kernel` | setup: a link to the directory of the chosen kernel series |
 //! | `kernel/stock/vmlinuz`, `kernel/initramfs.cpio`, `kernel/root.erofs` | setup |
-//! | `setup/image/root` | setup: the files of `root.erofs`, for daemons in namespaces of this host |
+//! | `setup/image/root` | setup: the files of `root.erofs`, for daemons in namespaces |
 //! | `setup/image/init`, `setup/image/busybox` | setup: static programs for initramfs-only nodes |
 //! | `kernel/uml/smp/linux` | setup with `--uml`; with `--fast` below `fast` |
 //! | `payload/payload.erofs`, and what is in it beside it | payload |

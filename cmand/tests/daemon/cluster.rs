@@ -85,7 +85,7 @@ pub(crate) fn has_namespaces() -> bool {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("a test");
     // Unlike `eprintln!`, this is not captured by the test harness.
-    writeln!(std::io::stderr(), "SKIPPED: {test} {problem}").unwrap();
+    let _ = writeln!(std::io::stderr(), "SKIPPED: {test} {problem}");
     false
 }
 

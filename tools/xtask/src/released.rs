@@ -51,10 +51,12 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
     Ok(place.join("bin"))
 }
 
-/// Unpacks the commit into `place/source`.
+/// Unpacks the commit into `place/source`. Its module is for kernel 7.2; one expression is
+/// replaced by an equivalent one that also compiles for 7.3.
 fn export(layout: &Layout, place: &Path, log: &Log) -> Result<()> {
     let script = "mkdir -p \"$2/source\"; git archive --output=\"$2/source/tar\" \"$1\"
-        cd \"$2/source\"; tar -xf tar";
+        cd \"$2/source\"; tar -xf tar
+        sed -i 's/[*]\\(.*extensions.value()\\) != 0/\\1.ne(\\&0)/' kmod/dlm_main.rs";
     let mut command = Command::new("sh");
     command.current_dir(layout.workspace());
     command.args(["-euc", script, "sh", COMMIT]).arg(place);

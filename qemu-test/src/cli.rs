@@ -268,8 +268,7 @@ pub async fn demo(target: &Path, shell: bool) -> Result<ExitCode> {
     match kvm() {
         Ok(()) => say("demo: booting three virtual machines with KVM"),
         Err(error) => say(&format!(
-            "demo: booting three emulated machines, which is slow: cannot open /dev/kvm: {error}; \
-             to use KVM, enable virtualization and join the group kvm"
+            "demo: booting three machines without KVM, which is slower: {error:#}"
         )),
     }
     say("demo: failures are detected after 5 s, to allow for a busy host; the default is 1 s");

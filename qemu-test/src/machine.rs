@@ -50,10 +50,28 @@ mod fd {
     pub(super) const NETWORKS: i32 = 20;
 }
 
-/// Succeeds if this process may use KVM.
-pub(crate) fn kvm() -> std::io::Result<()> {
-    let mut options = std::fs::File::options();
-    options.read(true).write(true).open("/dev/kvm").map(drop)
+/// Succeeds if machines can use KVM; the error says why not, and what to do.
+pub(crate) fn kvm() -> Result<()> {
+    if std::env::var_os("CONCLAVE_NO_KVM").is_some() {
+        anyhow::bail!("CONCLAVE_NO_KVM is set");
+    }
+    // Some cloud machines have a /dev/kvm without hardware support, which cannot boot our kernel.
+    let cpu = std::fs::read_to_string("/proc/cpuinfo").context("cannot read /proc/cpuinfo")?;
+    if !cpu
+        .split_whitespace()
+        .any(|flag| matches!(flag, "vmx" | "svm"))
+    {
+        anyhow::bail!(
+            "the processor offers no virtualization; enable it in the firmware or the hypervisor"
+        );
+    }
+    let device = std::fs::File::options()
+        .read(true)
+        .write(true)
+        .open("/dev/kvm");
+    device
+        .map(drop)
+        .context("cannot open /dev/kvm (are you in the group kvm?)")
 }
 
 /// The specification of a node's machines.

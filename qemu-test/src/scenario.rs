@@ -137,7 +137,7 @@ pub struct Options {
     pub keep: bool,
     /// Print the story as it happens.
     pub narrate: bool,
-    /// Tolerate a loaded host; see [`ClusterSpec::tolerant`].
+    /// Tolerate a loaded host: a longer timeout, and [`ClusterSpec::tolerant`].
     pub is_tolerant: bool,
     /// The seed of randomized scenarios.
     pub seed: u64,
@@ -307,13 +307,14 @@ pub async fn run(
     let start = ctx.inner.start;
     let mut interrupt = std::pin::pin!(interrupt);
     let mut is_interrupted = false;
+    let limit = case.scenario.limit * if options.is_tolerant { 3 } else { 1 };
     let result = tokio::select! {
         // Check the alarm first, so that a resulting failure is not taken for the cause.
         biased;
         alarm = ctx.watchdog().wait() => Err(anyhow!("{alarm}")),
         result = (case.scenario.run)(ctx.clone()) => result,
-        () = tokio::time::sleep(case.scenario.limit) => {
-            Err(anyhow!("not at its end after {:?}", case.scenario.limit))
+        () = tokio::time::sleep(limit) => {
+            Err(anyhow!("not at its end after {limit:?}"))
         }
         () = &mut interrupt => {
             is_interrupted = true;

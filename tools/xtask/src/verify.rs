@@ -202,8 +202,8 @@ impl Test<'_> {
         self.part("try", |_| trial::run_with(&programs));
         self.part("simulation", |_| {
             let mut command = match tier {
-                Tier::Quick | Tier::Default | Tier::Full => Command::new(programs.join("sim")),
-                Tier::Long => sim(layout)?,
+                Tier::Quick | Tier::Default => Command::new(programs.join("sim")),
+                Tier::Full | Tier::Long => sim(layout)?,
             };
             run::visible("sim", command.args(["--seeds", tier.seeds()]))
         });
@@ -215,13 +215,7 @@ impl Test<'_> {
             let name = format!("simulation of {core} {}", filter.join(" "));
             self.part(&name, |tally| {
                 let mut command = cargo(layout.workspace());
-                command.arg("test");
-                if tier == Tier::Long {
-                    command.args(["--release", "--package", core]);
-                } else {
-                    // This selects the test programs that are already built.
-                    command.args(["--quiet", "--workspace"]);
-                }
+                command.args(["test", "--quiet", "--release", "--package", core]);
                 counted(command.args(filter).env(variable, tier.seeds()), tally)
             });
         }

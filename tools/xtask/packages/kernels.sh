@@ -8,7 +8,7 @@ release=$(dpkg-deb -f "$module" Package | sed 's/^conclave-dlm-module-//')
 series=$(echo "$release" | cut -d. -f1,2)
 config=/etc/cluster/cluster.toml
 mkdir -p /tmp/debs /boot
-cd /tmp/debs
+cd /tmp/debs || exit
 dpkg-deb --fsys-tarfile "$module" | tar -xO --wildcards '*/dlm.ko' >/tmp/dlm.ko
 
 # The host name and the running kernel are those of a node.

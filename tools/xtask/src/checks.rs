@@ -20,6 +20,7 @@ use crate::report::Report;
 use crate::rules;
 use crate::run;
 use crate::schemas;
+use crate::scripts;
 use crate::setup;
 use crate::setup::Prepared;
 
@@ -29,7 +30,7 @@ pub(crate) struct Args {
     /// Only formatting and the rules, which takes seconds.
     #[arg(long)]
     quick: bool,
-    /// Also lint the kernel modules and the BPF programs; runs the setup.
+    /// Also lint the scripts, the kernel modules and the BPF programs; runs the setup.
     #[arg(long, conflicts_with = "quick")]
     full: bool,
 }
@@ -42,6 +43,7 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
         report.part("clippy", |_| clippy(layout, args.full));
     }
     if args.full {
+        report.part("lints of the scripts", |_| scripts::lint(layout));
         report.part("clippy of the modules", |_| {
             clippy_of_modules(layout, &setup::run(layout, setup::Options::default())?)
         });

@@ -41,6 +41,7 @@ mod rpm;
 mod rules;
 mod run;
 mod schemas;
+mod scripts;
 mod series;
 mod setup;
 mod sizes;

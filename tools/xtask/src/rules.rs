@@ -56,7 +56,7 @@ pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
 }
 
 /// Files under version control and those that could be added.
-fn files(layout: &Layout) -> Result<BTreeSet<String>> {
+pub(crate) fn files(layout: &Layout) -> Result<BTreeSet<String>> {
     let mut command = std::process::Command::new("git");
     command.arg("-C").arg(layout.workspace());
     command.args(["ls-files", "--cached", "--others", "--exclude-standard"]);

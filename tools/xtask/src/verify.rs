@@ -28,6 +28,7 @@ use crate::report::Tally;
 use crate::report::counted;
 use crate::rpm;
 use crate::run;
+use crate::scripts;
 use crate::setup;
 use crate::setup::Prepared;
 use crate::trial;
@@ -140,6 +141,7 @@ impl Test<'_> {
         if tier == Tier::Quick {
             return;
         }
+        self.part("lints of the scripts", |_| scripts::lint(layout));
         self.with_setup("clippy of the modules", |prepared, _| {
             checks::clippy_of_modules(layout, prepared)
         });

@@ -10,8 +10,8 @@ if [ "$*" = "-o metadata" ]; then
 	exit
 fi
 
-action= plug=
-while IFS== read -r name value; do
+action='' plug=''
+while IFS='=' read -r name value; do
 	case $name in
 	action) action=$value ;;
 	plug) plug=$value ;;

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Lints the shell scripts with shellcheck and the Python scripts with pyflakes.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::host;
+use crate::paths::Layout;
+use crate::rules;
+use crate::run;
+
+/// Scripts that are older than this check. Add no more.
+const EXEMPT: [&str; 17] = [
+    "qemu-test/src/bench/namespaces.sh",
+    "qemu-test/src/evidence/processes.sh",
+    "qemu-test/src/scenarios/agents/odd.sh",
+    "qemu-test/src/scenarios/agents/off.sh",
+    "qemu-test/src/scenarios/agents/start.sh",
+    "tools/packaging/debian/conclave-dlm-dkms.postinst",
+    "tools/packaging/debian/conclave-dlm-module.postinst",
+    "tools/packaging/debian/conclave-dlm-module.postrm",
+    "tools/packaging/debian/conclave.postrm",
+    "tools/packaging/debian/conclave.prerm",
+    "tools/xtask/kernel/tree.sh",
+    "tools/xtask/packages/agents.py",
+    "tools/xtask/packages/build.sh",
+    "tools/xtask/packages/dkms.sh",
+    "tools/xtask/packages/guide.sh",
+    "tools/xtask/packages/try.sh",
+    "tools/xtask/src/clients.sh",
+];
+
+/// Runs both linters, and installs them first if they are missing.
+pub(crate) fn lint(layout: &Layout) -> Result<()> {
+    if !run::has_program("shellcheck") || !run::has_program("pyflakes3") {
+        let log = run::Log::create(&layout.own_logs(), "linters")?;
+        host::install(&["shellcheck", "pyflakes3"], &log)?;
+    }
+    let (mut shell, mut python) = (Command::new("shellcheck"), Command::new("pyflakes3"));
+    shell.args(["--shell=sh", "--severity=warning"]);
+    for path in rules::files(layout)? {
+        let text = fs::read(layout.workspace().join(&path)).unwrap_or_default();
+        if EXEMPT.contains(&path.as_str()) || text.is_empty() {
+            continue;
+        }
+        if path.ends_with(".py") {
+            python.arg(path);
+        } else if path.ends_with(".sh") || text.starts_with(b"#!/bin/sh") {
+            shell.arg(path);
+        }
+    }
+    run::visible("shellcheck", shell.current_dir(layout.workspace()))?;
+    run::visible("pyflakes", python.current_dir(layout.workspace()))
+}

@@ -97,9 +97,9 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
             request.source.display()
         );
     }
-    let _turn = Turn::take_in(&layout.target(), "kmod")?;
-    let begin = Instant::now();
     let name = build_name(request)?;
+    let _turn = Turn::take_in(&layout.kmod(), &name)?;
+    let begin = Instant::now();
     let kernels = Kernels {
         layout,
         rights: prepared.rights,

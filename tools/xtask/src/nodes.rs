@@ -95,7 +95,12 @@ impl Needs {
     pub(crate) fn build(&self, layout: &Layout, prepared: &Prepared) -> Result<()> {
         let runs = |name: &str| self.scenarios.iter().any(|scenario| scenario == name);
         if self.uml {
-            kmod::build_for_uml(layout, prepared)?;
+            // Each build is one rustc, which uses one processor.
+            std::thread::scope(|scope| {
+                let stock = scope.spawn(|| kmod::build_all(layout, prepared, Kind::X86, &["kmod"]));
+                kmod::build_for_uml(layout, prepared)?;
+                stock.join().expect("a build does not panic")
+            })?;
         }
         if self.kasan {
             kmod::build_for_kasan(layout, prepared)?;

@@ -33,6 +33,9 @@ pub(crate) const BENCH: &str = "qemu-test/bench";
 /// File in the copy that lists what was copied.
 pub(crate) const MANIFEST: &str = ".copied";
 
+/// Symbolic link from a checkout's build directory to the checkout.
+const OWNER: &str = ".owner";
+
 /// For which kernel to build.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -223,25 +226,39 @@ fn is_chatter(line: &str) -> bool {
         || line.starts_with("  ") && line[2..].starts_with(char::is_uppercase)
 }
 
-/// The directory of this checkout in the root: others build there, too, from other sources. Those
-/// of checkouts that are gone are removed.
+/// The directory of this checkout in the root, which other checkouts share. Removes the directories
+/// of checkouts that no longer exist.
 fn own_place(kernels: &Kernels<'_>) -> Result<String> {
-    const CHECKOUT: &str = ".checkout";
-    let all = kernels.in_root(inside::BUILD);
     let own = format!("{}/{}", inside::BUILD, kernels.layout.tag());
-    let dir = kernels.in_root(&own);
-    fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
-    let workspace = kernels.layout.workspace().to_string_lossy();
-    fs::write(dir.join(CHECKOUT), workspace.as_bytes())
-        .with_context(|| format!("writing into {}", dir.display()))?;
-    for entry in fs::read_dir(&all).with_context(|| format!("reading {}", all.display()))? {
-        let dir = entry?.path();
-        let checkout = fs::read_to_string(dir.join(CHECKOUT));
-        if checkout.is_ok_and(|path| !Path::new(&path).exists()) {
-            kernels.rights.remove_tree(&dir)?;
-        }
+    claim(&kernels.in_root(&own), kernels.layout.workspace())?;
+    for dir in abandoned(&kernels.in_root(inside::BUILD))? {
+        kernels.rights.remove_tree(&dir)?;
     }
     Ok(own)
+}
+
+/// Marks a build directory as that of a checkout. The mark is a symbolic link, which is created
+/// atomically: a concurrent build never reads half of it.
+fn claim(dir: &Path, checkout: &Path) -> Result<()> {
+    fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
+    match std::os::unix::fs::symlink(checkout, dir.join(OWNER)) {
+        Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
+            Err(error).with_context(|| format!("writing into {}", dir.display()))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// The build directories in `all` whose checkout no longer exists.
+fn abandoned(all: &Path) -> Result<Vec<PathBuf>> {
+    let mut dirs = Vec::new();
+    for entry in fs::read_dir(all).with_context(|| format!("reading {}", all.display()))? {
+        let dir = entry?.path();
+        if fs::read_link(dir.join(OWNER)).is_ok_and(|checkout| !checkout.exists()) {
+            dirs.push(dir);
+        }
+    }
+    Ok(dirs)
 }
 
 /// Name of the copy in the root and of the log. Clippy has a copy of its own, as its objects must
@@ -387,6 +404,23 @@ mod tests {
             before
         );
         fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn only_directories_of_removed_checkouts_are_abandoned_while_builds_start() {
+        let all = temp("claim");
+        claim(&all.join("old"), &all.join("removed")).unwrap();
+        std::thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| {
+                    for _ in 0..2000 {
+                        claim(&all.join("own"), &all).unwrap();
+                        assert_eq!(abandoned(&all).unwrap(), [all.join("old")]);
+                    }
+                });
+            }
+        });
+        fs::remove_dir_all(all).unwrap();
     }
 
     #[test]

@@ -372,7 +372,7 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
     add(
         "kernel-tree",
         of("prepare for Rust modules"),
-        80,
+        140,
         tree.clone(),
         Work::Tree,
     );

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The membership daemon as a library, for its `main` and its tests.
+//! The membership daemon, built as a library for its `main` and its tests.
 //!
 //! ```text
-//!  UDP ──► engine (real-time thread: cmand-core) ──► kernel (thread: dlm-client) ──► last-words
+//!  UDP ◄─► engine (real-time thread: cmand-core) ──► kernel (thread: dlm-client) ──► last-words
 //!             ▲  commands      │ notices, in order                                    (process)
 //!             │                ▼
 //!          service (tokio: control socket, signals) ◄──► clients
 //! ```
-//! Nothing is decided here: the engine carries out the effects of the core, the
-//! service translates between clients and the core.
+//! The core makes all membership decisions, and `engine` executes its effects. `service` serves the
+//! clients and drives configuration pushes and key rotation. `kernel` passes membership and quorum
+//! to the module. The `last-words` process sends death notices to the peers when cmand exits.
 
 mod address;
 mod args;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Observations that only the kernel can make, by the BPF programs in `programs/`: when packets of
-//! nodes arrive, which task keeps a thread from its processor, and what happens to locks.
+//! Loads the BPF programs in `programs/`, which record when packets from other nodes arrive, which
+//! task keeps a thread off its CPU, and lock events.
 //!
-//! Nothing is decided here. Without the cargo feature `bpf` the interface is the same and every
-//! start fails with [`Error::NotBuilt`], so callers have one path for a build and for a kernel
-//! without BPF. All times are those of `CLOCK_BOOTTIME`.
+//! The crate only observes; its callers decide. Without the cargo feature `bpf`, the API is the
+//! same and starting a program fails with [`Error::NotBuilt`]. Callers can thus treat a build
+//! without BPF like a kernel without BPF. All timestamps use `CLOCK_BOOTTIME`.
 
 mod arrivals;
 mod locks;

@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The protocol of cmand's control socket, and a client for it.
 //!
-//! A connection that has subscribed sees one ordered stream. Views, group views
-//! and group messages arrive in the same order at every member that sees them
-//! (virtual synchrony): who receives a message in a view has seen exactly the
-//! views before it, and every member of that view receives it too, unless it
-//! leaves the cluster first. A message reaches its sender as well.
+//! A subscribed connection receives one ordered stream of events, with virtual synchrony: views,
+//! group views and group messages arrive in the same order at every member that receives them.
+//! A message that is delivered in a view follows that view and precedes the next. Every member of
+//! the view receives the message, including the sender, unless it leaves the cluster first.
 //!
-//! Only a primary component makes views. A node that cannot reach a majority
-//! keeps its last view and is told [`Event::Quorum`] with `quorate: false`; when
-//! it meets the same members again and nobody has moved on without it, it goes
-//! on in that view. When somebody has, it is expelled ([`Event::Expelled`]).
+//! Only the primary component forms new views. A node that loses quorum keeps its last view and
+//! receives [`Event::Quorum`] with `quorate: false`. If the partition heals before a later view is
+//! formed, the node continues in its view. Otherwise a node with group members is expelled
+//! ([`Event::Expelled`]), and a node without any rejoins as a new incarnation.
 
 use std::path::Path;
 use std::time::Duration;
@@ -417,7 +416,8 @@ pub enum LinkState {
 /// A link between a node and this one, for `cman_tool links`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    /// Number of the link in the configuration, from 0. Lock messages use link 0.
+    /// Number of the link in the configuration, from 0. DLM traffic can use any link, except with
+    /// a node whose `wire` is `in-tree`, where it uses link 0.
     pub link: u8,
     /// The node's address on it.
     pub address: String,

@@ -1,61 +1,60 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Membership, heartbeat, quorum and ordered groups as a pure state machine.
+//! Failure detection, membership, quorum and totally ordered group messages, as a deterministic
+//! state machine without I/O. `docs/internals/membership.md` explains the design.
 //!
-//! One [`Core`] is one incarnation of one node. It is fed with datagrams
-//! ([`Core::handle_datagram`]), time ([`Core::handle_timeout`], when
-//! [`Core::next_timeout`] says) and requests of local clients
-//! ([`Core::join_group`], [`Core::send`], [`Core::leave`], …). It answers by
-//! pushing [`Effect`]s. It knows no socket, clock, thread or file; the daemon
-//! and the simulator run the same code. The same inputs give the same effects.
+//! A [`Core`] is one incarnation of one node. Its inputs are datagrams ([`Core::handle_datagram`]),
+//! timeouts ([`Core::handle_timeout`], due at [`Core::next_timeout`]) and requests from local
+//! clients ([`Core::join_group`], [`Core::send`], [`Core::leave`], …). Its outputs are [`Effect`]s.
+//! The daemon and the simulator both run this crate. The code that drives configuration pushes
+//! ([`agreement`]) and key rotation ([`rotation`]) is in the daemon, and is not simulated.
 //!
-//! # How a view comes about
+//! # View agreement
 //! ```text
-//!            hears a legal set         all promised        all accepted
-//!   (idle) ------------------> PROPOSE ------------> ACCEPT -----------> COMMIT
-//!  coordinator                    |        ^            |                  |
-//!                                 v        | FILL       v                  v
-//!   (member) <- installed -- promised -> flushed -> pending ----------> installed
+//!             a quorum is reachable         all promised        all accepted
+//!   proposer: idle ---------------> PROPOSE ------------> ACCEPT ------------> COMMIT
+//!                                      |                    |                    |
+//!                                      v      FILL          v                    v
+//!   acceptor:                       promised ----> flushed -> pending -----> installed
 //! ```
-//! The decision "which view follows view V" is one instance of Paxos, its
-//! ballots ordered by round and proposer. Its acceptors are the nodes of a
-//! proposed view, whose votes are a majority of all: two decisions share a node,
-//! and that node tells the later proposer what it has accepted (`pending`).
-//! Before a view is accepted its members from the view before have the same
-//! messages of that view (`FILL`). A member that sees anybody in the view it
-//! holds as pending installs it.
+//! One instance of Paxos decides the successor of each view. Ballots are ordered by round and
+//! proposer. The acceptors are the members of the proposed view, and they must hold a quorum. Two
+//! ballots that can succeed therefore share an acceptor, which reports its accepted value
+//! (`pending`) to the later proposer. Between the two phases, a flush (`FILL`) gives all continuing
+//! members the same messages of the old view. A member that misses the commit installs its pending
+//! view as soon as it sees another node in that view.
 //!
-//! # Where a node stands
+//! # Node states
 //! ```text
 //!   Joining --(view with this incarnation)--> Member --(own leave delivered)--> Left
-//!      ^                                 |
-//!      |                                 | others went on without it
-//!      +---- new incarnation, if no groups -----+----> Expelled
+//!      ^                                        |
+//!      |                                        | the cluster continued without this node
+//!      +--(in no group: new incarnation)--------+--(otherwise)--> Expelled
 //! ```
 //!
 //! # Rules the checkers test
-//! 1. Quorate views with the same number are the same. Every view has one
-//!    predecessor and one successor that may act; a node goes from a view only to its
-//!    successor (or leaves). A view that is not quorate (see 2) may have the
-//!    number of a view that others formed anew without it; its tag differs. Nodes that are leaving
-//!    may make such a view and a quorate one follow the same view: see `quorum`.
-//! 2. Every view is legal: its members' votes reach quorum, or it is its
-//!    predecessor without members that left cleanly.
-//! 3. Members that go from view V to view W together delivered the same messages
-//!    in V, in the same order; nobody delivers a message twice.
-//! 4. A message is delivered only when every member of the view has received it.
-//! 5. What a node sent before and after a view change is delivered if it stays a
-//!    member, in the order it sent it.
-//! 6. After faults end, all nodes that can hear each other are in one view.
-//! 7. Who is told which boots were fenced hears of one that goes on, and of none
-//!    that does not.
-//! 8. No view is made with a node that one of its other members keeps out.
-//! 9. A member that is heard is put out for at most one failure at a time, and never half of them.
-//! 10. Nothing unauthenticated, foreign, replayed or stale changes any state.
-//! 11. Who is heard on any link is heard: a link that fails, loses packets, comes and goes, or
-//!     works in one direction costs no view.
+//! 1. Quorate views with the same number are identical. A view has one predecessor and at most one
+//!    quorate successor, and a node moves only from a view to its successor, or leaves. An
+//!    inquorate view (rule 2) can share its number with a view that other nodes bootstrapped; their
+//!    tags differ. While nodes are leaving, a view can have an inquorate successor as well as a
+//!    quorate one: see `core/quorum.rs`.
+//! 2. Every view is legal: its members have quorum, or it differs from its predecessor only by
+//!    members that left cleanly.
+//! 3. Virtual synchrony: members that move together from view V to view W have delivered the same
+//!    messages in V, in the same order. No member delivers a message twice.
+//! 4. Uniform delivery: a message is delivered only when every member of the view has received it.
+//! 5. While a node remains a member, its messages are delivered in the order in which it sent them,
+//!    also across view changes.
+//! 6. Once faults stop, all nodes that can reach each other end up in one view.
+//! 7. A core that knows which boots were fenced reports those that are still running, and no other.
+//! 8. No view is formed with a node that another of its members has barred from rejoining.
+//! 9. Reachable members are evicted one at a time, and not at all if half of the members or more
+//!    would have to go.
+//! 10. Unauthenticated, replayed or stale packets and those of other clusters change no state.
+//! 11. A node is reachable if any link to it works. A link that fails, loses packets, flaps or
+//!     works in only one direction causes no view change.
 //!
-//! The core asserts its own part of rules 2 to 4, before it sends and after it has received. It
-//! asserts on its own state only: input that is wrong is refused before.
+//! The core asserts its part of rules 2 to 4 before it sends and after it receives. The assertions
+//! cover only its own state: invalid input is rejected before it reaches them.
 
 mod aead;
 pub mod agreement;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Code that the daemons and tools share: control socket frames, client and server, logging,
-//! configuration reader.
+//! The shared runtime of the daemons and tools: configuration parser, control sockets (framing,
+//! client and server), state files, logging, real-time scheduling and systemd notification.
 //!
-//! Not here: anything one daemon alone decides, and any protocol between nodes.
+//! Protocols between nodes and logic that is specific to one daemon belong elsewhere.
 
 pub mod client;
 pub mod config;

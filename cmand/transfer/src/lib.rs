@@ -1,46 +1,45 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! How the state that a group keeps together reaches a member that joins: in the group's own
-//! order, so that the joiner has the state it would have, had it been there from the start.
+//! State transfer for a replicated state machine. A joining member buffers messages while it
+//! receives a snapshot taken at a known point in the group's total order. It ends up with the same
+//! state as if it had always been a member.
 //!
-//! A [`Transfer`] is one member's part in it. It is fed with the group's views, messages and parts
-//! of snapshots in the order of the group, and says what to apply, when to begin with which state,
-//! and when to send a snapshot. The caller defines the messages and the state, and how they are
-//! encoded and sent. No socket and no clock in here.
+//! Each member has one [`Transfer`] and feeds it group views, messages and snapshot parts in
+//! delivery order. The results say which messages to apply, which state to start from and when to
+//! send a snapshot. The caller defines, encodes and sends the messages and the state; this crate
+//! performs no I/O.
 //!
 //! # States
-//! | State | Event | Next | Told |
+//! | State | Event | Next | Result |
 //! |---|---|---|---|
 //! | `Outside` | a group view in which this node joined | `Joining` | |
-//! | `Joining` | a message: it is written down | `Joining` | [`Hearing::Kept`] |
-//! | `Joining` | a message beyond [`Limits`]: all is forgotten | `Behind` | [`Hearing::GaveUp`] |
-//! | `Joining` | the last part of a snapshot of its mark or later | `Known` | [`Begin::Adopted`] |
-//! | `Joining` | nobody knows, and nobody joined earlier | `Known` | [`Begin::Founded`] |
+//! | `Joining` | a message, which is buffered | `Joining` | [`Hearing::Kept`] |
+//! | `Joining` | buffer overflow ([`Limits`]); it is discarded | `Behind` | [`Hearing::GaveUp`] |
+//! | `Joining` | the last part of a snapshot at its mark or later | `Known` | [`Begin::Adopted`] |
+//! | `Joining` | no member has the state, none joined earlier | `Known` | [`Begin::Founded`] |
 //! | `Behind` | a message | `Behind` | [`Hearing::Missed`] |
-//! | `Behind` | its own ask, which the caller sent, comes back | `Joining` | |
+//! | `Behind` | its own snapshot request (*ask*) is delivered | `Joining` | |
 //! | `Known` | a message | `Known` | [`Hearing::Apply`] |
 //! | any | a group view without this node | `Outside` | |
 //!
 //! # Who sends a snapshot
-//! A *mark* is a place in the group's order: a group view, or an ask after it. Each member that
-//! joined in a view or asked has the mark of that as its own, and is served by any snapshot as of
-//! that mark or later. At each mark, the lowest member that knows the state sends one if anybody
-//! does not know it, so the next one does if the lowest leaves or fails before it has sent it. If
-//! nobody is left who knows, the members with the earliest mark found the state anew from nothing
-//! and what they wrote down, and send it to the others. A member that is alone when it joins
-//! founds at once.
+//! A *mark* is a point in the total order: a group view, or a snapshot request after it. A member's
+//! mark is that of its join or its latest request, and it can use any snapshot taken at that mark
+//! or later. At each mark, the lowest member that has the state sends a snapshot if another member
+//! still needs one. If the sender leaves or fails first, the next lowest takes over. If no member
+//! has the state, those with the earliest mark apply their buffered messages to an empty state and
+//! send the result to the others. A member that joins an empty group does so immediately.
 //!
 //! # Invariants the tests check
-//! 1. Two members that know the state and have been told the same have the same state.
-//! 2. Nobody founds while a member is there that knows the state.
-//! 3. A snapshot whose last part is delivered is complete at every member or at none: all count its
-//!    parts, also those who need none. So all agree on who knows, but for a member that has the
-//!    state still to come, which takes for knowing whoever was there before it.
-//! 4. When nothing more goes wrong, all members come to know the state.
-//! 5. What is kept here stays below [`Limits`]. Beyond them a joiner gives up in so many words and
-//!    asks anew; a snapshot too large is not sent, and one that comes is no snapshot. No message is
-//!    left out of a state.
+//! 1. Two members that have the state and have received the same events have identical states.
+//! 2. No member starts from an empty state while another member has the state.
+//! 3. When its last part is delivered, a snapshot is complete at all members or at none, because
+//!    members that do not need it also count its parts. All members therefore agree on who has the
+//!    state, except that a waiting joiner assumes that all earlier members have it.
+//! 4. Once faults stop, every member obtains the state.
+//! 5. Buffered data stays within [`Limits`]. On overflow, a joiner reports it and requests a new
+//!    snapshot. An oversized snapshot is neither sent nor accepted. No state omits a message.
 //!
-//! A snapshot that is late, doubled, or not of one who knows changes nothing.
+//! A snapshot is ignored if it is stale, a duplicate, or from a member that lacks the state.
 
 mod transfer;
 

@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Membership as plain data: nodes and their incarnations, views of the cluster, views of groups,
-//! and the time that its users count in.
+//! Plain data types for membership: nodes, incarnations, cluster views, group views and time.
 //!
-//! cmand's core makes it, cmand's client tells it, and the cores of fenced and
-//! dlm_controld are fed with it as it is, so that nothing is translated on the
-//! way. No decision is made here, and nothing is sent. A node's id is the
-//! kernel's type, because the lock manager calls nodes by it, too.
+//! cmand's core produces these values, its client delivers them, and the cores of fenced and
+//! dlm_controld consume them without conversion. The crate has no protocol logic and no I/O.
+//! [`NodeId`] comes from `dlm-uapi`, because the lock manager uses the same node ids.
 
 mod fencing;
 mod group_view;

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `cman_tool quorum what-if`: which losses of members the cluster survives, by the rules of
-//! cmand's core.
+//! `cman_tool quorum what-if`: which member failures the cluster can survive.
+//!
+//! The tool does not link cmand's core. This file has its own copy of the quorum rules, which must
+//! be kept consistent with `cmand/core/src/core/quorum.rs`.
 
 use std::io::Write;
 

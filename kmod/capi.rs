@@ -94,7 +94,8 @@ fn returned(result: Result<c_int>) -> c_int {
 ///
 /// # Safety
 ///
-/// `string` must be null or end with a zero byte.
+/// `string` must be null or point to a NUL-terminated string that stays valid and unchanged for
+/// `'a`.
 unsafe fn bytes_of<'a>(string: *const kernel::ffi::c_char, max: usize) -> Result<&'a [u8]> {
     if string.is_null() {
         return Err(EINVAL);
@@ -111,7 +112,8 @@ unsafe fn bytes_of<'a>(string: *const kernel::ffi::c_char, max: usize) -> Result
 ///
 /// # Safety
 ///
-/// `handle` must be null or from `dlm_new_lockspace()` and not released before `'a` ends.
+/// `handle` must be null or a handle from `dlm_new_lockspace()` that is not released before `'a`
+/// ends.
 unsafe fn lockspace_of<'a>(handle: *mut c_void) -> Result<ArcBorrow<'a, Lockspace>> {
     if handle.is_null() {
         return Err(EINVAL);
@@ -124,8 +126,10 @@ unsafe fn lockspace_of<'a>(handle: *mut c_void) -> Result<ArcBorrow<'a, Lockspac
 ///
 /// # Safety
 ///
-/// `name` and `cluster` are strings or null, `ops` with `ops_arg` may be called until the release
-/// of the lockspace, `ops_result` may be written or is null, `lockspace` may be written.
+/// - `name` and `cluster` must each be null or point to a NUL-terminated string.
+/// - `ops_result` and `lockspace` must each be null or valid for writes.
+/// - `ops` must be null or valid for reads. Its functions must be safe to call with `ops_arg`, from
+///   any task, until this call fails or the last user's `dlm_release_lockspace()` has returned.
 #[no_mangle]
 pub(crate) unsafe extern "C" fn dlm_new_lockspace(
     name: *const kernel::ffi::c_char,
@@ -185,7 +189,8 @@ pub(crate) unsafe extern "C" fn dlm_new_lockspace(
 ///
 /// # Safety
 ///
-/// `lockspace` must be from `dlm_new_lockspace()`. If 0 is returned it must not be used any more.
+/// `lockspace` must be null or a handle from `dlm_new_lockspace()` that has not been released. Any
+/// result other than a negative error releases the handle, which must not be used again.
 #[no_mangle]
 pub(crate) unsafe extern "C" fn dlm_release_lockspace(
     lockspace: *mut c_void,
@@ -208,8 +213,14 @@ pub(crate) unsafe extern "C" fn dlm_release_lockspace(
 ///
 /// # Safety
 ///
-/// `lockspace` is from `dlm_new_lockspace()`, `name` has `namelen` bytes, and `lksb` with the value
-/// block it points to, `ast`, `bast` and `astarg` are as [`Caller`] wants them.
+/// - `lockspace` must be null or a handle from `dlm_new_lockspace()` that is not released before
+///   this call returns.
+/// - Without `DLM_LKF_CONVERT`, `name` must be null or valid for reads of `namelen` bytes.
+/// - `lksb` must be null or valid for reads and writes. Its `sb_lvbptr` must be null or valid for
+///   reads and writes of the lockspace's LVB length. Unless the call fails, both must stay valid,
+///   and the caller must not write to them, until `ast` is called.
+/// - `ast` and `bast` must be safe to call with `astarg`, from any task, until the lock's final
+///   completion or the lockspace's last release. They can be called before this function returns.
 #[no_mangle]
 pub(crate) unsafe extern "C" fn dlm_lock(
     lockspace: *mut c_void,
@@ -254,8 +265,13 @@ pub(crate) unsafe extern "C" fn dlm_lock(
 ///
 /// # Safety
 ///
-/// `lockspace` is from `dlm_new_lockspace()`, and the callbacks of the lock's last `dlm_lock()` may
-/// be called with `astarg`.
+/// - `lockspace` must be null or a handle from `dlm_new_lockspace()` that is not released before
+///   this call returns.
+/// - The status block and LVB buffer of the lock's last accepted `dlm_lock()` must be valid, and
+///   the caller must not write to them, until the operation completes. The completion writes to
+///   that status block, not to the one passed here.
+/// - The `ast` and `bast` of that `dlm_lock()` must be safe to call with this `astarg`, from any
+///   task, until the lock's final completion or the lockspace's last release.
 #[no_mangle]
 pub(crate) unsafe extern "C" fn dlm_unlock(
     lockspace: *mut c_void,
@@ -279,8 +295,11 @@ macro_rules! posix {
         ///
         /// # Safety
         ///
-        /// `lockspace` is from `dlm_new_lockspace()`; `file` and `fl` are as the VFS passes them to
-        /// a file system's `lock()`.
+        /// - `lockspace` must be null or a handle from `dlm_new_lockspace()` that is not released
+        ///   before this call returns.
+        /// - `file` and `fl` must meet the requirements of [`FileLock::new`] for the duration of
+        ///   the call. If a lock request is deferred, `fl` must stay valid until its `lm_grant` is
+        ///   called, which also happens for a cancelled request.
         #[no_mangle]
         pub(crate) unsafe extern "C" fn $name(
             lockspace: *mut c_void,

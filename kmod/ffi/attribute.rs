@@ -47,7 +47,8 @@ impl fmt::Write for Page<'_> {
 ///
 /// # Safety
 ///
-/// `to` must be a page that nobody else uses.
+/// `to` must be valid for reads and writes of `PAGE_SIZE` initialized bytes, and nothing else may
+/// access them during the call.
 pub(super) unsafe fn shown(to: *mut c_char, show: impl FnOnce(&mut Page<'_>) -> Result) -> isize {
     // SAFETY: by the rule of this function.
     let bytes = unsafe { core::slice::from_raw_parts_mut(to.cast::<u8>(), PAGE) };
@@ -62,7 +63,8 @@ pub(super) unsafe fn shown(to: *mut c_char, show: impl FnOnce(&mut Page<'_>) -> 
 ///
 /// # Safety
 ///
-/// `from` must have `len` bytes that nobody changes.
+/// `from` must be non-null and valid for reads of `len` bytes, which must not change during the
+/// call.
 pub(super) unsafe fn stored(
     from: *const c_char,
     len: usize,

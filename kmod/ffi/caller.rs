@@ -25,9 +25,9 @@ pub(crate) type Bast = unsafe extern "C" fn(*mut c_void, c_int);
 ///
 /// # Invariants
 ///
-/// Made only from arguments of `dlm_lock()` and `dlm_unlock()`: while the lock lives and the
-/// operation is not completed, `lksb` may be written, `lvb` if not null has the lockspace's value
-/// block length, and the callbacks may be called with `astarg`.
+/// While an operation on the lock is in progress, `lksb` is valid for writes, and `lvb` is null or
+/// valid for reads and writes of the lockspace's LVB length. `ast` and `bast` are safe to call with
+/// `astarg` until the lock's final completion or the lockspace's last release.
 #[derive(Clone, Copy)]
 pub(crate) struct Caller {
     ast: Ast,
@@ -47,7 +47,14 @@ impl Caller {
     ///
     /// # Safety
     ///
-    /// They are as the invariants want them, from now on.
+    /// If the operation is accepted:
+    ///
+    /// - `lksb` must be valid for writes, and `lvb` must be null or valid for reads and writes of
+    ///   the lockspace's LVB length. Both must stay valid, and the caller must not write to them,
+    ///   until the operation completes. The same applies during a later unlock or cancel, which
+    ///   reuses them.
+    /// - `ast` and `bast` must be safe to call with `astarg`, from any task, until the lock's final
+    ///   completion or the lockspace's last release.
     pub(crate) unsafe fn new(
         lksb: *mut Lksb,
         lvb: *mut u8,
@@ -135,8 +142,7 @@ const _: () = assert!(size_of::<LockspaceOps>() == 24);
 ///
 /// # Invariants
 ///
-/// Made only from arguments of `dlm_new_lockspace()`: the functions may be called with `arg` until
-/// the release of the lockspace has returned.
+/// The functions in `table` are safe to call with `arg` until the lockspace is gone.
 pub(crate) struct Ops {
     table: LockspaceOps,
     arg: *mut c_void,
@@ -152,7 +158,9 @@ impl Ops {
     ///
     /// # Safety
     ///
-    /// They are as the invariants want them, from now on.
+    /// Each function in `table` must be safe to call with `arg`, from any task, until the lockspace
+    /// is gone: its creation has failed, or its last release has returned. The functions must not
+    /// keep the slot pointers that they receive.
     pub(crate) unsafe fn new(table: LockspaceOps, arg: *mut c_void) -> Self {
         // INVARIANT: by the rule of this function.
         Self { table, arg }

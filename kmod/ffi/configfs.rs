@@ -276,7 +276,7 @@ impl<T: Folder> Table<T> {
 
 /// # Safety
 ///
-/// `head` must be that of an `Inner<T>`.
+/// `head` must point to the `head` field of an `Inner<T>` that stays alive during the call.
 unsafe fn removed<T: Folder>(head: *const Head) {
     // SAFETY: by the rule of this function.
     unsafe { (*head.cast::<Inner<T>>()).folder.removed() };
@@ -292,7 +292,8 @@ fn made(new: Result<Loose>) -> *mut bindings::config_group {
 
 /// # Safety
 ///
-/// Only for the table of `T`.
+/// `group` must be the group of an `Inner<T>`, and `name` must point to a NUL-terminated string.
+/// Both must stay valid during the call.
 unsafe extern "C" fn make<T: Folder>(
     group: *mut bindings::config_group,
     name: *const c_char,
@@ -304,7 +305,8 @@ unsafe extern "C" fn make<T: Folder>(
 
 /// # Safety
 ///
-/// Only for the top table of `T`.
+/// `group` must be the subsystem's group in a `TopInner<T>`, and `name` must point to a
+/// NUL-terminated string. Both must stay valid during the call.
 unsafe extern "C" fn make_at_top<T: Folder>(
     group: *mut bindings::config_group,
     name: *const c_char,
@@ -316,7 +318,8 @@ unsafe extern "C" fn make_at_top<T: Folder>(
 
 /// # Safety
 ///
-/// Only for tables of this file: `item` was made by one of their functions.
+/// `item` must be the item of a group that [`make`] or [`make_at_top`] returned. The caller must
+/// own the reference that was returned with the group; this call consumes it.
 unsafe extern "C" fn drop_item(
     _parent: *mut bindings::config_group,
     item: *mut bindings::config_item,
@@ -331,7 +334,8 @@ unsafe extern "C" fn drop_item(
 
 /// # Safety
 ///
-/// Only for the table of `T`.
+/// `item` must be the item of an `Inner<T>` that [`Loose::new`] allocated, and its reference count
+/// must have reached zero. It must not be used afterwards.
 unsafe extern "C" fn release<T: Folder>(item: *mut bindings::config_item) {
     // SAFETY: the item is the beginning of an `Inner` that `Loose::new` has boxed, and this was the
     // last reference.
@@ -340,7 +344,8 @@ unsafe extern "C" fn release<T: Folder>(item: *mut bindings::config_item) {
 
 /// # Safety
 ///
-/// Only for the table of `T`.
+/// `item` must be the item of an `Inner<T>` that stays alive during the call. `to` must point to an
+/// initialized page that nothing else accesses during the call.
 unsafe extern "C" fn show<T: Folder, const FILE: usize>(
     item: *mut bindings::config_item,
     to: *mut c_char,
@@ -353,7 +358,8 @@ unsafe extern "C" fn show<T: Folder, const FILE: usize>(
 
 /// # Safety
 ///
-/// Only for the table of `T`.
+/// `item` must be the item of an `Inner<T>` that stays alive during the call. `from` must point to
+/// `len` bytes that do not change during the call.
 unsafe extern "C" fn store<T: Folder, const FILE: usize>(
     item: *mut bindings::config_item,
     from: *const c_char,

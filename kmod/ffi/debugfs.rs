@@ -144,7 +144,9 @@ impl<T: Text> Operations<T> {
 
 /// # Safety
 ///
-/// Only for files of [`Dir::file`] with this `T`.
+/// `inode` must be the valid inode of a file that [`Dir::file`] created with the same `T`. `file`
+/// must be the file that is being opened on it, with a null `private_data`, and no other task may
+/// use it yet.
 unsafe extern "C" fn open<T: Text>(
     inode: *mut bindings::inode,
     file: *mut bindings::file,
@@ -165,7 +167,9 @@ unsafe extern "C" fn open<T: Text>(
 ///
 /// # Safety
 ///
-/// Only for what [`open`] has opened, with the same `T`, and its position.
+/// `seq` must be the `seq_file` of a file that [`open`] opened with the same `T`, and the caller
+/// must hold its lock. The file's `T` must stay alive during the call; debugfs ensures that by
+/// delaying the file's removal. `at` must be valid for reads.
 unsafe extern "C" fn start<T: Text>(seq: *mut bindings::seq_file, at: *mut i64) -> *mut c_void {
     // SAFETY: debugfs calls it only while the file is there, and the text outlives that.
     let text = unsafe { &*(*seq).private.cast::<T>().cast_const() };
@@ -176,7 +180,7 @@ unsafe extern "C" fn start<T: Text>(seq: *mut bindings::seq_file, at: *mut i64) 
 
 /// # Safety
 ///
-/// As for [`start`].
+/// `seq` must meet the requirements of [`start`], and `at` must be valid for reads and writes.
 unsafe extern "C" fn next<T: Text>(
     seq: *mut bindings::seq_file,
     _cursor: *mut c_void,
@@ -192,7 +196,8 @@ extern "C" fn stop(_seq: *mut bindings::seq_file, _cursor: *mut c_void) {}
 
 /// # Safety
 ///
-/// Only for what [`open`] has opened, with the same `T`.
+/// `seq` must meet the requirements of [`start`]. `cursor` must be a non-null result of [`start`]
+/// or [`next`].
 unsafe extern "C" fn show<T: Text>(seq: *mut bindings::seq_file, cursor: *mut c_void) -> c_int {
     // SAFETY: debugfs calls it only while the file is there, and the text outlives that.
     let text = unsafe { &*(*seq).private.cast::<T>().cast_const() };

@@ -55,8 +55,13 @@ impl FileLock<'_> {
     ///
     /// # Safety
     ///
-    /// Each pointer is null, or as the VFS passes it to a file system's `lock()`, for as long as
-    /// the result is used.
+    /// Unless one of the pointers is null:
+    ///
+    /// - `file` and `lock` must stay valid while the result exists, and nothing else may access
+    ///   `lock`.
+    /// - Any active `fdget_pos()` call on `file` must have taken its `f_pos_lock`.
+    /// - If `lock` has an `lm_grant` callback, `lock` must also stay valid, and the callback safe
+    ///   to call with it, for as long as a [`Deferred`] made from the result exists.
     pub(crate) unsafe fn new(
         file: *mut bindings::file,
         lock: *mut bindings::file_lock,

@@ -218,7 +218,8 @@ impl<T: Object> Table<T> {
 ///
 /// # Safety
 ///
-/// `attribute` must be one of the table of `T`.
+/// `attribute` must point to a valid attribute whose `name` is a NUL-terminated string, as those in
+/// `Table::<T>::LIST` do.
 unsafe fn place<T: Object>(attribute: *const bindings::attribute) -> Result<usize> {
     // SAFETY: by the rule of this function, its name is that of a file.
     let name = unsafe { CStr::from_char_ptr((*attribute).name) };
@@ -228,7 +229,8 @@ unsafe fn place<T: Object>(attribute: *const bindings::attribute) -> Result<usiz
 
 /// # Safety
 ///
-/// Only for the table of `T`.
+/// `kobj` must be the kobject of an `Inner<T>` that [`Set::add`] allocated, and its reference count
+/// must have reached zero. It must not be used afterwards.
 unsafe extern "C" fn release<T: Object>(kobj: *mut bindings::kobject) {
     // SAFETY: the kobject is the first field of an `Inner` that `Set::add` has boxed, and this was
     // the last reference.
@@ -237,7 +239,9 @@ unsafe extern "C" fn release<T: Object>(kobj: *mut bindings::kobject) {
 
 /// # Safety
 ///
-/// Only for the table of `T`.
+/// `kobj` must be the kobject of an `Inner<T>` that stays alive during the call, and `attribute`
+/// must be one of the attributes in `Table::<T>::LIST`. `to` must point to an initialized page that
+/// nothing else accesses during the call.
 unsafe extern "C" fn show<T: Object>(
     kobj: *mut bindings::kobject,
     attribute: *mut bindings::attribute,
@@ -253,7 +257,9 @@ unsafe extern "C" fn show<T: Object>(
 
 /// # Safety
 ///
-/// Only for the table of `T`.
+/// `kobj` must be the kobject of an `Inner<T>` that stays alive during the call, and `attribute`
+/// must be one of the attributes in `Table::<T>::LIST`. `from` must point to `len` bytes that do
+/// not change during the call.
 unsafe extern "C" fn store<T: Object>(
     kobj: *mut bindings::kobject,
     attribute: *mut bindings::attribute,

@@ -82,7 +82,8 @@ fn should_stop() -> bool {
 
 /// # Safety
 ///
-/// Only for kthread_create(), with a `T` as data that lives until kthread_stop() has returned.
+/// Must run as the function of a kernel thread. `data` must point to a `T` that stays alive until
+/// `kthread_stop()` has returned for that thread.
 unsafe extern "C" fn main<T: Body>(data: *mut c_void) -> c_int {
     // SAFETY: by the rule of this function.
     let body = unsafe { &*data.cast::<T>() };

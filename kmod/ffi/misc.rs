@@ -154,7 +154,8 @@ fn count(result: Result<usize>) -> isize {
 ///
 /// # Safety
 ///
-/// `file` must be an open file of a device of `T`, for as long as `'a`.
+/// `file` must be a file that [`open`] opened with the same `T`, and must not be released before
+/// `'a` ends.
 unsafe fn opened<'a, T: FileOps>(file: *mut bindings::file) -> ArcBorrow<'a, T> {
     // SAFETY: `private_data` is what `open` stored; the reference is dropped only in `release`.
     unsafe { ArcBorrow::from_raw((*file).private_data.cast::<T>().cast_const()) }
@@ -162,7 +163,9 @@ unsafe fn opened<'a, T: FileOps>(file: *mut bindings::file) -> ArcBorrow<'a, T> 
 
 /// # Safety
 ///
-/// Only for the table of operations.
+/// `file` must be a file that is being opened and that no other task uses yet. Its `private_data`
+/// must point to the `misc` field of an `Inner<T>` that stays registered during the call.
+/// `misc_open()` ensures that by holding `misc_mtx`.
 unsafe extern "C" fn open<T: FileOps>(
     _inode: *mut bindings::inode,
     file: *mut bindings::file,
@@ -185,7 +188,8 @@ unsafe extern "C" fn open<T: FileOps>(
 
 /// # Safety
 ///
-/// Only for the table of operations.
+/// `file` must be a file that [`open`] opened with the same `T`. No other operation on it may be
+/// running or start later, because this call consumes the reference in `private_data`.
 unsafe extern "C" fn release<T: FileOps>(
     _inode: *mut bindings::inode,
     file: *mut bindings::file,
@@ -197,7 +201,8 @@ unsafe extern "C" fn release<T: FileOps>(
 
 /// # Safety
 ///
-/// Only for the table of operations.
+/// `file` must be a file that [`open`] opened with the same `T`, and must not be released during
+/// the call. Any active `fdget_pos()` call on `file` must have taken its `f_pos_lock`.
 unsafe extern "C" fn read<T: FileOps>(
     file: *mut bindings::file,
     buf: *mut c_char,
@@ -214,7 +219,8 @@ unsafe extern "C" fn read<T: FileOps>(
 
 /// # Safety
 ///
-/// Only for the table of operations.
+/// `file` must be a file that [`open`] opened with the same `T`, and must not be released during
+/// the call.
 unsafe extern "C" fn write<T: FileOps>(
     file: *mut bindings::file,
     buf: *const c_char,
@@ -229,7 +235,9 @@ unsafe extern "C" fn write<T: FileOps>(
 
 /// # Safety
 ///
-/// Only for the table of operations.
+/// `file` must be a file that [`open`] opened with the same `T`, and must not be released during
+/// the call. Any active `fdget_pos()` call on `file` must have taken its `f_pos_lock`. `table` must
+/// be null or a poll table that is valid during the call.
 unsafe extern "C" fn poll<T: FileOps>(
     file: *mut bindings::file,
     table: *mut bindings::poll_table_struct,

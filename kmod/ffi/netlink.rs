@@ -286,7 +286,7 @@ impl Message {
     ///
     /// # Safety
     ///
-    /// `family` must be registered.
+    /// `family` must point to a generic netlink family that stays registered during the call.
     unsafe fn new(
         family: *const own::genl_family,
         port: u32,
@@ -364,7 +364,9 @@ pub(crate) fn notify(command: Command, fill: impl FnOnce(&mut Writer<'_>) -> Res
 ///
 /// # Safety
 ///
-/// `info` must be what the netlink core passed, and `'a` end with the call.
+/// `info` must be valid and describe a request of `nlmsg_len` bytes, in which the generic netlink
+/// header directly follows the netlink header. The request must stay valid and unchanged for `'a`,
+/// so `'a` must not outlast the handler that received `info`.
 unsafe fn attributes<'a>(info: *const own::genl_info) -> &'a [u8] {
     // SAFETY: the core has checked that the message holds both headers.
     let (whole, first) = unsafe {
@@ -383,7 +385,8 @@ unsafe fn attributes<'a>(info: *const own::genl_info) -> &'a [u8] {
 ///
 /// # Safety
 ///
-/// `info` must be what the netlink core passed; `attributes` those of the request.
+/// `info` must be valid, and its `extack` must be null or valid for writes. `attributes` must be
+/// the slice that [`attributes()`] returned for `info`, because `extack` keeps a pointer into it.
 unsafe fn explain(info: *const own::genl_info, attributes: &[u8], refusal: &Refusal) {
     // SAFETY: by the rule of this function.
     let extack = unsafe { (*info).extack };
@@ -410,7 +413,9 @@ unsafe fn explain(info: *const own::genl_info, attributes: &[u8], refusal: &Refu
 
 /// # Safety
 ///
-/// Only for the table of operations.
+/// `info` must describe a request to this module's family, as generic netlink passes it to `doit`.
+/// During the call, `info` and the request must stay valid and unchanged, the family must stay
+/// registered, and `extack` must be null or valid for writes.
 unsafe extern "C" fn run<H: Handler>(
     _skb: *mut bindings::sk_buff,
     info: *mut own::genl_info,
@@ -457,7 +462,7 @@ fn answer<H: Handler>(request: &Request<'_>, info: *const own::genl_info) -> Res
 
 /// # Safety
 ///
-/// Only for the table of operations.
+/// `cb` must be valid for writes, and nothing else may access it during the call.
 unsafe extern "C" fn dump_start(cb: *mut own::netlink_callback) -> c_int {
     // SAFETY: the core passes a valid dump. Every message of it gets room for the largest entry.
     unsafe { (*cb).min_dump_alloc = REPLY_MAX as u32 + 256 };
@@ -466,7 +471,13 @@ unsafe extern "C" fn dump_start(cb: *mut own::netlink_callback) -> c_int {
 
 /// # Safety
 ///
-/// Only for the table of operations.
+/// `skb` and `cb` must be valid, and nothing else may access them during the call. As in any
+/// generic netlink `dumpit` call:
+///
+/// - `cb.nlh` must point to the request, and `cb.data` to its `genl_dumpit_info`.
+/// - The family must stay registered during the call.
+/// - The context area of `cb` must be zero at the first call of a dump, and unchanged between
+///   calls.
 unsafe extern "C" fn dump<H: Handler>(
     skb: *mut bindings::sk_buff,
     cb: *mut own::netlink_callback,
@@ -513,7 +524,8 @@ unsafe extern "C" fn dump<H: Handler>(
 ///
 /// # Safety
 ///
-/// The arguments must be those of a dump that runs.
+/// `skb` must be a valid message buffer that nothing else accesses during the call. `cb`, `cb.nlh`
+/// and `info` must be valid for reads, and `info.family` must stay registered during the call.
 unsafe fn append(
     skb: *mut bindings::sk_buff,
     cb: *const own::netlink_callback,
@@ -541,7 +553,8 @@ unsafe fn append(
 
 /// # Safety
 ///
-/// Only for the notifier chain of netlink.
+/// `data` must point to a `struct netlink_notify` that is valid during the call, as it does for
+/// every event on the netlink notifier chain.
 unsafe extern "C" fn notified<H: Handler>(
     _block: *mut bindings::notifier_block,
     event: c_ulong,

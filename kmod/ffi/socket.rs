@@ -494,7 +494,10 @@ impl<E: Events> Drop for Watched<E> {
 ///
 /// # Safety
 ///
-/// `sk` must be a socket with the callbacks of this file for `E`, or one that it accepted.
+/// `sk` must be valid during the call, and the caller must not hold its `sk_callback_lock` for
+/// writing. Its user data must be null or the `Arc<E>` that [`Watched::new`] stored. A socket that
+/// inherits these callbacks from its listener qualifies: `SK_USER_DATA_NOCOPY` leaves its user data
+/// null.
 unsafe fn tell<E: Events>(sk: *mut own::sock, event: Event) {
     // SAFETY: shared with other callbacks; a writer of the user data takes it exclusively.
     unsafe { own::own_sk_callbacks_read_lock(sk) };
@@ -511,7 +514,7 @@ unsafe fn tell<E: Events>(sk: *mut own::sock, event: Event) {
 
 /// # Safety
 ///
-/// Only for sockets of a `Watched<E>`.
+/// `sk` must meet the requirements of [`tell`] for the same `E`.
 unsafe extern "C" fn data_ready<E: Events>(sk: *mut own::sock) {
     // SAFETY: by the rule of this function.
     unsafe { tell::<E>(sk, Event::Data) };
@@ -519,7 +522,7 @@ unsafe extern "C" fn data_ready<E: Events>(sk: *mut own::sock) {
 
 /// # Safety
 ///
-/// Only for sockets of a `Watched<E>`.
+/// `sk` must meet the requirements of [`tell`] for the same `E`.
 unsafe extern "C" fn write_space<E: Events>(sk: *mut own::sock) {
     // SAFETY: by the rule of this function. Before telling: a sender that tries again sets it
     // again.
@@ -530,7 +533,7 @@ unsafe extern "C" fn write_space<E: Events>(sk: *mut own::sock) {
 
 /// # Safety
 ///
-/// Only for sockets of a `Watched<E>`.
+/// `sk` must meet the requirements of [`tell`] for the same `E`.
 unsafe extern "C" fn state_change<E: Events>(sk: *mut own::sock) {
     // SAFETY: by the rule of this function.
     unsafe { tell::<E>(sk, Event::State) };

@@ -42,7 +42,8 @@ macro_rules! events {
         $(
             /// # Safety
             ///
-            /// Nothing is needed: it only has the signature of the C function.
+            /// No requirements. This stub is `unsafe` only to match the C function that it
+            /// replaces.
             #[cfg(not(CONFIG_TRACEPOINTS))]
             unsafe fn $name($(_: $type),*) {}
         )*

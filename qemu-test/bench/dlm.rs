@@ -374,7 +374,9 @@ impl Slot {
 
 /// # Safety
 ///
-/// Only for the lock manager, with a [`Slot`] as argument whose batch is alive.
+/// `argument` must point to a [`Slot`] in the `slots` of a [`Batch`] that stays alive until this
+/// call has signalled `done`. Call it only once for each accepted operation on the slot, after the
+/// status block has been written.
 unsafe extern "C" fn completed(argument: *mut c_void) {
     // SAFETY: by the rule of this function; callbacks touch nothing that is not shared.
     let slot = unsafe { &*argument.cast::<Slot>() };
@@ -400,7 +402,7 @@ unsafe extern "C" fn completed(argument: *mut c_void) {
 
 /// # Safety
 ///
-/// As for [`completed`].
+/// `argument` must point to a [`Slot`] whose [`Batch`] stays alive during the call.
 unsafe extern "C" fn blocking(argument: *mut c_void, _mode: c_int) {
     // SAFETY: by the rule of this function.
     let slot = unsafe { &*argument.cast::<Slot>() };

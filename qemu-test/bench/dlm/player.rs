@@ -49,7 +49,9 @@ impl Told {
 
 /// # Safety
 ///
-/// Only for the lock manager, with a [`Played`] as argument.
+/// `argument` must point to a [`Played`] that stays alive during the call, as must its [`Told`].
+/// The lock's operation must have completed, so that nothing writes to its `lksb` or `lvb`
+/// meanwhile.
 unsafe extern "C" fn done(argument: *mut c_void) {
     // SAFETY: by the rule of this function; players are leaked unless all their locks have ended.
     let lock = unsafe { &*argument.cast::<Played>() };
@@ -70,7 +72,7 @@ unsafe extern "C" fn done(argument: *mut c_void) {
 
 /// # Safety
 ///
-/// As for [`done`].
+/// `argument` must point to a [`Played`] that stays alive during the call, as must its [`Told`].
 unsafe extern "C" fn in_the_way(argument: *mut c_void, mode: c_int) {
     // SAFETY: as in `done`.
     let lock = unsafe { &*argument.cast::<Played>() };

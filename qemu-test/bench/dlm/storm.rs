@@ -118,7 +118,8 @@ unsafe impl Sync for Actor {}
 
 /// # Safety
 ///
-/// Only for the lock manager, with an [`Actor`] as argument.
+/// `argument` must point to an [`Actor`] that stays alive until its end is reported. The actor's
+/// operation must have completed, so that the lock manager no longer writes to its `lksb`.
 unsafe extern "C" fn told(argument: *mut c_void) {
     // SAFETY: by the rule of this function and the invariants.
     unsafe { &*argument.cast::<Actor>() }.completed();
@@ -126,7 +127,7 @@ unsafe extern "C" fn told(argument: *mut c_void) {
 
 /// # Safety
 ///
-/// As for [`told`].
+/// `argument` must point to an [`Actor`] that stays alive during the call, as must its [`Seen`].
 unsafe extern "C" fn blocked(argument: *mut c_void, _mode: c_int) {
     // SAFETY: as in `told`.
     let actor = unsafe { &*argument.cast::<Actor>() };

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The module: what it is made of, and the order in which it comes up and goes down.
+//! The root of `dlm.ko`: connects the module's layers and defines their order of initialization and
+//! teardown. The locking logic is in `lockcore`; start at `lockcore/shard.rs`.
 //!
-//! While a lockspace exists it holds a reference to the module, so that at exit there is none.
+//! Each lockspace holds a reference to the module, so no lockspace exists when it is unloaded.
 
 mod callback;
 mod capi;

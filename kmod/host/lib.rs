@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The lock manager core of the kernel module, mounted in user space.
+//! The kernel module's lock manager core, built in user space for tests and the simulator.
 
 // The shared sources keep the kernel's order of imports and its edition.
 #[path = "../callback/fifo.rs"]

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The lock manager as pure state machines.
+//! The lock manager's core: deterministic state machines without I/O.
 //!
-//! Mounted twice at the same name: by the kernel module and by the user-space crate that tests and
-//! simulates it. Uses `core` and `crate::platform` and nothing else: no clock, no thread, no
-//! socket, no unsafe. Memory for an operation is reserved before the operation is accepted; bad
-//! input from a peer gets an answer or is dropped, and never a panic.
+//! The kernel module and the user-space crate `dlm-core` both compile this source as
+//! `crate::lockcore`. It depends only on `core`, `crate::platform` and `crate::uapi`, and has no
+//! clocks, threads, sockets or `unsafe` code. An operation is accepted only after its memory is
+//! reserved. Invalid input from a peer is answered or dropped, and never causes a panic.
 //!
-//! Start at [`shard`]: one single-threaded machine holds the resources, locks and directory records
-//! of a share of the names of a lockspace.
+//! Start at [`shard`], the single-threaded state machine that holds the resources, locks and
+//! directory records for a subset of a lockspace's resource names.
 
 #![forbid(unsafe_code)]
 

@@ -1,28 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A shard: the lock manager for a share of the names of a lockspace.
+//! A shard: the lock manager for a subset of a lockspace's resource names, selected by hash.
 //!
-//! A single-threaded machine. It holds the resources of its names with their locks, the directory
-//! records of its names that this node keeps for others, and the messages saved during a recovery.
-//! Its caller serialises the calls; it calls nobody but the [`Effects`] it is given, and knows no
-//! other shard.
+//! A shard is a single-threaded state machine. For its names, it holds the resources and their
+//! locks, the directory records that this node keeps, and the messages saved during recovery. The
+//! caller serializes all calls. A shard calls only the [`Effects`] that it is given, and never
+//! accesses another shard.
 //!
-//! Most operations end at once, for nothing is against them (`at_once.rs`). The others go through
-//! the same steps wherever the master is: *accept* (arguments checked,
-//! memory taken; the last point at which it can fail), *route* (`request.rs`: is the master here,
-//! there, or to be asked for), *decide* on the master (`grant.rs`), *answer* (a completion, or a
-//! message to the lock's node), and only then *side effects* on other locks.
+//! Uncontended operations on locally mastered resources take the fast path (`at_once.rs`). All
+//! others take the same steps, whether the master is local or remote: *accept* (validate the
+//! arguments and reserve memory; the last point at which the call can fail), *route* (find the
+//! master, `request.rs`), *decide* on the master (`grant.rs`), *answer* (a completion, or a message
+//! to the lock's node), and only then apply *side effects* to other locks.
 //!
 //! ```text
-//!   request ── route ─┬─ here ─────────────► decide ─► answer ─► effects
-//!                     ├─ there: Request ───► (other node) ─► reply ─► answer
-//!                     ├─ ask:   Lookup ────► (directory node) ─► reply ─► route again
-//!                     └─ wait for the lock that asks already
+//!   request ── route ─┬─ local master ─────────────► decide ─► answer ─► side effects
+//!                     ├─ remote master:  Request ──► (master) ─► reply ─► answer
+//!                     ├─ unknown master: Lookup ───► (directory node) ─► reply ─► route again
+//!                     └─ another lock is already looking up the master: wait for it
 //! ```
 //!
-//! These invariants hold between any two calls (`invariants.rs` checks them in tests): locks that
-//! are granted or converting are pairwise compatible; a lock is in exactly the list its state says;
-//! the counts per mode are those of the queues; no queued lock could be granted; a lock of this
-//! node is in flight, queued or granted, and nothing else.
+//! These invariants hold between calls, and `invariants.rs` checks them in tests:
+//!
+//! - Outside recovery, the modes held by granted and converting locks are pairwise compatible.
+//! - A lock is in exactly the queue that its state names.
+//! - A resource's counts for each mode match its queues.
+//! - Outside recovery, no waiting or converting lock is grantable.
+//! - Every lock of this node is in flight, queued or granted.
 
 mod at_once;
 mod blocking;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The module's interface as a crate, for user space: the files that the module mounts itself.
+//! The kernel module's user-space ABI as a crate, built from the same source files as the module.
 //!
-//! So a number, a name or an id has one type on both sides of the kernel's border, and one in all
-//! programs. Nothing is added here but serde's traits, for those who ask for them.
+//! Each constant, name and id therefore has one type in the kernel and in all programs. The crate
+//! adds only serde implementations, with the cargo feature `serde`.
 
 #[path = "mod.rs"]
 mod interface;

@@ -1,18 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Typed client of the kernel module's generic netlink family `dlm`.
+//! A typed client for the kernel module's generic netlink family `dlm`.
 //!
-//! [`Client`] asks one thing at a time and waits for the kernel's answer; the
-//! daemon that claims a role keeps its client for as long as it holds the role,
-//! because the role is bound to the socket. [`Events`] is a second socket that
-//! only listens; its file descriptor can be polled.
+//! [`Client`] sends one request at a time and waits for the reply. A role is bound to the socket
+//! that claimed it, so a daemon must keep its client for as long as it needs the role. [`Events`]
+//! is a separate socket for notifications; its file descriptor can be polled.
 //!
-//! The family's spec, `uapi/dlm.yaml`, defines the operations; the numbers are those of
-//! [`dlm_uapi::netlink`], which the module itself uses. Nothing here decides anything: the caller
-//! decides who may start a lockspace.
+//! `kmod/uapi/dlm.yaml` specifies the operations. Their numbers come from [`dlm_uapi::netlink`],
+//! which the module also uses. The caller decides when a lockspace may start.
 //!
-//! A call runs in the kernel in the context of the caller: one that waits there
-//! (only [`Client::lockspace_stop`] does) holds the calling thread, whatever the
-//! time limit, so that daemons make it on a thread of its own.
+//! The kernel executes a request in the calling thread, so the timeout cannot interrupt a request
+//! that blocks there. Only [`Client::lockspace_stop`] does; daemons call it on a separate thread.
 
 mod attributes;
 mod client;

@@ -1,17 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Clusters of virtual machines and the scenarios run on them.
+//! Clusters of virtual machines, and the scenarios that run on them.
 //!
-//! A [`cluster::Cluster`] is a few nodes of one [`spec::Kind`] (QEMU with the distribution's
-//! kernel, or User Mode Linux), a [`switch::Switch`] in this process as their only network, and a
-//! [`power`] switch for their fence agents. A [`scenario::Scenario`] is a test on such clusters.
+//! A [`cluster::Cluster`] has a few nodes of one [`spec::Kind`]: QEMU with the distribution's
+//! kernel, or User Mode Linux. Their only network is a [`switch::Switch`] in this process, and
+//! their fence agents use a [`power`] switch. A [`scenario::Scenario`] is a test on such clusters.
 //!
-//! This crate knows built files only (see [`assets`]); it links nothing of the cluster stack.
+//! Scenarios use the product only as built files ([`assets`]). Only the oracle links `dlm-core`.
 //!
-//! Rules it keeps:
-//! - nothing of a cluster can be reached from outside it: no host network interface, no listening
-//!   port, every channel is a socket pair that only this process and one machine hold;
-//! - what it starts it ends by process id, and the kernel ends it when this process dies;
-//! - any sign of trouble in a kernel's log fails the scenario at once ([`console`]).
+//! - Clusters are isolated: they have no host network interface and no listening port. Each channel
+//!   to a machine is a socket pair that only this process and that machine hold.
+//! - The runner stops its children by process id, and the kernel kills them if the runner dies.
+//! - Any sign of a fault in a node's kernel log fails the scenario immediately ([`console`]).
 
 pub mod any_stack;
 pub mod assets;

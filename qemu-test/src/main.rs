@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The runner as a program; `cargo xtask vm` prepares what it needs and calls it.
+//! The scenario runner's command line. `cargo xtask vm` builds its prerequisites and runs it.
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A program that speaks on the lock wire as if it were a node's lock manager, for tests: it knows
-//! everything an ordinary user of a node can know, and has no key.
+//! A test program that impersonates a node on DLM connections, to check that they are refused. It
+//! knows what an unprivileged user of a node can know, but not the cluster key.
 //!
-//! It prints the outcome of its connections and ends. It holds a flood until its input ends.
+//! It prints the outcome of its connections and exits. A connection flood lasts until end of input.
 
 use std::io::ErrorKind;
 use std::io::Read;

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! PID 1 of a test node, as a library: the host-side runner uses [`protocol`], the binary the rest.
+//! PID 1 of a test node, as a library. The runner on the host uses only [`protocol`].
 //!
-//! Not a general init: it brings one node to the point where the runner can execute programs on
-//! it, reaps what is orphaned, and powers the node off when it is told to. It decides nothing about
-//! tests. Rule it keeps: whatever fails while booting is said on the console with its cause, and
-//! the node still offers its control channel whenever that is possible.
+//! This minimal init boots a node until the runner can execute programs on it, reaps orphaned
+//! processes, and powers the node off on request. It contains no test logic. It reports every boot
+//! failure and its cause on the console, and still opens the control channel if it can.
 
 pub mod boot;
 pub mod children;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! PID 1 of a test node: boot, then serve the control channel for ever. See the library.
+//! PID 1 of a test node: boots it, then serves the control channel. The library has the details.
 
 use std::fs;
 use std::path::Path;

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Load on a group of cmand, for benches; `cpgload` does the same to corosync.
+//! A load generator for benchmarks of cmand's group messages. `cpgload` is its corosync equivalent.
 //!
 //! ```text
-//! group-load latency COUNT    sends, waits until the message is back, and again: prints the time
-//!                             that half of them and nine in ten kept within, "P50 P90", in µs
-//! group-load rate SECONDS     sends as fast as it may: prints how many came back in a second
+//! group-load latency COUNT    sends one message at a time and waits for its delivery; prints the
+//!                             median and the 90th percentile in µs, as "P50 P90"
+//! group-load rate SECONDS     sends as fast as possible; prints the messages delivered per second
 //! ```
-//! Messages have 64 bytes. Exit status 0: the figures are printed.
+//! Messages are 64 bytes long. The exit status is 0 if the results were printed.
 
 use std::io::Write;
 use std::path::Path;

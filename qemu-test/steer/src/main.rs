@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Steers our lock manager on a test node as it is told, line by line, in place of the daemons:
-//! it holds both roles of the netlink family until its input ends.
+//! Controls Conclave's `dlm.ko` on a test node in place of the daemons. It reads one command per
+//! line, and holds both roles of the netlink family until end of input.
 //!
 //! ```text
-//! cluster NAME NODE INCARNATION ADDRESS       the identity of this node
-//! node NODE INCARNATION ADDRESS up|down       a peer as the view has it
+//! cluster NAME NODE INCARNATION ADDRESS       sets the identity of this node
+//! node NODE INCARNATION ADDRESS up|down       sets the membership state of a peer
 //! forget NODE
 //! quorum yes|no
-//! stop LOCKSPACE                              returns when it has stopped
-//! change LOCKSPACE                            the same, for a member change; this node stays in
+//! stop LOCKSPACE                              returns when the lockspace has stopped
+//! change LOCKSPACE                            like stop, but this node remains a member
 //! start LOCKSPACE ID NODE,NODE,… [FAILED,…]
-//! nodir LOCKSPACE ID NODE,NODE,… [FAILED,…]   the same, without a directory
-//! answer LOCKSPACE RESULT                     of a join or leave that waits
+//! nodir LOCKSPACE ID NODE,NODE,… [FAILED,…]   like start, but without a resource directory
+//! answer LOCKSPACE RESULT                     completes a pending join or leave
 //! ```
 //!
-//! Each line is answered by `done` or `error WORDS`. The module's events come in between, as
-//! `event join LOCKSPACE`, `event leave LOCKSPACE` and `event recovered LOCKSPACE RESULT MS`.
-//! Nothing is decided here, and nothing checked: a wrong order of lines loses exclusion. It is for
-//! clusters of tests only.
+//! The reply to each command is `done` or `error MESSAGE`. The module's events appear between the
+//! replies, as `event join LOCKSPACE`, `event leave LOCKSPACE` and
+//! `event recovered LOCKSPACE RESULT MS`. Use it only on test clusters: it makes no safety checks,
+//! so commands in the wrong order can break mutual exclusion.
 
 use std::io::BufRead;
 use std::io::Write;

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Arbitrary input to the cluster stack from strangers, peers, programs and operators.
+//! Fuzz targets for input from unauthenticated senders, peers, local programs and operators.
 //!
-//! Each module is one target: `run` takes the bytes of one input and panics when it has found a
-//! fault; `seeds` makes inputs that reach far, which lie in `corpus/NAME`. Here is no libFuzzer:
-//! `targets/NAME.rs` ties a target to it (feature `libfuzzer`; `cargo xtask fuzz` builds and runs
-//! them, and `cargo fuzz run NAME --fuzz-dir tests/fuzz -F libfuzzer` works too). The ordinary
-//! tests run each file of the corpus once.
+//! Each module is one target. Its `run` takes one input and panics if it finds a bug. Its `seeds`
+//! generates the initial corpus in `corpus/NAME`. The ordinary tests run each corpus file once.
+//!
+//! The library does not depend on libFuzzer: `targets/NAME.rs` connects a target to it, with the
+//! feature `libfuzzer`. Run the targets with `cargo xtask fuzz`, or with
+//! `cargo fuzz run NAME --fuzz-dir tests/fuzz -F libfuzzer`.
 
 pub mod config;
 pub mod control;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Writes the seeds of all targets into their corpora, and forgets those of before.
+//! Regenerates the `seed-*` files in the corpus of every fuzz target.
 
 use std::fs;
 use std::io;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `cargo xtask`: the developer's commands.
+//! `cargo xtask`: commands to build, test and package Conclave.
 //!
-//! Each command is implemented in the module of its name; this file only reads the command line and
-//! prints the error. Nothing depends on this crate, and it links nothing of ours: it must build
-//! while everything else does not.
+//! This file parses the command line, dispatches to the other modules and prints errors. No crate
+//! depends on xtask, and xtask depends on no other crate of the workspace, because it must build
+//! even when they do not.
 #![expect(
     clippy::print_stdout,
     reason = "a command line tool answers on standard output"

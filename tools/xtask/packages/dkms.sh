@@ -12,6 +12,8 @@ apt-get install -y --no-install-recommends \
 		exit 1
 	}
 dkms status
+# DKMS leaves the index alone for a kernel whose image is not installed.
+depmod "$release"
 module=$(modinfo -k "$release" -n dlm)
 echo "conclave-dlm: $module, $(modinfo -F vermagic "$module")"
 cp "$module" /mnt/out/

@@ -8,7 +8,12 @@ use anyhow::bail;
 /// be the id of another node, and then neither is meant: one of them could be fenced for the other.
 pub(crate) fn choose(nodes: &[(u32, &str)], meant: &str) -> anyhow::Result<usize> {
     let is_meant = |at: &usize| nodes[*at].1 == meant || meant.parse() == Ok(nodes[*at].0);
-    let found: Vec<usize> = (0..nodes.len()).filter(is_meant).collect();
+    let mut found: Vec<usize> = (0..nodes.len()).filter(is_meant).collect();
+    // A mistyped id must not be taken for the first label of a name.
+    if found.is_empty() && meant.parse::<u64>().is_err() {
+        let names: Vec<&str> = nodes.iter().map(|(_, name)| *name).collect();
+        found = cluster_rt::host_name::best_matches(&names, meant);
+    }
     let list = |places: &[usize]| {
         let nodes = places.iter().map(|at| nodes[*at]);
         let nodes: Vec<String> = nodes.map(|(id, name)| format!("{id} ({name})")).collect();
@@ -21,7 +26,7 @@ pub(crate) fn choose(nodes: &[(u32, &str)], meant: &str) -> anyhow::Result<usize
             bail!("there is no node {meant:?}; there are {}", list(&all))
         }
         several => bail!(
-            "{meant:?} is the id of one node and the name of another: {}; say what only one has",
+            "{meant:?} matches several nodes: {}; give an id or a name that only one has",
             list(several)
         ),
     }
@@ -39,11 +44,12 @@ mod tests {
             [chosen("n1"), chosen("1"), chosen("2"), chosen("n3")],
             [0, 0, 1, 2].map(Ok)
         );
+        assert_eq!(chosen("N3.example.org"), Ok(2));
         let unknown = "there is no node \"n2\"; there are 1 (n1), 2 (3), 3 (n3)";
         assert_eq!(chosen("n2"), Err(unknown.to_owned()));
         let both = chosen("3").unwrap_err();
         assert!(
-            both.ends_with(": 2 (3), 3 (n3); say what only one has"),
+            both.ends_with(": 2 (3), 3 (n3); give an id or a name that only one has"),
             "{both}"
         );
         assert!(chosen("").is_err() && chosen("4294967297").is_err());

@@ -297,14 +297,14 @@ impl Config {
         self.fence_devices.iter().find(|device| device.name == name)
     }
 
-    /// The node this machine is: the one called `name`, or without a name the
-    /// one called like the host, with or without its domain.
+    /// The node that this machine is: the one that matches `name`, by default the host name, with
+    /// or without its domain and in any case.
     ///
     /// # Errors
-    /// [`IdentityError`] when no node is called so.
+    /// [`IdentityError`] when no node matches, or several do.
     pub fn local_node(&self, name: Option<&str>) -> Result<&Node, IdentityError> {
         match name {
-            Some(name) => self.named(name).ok_or_else(|| self.unknown(name)),
+            Some(name) => self.hosted(name),
             None => {
                 let host = nix::unistd::gethostname()
                     .map_err(|source| IdentityError::Hostname(source.into()))?;
@@ -314,20 +314,17 @@ impl Config {
     }
 
     fn hosted(&self, host: &str) -> Result<&Node, IdentityError> {
-        let short = host.split('.').next().unwrap_or(host);
-        let found = self.named(host).or_else(|| self.named(short));
-        found.ok_or_else(|| self.unknown(host))
-    }
-
-    fn named(&self, name: &str) -> Option<&Node> {
-        self.nodes.iter().find(|node| node.name == name)
-    }
-
-    fn unknown(&self, name: &str) -> IdentityError {
         let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
-        IdentityError::Unknown {
-            name: name.to_owned(),
-            names: names.join(", "),
+        match crate::host_name::best_matches(&names, host)[..] {
+            [place] => Ok(&self.nodes[place]),
+            [] => Err(IdentityError::Unknown {
+                name: host.to_owned(),
+                names: names.join(", "),
+            }),
+            [one, other, ..] => Err(IdentityError::Ambiguous {
+                name: host.to_owned(),
+                names: [one, other].map(|place| names[place].to_owned()),
+            }),
         }
     }
 }
@@ -345,6 +342,14 @@ pub enum IdentityError {
         name: String,
         /// The names there are.
         names: String,
+    },
+    /// Several nodes have the name, apart from domain or case.
+    #[error("{name:?} matches several nodes, {names:?}; give the node's full name with --node")]
+    Ambiguous {
+        /// The name looked for.
+        name: String,
+        /// Two of the names that match.
+        names: [String; 2],
     },
     /// The system does not tell its name.
     #[error("reading the host name: {0}; give the node's name with --node")]

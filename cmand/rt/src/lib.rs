@@ -9,6 +9,7 @@ pub mod config;
 pub mod exit;
 pub mod files;
 pub mod frame;
+pub mod host_name;
 pub mod keeper;
 pub mod key;
 pub mod local_time;

@@ -390,7 +390,8 @@ fn a_node_is_found_by_name_host_or_short_host() {
     assert_eq!(config.local_node(Some("n2")).unwrap().id, 2);
     assert_eq!(config.hosted("n1.some.domain").unwrap().id, 1);
     assert_eq!(config.hosted("n3.example").unwrap().id, 3);
-    let error = config.hosted("n3").unwrap_err().to_string();
+    assert_eq!(config.hosted("N3").unwrap().id, 3);
+    let error = config.hosted("n3.other").unwrap_err().to_string();
     assert!(error.contains("n1, n2, n3.example"), "{error}");
 }
 

@@ -33,6 +33,8 @@ pub enum State {
     Status(String),
     /// The loop of the daemon has turned.
     Alive,
+    /// The manager is to wait this long for a keep-alive, in place of the unit's `WatchdogSec=`.
+    Watchdog(Duration),
 }
 
 /// The service manager, as the loop of a daemon sees it.
@@ -45,7 +47,10 @@ pub struct Manager {
 /// When the next keep-alive is due.
 #[derive(Debug)]
 struct Watch {
-    period: Duration,
+    /// The limit that the unit sets.
+    configured: Duration,
+    /// The limit that the manager applies now.
+    limit: Duration,
     next: Instant,
 }
 
@@ -69,7 +74,8 @@ impl Manager {
     #[must_use]
     pub fn new(queue: SyncSender<State>, limit: Option<Duration>) -> Self {
         let watch = limit.map(|limit| Watch {
-            period: limit / KEEP_ALIVES,
+            configured: limit,
+            limit,
             next: Instant::now(),
         });
         Self { queue, watch }
@@ -81,6 +87,18 @@ impl Manager {
         let _ = self.queue.try_send(state);
     }
 
+    /// Extends the watchdog to twice the detection time, if the unit's limit is shorter: a pause of
+    /// the machine that the cluster tolerates must not get a daemon killed.
+    pub fn follow_detection(&mut self, detection_ms: u32) {
+        let Some(watch) = &mut self.watch else {
+            return;
+        };
+        let limit = (2 * Duration::from_millis(detection_ms.into())).max(watch.configured);
+        if limit != watch.limit && self.queue.try_send(State::Watchdog(limit)).is_ok() {
+            watch.limit = limit;
+        }
+    }
+
     /// The loop has turned: a keep-alive goes out if one is due.
     pub fn turned(&mut self) {
         let Some(watch) = &mut self.watch else {
@@ -88,7 +106,7 @@ impl Manager {
         };
         let now = Instant::now();
         if watch.next <= now {
-            watch.next = now + watch.period;
+            watch.next = now + watch.configured / KEEP_ALIVES;
             self.tell(State::Alive);
         }
     }
@@ -120,6 +138,10 @@ fn send(state: &State) -> std::io::Result<()> {
             sd_notify::notify(&[NotifyState::Status(&line)])
         }
         State::Alive => sd_notify::notify(&[NotifyState::Watchdog]),
+        State::Watchdog(limit) => {
+            let micros = u32::try_from(limit.as_micros()).unwrap_or(u32::MAX);
+            sd_notify::notify(&[NotifyState::WatchdogUsec(micros)])
+        }
     }
 }
 
@@ -150,6 +172,17 @@ mod tests {
         let _manager = Manager::new(queue, Some(LIMIT));
         tokio::time::sleep(LIMIT * 2).await;
         assert_eq!(states.try_iter().count(), 0);
+    }
+
+    #[test]
+    fn the_watchdog_follows_a_long_detection_time_and_never_undercuts_the_unit() {
+        let (queue, states) = sync_channel(QUEUE);
+        let mut manager = Manager::new(queue, Some(LIMIT));
+        for detection_ms in [1000, 15_000, 60_000, 60_000, 1000] {
+            manager.follow_detection(detection_ms);
+        }
+        let limits = [Duration::from_secs(120), LIMIT].map(State::Watchdog);
+        assert_eq!(states.try_iter().collect::<Vec<_>>(), limits);
     }
 
     #[test]

@@ -9,7 +9,9 @@
 //! preserved under a second name.
 
 use std::io;
+use std::io::Write;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::mpsc::Receiver;
@@ -29,6 +31,9 @@ const LAST: Duration = Duration::from_secs(2);
 
 /// Most preserved copies of one file. It bounds the search for a free name.
 const COPIES_MAX: u32 = 100;
+
+/// The smallest sector of a disk, in bytes.
+const SECTOR: usize = 512;
 
 /// Hears whether a text was written, or what the system said.
 type Done = Box<dyn FnOnce(Result<(), String>) + Send>;
@@ -184,7 +189,29 @@ fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     if let Some(directory) = path.parent() {
         files::make_directory(directory, files::PUBLIC_DIRECTORY)?;
     }
-    files::replace(path, text, files::PRIVATE_FILE)
+    let error = match files::replace(path, text, files::PRIVATE_FILE) {
+        Ok(()) => return Ok(()),
+        Err(error) => error,
+    };
+    let is_full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
+    if is_full.contains(&error.kind()) && overwrite(path, text).is_ok() {
+        return Ok(());
+    }
+    Err(error)
+}
+
+/// Overwrites a file in place, which needs no free space. Refuses unless the text covers the old
+/// one and fits one sector, which a disk writes atomically, and the file has no preserved copy.
+fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
+    let mut options = std::fs::File::options();
+    let options = options.write(true).custom_flags(nix::libc::O_NOFOLLOW);
+    let mut file = options.open(path)?;
+    let old = file.metadata()?;
+    if text.len() > SECTOR || old.len() > text.len() as u64 || old.nlink() != 1 {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    file.write_all(text)?;
+    file.sync_data()
 }
 
 #[cfg(test)]
@@ -212,6 +239,21 @@ mod tests {
         }
         assert!(replace("third").unwrap_err().contains("move it away"));
         assert_eq!(names.map(read), ["first", "second", "third"]);
+        std::fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_file_is_overwritten_in_place_only_if_that_is_atomic_and_loses_no_copy() {
+        let directory = std::env::temp_dir().join(format!("keeper-place-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let path = directory.join("a.state");
+        std::fs::write(&path, "9\n").unwrap();
+        overwrite(&path, b"10\n").unwrap();
+        assert!(overwrite(&path, b"1\n").is_err());
+        assert!(overwrite(&path, &[b'1'; SECTOR + 1]).is_err());
+        preserve(&path).unwrap();
+        assert!(overwrite(&path, b"11\n").is_err());
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "10\n");
         std::fs::remove_dir_all(directory).unwrap();
     }
 

@@ -310,6 +310,7 @@ impl Waiting {
             Command::ClientAsked { .. }
             | Command::ClientAnswered { .. }
             | Command::ClientGone { .. }
+            | Command::Stored(_)
             | Command::Wires(_) => Vec::new(),
             // Nobody knows of this node: there is nobody to tell.
             Command::Leave { caller, .. } => {

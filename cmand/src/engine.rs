@@ -185,6 +185,8 @@ pub(crate) enum Command {
         caller: Caller,
         nodes: bool,
     },
+    /// The view number that is now on disk, or why a write failed.
+    Stored(Result<u64, String>),
     /// Asks whether the thread still works; [`Notice::Turned`] answers.
     Turn,
 }
@@ -222,6 +224,7 @@ impl Command {
             | Self::ExpectKey { .. }
             | Self::ForgetKey
             | Self::TakeKey(_)
+            | Self::Stored(_)
             | Self::Turn => None,
         }
     }
@@ -359,6 +362,19 @@ impl Engine {
     pub(crate) fn command_soon(&self, command: Command) {
         self.commands.put(command);
         self.is_waiting.set(true);
+    }
+
+    /// A callback for the thread that writes this view number, which tells the core the result.
+    pub(crate) fn report_of_write(
+        &self,
+        view_floor: u64,
+    ) -> impl FnOnce(Result<(), String>) + Send + use<> {
+        let commands = self.commands.clone();
+        move |result| {
+            commands.put(Command::Stored(result.map(|()| view_floor)));
+            // If the bell is gone, so is the daemon.
+            let _ = commands.ring();
+        }
     }
 
     /// Has the thread carry out what was commanded.
@@ -663,6 +679,7 @@ impl Thread {
                 self.outputs.notice(Notice::Accepted { caller, beside });
                 (None, Ok(()))
             }
+            Command::Stored(result) => return core.stored(now, result, &mut self.outputs),
             Command::Turn => return self.outputs.notice(Notice::Turned),
             Command::Status { caller, nodes } => {
                 let status = Box::new(core.status(now));

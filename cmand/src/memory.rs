@@ -73,7 +73,7 @@ impl Memory {
     /// The system has no thread to give.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join("cmand.view");
-        let cost = "should this node start again now, it may not know the latest view";
+        let cost = "this node cannot take part in a new view";
         let ((view_floor, config), keeper) = match read(&path) {
             Ok(state) => (state, Keeper::start(path, cost)?),
             Err(cause) => (
@@ -96,10 +96,15 @@ impl Memory {
         self.config
     }
 
-    /// Keeps what the core told.
-    pub(crate) fn keep(&mut self, view_floor: u64, config: RememberedConfig) {
+    /// Stores the core's state, and calls `done` when it is on disk or the write has failed.
+    pub(crate) fn keep(
+        &mut self,
+        view_floor: u64,
+        config: RememberedConfig,
+        done: impl FnOnce(Result<(), String>) + Send + 'static,
+    ) {
         (self.view_floor, self.config) = (view_floor, config);
-        self.keeper.keep(self.text());
+        self.when_kept(done);
     }
 
     /// Tells when what was kept last is on the disk, or why it cannot be written.
@@ -136,7 +141,7 @@ mod tests {
         assert_eq!(kept(&directory), (0, nothing));
         let digest = RememberedConfig::Digest(0x00ab);
         for config in [nothing, digest] {
-            Memory::open(&directory).unwrap().keep(41, config);
+            Memory::open(&directory).unwrap().keep(41, config, drop);
             assert_eq!(kept(&directory), (41, config));
         }
         assert_eq!(
@@ -164,9 +169,9 @@ mod tests {
         }
         Memory::open(&directory)
             .unwrap()
-            .keep(42, RememberedConfig::Unreadable);
+            .keep(42, RememberedConfig::Unreadable, drop);
         assert_eq!(kept(&directory), (42, RememberedConfig::Unreadable));
-        Memory::open(&directory).unwrap().keep(42, digest);
+        Memory::open(&directory).unwrap().keep(42, digest, drop);
         assert_eq!(kept(&directory), (42, digest));
         std::fs::remove_dir_all(&directory).unwrap();
     }

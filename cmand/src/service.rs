@@ -577,6 +577,8 @@ impl Service<'_> {
         match notice {
             Notice::Turned => {
                 self.is_turning = false;
+                let detection_ms = self.setup.config.cluster.detection_ms;
+                self.setup.manager.follow_detection(detection_ms);
                 self.setup.manager.turned();
             }
             Notice::Waiting { reason } => self.setup.manager.tell(State::Status(reason)),
@@ -634,7 +636,10 @@ impl Service<'_> {
                 tracing::info!("left the cluster");
                 return Ok(Flow::End);
             }
-            Notice::Remember { view_floor, config } => self.setup.memory.keep(view_floor, config),
+            Notice::Remember { view_floor, config } => {
+                let done = self.engine.report_of_write(view_floor);
+                self.setup.memory.keep(view_floor, config, done);
+            }
             Notice::Probed { token, alive } => {
                 if let Some(caller) = self.probes.remove(&token) {
                     self.reply(caller, Ok(Reply::Alive(alive)));

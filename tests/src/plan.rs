@@ -42,6 +42,8 @@ pub struct Plan {
     pub wire_ms: u64,
     /// Longest way between the daemons, and between a daemon and its kernel, ms.
     pub daemon_ms: u64,
+    /// Longest time until a write of cmand is on disk, ms.
+    pub sync_ms: u64,
     /// Longest pause of a client between two operations, ms.
     pub client_ms: u64,
     /// So long no machine or daemon fails, ms.
@@ -155,6 +157,7 @@ impl Plan {
         self.links = self.links.min(2);
         self.wire_ms = self.wire_ms.min(3);
         self.daemon_ms = self.daemon_ms.min(20);
+        self.sync_ms = self.sync_ms.min(10);
         self.agent_ms = self.agent_ms.min(300);
         self.lost_percent = self.lost_percent.min(1);
         self.client_ms = 200;
@@ -220,6 +223,7 @@ impl Plan {
             send_buffer: random.pick(&[5_000, 20_000, 200_000]).unwrap_or(5_000),
             wire_ms: random.pick(&[1, 3, 10, 60]).unwrap_or(1),
             daemon_ms: random.pick(&[2, 20, 300]).unwrap_or(2),
+            sync_ms: [0, 10, 100, 600][locks % 4],
             client_ms: random.pick(&[15, 60, 200]).unwrap_or(60),
             chaos_ms: random.within(15_000, 45_000),
             disturb_ms: random.pick(&[1_500, 5_000, 12_000]).unwrap_or(1_500),

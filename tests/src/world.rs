@@ -9,6 +9,7 @@
 mod client;
 mod daemon;
 mod deceit;
+mod disk;
 mod fencing;
 mod hanging;
 mod machine;
@@ -70,6 +71,12 @@ enum Event {
     },
     /// Something in a cmand is due.
     Beat { node: u32, process: u64 },
+    /// A write of a cmand reaches the disk.
+    Synced {
+        node: u32,
+        process: u64,
+        view_floor: u64,
+    },
     /// A cmand asks whether its clients and its lock wires work.
     Ask { node: u32, process: u64 },
     /// cmand tells its kernel.
@@ -455,6 +462,7 @@ impl World {
             | Event::Timer { node, .. }
             | Event::Quorate { node, .. }
             | Event::Beat { node, .. }
+            | Event::Synced { node, .. }
             | Event::Ask { node, .. }
             | Event::Update { node, .. }
             | Event::Line { node, .. }
@@ -509,6 +517,11 @@ impl World {
                 bytes,
             } => self.datagram(link, from, to, &bytes),
             Event::Beat { node, process } => self.beat(node, process),
+            Event::Synced {
+                node,
+                process,
+                view_floor,
+            } => self.synced(node, process, view_floor),
             Event::Ask { node, process } => self.ask(node, process),
             Event::Update {
                 node,

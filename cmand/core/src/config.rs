@@ -187,6 +187,12 @@ impl Config {
         (self.detection_ms / 2).max(1)
     }
 
+    /// A silence this long means that at least two consecutive heartbeats were lost, or one in a
+    /// large cluster.
+    pub(crate) fn gap_ms(&self) -> u64 {
+        (self.interval_ms() * 5 / 2).min(self.late_ms())
+    }
+
     /// Joiners are admitted when the set of them was the same for this long, so
     /// that nodes started together come in one view.
     #[must_use]

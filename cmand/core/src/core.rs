@@ -14,7 +14,9 @@
 
 mod absent;
 mod accept;
+mod admission;
 mod change;
+mod contest;
 mod detector;
 mod dropped;
 mod evidence;
@@ -35,6 +37,7 @@ mod returned;
 mod ring;
 mod status;
 mod step;
+mod storage;
 mod strangers;
 #[cfg(test)]
 mod tests;
@@ -105,6 +108,7 @@ use probe::Probe;
 use propose::Proposer;
 use returned::Fenced;
 use ring::Ring;
+use storage::Storage;
 use strangers::Strangers;
 use tie::Outlived;
 use tie::Standoff;
@@ -170,6 +174,8 @@ struct Acceptor {
     blocked: bool,
     /// Accepted and not known to be decided.
     pending: Option<(Ballot, Value)>,
+    /// The acknowledgement that waits for the disk: proposer, ballot and view number.
+    owed: Option<(NodeId, Ballot, u64)>,
 }
 
 /// One incarnation of one node. See the crate's head.
@@ -197,6 +203,7 @@ pub struct Core {
     proposer: Proposer,
     /// Largest number of a view this node accepted, in this or an earlier incarnation.
     floor: u64,
+    storage: Storage,
     /// The file of the last quorate view.
     remembered: RememberedConfig,
     strangers: Strangers,
@@ -292,6 +299,7 @@ impl Core {
             others: change::Others::default(),
             recount: None,
             floor: config.view_floor,
+            storage: Storage::default(),
             remembered: config.remembered,
             strangers: Strangers::default(),
             born: now,

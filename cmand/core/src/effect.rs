@@ -147,7 +147,7 @@ pub enum Effect {
     /// fenced: [`crate::Core::confirm_fenced`]. None: the tie is over.
     Tie(Option<Tie>),
     /// Keep this for the next incarnation ([`crate::Config::view_floor`],
-    /// [`crate::Config::remembered`]).
+    /// [`crate::Config::remembered`]), and report the result with [`crate::Core::stored`].
     Remember {
         /// Number that later views must exceed; never smaller than before.
         view_floor: u64,

@@ -58,6 +58,7 @@
 
 mod aead;
 pub mod agreement;
+mod clique;
 mod config;
 mod core;
 mod effect;

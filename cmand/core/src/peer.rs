@@ -39,6 +39,8 @@ pub(crate) struct RemoteIncarnation {
     pub(crate) heard_at: Option<Instant>,
     /// The longest it was silent and heard again in time.
     pub(crate) longest_silent_ms: u64,
+    /// When the last gap of two or more heartbeats ended.
+    pub(crate) gap_at: Option<Instant>,
     /// How often a pause of this node has given it more time since its last proof.
     pub(crate) graces: u8,
     /// The newest heartbeat that proved it alive; none before the first.
@@ -62,6 +64,7 @@ impl RemoteIncarnation {
             met_at: None,
             heard_at: None,
             longest_silent_ms: 0,
+            gap_at: None,
             graces: 0,
             beat: None,
             blocked_since: None,

@@ -24,8 +24,9 @@ const PAUSE: u64 = 2;
 /// The same at last: one heartbeat of so many is lost where the link does not carry more.
 const PAUSE_MAX: u64 = 64;
 
-/// After so many attempts in vain, a link counts as one that carries no more.
-const FAILURES: u8 = 3;
+/// After so many failed probes in a row, a link is reported as limited. Light packet loss rarely
+/// causes that many, and heavy loss shows in the heartbeats.
+const FAILURES: u8 = 5;
 
 /// The known datagram sizes between this node and one incarnation of another.
 #[derive(Debug)]

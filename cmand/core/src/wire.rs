@@ -22,7 +22,7 @@
 //!               heard list u32,
 //!               received u64, stable u64, unanswered_ms u32, silent u64, dead u64,
 //!               largest u16, where flag 128: links (steady u8, any u8),
-//!               protocol u16, lacks_module bool, later bytes (at most 64, not read),
+//!               protocol u16, lacks_module bool, later bytes (at most 64; see `health`),
 //!               padding (count u16, then so many zeroes)
 //!  2 Propose    ballot, base option view id, members list member
 //!  3 Promise    ballot, base option view id, received u64, floor u64,
@@ -64,6 +64,7 @@
 mod codec;
 mod decode;
 mod encode;
+mod health;
 mod packing;
 mod pieces;
 #[cfg(test)]
@@ -72,6 +73,9 @@ mod tests;
 pub use codec::Malformed;
 pub(crate) use codec::Reader;
 pub(crate) use codec::Writer;
+pub(crate) use health::Disk;
+pub(crate) use health::HEALTH_PROTOCOL;
+pub(crate) use health::Health;
 pub(crate) use packing::entries_of_run;
 pub(crate) use packing::pack;
 pub use pieces::Assembly;
@@ -324,7 +328,9 @@ impl Heartbeat {
                 beat.joining,
             )
         };
-        about_views(self) == about_views(other) && self.heard == other.heard
+        about_views(self) == about_views(other)
+            && self.heard == other.heard
+            && self.health().disk == other.health().disk
     }
 
     /// Makes the body of its packet so long, unless it is longer.

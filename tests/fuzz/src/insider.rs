@@ -152,7 +152,7 @@ impl Node {
         let mut fx = Vec::new();
         let joined = node.core.join_group(BEGINNING, GROUP, &mut fx);
         joined.expect("a new core takes a group");
-        node.carry_out(fx);
+        node.carry_out(BEGINNING, fx);
         node
     }
 
@@ -184,7 +184,7 @@ impl Node {
         if self.core.next_timeout().is_some_and(|due| due <= now) {
             let mut fx = Vec::new();
             self.core.handle_timeout(now, &mut fx);
-            self.carry_out(fx);
+            self.carry_out(now, fx);
         }
     }
 
@@ -196,7 +196,7 @@ impl Node {
             address: from,
         };
         self.core.handle_datagram(now, from, bytes, &mut fx);
-        self.carry_out(fx);
+        self.carry_out(now, fx);
     }
 
     /// The view that the core has installed last; none before the first.
@@ -205,7 +205,7 @@ impl Node {
         self.view.as_ref()
     }
 
-    fn carry_out(&mut self, fx: Vec<Effect>) {
+    fn carry_out(&mut self, now: Instant, fx: Vec<Effect>) {
         for effect in fx {
             if let Effect::Send { to, bytes } = effect {
                 self.said.push((to.address, bytes));
@@ -213,6 +213,10 @@ impl Node {
                 self.view = Some(view);
             } else if let Effect::Peer { up: false, .. } = effect {
                 self.lost += 1;
+            } else if let Effect::Remember { view_floor, .. } = effect {
+                let mut more = Vec::new();
+                self.core.stored(now, Ok(view_floor), &mut more);
+                self.carry_out(now, more);
             }
         }
     }

@@ -44,6 +44,7 @@ impl World {
             | Event::Quorate { .. }
             | Event::Datagram { .. }
             | Event::Beat { .. }
+            | Event::Synced { .. }
             | Event::Ask { .. }
             | Event::Update { .. }
             | Event::Begin { .. }

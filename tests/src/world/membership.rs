@@ -334,9 +334,7 @@ impl World {
                 }
                 self.tell_tie(node);
             }
-            Effect::Remember { view_floor, config } => {
-                self.machine(node).memory = (view_floor, config);
-            }
+            Effect::Remember { view_floor, config } => self.begin_write(node, view_floor, config),
             Effect::Returned {
                 node: other,
                 incarnation,

@@ -3,8 +3,8 @@
 //! others work.
 //!
 //! cmand and lock managers know all links; those that speak in clear go by the first one only, as
-//! the in-tree one does. Whatever happens to links, at any time one of them passes between every
-//! two machines in each direction.
+//! the in-tree one does. Link failures leave one working link between every two machines in each
+//! direction. A partition cuts all links, between two sides or in some directions of one machine.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -28,6 +28,8 @@ pub(super) struct Network {
     random: Random,
     /// Directions that carry nothing: link, from, to.
     cut: BTreeSet<(LinkId, u32, u32)>,
+    /// Directions that carry nothing on any link: from, to.
+    one_way: BTreeSet<(u32, u32)>,
 }
 
 impl Network {
@@ -35,6 +37,7 @@ impl Network {
         Self {
             random: Random::new(!seed),
             cut: BTreeSet::new(),
+            one_way: BTreeSet::new(),
         }
     }
 
@@ -44,7 +47,7 @@ impl Network {
     }
 
     pub(super) fn passes(&self, link: LinkId, from: u32, to: u32) -> bool {
-        !self.cut.contains(&(link, from, to))
+        !self.cut.contains(&(link, from, to)) && !self.one_way.contains(&(from, to))
     }
 }
 
@@ -73,7 +76,7 @@ impl World {
         }
         let links = self.plan.links;
         let nodes = self.plan.nodes;
-        let Network { random, cut } = &mut self.network;
+        let Network { random, cut, .. } = &mut self.network;
         cut.clear();
         let dead_switch = random.percent(40).then(|| random.index(links.into()) as u8);
         for from in 1..=nodes {
@@ -98,6 +101,9 @@ impl World {
 
     pub(super) fn fall_apart(&mut self) {
         let lonely = self.random.within(1, u64::from(self.plan.nodes)) as u32;
+        if self.plan.nodes > 2 && self.random.percent(30) {
+            return self.cut_one_way(lonely);
+        }
         let halves = self.random.percent(30);
         for (node, machine) in &mut self.machines {
             let away = if halves {
@@ -113,7 +119,26 @@ impl World {
         self.after(pause, Event::Mend);
     }
 
+    /// A machine becomes deaf or mute towards some of the others.
+    fn cut_one_way(&mut self, node: u32) {
+        let is_deaf = self.random.percent(50);
+        for other in (1..=self.plan.nodes).filter(|other| *other != node) {
+            if self.random.percent(60) {
+                let direction = if is_deaf {
+                    (other, node)
+                } else {
+                    (node, other)
+                };
+                self.network.one_way.insert(direction);
+            }
+        }
+        trace!(self, "directions cut: {:?}", self.network.one_way);
+        let pause = self.random.within(50, 8_000);
+        self.after(pause, Event::Mend);
+    }
+
     pub(super) fn mend(&mut self) {
+        self.network.one_way.clear();
         for machine in self.machines.values_mut() {
             machine.side = 0;
         }

@@ -13,6 +13,7 @@ use crate::order::last_fetched;
 use crate::wire::Ballot;
 use crate::wire::Entry;
 use crate::wire::Fate;
+use crate::wire::HEALTH_PROTOCOL;
 use crate::wire::Heartbeat;
 use crate::wire::Message;
 use crate::wire::Value;
@@ -112,14 +113,29 @@ impl Core {
             return;
         }
         self.acceptor.promised_at = now;
-        self.raise_floor(value.id.number, fx);
+        self.raise_floor(now, value.id.number, fx);
+        // A proposer of an earlier release would evict a node whose disk is slow.
+        if self.protocol_of(value.members.iter()) < HEALTH_PROTOCOL {
+            self.post(from, &Message::Accepted { ballot }, fx);
+        } else {
+            self.acceptor.owed = Some((from, ballot, value.id.number));
+        }
         self.acceptor.pending = Some((ballot, value));
-        self.post(from, &Message::Accepted { ballot }, fx);
+        self.acknowledge(fx);
     }
 
-    pub(super) fn raise_floor(&mut self, number: u64, fx: &mut dyn Sink) {
+    /// Acknowledges the accepted value if its view number is on disk (`storage.rs`).
+    pub(super) fn acknowledge(&mut self, fx: &mut dyn Sink) {
+        let owed = &mut self.acceptor.owed;
+        if let Some((to, ballot, _)) = owed.take_if(|(.., number)| self.storage.holds(*number)) {
+            self.post(to, &Message::Accepted { ballot }, fx);
+        }
+    }
+
+    fn raise_floor(&mut self, now: Instant, number: u64, fx: &mut dyn Sink) {
         if number > self.floor {
             self.floor = number;
+            self.storage.note_request(now);
             self.remember(fx);
         }
     }
@@ -181,7 +197,7 @@ impl Core {
             }
             return;
         }
-        self.raise_floor(value.id.number, fx);
+        self.raise_floor(now, value.id.number, fx);
         self.acceptor.pending = Some((self.acceptor.promised, value.clone()));
         self.install(now, from, value, fx);
     }

@@ -23,10 +23,14 @@ use crate::NodeId;
 use crate::Sink;
 use crate::peer::Peer;
 use crate::peer::RemoteIncarnation;
+use crate::wire::Health;
 use crate::wire::Heartbeat;
 
 /// Most graces in a row for a node whose packets arrive.
 const GRACES_MAX: u8 = 8;
+
+/// Detection times for which a link counts as lossy after a gap in its heartbeats.
+const LOSS_MEMORY: u64 = 8;
 
 impl RemoteIncarnation {
     /// Records a proof that the incarnation is alive. Returns how long it had been silent, unless
@@ -70,6 +74,55 @@ impl Core {
         let (incarnation, time) = beat.echo;
         incarnation == self.config.incarnation
             && now.since(Instant(time)) < self.config.detection_ms
+    }
+
+    /// The newest heartbeat of another node, if the node is reachable.
+    pub(super) fn beat_of(&self, now: Instant, node: NodeId) -> Option<&Heartbeat> {
+        let (_, beat) = self
+            .peers
+            .get(&node)?
+            .heard(now, self.config.detection_ms)?;
+        Some(beat)
+    }
+
+    /// The reachable nodes with their newest heartbeats.
+    pub(super) fn beats(&self, now: Instant) -> impl Iterator<Item = (NodeId, &Heartbeat)> {
+        let peers = self.peers.keys();
+        peers.filter_map(move |node| Some((*node, self.beat_of(now, *node)?)))
+    }
+
+    /// Whether a node's heartbeats have a gap now, or had one recently.
+    fn has_gaps(&self, now: Instant, peer: &Peer) -> bool {
+        let gap_at = peer.remote.as_ref().and_then(|remote| remote.gap_at);
+        let silent_ms = peer.silent_ms(now).unwrap_or(0);
+        silent_ms >= self.config.gap_ms()
+            || gap_at.is_some_and(|at| now.since(at) < LOSS_MEMORY * self.config.detection_ms)
+    }
+
+    /// The reachable nodes with which this node loses packets, in either direction.
+    pub(super) fn lossy_peers(&self, now: Instant) -> impl Iterator<Item = NodeId> {
+        self.beats(now).filter_map(move |(node, beat)| {
+            let mut theirs = beat.nodes_in(beat.health().lossy);
+            let is_lossy = self.has_gaps(now, self.peers.get(&node)?)
+                || theirs.any(|other| other == self.config.node);
+            is_lossy.then_some(node)
+        })
+    }
+
+    /// This node's report for a heartbeat that lists these nodes as reachable.
+    pub(super) fn health(&self, now: Instant, heard: &[NodeId]) -> Health {
+        let mut health = Health {
+            disk: self.disk_of(now, self.config.node),
+            ..Health::default()
+        };
+        for (node, bit) in heard.iter().zip(0..u64::BITS) {
+            if let Some(peer) = self.peers.get(node) {
+                let is_late = peer.silent_ms(now) >= Some(self.config.late_ms());
+                health.late |= u64::from(is_late) << bit;
+                health.lossy |= u64::from(self.has_gaps(now, peer)) << bit;
+            }
+        }
+        health
     }
 
     /// The time of the last proof of the node that has been quiet for longest and is still heard.

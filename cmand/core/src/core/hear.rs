@@ -304,6 +304,9 @@ impl Core {
         }
         remote.link(at.link).sizes.learn(beat.largest);
         let silent_ms = remote.hear(now, detection_ms);
+        if silent_ms >= self.config.gap_ms() {
+            remote.gap_at = Some(now);
+        }
         if (late_ms..detection_ms).contains(&silent_ms) {
             let text = format!("node late: node={from} silent_ms={silent_ms} of={detection_ms}");
             log(fx, Level::Warn, text);
@@ -371,6 +374,7 @@ impl Core {
             .map(|(node, _)| *node)
             .collect();
         let (silent, dead) = self.testimony(now);
+        let later = [&self.health(now, &heard).encode(), LATER_FIELDS].concat();
         let order = self.view.as_ref().map(|installed| &installed.order);
         Heartbeat {
             boot: self.config.boot,
@@ -396,7 +400,7 @@ impl Core {
             links: None,
             protocol: self.own_protocol,
             lacks_module: self.lacks_module,
-            later: LATER_FIELDS.to_vec(),
+            later,
             padding: 0,
         }
     }

@@ -2,7 +2,8 @@
 //! Planning of the next view: its members and its proposer.
 //!
 //! Pure functions of what is heard. Every node computes who can form a legal set
-//! and leaves the proposal to the lowest of them.
+//! and leaves the proposal to the lowest of them. When live members cannot all reach each other,
+//! `contest.rs` chooses the set instead.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -13,32 +14,41 @@ use super::quorum::Ground;
 use crate::Instant;
 use crate::Member;
 use crate::NodeId;
+use crate::clique::Bits;
+use crate::clique::places;
 use crate::wire::NODE_LIMIT;
-
-/// A set of configured nodes, one bit for each by its place in the file. A node that can form no
-/// legal set tries one for every candidate, after each heartbeat that brings news: with lists, 64
-/// nodes that start would spend most of their time on that.
-type Bits = u64;
 
 const _: () = assert!(NODE_LIMIT <= Bits::BITS as usize);
 
+/// A view for this node to propose.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) members: Vec<Member>,
+    /// How long the plan must stay the same before it is proposed.
+    pub(super) wait_ms: u64,
+}
+
 /// The nodes that each node hears, and the candidates for the next view.
-struct Reach {
+///
+/// Sets are bit masks by position in `nodes`. A node that can form no legal set tries one for every
+/// candidate after each heartbeat that brings news, and lists would be too slow for 64 nodes.
+#[derive(Debug, Clone)]
+pub(super) struct Reach {
     /// All configured nodes, in ascending order.
-    nodes: Vec<NodeId>,
+    pub(super) nodes: Vec<NodeId>,
     /// The other nodes that each candidate hears.
-    hears: BTreeMap<NodeId, Bits>,
+    pub(super) hears: BTreeMap<NodeId, Bits>,
     /// Members of the present view that stay.
-    stayers: BTreeMap<NodeId, Member>,
+    pub(super) stayers: BTreeMap<NodeId, Member>,
     /// Nodes without a view that never were in the present one.
-    joiners: BTreeMap<NodeId, Member>,
+    pub(super) joiners: BTreeMap<NodeId, Member>,
     /// New incarnations of members of the present view.
-    returners: BTreeMap<NodeId, Member>,
+    pub(super) returners: BTreeMap<NodeId, Member>,
 }
 
 impl Reach {
     /// These nodes as a set, without those that are not configured.
-    fn bits(&self, nodes: &[NodeId]) -> Bits {
+    pub(super) fn bits<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> Bits {
         let (mut bits, mut next) = (0, 0);
         for node in nodes {
             // Heartbeats list most nodes, in ascending order.
@@ -53,12 +63,22 @@ impl Reach {
         }
         bits
     }
+
+    /// The nodes in a set, in ascending order.
+    pub(super) fn nodes_in(&self, set: Bits) -> impl Iterator<Item = NodeId> {
+        places(set).filter_map(|place| self.nodes.get(place).copied())
+    }
+
+    /// The other nodes that a candidate hears.
+    pub(super) fn heard_by(&self, node: &NodeId) -> Bits {
+        self.hears.get(node).copied().unwrap_or(0)
+    }
 }
 
 impl Core {
-    /// The members of the view that this node should propose now; `None` when
-    /// there is nothing to propose or somebody else should do it.
-    pub(super) fn plan(&self, now: Instant) -> Option<Vec<Member>> {
+    /// The view that this node should propose; `None` when there is nothing to propose or
+    /// another node should do it.
+    pub(super) fn plan(&self, now: Instant) -> Option<Plan> {
         match self.standing {
             Standing::Joining | Standing::Member | Standing::Leaving => {}
             Standing::Going { .. } | Standing::Left | Standing::Expelled | Standing::Refused => {
@@ -69,25 +89,24 @@ impl Core {
         if let Some(node) = self.put_out(now) {
             reach.stayers.remove(&node);
         }
+        for node in self.failing_disks(now) {
+            reach.stayers.remove(&node);
+            reach.joiners.remove(&node);
+            reach.returners.remove(&node);
+        }
+        if let Some(plan) = self.contest(now, &reach) {
+            return Some(plan);
+        }
         let first = if self.view.is_some() {
             &reach.stayers
         } else {
             &reach.joiners
         };
-        for candidate in first.keys() {
-            if let Some((members, ground)) = self.legal_set(&reach, *candidate) {
-                let proposer = match ground {
-                    Ground::Majority | Ground::Breaker | Ground::Leaves => *candidate,
-                    // Only the one that votes knows that the other one was fenced.
-                    Ground::Fencing => self.config.voters().find(|voter| {
-                        let mut members = members.iter();
-                        members.any(|member| member.node == *voter)
-                    })?,
-                };
-                return (proposer == self.config.node).then_some(members);
-            }
-        }
-        None
+        let mut candidates = first.keys();
+        let (proposer, members) =
+            candidates.find_map(|candidate| self.legal_set(&reach, *candidate, Bits::MAX))?;
+        let wait_ms = 0;
+        (proposer == self.config.node).then_some(Plan { members, wait_ms })
     }
 
     /// `None` when somebody heard is ahead of this node: it has to catch up first.
@@ -160,21 +179,34 @@ impl Core {
         Some(reach)
     }
 
-    /// The largest set the candidate can form, taking lower ids first, in which
-    /// all hear each other. Incarnations that returned wait until the view without their
-    /// old incarnations is made, unless there can be none without them.
-    fn legal_set(&self, reach: &Reach, candidate: NodeId) -> Option<(Vec<Member>, Ground)> {
+    /// The set that the candidate can form, taking lower ids first, in which all hear each other,
+    /// and its proposer. Of the present members only those in `stay` are taken. Incarnations that
+    /// returned wait until the view without their old incarnations is made, unless there can be
+    /// none without them.
+    pub(super) fn legal_set(
+        &self,
+        reach: &Reach,
+        candidate: NodeId,
+        stay: Bits,
+    ) -> Option<(NodeId, Vec<Member>)> {
         let none = BTreeSet::new();
         let leaving = self.view.as_ref().map_or(&none, |view| &view.leaving);
         [false, true].into_iter().find_map(|returners| {
-            let members = clique(reach, candidate, returners);
-            let ground = self.ground(&members, leaving)?;
-            Some((members, ground))
+            let members = clique(reach, candidate, stay, returners);
+            let proposer = match self.ground(&members, leaving)? {
+                Ground::Majority | Ground::Breaker | Ground::Leaves => candidate,
+                // Only the one that votes knows that the other one was fenced.
+                Ground::Fencing => {
+                    let mut nodes = members.iter().map(|member| member.node);
+                    nodes.find(|node| self.config.is_voter(*node))?
+                }
+            };
+            Some((proposer, members))
         })
     }
 }
 
-fn clique(reach: &Reach, candidate: NodeId, returners: bool) -> Vec<Member> {
+fn clique(reach: &Reach, candidate: NodeId, stay: Bits, returners: bool) -> Vec<Member> {
     let mut chosen: Vec<Member> = Vec::with_capacity(reach.hears.len());
     let (mut taken, mut heard_by_all) = (0, Bits::MAX);
     let first = reach
@@ -183,13 +215,14 @@ fn clique(reach: &Reach, candidate: NodeId, returners: bool) -> Vec<Member> {
         .or(reach.joiners.get(&candidate));
     let none = BTreeMap::new();
     let last = if returners { &reach.returners } else { &none };
+    let stays = |member: &&Member| stay == Bits::MAX || reach.bits([&member.node]) & stay != 0;
     let all = first
         .into_iter()
-        .chain(reach.stayers.values())
+        .chain(reach.stayers.values().filter(stays))
         .chain(reach.joiners.values())
         .chain(last.values());
     for member in all {
-        let hears = reach.hears.get(&member.node).copied().unwrap_or(0);
+        let hears = reach.heard_by(&member.node);
         let own = reach.bits(&[member.node]);
         if own & heard_by_all & !taken != 0 && hears & taken == taken {
             chosen.push(*member);

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use super::Core;
 use super::log;
+use super::plan::Plan;
 use super::quorum::Ground;
 use crate::Instant;
 use crate::Level;
@@ -15,6 +16,7 @@ use crate::Sink;
 use crate::ViewId;
 use crate::order::last_fetched;
 use crate::wire::Ballot;
+use crate::wire::Disk;
 use crate::wire::Message;
 use crate::wire::NUMBER_JUMP;
 use crate::wire::NodeIdOrNone;
@@ -67,6 +69,17 @@ impl Proposer {
         }
     }
 
+    /// The targets whose answer is outstanding.
+    fn awaited(&self) -> Vec<NodeId> {
+        match self {
+            Self::Idle { .. } => Vec::new(),
+            Self::Asking(attempt) => attempt.unready(),
+            Self::Accepting(attempt, _, accepted) => {
+                attempt.missing(|node| accepted.contains(&node))
+            }
+        }
+    }
+
     /// Everybody has the whole time again to answer.
     pub(super) fn begin_again(&mut self, now: Instant) {
         match self {
@@ -98,7 +111,11 @@ impl Core {
         {
             self.plans += 1;
         }
-        let Some(mut members) = self.plan(now) else {
+        let Some(Plan {
+            mut members,
+            wait_ms,
+        }) = self.plan(now)
+        else {
             self.settling = None;
             return;
         };
@@ -129,6 +146,7 @@ impl Core {
         } else {
             0
         };
+        let settle_ms = settle_ms.max(wait_ms);
         if settle_ms > 0 && !self.has_settled(now, &members, settle_ms) {
             return;
         }
@@ -259,6 +277,11 @@ impl Core {
 
     /// Asks again, or gives up on who does not answer.
     pub(super) fn look_after_proposal(&mut self, now: Instant, fx: &mut dyn Sink) {
+        let silent = self.proposer.awaited();
+        let waits_for = |disk| silent.iter().any(|node| self.disk_of(now, *node) == disk);
+        if matches!(self.proposer, Proposer::Accepting(..)) && waits_for(Disk::Writing) {
+            self.proposer.begin_again(now);
+        }
         let Some(attempt) = self.proposer.attempt() else {
             return;
         };
@@ -282,15 +305,15 @@ impl Core {
             }
             return self.even_out(now, fx);
         }
-        let silent = match &self.proposer {
-            Proposer::Idle { .. } => Vec::new(),
-            Proposer::Asking(attempt) => attempt.unready(),
-            Proposer::Accepting(attempt, _, accepted) => {
-                attempt.missing(|node| accepted.contains(&node))
-            }
-        };
+        // A node that loses packets with several peers is more likely at fault than they are.
+        let lossy: Vec<NodeId> = self.lossy_peers(now).collect();
+        let is_excused = |node: &NodeId| lossy.len() >= 2 && lossy.contains(node);
+        let me = self.config.node;
         let until = now.after(self.config.detection_ms * 2);
-        for node in silent.into_iter().filter(|node| *node != self.config.node) {
+        for node in silent
+            .into_iter()
+            .filter(|node| *node != me && !is_excused(node))
+        {
             let text = format!("no answer to a proposal; going on without it: node={node}");
             log(fx, Level::Warn, text);
             self.avoided.insert(node, until);

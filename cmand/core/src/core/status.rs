@@ -9,6 +9,7 @@ use super::Standing;
 use crate::Incarnation;
 use crate::Instant;
 use crate::NodeId;
+use crate::peer::RemoteIncarnation;
 use crate::seal::Fingerprint;
 use crate::wire::Fate;
 
@@ -143,7 +144,9 @@ impl Core {
         if let Some(conflict) = self.conflict().filter(|_| self.acts(now)) {
             return conflict;
         }
+        let has_cluster = self.beats(now).any(|(_, beat)| beat.view.is_some());
         if self.view.is_none()
+            && !has_cluster
             && let Err(reason) = self.may_found(now)
         {
             return format!("joining: {reason}");
@@ -159,10 +162,9 @@ impl Core {
         let joining = self.standing == Standing::Joining;
         let prefix = if joining { "joining: " } else { "" };
         if joining && heard >= needed {
-            return match self.waited_for(now) {
-                Some(nodes) => format!("joining: {nodes}"),
-                None => "joining: waiting for the first view".to_owned(),
-            };
+            let waited_for = self.waited_for(now).filter(|_| !has_cluster);
+            let cause = waited_for.unwrap_or_else(|| self.admission_blocker(now));
+            return format!("joining: {cause}");
         }
         let remedy = self.remedy();
         format!(
@@ -206,7 +208,8 @@ impl Core {
         self.config.expected_votes
     }
 
-    fn absence(&self, node: NodeId, now: Instant) -> String {
+    /// Why a node's votes do not count, as the rest of a sentence about it.
+    pub(super) fn absence(&self, node: NodeId, now: Instant) -> String {
         let Some(peer) = self.peers.get(&node) else {
             return "here".to_owned();
         };
@@ -226,6 +229,13 @@ impl Core {
         }
         if self.has_ended(node) {
             return "has no cmand any more".to_owned();
+        }
+        // Its heartbeats arrive, but echo none of this node's.
+        let arrives = |remote: &RemoteIncarnation| {
+            remote.time > 0 && now.since(remote.came_at) < self.config.late_ms()
+        };
+        if peer.remote.as_ref().is_some_and(arrives) {
+            return "does not receive this node's packets".to_owned();
         }
         match peer.silent_ms(now) {
             None => "never heard".to_owned(),

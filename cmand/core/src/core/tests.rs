@@ -8,10 +8,13 @@
 
 mod absent;
 mod absent_seeds;
+mod admission;
 mod ballots;
 mod change;
 mod check;
 mod cluster;
+mod contests;
+mod disks;
 mod evidence;
 mod fenced_nodes;
 mod keys;

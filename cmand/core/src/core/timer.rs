@@ -65,6 +65,7 @@ impl Core {
             return;
         }
         if self.is_due(Timer::Heartbeat, now) {
+            self.look_after_storage(now, fx);
             self.look_after_change(now, fx);
             self.look_after_absent(now, fx);
             self.look_after_key(now, fx);

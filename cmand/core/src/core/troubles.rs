@@ -41,6 +41,10 @@ pub(super) enum Trouble {
     Uncounted,
     /// A node runs another lock manager than the file says.
     Module(NodeId),
+    /// The state file cannot be written.
+    Storage,
+    /// A node asks to join and cannot be admitted.
+    Unadmitted(NodeId),
 }
 
 impl Trouble {
@@ -54,7 +58,13 @@ impl Trouble {
             Self::Wire(node) => Some(format!("the lock wire to {} works again", name(*node))),
             Self::Size(node, _) => Some(format!("large packets get to {} again", name(*node))),
             Self::Link(node, link) => Some(format!("link {link} to {} works again", name(*node))),
-            Self::Out(_) | Self::Nobody | Self::Key(_) | Self::Uncounted | Self::Module(_) => None,
+            Self::Storage => Some("the state file cmand.view is up to date again".to_owned()),
+            Self::Out(_)
+            | Self::Nobody
+            | Self::Key(_)
+            | Self::Uncounted
+            | Self::Module(_)
+            | Self::Unadmitted(_) => None,
         }
     }
 }
@@ -104,6 +114,8 @@ impl Core {
                 ));
             }
         }
+        all.extend(self.storage_trouble(now));
+        all.extend(self.unadmitted(now));
         all.extend(self.lacking_modules(now));
         all.extend(self.broken_links(now));
         all.extend(self.small_links(now));
@@ -138,6 +150,10 @@ impl Core {
             let heard = peer.heard(now, self.config.detection_ms);
             let links = heard.iter().flat_map(|(remote, _)| &remote.links);
             for (link, known) in links.filter(|(_, known)| known.sizes.is_limited()) {
+                // Probes also fail when packets of every size are lost.
+                if self.lossy_peers(now).any(|lossy| lossy == *node) {
+                    continue;
+                }
                 let (name, room) = (self.config.name(*node), known.sizes.room());
                 let on = if peer.addresses.len() > 1 {
                     format!(" on link {link}")

@@ -12,11 +12,13 @@
 use super::Core;
 use super::troubles::Trouble;
 use crate::Instant;
+use crate::Member;
 
-/// The highest protocol that this build knows. Protocol 2 brought the message `Run`.
-pub const PROTOCOL: u16 = 2 + cfg!(feature = "next-release") as u16;
+/// The highest protocol that this build knows. Protocol 2 has the message `Run`. Protocol 3 has the
+/// health report in heartbeats, and the rules of `contest.rs` and `storage.rs`.
+pub const PROTOCOL: u16 = 3 + cfg!(feature = "next-release") as u16;
 
-/// The fields that this build adds to its heartbeats.
+/// What this build adds to its heartbeats after the health report.
 pub(super) const LATER_FIELDS: &[u8] = if cfg!(feature = "next-release") {
     b"next"
 } else {
@@ -32,6 +34,11 @@ impl Core {
     /// The highest protocol that all members know. A member that was not heard yet has the first.
     pub(super) fn protocol(&self) -> u16 {
         let members = self.view.iter().flat_map(|view| &view.value.members);
+        self.protocol_of(members)
+    }
+
+    /// The same for the members of any view.
+    pub(super) fn protocol_of<'a>(&self, members: impl Iterator<Item = &'a (Member, bool)>) -> u16 {
         let known = members.filter_map(|(member, _)| {
             let remote = self.peers.get(&member.node)?.known(member.incarnation);
             let beat = remote.and_then(|remote| remote.beat.as_ref());

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use crate::Absent;
@@ -103,6 +104,14 @@ pub(super) struct Node {
     pub(super) given: Option<LiveConfig>,
     pub(super) clerk: Clerk,
     pub(super) disk: Disk,
+    /// How long a write of the view number takes. A crash meanwhile loses it.
+    pub(super) sync_ms: u64,
+    /// The outstanding writes of the view number, and when each completes.
+    writes: VecDeque<(Instant, u64)>,
+    /// Writes fail with this error.
+    pub(super) write_error: Option<String>,
+    /// The highest protocol of its release.
+    pub(super) protocol: u16,
 }
 
 #[derive(Debug)]
@@ -123,6 +132,8 @@ pub(super) struct Cluster {
     pub(super) cut_links: BTreeSet<(LinkId, NodeId, NodeId)>,
     /// Share of packets that a link loses, percent.
     pub(super) lossy: BTreeMap<LinkId, u64>,
+    /// Share of packets that one direction loses, percent.
+    pub(super) lossy_to: BTreeMap<(NodeId, NodeId), u64>,
     /// By how much longer a link takes.
     pub(super) slow_ms: BTreeMap<LinkId, u64>,
     /// The longest datagram that a link carries, where it is less than any.
@@ -159,6 +170,10 @@ impl Cluster {
                 given: None,
                 clerk: Clerk::new(NodeId(id)),
                 disk: Disk::default(),
+                sync_ms: 0,
+                writes: VecDeque::new(),
+                write_error: None,
+                protocol: crate::PROTOCOL,
             };
             (NodeId(id), node)
         });
@@ -175,6 +190,7 @@ impl Cluster {
             links: 1,
             cut_links: BTreeSet::new(),
             lossy: BTreeMap::new(),
+            lossy_to: BTreeMap::new(),
             slow_ms: BTreeMap::new(),
             longest_on: BTreeMap::new(),
             longest: BTreeMap::new(),
@@ -256,8 +272,10 @@ impl Cluster {
 
     pub(super) fn start_with(&mut self, node: NodeId, config: Config) {
         self.history.begin(node, config.incarnation);
-        let core = Core::new(config, self.now);
+        let mut core = Core::new(config, self.now);
         let slot = self.nodes.get_mut(&node).unwrap();
+        core.own_protocol = slot.protocol;
+        slot.writes.clear();
         slot.core = Some(core);
         slot.paused_until = None;
         slot.held.clear();
@@ -280,6 +298,7 @@ impl Cluster {
     pub(super) fn crash(&mut self, node: NodeId) {
         let slot = self.nodes.get_mut(&node).unwrap();
         (slot.core, slot.tie) = (None, None);
+        slot.writes.clear();
         slot.clerk = Clerk::new(node);
         self.history.end(node);
     }
@@ -318,6 +337,7 @@ impl Cluster {
         for effect in fx {
             self.carry_out(node, effect);
         }
+        self.complete_writes(node);
         result
     }
 
@@ -335,7 +355,8 @@ impl Cluster {
             Effect::Remember { view_floor, config } => {
                 let planted = self.desk.planted;
                 let node = self.nodes.get_mut(&node).unwrap();
-                node.floor = view_floor;
+                let done = self.now.after(node.sync_ms);
+                node.writes.push_back((done, view_floor));
                 if !(node.clerk.is_looking && planted == Some(Planted::Unremembered)) {
                     node.remembered = config;
                 }
@@ -365,7 +386,8 @@ impl Cluster {
             self.recorded.push((from, to, bytes.clone()));
             self.recorded_on.push(link);
         }
-        let lost_percent = self.lossy.get(&link).copied().unwrap_or(0);
+        let lost_percent = self.lossy.get(&link).or(self.lossy_to.get(&(from, to)));
+        let lost_percent = lost_percent.copied().unwrap_or(0);
         if lost_percent > 0 && self.random.percent(lost_percent) {
             return;
         }
@@ -398,8 +420,12 @@ impl Cluster {
         let timers = self.nodes.iter().flat_map(|(id, node)| {
             let core = node.core.as_ref().and_then(Core::next_timeout);
             match node.paused_until {
-                Some(until) => [Some(until), None],
-                None => [core, self.clerk_at(*id)],
+                Some(until) => [Some(until), None, None],
+                None => [
+                    core,
+                    self.clerk_at(*id),
+                    node.writes.front().map(|write| write.0),
+                ],
             }
         });
         timers.flatten().chain(wire).min().filter(|at| *at <= limit)
@@ -452,10 +478,25 @@ impl Cluster {
                 self.with(id, |core, now, fx| core.handle_timeout(now, fx));
             }
             if self.nodes[&id].paused_until.is_none() {
+                self.complete_writes(id);
                 self.wake_clerk(id);
             }
         }
         self.history.watch(self.now, &self.nodes);
+    }
+
+    fn complete_writes(&mut self, id: NodeId) {
+        loop {
+            let node = self.nodes.get_mut(&id).unwrap();
+            let Some((_, floor)) = node.writes.pop_front_if(|(done, _)| *done <= self.now) else {
+                return;
+            };
+            let result = node.write_error.clone().map_or(Ok(floor), Err);
+            node.floor = result.clone().unwrap_or(node.floor);
+            if node.core.is_some() {
+                self.with(id, |core, now, fx| core.stored(now, result, fx));
+            }
+        }
     }
 
     pub(super) fn receive(&mut self, to: NodeId, from: SocketAddr, bytes: Vec<u8>) {
@@ -511,6 +552,7 @@ impl Cluster {
         self.cut.clear();
         self.cut_links.clear();
         self.lossy.clear();
+        self.lossy_to.clear();
         self.slow_ms.clear();
         self.longest.clear();
         self.faults = Faults {

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The heartbeat fields of protocol 3: the quality of the sender's links and the state of its disk.
+//!
+//! They are the first bytes of [`Heartbeat::later`], which earlier releases skip: late u64,
+//! lossy u64, disk u8. Bit `i` of a mask refers to entry `i` of [`Heartbeat::heard`].
+
+use super::Heartbeat;
+use super::Malformed;
+use super::Reader;
+use crate::NodeId;
+
+/// The first protocol with these fields and the rules that use them.
+pub(crate) const HEALTH_PROTOCOL: u16 = 3;
+
+/// Whether a node's state file holds the highest view number that the node has accepted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Disk {
+    /// It does.
+    #[default]
+    Current = 0,
+    /// A write is in progress.
+    Writing = 1,
+    /// The last write failed or timed out, or none has succeeded yet.
+    Failing = 2,
+}
+
+/// What a heartbeat says about the sender's links and disk. The default reports no problem.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Health {
+    /// Reachable nodes that have been silent for half of the detection time.
+    pub(crate) late: u64,
+    /// Reachable nodes from which consecutive heartbeats were lost recently.
+    pub(crate) lossy: u64,
+    pub(crate) disk: Disk,
+}
+
+impl Health {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let masks = [self.late, self.lossy].map(u64::to_le_bytes);
+        [masks.as_flattened(), &[self.disk as u8]].concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        let mut from = Reader(bytes);
+        Ok(Self {
+            late: from.u64()?,
+            lossy: from.u64()?,
+            disk: match from.u8()? {
+                0 => Disk::Current,
+                1 => Disk::Writing,
+                2 => Disk::Failing,
+                _ => return Err(Malformed),
+            },
+        })
+    }
+}
+
+impl Heartbeat {
+    /// The sender's report; the default for a sender with an earlier protocol.
+    pub(crate) fn health(&self) -> Health {
+        let health = Health::decode(&self.later).ok();
+        health
+            .filter(|_| self.protocol >= HEALTH_PROTOCOL)
+            .unwrap_or_default()
+    }
+
+    /// The nodes in one of the masks of [`Self::health`].
+    pub(crate) fn nodes_in(&self, mask: u64) -> impl Iterator<Item = NodeId> {
+        let heard = self.heard.iter().zip(0..u64::BITS);
+        heard.filter_map(move |(node, bit)| (mask >> bit & 1 == 1).then_some(*node))
+    }
+}

@@ -69,6 +69,22 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
     all.0
 }
 
+/// Whether two configurations differ in nothing but their votes and versions. cmand makes such
+/// edits by itself, and for `cman_tool expected`, `votes` and `leave remove`.
+#[must_use]
+pub fn differ_only_in_votes(old: &Config, new: &Config) -> bool {
+    let without_votes = |config: &Config| {
+        let mut config = config.clone();
+        config.cluster.expected_votes = 0;
+        config.nodes.iter_mut().for_each(|node| node.votes = 0);
+        config.quorum.absent.clear();
+        // It follows from the votes and from `fences_ties`.
+        config.quorum.two_node = false;
+        config
+    };
+    changes(&without_votes(old), &without_votes(new)).is_empty()
+}
+
 struct Changes(Vec<Change>);
 
 impl Changes {
@@ -142,6 +158,19 @@ mod tests {
                        [[node.fence]]\nname = \"power\"\ndevices = [ { device = \"d\" } ]\n\
                        [[node]]\nid = 2\nname = \"n2\"\naddress = \"10.0.0.2\"\n\
                        [[fence_device]]\nname = \"d\"\nagent = \"x\"\n";
+
+    #[test]
+    fn cmands_own_edits_differ_only_in_votes() {
+        let differs = |old: &str, new: &str| {
+            !differ_only_in_votes(&parse(old).unwrap(), &parse(new).unwrap())
+        };
+        let two = format!("{OLD}[quorum]\ntwo_node = true\n");
+        let mut edit = crate::config::Edit::of(&two).unwrap();
+        edit.count(2, false);
+        assert!(!differs(&two, &edit.to_string()));
+        assert!(differs(OLD, &two));
+        assert!(differs(OLD, &OLD.replace("\"x\"", "\"y\"")));
+    }
 
     /// The old text, its replacement, and the resulting changes.
     type Case<'a> = (&'a str, &'a str, &'a [(&'a str, bool)]);

@@ -8,8 +8,11 @@ use std::net::IpAddr;
 
 const PATH: &str = "/etc/hosts";
 
-/// The address of a host name, or a sentence that says why it has none.
-pub(super) fn resolve(name: &str) -> Result<IpAddr, String> {
+/// The address of a host name in `/etc/hosts`.
+///
+/// # Errors
+/// The rest of a sentence that says why the name has none.
+pub fn resolve(name: &str) -> Result<IpAddr, String> {
     let hosts = std::fs::read(PATH).unwrap_or_default();
     find(&String::from_utf8_lossy(&hosts), name)
 }

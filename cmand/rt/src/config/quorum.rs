@@ -25,6 +25,8 @@ pub struct Quorum {
     /// Two nodes vote, and one of them may go on when the other is fenced: because of the key of
     /// this name, or because these two are left with `last_man_standing`.
     pub two_node: bool,
+    /// `two_node` or `last_man_standing` is set, however many nodes vote at present.
+    pub fences_ties: bool,
     /// Where the votes are halved, the half with this node goes on.
     pub tie_breaker: Option<TieBreaker>,
     /// A cluster begins when all nodes that vote are there, not only a majority.
@@ -135,6 +137,7 @@ pub(super) fn read(
     let has_fencing = is_set(&two_node) || last_man_standing_s.is_some();
     Quorum {
         two_node: has_fencing && tie_breaker.is_none() && are_two(nodes, expected_votes),
+        fences_ties: has_fencing,
         tie_breaker,
         wait_for_all: is_set(&wait_for_all) || last_man_standing_s.is_some(),
         last_man_standing_s,

@@ -5,9 +5,9 @@
 //! stock agents have the metadata of a power agent but do something else. Those are known by their
 //! names, or a running node would count as fenced.
 
-use std::path::Path;
-
 use crate::metadata::Metadata;
+use crate::run::Call;
+use crate::stock;
 
 /// The effect that an agent has on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,12 +23,11 @@ pub enum Kind {
     Companion,
 }
 
-/// The agent that waits for a message from a node's dump kernel.
-const CRASH: &str = "fence_kdump";
-
-/// Known fabric agents, for when metadata is missing: the agent did not answer in time, or was
-/// installed later. If mistaken for a power agent, it would decide a tie between two nodes.
-const FABRIC: [&str; 6] = [
+/// Known fabric agents, for when metadata is missing or lists `reboot`. If mistaken for a power
+/// agent, such an agent would decide a tie between two nodes.
+const FABRIC: [&str; 7] = [
+    // Changes security groups. With `onfence-poweroff` it also requests a shutdown, asynchronously.
+    "fence_aws_vpc_net",
     "fence_brocade",
     "fence_cisco_mds",
     "fence_ifmib",
@@ -54,14 +53,24 @@ impl Kind {
     /// `agent`: the agent's program. An agent without `metadata` is assumed to switch power.
     #[must_use]
     pub fn of(agent: &str, metadata: Option<&Metadata>) -> Self {
-        let name = Path::new(agent).file_name().and_then(|name| name.to_str());
-        match name {
-            Some(CRASH) => Self::Crash,
-            Some(name) if COMPANIONS.contains(&name) => Self::Companion,
-            Some(name) if metadata.is_none() && FABRIC.contains(&name) => Self::Fabric,
-            Some(_) | None if metadata.is_some_and(Metadata::is_fabric) => Self::Fabric,
-            Some(_) | None => Self::Power,
+        match stock::program(agent) {
+            stock::KDUMP => Self::Crash,
+            name if COMPANIONS.contains(&name) => Self::Companion,
+            name if FABRIC.contains(&name) => Self::Fabric,
+            _ if metadata.is_some_and(Metadata::is_fabric) => Self::Fabric,
+            _ => Self::Power,
         }
+    }
+
+    /// The kind of an agent with the options of this call.
+    pub(crate) fn of_call(call: &Call, metadata: Option<&Metadata>) -> Self {
+        // With this option, whatever its value, the agent returns once the network is blocked.
+        let blocks_network = |name: &str| ["network_fencing", "network-fencing"].contains(&name);
+        let is_azure = stock::program(&call.agent) == "fence_azure_arm";
+        if is_azure && call.options.names().any(blocks_network) {
+            return Self::Fabric;
+        }
+        Self::of(&call.agent, metadata)
     }
 
     /// The name of this kind in JSON and in texts.
@@ -97,6 +106,7 @@ mod tests {
             ("fence_own", Some(&off), Kind::Fabric),
             ("/usr/sbin/fence_scsi", None, Kind::Fabric),
             ("/usr/sbin/fence_kdump", Some(&off), Kind::Crash),
+            ("fence_aws_vpc_net", Some(&power), Kind::Fabric),
             ("fence_kdump", None, Kind::Crash),
             ("fence_heuristics_ping", Some(&power), Kind::Companion),
             ("/usr/sbin/fence_evacuate", None, Kind::Companion),

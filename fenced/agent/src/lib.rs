@@ -18,11 +18,15 @@
 
 mod course;
 mod group;
+mod input;
 mod kind;
 mod metadata;
 mod method;
 mod plan;
 mod run;
+mod stock;
+mod target;
+mod validation;
 
 pub use course::Course;
 pub use course::Delay;
@@ -36,7 +40,6 @@ pub use metadata::Metadata;
 pub use metadata::MetadataError;
 pub use metadata::Parameter;
 pub use method::Method;
-pub use plan::Complaint;
 pub use plan::Device;
 pub use plan::Plan;
 pub use plan::PlanError;
@@ -46,3 +49,5 @@ pub use run::Outcome;
 pub use run::find;
 pub use run::metadata;
 pub use run::run;
+pub use validation::Complaint;
+pub use validation::Severity;

@@ -193,6 +193,26 @@ impl Metadata {
         parameters.map(|(name, parameter)| (name.as_str(), parameter))
     }
 
+    /// An option by its name, with underscores.
+    pub(crate) fn parameter(&self, name: &str) -> Option<&Parameter> {
+        self.parameters.get(name)
+    }
+
+    /// The one name that stands for all spellings of an option, such as `plug` for `port`.
+    pub(crate) fn current_name(&self, name: &str) -> String {
+        let name = normal(name);
+        let mut parameters = self.parameters.iter();
+        let newer = parameters.find(|(_, parameter)| parameter.obsoletes.as_ref() == Some(&name));
+        newer.map_or(name, |(newer, _)| newer.clone())
+    }
+
+    /// The spelling under which `options` contain an option.
+    pub(crate) fn name_in<'a>(&self, options: &'a Options, name: &str) -> Option<&'a str> {
+        let wanted = self.current_name(name);
+        let mut names = options.names();
+        names.find(|given| self.current_name(given) == wanted)
+    }
+
     /// The names of its actions.
     pub fn actions(&self) -> impl Iterator<Item = &str> {
         self.actions.iter().map(String::as_str)
@@ -255,15 +275,28 @@ impl Metadata {
         known.map(Action::name).collect::<Vec<_>>().join(" or ")
     }
 
+    /// Whether an option is one that the agent lists, or one that every caller adds.
+    pub(crate) fn accepts(&self, name: &str) -> bool {
+        self.parameters.contains_key(&normal(name)) || ADDED.contains(&name)
+    }
+
     /// The problems with the options of a call, one line each.
     #[must_use]
     pub fn complaints(&self, options: &Options) -> Vec<String> {
         let given: BTreeSet<String> = options.names().map(normal).collect();
         let mut found = Vec::new();
         for name in &given {
-            if !self.parameters.contains_key(name) && !ADDED.contains(&name.as_str()) {
+            if !self.accepts(name) {
                 found.push(format!(
                     "the agent does not know the option {name:?}; take it out, or correct its name"
+                ));
+            }
+        }
+        for name in options.names() {
+            let first = self.name_in(options, name).unwrap_or(name);
+            if first != name && options.open(first) != options.open(name) {
+                found.push(format!(
+                    "{first:?} and {name:?} are the same option, with different values; remove one"
                 ));
             }
         }
@@ -271,7 +304,7 @@ impl Metadata {
             let names = [Some(name), parameter.obsoletes.as_ref()];
             let is_given = names.iter().flatten().any(|name| given.contains(*name))
                 || ADDED.contains(&name.as_str())
-                // The node's name stands in for the plug, as every caller has it.
+                // Some agents accept substitutes for these: see `target::missing`.
                 || ["plug", "port"].contains(&name.as_str());
             let is_missing = !is_given && !options.is_partial();
             if parameter.is_required && parameter.default.is_none() && is_missing {

@@ -18,6 +18,8 @@ use crate::course::Step;
 use crate::kind::Kind;
 use crate::metadata::Metadata;
 use crate::run::Call;
+use crate::stock;
+use crate::target;
 use cluster_rt::config::Action;
 
 /// Why a method is no use.
@@ -84,11 +86,11 @@ impl Method {
     fn asked(&self, known: &BTreeMap<String, Metadata>) -> Vec<Action> {
         let asked = self.calls.iter().map(|(call, action)| {
             let agent = known.get(&call.agent);
-            let default = || match agent {
-                _ if kind(call, known) == Kind::Crash => Action::Off,
-                Some(agent) => agent.default_action(),
-                None if kind(call, known) == Kind::Fabric => Action::Off,
-                None => Action::Reboot,
+            let default = || match kind(call, known) {
+                Kind::Crash | Kind::Fabric => Action::Off,
+                Kind::Power | Kind::Companion => {
+                    agent.map_or(Action::Reboot, Metadata::default_action)
+                }
             };
             action.unwrap_or_else(default)
         });
@@ -157,8 +159,16 @@ impl Method {
         }
         for (call, _) in &self.calls {
             let metadata = known.get(&call.agent);
-            let complaints =
+            let mut complaints =
                 metadata.map_or_else(Vec::new, |agent| agent.complaints(&call.options));
+            complaints.extend(metadata.and_then(|agent| target::missing(call, agent)));
+            if stock::needs_sbd(&call.agent) {
+                complaints.push(format!(
+                    "agent {} relies on the sbd service, which needs corosync or Pacemaker, and \
+                     can report success while the node runs; use power or fabric fencing",
+                    call.agent
+                ));
+            }
             found.extend(complaints.into_iter().map(|complaint| {
                 let (method, device) = (&self.name, &call.device);
                 format!("method {method}: device {device}: {complaint}")
@@ -230,7 +240,7 @@ impl Method {
 
 /// The kind of this call's agent, which decides what its success proves.
 fn kind(call: &Call, known: &BTreeMap<String, Metadata>) -> Kind {
-    Kind::of(&call.agent, known.get(&call.agent))
+    Kind::of_call(call, known.get(&call.agent))
 }
 
 #[cfg(test)]

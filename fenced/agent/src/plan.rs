@@ -18,20 +18,21 @@ use cluster_rt::config::FenceUse;
 use cluster_rt::config::Node;
 use cluster_rt::config::Options;
 use cluster_rt::config::OptionsError;
+use cluster_rt::config::Quorum;
 use cmand_view::NodeId;
 
 use crate::Call;
+use crate::Complaint;
 use crate::Course;
 use crate::Delay;
 use crate::Metadata;
 use crate::Method;
 use crate::Purpose;
+use crate::input::Input;
+use crate::validation::Validation;
 
 /// Permission bits that let anybody but the owner read a file of secrets.
 const FOR_OTHERS: u32 = 0o077;
-
-/// How the keys begin by which nodes reserve disks; hexadecimal, and not 0, which the agent strips.
-const SCSI_KEYS: &str = "c0de";
 
 /// Largest file of options, bytes.
 const OPTIONS_LIMIT: u64 = 64 * 1024;
@@ -45,29 +46,19 @@ pub struct Plan {
     pub devices: Vec<Device>,
     /// The agents' metadata, by name.
     pub known: BTreeMap<String, Metadata>,
-    /// The problems found.
+    /// The problems found, by line.
     pub complaints: Vec<Complaint>,
-    /// Where each method begins in the file.
-    lines: BTreeMap<NodeId, Vec<usize>>,
+    sources: Sources,
 }
 
-/// Something wrong with how nodes are fenced, and what to do about it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Complaint {
-    /// Line of the configuration file, from 1; 0 if it is about no line.
-    pub line: usize,
-    /// The rest of the sentence.
-    pub message: String,
-}
-
-impl std::fmt::Display for Complaint {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { line, message } = self;
-        match line {
-            0 => write!(f, "{message}"),
-            line => write!(f, "line {line}: {message}"),
-        }
-    }
+/// The parts of the configuration from which the calls are built. They are built again when the
+/// agents' metadata is known.
+#[derive(Debug, Default)]
+struct Sources {
+    nodes: Vec<Node>,
+    /// Each with the options from its file and its credential.
+    devices: Vec<(FenceDevice, Options)>,
+    quorum: Quorum,
 }
 
 /// Where credentials are that the service manager hands over.
@@ -169,31 +160,47 @@ impl Plan {
     #[must_use]
     pub fn of_checker(config: &Config) -> Self {
         let (mut plan, errors) = Self::read(config, Credentials::Elsewhere);
-        let complaints = errors.into_iter().map(|(line, error)| Complaint {
-            line,
-            message: error.to_string(),
-        });
+        let complaints = errors.into_iter();
+        let complaints = complaints.map(|(line, error)| Complaint::error(line, error.to_string()));
         plan.complaints = complaints.collect();
         plan
     }
 
     fn read(config: &Config, credentials: Credentials<'_>) -> (Self, Vec<(usize, PlanError)>) {
-        let (mut options, mut errors) = (BTreeMap::new(), Vec::new());
+        let (mut devices, mut errors) = (Vec::new(), Vec::new());
         for device in &config.fence_devices {
-            let mut all = device.options.clone();
-            if let Err(error) = add_secrets(device, credentials, &mut all) {
+            let mut secrets = Options::default();
+            if let Err(error) = add_secrets(device, credentials, &mut secrets) {
                 // Options that are missing because of this error are not reported as well.
-                all.set_partial();
+                secrets.set_partial();
                 errors.push((device.line, error));
             }
-            options.insert(device.name.as_str(), all);
+            devices.push((device.clone(), secrets));
         }
+        let sources = Sources {
+            nodes: config.nodes.clone(),
+            devices,
+            quorum: config.quorum.clone(),
+        };
+        let mut plan = Self {
+            sources,
+            ..Self::default()
+        };
+        plan.build_calls();
+        (plan, errors)
+    }
+
+    fn build_calls(&mut self) {
+        let inputs = self.sources.devices.iter().map(|(device, secrets)| Input {
+            device,
+            secrets,
+            metadata: self.known.get(&device.agent),
+        });
+        let inputs: Vec<Input<'_>> = inputs.collect();
         let call = |used: &FenceUse, node: &Node| {
-            let device = config.fence_device(&used.device)?;
-            Some((
-                device,
-                call(device, options.get(device.name.as_str())?, used, node),
-            ))
+            let input = inputs.iter().find(|it| it.device.name == used.device)?;
+            let call = device_call(input.device, input.for_node(node, &used.options));
+            Some((call, used.action.or(input.device.action)))
         };
         let methods = |node: &Node| {
             let methods = node.fence.iter().map(|method| Method {
@@ -201,10 +208,7 @@ impl Plan {
                 calls: method
                     .devices
                     .iter()
-                    .filter_map(|used| {
-                        let (device, call) = call(used, node)?;
-                        Some((call, used.action.or(device.action)))
-                    })
+                    .filter_map(|used| call(used, node))
                     .collect(),
                 attempts: method.attempts,
                 timeout: method
@@ -217,26 +221,16 @@ impl Plan {
             });
             (NodeId(node.id), methods.collect())
         };
-        let devices = config.fence_devices.iter().filter_map(|device| {
-            let options = options.get(device.name.as_str())?.clone();
-            let interval = u64::from(device.monitor_s);
-            Some(Device {
-                call: device_call(device, options),
+        let devices = inputs.iter().map(|input| {
+            let interval = u64::from(input.device.monitor_s);
+            Device {
+                call: device_call(input.device, input.for_device()),
                 interval: (interval > 0).then(|| Duration::from_secs(interval)),
-                line: device.line,
-            })
+                line: input.device.line,
+            }
         });
-        let lines = |node: &Node| {
-            let lines = node.fence.iter().map(|method| method.line);
-            (NodeId(node.id), lines.collect())
-        };
-        let plan = Self {
-            methods: config.nodes.iter().map(methods).collect(),
-            devices: devices.collect(),
-            lines: config.nodes.iter().map(lines).collect(),
-            ..Self::default()
-        };
-        (plan, errors)
+        self.devices = devices.collect();
+        self.methods = self.sources.nodes.iter().map(methods).collect();
     }
 
     /// All that a run against a node does. `first`: the method it begins with.
@@ -300,9 +294,9 @@ impl Plan {
         method.map_or_else(Vec::new, |method| method.unfencing(&self.known))
     }
 
-    /// Asks all agents for their metadata, at the same time, and checks the methods against it. An
-    /// agent that is missing or says nothing is a complaint: what it can do shows when it is
-    /// needed.
+    /// Asks all agents for their metadata, at the same time, adapts the calls to it, and validates
+    /// them. An agent that is missing or says nothing is a complaint: what it can do shows when it
+    /// is needed.
     pub async fn ask_agents(&mut self) {
         let mut asked: Vec<String> = self
             .devices
@@ -318,34 +312,51 @@ impl Plan {
         for task in tasks {
             match task.await {
                 Ok((Ok(metadata), agent)) => drop(self.known.insert(agent, metadata)),
-                Ok((Err(error), agent)) => {
-                    let of_agent = |device: &&Device| device.call.agent == agent;
-                    let first = self.devices.iter().find(of_agent);
-                    self.complaints.push(Complaint {
-                        line: first.map_or(0, |device| device.line),
-                        message: format!(
-                            "agent {agent}: {error}; install it, or correct agent of the device"
-                        ),
-                    });
+                Ok((Err(error), agent)) => self.complain_of(&agent, &error.to_string()),
+                Err(error) => {
+                    let message = format!("asking an agent: {error}");
+                    self.complaints.push(Complaint::error(0, message));
                 }
-                Err(error) => self.complaints.push(Complaint {
-                    line: 0,
-                    message: format!("asking an agent: {error}"),
-                }),
             }
         }
-        for (node, methods) in &self.methods {
-            let lines = self.lines.get(node).map_or(&[][..], Vec::as_slice);
-            for (method, line) in methods.iter().zip(lines) {
-                let complaints = method.complaints(&self.known).into_iter();
-                self.complaints.extend(complaints.map(|message| Complaint {
-                    line: *line,
-                    message,
-                }));
+        self.apply_metadata();
+    }
+
+    /// Checks only that the agents are installed, for a caller that must not run them.
+    pub fn find_agents(&mut self) {
+        let agents = self.devices.iter().map(|device| device.call.agent.clone());
+        for agent in agents.collect::<BTreeSet<_>>() {
+            if crate::find(&agent).is_none() {
+                self.complain_of(&agent, "there is no such program");
             }
         }
+    }
+
+    fn complain_of(&mut self, agent: &str, error: &str) {
+        let first = self.devices.iter().find(|it| it.call.agent == agent);
+        let line = first.map_or(0, |device| device.line);
+        let message = format!("agent {agent}: {error}; install it, or correct agent of the device");
+        self.complaints.push(Complaint::error(line, message));
+    }
+
+    /// Adapts the calls to the metadata in `known`, and validates them.
+    pub(crate) fn apply_metadata(&mut self) {
+        self.build_calls();
+        let validation = Validation {
+            plan: self,
+            nodes: &self.sources.nodes,
+            quorum: &self.sources.quorum,
+        };
+        let found = validation.complaints();
+        self.complaints.extend(found);
         self.complaints.sort();
         self.complaints.dedup();
+    }
+
+    /// The complaints for which a candidate configuration is refused.
+    pub fn errors(&self) -> impl Iterator<Item = &Complaint> {
+        let complaints = self.complaints.iter();
+        complaints.filter(|complaint| complaint.refuses())
     }
 }
 
@@ -419,29 +430,6 @@ fn device_call(device: &FenceDevice, options: Options) -> Call {
         options,
         timeout: Duration::from_secs(u64::from(device.timeout_s)),
     }
-}
-
-/// Options of the device, those of its use, then what is added unless given.
-fn call(device: &FenceDevice, options: &Options, used: &FenceUse, node: &Node) -> Call {
-    let mut options = options.clone();
-    options.extend(&used.options);
-    options.set_default("nodename", &node.name);
-    options.set_default("node", &node.id.to_string());
-    options.set_default("agent", &device.agent);
-    let program = Path::new(&device.agent).file_name();
-    match program.and_then(|name| name.to_str()) {
-        Some("fence_kdump") => {
-            // The agent then reports the timeout itself, before it is killed.
-            let wait_s = device.timeout_s.saturating_sub(1).max(1);
-            options.set_default("timeout", &wait_s.to_string());
-        }
-        Some("fence_scsi") => {
-            // Without a key the agent asks corosync for the node's identity.
-            options.set_default("key", &format!("{SCSI_KEYS}{:08x}", node.id));
-        }
-        Some(_) | None => {}
-    }
-    device_call(device, options)
 }
 
 #[cfg(test)]

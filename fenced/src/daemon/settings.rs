@@ -88,7 +88,12 @@ impl Settings {
     /// Says in the log what is wrong.
     pub(super) fn complain(&self) {
         for complaint in &self.plan.complaints {
-            tracing::error!(%complaint, "fencing may fail; mend cluster.toml or install the agent");
+            if complaint.refuses() {
+                let text = "fencing may fail; mend cluster.toml or install the agent";
+                tracing::error!(%complaint, "{text}");
+            } else {
+                tracing::warn!(%complaint, "fencing has a restriction");
+            }
         }
     }
 

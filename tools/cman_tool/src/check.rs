@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Checks a configuration as the daemons do when they start, before they do: the file, this node's
-//! place in it, and what each fence agent says of the methods. Starts nothing but `-o metadata` of
-//! the agents.
+//! Validates a configuration file: its syntax, this node's place in it, and its fencing. Starts
+//! nothing but `-o metadata` of the agents. `config diff` and `config push` use the same findings.
+
+mod guest;
 
 use std::io::Write;
 use std::path::Path;
@@ -9,8 +10,8 @@ use std::path::Path;
 use cluster_rt::config;
 use cluster_rt::config::Config;
 use cluster_rt::config::LoadError;
-use fence_agent::Complaint;
 use fence_agent::Plan;
+use fence_agent::Severity;
 use serde::Serialize;
 
 use crate::command_line::explain;
@@ -20,13 +21,21 @@ use crate::command_line::explain;
 pub(crate) struct Checked {
     /// Path of the file that was checked.
     file: String,
-    /// The errors, by line; empty if there are none.
-    errors: Vec<Mistake>,
+    #[serde(flatten)]
+    findings: Findings,
     /// How many nodes and fence devices the file has.
     nodes: usize,
     devices: usize,
     /// Agents that were asked and answered.
     agents: Vec<String>,
+}
+
+/// The problems of a file, by line.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Findings {
+    /// The reasons to refuse the file.
+    errors: Vec<Mistake>,
+    warnings: Vec<Mistake>,
 }
 
 /// Something wrong, and what to do about it.
@@ -37,21 +46,82 @@ struct Mistake {
     message: String,
 }
 
-impl From<Complaint> for Mistake {
-    fn from(Complaint { line, message }: Complaint) -> Self {
-        Self { line, message }
+impl Findings {
+    /// Validates a configuration and its text. Also returns the agents that answered.
+    ///
+    /// `is_active` says whether the cluster runs with this configuration. A call that two nodes
+    /// share is then only a warning: the agent works, and it may be meant to stop both.
+    pub(crate) fn of(
+        config: &Config,
+        text: &str,
+        is_active: impl FnOnce() -> bool,
+    ) -> std::io::Result<(Self, Vec<String>)> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let mut plan = Plan::of_checker(config);
+        runtime.block_on(plan.ask_agents());
+        // An agent that does not end is not waited for.
+        runtime.shutdown_background();
+        let is_shared = |severity| severity == Severity::SharedCall;
+        let may_share = plan.errors().any(|error| is_shared(error.severity)) && is_active();
+        let mut findings = Self::default();
+        let length = config::check_length(text).err();
+        findings.errors.extend(length.map(Mistake::of_file));
+        for complaint in plan.complaints {
+            let refuses = complaint.refuses() && !(may_share && is_shared(complaint.severity));
+            let list = match refuses {
+                true => &mut findings.errors,
+                false => &mut findings.warnings,
+            };
+            list.push(Mistake {
+                line: complaint.line,
+                message: complaint.message,
+            });
+        }
+        Ok((findings, plan.known.into_keys().collect()))
+    }
+
+    pub(crate) fn is_good(&self) -> bool {
+        self.errors.is_empty()
+    }
+
+    /// Turns the errors into warnings.
+    pub(crate) fn tolerate(&mut self) {
+        self.warnings.append(&mut self.errors);
+        self.warnings.sort_by_key(|warning| warning.line);
+    }
+
+    /// Writes a line for each finding.
+    pub(crate) fn render(&self, out: &mut impl Write, file: &str) -> std::io::Result<()> {
+        for (label, list) in [("", &self.errors), ("warning: ", &self.warnings)] {
+            for Mistake { line, message } in list {
+                match line {
+                    0 => writeln!(out, "{file}: {label}{message}")?,
+                    line => writeln!(out, "{file}:{line}: {label}{message}")?,
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Mistake {
+    fn of_file(message: String) -> Self {
+        Self { line: 0, message }
     }
 }
 
 impl Checked {
     pub(crate) fn is_good(&self) -> bool {
-        self.errors.is_empty()
+        self.findings.is_good()
     }
 
     fn failed(file: &Path, errors: Vec<Mistake>) -> Self {
+        let warnings = Vec::new();
         Self {
             file: file.display().to_string(),
-            errors,
+            findings: Findings { errors, warnings },
             nodes: 0,
             devices: 0,
             agents: Vec::new(),
@@ -59,43 +129,33 @@ impl Checked {
     }
 }
 
-/// Checks a file. `name`: of this node, instead of the host's.
-pub(crate) fn check(file: &Path, name: Option<&str>) -> std::io::Result<Checked> {
+/// Checks a file. `name`: of this node, instead of the host's. `active` fetches the text of the
+/// active configuration, and is called only if the result depends on it.
+pub(crate) fn check(
+    file: &Path,
+    name: Option<&str>,
+    active: impl FnOnce() -> Option<String>,
+) -> std::io::Result<Checked> {
     let (config, text) = match config::load_text(file) {
         Ok(loaded) => loaded,
         Err(error) => return Ok(Checked::failed(file, mistakes(error))),
     };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let plan = runtime.block_on(async {
-        let mut plan = Plan::of_checker(&config);
-        plan.ask_agents().await;
-        plan
-    });
-    // An agent that does not end is not waited for.
-    runtime.shutdown_background();
-    let mut checked = checked(file, &config, name, plan);
-    if let Err(message) = config::check_length(&text) {
-        checked.errors.insert(0, Mistake { line: 0, message });
+    let is_active = || active().is_some_and(|active| active == text);
+    let (mut findings, agents) = Findings::of(&config, &text, is_active)?;
+    if let Err(error) = config.local_node(name) {
+        findings
+            .errors
+            .insert(0, Mistake::of_file(error.to_string()));
     }
-    Ok(checked)
-}
-
-fn checked(file: &Path, config: &Config, name: Option<&str>, plan: Plan) -> Checked {
-    let stranger = config.local_node(name).err();
-    let stranger = stranger.map(|error| Mistake {
-        line: 0,
-        message: error.to_string(),
-    });
-    let complaints = plan.complaints.into_iter().map(Mistake::from);
-    Checked {
+    let pauses = guest::warning(&config);
+    findings.warnings.extend(pauses.map(Mistake::of_file));
+    Ok(Checked {
         file: file.display().to_string(),
-        errors: stranger.into_iter().chain(complaints).collect(),
+        findings,
         nodes: config.nodes.len(),
         devices: config.fence_devices.len(),
-        agents: plan.known.into_keys().collect(),
-    }
+        agents,
+    })
 }
 
 fn mistakes(error: LoadError) -> Vec<Mistake> {
@@ -115,22 +175,17 @@ fn mistakes(error: LoadError) -> Vec<Mistake> {
     }
 }
 
-/// For people: a line for each mistake, or one that says that there is none.
+/// For people: a line for each finding, and a summary if none is an error.
 pub(crate) fn render(out: &mut impl Write, checked: &Checked) -> std::io::Result<()> {
     let Checked {
         file,
-        errors,
+        findings,
         nodes,
         devices,
         agents,
     } = checked;
-    for Mistake { line, message } in errors {
-        match line {
-            0 => writeln!(out, "{file}: {message}")?,
-            line => writeln!(out, "{file}:{line}: {message}")?,
-        }
-    }
-    if !errors.is_empty() {
+    findings.render(out, file)?;
+    if !findings.is_good() {
         return Ok(());
     }
     let agents = match agents.len() {

@@ -109,7 +109,8 @@ pub(crate) fn remove(options: &Options, force: bool) -> anyhow::Result<()> {
     carry_out(options, Step::Count(id, false))
 }
 
-fn present(options: &Options) -> anyhow::Result<String> {
+/// The text of the active configuration.
+pub(crate) fn present(options: &Options) -> anyhow::Result<String> {
     let Reply::Config(present) = ask(options, &Request::Config)? else {
         return wrong_answer();
     };

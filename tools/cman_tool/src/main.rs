@@ -417,7 +417,8 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             }
         }
         Command::Config(ConfigCommand::Check { file, node }) => {
-            let checked = check::check(file, node.as_deref())?;
+            let active = || expected::present(options).ok();
+            let checked = check::check(file, node.as_deref(), active)?;
             if options.json {
                 json(&mut out, &checked)?;
             } else {

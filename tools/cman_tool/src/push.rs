@@ -11,6 +11,7 @@ use cluster_rt::config::Config;
 use serde::Serialize;
 
 use crate::check;
+use crate::check::Findings;
 
 /// The changes that a new file would make to the configuration in force.
 #[derive(Debug, Serialize)]
@@ -21,6 +22,11 @@ pub(crate) struct Differences {
     new_version: u32,
     /// One for each thing that is different.
     changes: Vec<Difference>,
+    /// Path of the new file.
+    #[serde(skip)]
+    file: String,
+    #[serde(flatten)]
+    findings: Findings,
 }
 
 /// One thing that is different.
@@ -36,7 +42,7 @@ impl Differences {
     /// Whether a cluster that runs can take all of it.
     pub(crate) fn can_be_pushed(&self) -> bool {
         let mut changes = self.changes.iter();
-        changes.all(|change| change.obstacle.is_none())
+        changes.all(|change| change.obstacle.is_none()) && self.findings.is_good()
     }
 }
 
@@ -49,9 +55,16 @@ pub(crate) fn parse(present: &str) -> anyhow::Result<Config> {
 /// The differences between a file and the configuration with this text.
 pub(crate) fn diff(present: &str, file: &Path) -> anyhow::Result<Differences> {
     let old = parse(present)?;
-    let new = config::load(file)?;
+    let (new, text) = config::load_text(file)?;
     let changes = config::changes(&old, &new).into_iter();
+    let (mut findings, _) = Findings::of(&new, &text, || false)?;
+    if changes.len() == 0 && new.cluster.config_version <= old.cluster.config_version {
+        // The file is the active configuration, not a candidate.
+        findings.tolerate();
+    }
     Ok(Differences {
+        file: file.display().to_string(),
+        findings,
         version: old.cluster.config_version,
         new_version: new.cluster.config_version,
         changes: changes
@@ -69,7 +82,16 @@ pub(crate) fn render(out: &mut impl Write, differences: &Differences) -> std::io
         version,
         new_version,
         changes,
+        file,
+        findings,
     } = differences;
+    findings.render(out, file)?;
+    if !findings.is_good() {
+        writeln!(
+            out,
+            "The file cannot be pushed until its errors are corrected."
+        )?;
+    }
     if changes.is_empty() {
         return writeln!(out, "the file changes nothing of version {version}");
     }
@@ -99,7 +121,7 @@ pub(crate) fn render(out: &mut impl Write, differences: &Differences) -> std::io
 
 /// The text of a file that the daemons of node `name` could start with.
 pub(crate) fn checked(file: &Path, name: &str) -> anyhow::Result<String> {
-    let found = check::check(file, Some(name))?;
+    let found = check::check(file, Some(name), || None)?;
     if !found.is_good() {
         let mut text = Vec::new();
         check::render(&mut text, &found)?;
@@ -120,6 +142,8 @@ mod tests {
         Differences {
             version: 4,
             new_version: 4,
+            file: "cluster.toml".to_owned(),
+            findings: Findings::default(),
             changes: vec![
                 change("ring1_addr of n1", None),
                 change(

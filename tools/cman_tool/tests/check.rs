@@ -61,6 +61,8 @@ fn check(dir: &Path, text: &str, more: &[&str]) -> (i32, String) {
     fs::write(&file, text).unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_cman_tool"))
         .args(["config", "check"])
+        .arg("--socket")
+        .arg(dir.join("cmand.sock"))
         .args(more)
         .arg(&file)
         .output()
@@ -97,6 +99,11 @@ fn each_mistake_has_its_line_and_a_remedy() {
             "{ device = \"pdu\", plug = \"1\" }",
             "cluster.toml:8: method power: device pdu: the agent does not know the option \
              \"plugg\"; take it out, or correct its name",
+        ),
+        (
+            "{ device = \"pdu\" }",
+            "{ device = \"pdu\", plug = \"1\" }",
+            "cluster.toml:8: method power: device pdu: the agent needs the option \"plug\"",
         ),
         (
             "options = { }",

@@ -1,0 +1,286 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The validation of a configuration's fencing. It judges the calls that agents would be sent,
+//! against their metadata, against each other, and against the quorum mode.
+//!
+//! The tools, fenced and (through fenced) cmand all use it, by way of [`Plan::ask_agents`]. Whether
+//! an error stops anything is the caller's decision: a candidate configuration is refused, and the
+//! active one keeps running.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use cluster_rt::config::Action;
+use cluster_rt::config::FENCE_TIMEOUT_S;
+use cluster_rt::config::Node;
+use cluster_rt::config::Quorum;
+use cmand_view::NodeId;
+
+use crate::Call;
+use crate::Kind;
+use crate::Method;
+use crate::Plan;
+use crate::stock;
+use crate::target::Target;
+
+/// A problem with how nodes are fenced, and its remedy.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Complaint {
+    /// Line of the configuration file, from 1; 0 if it is about no line.
+    pub line: usize,
+    /// The problem and its remedy, without secrets.
+    pub message: String,
+    /// What follows from it.
+    pub severity: Severity,
+}
+
+/// The consequence of a [`Complaint`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// A method cannot work.
+    Error,
+    /// Two nodes have the same call. The agent works, but on the wrong machine or on both.
+    SharedCall,
+    /// Fencing works with a restriction that the operator may have accepted.
+    Warning,
+}
+
+impl Complaint {
+    pub(crate) fn error(line: usize, message: String) -> Self {
+        Self {
+            line,
+            message,
+            severity: Severity::Error,
+        }
+    }
+
+    fn warning(line: usize, message: String) -> Self {
+        Self {
+            line,
+            message,
+            severity: Severity::Warning,
+        }
+    }
+
+    /// Whether a candidate configuration is refused for it.
+    #[must_use]
+    pub fn refuses(&self) -> bool {
+        self.severity != Severity::Warning
+    }
+}
+
+impl std::fmt::Display for Complaint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { line, message, .. } = self;
+        match line {
+            0 => write!(f, "{message}"),
+            line => write!(f, "line {line}: {message}"),
+        }
+    }
+}
+
+/// One validation of a plan whose agents have been asked for their metadata.
+pub(crate) struct Validation<'a> {
+    pub(crate) plan: &'a Plan,
+    pub(crate) nodes: &'a [Node],
+    pub(crate) quorum: &'a Quorum,
+}
+
+impl Validation<'_> {
+    pub(crate) fn complaints(&self) -> Vec<Complaint> {
+        let mut found = self.shared_calls();
+        for node in self.nodes {
+            found.extend(self.coverage(node));
+            for (line, method) in self.methods(node) {
+                let errors = method.complaints(&self.plan.known).into_iter();
+                found.extend(errors.map(|message| Complaint::error(line, message)));
+                for (call, _) in &method.calls {
+                    let of_call = [
+                        self.dump_senders(node, call),
+                        self.proxmox_host(node, call),
+                        self.timeout(call),
+                    ];
+                    found.extend(of_call.into_iter().flatten().map(|complaint| {
+                        let (name, device) = (&method.name, &call.device);
+                        let message =
+                            format!("method {name}: device {device}: {}", complaint.message);
+                        Complaint {
+                            line,
+                            message,
+                            ..complaint
+                        }
+                    }));
+                }
+            }
+        }
+        found
+    }
+
+    /// A node's methods, each with its line.
+    fn methods<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = (usize, &'a Method)> {
+        let methods = self.plan.methods.get(&NodeId(node.id));
+        let lines = node.fence.iter().map(|method| method.line);
+        lines.zip(methods.into_iter().flatten())
+    }
+
+    /// The calls by which a method fences, as opposed to switching something on.
+    fn fencing<'a>(&self, method: &'a Method) -> impl Iterator<Item = (&'a Call, Kind)> {
+        let calls = method.calls.iter();
+        let calls = calls.filter(|(_, action)| *action != Some(Action::On));
+        calls.map(|(call, _)| (call, Kind::of_call(call, self.plan.known.get(&call.agent))))
+    }
+
+    fn shared_calls(&self) -> Vec<Complaint> {
+        let mut owners: BTreeMap<Target, &Node> = BTreeMap::new();
+        let mut found = Vec::new();
+        for node in self.nodes {
+            for (line, method) in self.methods(node) {
+                let calls = self.fencing(method);
+                for (call, _) in calls.filter(|(_, kind)| *kind != Kind::Companion) {
+                    let target = Target::of(call, self.plan.known.get(&call.agent));
+                    let owner = *owners.entry(target).or_insert(node);
+                    let is_cabled =
+                        self.nodes.len() == 2 && stock::program(&call.agent) == stock::SERIAL;
+                    if owner.id == node.id || is_cabled {
+                        continue;
+                    }
+                    let message = format!(
+                        "method {}: device {}: the agent would act on the same machine for {} and \
+                         {}; give each node its own plug or ip",
+                        method.name, call.device, owner.name, node.name
+                    );
+                    let severity = Severity::SharedCall;
+                    found.push(Complaint {
+                        line,
+                        message,
+                        severity,
+                    });
+                }
+            }
+        }
+        found
+    }
+
+    /// Whether a node's methods cover all the situations in which it has to be fenced.
+    fn coverage(&self, node: &Node) -> Option<Complaint> {
+        let calls = self
+            .methods(node)
+            .flat_map(|(_, method)| self.fencing(method));
+        let kinds: Vec<Kind> = calls.map(|(_, kind)| kind).collect();
+        if kinds.contains(&Kind::Power) || self.nodes.len() == 1 {
+            return None;
+        }
+        let (name, line) = (&node.name, node.fence.first().map_or(0, |first| first.line));
+        if self.quorum.fences_ties && self.votes(node) {
+            let message = format!(
+                "{name} has no method that cuts its power, and only such a method decides a tie \
+                 between two nodes; add one, or remove two_node and last_man_standing"
+            );
+            // A larger cluster still gains from last_man_standing, down to its last two nodes.
+            let voters = self.nodes.iter().filter(|node| self.votes(node));
+            return Some(match voters.count() {
+                2 => Complaint::error(line, message),
+                _ => Complaint::warning(line, message),
+            });
+        }
+        if kinds.contains(&Kind::Fabric) {
+            return None;
+        }
+        let has = if kinds.contains(&Kind::Crash) {
+            "can be fenced only after a kernel crash"
+        } else {
+            "has no fence method that acts on it"
+        };
+        let message = format!("{name} {has}, so recovery may have to wait for `fence_tool ack`");
+        Some(Complaint::warning(line, message))
+    }
+
+    /// Whether a node votes when it is present.
+    fn votes(&self, node: &Node) -> bool {
+        node.votes > 0 || self.quorum.absent.contains_key(&node.id)
+    }
+
+    /// Checks the senders whose message `fence_kdump` takes as proof that `node` has crashed.
+    fn dump_senders(&self, node: &Node, call: &Call) -> Option<Complaint> {
+        if stock::program(&call.agent) != stock::KDUMP {
+            return None;
+        }
+        let senders = call.options.open("nodename")?;
+        let names = |node: &Node| {
+            senders.split(',').any(|sender| {
+                let address = sender.parse::<IpAddr>().ok();
+                let mut addresses = node.addresses();
+                sender == node.name || addresses.any(|(_, own)| Some(own) == address)
+            })
+        };
+        let (name, remedy) = (
+            &node.name,
+            "remove nodename, and fenced supplies the addresses",
+        );
+        let mut others = self.nodes.iter().filter(|other| other.id != node.id);
+        if let Some(other) = others.find(|other| names(other)) {
+            let other = &other.name;
+            let message = format!("a crash of {other} would count as fencing {name}; {remedy}");
+            return Some(Complaint::error(0, message));
+        }
+        let addresses = senders.split(',').filter_map(|sender| sender.parse().ok());
+        let addresses: Vec<IpAddr> = addresses.collect();
+        if addresses.iter().any(IpAddr::is_ipv4) && addresses.iter().any(IpAddr::is_ipv6) {
+            let message = format!("the agent fails if nodename mixes IPv4 and IPv6; {remedy}");
+            return Some(Complaint::error(0, message));
+        }
+        let links = node.addresses().map(|(_, address)| address);
+        let mut links = links.filter(|address| address.is_ipv4() == node.address.is_ipv4());
+        let missing = links.find(|address| !addresses.contains(address))?;
+        let message = format!(
+            "nodename lacks the address {missing} of {name}, so the dump is cut off if its message \
+             comes from there, or if a name does not resolve; {remedy}"
+        );
+        Some(Complaint::warning(0, message))
+    }
+
+    /// Checks that `fence_pve` does not look for a guest on a host with the guest's own name.
+    fn proxmox_host(&self, node: &Node, call: &Call) -> Option<Complaint> {
+        let (agent, options) = (self.plan.known.get(&call.agent)?, &call.options);
+        let has = |name| agent.name_in(options, name).is_some();
+        let lacks_host = stock::program(&call.agent) == stock::PVE
+            && agent.accepts("pve_node_auto")
+            && !(options.is_partial() || has("pve_node") || has("pve_node_auto"))
+            && options.open("nodename") == Some(&node.name);
+        lacks_host.then(|| {
+            let message = "the agent would take the node's name for its Proxmox host; set \
+                           pve_node, or pve_node_auto = true";
+            Complaint::error(0, message.to_owned())
+        })
+    }
+
+    /// Checks that the agent has time to act before it is killed.
+    fn timeout(&self, call: &Call) -> Option<Complaint> {
+        let timeout_s = call.timeout.as_secs();
+        let seconds = |text: &str| text.parse::<u64>().ok();
+        let delay_s = call.options.open("delay").and_then(seconds);
+        if let Some(delay_s) = delay_s.filter(|delay_s| *delay_s >= timeout_s) {
+            let message = format!(
+                "the agent would be killed after {timeout_s} s, during its delay of {delay_s} s; \
+                 raise timeout_s of the device"
+            );
+            return Some(Complaint::error(0, message));
+        }
+        // Agents for slow devices, such as clouds, have a long default.
+        let own = self
+            .plan
+            .known
+            .get(&call.agent)?
+            .parameter("power_timeout")?;
+        let own_s = seconds(own.default.as_deref()?)?;
+        (own_s > timeout_s.max(FENCE_TIMEOUT_S.into())).then(|| {
+            let message = format!(
+                "the agent expects to need up to {own_s} s, and is killed after {timeout_s} s; \
+                 raise timeout_s of the device"
+            );
+            Complaint::warning(0, message)
+        })
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -2,6 +2,8 @@
 //! The runs of fence agents that the daemon has under way: one against a victim, and one for each
 //! device that is watched. They report to the daemon's loop; dropping a run ends its agent.
 
+mod candidate;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::path::PathBuf;
@@ -22,6 +24,7 @@ use fence_agent::Progress;
 use fence_agent::Purpose;
 use fence_agent::Question;
 use fenced_client::Answer;
+use fenced_client::Finding;
 use fenced_client::Tested;
 use fenced_core::BootId;
 use fenced_core::NodeId;
@@ -88,6 +91,12 @@ pub(crate) enum Report {
         asker: (ClientId, u64),
         /// Or why that was given up.
         result: Result<Vec<Tested>, String>,
+    },
+    /// A candidate configuration was validated.
+    Validated {
+        /// The client that asked, and the number of the request.
+        asker: (ClientId, u64),
+        errors: Vec<Finding>,
     },
     /// The result of checking whether a victim that was reported as stopped is still alive.
     Looked {
@@ -234,6 +243,16 @@ impl Agents {
             };
             // The daemon is gone when nobody receives this.
             let _ = sender.send(Report::Tested { asker, result }).await;
+        });
+    }
+
+    /// Validates a candidate configuration.
+    pub(crate) fn validate(&self, text: String, asker: (ClientId, u64)) {
+        let sender = self.sender.clone();
+        tokio::spawn(async move {
+            let errors = candidate::errors(&text).await;
+            // The daemon is gone when nobody receives this.
+            let _ = sender.send(Report::Validated { asker, errors }).await;
         });
     }
 

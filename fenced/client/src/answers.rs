@@ -172,3 +172,12 @@ impl std::fmt::Display for Answer {
         })
     }
 }
+
+/// A reason to refuse a candidate configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// Line of the file, from 1; 0 if it is about no line.
+    pub line: usize,
+    /// The problem and its remedy.
+    pub message: String,
+}

@@ -19,6 +19,7 @@ use serde::Deserialize;
 use serde::Serialize;
 
 pub use answers::Answer;
+pub use answers::Finding;
 pub use answers::Past;
 pub use answers::Plan;
 pub use answers::PlannedMethod;
@@ -55,6 +56,12 @@ pub enum Request {
     Test {
         /// Id of the node in the configuration.
         node: NodeId,
+    },
+    /// Validate the fencing of a candidate configuration with this node's agents and secrets. Runs
+    /// the agents for their metadata only, and changes nothing.
+    Validate {
+        /// The whole file.
+        text: String,
     },
     /// The debug log kept in memory.
     Dump,
@@ -117,6 +124,7 @@ impl Request {
         match self {
             Self::Status | Self::Plan { .. } | Self::Why { .. } | Self::History => true,
             Self::Test { .. }
+            | Self::Validate { .. }
             | Self::Dump
             | Self::Subscribe { .. }
             | Self::Fence { .. }
@@ -144,6 +152,8 @@ pub enum Reply {
     History(Vec<Past>),
     /// To [`Request::Test`].
     Test(Vec<Tested>),
+    /// To [`Request::Validate`]: the reasons to refuse the configuration, if any.
+    Validated(Vec<Finding>),
     /// To [`Request::Dump`].
     Dump(String),
 }

@@ -214,6 +214,7 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
             | Report::Open { .. }
             | Report::Settings { .. }
             | Report::Tested { .. }
+            | Report::Validated { .. }
             | Report::Storage { .. }
             | Report::Unfenced { .. } => {
                 panic!("no device is watched, and nobody asks")

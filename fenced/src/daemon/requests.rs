@@ -83,7 +83,7 @@ impl Daemon {
                 let doing: Vec<&str> = self.doing.values().map(String::as_str).collect();
                 status.doing = doing.join("; ");
                 status.devices = self.devices.values().cloned().collect();
-                let complaints = self.settings.plan.complaints.iter();
+                let complaints = self.settings.plan.errors();
                 status.complaints = complaints.map(ToString::to_string).collect();
                 self.server
                     .reply(client, id, Ok(Reply::Status(Box::new(status))));
@@ -108,6 +108,10 @@ impl Daemon {
             }
             Request::Test { node } => {
                 self.test((client, id), node);
+                return Ok(());
+            }
+            Request::Validate { text } => {
+                self.agents.validate(text, (client, id));
                 return Ok(());
             }
             Request::Dump => {

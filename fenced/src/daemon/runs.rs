@@ -163,6 +163,13 @@ impl Daemon {
                 self.server.reply(client, id, reply);
                 Ok(())
             }
+            Report::Validated {
+                asker: (client, id),
+                errors,
+            } => {
+                self.server.reply(client, id, Ok(Reply::Validated(errors)));
+                Ok(())
+            }
             Report::Settings { version, settings } => {
                 self.reload.prepared(version, settings);
                 if let Some(obstacle) = self.obstacle() {

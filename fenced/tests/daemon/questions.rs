@@ -131,3 +131,27 @@ async fn a_test_gives_way_to_fencing() {
     let why = refused(&mut lab.client).await;
     assert!(why.contains("fencing another one"), "{why}");
 }
+
+#[tokio::test]
+async fn a_candidate_is_validated_with_this_nodes_agents_and_credentials() {
+    let dir = place("validate");
+    let metadata = "<resource-agent><parameter name=\"plug\" required=\"1\"/>\
+                    <action name=\"reboot\"/></resource-agent>";
+    agent(&dir, &format!("echo '{metadata}'"));
+    let lab = Lab::begin(&dir).await;
+    let good = std::fs::read_to_string(dir.join("cluster.toml")).unwrap();
+    for (text, expected) in [
+        (good.clone(), None),
+        (good.replace("/agent", "/gone"), Some("install it")),
+        (good.replace(", plug = \"n2\"", ""), Some("\"plug\"")),
+        (format!("{good}credential = \"pdu\"\n"), Some("pdu")),
+        ("[cluster".to_owned(), Some("")),
+    ] {
+        let Reply::Validated(errors) = lab.answer(Request::Validate { text }).await else {
+            panic!("another answer")
+        };
+        assert_eq!(errors.is_empty(), expected.is_none(), "{errors:?}");
+        let is_expected = |text| errors[0].message.contains(text);
+        assert!(expected.is_none_or(is_expected), "{errors:?}");
+    }
+}

@@ -68,6 +68,7 @@ async fn ack(socket: &Path, said: &str) -> (Output, Vec<Option<String>>) {
             | Request::Why { .. }
             | Request::History
             | Request::Test { .. }
+            | Request::Validate { .. }
             | Request::Dump
             | Request::Subscribe { .. }
             | Request::Fence { .. }

@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Validates a candidate configuration before this node's cmand votes on it.
+//!
+//! Only fenced has the environment in which the agents would run: its `PATH`, its view of the file
+//! system, and its credentials.
+
+use std::path::PathBuf;
+
+use cluster_rt::config;
+use fence_agent::Plan;
+use fenced_client::Finding;
+
+/// The reasons to refuse the configuration with this text.
+pub(super) async fn errors(text: &str) -> Vec<Finding> {
+    let finding = |line, message| Finding { line, message };
+    let config = match config::parse(text) {
+        Ok(config) => config,
+        Err(mistakes) => {
+            let mistakes = mistakes.into_iter();
+            return mistakes.map(|it| finding(it.line, it.message)).collect();
+        }
+    };
+    let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+    let mut plan = match Plan::new(&config, credentials.as_deref()) {
+        Ok(plan) => plan,
+        Err(error) => return vec![finding(0, error.to_string())],
+    };
+    plan.ask_agents().await;
+    let errors = plan.errors();
+    errors
+        .map(|it| finding(it.line, it.message.clone()))
+        .collect()
+}

@@ -301,6 +301,7 @@ pub(crate) enum Notice {
     Offered {
         from: NodeId,
         text: String,
+        is_active: bool,
     },
     /// A member told all others something.
     Told {
@@ -785,7 +786,15 @@ impl Sink for Outputs {
             }
             Effect::Count { node, counts } => self.notice(Notice::Count { node, counts }),
             Effect::Behind { node, at } => self.notice(Notice::Behind { node, at }),
-            Effect::Offered { from, text } => self.notice(Notice::Offered { from, text }),
+            Effect::Offered {
+                from,
+                text,
+                is_active,
+            } => self.notice(Notice::Offered {
+                from,
+                text,
+                is_active,
+            }),
             Effect::Key(news) => self.notice(Notice::Key(news)),
             Effect::View(view) => self.notice(Notice::View(view)),
             Effect::Quorum { quorate, reason } => {

@@ -6,7 +6,9 @@
 
 mod answers;
 mod configuration;
+mod dispute;
 mod keys;
+mod validator;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -40,6 +42,7 @@ use cmand_core::Tie;
 use cmand_core::View;
 use cmand_core::agreement::Agreement;
 use cmand_core::agreement::Proposal;
+use cmand_core::precedence::Precedence;
 use cmand_core::seal::Secret;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -56,7 +59,9 @@ use crate::memory::Memory;
 use crate::notices::Notices;
 use crate::notices::Posted;
 use answers::Answers;
+use configuration::Motive;
 use keys::KeyChange;
+use validator::Validator;
 
 /// The others must agree to a leave within this many detection times.
 const LEAVE_DETECTIONS: u32 = 5;
@@ -123,8 +128,11 @@ struct Service<'a> {
     agreement: Agreement,
     /// The caller that pushed a configuration on this node, until the push is accepted or refused.
     push: Option<Caller>,
-    /// This node has proposed a file by itself, and has not heard what became of it.
-    is_counting: bool,
+    /// Why this node has proposed a file by itself, until it hears what became of it.
+    motive: Option<Motive>,
+    /// Whether this node's file or another member's prevails.
+    precedence: Precedence,
+    validator: Validator,
     /// The file that all agreed to until it is in force here, and who pushed it.
     awaited: Option<(String, String)>,
     /// Files that this node's memory has, or why not.
@@ -168,7 +176,9 @@ pub(crate) async fn run(
         agreement: Agreement::new(NodeId(setup.node.id)),
         keys: KeyChange::new(&setup),
         push: None,
-        is_counting: false,
+        motive: None,
+        precedence: Precedence::new(NodeId(setup.node.id)),
+        validator: Validator::new(&setup.args.socket),
         awaited: None,
         kept: mpsc::unbounded_channel(),
         config_trouble: None,
@@ -249,6 +259,10 @@ impl Service<'_> {
                 }
                 Some((of, result)) = self.kept.1.recv() => {
                     self.give_verdict(of, result)?;
+                    Flow::On
+                }
+                Some(validated) = self.validator.next() => {
+                    self.handle_validated(validated)?;
                     Flow::On
                 }
                 () = self.keys.due() => {
@@ -597,6 +611,7 @@ impl Service<'_> {
                 self.agree_on_view(&view)?;
                 self.agree_on_key_in(&view)?;
                 self.handle_view(view);
+                self.pursue_dispute()?;
             }
             Notice::Told { from, payload } => self.handle_told(from, &payload)?,
             Notice::Quorum { quorate, reason } => {
@@ -615,7 +630,11 @@ impl Service<'_> {
             Notice::Reconfigured => self.reconfigured()?,
             Notice::Count { node, counts } => self.count_votes(node, counts)?,
             Notice::Behind { node, at } => self.offer_file(node, at)?,
-            Notice::Offered { from, text } => self.handle_offer(from, text)?,
+            Notice::Offered {
+                from,
+                text,
+                is_active,
+            } => self.handle_offer(from, text, is_active)?,
             Notice::Expelled { reason } => {
                 self.tell_all(&Event::Expelled {
                     reason: reason.clone(),

@@ -15,7 +15,8 @@
 //! The file with the highest version is the cluster's. A member that fails before the end is told
 //! of it when it joins again, and so are all when a cluster starts whose nodes were stopped at
 //! different times: one member presents its file when somebody has joined, whoever has a newer one
-//! presents that, and whoever has an older one takes it. Files and clients are the daemon's.
+//! presents that, and whoever has an older one takes it. [`crate::precedence`] has a newer file
+//! validated first. Files and clients are the daemon's.
 
 use std::collections::BTreeSet;
 
@@ -250,6 +251,12 @@ impl Agreement {
         let open = self.open.as_ref().filter(|open| !open.is_agreed)?;
         let missing = self.members.difference(&open.agreed).copied();
         Some((open.of, missing.collect()))
+    }
+
+    /// Whether no proposal is open, so that a new one would be looked at.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.open.is_none()
     }
 
     /// The file that all agreed to is in force at this node.

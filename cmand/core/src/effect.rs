@@ -60,6 +60,8 @@ pub enum Effect {
         from: NodeId,
         /// The whole file.
         text: String,
+        /// Whether that node is quorate, so that the file is the active configuration.
+        is_active: bool,
     },
     /// Something about the cluster's key.
     Key(KeyNews),

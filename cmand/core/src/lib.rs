@@ -68,6 +68,7 @@ pub mod handover;
 mod link;
 mod order;
 mod peer;
+pub mod precedence;
 pub mod rotation;
 pub mod seal;
 mod sizes;

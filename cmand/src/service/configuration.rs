@@ -7,7 +7,6 @@
 //! fail when all have agreed but to give it the name. One with other nodes or votes is also in this
 //! node's memory by then, and taken when the core says that a view has brought it.
 
-use std::cmp::Ordering;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -26,11 +25,15 @@ use cmand_core::View;
 use cmand_core::agreement::Proposal;
 use cmand_core::agreement::Step;
 use cmand_core::agreement::Word;
+use cmand_core::precedence::Presented;
+use cmand_core::precedence::Response;
 use cmand_core::rotation;
 use cmand_core::wire::FILE_LIMIT;
 use fence_agent::Plan;
 
 use super::Service;
+use super::validator::Purpose;
+use super::validator::Validated;
 use crate::Error;
 use crate::address;
 use crate::convert;
@@ -48,10 +51,30 @@ const _: () = assert!(config::FILE_LIMIT == FILE_LIMIT);
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(untagged)]
 pub(super) enum Said {
+    /// [`Word::Present`] with one more field, which release 0.1.0 neither sends nor reads.
+    Present { present: Presentation },
     /// About the configuration.
     Config(Word),
     /// About the cluster's key.
     Key { key: rotation::Word },
+}
+
+/// A member's file.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(super) struct Presentation {
+    text: String,
+    /// See [`Presented::is_tentative`].
+    #[serde(default)]
+    tentative: bool,
+}
+
+/// Why this node has proposed a file without an operator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Motive {
+    /// The votes of a node are to be counted again, or no longer.
+    Count,
+    /// This node has joined with a newer file than the cluster's.
+    Dispute,
 }
 
 impl Service<'_> {
@@ -63,9 +86,12 @@ impl Service<'_> {
         if self.push.is_some() {
             return Err(busy("another push on this node is under way".to_owned()));
         }
-        if self.is_counting {
-            let message = "votes of a node that went or came are being counted anew: push it again";
-            return Err(busy(message.to_owned()));
+        if let Some(motive) = self.motive {
+            let cause = match motive {
+                Motive::Count => "votes of a node that went or came are being counted anew",
+                Motive::Dispute => "the members are voting on the file that this node started with",
+            };
+            return Err(busy(format!("{cause}: push it again")));
         }
         let payload = self.proposal(text);
         let payload = payload.map_err(|message| Refusal::new(RefusalKind::Invalid, message))?;
@@ -84,7 +110,8 @@ impl Service<'_> {
     /// The votes of a node are to be counted again, or no longer: proposes a file that says so. The
     /// core asks again where nothing comes of it.
     pub(super) fn count_votes(&mut self, node: NodeId, counts: bool) -> Result<(), Error> {
-        if self.push.is_some() || self.is_counting {
+        // An edit of a disputed file would propose that file's other changes as well.
+        if self.push.is_some() || self.motive.is_some() || self.precedence.older().is_some() {
             return Ok(());
         }
         let edited = Edit::of(&self.setup.text).map(|mut edit| {
@@ -93,7 +120,7 @@ impl Service<'_> {
         });
         match edited.and_then(|text| self.proposal(text)) {
             Ok(payload) => {
-                self.is_counting = true;
+                self.motive = Some(Motive::Count);
                 let caller = None;
                 self.engine.command(Command::Tell { caller, payload })
             }
@@ -115,19 +142,26 @@ impl Service<'_> {
         }
     }
 
-    /// Checks a file. Returns its configuration, or this node's objection.
+    /// Checks a newer file, except for what needs its agents. Returns its configuration, or this
+    /// node's objection.
     fn look_at(&self, text: &str) -> Result<Config, String> {
-        let (config, node) = (&self.setup.config, &self.setup.node);
-        let new = config::parse(text).map_err(|mistakes| {
-            let first = mistakes.first().map(ToString::to_string);
-            first.unwrap_or_default()
-        })?;
+        let (config, new) = (&self.setup.config, parse(text)?);
         let (version, present) = (new.cluster.config_version, config.cluster.config_version);
         if version <= present {
             return Err(format!(
                 "config_version is {version}, and {present} is in force: raise it"
             ));
         }
+        self.check_applicable(text, new)
+    }
+
+    /// The same for a file that may be older.
+    pub(super) fn look_at_any_version(&self, text: &str) -> Result<Config, String> {
+        self.check_applicable(text, parse(text)?)
+    }
+
+    fn check_applicable(&self, text: &str, new: Config) -> Result<Config, String> {
+        let (config, node) = (&self.setup.config, &self.setup.node);
         let mut changes = config::changes(config, &new).into_iter();
         let obstacle = changes.find_map(|change| Some((change.what, change.obstacle?)));
         if let Some((what, obstacle)) = obstacle {
@@ -148,7 +182,9 @@ impl Service<'_> {
         address::check(&own, &convert::endpoints(node, port))?;
         // After such complaints, fenced would keep its old devices. Only the service that owns a
         // credential knows its content.
-        if let Some(complaint) = Plan::of_checker(&new).complaints.first() {
+        if !config::differ_only_in_votes(config, &new)
+            && let Some(complaint) = Plan::of_checker(&new).errors().next()
+        {
             return Err(complaint.to_string());
         }
         let path = &self.setup.args.config;
@@ -170,7 +206,7 @@ impl Service<'_> {
     }
 
     /// Writes a new file, as the present one may be read.
-    fn write(&self, path: &Path, text: &str, new: &Config) -> Result<(), String> {
+    pub(super) fn write(&self, path: &Path, text: &str, new: &Config) -> Result<(), String> {
         let mode = std::fs::metadata(&self.setup.args.config).map(|file| file.mode() & 0o777);
         let mode = mode.unwrap_or(files::PRIVATE_FILE);
         let mode = if new.has_secrets() {
@@ -184,9 +220,11 @@ impl Service<'_> {
 
     pub(super) fn handle_told(&mut self, from: NodeId, payload: &[u8]) -> Result<(), Error> {
         match serde_json::from_slice(payload) {
+            Ok(Said::Present { present }) => self.handle_presentation(from, present),
             Ok(Said::Config(word)) => {
-                let step = self.agreement.handle_word(from, word);
-                self.carry_out(step)
+                let steps = self.agreement.handle_word(from, word);
+                self.carry_out(steps)?;
+                self.pursue_dispute()
             }
             Ok(Said::Key { key }) => self.handle_key_word(from, key),
             Err(error) => {
@@ -196,17 +234,35 @@ impl Service<'_> {
         }
     }
 
+    fn handle_presentation(&mut self, from: NodeId, file: Presentation) -> Result<(), Error> {
+        let word = Word::Present { text: file.text };
+        for step in self.agreement.handle_word(from, word) {
+            if let Step::Compare { from, text } = step {
+                self.compare(from, text, file.tentative)?;
+            }
+        }
+        self.pursue_dispute()
+    }
+
     pub(super) fn agree_on_view(&mut self, view: &View) -> Result<(), Error> {
         let members: Vec<NodeId> = view.members.iter().map(|member| member.node).collect();
         let id = (view.number, view.tag);
         let steps = self.agreement.handle_view(id, &members, &view.joined);
+        self.precedence.handle_view(&members, &view.joined);
+        // A view that ends the vote on this node's file is no objection to that file.
+        let is_answered = steps.iter().any(|step| matches!(step, Step::Answer(_)));
+        if is_answered && self.motive == Some(Motive::Dispute) {
+            self.precedence.interrupt();
+        }
         self.carry_out(steps)
     }
 
     /// This node is in no view any more.
     pub(super) fn end_agreement(&mut self) -> Result<(), Error> {
         let steps = self.agreement.end("this node is in no view any more");
-        self.is_counting = false;
+        if self.motive.take() == Some(Motive::Dispute) {
+            self.precedence.interrupt();
+        }
         self.refuse_push(RefusalKind::Busy, "this node is in no view any more");
         self.carry_out(steps)
     }
@@ -215,8 +271,10 @@ impl Service<'_> {
         for step in steps {
             // No operator proposed this file, so the status reports why it was refused.
             let is_own = matches!(step, Step::Answer(_) | Step::Busy { .. });
-            if is_own && std::mem::take(&mut self.is_counting) {
-                if let Step::Answer(Err(reason)) = step {
+            if let Some(motive) = self.motive.take_if(|_| is_own) {
+                if motive == Motive::Dispute {
+                    self.end_dispute_vote(&step)?;
+                } else if let Step::Answer(Err(reason)) = step {
                     self.complain(format!(
                         "votes of a node that went or came cannot be counted anew: {reason}"
                     ));
@@ -224,7 +282,7 @@ impl Service<'_> {
                 continue;
             }
             match step {
-                Step::Look { of, text } => self.judge(of, &text)?,
+                Step::Look { of, text } => self.judge(of, text)?,
                 Step::Take { by, text } => {
                     let by = self.name(by);
                     self.take_config(by, text)?;
@@ -252,21 +310,32 @@ impl Service<'_> {
                     self.refuse_push(RefusalKind::Busy, &reason);
                 }
                 Step::Present => self.present()?,
-                Step::Compare { from, text } => self.compare(from, text)?,
+                Step::Compare { from, text } => self.compare(from, text, false)?,
             }
         }
         Ok(())
     }
 
-    fn tell(&self, word: &Word) -> Result<(), Error> {
+    pub(super) fn tell(&self, word: &Word) -> Result<(), Error> {
         let (caller, payload) = (None, encode(word));
         self.engine.command(Command::Tell { caller, payload })
     }
 
-    fn present(&mut self) -> Result<(), Error> {
-        let text = self.setup.text.clone();
+    /// The file that this node gives to others: its own, unless that is disputed.
+    pub(super) fn shared_text(&self) -> &str {
+        let older = self.precedence.older();
+        older.map_or(&self.setup.text, |older| &older.text)
+    }
+
+    pub(super) fn present(&mut self) -> Result<(), Error> {
+        let text = self.shared_text().to_owned();
         match config::check_length(&text) {
-            Ok(()) => return self.tell(&Word::Present { text }),
+            Ok(()) => {
+                let tentative = self.precedence.is_tentative();
+                let present = Presentation { text, tentative };
+                let (caller, payload) = (None, encode(&Said::Present { present }));
+                return self.engine.command(Command::Tell { caller, payload });
+            }
             Err(reason) if self.setup.config.cluster.config_version > 0 => self.complain(reason),
             // Without versions nobody counts on it.
             Err(_) => {}
@@ -280,8 +349,62 @@ impl Service<'_> {
         }
     }
 
-    /// Looks at a file that somebody proposed, and tells all what comes of it.
-    fn judge(&self, of: Proposal, text: &str) -> Result<(), Error> {
+    /// Begins to judge a file that somebody proposed.
+    fn judge(&self, of: Proposal, text: String) -> Result<(), Error> {
+        let looked = match self.as_own_file(&text) {
+            Some(own) => Ok(own),
+            None => self.look_at(&text),
+        };
+        // The active configuration may have errors, and they must not keep its votes from changing.
+        let active = config::parse(self.shared_text());
+        match looked {
+            Err(reason) => self.give_verdict(of, Err(reason)),
+            Ok(new) if active.is_ok_and(|old| config::differ_only_in_votes(&old, &new)) => {
+                self.prepare(of, &text)
+            }
+            Ok(_) => {
+                self.validator.begin(Purpose::Vote(of), text);
+                Ok(())
+            }
+        }
+    }
+
+    /// The configuration of a proposed file, if this node has it already, as its proposer may.
+    fn as_own_file(&self, text: &str) -> Option<Config> {
+        let own = &self.setup.config;
+        config::parse(text).ok().filter(|new| {
+            new.cluster.config_version == own.cluster.config_version
+                && config::changes(own, new).is_empty()
+        })
+    }
+
+    /// A file's fencing has been validated. What it was needed for may be over.
+    pub(super) fn handle_validated(&mut self, validated: Validated) -> Result<(), Error> {
+        let Validated {
+            purpose,
+            text,
+            result,
+        } = validated;
+        let is_awaited = |of| self.agreement.awaited().is_some_and(|(open, _)| open == of);
+        let is_own = text == self.setup.text;
+        match (purpose, result) {
+            (Purpose::Vote(of), Ok(())) if is_awaited(of) => self.prepare(of, &text),
+            (Purpose::Vote(of), Err(reason)) if is_awaited(of) => {
+                self.give_verdict(of, Err(reason))
+            }
+            (Purpose::Start { .. }, result) if is_own => self.end_dispute_alone(result),
+            (Purpose::Offer { from, older }, Err(reason)) if is_own => {
+                self.accept_older_offer(&reason, (from, older))
+            }
+            (Purpose::Vote(_) | Purpose::Start { .. } | Purpose::Offer { .. }, _) => Ok(()),
+        }
+    }
+
+    /// Prepares to take a valid file, and votes on it.
+    fn prepare(&self, of: Proposal, text: &str) -> Result<(), Error> {
+        if self.as_own_file(text).is_some() {
+            return self.give_verdict(of, Ok(()));
+        }
         let looked = self.look_at(text);
         let next = self.next_file();
         let kept = looked.and_then(|new| self.write(&next, text, &new).map(|()| new));
@@ -324,44 +447,53 @@ impl Service<'_> {
         self.tell(&Word::Verdict { of, objection })
     }
 
-    /// This is the file of another member: that with the highest version is the cluster's.
-    fn compare(&mut self, from: NodeId, text: String) -> Result<(), Error> {
+    /// Compares another member's file with this node's.
+    fn compare(&mut self, from: NodeId, text: String, is_tentative: bool) -> Result<(), Error> {
         let Some(new) = self.understand(from, &text) else {
             return Ok(());
         };
-        let present = &self.setup.config;
+        let (present, name) = (&self.setup.config, self.name(from));
         let version = present.cluster.config_version;
-        let name = self.name(from);
-        match new.cluster.config_version.cmp(&version) {
-            Ordering::Less if self.agreement.has_newer() => self.present(),
-            Ordering::Less => Ok(()),
-            Ordering::Equal if version == 0 || config::changes(present, &new).is_empty() => Ok(()),
-            Ordering::Equal => {
-                self.complain(format!(
-                    "this node's file is not that of {name}, and both have config_version \
-                     {version}: raise it in the right one, and say `cman_tool config push`"
-                ));
+        let other = Presented {
+            from,
+            version: new.cluster.config_version,
+            text,
+            is_tentative,
+        };
+        if other.version == version && version > 0 && !config::changes(present, &new).is_empty() {
+            self.complain(format!(
+                "this node's file is not that of {name}, and both have config_version {version}: \
+                 raise it in the right one, and say `cman_tool config push`"
+            ));
+        }
+        match self.precedence.handle_presented(version, &other) {
+            Response::Present if self.agreement.has_newer() => self.present(),
+            Response::Present | Response::Nothing => Ok(()),
+            Response::Take => {
+                let looked = self.look_at(&other.text);
+                let looked = looked.and_then(|new| self.check_without_vote(new));
+                let take = |new| Command::TakeConfig(Box::new(new));
+                if self.replace_file(&name, other.text, looked, take)? && !is_tentative {
+                    self.precedence.confirm();
+                }
                 Ok(())
             }
-            Ordering::Greater => {
-                let looked = self.look_at(&text).and_then(|new| {
-                    // Nobody joins with other nodes or votes, so this is a file that is being left.
-                    let live = convert::live_config(&new);
-                    if !live.counts_as(&convert::live_config(present)) {
-                        return Err("it has other nodes or votes".to_owned());
-                    }
-                    // The nodes may be up, and the kernel refuses an address that is another's.
-                    if hands_on_an_address(present, &new) {
-                        return Err("a node has the address that another one had".to_owned());
-                    }
-                    self.check_moves(&new)?;
-                    Ok(new)
-                });
-                self.replace_file(&name, text, looked, |new| {
-                    Command::TakeConfig(Box::new(new))
-                })
-            }
         }
+    }
+
+    /// Checks a file that this member is to take by itself.
+    pub(super) fn check_without_vote(&self, new: Config) -> Result<Config, String> {
+        let present = &self.setup.config;
+        // Nobody joins with other nodes or votes, so this is a file that is being left.
+        if !convert::live_config(&new).counts_as(&convert::live_config(present)) {
+            return Err("it has other nodes or votes".to_owned());
+        }
+        // The nodes may be up, and the kernel refuses an address that is another's.
+        if hands_on_an_address(present, &new) {
+            return Err("a node has the address that another one had".to_owned());
+        }
+        self.check_moves(&new)?;
+        Ok(new)
     }
 
     /// A file that a member only presents was not judged by the core, as a pushed one is. It may
@@ -385,17 +517,18 @@ impl Service<'_> {
         Ok(())
     }
 
-    /// Takes the newer file of another node, if this one can.
+    /// Takes the newer file of another node. Returns whether this one could.
     fn replace_file(
         &mut self,
         of: &str,
         text: String,
         looked: Result<Config, String>,
         command: impl FnOnce(Adopted) -> Command,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         // Not where a file lies that all may be about to take.
         let path = self.setup.args.config.clone();
         let written = looked.and_then(|new| self.write(&path, &text, &new).map(|()| new));
+        let is_taken = written.is_ok();
         match written {
             Ok(new) => {
                 self.engine.command(command(self.adopted(&new)))?;
@@ -406,11 +539,11 @@ impl Service<'_> {
                  {reason}. Copy it from {of}, and start the daemons again"
             )),
         }
-        Ok(())
+        Ok(is_taken)
     }
 
     /// The part of a new configuration that the membership thread needs.
-    fn adopted(&self, new: &Config) -> Adopted {
+    pub(super) fn adopted(&self, new: &Config) -> Adopted {
         let own = new.node(self.setup.node.id).unwrap_or(&self.setup.node);
         Adopted {
             live: convert::live_config(new),
@@ -419,27 +552,35 @@ impl Service<'_> {
         }
     }
 
-    /// A node that joins has another file. One without a version is not known to be newer.
+    /// A node that cannot join has another file.
     pub(super) fn offer_file(&self, node: NodeId, at: Endpoint) -> Result<(), Error> {
-        let text = self.setup.text.clone();
-        if self.setup.config.cluster.config_version == 0 {
-            return Ok(());
-        }
+        let text = self.shared_text().to_owned();
         let offer = Command::OfferConfig { node, at, text };
         self.engine.command(offer)
     }
 
-    /// Another node offers its file to this one, which is in no view.
-    pub(super) fn handle_offer(&mut self, from: NodeId, text: String) -> Result<(), Error> {
-        let version = self.setup.config.cluster.config_version;
-        let new = self.understand(from, &text);
-        if new.is_none_or(|new| new.cluster.config_version <= version) {
+    /// Another node offers its file to this one, which is in no view. `is_active`: it is quorate.
+    pub(super) fn handle_offer(
+        &mut self,
+        from: NodeId,
+        text: String,
+        is_active: bool,
+    ) -> Result<(), Error> {
+        let Some(offered) = self.understand(from, &text) else {
             return Ok(());
+        };
+        let own = &self.setup.config;
+        let (version, own_version) = (offered.cluster.config_version, own.cluster.config_version);
+        if version > own_version {
+            let (name, looked) = (self.name(from), self.look_at(&text));
+            let adopt = |new| Command::AdoptConfig(Box::new(new));
+            self.replace_file(&name, text, looked, adopt)?;
+        } else if version < own_version && is_active && !config::differ_only_in_votes(&offered, own)
+        {
+            let purpose = Purpose::Offer { from, older: text };
+            self.validator.begin(purpose, self.setup.text.clone());
         }
-        let (name, looked) = (self.name(from), self.look_at(&text));
-        self.replace_file(&name, text, looked, |new| {
-            Command::AdoptConfig(Box::new(new))
-        })
+        Ok(())
     }
 
     /// Reads the file of another node. It may have a key or a host name that is unknown here.
@@ -456,13 +597,21 @@ impl Service<'_> {
         parsed.ok()
     }
 
-    fn complain(&mut self, text: String) {
+    pub(super) fn complain(&mut self, text: String) {
         tracing::warn!("{text}");
         self.config_trouble = Some(text);
     }
 
     /// All agreed to a file that lies beside the present one.
     fn take_config(&mut self, by: String, text: String) -> Result<(), Error> {
+        if self.as_own_file(&text).is_some() {
+            // There is one if this node was presented the file after it had voted.
+            let _ = std::fs::remove_file(self.next_file());
+            self.precedence.confirm();
+            self.config_trouble = None;
+            let answer = self.agreement.handle_taken();
+            return self.carry_out(answer);
+        }
         let Ok(new) = config::parse(&text) else {
             // The file was checked earlier.
             return Ok(());
@@ -490,13 +639,14 @@ impl Service<'_> {
         }
         if let Ok(new) = config::parse(&text) {
             self.go_by(&by, new, text);
+            self.precedence.confirm();
         }
         let answer = self.agreement.handle_taken();
         self.carry_out(answer)
     }
 
     /// The file is another one now.
-    fn go_by(&mut self, by: &str, new: Config, text: String) {
+    pub(super) fn go_by(&mut self, by: &str, new: Config, text: String) {
         let version = new.cluster.config_version;
         tracing::info!(version, by, "another configuration");
         self.setup.node = new
@@ -504,6 +654,7 @@ impl Service<'_> {
             .unwrap_or(&self.setup.node)
             .clone();
         (self.setup.config, self.setup.text) = (new, text);
+        self.precedence.replace();
         self.config_trouble = None;
         let config = &self.setup.config;
         self.answers.set_limit(config.cluster.answer_ms);
@@ -525,6 +676,35 @@ fn hands_on_an_address(old: &Config, new: &Config) -> bool {
     })
 }
 
-fn encode(word: &Word) -> Vec<u8> {
+/// Reads a file, or gives its first mistake.
+fn parse(text: &str) -> Result<Config, String> {
+    config::parse(text).map_err(|mistakes| {
+        let first = mistakes.first().map(ToString::to_string);
+        first.unwrap_or_default()
+    })
+}
+
+fn encode(word: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(word).expect("strings and numbers can be written as JSON")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_presentation_is_understood_across_releases() {
+        let text = "file".to_owned();
+        let old = Word::Present { text: text.clone() };
+        let Ok(Said::Present { present }) = serde_json::from_slice(&encode(&old)) else {
+            panic!("no presentation")
+        };
+        assert!(!present.tentative && present.text == text);
+        let present = Presentation {
+            text,
+            tentative: true,
+        };
+        let new = encode(&Said::Present { present });
+        assert_eq!(serde_json::from_slice::<Word>(&new).unwrap(), old);
+    }
 }

@@ -32,13 +32,13 @@ fn config(place: &Place, version: u32, links: u8) -> String {
     text
 }
 
-fn push(daemon: &Daemon, text: &str) -> Result<Reply, Refusal> {
+pub(crate) fn push(daemon: &Daemon, text: &str) -> Result<Reply, Refusal> {
     let mut client = Client::subscribe(daemon, "operator");
     let text = text.to_owned();
     client.ask(&Request::PushConfig { text })
 }
 
-fn present(daemon: &Daemon) -> String {
+pub(crate) fn present(daemon: &Daemon) -> String {
     match daemon.call(&Request::Config).unwrap() {
         Reply::Config(text) => text,
         other => panic!("{other:?}"),
@@ -128,13 +128,13 @@ fn a_fourth_node_comes_and_another_one_goes_while_the_cluster_runs() {
 }
 
 /// A file with a version and these nodes, each with the last part of its address.
-fn versioned(place: &Place, version: u32, nodes: &[(u32, u8)]) -> String {
+pub(crate) fn versioned(place: &Place, version: u32, nodes: &[(u32, u8)]) -> String {
     let text = place.config("alpha", "key", nodes);
     let with_version = format!("config_version = {version}\nport = ");
     text.replacen("port = ", &with_version, 1)
 }
 
-fn stop(daemon: &mut Daemon) {
+pub(crate) fn stop(daemon: &mut Daemon) {
     daemon.signal(Signal::SIGTERM);
     daemon.wait();
 }
@@ -316,19 +316,18 @@ fn when_a_cluster_starts_the_newest_file_is_that_of_all() {
         let name = format!("n{}", number + 1);
         place.start(&name, &name, &files[number])
     };
-    let [n1, n2, n3] = [0, 1, 2].map(start);
+    let [n1, n2] = [0, 1].map(start);
+    wait_for("the file", || {
+        (n1.status().config_version == 2).then_some(())
+    });
+    let n3 = start(2);
     n1.wait_for_members(3);
     let trouble = wait_for("a version of two files", || {
         let troubles = [&n2, &n3].map(|daemon| daemon.status().troubles);
         troubles.concat().pop()
     });
     assert!(trouble.contains("both have config_version 2"), "{trouble}");
-    wait_for("the file", || {
-        (n1.status().config_version == 2).then_some(())
-    });
-    let taken = file(&place, 1);
-    assert!(taken == new || taken == other, "{taken}");
-    assert_eq!(taken, present(&n1));
+    assert_eq!((file(&place, 1), present(&n1)), (new.clone(), new));
     push(&n1, &config(&place, 3, 3)).unwrap();
     for daemon in [&n1, &n2, &n3] {
         wait_for("one file, and no trouble", || {

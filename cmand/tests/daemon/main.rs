@@ -10,6 +10,7 @@
 )]
 
 mod absent;
+mod candidates;
 mod cluster;
 mod configs;
 mod groups;

@@ -100,7 +100,11 @@ impl Core {
             && is_heeded
             && let Some(text) = self.offered.take(part)
         {
-            fx.push(Effect::Offered { from, text });
+            fx.push(Effect::Offered {
+                from,
+                text,
+                is_active: acts,
+            });
         }
     }
 

@@ -29,7 +29,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Context;
 use anyhow::bail;
 use clap::Parser;
 use clap::Subcommand;
@@ -193,6 +192,10 @@ enum Command {
         /// Take fence devices from Pacemaker: a file with what `cibadmin --query` prints
         #[arg(long, value_name = "FILE")]
         cib: Option<PathBuf>,
+        /// Configuration of the stock dlm_controld; by default /etc/dlm/dlm.conf, if corosync's
+        /// has its default path too
+        #[arg(long, value_name = "FILE")]
+        dlm: Option<PathBuf>,
         /// File to write instead of standard output; it must not exist
         #[arg(short = 'o', long, value_name = "PATH")]
         output: Option<PathBuf>,
@@ -461,14 +464,18 @@ fn run(options: &Options) -> anyhow::Result<u8> {
                 )?;
             }
         }
-        Command::Import { file, cib, output } => {
-            return import(
-                &mut out,
-                options.json,
-                file,
-                cib.as_deref(),
-                output.as_deref(),
-            );
+        Command::Import {
+            file,
+            cib,
+            dlm,
+            output,
+        } => {
+            let paths = import::Inputs {
+                corosync: file.as_path(),
+                cib: cib.as_deref(),
+                dlm: dlm.as_deref(),
+            };
+            return import(&mut out, options.json, paths, output.as_deref());
         }
         Command::Report {
             output,
@@ -514,24 +521,22 @@ fn run(options: &Options) -> anyhow::Result<u8> {
 fn import(
     out: &mut impl Write,
     is_json: bool,
-    file: &Path,
-    cib: Option<&Path>,
+    paths: import::Inputs<&Path>,
     output: Option<&Path>,
 ) -> anyhow::Result<u8> {
-    let read = |path: &Path| {
-        let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
-        anyhow::Ok(String::from_utf8_lossy(&bytes).into_owned())
-    };
-    let (conf, cib) = (read(file)?, cib.map(read).transpose()?);
-    let imported = import::convert(&conf, cib.as_deref(), &import::resolve);
-    let imported = imported.map_err(|error| anyhow::anyhow!("{}: {error}", file.display()))?;
+    let imported = import::run(paths)?;
     if let Some(output) = output {
         import::save(output, &imported.toml)?;
     }
     if is_json {
         json(out, &imported)?;
     } else if let Some(output) = output {
-        writeln!(out, "{} made; read its remarks", output.display())?;
+        let advice = if imported.is_complete() {
+            "read its remarks"
+        } else {
+            "settle its TO DOs before you use it"
+        };
+        writeln!(out, "{} made; {advice}", output.display())?;
     } else {
         out.write_all(imported.toml.as_bytes())?;
     }

@@ -1,145 +1,230 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The form of corosync.conf: `name {`, `key: value`, `}`, and lines that begin with `#`.
-//!
-//! Read as corosync reads it: keys and values are trimmed, a later value wins, and a section may
-//! stand more than once.
+//! Translates corosync.conf: the cluster's name, timers and links, and the sections without effect.
 
-use super::Remarks;
+mod nodes;
+mod quorum;
+mod syntax;
 
-/// `key: value`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Entry {
-    pub(super) key: String,
-    pub(super) value: String,
-    /// Line of the file, counted from 1.
-    pub(super) line: usize,
+use std::collections::BTreeSet;
+
+use cluster_rt::config;
+
+pub(super) use self::syntax::parse;
+use super::document::Item;
+use super::document::Settings;
+use super::draft::Draft;
+use super::draft::valid_name;
+use super::machine::Machine;
+use super::remarks::Remarks;
+use super::source::Place;
+use super::toml::text;
+
+/// What corosync adds to `token` for each node beyond two, by default.
+const TOKEN_COEFFICIENT_MS: u64 = 650;
+
+const TIMERS: &str = "all timers follow from detection_ms";
+const TRANSPORT: &str =
+    "nodes send unicast UDP to the listed addresses, with one port for all links";
+const LOGGING: &str = "the daemons log to the journal";
+const PROCESS: &str = "these concern only the corosync process";
+
+/// Keys of `totem` without effect, with the reason.
+const TOTEM: [(&str, &str); 5] = [
+    (
+        "token_retransmits_before_loss_const token_retransmit token_coefficient token_warning hold \
+         join send_join consensus merge downcheck fail_recv_const seqno_unchanged_const \
+         heartbeat_failures_allowed max_network_delay window_size max_messages miss_count_const \
+         cancel_token_hold_on_retransmit rrp_problem_count_timeout rrp_problem_count_threshold \
+         rrp_problem_count_mcast_threshold rrp_token_expired_timeout \
+         rrp_autorecovery_check_timeout",
+        TIMERS,
+    ),
+    (
+        "secauth crypto_cipher crypto_hash crypto_model crypto_type crypto_compat keyfile key",
+        "traffic is always encrypted; make a key with `cman_tool keygen` and copy it to every node",
+    ),
+    (
+        "transport netmtu ip_version ip_dscp block_unlisted_ips knet_pmtud_interval knet_mtu \
+         knet_compression_model knet_compression_threshold knet_compression_level",
+        TRANSPORT,
+    ),
+    (
+        "link_mode rrp_mode",
+        "heartbeats use all links, and messages use the best working one",
+    ),
+    (
+        "version nodeid clear_node_high_bit threads vsftype cluster_uuid",
+        PROCESS,
+    ),
+];
+
+/// Keys of `interface` without effect, with the reason.
+const INTERFACE: [(&str, &str); 3] = [
+    (
+        "knet_ping_interval knet_ping_timeout knet_ping_precision knet_pong_count",
+        TIMERS,
+    ),
+    (
+        "bindnetaddr broadcast mcastaddr mcastport ttl knet_transport",
+        TRANSPORT,
+    ),
+    ("knet_link_priority", "there is no choice of links"),
+];
+
+const LOGGING_KEYS: &str = "timestamp fileline function_name blackbox to_stderr to_logfile \
+    to_syslog logfile logfile_priority syslog_facility syslog_priority debug subsys name tags";
+
+const SYSTEM_KEYS: &str =
+    "qb_ipc_type sched_rr priority move_to_root_cgroup allow_knet_handle_fallback state_dir";
+
+pub(super) fn translate(
+    root: &Item,
+    machine: &dyn Machine,
+    draft: &mut Draft,
+    remarks: &mut Remarks,
+) {
+    let sections = root.enter("totem");
+    let totem = Settings::last_wins(&sections);
+    let interfaces = sections.iter().flat_map(|totem| totem.enter("interface"));
+    let mut interfaces: Vec<(u8, &Item)> = interfaces
+        .map(|interface| (link_number(interface, remarks), interface))
+        .collect();
+    interfaces.sort_by_key(|(link, _)| *link);
+
+    draft.nodes = nodes::read(root, &totem, &interfaces, machine, remarks);
+    name(&totem, draft, remarks);
+    if let Some(version) = totem
+        .get("config_version")
+        .and_then(|item| remarks.number(item))
+    {
+        draft.cluster.push(("config_version", version.to_string()));
+    }
+    draft.detection_ms = detection_ms(&totem, draft.nodes.len(), remarks);
+    links(&interfaces, draft, remarks);
+    quorum::translate(root, draft, remarks);
+    for (keys, reason) in TOTEM {
+        totem.dismiss(keys, reason);
+    }
+    other_sections(root, remarks);
 }
 
-impl Entry {
-    /// Whether it switches something on.
-    pub(super) fn is_on(&self) -> bool {
-        ["1", "yes", "on", "true"].contains(&self.value.as_str())
-    }
+fn link_number(interface: &Item, remarks: &mut Remarks) -> u8 {
+    let item = Settings::last_wins(&[interface]).get_any(&["linknumber", "ringnumber"]);
+    let number = item.and_then(|item| remarks.parse(item, "a link number", |n| n.parse().ok()));
+    number.unwrap_or(0)
 }
 
-/// `name { ... }`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Section {
-    pub(super) name: String,
-    /// Where it begins, from 1; 0 for the whole file.
-    pub(super) line: usize,
-    pub(super) entries: Vec<Entry>,
-    pub(super) children: Vec<Section>,
-}
-
-impl Section {
-    /// The value of a key; the last one wins.
-    pub(super) fn get(&self, key: &str) -> Option<&Entry> {
-        self.entries.iter().rev().find(|entry| entry.key == key)
-    }
-
-    /// A number; something else is remarked on and left out.
-    pub(super) fn number(&self, key: &str, remarks: &mut Remarks) -> Option<(&Entry, u32)> {
-        let entry = self.get(key)?;
-        match entry.value.parse() {
-            Ok(value) => Some((entry, value)),
-            Err(_) => {
-                let message = format!("{key} is {:?}, not a number; left out", entry.value);
-                remarks.say(entry.line, message);
-                None
-            }
-        }
-    }
-
-    /// All sections of a name in one.
-    pub(super) fn merged(&self, name: &str) -> Section {
-        let mut all = Section::default();
-        for section in self.children.iter().filter(|child| child.name == name) {
-            all.name.clone_from(&section.name);
-            all.entries.extend(section.entries.iter().cloned());
-            all.children.extend(section.children.iter().cloned());
-        }
-        all
-    }
-}
-
-/// Reads the whole file.
-pub(super) fn parse(text: &str) -> Result<Section, String> {
-    let mut open = vec![Section::default()];
-    let text = text.trim_start_matches('\u{feff}');
-    for (at, line) in text.lines().enumerate() {
-        let (number, line) = (at + 1, line.trim());
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        if let Some(name) = line.strip_suffix('{') {
-            open.push(Section {
-                name: name.trim().to_owned(),
-                line: number,
-                ..Section::default()
-            });
-        } else if line.starts_with('}') {
-            let closed = open.pop().filter(|_| !open.is_empty());
-            let closed = closed.ok_or_else(|| format!("line {number}: a }} without a section"))?;
-            // The root is never popped: there is a parent.
-            if let Some(parent) = open.last_mut() {
-                parent.children.push(closed);
-            }
-        } else if let Some((key, value)) = line.split_once(':') {
-            let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
-            if let Some(section) = open.last_mut() {
-                section.entries.push(Entry {
-                    key,
-                    value,
-                    line: number,
-                });
-            }
-        } else {
-            return Err(format!(
-                "line {number}: {line:?} is neither `section {{`, `key: value` nor `}}`; is this a \
-                 corosync.conf?"
-            ));
-        }
-    }
-    let root = open.swap_remove(0);
-    match open.last().filter(|section| section.line > 0) {
-        Some(section) => {
-            let Section { name, line, .. } = section;
-            Err(format!("line {line}: the section {name} is not closed"))
-        }
-        None if root.children.is_empty() => {
-            Err("there is no section in it; is this a corosync.conf?".to_owned())
-        }
-        None => Ok(root),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sections_nest_and_the_last_value_wins() {
-        let text = "# x\ntotem {\n  token: 1\r\n\ttoken:  2 \n interface {\nmcastport:5405\n}\n}\n";
-        let root = parse(text).unwrap();
-        let totem = root.merged("totem");
-        assert_eq!(
-            totem.get("token").map(|entry| entry.value.as_str()),
-            Some("2")
+fn name(totem: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
+    let item = totem.get("cluster_name");
+    let old = item.map_or("", Item::read);
+    let mut name = valid_name(old);
+    let place = item.map_or(Place::NONE, |item| item.place);
+    if old.is_empty() {
+        name = "cluster".to_owned();
+        let message = "there is no cluster_name, so the cluster is called \"cluster\". The name \
+                       must match the superblock of every GFS2";
+        remarks.note(place, message);
+    } else if name != old {
+        let message = format!(
+            "cluster_name {old:?} is not a valid name here, and became {name:?}. Change it in \
+             every GFS2 while that is unmounted: tunegfs2 -o locktable={name}:FS DEVICE"
         );
-        assert_eq!(totem.children[0].get("mcastport").unwrap().line, 6);
+        remarks.todo(place, message);
     }
+    draft.cluster.push(("name", text(&name)));
+}
 
-    #[test]
-    fn what_is_no_corosync_conf_is_said_with_its_line() {
-        for (text, expected) in [
-            ("", "there is no section"),
-            ("totem {\n", "line 1: the section totem is not closed"),
-            ("totem {\n}\n}\n", "line 3: a } without"),
-            ("<cluster name=\"x\">\n", "line 1: \"<cluster"),
-        ] {
-            let error = parse(text).unwrap_err();
-            assert!(error.contains(expected), "{text:?}: {error}");
+/// Explicit settings are kept. Corosync's defaults are not, because ours are meant to be shorter.
+fn detection_ms(totem: &Settings<'_>, node_count: usize, remarks: &mut Remarks) -> Option<u32> {
+    let Some(token) = totem.get("token") else {
+        let message = format!(
+            "there is no token, so detection_ms has its default of {} ms, which is shorter than \
+             corosync's; raise it if nodes can pause for that long",
+            config::DETECTION_MS
+        );
+        remarks.note(Place::NONE, message);
+        return None;
+    };
+    let mut token_ms = u64::from(remarks.number(token)?);
+    let further = u64::try_from(node_count.saturating_sub(2)).unwrap_or(0);
+    let mut message = "token became detection_ms".to_owned();
+    match totem.get("token_coefficient") {
+        _ if further == 0 => {}
+        Some(coefficient) => {
+            token_ms += further * u64::from(remarks.number(coefficient).unwrap_or(0));
+            message += ", with token_coefficient for each node beyond two";
+        }
+        None => {
+            let old_ms = token_ms + further * TOKEN_COEFFICIENT_MS;
+            message +=
+                &format!("; with its default token_coefficient corosync allowed {old_ms} ms");
+        }
+    }
+    remarks.note(token.place, message);
+    let limits = config::DETECTION_MS_MIN..=config::DETECTION_MS_MAX;
+    let detection_ms = remarks.limit(token, token_ms, limits, " ms");
+    (detection_ms != config::DETECTION_MS).then_some(detection_ms)
+}
+
+/// Corosync's first link may have any number; here it is link 0.
+fn links(interfaces: &[(u8, &Item)], draft: &mut Draft, remarks: &mut Remarks) {
+    let links = draft.nodes.iter().flat_map(|node| node.addresses.keys());
+    let links: BTreeSet<u8> = links.copied().collect();
+    let first = links.first().copied().unwrap_or(0);
+    let numbers: BTreeSet<u8> = interfaces.iter().map(|(link, _)| *link).collect();
+    for link in numbers {
+        let sections = interfaces.iter().filter(|(number, _)| *number == link);
+        let sections: Vec<&Item> = sections.map(|(_, section)| *section).collect();
+        let settings = Settings::last_wins(&sections);
+        if link == first
+            && let Some(port) = settings
+                .get("mcastport")
+                .and_then(|item| remarks.number(item))
+            && port != u32::from(config::PORT)
+        {
+            draft.cluster.push(("port", port.to_string()));
+        }
+        if links.len() > 1
+            && links.contains(&link)
+            && let Some(item) = settings.get("knet_link_priority")
+            && let Some(priority) = remarks.number(item)
+            && priority != u32::from(config::LINK_PRIORITY)
+        {
+            draft.link_priorities.insert(link - first, priority);
+        }
+        for (keys, reason) in INTERFACE {
+            settings.dismiss(keys, reason);
+        }
+    }
+    if first > 0 {
+        for node in &mut draft.nodes {
+            let old = std::mem::take(&mut node.addresses).into_iter();
+            node.addresses = old.map(|(link, address)| (link - first, address)).collect();
+        }
+        let message = format!("link {first} became link 0, and the other links follow it");
+        remarks.note(Place::NONE, message);
+    }
+}
+
+fn other_sections(root: &Item, remarks: &mut Remarks) {
+    let mut logging = root.enter("logging");
+    for name in ["logger_subsys", "logging_daemon", "logger"] {
+        let inner: Vec<&Item> = logging.iter().flat_map(|outer| outer.enter(name)).collect();
+        logging.extend(inner);
+    }
+    Settings::last_wins(&logging).dismiss(LOGGING_KEYS, LOGGING);
+    Settings::last_wins(&root.enter("system")).dismiss(SYSTEM_KEYS, PROCESS);
+    Settings::last_wins(&[root]).dismiss("compatibility", PROCESS);
+    for section in root.sections() {
+        match section.name.as_str() {
+            "uidgid" | "qb" | "aisexec" | "amf" | "service" => section.dismiss(PROCESS),
+            "nozzle" => section.dismiss("there is no virtual network device"),
+            "resources" => remarks.note(
+                section.cover(),
+                "the section resources was left out: nothing here monitors load or memory, or \
+                 uses a hardware watchdog. RuntimeWatchdogSec= of systemd can use one",
+            ),
+            _ => {}
         }
     }
 }

@@ -1,167 +1,145 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Writes a cluster.toml as a person would.
+//! Writes a [`Draft`] as a cluster.toml. Text from the input stays inside its string or comment.
 
-use std::collections::BTreeMap;
+use super::draft::Device;
+use super::draft::Draft;
+use super::draft::Method;
+use super::draft::Node;
+use super::draft::Options;
+use super::draft::Table;
+use super::remarks::Remark;
 
-use super::Remark;
-
-/// Width of comments.
+/// Width of the text of comments.
 const WIDTH: usize = 96;
 
-/// A node with its fence methods.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Node {
-    pub(super) id: u32,
-    /// Where it was configured, from 1.
-    pub(super) line: usize,
-    pub(super) name: String,
-    /// Its address on each link.
-    pub(super) addresses: BTreeMap<u8, String>,
-    pub(super) votes: u32,
-    pub(super) fence: Vec<Method>,
+/// Whether a character controls a terminal or an editor instead of being shown.
+pub(super) fn is_invisible(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}')
+        || matches!(c, '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
-/// Devices that fence a node together.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Method {
-    pub(super) name: String,
-    pub(super) devices: Vec<Use>,
-    /// To be waited for before the node is fenced, at least and at most, milliseconds; 0: not.
-    pub(super) delay_ms: (u32, u32),
-}
-
-/// A device and what it is told for a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Use {
-    pub(super) device: String,
-    pub(super) options: Vec<(String, String)>,
-}
-
-/// A fence device.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Device {
-    pub(super) name: String,
-    pub(super) agent: String,
-    pub(super) timeout_s: Option<u32>,
-    pub(super) options: Vec<(String, String)>,
-}
-
-/// A TOML string. JSON's escapes are TOML's, but for DEL.
+/// A TOML string.
 pub(super) fn text(value: &str) -> String {
-    let json = serde_json::Value::from(value).to_string();
-    json.replace('\u{7f}', "\\u007f")
+    let mut quoted = String::from('"');
+    for c in value.chars() {
+        match c {
+            '"' | '\\' => quoted.extend(['\\', c]),
+            _ if is_invisible(c) => quoted += &format!("\\u{:04x}", u32::from(c)),
+            _ => quoted.push(c),
+        }
+    }
+    quoted + "\""
 }
 
-fn key(name: &str) -> String {
+fn pairs(options: &Options) -> impl Iterator<Item = String> {
     let is_bare = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    if !name.is_empty() && name.chars().all(is_bare) {
-        name.to_owned()
-    } else {
-        text(name)
-    }
-}
-
-fn pairs(options: &[(String, String)]) -> Vec<String> {
-    let pair = |(name, value): &(String, String)| format!("{} = {}", key(name), text(value));
-    options.iter().map(pair).collect()
-}
-
-/// The file without remarks. `cluster`: lines of the first section. `priorities`: of links.
-pub(super) fn write(
-    cluster: &[String],
-    priorities: &BTreeMap<u8, u32>,
-    nodes: &[Node],
-    devices: &[Device],
-) -> String {
-    let mut lines = vec!["[cluster]".to_owned()];
-    lines.extend(cluster.iter().cloned());
-    for (link, priority) in priorities {
-        lines.extend([
-            String::new(),
-            "[[link]]".to_owned(),
-            format!("number = {link}"),
-            format!("priority = {priority}"),
-        ]);
-    }
-    for node in nodes {
-        lines.extend([
-            String::new(),
-            "[[node]]".to_owned(),
-            format!("id = {}", node.id),
-            format!("name = {}", text(&node.name)),
-        ]);
-        let is_only = node.addresses.len() == 1;
-        lines.extend(node.addresses.iter().map(|(link, address)| match link {
-            0 if is_only => format!("address = {}", text(address)),
-            link => format!("ring{link}_addr = {}", text(address)),
-        }));
-        if node.votes != 1 {
-            lines.push(format!("votes = {}", node.votes));
-        }
-        for method in &node.fence {
-            lines.extend([
-                "[[node.fence]]".to_owned(),
-                format!("name = {}", text(&method.name)),
-            ]);
-            let uses: Vec<String> = method.devices.iter().map(usage).collect();
-            lines.push(format!("devices = [ {} ]", uses.join(", ")));
-            let (base, max) = method.delay_ms;
-            if base > 0 {
-                lines.push(format!("delay_base_ms = {base}"));
-            }
-            if max > base {
-                lines.push(format!("delay_max_ms = {max}"));
-            }
-        }
-    }
-    for device in devices {
-        lines.extend([
-            String::new(),
-            "[[fence_device]]".to_owned(),
-            format!("name = {}", text(&device.name)),
-            format!("agent = {}", text(&device.agent)),
-        ]);
-        lines.extend(device.timeout_s.map(|limit| format!("timeout_s = {limit}")));
-        if !device.options.is_empty() {
-            lines.push(format!(
-                "options = {{ {} }}",
-                pairs(&device.options).join(", ")
-            ));
-        }
-    }
-    lines.join("\n") + "\n"
-}
-
-fn usage(used: &Use) -> String {
-    let mut parts = vec![format!("device = {}", text(&used.device))];
-    parts.extend(pairs(&used.options));
-    format!("{{ {} }}", parts.join(", "))
-}
-
-/// The same with all remarks at the head.
-pub(super) fn with_remarks(body: &str, remarks: &[Remark]) -> String {
-    let mut head = String::from(
-        "# Made by `cman_tool import`; see cluster.toml(5). Lines are those of corosync.conf.\n#\n",
-    );
-    for Remark {
-        line,
-        message,
-        open,
-    } in remarks
-    {
-        let mark = if *open { "TO DO: " } else { "" };
-        let place = if *line == 0 {
-            String::new()
+    options.iter().map(move |(name, value)| {
+        if !name.is_empty() && name.chars().all(is_bare) {
+            format!("{name} = {}", text(value))
         } else {
-            format!("line {line}: ")
-        };
-        for (at, line) in wrapped(&format!("{mark}{place}{message}."))
-            .iter()
-            .enumerate()
-        {
-            let begin = if at == 0 { '-' } else { ' ' };
-            head += &format!("# {begin} {line}\n");
+            format!("{} = {}", text(name), text(value))
         }
+    })
+}
+
+/// The file without remarks.
+pub(super) fn body(draft: &Draft) -> String {
+    let mut cluster = draft.cluster.clone();
+    cluster.extend(
+        draft
+            .detection_ms
+            .map(|ms| ("detection_ms", ms.to_string())),
+    );
+    let mut sections = vec![
+        table("cluster", &cluster),
+        table("quorum", &draft.quorum),
+        table("fence", &draft.fence),
+        table("dlm", &draft.dlm),
+    ];
+    for (link, priority) in &draft.link_priorities {
+        sections.push(format!(
+            "[[link]]\nnumber = {link}\npriority = {priority}\n"
+        ));
+    }
+    sections.extend(draft.nodes.iter().map(|one| node(one, &draft.devices)));
+    sections.extend(draft.devices.iter().map(device));
+    sections.retain(|section| !section.is_empty());
+    sections.join("\n")
+}
+
+fn table(name: &str, table: &Table) -> String {
+    if table.is_empty() {
+        return String::new();
+    }
+    let lines = table
+        .iter()
+        .map(|(key, value)| format!("{key} = {value}\n"));
+    format!("[{name}]\n{}", lines.collect::<String>())
+}
+
+fn node(node: &Node, devices: &[Device]) -> String {
+    let mut out = format!("[[node]]\nid = {}\nname = {}\n", node.id, text(&node.name));
+    for (link, address) in &node.addresses {
+        out += &match link {
+            0 if node.addresses.len() == 1 => format!("address = {}\n", text(address)),
+            link => format!("ring{link}_addr = {}\n", text(address)),
+        };
+    }
+    if node.votes != 1 {
+        out += &format!("votes = {}\n", node.votes);
+    }
+    out.extend(node.weight.map(|weight| format!("weight = {weight}\n")));
+    if node.wins_ties {
+        out += "fence_priority = 1\n";
+    }
+    out.extend(node.methods.iter().map(|one| method(one, devices)));
+    out
+}
+
+fn method(method: &Method, devices: &[Device]) -> String {
+    let uses = method.uses.iter().map(|used| {
+        let mut parts = vec![format!("device = {}", text(&devices[used.device].name))];
+        parts.extend(used.action.map(|action| format!("action = \"{action}\"")));
+        parts.extend(pairs(&used.options));
+        format!("{{ {} }}", parts.join(", "))
+    });
+    let (name, uses) = (text(&method.name), uses.collect::<Vec<_>>().join(", "));
+    let mut out = format!("[[node.fence]]\nname = {name}\ndevices = [ {uses} ]\n");
+    if let Some((attempts, timeout_s)) = method.retries {
+        out += &format!("attempts = {attempts}\ntimeout_s = {timeout_s}\n");
+    }
+    if method.delay_base_ms > 0 {
+        out += &format!("delay_base_ms = {}\n", method.delay_base_ms);
+    }
+    if method.delay_max_ms > method.delay_base_ms {
+        out += &format!("delay_max_ms = {}\n", method.delay_max_ms);
+    }
+    out
+}
+
+fn device(device: &Device) -> String {
+    let (name, agent, timeout_s) = (text(&device.name), text(&device.agent), device.timeout_s);
+    let mut out =
+        format!("[[fence_device]]\nname = {name}\nagent = {agent}\ntimeout_s = {timeout_s}\n");
+    out.extend(device.monitor_s.map(|s| format!("monitor_s = {s}\n")));
+    if !device.options.is_empty() {
+        let pairs: Vec<String> = pairs(&device.options).collect();
+        out += &format!("options = {{ {} }}\n", pairs.join(", "));
+    }
+    out
+}
+
+/// The file with all remarks at the top.
+pub(super) fn with_remarks(body: &str, remarks: &[Remark]) -> String {
+    let mut head = String::from("# Made by `cman_tool import`; see cluster.toml(5).\n#\n");
+    for remark in remarks {
+        let mark = if remark.open { "TO DO: " } else { "" };
+        let place = remark.place.origin.map_or_else(String::new, |origin| {
+            format!("{} line {}: ", origin.name(), remark.place.line)
+        });
+        let lines = wrapped(&format!("{mark}{place}{}.", remark.message));
+        head += &format!("# - {}\n", lines.join("\n#   "));
     }
     format!("{head}\n{body}")
 }

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The configuration that the translators build, before it is written as TOML.
+
+use std::collections::BTreeMap;
+
+use cluster_rt::config;
+use cluster_rt::config::Action;
+use fence_agent::Kind;
+
+use super::source::Place;
+
+/// The longest timeout of a fence device or method that cluster.toml accepts.
+pub(super) const TIMEOUT_S_MAX: u32 = 3600;
+
+/// Options of a fence agent.
+pub(super) type Options = BTreeMap<String, String>;
+
+/// The keys of a section, with their values in TOML syntax.
+pub(super) type Table = Vec<(&'static str, String)>;
+
+/// A cluster.toml under construction.
+#[derive(Debug, Default)]
+pub(super) struct Draft {
+    pub(super) cluster: Table,
+    pub(super) quorum: Table,
+    pub(super) fence: Table,
+    pub(super) dlm: Table,
+    /// `None`: the default.
+    pub(super) detection_ms: Option<u32>,
+    /// The priorities that are not the default, by link.
+    pub(super) link_priorities: BTreeMap<u8, u32>,
+    pub(super) nodes: Vec<Node>,
+    pub(super) devices: Vec<Device>,
+    /// The head start that the preferred node had in a fence race, apart from method delays.
+    pub(super) head_start_ms: u32,
+}
+
+/// A `[[node]]`.
+#[derive(Debug)]
+pub(super) struct Node {
+    pub(super) place: Place,
+    pub(super) id: u32,
+    /// The ids by which the CIB and dlm.conf may refer to it.
+    pub(super) old_ids: Vec<u32>,
+    pub(super) name: String,
+    /// Whether `name` is a placeholder.
+    pub(super) is_unnamed: bool,
+    /// Its address on each link.
+    pub(super) addresses: BTreeMap<u8, String>,
+    pub(super) votes: u32,
+    pub(super) weight: Option<u32>,
+    pub(super) wins_ties: bool,
+    pub(super) methods: Vec<Method>,
+}
+
+/// A `[[node.fence]]`.
+#[derive(Debug, Default)]
+pub(super) struct Method {
+    pub(super) name: String,
+    pub(super) uses: Vec<Use>,
+    /// The number of attempts and the timeout in seconds of all together; `None`: one attempt.
+    pub(super) retries: Option<(u32, u32)>,
+    pub(super) delay_base_ms: u32,
+    pub(super) delay_max_ms: u32,
+}
+
+/// The use of a device against one node.
+#[derive(Debug)]
+pub(super) struct Use {
+    /// Index into [`Draft::devices`].
+    pub(super) device: usize,
+    /// `None`: the agent's default.
+    pub(super) action: Option<Action>,
+    pub(super) options: Options,
+}
+
+/// A `[[fence_device]]`.
+#[derive(Debug)]
+pub(super) struct Device {
+    pub(super) place: Place,
+    pub(super) name: String,
+    pub(super) agent: String,
+    pub(super) kind: Kind,
+    /// Whether the agent can select the victim by the `nodename` or `node` that fenced adds.
+    pub(super) finds_victim: bool,
+    pub(super) timeout_s: u32,
+    pub(super) monitor_s: Option<u32>,
+    pub(super) options: Options,
+}
+
+impl Draft {
+    /// Whether an option of `[quorum]` is switched on.
+    pub(super) fn has_quorum_option(&self, key: &str) -> bool {
+        self.quorum.iter().any(|(name, _)| *name == key)
+    }
+
+    /// Adds a device under a valid and unique name, and returns its index.
+    pub(super) fn add_device(&mut self, mut device: Device) -> usize {
+        let taken: Vec<&str> = self.devices.iter().map(|old| old.name.as_str()).collect();
+        device.name = unique_name(&device.name, &taken);
+        self.devices.push(device);
+        self.devices.len() - 1
+    }
+}
+
+impl Node {
+    /// Appends a method under a valid and unique name.
+    pub(super) fn add_method(&mut self, mut method: Method) {
+        let taken: Vec<&str> = self.methods.iter().map(|old| old.name.as_str()).collect();
+        method.name = unique_name(&method.name, &taken);
+        self.methods.push(method);
+    }
+}
+
+/// Whether cluster.toml accepts a character in a name.
+pub(super) fn is_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "._-".contains(c)
+}
+
+/// The closest name that cluster.toml accepts.
+pub(super) fn valid_name(name: &str) -> String {
+    let valid = name
+        .chars()
+        .map(|c| if is_name_character(c) { c } else { '-' });
+    valid.take(config::NAME_LIMIT).collect()
+}
+
+fn unique_name(wanted: &str, taken: &[&str]) -> String {
+    let base = valid_name(wanted);
+    let (mut name, mut number) = (base.clone(), 1);
+    while taken.iter().any(|other| other.eq_ignore_ascii_case(&name)) {
+        number += 1;
+        let suffix = format!("-{number}");
+        let length = base.len().min(config::NAME_LIMIT - suffix.len());
+        name = format!("{}{suffix}", &base[..length]);
+    }
+    name
+}

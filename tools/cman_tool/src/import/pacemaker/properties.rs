@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Pacemaker's cluster properties, under their current and their older names.
+
+use cluster_rt::config;
+use cluster_rt::config::Action;
+
+use super::NOT_FENCING;
+use super::sets::Pairs;
+use super::values;
+use crate::import::document::Item;
+use crate::import::document::Settings;
+use crate::import::draft::Draft;
+use crate::import::draft::TIMEOUT_S_MAX;
+use crate::import::remarks::Remarks;
+
+/// Pacemaker's default for `fencing-timeout`.
+const TIMEOUT_S: u32 = 60;
+
+/// The properties that the translation of devices depends on.
+#[derive(Debug)]
+pub(super) struct Properties {
+    /// `Reboot` or `Off`.
+    pub(super) action: Action,
+    pub(super) timeout_s: u32,
+    /// Whether resources may run on every node unless a constraint forbids it.
+    pub(super) is_symmetric: bool,
+}
+
+impl Properties {
+    pub(super) fn read(configuration: &Item, draft: &mut Draft, remarks: &mut Remarks) -> Self {
+        let sections = configuration.enter("crm_config");
+        let pairs = Pairs::read(&sections, "cluster_property_set", remarks);
+        pairs.reject_conditional(concerns_fencing, remarks);
+        let settings = &pairs.settings;
+        safeguards(settings, draft, remarks);
+        quorum(settings, draft, remarks);
+        let action = settings.get_any(&["fencing-action", "stonith-action"]);
+        let action = action.and_then(|item| remarks.parse(item, "reboot or off", fencing_action));
+        let timeout = settings.get_any(&["fencing-timeout", "stonith-timeout"]);
+        let timeout_s = timeout.and_then(|item| timeout_s(item, values::interval_ms, remarks));
+        let symmetric = switch(settings.get("symmetric-cluster"), remarks);
+        settings.dismiss(
+            "fencing-max-attempts stonith-max-attempts concurrent-fencing node-pending-timeout",
+            "fenced schedules fencing itself, and retries until it succeeds",
+        );
+        settings.dismiss(
+            "fencing-reaction fence-reaction",
+            "a fenced node that still runs is kept out of the cluster, but does not panic",
+        );
+        settings.dismiss("fence-remote-without-quorum", "there are no remote nodes");
+        let others = pairs.all().filter(|pair| !concerns_fencing(&pair.name));
+        others.for_each(|pair| pair.dismiss(NOT_FENCING));
+        Self {
+            action: action.unwrap_or(Action::Reboot),
+            timeout_s: timeout_s.unwrap_or(TIMEOUT_S),
+            is_symmetric: symmetric.is_none_or(|(_, is_on)| is_on),
+        }
+    }
+}
+
+/// Applications store their own properties too, so only names like these must be understood.
+fn concerns_fencing(name: &str) -> bool {
+    let words = ["fenc", "stonith", "watchdog", "quorum", "symmetric"];
+    words
+        .iter()
+        .any(|word| name.to_ascii_lowercase().contains(word))
+}
+
+fn fencing_action(text: &str) -> Option<Action> {
+    match text {
+        "reboot" => Some(Action::Reboot),
+        "off" | "poweroff" => Some(Action::Off),
+        _ => None,
+    }
+}
+
+/// Reads a timeout, in whole seconds.
+pub(super) fn timeout_s(
+    item: &Item,
+    parse_ms: fn(&str) -> Option<u64>,
+    remarks: &mut Remarks,
+) -> Option<u32> {
+    let positive = |text: &str| parse_ms(text).filter(|ms| *ms > 0);
+    let timeout_ms = remarks.parse(item, "a duration above 0", positive)?;
+    Some(remarks.limit(item, timeout_ms.div_ceil(1000), 1..=TIMEOUT_S_MAX, " s"))
+}
+
+fn switch<'a>(item: Option<&'a Item>, remarks: &mut Remarks) -> Option<(&'a Item, bool)> {
+    let item = item?;
+    Some((item, remarks.parse(item, "true or false", values::boolean)?))
+}
+
+/// The properties that switch fencing off, or replace it by a watchdog.
+fn safeguards(settings: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
+    let enabled = settings.get_any(&["fencing-enabled", "stonith-enabled"]);
+    if let Some((item, false)) = switch(enabled, remarks) {
+        let message = format!(
+            "{} is false, so Pacemaker did not fence. Here recovery always waits for fencing; make \
+             sure that every node has a method that works",
+            item.name
+        );
+        remarks.todo(item.place, message);
+    }
+    if let Some((item, false)) = switch(settings.get("startup-fencing"), remarks) {
+        draft.fence.push(("clean_start", "true".to_owned()));
+        let message = "startup-fencing=false became clean_start, which can corrupt data if an \
+                       absent node is still running";
+        remarks.note(item.place, message);
+    }
+    if let Some((item, true)) = switch(settings.get("have-watchdog"), remarks) {
+        let message = "have-watchdog: the cluster runs SBD, which does not work here. A hung node \
+                       no longer resets itself";
+        remarks.note(item.place, message);
+    }
+    let watchdog = settings.get_any(&["fencing-watchdog-timeout", "stonith-watchdog-timeout"]);
+    if let Some(item) = watchdog.filter(|item| values::duration_ms(item.read()) != Some(0)) {
+        let message = format!(
+            "{}: Pacemaker assumed that a lost node resets itself by its watchdog. There is no \
+             watchdog fencing here, so every node needs a fence device",
+            item.name
+        );
+        remarks.todo(item.place, message);
+    }
+}
+
+/// The properties for partitions without a majority.
+fn quorum(settings: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
+    let is_two_node = draft.has_quorum_option("two_node");
+    if let Some(policy) = settings.get("no-quorum-policy") {
+        if policy.peek().eq_ignore_ascii_case("ignore") && !is_two_node {
+            let message = "no-quorum-policy=ignore has no equivalent: nothing is fenced or \
+                           recovered without quorum. For two nodes, set two_node in [quorum]";
+            remarks.todo(policy.cover(), message);
+        } else {
+            policy.dismiss("a node without quorum waits for it, and does not fence itself");
+        }
+    }
+    settings.dismiss("expected-quorum-votes", "the votes come from corosync.conf");
+    let Some(delay) = settings.get("priority-fencing-delay") else {
+        return;
+    };
+    if !is_two_node && !draft.has_quorum_option("last_man_standing") {
+        return delay.dismiss("only the majority fences, so there is no fence race");
+    }
+    let delay_ms = remarks.parse(delay, "a duration", values::interval_ms);
+    if let Some(delay_ms) = delay_ms.filter(|delay_ms| *delay_ms > 0) {
+        draft.head_start_ms = remarks.limit(delay, delay_ms, 0..=config::DELAY_MS_MAX, " ms");
+        let message = "priority-fencing-delay favoured the node with the more important resources. \
+                       Here the node with more lockspaces is favoured, and then the one with the \
+                       higher fence_priority";
+        remarks.note(delay.place, message);
+    }
+}

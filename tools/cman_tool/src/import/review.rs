@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Checks of the whole result, whichever file its parts came from.
+
+mod tie;
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+use cluster_rt::config;
+use fence_agent::Kind;
+
+use super::draft::Device;
+use super::draft::Draft;
+use super::draft::Node;
+use super::draft::Options;
+use super::draft::Use;
+use super::remarks::Remarks;
+use super::source::Place;
+
+/// Options that select a machine, and take precedence over the name that fenced adds.
+const SELECTORS: [&str; 4] = ["plug", "port", "key", "nodename"];
+
+/// An agent with its options.
+type Call = (String, Options);
+
+/// Asks for the names that no input had.
+pub(super) fn nodes(draft: &Draft, remarks: &mut Remarks) {
+    for node in draft.nodes.iter().filter(|node| node.is_unnamed) {
+        let name = &node.name;
+        let message = format!(
+            "this node has no name, and is called {name:?} below. Put its host name there, or \
+             start its daemons with --node {name}"
+        );
+        remarks.todo(node.place, message);
+    }
+}
+
+/// Removes methods that would fence the wrong node, and checks that every node can be fenced.
+pub(super) fn fencing(draft: &mut Draft, remarks: &mut Remarks) {
+    remove_shared_calls(draft, remarks);
+    let is_two_node = draft.has_quorum_option("two_node");
+    for node in &draft.nodes {
+        let has = |kind| has_kind(node, &draft.devices, kind);
+        let problem = if node.methods.is_empty() {
+            "has no fence method; write a [[node.fence]] for it, see cluster.toml(5)"
+        } else if !has(Kind::Power) && !has(Kind::Fabric) {
+            "has no method that cuts its power or its storage; add one"
+        } else if !has(Kind::Power) && is_two_node {
+            "has no method that cuts its power, which two_node requires; add one, or a third node"
+        } else {
+            continue;
+        };
+        remarks.todo(node.place, format!("node {} {problem}", node.name));
+    }
+    tie::translate(draft, remarks);
+}
+
+fn has_kind(node: &Node, devices: &[Device], kind: Kind) -> bool {
+    let mut uses = node.methods.iter().flat_map(|method| &method.uses);
+    uses.any(|used| devices[used.device].kind == kind)
+}
+
+/// The call that a use makes, unless the agent tells victims apart by itself or fences nobody.
+fn fixed_call(used: &Use, devices: &[Device]) -> Option<Call> {
+    let device = &devices[used.device];
+    let mut options = device.options.clone();
+    options.extend(used.options.clone());
+    options.remove("delay");
+    let is_selected = SELECTORS.iter().any(|name| options.contains_key(*name));
+    let is_fixed = device.kind != Kind::Companion && (is_selected || !device.finds_victim);
+    is_fixed.then(|| (device.agent.clone(), options))
+}
+
+/// A call that is the same for two nodes reports at least one of them as fenced while it runs.
+fn remove_shared_calls(draft: &mut Draft, remarks: &mut Remarks) {
+    let devices = &draft.devices;
+    let mut victims: BTreeMap<Call, BTreeSet<String>> = BTreeMap::new();
+    for node in &draft.nodes {
+        let uses = node.methods.iter().flat_map(|method| &method.uses);
+        for call in uses.filter_map(|used| fixed_call(used, devices)) {
+            victims.entry(call).or_default().insert(node.name.clone());
+        }
+    }
+    let mut is_shared = |used: &Use| {
+        let names = fixed_call(used, devices).and_then(|call| victims.get(&call));
+        let Some(names) = names.filter(|names| names.len() > 1) else {
+            return false;
+        };
+        let device = &devices[used.device];
+        let message = format!(
+            "device {} would get identical options for {}, and so fence the same machine. The \
+             methods that use it were left out; write them with the right plug or device",
+            device.name,
+            Vec::from_iter(names.iter().map(String::as_str)).join(" and ")
+        );
+        remarks.todo(device.place, message);
+        true
+    };
+    for node in &mut draft.nodes {
+        node.methods
+            .retain(|method| !method.uses.iter().any(&mut is_shared));
+    }
+}
+
+/// Makes sure that a result without TO DOs is a valid cluster.toml. With TO DOs, the errors would
+/// mostly repeat them, and `config check` reports the rest.
+pub(super) fn text(body: &str, remarks: &mut Remarks) {
+    if remarks.has_todo() {
+        return;
+    }
+    for mistake in config::parse(body).err().unwrap_or_default() {
+        let line = mistake
+            .line
+            .checked_sub(1)
+            .and_then(|index| body.lines().nth(index));
+        // Lines with agent options may hold secrets.
+        let line = line.filter(|line| !line.is_empty() && !line.contains('{'));
+        let at = line.map_or_else(String::new, |line| format!(" (at `{line}`)"));
+        remarks.todo(Place::NONE, format!("{}{at}", mistake.message));
+    }
+}

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Rules of corosync and dlm_controld that the examples do not show.
+
+use super::*;
+
+fn with_dlm(text: &str) -> Imported {
+    import(&corosync_conf(2, ""), None, Some(text))
+}
+
+#[test]
+fn an_explicit_token_coefficient_counts() {
+    let totem = |lines: &str| {
+        import(
+            &format!("{}totem {{\n{lines}\n}}", corosync_conf(4, "")),
+            None,
+            None,
+        )
+    };
+    totem("token: 3000")
+        .assert_has("detection_ms = 3000")
+        .assert_has("allowed 4300 ms");
+    totem("token: 3000\ntoken_coefficient: 100").assert_has("detection_ms = 3200");
+    totem("token: 90000")
+        .assert_has("detection_ms = 60000")
+        .assert_has("90000 ms");
+    totem("token: 3s").assert_todo("not a number");
+}
+
+#[test]
+fn host_names_resolve_in_the_family_of_ip_version() {
+    let conf = corosync_conf(2, "").replace("192.0.2.", "host") + "totem {\nip_version: ipv6\n}";
+    import(&conf, None, None).assert_has("address = \"2001:db8::2\"");
+}
+
+#[test]
+fn auto_tie_breaker_disables_two_node() {
+    let imported = import(
+        &corosync_conf(2, "two_node: 1\nauto_tie_breaker: 1"),
+        None,
+        None,
+    );
+    let quorum = imported.assert_complete().config().quorum;
+    assert!(!quorum.two_node && quorum.tie_breaker.is_some());
+}
+
+#[test]
+fn parallel_devices_form_one_method() {
+    let device = |name: &str| {
+        format!(
+            "device {name} fence_apc ip={name}\nconnect {name} node=1 port=1\n\
+             connect {name} node=2 port=2\n\n"
+        )
+    };
+    let imported = with_dlm(&["a:1", "a:2", "b:1", "a"].map(device).concat());
+    assert_eq!(
+        imported.assert_complete().methods()[1],
+        "a-1(port=2)+a-2(port=2) b-1(port=2) a(port=2)"
+    );
+}
+
+#[test]
+fn lines_that_dlm_controld_ignores_are_todos() {
+    for (text, words) in [
+        (" enable_plock=0", "indented"),
+        ("device a fence_apc\n\nconnect a node=1", "connect a"),
+        ("device a fence_apc\nconnect b node=1", "connect b"),
+        ("device a fence_apc\nconnect a node=7", "names no node"),
+        (
+            "device a fence_apc\nconnect a node=1 port=1\nconnect a node=1 port=2",
+            "already",
+        ),
+        ("fence_all fence_ipmilan ip=x", "identical options"),
+        (
+            "lockspace a\nmaster a node=1\n\nlockspace b\nmaster b node=2",
+            "different masters",
+        ),
+    ] {
+        with_dlm(text).assert_todo(words);
+    }
+}
+
+#[test]
+fn startup_fencing_stays_on_if_pacemaker_did_it() {
+    let clean_start = |text: &str| with_dlm(text).assert_complete().config().fence.clean_start;
+    assert!(!clean_start(
+        "enable_startup_fencing=0\nfence_all dlm_stonith"
+    ));
+    assert!(clean_start(
+        "enable_startup_fencing = 0\nfence_all fence_own"
+    ));
+}

@@ -26,7 +26,7 @@ const TIMERS: &str = "all timers follow from detection_ms";
 const TRANSPORT: &str =
     "nodes send unicast UDP to the listed addresses, with one port for all links";
 const LOGGING: &str = "the daemons log to the journal";
-const PROCESS: &str = "these concern only the corosync process";
+const PROCESS: &str = "specific to corosync";
 
 /// Keys of `totem` without effect, with the reason.
 const TOTEM: [(&str, &str); 5] = [

@@ -34,7 +34,7 @@ pub(super) fn translate(
     fencing::translate(root, &settings, has_cib, machine, draft, remarks);
     settings.dismiss(
         "daemon_debug foreground debug_logfile plock_debug enable_helper",
-        "these concern only the stock dlm_controld process",
+        "specific to the stock dlm_controld",
     );
 }
 
@@ -95,9 +95,16 @@ fn lockspaces(root: &Item, draft: &mut Draft, remarks: &mut Remarks) {
         {
             nodir.insert(lockspace.peek(), value != 0);
         }
-        let masters = lockspace.enter("master").into_iter();
-        let weights = masters.filter_map(|master| master_weight(master, draft, remarks));
-        let weights: BTreeMap<usize, u32> = weights.collect();
+        let mut weights: BTreeMap<usize, u32> = BTreeMap::new();
+        for master in lockspace.enter("master") {
+            match master_weight(master, draft, remarks) {
+                Some((node, _)) if weights.contains_key(&node) => {
+                    let message = "no effect: an earlier master line names the same node";
+                    remarks.note(master.cover(), message);
+                }
+                weight => weights.extend(weight),
+            }
+        }
         if !weights.is_empty() {
             weighted.push((lockspace, weights));
         }

@@ -246,7 +246,7 @@ fn dismiss_unused(settings: &Settings<'_>) {
         "pcmk_reboot_action pcmk_reboot_timeout pcmk_reboot_retries pcmk_off_action \
          pcmk_off_timeout pcmk_off_retries pcmk_on_action pcmk_on_timeout pcmk_delay_base \
          pcmk_delay_max action",
-        "Pacemaker did not use it for any of the methods below",
+        "not needed by any of the methods below",
     );
     settings.dismiss(
         "pcmk_monitor_action pcmk_monitor_timeout pcmk_monitor_retries pcmk_status_action \

@@ -9,6 +9,7 @@ use super::values;
 use crate::import::agent::Agent;
 use crate::import::document::Item;
 use crate::import::document::Settings;
+use crate::import::draft::Node;
 use crate::import::draft::Options;
 use crate::import::draft::is_name_character;
 use crate::import::remarks::Remarks;
@@ -53,6 +54,17 @@ impl Hosts {
         remarks: &mut Remarks,
     ) -> Option<Self> {
         let selection = selection(settings, agent, options);
+        if let Some(item) = settings.get("pcmk_host_argument") {
+            let effect = match &selection {
+                Selection::Argument(name) => {
+                    format!("methods pass the node to this device as {name}")
+                }
+                Selection::Implied | Selection::Fixed(_) => {
+                    "methods pass no option for the node to this device".to_owned()
+                }
+            };
+            remarks.note(item.place, format!("pcmk_host_argument: {effect}"));
+        }
         let (list, map_item) = (
             settings.get("pcmk_host_list"),
             settings.get("pcmk_host_map"),
@@ -95,6 +107,20 @@ impl Hosts {
             }
             (Check::All | Check::Asked, _) => true,
         }
+    }
+
+    /// The names in the host list and map that belong to none of the nodes.
+    pub(super) fn unknown_names(&self, nodes: &[Node]) -> Vec<&str> {
+        let mut names: BTreeSet<&String> = self.map.keys().collect();
+        if let Check::Listed(listed) = &self.check {
+            names.extend(listed);
+        }
+        names.retain(|name| {
+            !nodes
+                .iter()
+                .any(|node| node.name.eq_ignore_ascii_case(name))
+        });
+        names.into_iter().map(String::as_str).collect()
     }
 
     /// Whether only the device could tell which nodes it has.

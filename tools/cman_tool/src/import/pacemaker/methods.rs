@@ -242,6 +242,13 @@ fn remark_on(device: &Device<'_>, is_used: bool, draft: &Draft, remarks: &mut Re
         ),
         (true, false, _) => {}
     }
+    let unknown = hosts.unknown_names(&draft.nodes).join(", ");
+    if !unknown.is_empty() {
+        remarks.note(
+            place,
+            format!("device {id} lists hosts that are not cluster nodes: {unknown}"),
+        );
+    }
     let is_default = device.settings.get("pcmk_host_argument").is_none();
     if is_used && device.agent.is_guessed && is_default && hosts.has_argument() {
         let message = format!(

@@ -35,10 +35,19 @@ impl Properties {
         safeguards(settings, draft, remarks);
         quorum(settings, draft, remarks);
         let action = settings.get_any(&["fencing-action", "stonith-action"]);
-        let action = action.and_then(|item| remarks.parse(item, "reboot or off", fencing_action));
+        let action = action.and_then(|item| {
+            let action = remarks.parse(item, "reboot or off", fencing_action)?;
+            let message = format!(
+                "{}: methods use {action}, unless a device replaces it",
+                item.name
+            );
+            remarks.note(item.place, message);
+            Some(action)
+        });
         let timeout = settings.get_any(&["fencing-timeout", "stonith-timeout"]);
         let timeout_s = timeout.and_then(|item| timeout_s(item, values::interval_ms, remarks));
-        let symmetric = switch(settings.get("symmetric-cluster"), remarks);
+        let symmetric = settings.get("symmetric-cluster");
+        settings.dismiss("symmetric-cluster", "any node may run any fence device");
         settings.dismiss(
             "fencing-max-attempts stonith-max-attempts concurrent-fencing node-pending-timeout",
             "fenced schedules fencing itself, and retries until it succeeds",
@@ -53,7 +62,7 @@ impl Properties {
         Self {
             action: action.unwrap_or(Action::Reboot),
             timeout_s: timeout_s.unwrap_or(TIMEOUT_S),
-            is_symmetric: symmetric.is_none_or(|(_, is_on)| is_on),
+            is_symmetric: symmetric.and_then(|item| values::boolean(item.peek())) != Some(false),
         }
     }
 }

@@ -31,6 +31,7 @@ use dlm_controld_client::Status;
 use dlm_controld_core::Controld;
 use dlm_controld_core::Effect;
 use dlm_controld_core::GROUP_PREFIX;
+use dlm_controld_core::Module;
 use dlm_controld_core::OWN_GROUP;
 use dlm_controld_core::plock::desk::Matching;
 use nix::errno::Errno;
@@ -58,6 +59,7 @@ use crate::settings::Settings;
 use crate::settings::Sockets;
 use crate::workers::Done;
 use crate::workers::Job;
+use crate::workers::NodesJob;
 use crate::workers::Workers;
 
 use parts::list;
@@ -146,8 +148,8 @@ impl Daemon {
         refuse_leftovers(&*kernel, &settings, sockets).await?;
         let (mut to_cmand, cmand) = cmand_client::connect(&sockets.cmand).await?;
         let fenced = Fenced::connect(&sockets.fenced, settings.fenced_limit).await?;
-        kernel.begin()?;
-        tracing::info!(kernel = kernel.name(), "lock manager taken");
+        let module = kernel.begin()?;
+        tracing::info!(kernel = kernel.name(), ?module, "lock manager taken");
         let client = "dlm_controld".to_owned();
         to_cmand
             .send(&cmand_client::Request::Subscribe {
@@ -155,12 +157,11 @@ impl Daemon {
                 answers: true,
             })
             .await?;
-        let (workers, done) = Workers::new(kernel.clone())?;
+        let (workers, done) = Workers::new(kernel.clone(), module)?;
         let begun = Instant::now();
-        let matching = if kernel.is_ours() {
-            Matching::Fields
-        } else {
-            Matching::Order
+        let matching = match module {
+            Module::Conclave => Matching::Fields,
+            Module::InTree { .. } => Matching::Order,
         };
         let locks = Arc::new(Mutex::new(Locks {
             plocks: Plocks::new(settings.plock, matching),
@@ -171,6 +172,7 @@ impl Daemon {
         let config = dlm_controld_core::Config {
             weight: settings.weight,
             nodir: settings.nodir.clone(),
+            module,
             ..dlm_controld_core::Config::new(settings.node)
         };
         Ok(Self {
@@ -441,6 +443,14 @@ impl Daemon {
                     })
                     .await;
             }
+            Effect::SetNodes { members } => {
+                let members = report::members(&members);
+                self.workers.give_nodes(NodesJob::Set(members));
+            }
+            Effect::RenewNode { node } => {
+                tracing::info!(%node, "replacing the kernel's entry for a failed node");
+                self.workers.give_nodes(NodesJob::Renew(node.0));
+            }
             Effect::Stop { lockspace, stays } => {
                 tracing::info!(lockspace, "stopping");
                 self.workers.give(&lockspace, Job::Stop { stays })?;
@@ -594,7 +604,6 @@ impl Daemon {
                 }
                 self.history
                     .view(moment(), &members, &report::failed(&view));
-                self.workers.set_members(report::members(&view));
                 self.step(|core, fx| core.handle_view(now, view, fx)).await
             }
             cmand_client::Event::Quorum { quorate, reason } => {
@@ -643,7 +652,8 @@ impl Daemon {
                 self.reload().await?;
                 // A member may have moved while this node was away.
                 if let Some(view) = self.core.view() {
-                    self.workers.set_members(report::members(view));
+                    let members = report::members(&view.members);
+                    self.workers.give_nodes(NodesJob::Set(members));
                 }
                 Ok(())
             }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 
+use dlm_controld_core::Module;
 use dlm_controld_core::Start;
 
 /// Why the kernel did not do what it was asked.
@@ -109,11 +110,6 @@ pub(crate) trait Kernel: Send + Sync {
     /// Name for status and logs.
     fn name(&self) -> &'static str;
 
-    /// Whether it is our module, and not the distribution's.
-    fn is_ours(&self) -> bool {
-        false
-    }
-
     /// Whether programs that look for the cluster in the kernel's files find it, with its name.
     fn is_found(&self) -> bool {
         true
@@ -126,10 +122,14 @@ pub(crate) trait Kernel: Send + Sync {
     fn lockspaces(&self) -> Result<Vec<Found>, KernelError>;
 
     /// Takes over: removes an earlier controller's configuration and sets this node's identity.
-    fn begin(&self) -> Result<(), KernelError>;
+    /// Returns what kind of module it found.
+    fn begin(&self) -> Result<Module, KernelError>;
 
     /// Tells which nodes are members.
     fn set_members(&self, members: &Members) -> Result<(), KernelError>;
+
+    /// Replaces a member's entry, so that lockspaces that had the node count it as failed.
+    fn renew(&self, node: u32) -> Result<(), KernelError>;
 
     /// Stops a lockspace; returns when it has stopped. `stays`: members change and this node stays
     /// a member, so work on unshared resources may go on.

@@ -13,8 +13,8 @@ use crate::history::History;
 use crate::kernel::Members;
 
 /// Members of a cluster view and their incarnations, for the kernel.
-pub(crate) fn members(view: &cmand_client::View) -> Members {
-    view.members
+pub(crate) fn members(members: &[cmand_client::Member]) -> Members {
+    members
         .iter()
         .map(|member| (member.node.0, member.incarnation.0))
         .collect()

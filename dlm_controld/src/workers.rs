@@ -4,7 +4,9 @@
 //!
 //! One thread per lockspace does that lockspace's jobs in order; one more thread does the jobs
 //! about nodes. A lockspace's job waits for the nodes' jobs that were given before it: the module
-//! must know a member before it starts with it, and must have forgotten a dead one before it stops.
+//! must know a member before it starts with it. With the in-tree module, a job about nodes also
+//! waits for the lockspaces' jobs that were given before it: a lockspace must have stopped before
+//! the entry of one of its members is removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +15,7 @@ use std::sync::Mutex;
 use std::sync::PoisonError;
 use std::sync::mpsc;
 
+use dlm_controld_core::Module;
 use dlm_controld_core::Start;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::UnboundedSender;
@@ -37,6 +40,21 @@ pub(crate) enum Job {
         result: i32,
     },
     Forget,
+}
+
+/// Work on the kernel's nodes.
+#[derive(Debug)]
+pub(crate) enum NodesJob {
+    Set(Members),
+    Renew(u32),
+}
+
+/// An item in the queue of a lockspace's thread.
+enum Queued {
+    /// A job, and how many jobs about nodes must be done before it.
+    Job(u64, Job),
+    /// Dropped when the thread reaches it. A job about nodes waits until all its marks are gone.
+    Mark(mpsc::Sender<()>),
 }
 
 /// A report from a worker thread.
@@ -86,16 +104,20 @@ impl Progress {
 /// The threads that make kernel calls, each with the queue of its jobs.
 pub(crate) struct Workers {
     kernel: Arc<dyn Kernel>,
-    nodes: mpsc::Sender<Members>,
+    module: Module,
+    nodes: mpsc::Sender<(mpsc::Receiver<()>, NodesJob)>,
     given: u64,
     progress: Arc<Progress>,
-    lockspaces: BTreeMap<String, mpsc::Sender<(u64, Job)>>,
+    lockspaces: BTreeMap<String, mpsc::Sender<Queued>>,
     reports: UnboundedSender<Done>,
 }
 
 impl Workers {
     /// Starts the nodes' thread.
-    pub(crate) fn new(kernel: Arc<dyn Kernel>) -> std::io::Result<(Self, UnboundedReceiver<Done>)> {
+    pub(crate) fn new(
+        kernel: Arc<dyn Kernel>,
+        module: Module,
+    ) -> std::io::Result<(Self, UnboundedReceiver<Done>)> {
         let (reports, done) = unbounded_channel();
         let (nodes, jobs) = mpsc::channel();
         let progress = Arc::new(Progress::default());
@@ -107,6 +129,7 @@ impl Workers {
         Ok((
             Self {
                 kernel,
+                module,
                 nodes,
                 given: 0,
                 progress,
@@ -117,11 +140,17 @@ impl Workers {
         ))
     }
 
-    /// Queues a job that tells the kernel the members.
-    pub(crate) fn set_members(&mut self, members: Members) {
+    /// Queues a job about nodes.
+    pub(crate) fn give_nodes(&mut self, job: NodesJob) {
+        let (mark, marks) = mpsc::channel();
+        if let Module::InTree { .. } = self.module {
+            for jobs in self.lockspaces.values() {
+                let _ = jobs.send(Queued::Mark(mark.clone()));
+            }
+        }
         self.given += 1;
         // The thread ends only when this end of the channel is gone.
-        let _ = self.nodes.send(members);
+        let _ = self.nodes.send((marks, job));
     }
 
     /// Gives a lockspace's thread a job; starts the thread with its first.
@@ -138,7 +167,7 @@ impl Workers {
             self.lockspaces.insert(lockspace.to_owned(), sender);
         }
         if let Some(jobs) = self.lockspaces.get(lockspace) {
-            let _ = jobs.send((self.given, job));
+            let _ = jobs.send(Queued::Job(self.given, job));
         }
         Ok(())
     }
@@ -151,12 +180,18 @@ impl Workers {
 
 fn serve_nodes(
     kernel: &dyn Kernel,
-    jobs: &mpsc::Receiver<Members>,
+    jobs: &mpsc::Receiver<(mpsc::Receiver<()>, NodesJob)>,
     progress: &Progress,
     reports: &UnboundedSender<Done>,
 ) {
-    for members in jobs {
-        if let Err(error) = kernel.set_members(&members) {
+    for (marks, job) in jobs {
+        // Nothing is ever sent: this returns when the last mark is dropped.
+        let _ = marks.recv();
+        let result = match job {
+            NodesJob::Set(members) => kernel.set_members(&members),
+            NodesJob::Renew(node) => kernel.renew(node),
+        };
+        if let Err(error) = result {
             let _ = reports.send(Done::Failed { error });
         }
         progress.advance();
@@ -166,11 +201,18 @@ fn serve_nodes(
 fn serve_lockspace(
     kernel: &dyn Kernel,
     name: &str,
-    jobs: &mpsc::Receiver<(u64, Job)>,
+    jobs: &mpsc::Receiver<Queued>,
     progress: &Progress,
     reports: &UnboundedSender<Done>,
 ) {
-    for (after, job) in jobs {
+    for queued in jobs {
+        let (after, job) = match queued {
+            Queued::Job(after, job) => (after, job),
+            Queued::Mark(mark) => {
+                drop(mark);
+                continue;
+            }
+        };
         progress.wait(after);
         if let Some(done) = work(kernel, name, job) {
             // Nobody listens any more when the daemon ends.

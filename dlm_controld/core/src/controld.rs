@@ -6,6 +6,7 @@
 //! which takes the lockspaces by name and does what their state allows.
 
 mod conditions;
+mod nodes;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use crate::effect::Start;
 use crate::fencing::ACCUSE_AGAIN_MS;
 use crate::fencing::FenceState;
 use crate::fencing::Fencing;
+use crate::in_tree::Module;
 use crate::lockspace::Join;
 use crate::lockspace::Kernel;
 use crate::lockspace::Lockspace;
@@ -57,6 +59,8 @@ pub struct Config {
     pub weight: u32,
     /// Lockspaces that are to have no directory.
     pub nodir: BTreeSet<String>,
+    /// The lock manager in the kernel.
+    pub module: Module,
 }
 
 impl Config {
@@ -68,6 +72,7 @@ impl Config {
             protocol: crate::wire::PROTOCOL_RANGE,
             weight: Directory::default().weight,
             nodir: BTreeSet::new(),
+            module: Module::Conclave,
         }
     }
 
@@ -119,6 +124,7 @@ impl Controld {
 
     /// A new cluster view.
     pub fn handle_view(&mut self, now: Instant, view: View, fx: &mut Vec<Effect>) {
+        self.set_nodes(&view, fx);
         self.fencing.handle_view(&view);
         self.view = Some(view);
         self.advance(now, fx);
@@ -466,8 +472,18 @@ impl Controld {
         let is_back = |node: &&NodeId| self.own.members().contains(node);
         let lost = group.lost.iter().filter(|node| joins && !is_back(node));
         let lost: Vec<NodeId> = lost.copied().collect();
+        let withdrawn = match self.config.module {
+            Module::InTree { release_recover } if stays => {
+                let (entries, releasing) = (&mut lockspace.entries, &lockspace.releasing);
+                entries.note_change(group, releasing, release_recover)
+            }
+            Module::InTree { .. } | Module::Conclave => Vec::new(),
+        };
         for node in lockspace.note_change(group, &lost) {
             self.accuse(now, node);
+        }
+        for node in withdrawn {
+            self.fence_withdrawn(now, name, node);
         }
         fx.push(Effect::Notice(Notice::Changing {
             lockspace: name.to_owned(),
@@ -597,7 +613,7 @@ impl Controld {
             return;
         }
         for (node, boot_id) in self.fencing.take_due(now) {
-            let reason = "dlm_controld failed with lockspaces in the kernel".to_owned();
+            let reason = self.fencing.reason(node).to_owned();
             fx.push(Effect::Fence {
                 node,
                 boot_id,
@@ -610,6 +626,7 @@ impl Controld {
     fn advance(&mut self, now: Instant, fx: &mut Vec<Effect>) {
         self.note_fenced();
         self.accuse_due(now, fx);
+        self.renew_nodes(fx);
         let names: Vec<String> = self.lockspaces.keys().cloned().collect();
         for name in names {
             self.advance_group(&name, fx);
@@ -779,6 +796,7 @@ fn start(name: &str, lockspace: &mut Lockspace) -> Option<Effect> {
         released: lockspace.released(),
     };
     lockspace.departed.clear();
+    lockspace.entries.start(&start.members);
     lockspace.nodir = start.nodir;
     lockspace.started = Some(figures);
     lockspace.kernel = Kernel::Started;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::BootId;
+use crate::Member;
 use crate::NodeId;
 use crate::report::Wait;
 use crate::wire::Message;
@@ -35,7 +36,8 @@ pub struct Start {
 /// An action for the caller to carry out. Effects are carried out in order.
 ///
 /// Effects on one lockspace in the kernel (stop, start, answer, forget) must be done in order;
-/// different lockspaces may overtake each other.
+/// different lockspaces may overtake each other. With the in-tree module, none of them may overtake
+/// an effect on the kernel's nodes, or be overtaken by one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Ask cmand to join a group.
@@ -54,6 +56,17 @@ pub enum Effect {
         group: String,
         /// The message to send; [`Message::encode`] makes the bytes.
         message: Message,
+    },
+    /// Tell the kernel the members of the cluster view.
+    SetNodes {
+        /// The members. One with a new incarnation gets a new entry.
+        members: Vec<Member>,
+    },
+    /// Replace the kernel's entry for a member of the cluster view, so that the in-tree module
+    /// counts the node as failed in every lockspace that had it.
+    RenewNode {
+        /// Id of the node.
+        node: NodeId,
     },
     /// Stop the kernel; answered by [`crate::Controld::handle_stopped`].
     Stop {

@@ -36,7 +36,8 @@ pub struct FenceState {
 pub(crate) enum Cause {
     /// With its node, in this cluster view.
     Node { view: u64 },
-    /// Only its daemon failed; the node is still a member of the cluster.
+    /// Only its daemon failed, or it withdrew and this node's kernel cannot be told so. The node is
+    /// still a member of the cluster.
     Daemon,
     /// It left, and asked for recovery.
     Released,
@@ -56,6 +57,8 @@ struct Accused {
     rebooted: Option<u64>,
     /// When to accuse it again.
     due: Instant,
+    /// Its daemon did not fail: it withdrew from a lockspace.
+    withdrew: bool,
 }
 
 /// The fence state and the accused.
@@ -133,8 +136,26 @@ impl Fencing {
             seen,
             rebooted: None,
             due,
+            withdrew: false,
         };
         self.accused.entry(node).or_insert(accused);
+    }
+
+    /// A member withdrew from a lockspace, and this node's kernel recovers only for failed nodes.
+    pub(crate) fn accuse_withdrawn(&mut self, due: Instant, node: NodeId, view: Option<&View>) {
+        self.accuse(due, node, view);
+        if let Some(accused) = self.accused.get_mut(&node) {
+            accused.withdrew = true;
+        }
+    }
+
+    /// Why an accused node must be fenced, one line for logs.
+    pub(crate) fn reason(&self, node: NodeId) -> &'static str {
+        if self.accused.get(&node).is_some_and(|one| one.withdrew) {
+            "it withdrew from a file system, and the in-tree module cannot recover it otherwise"
+        } else {
+            "dlm_controld failed with lockspaces in the kernel"
+        }
     }
 
     /// Takes over what another daemon knows. It may be settled already, so
@@ -155,6 +176,7 @@ impl Fencing {
             seen,
             rebooted: None,
             due,
+            withdrew: false,
         });
         if let Some(view) = view {
             self.handle_view(view);

@@ -43,6 +43,8 @@
 //!    stopped its kernel since whatever it ran before.
 //! 5. A join or leave request of the kernel is answered at most once, and a
 //!    joining kernel is answered only after it was started.
+//! 6. With the in-tree module, no lockspace runs with a member that has no node entry, and none
+//!    starts while the module would take a failed member for cleanly gone (`in_tree.rs`).
 //!
 //! The core asserts its own part of rules 1 to 4 (`controld/conditions.rs`). It asserts on its own
 //! state only: no message, view or request of the kernel can make an assertion fail.
@@ -51,6 +53,7 @@ mod controld;
 mod effect;
 mod fencing;
 mod id;
+mod in_tree;
 mod lockspace;
 mod own_group;
 pub mod plock;
@@ -73,6 +76,7 @@ pub use effect::Notice;
 pub use effect::Start;
 pub use fencing::FenceState;
 pub use id::global_id;
+pub use in_tree::Module;
 pub use own_group::OWN_GROUP;
 
 /// Start of the name of each lockspace's group.

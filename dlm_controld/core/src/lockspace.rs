@@ -11,6 +11,7 @@ use crate::Departure;
 use crate::GroupView;
 use crate::NodeId;
 use crate::fencing::Cause;
+use crate::in_tree::Entries;
 use crate::report::ChangeReport;
 use crate::report::LockspaceReport;
 use crate::report::NodeReport;
@@ -129,6 +130,11 @@ pub(crate) struct Lockspace {
     /// begins when this one has ended.
     pub(crate) again: Option<u32>,
     pub(crate) change: Option<Change>,
+    /// A member has departed from the cluster view, and the group view that says so is still due.
+    /// Only with the in-tree module.
+    pub(crate) outdated: bool,
+    /// What the in-tree module knows of the members.
+    pub(crate) entries: Entries,
     /// The last change that was started.
     pub(crate) started: Option<ChangeReport>,
     /// The kernel was started without directory, and cannot go back.
@@ -159,6 +165,8 @@ impl Lockspace {
             abandoned: false,
             again: None,
             change: None,
+            outdated: false,
+            entries: Entries::default(),
             started: None,
             nodir: false,
             failures: BTreeMap::new(),
@@ -173,6 +181,13 @@ impl Lockspace {
     /// Whether the kernel wants it no longer, or has it no longer.
     pub(crate) fn is_unwanted(&self) -> bool {
         self.leave.is_some() || self.abandoned
+    }
+
+    /// Whether a node is a member of the newest change, and this node is too.
+    pub(crate) fn has_member(&self, node: NodeId) -> bool {
+        let pending = self.change.as_ref().map(|change| &change.members);
+        let members = pending.or(self.started.as_ref().map(|started| &started.members));
+        self.stage != Stage::Left && members.is_some_and(|members| members.contains(&node))
     }
 
     /// Asserts rule 4 at the top of the crate, after each input.
@@ -191,6 +206,7 @@ impl Lockspace {
     /// Takes a group view that this node is in; `lost` are those whose daemon
     /// failed before it joined. Returns the members whose daemon failed.
     pub(crate) fn note_change(&mut self, group: &GroupView, lost: &[NodeId]) -> Vec<NodeId> {
+        self.outdated = false;
         let mut daemons = Vec::new();
         for node in lost {
             self.note_departure(*node, Departure::ProcessFailed, group);

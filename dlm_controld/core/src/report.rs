@@ -11,7 +11,8 @@ pub enum Wait {
     None,
     /// The daemons have not agreed on a protocol.
     Protocol,
-    /// cmand has not made this node a member of the lockspace's group.
+    /// cmand has not made this node a member of the lockspace's group, or a view of that group is
+    /// due.
     Group,
     /// The kernel has not stopped yet.
     Stop,

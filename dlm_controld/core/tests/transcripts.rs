@@ -18,6 +18,7 @@ use dlm_controld_core::GroupView;
 use dlm_controld_core::Incarnation;
 use dlm_controld_core::Instant;
 use dlm_controld_core::Member;
+use dlm_controld_core::Module;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::Notice;
 use dlm_controld_core::Start;
@@ -113,6 +114,8 @@ fn start(change: &str, mut words: &[&str]) -> Message {
 struct Player {
     core: Controld,
     now: Instant,
+    /// Effects on the kernel's nodes are shown only for the in-tree module.
+    in_tree: bool,
 }
 
 impl Player {
@@ -120,6 +123,7 @@ impl Player {
         Self {
             core: Controld::new(Config::new(NodeId(1))),
             now: Instant(0),
+            in_tree: false,
         }
     }
 
@@ -134,6 +138,14 @@ impl Player {
                 *core = Controld::new(Config {
                     weight: weight.parse().expect("a weight"),
                     nodir: nodir.iter().map(|name| (*name).to_owned()).collect(),
+                    ..Config::new(NodeId(1))
+                });
+            }
+            ["config", "in-tree", "release_recover", has] => {
+                self.in_tree = true;
+                let release_recover = has == "yes";
+                *core = Controld::new(Config {
+                    module: Module::InTree { release_recover },
                     ..Config::new(NodeId(1))
                 });
             }
@@ -226,6 +238,7 @@ impl Player {
             }
             ref other => panic!("input {other:?}"),
         }
+        fx.retain(|effect| self.in_tree || !matches!(effect, Effect::SetNodes { .. }));
         fx
     }
 }
@@ -263,6 +276,11 @@ fn show(effect: &Effect) -> String {
                 String::from_utf8_lossy(&message.encode())
             )
         }
+        Effect::SetNodes { members } => {
+            let nodes: Vec<NodeId> = members.iter().map(|member| member.node).collect();
+            format!("KERNEL nodes {}", list(&nodes))
+        }
+        Effect::RenewNode { node } => format!("KERNEL renew node {node}"),
         Effect::Stop { lockspace, stays } => {
             let what = if *stays { "" } else { " all" };
             format!("KERNEL stop {lockspace}{what}")

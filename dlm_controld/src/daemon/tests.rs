@@ -93,13 +93,20 @@ impl Kernel for FakeKernel {
         Ok(self.there.lock().unwrap().iter().map(found).collect())
     }
 
-    fn begin(&self) -> Result<(), KernelError> {
+    fn begin(&self) -> Result<Module, KernelError> {
         self.note("begin".into());
-        Ok(())
+        Ok(Module::InTree {
+            release_recover: true,
+        })
     }
 
     fn set_members(&self, members: &Members) -> Result<(), KernelError> {
         self.note(format!("members {:?}", members.keys().collect::<Vec<_>>()));
+        Ok(())
+    }
+
+    fn renew(&self, node: u32) -> Result<(), KernelError> {
+        self.note(format!("renew {node}"));
         Ok(())
     }
 
@@ -457,11 +464,11 @@ async fn a_lockspace_is_joined_recovered_and_left() {
 
     world.tell(view(2, &[1]));
     world.tell(group("dlm:ls:web", 2, &[1], &[], &[2]));
-    let calls = world.wait_for("stopped web").await;
+    let calls = world.wait_for("members [1]").await;
     assert_eq!(
         calls,
-        ["members [1]", "stop web", "stopped web"],
-        "the dead node goes first"
+        ["stop web", "stopped web", "members [1]"],
+        "the lockspace stops before it loses the dead node's entry"
     );
     world.tell_fence(2, &[2]);
     world.tell_fence(2, &[]);
@@ -682,6 +689,29 @@ async fn a_daemon_that_failed_is_fenced_by_request() {
         report::fence_state(&fenced_client::State::default()),
         FenceState::default()
     );
+}
+
+/// As after `fence_tool ack` for a node whose cmand still runs.
+#[tokio::test]
+async fn a_fenced_node_that_stays_in_the_view_gets_a_new_entry_before_the_start() {
+    let mut world = World::new(FakeKernel::default()).await;
+    world.join().await;
+    world.wait_for("answer web 0").await;
+    world.tell(Event::Group(cmand_client::GroupView {
+        group: "dlm:ls:web".into(),
+        number: 2,
+        view: 1,
+        members: vec![NodeId(1)],
+        joined: vec![],
+        departed: vec![(NodeId(2), cmand_client::Departure::ProcessFailed)],
+        lost: vec![NodeId(2)],
+    }));
+    world.wait_for("stopped web").await;
+    world.tell_fence(1, &[2]);
+    world.tell_fence(1, &[]);
+    world.echo().await;
+    let calls = world.wait_for("start web 1 failed 2").await;
+    assert_eq!(calls, ["renew 2", "start web 1 failed 2"]);
 }
 
 /// The service manager ends a daemon that is silent.

@@ -25,6 +25,7 @@ use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
 
+use dlm_controld_core::Module;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::Start;
 
@@ -47,6 +48,12 @@ pub(super) const CLUSTER: &str = "cluster";
 /// `sizeof(struct sockaddr_storage)`: the only length that `addr` takes.
 pub(super) const ADDRESS_LENGTH: usize = 128;
 
+/// The attribute of a member that has the module recover for it although it left cleanly.
+const RELEASE_RECOVER: &str = "release_recover";
+
+/// The lockspace directory that exists for a moment at the start, to look for [`RELEASE_RECOVER`].
+const PROBE: &str = "dlm_controld-probe";
+
 /// `control`: stop.
 const STOP: &[u8] = b"0";
 /// `control`: start.
@@ -59,6 +66,8 @@ struct Told {
     comms: BTreeMap<u32, (u64, IpAddr)>,
     /// Nodes of each lockspace, and the weight that was written for each.
     spaces: BTreeMap<String, BTreeMap<NodeId, u32>>,
+    /// Whether the module has [`RELEASE_RECOVER`].
+    release_recover: bool,
     /// Held open for as long as this process steers the module.
     monitor: Option<File>,
 }
@@ -188,24 +197,22 @@ impl<F: Files> Configfs<F> {
         self.write(&file, weight.to_string().as_bytes())
     }
 
-    fn remove_node(&self, start: &Start, node: NodeId) -> Result<(), KernelError> {
-        let entry = self.node(&start.lockspace, node);
-        if start.released.contains(&node) {
-            let file = entry.join("release_recover");
-            match self.files.write(&file, b"1") {
-                // Older modules do not know it: they recover the node's locks all the same,
-                // and their file systems hear of no failed journal.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    tracing::warn!(
-                        lockspace = start.lockspace,
-                        node = node.0,
-                        "this kernel cannot be told to recover what a withdrawn node left"
-                    );
-                }
-                other => other.map_err(failed("writing", &file))?,
-            }
+    /// Reads an attribute; `None` if this kernel does not have it.
+    fn read(&self, path: &Path) -> Result<Option<String>, KernelError> {
+        match self.files.read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            other => other.map(Some).map_err(failed("reading", path)),
         }
-        self.remove(&entry)
+    }
+
+    /// Whether members of a lockspace have [`RELEASE_RECOVER`].
+    fn probe_release_recover(&self) -> Result<bool, KernelError> {
+        let entry = self.node(PROBE, NodeId(self.identity.node));
+        self.make(&self.space(PROBE))?;
+        self.make(&entry)?;
+        let found = self.read(&entry.join(RELEASE_RECOVER))?;
+        self.remove_space(&self.space(PROBE))?;
+        Ok(found.is_some())
     }
 
     /// Updates the lockspace's directory to match the change. Departed nodes are removed first; a
@@ -219,11 +226,17 @@ impl<F: Files> Configfs<F> {
                 start.id.to_string().as_bytes(),
             )?;
         }
+        let release_recover = told.release_recover;
         let nodes = told.spaces.entry(start.lockspace.clone()).or_default();
         let stays = |node: &NodeId| start.members.contains(node) && !start.renewed.contains(node);
         let gone: Vec<NodeId> = nodes.keys().copied().filter(|node| !stays(node)).collect();
         for node in gone {
-            self.remove_node(start, node)?;
+            let entry = self.node(&start.lockspace, node);
+            // Without the attribute, the core has had the node fenced.
+            if release_recover && start.released.contains(&node) {
+                self.write(&entry.join(RELEASE_RECOVER), b"1")?;
+            }
+            self.remove(&entry)?;
             nodes.remove(&node);
         }
         for (node, weight) in &start.weights {
@@ -259,7 +272,7 @@ impl<F: Files> Kernel for Configfs<F> {
 
     /// The order matters to the module: the monitor is open before there is a
     /// local node, so that it never takes this for a daemon without monitor.
-    fn begin(&self) -> Result<(), KernelError> {
+    fn begin(&self) -> Result<Module, KernelError> {
         self.wipe()?;
         let cluster = self.cluster();
         self.make(&cluster)?;
@@ -271,9 +284,11 @@ impl<F: Files> Kernel for Configfs<F> {
             &cluster.join("cluster_name"),
             self.identity.cluster.as_bytes(),
         )?;
-        let monitor = self.files.open_device("dlm-monitor")?;
-        self.told().monitor = Some(monitor);
-        Ok(())
+        let release_recover = self.probe_release_recover()?;
+        let mut told = self.told();
+        told.release_recover = release_recover;
+        told.monitor = Some(self.files.open_device("dlm-monitor")?);
+        Ok(Module::InTree { release_recover })
     }
 
     /// Entries of departed nodes are removed first, and those with an address that the file has
@@ -302,6 +317,14 @@ impl<F: Files> Kernel for Configfs<F> {
                 let address = self.add_comms(*node)?;
                 told.comms.insert(*node, (*incarnation, address));
             }
+        }
+        Ok(())
+    }
+
+    fn renew(&self, node: u32) -> Result<(), KernelError> {
+        if let Some((_, address)) = self.told().comms.get_mut(&node) {
+            self.remove(&self.comms().join(node.to_string()))?;
+            *address = self.add_comms(node)?;
         }
         Ok(())
     }

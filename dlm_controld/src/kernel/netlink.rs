@@ -19,6 +19,7 @@ use dlm_client::Client;
 use dlm_client::LsState;
 use dlm_client::Member;
 use dlm_client::Role;
+use dlm_controld_core::Module;
 use dlm_controld_core::Start;
 use nix::errno::Errno;
 
@@ -131,10 +132,6 @@ impl Kernel for Netlink {
         "netlink"
     }
 
-    fn is_ours(&self) -> bool {
-        true
-    }
-
     fn is_found(&self) -> bool {
         self.listing.is_found()
     }
@@ -159,10 +156,10 @@ impl Kernel for Netlink {
         Ok(self.client().lockspaces()?.into_iter().map(found).collect())
     }
 
-    fn begin(&self) -> Result<(), KernelError> {
+    fn begin(&self) -> Result<Module, KernelError> {
         self.client().claim(Role::Lockspaces)?;
         self.listing.begin();
-        Ok(())
+        Ok(Module::Conclave)
     }
 
     fn set_members(&self, members: &Members) -> Result<(), KernelError> {
@@ -170,6 +167,11 @@ impl Kernel for Netlink {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone_from(members);
+        Ok(())
+    }
+
+    /// Each start names the failed members, so the entries do not matter.
+    fn renew(&self, _node: u32) -> Result<(), KernelError> {
         Ok(())
     }
 

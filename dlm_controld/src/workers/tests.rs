@@ -41,12 +41,17 @@ impl Kernel for Gated {
         Ok(Vec::new())
     }
 
-    fn begin(&self) -> Result<(), KernelError> {
-        Ok(())
+    fn begin(&self) -> Result<Module, KernelError> {
+        Ok(IN_TREE)
     }
 
     fn set_members(&self, members: &Members) -> Result<(), KernelError> {
         self.call(format!("members {}", members.len()));
+        Ok(())
+    }
+
+    fn renew(&self, node: u32) -> Result<(), KernelError> {
+        self.call(format!("renew {node}"));
         Ok(())
     }
 
@@ -75,6 +80,10 @@ impl Kernel for Gated {
     }
 }
 
+const IN_TREE: Module = Module::InTree {
+    release_recover: true,
+};
+
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn workers(
@@ -92,7 +101,7 @@ fn workers(
         go: Mutex::new(gate),
         gated,
     });
-    let (workers, done) = Workers::new(kernel).unwrap();
+    let (workers, done) = Workers::new(kernel, IN_TREE).unwrap();
     (workers, done, seen, go)
 }
 
@@ -112,12 +121,30 @@ fn a_lockspaces_job_waits_for_the_nodes_before_it_and_not_for_other_lockspaces()
     assert_eq!(seen.recv_timeout(LIMIT).unwrap(), "forget a");
 
     let (mut workers, _done, seen, go) = super::tests::workers("members");
-    workers.set_members(Members::from([(1, 1)]));
+    workers.give_nodes(NodesJob::Set(Members::from([(1, 1)])));
     workers.give("a", Job::Stop { stays: true }).unwrap();
     assert_eq!(seen.recv_timeout(LIMIT).unwrap(), "members 1");
     assert!(seen.try_recv().is_err(), "the stop waits");
     go.send(()).unwrap();
     assert_eq!(seen.recv_timeout(LIMIT).unwrap(), "stop a");
+}
+
+#[test]
+fn a_job_about_nodes_waits_for_the_stops_before_it() {
+    let (mut workers, _done, seen, go) = workers("stop a");
+    let next = || seen.recv_timeout(LIMIT).unwrap();
+    // A wrong order is a race between threads, so one round may not show it.
+    for _ in 0..200 {
+        workers.give("a", Job::Stop { stays: true }).unwrap();
+        assert_eq!(next(), "stop a");
+        workers.give("a", Job::Forget).unwrap();
+        workers.give_nodes(NodesJob::Set(Members::from([(1, 1)])));
+        workers.give_nodes(NodesJob::Renew(2));
+        workers.give("b", Job::Forget).unwrap();
+        go.send(()).unwrap();
+        let calls = [next(), next(), next(), next()];
+        assert_eq!(calls, ["forget a", "members 1", "renew 2", "forget b"]);
+    }
 }
 
 #[test]

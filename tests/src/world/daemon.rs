@@ -191,6 +191,8 @@ impl World {
             Effect::Stop { .. } | Effect::Answer { .. } | Effect::Forget { .. } => {
                 self.order(node, effect);
             }
+            // Conclave's module gets its nodes from cmand.
+            Effect::SetNodes { .. } | Effect::RenewNode { .. } => {}
             Effect::Notice(Notice::Stuck { result, .. }) => {
                 return broken(format!("node {node}: the kernel refuses a start: {result}"));
             }
@@ -365,6 +367,8 @@ impl World {
             Effect::Start(start) => self.start(node, &start)?,
             Effect::Answer { result, .. } => self.answered(node, result)?,
             Effect::Forget { .. }
+            | Effect::SetNodes { .. }
+            | Effect::RenewNode { .. }
             | Effect::GroupJoin { .. }
             | Effect::GroupLeave { .. }
             | Effect::Send { .. }

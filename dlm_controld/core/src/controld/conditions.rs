@@ -76,6 +76,9 @@ impl Controld {
         if lockspace.kernel != Kernel::Stopped {
             return Some(Wait::Stop);
         }
+        if lockspace.outdated {
+            return Some(Wait::Group);
+        }
         if !self.own.is_known_holder() {
             return Some(Wait::Announcement);
         }
@@ -92,6 +95,10 @@ impl Controld {
         let unfenced = lockspace.unfenced();
         if !unfenced.is_empty() {
             return Some(Wait::Fencing(unfenced));
+        }
+        let unnoticed = lockspace.entries.failed();
+        if !unnoticed.is_empty() {
+            return Some(Wait::Fencing(unnoticed.iter().copied().collect()));
         }
         if !change.sent {
             return None;

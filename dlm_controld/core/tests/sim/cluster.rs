@@ -23,12 +23,14 @@ use dlm_controld_core::GroupView;
 use dlm_controld_core::Incarnation;
 use dlm_controld_core::Instant;
 use dlm_controld_core::Member;
+use dlm_controld_core::Module;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::OWN_GROUP;
 use dlm_controld_core::View;
 use dlm_controld_core::wire::Message;
 
 use crate::checker::Checker;
+use crate::entries::Entries;
 use crate::kernel::Answer;
 use crate::kernel::Answered;
 use crate::kernel::Job;
@@ -55,6 +57,8 @@ pub(crate) enum Planted {
     MembersDiffer,
     /// fenced knows its victims and never has one fenced.
     FencedForgets,
+    /// The daemons treat the in-tree module like Conclave's.
+    ModuleMistaken,
 }
 
 /// An event from cmand to a node.
@@ -83,6 +87,8 @@ enum Asked {
 /// dlm_controld on a node.
 struct Daemon {
     core: Controld,
+    /// With the in-tree module.
+    entries: Option<Entries>,
     inbox: VecDeque<Told>,
     outbox: VecDeque<Asked>,
     fence: VecDeque<FenceState>,
@@ -94,6 +100,7 @@ struct Daemon {
 
 struct Node {
     id: NodeId,
+    module: Module,
     boot: u32,
     /// Whether cmand runs on the node.
     up: bool,
@@ -161,6 +168,15 @@ impl Cluster {
         let count = [2, 3, 4, 5][rng.below(4)];
         let node = |id| Node {
             id: NodeId(id),
+            module: match rng.below(4) {
+                0 => Module::InTree {
+                    release_recover: false,
+                },
+                1 => Module::InTree {
+                    release_recover: true,
+                },
+                _ => Module::Conclave,
+            },
             boot: 1,
             up: true,
             linked: true,
@@ -421,6 +437,11 @@ impl Cluster {
                 .then(|| "b".to_owned())
                 .into_iter()
                 .collect(),
+            module: if self.planted == Planted::ModuleMistaken {
+                Module::Conclave
+            } else {
+                self.nodes[at].module
+            },
             ..Config::new(id)
         };
         let mut fx = Vec::new();
@@ -431,6 +452,10 @@ impl Cluster {
         node.wire.retain(|told| matches!(told, Told::Expelled));
         node.daemon = Some(Daemon {
             core,
+            entries: match node.module {
+                Module::Conclave => None,
+                Module::InTree { release_recover } => Some(Entries::new(release_recover)),
+            },
             inbox: VecDeque::from([Told::View(self.view.clone()), Told::Quorum(true)]),
             outbox: VecDeque::new(),
             fence: VecDeque::from([self.fenced.told()]),
@@ -543,6 +568,19 @@ impl Cluster {
         let Some(told) = daemon.inbox.pop_front() else {
             return Ok(());
         };
+        if let Some(entries) = &mut daemon.entries {
+            if let Told::Group(group) = &told {
+                entries.note_group(group);
+            } else if let Told::Message {
+                group,
+                from,
+                payload,
+            } = &told
+                && matches!(Message::decode(payload), Ok(Message::Leaving))
+            {
+                entries.note_leaving(group, *from);
+            }
+        }
         let mut fx = Vec::new();
         match told {
             Told::View(view) => daemon.core.handle_view(now, view, &mut fx),
@@ -574,6 +612,10 @@ impl Cluster {
             return Ok(());
         };
         for effect in fx {
+            if let Some(entries) = &mut daemon.entries {
+                let taken = entries.take(&effect);
+                taken.map_err(|error| format!("node {}: {error}", node.id))?;
+            }
             let (name, job) = match effect {
                 Effect::GroupJoin { group } => {
                     daemon.outbox.push_back(Asked::Join(group));
@@ -593,7 +635,7 @@ impl Cluster {
                     daemon.outbox.push_back(Asked::Fence(node));
                     continue;
                 }
-                Effect::Notice(_) => continue,
+                Effect::SetNodes { .. } | Effect::RenewNode { .. } | Effect::Notice(_) => continue,
                 Effect::Stop { lockspace, .. } => (lockspace, Job::Stop),
                 Effect::Start(start) => {
                     if !daemon.quorate || daemon.expelled {
@@ -651,6 +693,9 @@ impl Cluster {
                 self.note(format!("no lockspace for {start:?}"));
                 let now = self.now;
                 if let Some(daemon) = &mut self.nodes[at].daemon {
+                    if let Some(entries) = &mut daemon.entries {
+                        entries.note_refused(name);
+                    }
                     daemon.core.handle_start_failed(now, name, -ENOENT, &mut fx);
                 }
             }

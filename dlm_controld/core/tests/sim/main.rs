@@ -7,6 +7,7 @@
 
 mod checker;
 mod cluster;
+mod entries;
 mod kernel;
 mod nonsense;
 mod rng;
@@ -72,6 +73,8 @@ fn planted_faults_are_found() {
         (Planted::StartForged, "still runs"),
         (Planted::MembersDiffer, "other members"),
         (Planted::FencedForgets, "no rest"),
+        (Planted::ModuleMistaken, "loses the entry"),
+        (Planted::ModuleMistaken, "cleanly gone"),
     ];
     for (planted, expected) in faults {
         // A fault may break other rules, too, and those first.

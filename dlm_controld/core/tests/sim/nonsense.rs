@@ -9,6 +9,7 @@ use dlm_controld_core::Effect;
 use dlm_controld_core::FenceState;
 use dlm_controld_core::GroupView;
 use dlm_controld_core::Instant;
+use dlm_controld_core::Module;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::OWN_GROUP;
 use dlm_controld_core::View;
@@ -69,7 +70,13 @@ fn fence_state(rng: &mut Rng) -> FenceState {
 fn no_input_trips_an_assertion() {
     let mut starts = 0;
     for seed in 0..500 {
-        let (rng, mut core) = (&mut Rng::new(seed), Controld::new(Config::new(OWN)));
+        let release_recover = seed % 4 == 1;
+        let module = [Module::Conclave, Module::InTree { release_recover }][seed as usize % 2];
+        let config = Config {
+            module,
+            ..Config::new(OWN)
+        };
+        let (rng, mut core) = (&mut Rng::new(seed), Controld::new(config));
         let mut said: Vec<(String, Vec<u8>)> = Vec::new();
         for step in 0..300 {
             let (now, mut all) = (Instant(step * 100), Vec::new());

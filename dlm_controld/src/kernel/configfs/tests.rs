@@ -63,6 +63,10 @@ fn it_begins_by_wiping_and_opens_the_monitor_last() {
         r#"write C/cluster/log_debug "0""#,
         r#"write C/cluster/recover_callbacks "1""#,
         r#"write C/cluster/cluster_name "alpha""#,
+        "mkdir C/cluster/spaces/dlm_controld-probe",
+        "mkdir C/cluster/spaces/dlm_controld-probe/nodes/1",
+        "rmdir C/cluster/spaces/dlm_controld-probe/nodes/1",
+        "rmdir C/cluster/spaces/dlm_controld-probe",
         "open dlm-monitor",
     ];
     assert_eq!(backend.files.take(), expected);
@@ -127,6 +131,31 @@ fn a_node_that_is_down_or_another_incarnation_loses_its_entry() {
     assert!(backend.files.take().is_empty(), "the own entry stays");
     let unknown = backend.set_members(&Members::from([(9, 1)]));
     assert!(matches!(unknown, Err(KernelError::UnknownNode(9))));
+}
+
+#[test]
+fn a_member_is_renewed_with_a_whole_entry() {
+    let backend = begun(&[]);
+    let members = Members::from([(1, 10), (2, 20)]);
+    backend.set_members(&members).unwrap();
+    let added = backend.files.take();
+    backend.renew(2).unwrap();
+    backend.renew(3).unwrap();
+    backend.set_members(&members).unwrap();
+    let journal = backend.files.take();
+    assert_eq!(journal[0], "rmdir C/cluster/comms/2");
+    assert_eq!(journal[1..], added[added.len() - 3..]);
+}
+
+#[test]
+fn a_kernel_without_release_recover_is_recognized() {
+    for value in [None, Some("0")] {
+        let backend = backend(FakeFiles::new(&["web"]).with(RELEASE_RECOVER, value));
+        let release_recover = value.is_some();
+        assert_eq!(backend.begin().unwrap(), Module::InTree { release_recover });
+        backend.start(&start(&[1, 2], &[], &[])).unwrap();
+        backend.start(&start(&[1], &[2], &[])).unwrap();
+    }
 }
 
 #[test]

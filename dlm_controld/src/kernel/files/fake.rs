@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A model of the module's directories that writes down every operation with its bytes.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
@@ -22,6 +23,8 @@ pub(in crate::kernel) struct FakeFiles {
     journal: Mutex<Vec<String>>,
     /// Lines of the journal that fail instead, once each.
     refused: Mutex<Vec<String>>,
+    /// The values of attributes by name; `None`: this kernel does not have the attribute.
+    attributes: BTreeMap<&'static str, Option<&'static str>>,
 }
 
 impl FakeFiles {
@@ -31,6 +34,24 @@ impl FakeFiles {
             files.add(&Path::new(SYSFS).join(lockspace));
         }
         files
+    }
+
+    /// The same with a value for all attributes of this name, or without them.
+    pub(in crate::kernel) fn with(
+        mut self,
+        name: &'static str,
+        value: Option<&'static str>,
+    ) -> Self {
+        self.attributes.insert(name, value);
+        self
+    }
+
+    /// The value of an attribute that exists.
+    fn attribute(&self, path: &Path) -> io::Result<&'static str> {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        let value = self.attributes.get(name).copied().unwrap_or(Some("alpha"));
+        let value = value.filter(|_| self.exists(path.parent().unwrap()));
+        value.ok_or(io::ErrorKind::NotFound.into())
     }
 
     pub(in crate::kernel) fn add(&self, path: &Path) {
@@ -131,16 +152,11 @@ impl Files for FakeFiles {
     }
 
     fn read(&self, path: &Path) -> io::Result<String> {
-        match self.exists(path.parent().unwrap()) {
-            true => Ok("alpha\n".to_owned()),
-            false => Err(io::ErrorKind::NotFound.into()),
-        }
+        Ok(format!("{}\n", self.attribute(path)?))
     }
 
     fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        if !self.exists(path.parent().unwrap()) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
+        self.attribute(path)?;
         let shown = if bytes.len() == ADDRESS_LENGTH {
             let zeroes = bytes[24..].iter().all(|byte| *byte == 0);
             format!("{:?} and zeroes: {zeroes}", &bytes[..24])

@@ -62,7 +62,7 @@ const START: &[u8] = b"1";
 /// The configuration written to the kernel.
 #[derive(Default)]
 struct Told {
-    /// Members with a `comms` entry, and the incarnation and address that it is for.
+    /// Other members with a `comms` entry, and the incarnation and address that it is for.
     comms: BTreeMap<u32, (u64, IpAddr)>,
     /// Nodes of each lockspace, and the weight that was written for each.
     spaces: BTreeMap<String, BTreeMap<NodeId, u32>>,
@@ -272,6 +272,9 @@ impl<F: Files> Kernel for Configfs<F> {
 
     /// The order matters to the module: the monitor is open before there is a
     /// local node, so that it never takes this for a daemon without monitor.
+    ///
+    /// The local node is written here, not with the first view. Without it the module refuses a
+    /// lockspace at once, and a mount at boot would fail instead of waiting for quorum.
     fn begin(&self) -> Result<Module, KernelError> {
         self.wipe()?;
         let cluster = self.cluster();
@@ -288,6 +291,7 @@ impl<F: Files> Kernel for Configfs<F> {
         let mut told = self.told();
         told.release_recover = release_recover;
         told.monitor = Some(self.files.open_device("dlm-monitor")?);
+        self.add_comms(self.identity.node)?;
         Ok(Module::InTree { release_recover })
     }
 
@@ -298,7 +302,7 @@ impl<F: Files> Kernel for Configfs<F> {
         let own = self.identity.node;
         let stays = |node: &u32, (incarnation, address): &(u64, IpAddr)| {
             let is_there = self.identity.addresses.of(*node) == Some(*address);
-            members.get(node) == Some(incarnation) && is_there || *node == own
+            members.get(node) == Some(incarnation) && is_there
         };
         let gone: Vec<u32> = told
             .comms
@@ -310,9 +314,7 @@ impl<F: Files> Kernel for Configfs<F> {
             self.remove(&self.comms().join(node.to_string()))?;
             told.comms.remove(&node);
         }
-        let own_first = members.get_key_value(&own).into_iter();
-        for (node, incarnation) in own_first.chain(members.iter().filter(|(node, _)| **node != own))
-        {
+        for (node, incarnation) in members.iter().filter(|(node, _)| **node != own) {
             if !told.comms.contains_key(node) {
                 let address = self.add_comms(*node)?;
                 told.comms.insert(*node, (*incarnation, address));

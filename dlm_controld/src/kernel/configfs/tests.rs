@@ -42,7 +42,7 @@ fn start(members: &[u32], released: &[u32], renewed: &[u32]) -> Start {
 }
 
 #[test]
-fn it_begins_by_wiping_and_opens_the_monitor_last() {
+fn it_begins_by_wiping_and_ends_with_the_monitor_and_then_the_local_node() {
     let files = FakeFiles::default();
     for left in [
         "cluster",
@@ -68,26 +68,24 @@ fn it_begins_by_wiping_and_opens_the_monitor_last() {
         "rmdir C/cluster/spaces/dlm_controld-probe/nodes/1",
         "rmdir C/cluster/spaces/dlm_controld-probe",
         "open dlm-monitor",
+        "mkdir C/cluster/comms/1",
+        r#"write C/cluster/comms/1/nodeid "1""#,
+        "write C/cluster/comms/1/addr [2, 0, 0, 0, 192, 0, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, \
+         0, 0, 0, 0, 0, 0, 0, 0] and zeroes: true",
+        r#"write C/cluster/comms/1/local "1""#,
     ];
     assert_eq!(backend.files.take(), expected);
     assert!(backend.told().monitor.is_some(), "held open");
 }
 
 #[test]
-fn members_get_entries_this_node_first_with_whole_addresses() {
+fn other_members_get_entries_with_whole_addresses() {
     let backend = begun(&[]);
     backend
         .set_members(&Members::from([(1, 10), (2, 20), (3, 30)]))
         .unwrap();
     let v4 = "2, 0, 0, 0, 192, 0, 2";
     let expected = [
-        "mkdir C/cluster/comms/1".to_owned(),
-        r#"write C/cluster/comms/1/nodeid "1""#.to_owned(),
-        format!(
-            "write C/cluster/comms/1/addr [{v4}, 1{}] and zeroes: true",
-            ", 0".repeat(16)
-        ),
-        r#"write C/cluster/comms/1/local "1""#.to_owned(),
         "mkdir C/cluster/comms/2".to_owned(),
         r#"write C/cluster/comms/2/nodeid "2""#.to_owned(),
         format!(
@@ -144,7 +142,7 @@ fn a_member_is_renewed_with_a_whole_entry() {
     backend.set_members(&members).unwrap();
     let journal = backend.files.take();
     assert_eq!(journal[0], "rmdir C/cluster/comms/2");
-    assert_eq!(journal[1..], added[added.len() - 3..]);
+    assert_eq!(journal[1..], added);
 }
 
 #[test]

@@ -48,6 +48,24 @@ pub(super) const CLUSTER: &str = "cluster";
 /// `sizeof(struct sockaddr_storage)`: the only length that `addr` takes.
 pub(super) const ADDRESS_LENGTH: usize = 128;
 
+/// The cluster's attributes that have no key in our configuration, with the module's defaults. The
+/// module keeps their values when the directory is removed, until it is unloaded. Not every kernel
+/// has all of them.
+const DEFAULTS: [(&str, &str); 11] = [
+    // TCP.
+    ("protocol", "0"),
+    ("tcp_port", "21064"),
+    ("mark", "0"),
+    ("buffer_size", "4096"),
+    ("rsbtbl_size", "1024"),
+    ("new_rsb_count", "128"),
+    ("recover_timer", "5"),
+    ("toss_secs", "10"),
+    ("scan_secs", "5"),
+    ("timewarn_cs", "500"),
+    ("log_info", "1"),
+];
+
 /// The attribute of a member that has the module recover for it although it left cleanly.
 const RELEASE_RECOVER: &str = "release_recover";
 
@@ -205,6 +223,22 @@ impl<F: Files> Configfs<F> {
         }
     }
 
+    /// Undoes the settings of an earlier controller. With another protocol or port, this node could
+    /// not reach a node that has rebooted since.
+    fn restore_defaults(&self) -> Result<(), KernelError> {
+        for (setting, default) in DEFAULTS {
+            let file = self.cluster().join(setting);
+            if let Some(found) = self.read(&file)?
+                && found.trim() != default
+            {
+                let found = found.trim();
+                tracing::info!(setting, found, default, "resetting a setting of the module");
+                self.write(&file, default.as_bytes())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether members of a lockspace have [`RELEASE_RECOVER`].
     fn probe_release_recover(&self) -> Result<bool, KernelError> {
         let entry = self.node(PROBE, NodeId(self.identity.node));
@@ -279,6 +313,7 @@ impl<F: Files> Kernel for Configfs<F> {
         self.wipe()?;
         let cluster = self.cluster();
         self.make(&cluster)?;
+        self.restore_defaults()?;
         let log_debug: &[u8] = if self.identity.log_debug { b"1" } else { b"0" };
         self.write(&cluster.join("log_debug"), log_debug)?;
         self.write(&cluster.join("recover_callbacks"), b"1")?;

@@ -5,6 +5,12 @@
 use super::*;
 use crate::kernel::files::fake::FakeFiles;
 
+/// A module that was just loaded.
+fn loaded() -> FakeFiles {
+    let with = |files: FakeFiles, (name, value)| files.with(name, Some(value));
+    DEFAULTS.into_iter().fold(FakeFiles::default(), with)
+}
+
 fn backend(files: FakeFiles) -> Configfs<FakeFiles> {
     let addresses = [(1, "192.0.2.1"), (2, "192.0.2.2"), (3, "2001:db8::3")];
     let identity = Identity {
@@ -43,7 +49,7 @@ fn start(members: &[u32], released: &[u32], renewed: &[u32]) -> Start {
 
 #[test]
 fn it_begins_by_wiping_and_ends_with_the_monitor_and_then_the_local_node() {
-    let files = FakeFiles::default();
+    let files = loaded();
     for left in [
         "cluster",
         "cluster/comms/7",
@@ -76,6 +82,25 @@ fn it_begins_by_wiping_and_ends_with_the_monitor_and_then_the_local_node() {
     ];
     assert_eq!(backend.files.take(), expected);
     assert!(backend.told().monitor.is_some(), "held open");
+}
+
+#[test]
+fn settings_of_an_earlier_controller_are_reset_before_the_first_node() {
+    let files = loaded()
+        .with("protocol", Some("1"))
+        .with("tcp_port", Some("21065"))
+        .with("mark", Some("7"))
+        .with("timewarn_cs", None);
+    let backend = backend(files);
+    backend.begin().unwrap();
+    let expected = [
+        "mkdir C/cluster",
+        r#"write C/cluster/protocol "0""#,
+        r#"write C/cluster/tcp_port "21064""#,
+        r#"write C/cluster/mark "0""#,
+        r#"write C/cluster/log_debug "0""#,
+    ];
+    assert_eq!(backend.files.take()[..5], expected);
 }
 
 #[test]

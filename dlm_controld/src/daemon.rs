@@ -163,8 +163,12 @@ impl Daemon {
             Module::Conclave => Matching::Fields,
             Module::InTree { .. } => Matching::Order,
         };
+        let system = nix::sys::utsname::uname().map_err(std::io::Error::from)?;
+        let release = system.release().to_string_lossy();
+        let mut plock = settings.plock;
+        plock.core.kernel_cancels = plock::cancel::is_sent(module, &release);
         let locks = Arc::new(Mutex::new(Locks {
-            plocks: Plocks::new(settings.plock, matching),
+            plocks: Plocks::new(plock, matching),
             cmand: to_cmand,
             outgoing: Outgoing::default(),
         }));

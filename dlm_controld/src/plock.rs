@@ -2,6 +2,7 @@
 //! POSIX locks: the kernel's `dlm_plock` device, the log and the way to the groups.
 //! `dlm_controld-core` decides the requests and when they are answered (`plock/desk.rs`).
 
+pub(crate) mod cancel;
 mod device;
 mod history;
 pub(crate) mod outgoing;

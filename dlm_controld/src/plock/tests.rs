@@ -144,6 +144,13 @@ fn record(optype: u8, number: u64, owner: u64) -> Fields {
     }
 }
 
+fn closing(number: u64, owner: u64) -> Fields {
+    Fields {
+        flags: FLAG_CLOSE,
+        ..record(UNLOCK, number, owner)
+    }
+}
+
 fn waiting(record: Fields) -> Fields {
     Fields { wait: 1, ..record }
 }
@@ -235,23 +242,37 @@ fn who_waits_is_answered_when_it_can_have_the_lock() {
     assert_eq!((granted[0].owner, granted[0].rv), (3, 0));
 }
 
+/// Linux 6.1 sends records of the same version as later kernels.
 #[test]
-fn old_kernels_end_a_wait_by_closing_the_file() {
+fn without_cancel_a_close_ends_the_wait_of_a_killed_task() {
+    for ownership in [false, true] {
+        let mut world = World::of(plock::Config {
+            ownership,
+            kernel_cancels: false,
+            ..plock::Config::new(OWN)
+        });
+        world.ask(record(LOCK, 1, 1));
+        world.turn();
+        world.ask(waiting(record(LOCK, 1, 2)));
+        world.ask(closing(1, 2));
+        world.turn();
+        assert_eq!(world.results(), [(1, 0), (1, -(Errno::EINTR as i32))]);
+        world.ask(closing(1, 1));
+        world.ask(record(LOCK, 1, 3));
+        world.turn();
+        assert_eq!(world.results(), [(1, 0)], "nothing went to the killed task");
+    }
+}
+
+#[test]
+fn with_cancel_a_close_leaves_other_threads_waiting() {
     let mut world = World::new();
     world.ask(record(LOCK, 1, 1));
     world.ask(waiting(record(LOCK, 1, 2)));
-    let mut close = Fields {
-        flags: FLAG_CLOSE,
-        ..record(UNLOCK, 1, 2)
-    }
-    .encode();
-    // Version 1.1, which has no CANCEL.
-    close[4..8].copy_from_slice(&1u32.to_ne_bytes());
-    world.kernel.write_all(&close).unwrap();
+    world.ask(closing(1, 2));
+    world.ask(closing(1, 1));
     world.turn();
-    assert_eq!(world.results(), [(1, 0), (1, -(Errno::EINTR as i32))]);
-    let held = world.plocks.list("web", 0).unwrap().locks;
-    assert_eq!(held.len(), 1, "nobody waits for a task that is gone");
+    assert_eq!(world.results(), [(1, 0), (1, 0)]);
 }
 
 #[test]

@@ -138,7 +138,7 @@ impl Desk {
         let (id, ticket) = (record.fsid(), self.next_ticket);
         self.next_ticket += 1;
         let space = self.spaces.get_mut(&id);
-        let refused = match (record.request(ticket), space) {
+        let refused = match (record.request(ticket, self.config.kernel_cancels), space) {
             _ if !self.enabled => ENOSYS,
             (_, None) => EEXIST,
             (None, Some(_)) => EINVAL,

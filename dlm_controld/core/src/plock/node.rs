@@ -43,6 +43,9 @@ pub struct Config {
     /// Whether a cancel ends at once the waiting for a file that is recalled, and not when its
     /// owner has given it up; the same at all members, from [`crate::wire::CANCELS_RECALLED`] on.
     pub cancels_recalled: bool,
+    /// Whether this node's kernel cancels the request of a killed waiter. Otherwise it sends the
+    /// unlock of a closed file, which must end the lock owner's waiting requests too.
+    pub kernel_cancels: bool,
     /// How often it looks for cached files that nobody uses, milliseconds.
     pub drop_time_ms: u64,
     /// How many of them one message names at most. All are forgotten that are old enough.
@@ -64,6 +67,7 @@ impl Config {
             node,
             ownership: false,
             cancels_recalled: false,
+            kernel_cancels: true,
             drop_time_ms: 10_000,
             drop_count: 1000,
             drop_age_ms: 10_000,

@@ -20,10 +20,6 @@ use super::super::Request;
 /// Bytes with the version.
 const VERSION_LEN: usize = 12;
 
-/// First minor version whose kernels cancel requests. Those before close the file for a process
-/// that was killed while it waited.
-const CANCELS_SINCE: u32 = 2;
-
 /// A request of the kernel, or its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record {
@@ -57,11 +53,6 @@ impl Record {
         &self.fields
     }
 
-    fn minor(&self) -> u32 {
-        let [_, _, _, _, a, b, c, d, ..] = self.version;
-        u32::from_ne_bytes([a, b, c, d])
-    }
-
     /// Global id of the lockspace.
     #[must_use]
     pub fn fsid(&self) -> u32 {
@@ -83,8 +74,8 @@ impl Record {
         self.fields.optype == LOCK
     }
 
-    /// The request in this record; `None` if it is invalid.
-    pub(crate) fn request(&self, ticket: u64) -> Option<Request> {
+    /// The request in this record; `None` if it is invalid. `cancels`: the kernel sends CANCEL.
+    pub(crate) fn request(&self, ticket: u64, cancels: bool) -> Option<Request> {
         let fields = &self.fields;
         let exclusive = fields.ex != 0;
         let operation = match fields.optype {
@@ -93,7 +84,7 @@ impl Record {
                 wait: self.may_wait(),
             },
             UNLOCK => Operation::Unlock {
-                waiting: !self.wants_answer() && self.minor() < CANCELS_SINCE,
+                waiting: !self.wants_answer() && !cancels,
             },
             GET => Operation::Get { exclusive },
             CANCEL => Operation::Cancel { exclusive },

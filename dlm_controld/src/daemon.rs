@@ -36,6 +36,7 @@ use dlm_controld_core::OWN_GROUP;
 use dlm_controld_core::plock::desk::Matching;
 use nix::errno::Errno;
 use tokio::sync::Mutex;
+use tokio::sync::mpsc;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Sleep;
 
@@ -48,6 +49,9 @@ use crate::kernel::choice;
 use crate::kernel::event::KernelEvent;
 use crate::kernel::events::KernelEvents;
 use crate::libdlmcontrol;
+use crate::libdlmcontrol::runs;
+use crate::lvm;
+use crate::lvm::Lvm;
 use crate::plock;
 use crate::plock::Plocks;
 use crate::plock::outgoing::Outgoing;
@@ -94,6 +98,9 @@ pub(crate) struct Daemon {
     events: KernelEvents,
     workers: Workers,
     done: UnboundedReceiver<Done>,
+    /// Requests of libdlmcontrol's clients; closed until the daemon listens for them.
+    run_requests: mpsc::Receiver<runs::Request>,
+    lvm: Lvm,
     /// With the way to cmand.
     locks: Arc<Mutex<Locks>>,
     /// When the POSIX locks want to be looked at.
@@ -121,6 +128,8 @@ enum Next {
     Cmand(CmandFrame),
     Fenced(News),
     Client(Input<Request>),
+    Run(runs::Request),
+    Ran(lvm::Ended),
     Timer,
     Terminate,
 }
@@ -182,6 +191,8 @@ impl Daemon {
         Ok(Self {
             core: Controld::new(config),
             history: History::new(&settings.nodes),
+            run_requests: mpsc::channel(1).1,
+            lvm: Lvm::new(settings.lvm.clone()),
             settings,
             server,
             cmand,
@@ -206,8 +217,9 @@ impl Daemon {
 
     /// Lets programs of the distribution find what its own daemon would have for them, before they
     /// are started: lvmlockd looks for the cluster's name once. `socket`: the control socket.
-    pub(crate) async fn be_found(self, socket: &Path) -> Self {
+    pub(crate) async fn be_found(mut self, socket: &Path) -> Self {
         libdlmcontrol::start(socket);
+        self.offer_runs(runs::NAME, 0);
         let end = Instant::now() + FOUND_LIMIT;
         while !self.kernel.is_found() {
             if Instant::now() >= end {
@@ -219,6 +231,13 @@ impl Daemon {
             tokio::time::sleep(FOUND_LOOK).await;
         }
         self
+    }
+
+    /// Accepts requests to run commands from the user `uid` on this abstract socket.
+    fn offer_runs(&mut self, socket: &str, uid: u32) {
+        let (sender, receiver) = mpsc::channel(1);
+        runs::listen(socket, uid, sender);
+        self.run_requests = receiver;
     }
 
     /// Works until told to end.
@@ -282,6 +301,8 @@ impl Daemon {
             news = self.fenced.next() => Next::Fenced(news?),
             frame = self.cmand.next() => Next::Cmand(frame?),
             input = self.server.next() => Next::Client(input),
+            Some(ended) = self.lvm.next() => Next::Ran(ended),
+            Some(request) = self.run_requests.recv() => Next::Run(request),
             () = self.timer.as_mut(), if self.due.is_some() => {
                 self.due = None;
                 Next::Timer
@@ -336,6 +357,8 @@ impl Daemon {
                 Ok(())
             }
             Next::Client(Input::Gone { .. }) | Next::Terminate => Ok(()),
+            Next::Run(request) => self.step(|core, fx| request.serve(core, fx)).await,
+            Next::Ran((id, ok)) => self.step(|core, fx| core.handle_ran(id, ok, fx)).await,
             Next::Timer => {
                 let now = self.now();
                 self.step_locks(|locks| locks.plocks.handle_timeout(now))
@@ -484,6 +507,10 @@ impl Daemon {
                 self.workers.give(&lockspace, job)?;
             }
             Effect::Forget { lockspace } => self.workers.give(&lockspace, Job::Forget)?,
+            Effect::Run { id, from, command } => {
+                tracing::info!(run = id, %from, arguments = ?command.arguments(), "running lvm");
+                self.lvm.start(id, &command);
+            }
             Effect::Notice(notice) => return notice_to_log(notice),
         }
         Ok(())

@@ -5,8 +5,10 @@
 //! A thread of its own serves one question of root at a time and gets the answers from the daemon's
 //! control socket, as any client: nobody here can keep the daemon from its work. Everybody can
 //! connect to an abstract socket, and a client that is not root is disconnected at once. Questions
-//! only; changes go through another socket, which is not offered. Layouts: `dlm_controld.h` and
+//! only; the library's other socket is in [`runs`]. Layouts: `dlm_controld.h` and
 //! `libdlmcontrol.h` of dlm 4.3.
+
+pub(crate) mod runs;
 
 use std::io::Read;
 use std::io::Write;
@@ -66,6 +68,7 @@ struct Question {
     command: u32,
     option: u32,
     data: i32,
+    flags: u32,
     name: String,
 }
 
@@ -80,6 +83,7 @@ impl Question {
             command: word(2),
             option: word(3),
             data: word(5).cast_signed(),
+            flags: word(6),
             name: String::from_utf8_lossy(name).into_owned(),
         })
     }

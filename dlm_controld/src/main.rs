@@ -9,6 +9,7 @@ mod fenced;
 mod history;
 mod kernel;
 mod libdlmcontrol;
+mod lvm;
 mod plock;
 mod report;
 mod settings;

@@ -46,6 +46,8 @@ pub(crate) struct Settings {
     pub(crate) weight: u32,
     /// Lockspaces without directory.
     pub(crate) nodir: BTreeSet<String>,
+    /// The program that refreshes volumes.
+    pub(crate) lvm: PathBuf,
 }
 
 const _: () = assert!(config::WEIGHT_MAX <= wire::WEIGHT_MAX);
@@ -74,6 +76,7 @@ impl Settings {
                 log_debug: config.dlm.log_debug,
             },
             load,
+            lvm: "lvm".into(),
             fenced_limit: GONE_LIMIT,
             plock: plock_settings(NodeId(node), &config.dlm),
         })

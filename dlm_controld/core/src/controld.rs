@@ -5,6 +5,7 @@
 //! Every input may let any lockspace go on, so each ends in [`Controld::advance`],
 //! which takes the lockspaces by name and does what their state allows.
 
+mod commands;
 mod conditions;
 mod nodes;
 
@@ -37,8 +38,10 @@ use crate::own_group::OWN_GROUP;
 use crate::own_group::OwnGroup;
 use crate::report::LockspaceReport;
 use crate::report::Wait;
+use crate::runs::Runs;
 use crate::wire::Directory;
 use crate::wire::Message;
+use crate::wire::RUNS_COMMANDS;
 use crate::wire::Range;
 use crate::wire::SAYS_DIRECTORY;
 use crate::wire::WEIGHT_MAX;
@@ -91,6 +94,7 @@ pub struct Controld {
     halted: bool,
     fencing: Fencing,
     own: OwnGroup,
+    runs: Runs,
     lockspaces: BTreeMap<String, Lockspace>,
     /// Joins that the kernel has asked for.
     joins: u64,
@@ -109,6 +113,7 @@ impl Controld {
             halted: false,
             fencing: Fencing::default(),
             own: OwnGroup::default(),
+            runs: Runs::default(),
             lockspaces: BTreeMap::new(),
             joins: 0,
             told: BTreeMap::new(),
@@ -413,6 +418,7 @@ impl Controld {
 
     fn own_group_view(&mut self, now: Instant, group: &GroupView, fx: &mut Vec<Effect>) {
         for (node, why) in &group.departed {
+            self.runs.note_departure(*node);
             let holds = self.own.depart(*node);
             if holds && *why == Departure::ProcessFailed {
                 self.accuse(now, *node);
@@ -538,7 +544,15 @@ impl Controld {
                     lockspace.releasing.insert(from);
                 }
             }
+            Message::Run { id, nodes, command } if group == OWN_GROUP => {
+                if nodes.contains(&self.config.node) {
+                    self.take_run(from, id, &command, fx);
+                }
+            }
+            Message::Ran { id, ok } if group == OWN_GROUP => self.runs.note_result(&id, from, ok),
             Message::Protocol { .. }
+            | Message::Run { .. }
+            | Message::Ran { .. }
             | Message::Holds { .. }
             | Message::Start { .. }
             | Message::Leaving => dropped(group, from, &"sent to the wrong group", fx),
@@ -567,11 +581,14 @@ impl Controld {
         self.note_agreement(agreement, fx);
     }
 
-    fn note_agreement(&self, agreement: Agreement, fx: &mut Vec<Effect>) {
+    fn note_agreement(&mut self, agreement: Agreement, fx: &mut Vec<Effect>) {
         match agreement {
             Agreement::Pending => {}
             Agreement::Agreed(version) => {
                 fx.push(Effect::Notice(Notice::Agreed { version }));
+                if version < RUNS_COMMANDS {
+                    self.runs.give_up();
+                }
                 if version < SAYS_DIRECTORY && self.config.is_special() {
                     fx.push(Effect::Notice(Notice::DirectoryUnsaid));
                 }

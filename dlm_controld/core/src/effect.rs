@@ -7,6 +7,7 @@ use crate::BootId;
 use crate::Member;
 use crate::NodeId;
 use crate::report::Wait;
+use crate::runs::Command;
 use crate::wire::Message;
 
 /// The parameters that the kernel needs to start a lockspace, or to start it again after a change.
@@ -101,6 +102,15 @@ pub enum Effect {
         boot_id: Option<BootId>,
         /// Why it must be fenced, one line for logs.
         reason: String,
+    },
+    /// Run `lvm`; answered by [`crate::Controld::handle_ran`].
+    Run {
+        /// Names the run.
+        id: String,
+        /// The node that asked for it.
+        from: NodeId,
+        /// The arguments.
+        command: Command,
     },
     /// Tell the operator.
     Notice(Notice),

@@ -58,6 +58,7 @@ mod lockspace;
 mod own_group;
 pub mod plock;
 pub mod report;
+pub mod runs;
 pub mod wire;
 
 pub use cmand_view::BootId;

@@ -10,10 +10,13 @@
 //! |---|---|---|
 //! | `protocol` | own | by every member after a view in which somebody joined |
 //! | `holds` | own | before a node's first lockspace starts, after its last is gone |
+//! | `run` | own | to have nodes run a command |
+//! | `ran` | own | by each of those nodes, with its result |
 //! | `start` | lockspace | once per change, when the sender's conditions hold |
 //! | `leaving` | lockspace | before a leave that others must recover from |
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use serde::Deserialize;
 use serde::Serialize;
@@ -27,7 +30,7 @@ pub const VERSION: u32 = 1;
 /// Versions of the daemons' protocol that this one can follow.
 pub const PROTOCOL_RANGE: Range = Range {
     min: 1,
-    max: 3 + cfg!(feature = "next-release") as u16,
+    max: 4 + cfg!(feature = "next-release") as u16,
 };
 
 /// First version in which a `start` can speak of the directory. In an older one nobody's may:
@@ -42,6 +45,9 @@ pub const CANCELS_RECALLED: u16 = 3;
 /// messages. Features of later versions must tolerate being switched on and off while lockspaces
 /// run.
 pub const FOLLOWS_MEMBERS: u16 = 3;
+
+/// First version with `run` and `ran`.
+pub const RUNS_COMMANDS: u16 = 4;
 
 /// Most shares of a directory that one node has. The in-tree kernel keeps a list of all shares of
 /// all members in one piece of memory.
@@ -107,6 +113,22 @@ pub enum Message {
     },
     /// The sender will leave; the others must recover as if it had failed.
     Leaving,
+    /// The sender asks nodes to run a command. From [`RUNS_COMMANDS`] on.
+    Run {
+        /// Names the run; unique in the cluster.
+        id: String,
+        /// The nodes that are to run it and to answer.
+        nodes: BTreeSet<NodeId>,
+        /// The command line; see [`crate::runs::Command`].
+        command: String,
+    },
+    /// The sender's result of a run. From [`RUNS_COMMANDS`] on.
+    Ran {
+        /// Names the run.
+        id: String,
+        /// Whether the command exited with status 0.
+        ok: bool,
+    },
 }
 
 /// A member's part in the directory of a lockspace, which records the master of each resource.
@@ -245,6 +267,21 @@ mod tests {
                 r#"{"start":{"change":7,"fresh":false,"directory":{"weight":3,"nodir":true}}}"#,
             ),
             (Message::Leaving, r#""leaving""#),
+            (
+                Message::Run {
+                    id: "a".into(),
+                    nodes: [NodeId(2), NodeId(3)].into(),
+                    command: "lvm lvs".into(),
+                },
+                r#"{"run":{"id":"a","nodes":[2,3],"command":"lvm lvs"}}"#,
+            ),
+            (
+                Message::Ran {
+                    id: "a".into(),
+                    ok: true,
+                },
+                r#"{"ran":{"id":"a","ok":true}}"#,
+            ),
         ];
         for (message, golden) in cases {
             let golden = format!(r#"{{"version":1,"message":{golden}}}"#);

@@ -299,6 +299,7 @@ fn show(effect: &Effect) -> String {
             lockspace, result, ..
         } => format!("KERNEL answer {lockspace} {result}"),
         Effect::Forget { lockspace } => format!("KERNEL forget {lockspace}"),
+        Effect::Run { command, .. } => format!("RUN {:?}", command.arguments()),
         Effect::Fence { node, reason, .. } => format!("FENCE {node}: {reason}"),
         Effect::Notice(Notice::Waiting { lockspace, wait }) => {
             format!("{lockspace} waits: {wait:?}")

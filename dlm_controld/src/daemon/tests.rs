@@ -2,6 +2,8 @@
 //! The whole daemon between sockets: a cmand and a fenced that the test plays,
 //! a kernel that writes down its calls, a client that asks.
 
+mod run_requests;
+
 use std::path::PathBuf;
 use std::sync::Condvar;
 use std::sync::Mutex;
@@ -196,6 +198,7 @@ fn settings() -> Settings {
         },
         weight: 1,
         nodir: BTreeSet::new(),
+        lvm: "true".into(),
     }
 }
 
@@ -411,7 +414,13 @@ fn start(
     async move {
         let log = cluster_rt::log::init(Level::ERROR);
         let server = Server::bind(&sockets.own)?;
-        let daemon = Daemon::with_kernel(settings, &sockets, log, server, (kernel, events)).await?;
+        let mut daemon =
+            Daemon::with_kernel(settings, &sockets, log, server, (kernel, events)).await?;
+        // The path is unique, so it also serves as the name of an abstract socket.
+        daemon.offer_runs(
+            sockets.own.to_str().unwrap(),
+            nix::unistd::geteuid().as_raw(),
+        );
         daemon.run(Signals::none(), manager).await
     }
 }

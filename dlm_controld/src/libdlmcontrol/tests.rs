@@ -72,6 +72,7 @@ fn a_question_is_read_and_one_of_another_protocol_is_not() {
         command: LOCKSPACE_NODES,
         option: 2,
         data: 128,
+        flags: 0,
         name: "shared".into(),
     };
     assert_eq!(question, expected);
@@ -96,6 +97,7 @@ fn where_there_is_nothing_clients_still_read_whole_structures() {
             command,
             option: 0,
             data: 9,
+            flags: 0,
             name: "none".into(),
         };
         let bytes = nothing(&question, Errno::ENOENT);

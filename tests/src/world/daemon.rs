@@ -193,6 +193,8 @@ impl World {
             }
             // Conclave's module gets its nodes from cmand.
             Effect::SetNodes { .. } | Effect::RenewNode { .. } => {}
+            // No client asks for a run.
+            Effect::Run { .. } => {}
             Effect::Notice(Notice::Stuck { result, .. }) => {
                 return broken(format!("node {node}: the kernel refuses a start: {result}"));
             }
@@ -369,6 +371,7 @@ impl World {
             Effect::Forget { .. }
             | Effect::SetNodes { .. }
             | Effect::RenewNode { .. }
+            | Effect::Run { .. }
             | Effect::GroupJoin { .. }
             | Effect::GroupLeave { .. }
             | Effect::Send { .. }

@@ -635,7 +635,10 @@ impl Cluster {
                     daemon.outbox.push_back(Asked::Fence(node));
                     continue;
                 }
-                Effect::SetNodes { .. } | Effect::RenewNode { .. } | Effect::Notice(_) => continue,
+                Effect::SetNodes { .. }
+                | Effect::RenewNode { .. }
+                | Effect::Run { .. }
+                | Effect::Notice(_) => continue,
                 Effect::Stop { lockspace, .. } => (lockspace, Job::Stop),
                 Effect::Start(start) => {
                     if !daemon.quorate || daemon.expelled {

@@ -26,6 +26,8 @@ use crate::spec::Kind;
 #[derive(Clone, Debug)]
 pub struct Assets {
     target: PathBuf,
+    /// The directory of the kernel that QEMU nodes boot, below `target`.
+    kernel: String,
 }
 
 impl Assets {
@@ -33,6 +35,15 @@ impl Assets {
     pub fn new(target: &Path) -> Self {
         Assets {
             target: target.to_owned(),
+            kernel: "kernel".to_owned(),
+        }
+    }
+
+    /// The same with the kernel of a stable Debian release.
+    pub fn of_series(&self, series: &str) -> Self {
+        Assets {
+            target: self.target.clone(),
+            kernel: format!("setup/linux-{series}"),
         }
     }
 
@@ -43,17 +54,17 @@ impl Assets {
 
     /// Kernel of QEMU nodes.
     pub fn kernel(&self) -> Result<PathBuf> {
-        self.find("kernel/stock/vmlinuz", "setup")
+        self.find(&format!("{}/stock/vmlinuz", self.kernel), "setup")
     }
 
     /// Initramfs of QEMU nodes.
     pub fn initramfs(&self) -> Result<PathBuf> {
-        self.find("kernel/initramfs.cpio", "setup")
+        self.find(&format!("{}/initramfs.cpio", self.kernel), "setup")
     }
 
     /// Root file system of QEMU nodes.
     pub fn root_image(&self) -> Result<PathBuf> {
-        self.find("kernel/root.erofs", "setup")
+        self.find(&format!("{}/root.erofs", self.kernel), "setup")
     }
 
     /// Our own programs and modules for QEMU nodes; nodes boot without it as well.

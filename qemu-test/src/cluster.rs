@@ -252,6 +252,8 @@ impl Files {
         if !spec.files.is_empty() {
             bail!("extra files are given, but QEMU nodes have the payload");
         }
+        let stable = spec.series.map(|series| assets.of_series(series));
+        let assets = stable.as_ref().unwrap_or(assets);
         Ok(Files {
             kernel: assets.kernel()?,
             initramfs: assets.initramfs()?,

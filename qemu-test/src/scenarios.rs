@@ -41,10 +41,12 @@ mod reconfigure;
 mod registry;
 mod short_memory;
 mod soak;
+mod stable_kernel;
 mod storm;
 mod systemd;
 mod tracepoints;
 mod unshared;
+mod walkthrough;
 mod wire_forged;
 
 use anyhow::Context;

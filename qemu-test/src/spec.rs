@@ -70,6 +70,9 @@ pub struct GuestFile {
 pub struct ClusterSpec {
     /// The kind of machine that the nodes run on.
     pub kind: Kind,
+    /// The series of a stable Debian kernel, such as `6.1`, in place of the one that Conclave's
+    /// module is built for. QEMU only.
+    pub series: Option<&'static str>,
     /// How many; they are called n1, n2, ... and have the addresses 10.77.C.1, 10.77.C.2, ...
     pub nodes: u32,
     /// Memory of each node, MiB.
@@ -112,6 +115,7 @@ impl ClusterSpec {
         };
         ClusterSpec {
             kind,
+            series: None,
             nodes,
             memory_mib,
             cpus,

@@ -10,12 +10,15 @@ use std::time::Duration;
 use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
-use guest_init::handover;
 
-use super::systemd::PRUNE;
+use super::walkthrough;
+use super::walkthrough::LIMIT;
+use super::walkthrough::Step;
+use super::walkthrough::named;
+use super::walkthrough::sh;
+use super::walkthrough::steps;
 use crate::cluster::Cluster;
 use crate::node::Node;
-use crate::node::program_of;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -34,15 +37,6 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const GUIDE: &str = include_str!("../../../docs/guide.md");
 
-/// More time than one command or a boot takes on an emulated machine.
-const LIMIT: Duration = Duration::from_secs(400);
-
-/// Mounts wait for their disks by udev.
-const UDEV: &str = "mkdir sysinit.target.wants multi-user.target.wants
-    ln -s ../systemd-udevd.service ../systemd-udev-trigger.service sysinit.target.wants
-    ln -s ../systemd-udevd-kernel.socket ../systemd-udevd-control.socket sockets.target.wants
-    ln -s ../remote-fs.target multi-user.target.wants";
-
 /// Packs what a disk would have kept.
 const SAVE: &str =
     "{ dpkg -L $(dpkg-query -Wf '${Package} ' 'conclave' \"conclave-dlm-module-$(uname -r)\")
@@ -50,48 +44,15 @@ const SAVE: &str =
     echo /srv/shared; } |
     tar cf /run/disk.tar -I 'gzip -1' --no-recursion --ignore-failed-read -T -";
 
-/// One thing that the reader of the guide does.
-#[derive(Debug, PartialEq, Eq)]
-enum Step<'a> {
-    Command(&'a str),
-    File { path: &'a str, text: &'a str },
-}
-
-/// All steps, each with its node or `all`.
-fn steps(guide: &str) -> Vec<(&str, Step<'_>)> {
-    let mut steps = Vec::new();
-    let mut parts = guide.split("```");
-    while let (Some(prose), Some(block)) = (parts.next(), parts.next()) {
-        let (language, text) = block.split_once('\n').unwrap_or_default();
-        let remark: Vec<&str> = prose.lines().last().unwrap_or("").split(' ').collect();
-        if let ["<!--", "file:", who, path, "-->"] = remark[..] {
-            steps.push((who, Step::File { path, text }));
-        } else if language == "console" {
-            let commands = text.lines().filter_map(|line| line.split_once("# "));
-            steps.extend(commands.map(|(who, command)| (who, Step::Command(command))));
-        }
-    }
-    steps
-}
-
 async fn run(ctx: Ctx) -> Result<()> {
     let mut spec = ClusterSpec::new(ctx.kind(), 3).with_shared_disk(DISK_MIB);
-    // On a busy host udev finds the disk later than systemd would wait for it.
-    spec.append = format!(
-        "node.init=systemd systemd.unit=multi-user.target systemd.default_device_timeout_sec={}",
-        LIMIT.as_secs()
-    );
+    spec.append = walkthrough::kernel_words();
     let cluster = ctx.boot(&spec).await?;
     let [n1, n2, n3] = [1, 2, 3].map(|id| cluster.node(id));
-    let packages = ctx.host().assets.target().join("deb/out");
-    for entry in std::fs::read_dir(packages).context("no packages: cargo xtask deb")? {
-        let entry = entry?;
-        let path = format!("/root/{}", entry.file_name().display());
-        if path.ends_with(".deb") && !path.contains("dbgsym") {
-            let bytes = std::fs::read(entry.path())?;
-            for node in cluster.nodes() {
-                node.write_file(&path, &bytes, 0o644).await?;
-            }
+    for (name, bytes) in walkthrough::packages(&ctx)? {
+        for node in cluster.nodes() {
+            node.write_file(&format!("/root/{name}"), &bytes, 0o644)
+                .await?;
         }
     }
     let booted = async { tokio::try_join!(boot(n1, ""), boot(n2, ""), boot(n3, "")) };
@@ -134,27 +95,9 @@ async fn run(ctx: Ctx) -> Result<()> {
     Ok(())
 }
 
-fn named<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Node> {
-    let node = cluster.nodes().iter().find(|node| node.name() == name);
-    node.with_context(|| format!("the guide has a node {name:?}"))
-}
-
-async fn sh(node: &Node, script: &str) -> Result<String> {
-    let program = program_of(&["env", "PATH=/usr/sbin:/usr/bin", "sh", "-ec", script]);
-    Ok(node.run(program, LIMIT).await?.ok()?.text())
-}
-
-/// Starts systemd after a script.
 async fn boot(node: &Node, script: &str) -> Result<()> {
-    let (id, name, go) = (node.id(), node.name(), handover::GO);
-    let identity = format!("echo {id:032x} >/etc/machine-id; echo {name} >/etc/hostname");
-    sh(
-        node,
-        &format!("{identity}\n{PRUNE}\n{UDEV}\n{script}\ntouch {go}"),
-    )
-    .await?;
-    let is_up = "systemctl is-active multi-user.target && udevadm settle";
-    node.wait_for_sh(is_up, LIMIT).await.map(drop)
+    walkthrough::start_systemd(node, script).await?;
+    walkthrough::wait_for_boot(node).await
 }
 
 /// Runs a command on one node. The nodes have no ssh, so `scp` is done for them.

@@ -103,6 +103,14 @@ const UNITS: &[&str] = &[
     "dlm_controld/systemd",
     "cmand/rt/src/notify",
 ];
+const IN_TREE: &[&str] = &[
+    "dlm_controld/src/kernel",
+    "dlm_controld/core/src/plock",
+    "dlm_controld/systemd",
+    "tools/packaging/etc",
+    "tools/xtask/src/stable",
+    "docs/lvm.md",
+];
 const GFS2: &[&str] = &["qemu-test/src/shared_fs", "kmod/capi", "kmod/plock"];
 
 macro_rules! registry {
@@ -155,6 +163,8 @@ registry! {
     Full file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, &["tools/xtask/src/released"];
     Full lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
     Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"];
+    Full stable_kernel::LINUX_6_1 guards IN_TREE;
+    Full stable_kernel::LINUX_6_12 guards IN_TREE;
 
     Long main_job::MIXED_INTREE guards WIRE, &["kmod/lockcore/recovery"];
     Long daemon_death::INTREE guards &["dlm_controld/src/kernel"];

@@ -183,7 +183,12 @@ fn load_order(dep: &str, builtin: &str, wanted: &[&str]) -> Result<Vec<PathBuf>>
         })
         .collect();
     let mut order: Vec<PathBuf> = Vec::new();
-    for name in wanted {
+    // Older kernels' erofs needs this algorithm, which modules.dep does not list.
+    let implicit = ["crc32c_generic"].iter();
+    for name in implicit
+        .filter(|name| needs.contains_key(**name))
+        .chain(wanted)
+    {
         let Some((path, needed)) = needs.get(*name) else {
             if builtin.lines().any(|line| module_name(line) == *name) {
                 continue;

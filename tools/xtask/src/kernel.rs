@@ -18,6 +18,7 @@ use crate::paths::inside;
 use crate::root::Rights;
 use crate::run;
 use crate::run::Log;
+use crate::series::Series;
 
 /// How a tree is prepared, checked and built against; DKMS calls the same file.
 pub(crate) const TREE: &str = include_str!("../kernel/tree.sh");
@@ -95,7 +96,7 @@ impl Kernels<'_> {
             for part in headers source; do dpkg-deb -x linux-$part-*.deb $dir/$part; done
             rm -r $dir/debs";
         let packages = kernel.packages();
-        let unpacked = unpacked(kernel);
+        let unpacked = unpacked(kernel.series);
         let mut args = vec![unpacked.as_str(), kernel.release.as_str()];
         args.extend(packages.iter().map(String::as_str));
         self.shell("downloading the kernel packages", script, &args, log)
@@ -122,16 +123,16 @@ impl Kernels<'_> {
             [ -e boot/vmlinuz-$release ] || { boot=lib/modules/$release; end=; }
             mkdir -p $1/stock; cp $boot/vmlinuz$end $1/stock/vmlinuz
             cp $boot/config$end $1/stock/config; cd lib/modules/$release
-            find kernel/sound kernel/drivers -name '*.ko.xz' | grep -vE \"$keep\" | xargs -r rm -f
+            find kernel/sound kernel/drivers -name '*.ko*' | grep -vE \"$keep\" | xargs -r rm -f
             find . -name '*.ko.xz' -print0 | xargs -0 -r -n 64 -P $(nproc) xz -df
             rm -f vmlinuz config; depmod -b $image $release";
         self.shell(
             "unpacking modules",
             script,
-            &[&unpacked(kernel), &kernel.release, USEFUL],
+            &[&unpacked(kernel.series), &kernel.release, USEFUL],
             log,
         )?;
-        let unpacked = self.in_root(&unpacked(kernel));
+        let unpacked = self.in_root(&unpacked(kernel.series));
         let image = unpacked.join("indexed");
         let to = self.layout.kernel(kernel.series).join("stock");
         self.rights.remove_tree(&to)?;
@@ -156,7 +157,7 @@ impl Kernels<'_> {
         let series = kernel.series.to_string();
         let tarball = format!(
             "{}/source/usr/src/linux-source-{series}.tar.xz",
-            unpacked(kernel)
+            unpacked(kernel.series)
         );
         self.shell(
             "unpacking",
@@ -182,15 +183,15 @@ impl Kernels<'_> {
 }
 
 /// Where the kernel's packages are unpacked inside the root.
-fn unpacked(kernel: &Kernel) -> String {
-    format!("/var/cache/conclave/{}", kernel.series)
+pub(crate) fn unpacked(series: Series) -> String {
+    format!("/var/cache/conclave/{series}")
 }
 
 /// The kernel's headers inside the root.
 fn headers(kernel: &Kernel) -> String {
     format!(
         "{}/headers/usr/src/linux-headers-{}",
-        unpacked(kernel),
+        unpacked(kernel.series),
         kernel.release
     )
 }

@@ -46,6 +46,7 @@ mod series;
 mod setup;
 mod sizes;
 mod source;
+mod stable;
 mod step;
 mod storeys;
 mod trial;

@@ -20,6 +20,7 @@ use crate::released;
 use crate::run;
 use crate::setup;
 use crate::setup::Prepared;
+use crate::stable::Stable;
 
 /// The package and the program of the runner.
 const RUNNER: &str = "qemu-test";
@@ -114,7 +115,11 @@ impl Needs {
         if runs("upgrade") {
             payload::add_released(layout, &released::build(layout, prepared)?)?;
         }
-        if runs("guide") {
+        let stable = Stable::needed_by(&self.scenarios);
+        for kernel in &stable {
+            setup::add_stable(layout, prepared, *kernel)?;
+        }
+        if runs("guide") || !stable.is_empty() {
             deb::build(layout, prepared)?;
         }
         let profile = if self.is_tolerant {

@@ -28,6 +28,7 @@ use crate::run;
 use crate::run::Log;
 use crate::series;
 use crate::sizes;
+use crate::stable::Stable;
 use crate::step::Ledger;
 use crate::step::Step;
 use crate::step::Turn;
@@ -145,6 +146,35 @@ pub(crate) fn run(layout: &Layout, options: Options) -> Result<Prepared> {
             .with_context(|| format!("creating {}", link.display()))?;
     }
     Ok(prepared)
+}
+
+/// Makes what nodes boot with the kernel of a stable Debian release; after [`run`] with the image.
+pub(crate) fn add_stable(layout: &Layout, prepared: &Prepared, stable: Stable) -> Result<()> {
+    let (ledger, _turn) = (Ledger::open(layout)?, Turn::take(layout, "setup")?);
+    let (rights, series) = (prepared.rights, stable.series);
+    let kernels = Kernels { layout, rights };
+    let of = |name: &str, key: String| {
+        step(
+            &format!("{name}-{series}"),
+            &format!("kernel {series}: {name}"),
+            30,
+            key,
+        )
+    };
+    let index = fs::read_to_string(offers_file(layout)).context("reading the list of kernels")?;
+    // A refreshed index brings the current stable kernel, too.
+    ledger.ensure(&of("kernel-stock", index), |log| {
+        stable.fetch(&kernels, log)
+    })?;
+    let kernel = stable.fetched(&kernels)?;
+    let key = format!("{}\n{}", kernel.release, image::key());
+    let root = of("node-image", format!("{key}\n{}", image::NODE.key()));
+    ledger.ensure(&root, |log| image::pack_root(&kernels, &kernel, log))?;
+    let initramfs = of("initramfs", format!("{key}\n{}", init_key(layout)?));
+    ledger.ensure(&initramfs, |log| {
+        image::pack_initramfs(&kernels, &kernel, log)
+    })?;
+    Ok(())
 }
 
 fn complete(layout: &Layout, options: Options) -> Result<Prepared> {

@@ -40,7 +40,8 @@ const DIRECTORIES: [(&str, &str); 2] = [
 ];
 
 /// Files of `tools/packaging/etc`, and their places below `lib`.
-const SYSTEM: [(&str, &str); 2] = [
+const SYSTEM: [(&str, &str); 3] = [
+    ("shared-vg@.service", "systemd/system/shared-vg@.service"),
     ("conclave.rules", "udev/rules.d/51-conclave.rules"),
     ("modules-load.conf", "modules-load.d/conclave.conf"),
 ];

@@ -46,6 +46,8 @@ pub enum Mistake {
     KeptIn,
     /// Two nodes do not hear each other, and each is told that the other was fenced.
     TieUnfenced,
+    /// The turns of two nodes in a tie leave no time for an attempt.
+    TurnsTooShort,
     /// cmand does not ask whether its clients work.
     HangsIgnored,
     /// cmand sends on the first link only.
@@ -73,6 +75,7 @@ impl Mistake {
             ("return-ignored", Self::ReturnIgnored),
             ("kept-in", Self::KeptIn),
             ("tie-unfenced", Self::TieUnfenced),
+            ("turns-too-short", Self::TurnsTooShort),
             ("hangs-ignored", Self::HangsIgnored),
             ("one-link", Self::OneLink),
             ("answered-early", Self::AnsweredEarly),

@@ -9,6 +9,7 @@ use fenced_core::domain::{LIMITS, Limits};
 
 use crate::file::File;
 use crate::random::Random;
+use crate::world::OUTAGE_MS;
 
 /// A cluster with more nodes gets a short plan: see [`Plan::fit_to_size`].
 const SMALL: u32 = 8;
@@ -24,8 +25,11 @@ pub struct Plan {
     pub pushes: bool,
     /// A machine that was fenced needs so much longer to boot, ms.
     pub off_ms: u64,
-    /// In a tie of two nodes the one with the higher id gives the other one so much time, ms.
-    pub tie_delay_ms: u64,
+    /// In a tie of two nodes the one with the higher id gives the other one so much time, ms;
+    /// none: as much as fenced gives by default.
+    pub tie_delay_ms: Option<u64>,
+    /// The only fault is a partition of two nodes during an outage of their fence devices.
+    pub device_outage: bool,
     /// Networks between the machines. Where there are several, some fail all the time.
     pub links: u8,
     /// Resources that clients lock.
@@ -132,6 +136,7 @@ impl Plan {
         match seed % 10 {
             // Odd seeds: the checkers of POSIX locks know of no lies.
             1 | 9 if plan.file.two_node => plan.lie_in_ties(),
+            3 | 4 if plan.file.two_node => plan.lose_devices(),
             0 | 1 => plan.choose_options(&mut random),
             6 | 7 => {
                 plan.pushes = true;
@@ -171,6 +176,19 @@ impl Plan {
         self.agent_ms = self.agent_ms.min(300);
         self.disturb_ms = self.disturb_ms.max(5_000);
         self.weights.partition += 8;
+    }
+
+    /// Two nodes are partitioned once, for longer than their fence devices are out of reach.
+    fn lose_devices(&mut self) {
+        self.device_outage = true;
+        self.tie_delay_ms = None;
+        self.agent_ms = self.agent_ms.min(300);
+        // Nothing else may begin a tie, or delay the news of one by more than the margin.
+        (self.lost_percent, self.own_file_percent, self.links) = (0, 0, 1);
+        (self.quiet_ms, self.disturb_ms) = (8_000, 1_500);
+        self.chaos_ms = self.quiet_ms + OUTAGE_MS + 15_000;
+        self.cut_off_percent = 0;
+        self.client_ms = 200;
     }
 
     /// Chooses votes, quorum options and more links.
@@ -214,7 +232,8 @@ impl Plan {
             pushes: false,
             off_ms: 0,
             quiet_ms: 3_000,
-            tie_delay_ms: if locks.is_multiple_of(2) { 0 } else { 5_000 },
+            tie_delay_ms: Some(if locks.is_multiple_of(2) { 0 } else { 5_000 }),
+            device_outage: false,
             links: if locks.is_multiple_of(3) { 2 } else { 1 },
             resources,
             locks,

@@ -15,6 +15,7 @@ mod hanging;
 mod machine;
 mod membership;
 mod network;
+mod outage;
 mod plock;
 mod process;
 mod program;
@@ -40,6 +41,8 @@ use deceit::Deceit;
 use machine::{Machine, Unrest};
 use membership::Update;
 use network::Network;
+pub(crate) use outage::OUTAGE_MS;
+use outage::Outage;
 use plock::Posix;
 use process::{End, Line, Process, Who};
 use tcp::Tcp;
@@ -101,8 +104,15 @@ enum Event {
     Operator { node: u32, boot: u32 },
     /// Something in a fenced is due.
     FenceTimer { node: u32, process: u64 },
-    /// A fence agent that a node runs resets a machine.
-    Agent { node: u32, boot: u32, victim: u32 },
+    /// A fence device carries out the request of a node's agent, and resets a machine.
+    Agent { node: u32, victim: u32 },
+    /// An agent that has waited for its device reaches it.
+    AgentConnects {
+        node: u32,
+        boot: u32,
+        victim: u32,
+        act_ms: u64,
+    },
     /// A fence agent says how it ended.
     AgentSays {
         node: u32,
@@ -206,6 +216,8 @@ pub struct Summary {
     pub lies_heard: u64,
     /// Fenced boots that a fence daemon reported as running, in runs with such lies.
     pub lies_reported: u64,
+    /// Ties in which a node was fenced after an outage of the fence devices.
+    pub outages: u64,
 }
 
 impl Summary {
@@ -238,6 +250,7 @@ impl Summary {
             lies_believed: self.lies_believed + other.lies_believed,
             lies_heard: self.lies_heard + other.lies_heard,
             lies_reported: self.lies_reported + other.lies_reported,
+            outages: self.outages + other.outages,
         }
     }
 }
@@ -270,6 +283,7 @@ pub struct World {
     network: Network,
     posix: Posix,
     deceit: Deceit,
+    outage: Outage,
     trace: Option<VecDeque<String>>,
 }
 
@@ -355,6 +369,7 @@ impl World {
             network: Network::new(seed),
             posix: Posix::new(seed),
             deceit: Deceit::default(),
+            outage: Outage::default(),
             trace: keep_trace.then(VecDeque::new),
             plan,
         };
@@ -469,7 +484,7 @@ impl World {
             | Event::Begin { node, .. }
             | Event::Closed { node, .. }
             | Event::FenceTimer { node, .. }
-            | Event::Agent { node, .. }
+            | Event::AgentConnects { node, .. }
             | Event::AgentSays { node, .. }
             | Event::DaemonTimer { node, .. }
             | Event::Report { node, .. }
@@ -478,6 +493,7 @@ impl World {
             | Event::Mount { node, .. }
             | Event::Plock { node, .. } => *node,
             Event::Operator { .. }
+            | Event::Agent { .. }
             | Event::Unfence { .. }
             | Event::Correct { .. }
             | Event::Boot { .. }
@@ -560,8 +576,16 @@ impl World {
             }
             Event::Unfence { node } => self.unfence(node),
             Event::FenceTimer { node, process } => self.fence_timer(node, process),
-            Event::Agent { node, boot, victim } => {
-                self.agent_acts(node, boot, victim);
+            Event::Agent { node, victim } => self.agent_acts(node, victim),
+            Event::AgentConnects {
+                node,
+                boot,
+                victim,
+                act_ms,
+            } => {
+                if self.is_current_boot(node, boot) {
+                    self.request_reset(node, victim, act_ms);
+                }
                 Ok(())
             }
             Event::AgentSays {
@@ -623,6 +647,10 @@ impl World {
     /// Something goes wrong, by the weights of the plan.
     fn disturb(&mut self) -> Result<(), Violation> {
         if self.healed {
+            return Ok(());
+        }
+        if self.plan.device_outage {
+            self.begin_outage();
             return Ok(());
         }
         let pause = self.random.within(50, self.plan.disturb_ms);

@@ -34,6 +34,7 @@
 //! | return-ignored | a node that an agent lied about runs on: the cluster never comes to rest |
 //! | kept-in | a view is made with a node that was cut off from storage |
 //! | tie-unfenced | both of two nodes go on |
+//! | turns-too-short | both of two nodes are powered off when their fence devices come back |
 //! | hangs-ignored | a stopped daemon holds up the cluster for ever |
 //! | one-link | a network that fails costs a view although there is another one |
 //! | snapshot-short | the same, for who joins does not know whom to wait for |

@@ -46,6 +46,7 @@ use crate::past::Past;
 use crate::run::Run;
 use crate::run::RunId;
 use crate::snapshot::Contents;
+use crate::turns::TieTimes;
 use crate::victim::CutOff;
 use crate::victim::Place;
 use crate::victim::Record;
@@ -108,8 +109,8 @@ pub struct Config {
     /// In a tie with one of these, which uses as many lockspaces, wait longer: it goes first, and
     /// is spared.
     pub yields_to: BTreeSet<NodeId>,
-    /// How much longer to wait then, milliseconds.
-    pub tie_delay_ms: u64,
+    /// The times from which the turns in a tie follow.
+    pub tie: TieTimes,
     /// When a victim has been one for so long, the daemon after the master has it fenced, too,
     /// milliseconds.
     pub deputy_ms: u64,

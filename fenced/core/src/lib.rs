@@ -17,7 +17,8 @@
 //! 4. An agent is started only on the domain's master, only while the master
 //!    can reach a majority, and never against the master itself. While any
 //!    other victim is left and there is a majority, there is a master. The one
-//!    exception is a tie of two nodes that vote (`domain/tie.rs`).
+//!    exception is a tie of two nodes that vote (`domain/tie.rs`), in which the
+//!    two take [`turns`].
 //! 5. A boot that was fenced and is heard all the same is a victim again, and the
 //!    method after the one that lied comes first.
 //! 6. Before an agent is started all daemons have heard of it, with the time it may
@@ -34,6 +35,7 @@ pub mod domain;
 pub mod past;
 pub mod run;
 pub mod snapshot;
+pub mod turns;
 pub mod victim;
 pub mod wire;
 

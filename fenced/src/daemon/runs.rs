@@ -45,10 +45,10 @@ impl Daemon {
             course.levels.clear();
         }
         let boot_id = self.domain.boot_of(node);
-        // Later there is no race to be decided.
-        let delay = match attempt {
-            1 => course.delay.at(RandomState::new().build_hasher().finish()),
-            _ => Duration::ZERO,
+        // In a tie the delay is part of the domain's timetable.
+        let delay = match (purpose, attempt) {
+            (Purpose::Victim, 1) => course.delay.at(RandomState::new().build_hasher().finish()),
+            (Purpose::Victim | Purpose::Tie, _) => Duration::ZERO,
         };
         self.agents
             .fence(purpose, (node, boot_id), name, run, (delay, course));

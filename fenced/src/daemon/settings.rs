@@ -62,8 +62,7 @@ impl Settings {
                 devices: devices(&plan),
                 yields_to: those(&goes_first),
                 detection_ms: config.cluster.detection_ms.into(),
-                // If the file sets no delay, it follows from the agents' metadata.
-                tie_delay_ms: config.fence.tie_delay_ms.map_or(u64::MAX, u64::from),
+                tie: super::tie::times(config),
                 // After so long cmand has a silent daemon's node put out, if the others can do
                 // without.
                 deputy_ms: config.cluster.answer_ms.into(),
@@ -82,7 +81,7 @@ impl Settings {
     /// Fetches the agents' metadata, and derives the settings that depend on it.
     pub(super) async fn prepare(&mut self) {
         self.plan.ask_agents().await;
-        self.spare_the_first();
+        self.time_attempts();
     }
 
     /// Says in the log what is wrong.

@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Two nodes vote and the other one is silent: what cmand, agents and an operator say of it.
 
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::hash::Hasher;
+use std::hash::RandomState;
 use std::time::Duration;
 use std::time::SystemTime;
 
+use cluster_rt::config::Config;
 use cluster_rt::server::ClientId;
 use fence_agent::Purpose;
 use fenced_client::Reply;
@@ -11,39 +16,54 @@ use fenced_core::Domain;
 use fenced_core::Effect;
 use fenced_core::NodeId;
 use fenced_core::Tie;
+use fenced_core::turns::Attempt;
+use fenced_core::turns::TieTimes;
 
 use super::Daemon;
 use super::DaemonError;
 use super::Settings;
 use crate::report;
 
+/// The times of a tie, without those that depend on the agents' metadata.
+pub(super) fn times(config: &Config) -> TieTimes {
+    TieTimes {
+        head_start_ms: config.fence.tie_delay_ms.map(u64::from),
+        attempts: BTreeMap::new(),
+        chance: RandomState::new().build_hasher().finish(),
+    }
+}
+
 impl Settings {
-    /// Sets the tie delay, unless the file does. The delay is the longest time that the spared node
-    /// may need to notice the tie and fence this node, so that only one of the two is fenced.
-    pub(super) fn spare_the_first(&mut self) {
-        if self.domain.tie_delay_ms != u64::MAX {
-            return;
+    /// Notes how long an attempt against each node may take in a tie.
+    pub(super) fn time_attempts(&mut self) {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        for node in &self.domain.nodes {
+            let mut course = self.plan.course(Purpose::Tie, *node, 0);
+            let delay = std::mem::take(&mut course.delay);
+            let attempt = Attempt {
+                delay_ms_min: ms(delay.least),
+                delay_ms_max: ms(delay.most),
+                // The node of a tie is silent already, so the proof of that takes no time.
+                limit_ms: ms(course.limit(Duration::ZERO)),
+            };
+            self.domain.tie.attempts.insert(*node, attempt);
         }
-        let course = self.plan.course(Purpose::Tie, self.domain.node, 0);
-        let limit = course.limit(Duration::ZERO);
-        let limit_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
-        self.domain.tie_delay_ms = self.domain.detection_ms.saturating_add(limit_ms);
     }
 }
 
 impl Daemon {
     pub(super) async fn handle_tie(&mut self, tie: Option<Tie>) -> Result<(), DaemonError> {
         let now = self.now();
-        if let Some(tie) = tie.filter(|tie| tie.view > 0) {
-            let node = tie.node;
-            let delay_ms = self.domain.tie_delay_ms(node);
+        self.domain_step(|domain, fx| domain.handle_tie(now, tie, fx))
+            .await?;
+        if let Some(Tie { node, .. }) = tie.filter(|tie| tie.view > 0) {
+            let delay_ms = self.domain.tie_timeout().map_or(0, |due| due.since(now));
             tracing::warn!(
                 %node, name = self.name(node), delay_ms,
                 "no majority without this node: it must be fenced before anything goes on"
             );
         }
-        self.domain_step(|domain, fx| domain.handle_tie(now, tie, fx))
-            .await
+        Ok(())
     }
 
     /// An operator has the other node fenced: at once, and also where no view ever was.

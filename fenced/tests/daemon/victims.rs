@@ -98,6 +98,9 @@ async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
         "[[node]]\nid = 3\n",
         "[quorum]\ntwo_node = true\n[[node]]\nid = 3\nvotes = 0\n",
     );
+    // The other node's delay leaves this one the time for a second attempt in its first turn.
+    let plug = "plug = \"n1\" } ]";
+    reconfigure(&dir, plug, &format!("{plug}\ndelay_base_ms = 60000"));
     let mut lab = Lab::begin(&dir).await;
     loop {
         if let cmand_client::Request::WatchTies = lab.cmand.request().await {

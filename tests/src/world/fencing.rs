@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use dlm_controld_core::FenceState;
 use fenced_core::past::Entry;
+use fenced_core::turns::{Attempt, TieTimes};
 use fenced_core::victim::CutOff;
 use fenced_core::wire::Message;
 use fenced_core::{BootId, Config, Domain, Effect, Fencing, Instant, NodeId, Success, Tie};
@@ -20,6 +21,9 @@ pub(super) const GROUP: &str = "fence:default";
 
 /// How long a fence agent takes at most, ms.
 const AGENT_MS: u64 = 3_000;
+
+/// How long an agent waits for its device in a run with an outage, ms.
+const CONNECT_MS: u64 = 4_000;
 
 /// How long the end of an agent may take to be heard of, ms.
 const AFTER_MS: u64 = 2_000;
@@ -99,9 +103,33 @@ impl World {
             devices: self.plan.fence_devices(),
             yields_to: (1..node).map(NodeId).collect(),
             detection_ms: self.file_of(node).detection_ms,
-            tie_delay_ms: self.plan.tie_delay_ms,
+            tie: self.tie_times(),
             deputy_ms: self.file_of(node).answer_ms,
             limits: self.plan.fence_limits,
+        }
+    }
+
+    fn tie_times(&self) -> TieTimes {
+        let attempt = Attempt {
+            limit_ms: AGENT_MS + self.plan.agent_ms + self.connect_ms(),
+            ..Attempt::default()
+        };
+        let nodes = 1..=self.plan.nodes;
+        let attempts = nodes.map(|node| (NodeId(node), attempt));
+        let is_timed = self.mistake != Some(Mistake::TurnsTooShort);
+        TieTimes {
+            head_start_ms: self.plan.tie_delay_ms,
+            attempts: attempts.filter(|_| is_timed).collect(),
+            chance: 0,
+        }
+    }
+
+    /// How long an agent waits for a device that does not answer, ms.
+    fn connect_ms(&self) -> u64 {
+        if self.plan.device_outage {
+            CONNECT_MS
+        } else {
+            0
         }
     }
 
@@ -460,7 +488,7 @@ impl World {
 
     /// A run asks whether it may start its agent.
     fn announce_agent(&mut self, node: u32, victim: NodeId, run: u64) -> Result<(), Violation> {
-        let limit_ms = AGENT_MS + self.plan.agent_ms + AFTER_MS;
+        let limit_ms = self.connect_ms() + AGENT_MS + self.plan.agent_ms + AFTER_MS;
         self.domain(node, |domain, now, fx| {
             domain.handle_begin(now, victim, run, (limit_ms, String::new()), fx);
         })
@@ -474,7 +502,10 @@ impl World {
         let act_ms = self.random.within(10, AGENT_MS);
         // The agent may take a long time to verify its action.
         let say_ms = act_ms + self.random.within(0, self.plan.agent_ms);
+        let reached = self.wait_for_device(self.connect_ms());
+        let say_ms = reached.map_or_else(|after_ms| after_ms, |wait_ms| wait_ms + say_ms);
         let fails = !self.healed && self.random.percent(self.plan.agent_fails_percent);
+        let fails = fails || reached.is_err();
         trace!(
             self,
             "node {node}: an agent runs against node {victim}, fails: {fails}"
@@ -491,7 +522,18 @@ impl World {
             trace!(self, "node {node}: the agent lies about node {victim}");
             self.machine(victim).lie = Lie::Told;
         } else if !fails && self.mistake != Some(Mistake::AgentLies) {
-            self.after(act_ms, Event::Agent { node, boot, victim });
+            match reached.unwrap_or(0) {
+                0 => self.request_reset(node, victim, act_ms),
+                wait_ms => {
+                    let connects = Event::AgentConnects {
+                        node,
+                        boot,
+                        victim,
+                        act_ms,
+                    };
+                    self.after(wait_ms, connects);
+                }
+            }
         }
         self.after(
             say_ms,
@@ -548,17 +590,15 @@ impl World {
         is_out && self.truth.of_node(node).next().is_none()
     }
 
-    /// An agent resets a machine, whatever that does by then.
-    pub(super) fn agent_acts(&mut self, node: u32, boot: u32, victim: u32) {
-        // The agent's node has lost power, but the command may have been sent already.
-        if !self.is_current_boot(node, boot) && self.random.percent(50) {
-            return;
-        }
+    /// A device resets a machine, whatever that does by then, and even if the sender is dead.
+    pub(super) fn agent_acts(&mut self, node: u32, victim: u32) -> Result<(), Violation> {
         trace!(self, "node {victim} is reset by an agent of node {node}");
+        self.check_one_survives(victim)?;
         self.summary.fenced += 1;
         self.power_off(victim);
         let pause = self.random.within(500, 5_000) + self.plan.off_ms;
         self.after(pause, Event::Boot { node: victim });
+        Ok(())
     }
 
     pub(super) fn agent_says(

@@ -51,6 +51,7 @@ impl World {
             | Event::Closed { .. }
             | Event::Operator { .. }
             | Event::Agent { .. }
+            | Event::AgentConnects { .. }
             | Event::Unfence { .. }
             | Event::Client { .. }
             | Event::Mount { .. }

@@ -5,7 +5,7 @@
 //!
 //! In a tie nobody can be asked. So each daemon says in the group how many lockspaces its node
 //! uses, and both go by what was agreed on last. A change that only one of them has heard when the
-//! links fail may have both fence at once, or both wait: that costs time or a reset, and never
+//! links fail may have both take the same turns: that can cost both their power, and never
 //! exclusion.
 
 use super::Domain;
@@ -33,16 +33,6 @@ impl Domain {
 
     pub(super) fn note_lockspaces(&mut self, node: NodeId, count: u32) {
         self.lockspaces.insert(node, count);
-    }
-
-    /// How much longer than the other node this one waits before it fences that node in a tie,
-    /// milliseconds; 0 for the one that is spared.
-    #[must_use]
-    pub fn tie_delay_ms(&self, other: NodeId) -> u64 {
-        match self.yields_to(other) {
-            true => self.config.tie_delay_ms,
-            false => 0,
-        }
     }
 
     /// Whether this node lets the other one go first in a tie.

@@ -134,7 +134,10 @@ impl Bus {
             devices: self.devices.clone(),
             yields_to: (1..node.0).map(NodeId).collect(),
             detection_ms: 1000,
-            tie_delay_ms: 5000,
+            tie: TieTimes {
+                head_start_ms: Some(5000),
+                ..TieTimes::default()
+            },
             deputy_ms: 30_000,
             limits: self.limits,
         }

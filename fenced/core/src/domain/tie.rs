@@ -3,8 +3,8 @@
 //! to agree with.
 //!
 //! cmand tells of the tie, and hears how it was broken; the view that follows says so to the whole
-//! domain, which fences the node no second time. Both nodes may do this at once, so one of them
-//! begins and the other one gives it the time to finish ([`Domain::yields_to`]).
+//! domain, which fences the node no second time. Both nodes want to do this at once, so they take
+//! [`turns`](crate::turns), and the preferred node begins ([`Domain::yields_to`]).
 //!
 //! A node that has just booted and never was in a view begins nothing by itself: it may be the one
 //! that is cut off. An operator who has the other node fenced there, or says that it is off, lets
@@ -22,6 +22,8 @@ use crate::Incarnation;
 use crate::Instant;
 use crate::NodeId;
 use crate::Tie;
+use crate::turns::Pair;
+use crate::turns::Turns;
 use crate::victim::How;
 use crate::victim::Record;
 use crate::victim::Success;
@@ -33,12 +35,18 @@ pub(super) struct Open {
     tie: Tie,
     stage: Stage,
     attempts: u32,
+    /// None if this node never was in a view: the two nodes share no starting point then.
+    turns: Option<Turns>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Until this time; none: until an operator says something.
-    Waiting(Option<Instant>),
+    /// Until an operator says something.
+    Idle,
+    /// Until this time, or for the next turn if that one is missed.
+    Waiting(Instant),
+    /// An operator asked for an attempt at this time, which needs no turn.
+    Ordered(Instant),
     /// An agent runs here.
     Running { run: u64 },
     /// cmand was told.
@@ -59,7 +67,7 @@ pub(super) struct Ended {
 pub enum TieWait {
     /// An operator: this node never was in a view.
     Operator,
-    /// The delay that spares one of two nodes, or the pause after a failed attempt.
+    /// This node's turn, or the pause after a failed attempt.
     Delay,
     /// An agent runs.
     Fencing,
@@ -74,11 +82,7 @@ impl Domain {
             return;
         }
         self.spare_in_tie(fx);
-        self.tie = tie.map(|tie| Open {
-            tie,
-            stage: Stage::Waiting(self.tie_due(now, &tie)),
-            attempts: 0,
-        });
+        self.tie = tie.map(|tie| self.open_tie(now, tie));
         fx.push(Effect::Changed);
         if let Some(tie) = tie
             && let Some(fencing) = self.ended_just_now(now, &tie)
@@ -88,9 +92,21 @@ impl Domain {
         self.act_on_tie(now, fx);
     }
 
-    fn tie_due(&self, now: Instant, tie: &Tie) -> Option<Instant> {
-        let delay_ms = self.config.post_fail_delay_ms + self.tie_delay_ms(tie.node);
-        (tie.view > 0).then(|| now.after(delay_ms))
+    fn open_tie(&self, now: Instant, tie: Tie) -> Open {
+        let config = &self.config;
+        let pair = Pair {
+            own: config.node,
+            other: tie.node,
+            yields: self.yields_to(tie.node),
+        };
+        let start = now.after(config.post_fail_delay_ms);
+        let turns = (tie.view > 0).then(|| config.tie.turns(start, pair, config.detection_ms));
+        Open {
+            tie,
+            stage: turns.map_or(Stage::Idle, |turns| Stage::Waiting(turns.next(now))),
+            attempts: 0,
+            turns,
+        }
     }
 
     /// The node of the tie may be a victim that was just fenced. It counts when the run ended less
@@ -181,8 +197,8 @@ impl Domain {
         let Some(open) = self.tie.as_mut().filter(|open| open.tie.node == node) else {
             return false;
         };
-        if matches!(open.stage, Stage::Waiting(_)) {
-            open.stage = Stage::Waiting(Some(now));
+        if matches!(open.stage, Stage::Idle | Stage::Waiting(_)) {
+            open.stage = Stage::Ordered(now);
         }
         self.act_on_tie(now, fx);
         true
@@ -214,8 +230,8 @@ impl Domain {
     pub fn tie(&self) -> Option<(NodeId, TieWait)> {
         let open = self.tie.as_ref()?;
         let wait = match open.stage {
-            Stage::Waiting(None) => TieWait::Operator,
-            Stage::Waiting(Some(_)) => TieWait::Delay,
+            Stage::Idle => TieWait::Operator,
+            Stage::Waiting(_) | Stage::Ordered(_) => TieWait::Delay,
             Stage::Running { .. } => TieWait::Fencing,
             Stage::Broken => TieWait::View,
         };
@@ -235,7 +251,8 @@ impl Domain {
     /// When the next attempt is due. An agent that is at work against the same node as a victim
     /// goes first, here or elsewhere; one that was only announced may never start, as nobody hears
     /// of it.
-    pub(super) fn tie_timeout(&self) -> Option<Instant> {
+    #[must_use]
+    pub fn tie_timeout(&self) -> Option<Instant> {
         let open = self.tie.as_ref()?;
         let target = open.tie.node;
         let is_hit = matches!(
@@ -248,10 +265,10 @@ impl Domain {
         let claim = self.claims.get(&target);
         let other = claim.filter(|claim| claim.run.id.by != self.config.node);
         match open.stage {
-            Stage::Waiting(due) => due
-                .filter(|_| !is_hit)
-                .map(|due| other.map_or(due, |claim| claim.until.max(due))),
-            Stage::Running { .. } | Stage::Broken => None,
+            Stage::Waiting(due) | Stage::Ordered(due) => {
+                (!is_hit).then(|| other.map_or(due, |claim| claim.until.max(due)))
+            }
+            Stage::Idle | Stage::Running { .. } | Stage::Broken => None,
         }
     }
 
@@ -269,8 +286,15 @@ impl Domain {
         let Some(open) = &mut self.tie else {
             return;
         };
+        // The turn may be over: this daemon was stopped, or it waited for another agent.
+        if let (Stage::Waiting(_), Some(turns)) = (open.stage, open.turns)
+            && turns.next(now) > now
+        {
+            open.stage = Stage::Waiting(turns.next(now));
+            return;
+        }
         assert!(
-            matches!(open.stage, Stage::Waiting(Some(due)) if due <= now),
+            matches!(open.stage, Stage::Waiting(due) | Stage::Ordered(due) if due <= now),
             "a run without quorum needs a tie whose delay is over, or an operator's word"
         );
         self.runs += 1;
@@ -303,8 +327,9 @@ impl Domain {
         if open.stage != (Stage::Running { run }) {
             return false;
         }
+        let retry = open.turns.map(|turns| turns.retry(now));
         // Ended, so that there is nothing to spare.
-        open.stage = Stage::Waiting(Some(now.after(RETRY_DELAY_MS)));
+        open.stage = Stage::Waiting(retry.unwrap_or(now.after(RETRY_DELAY_MS)));
         fx.push(Effect::Changed);
         // A node that only lost its storage may have this one fenced, and go on as well.
         if let Some((success, at)) = success.filter(|(success, _)| success.cut_off.is_none()) {

@@ -2,6 +2,11 @@
 //! Two nodes vote, one is silent, and there is nobody to agree with.
 
 use super::*;
+use crate::turns::Attempt;
+use crate::turns::GRACE_MS;
+
+/// When the second turn of the preferred node opens: two head starts, and the allowance for drift.
+const SECOND_TURN_MS: u64 = 10_001;
 
 /// Two nodes in a view, each with its fence daemon.
 fn two() -> Bus {
@@ -130,7 +135,7 @@ fn what_fencing_made_possible_is_recorded_and_not_done_again() {
     tell(&mut bus, N1, Some(tie));
     bus.agent(N1, N2, false);
     assert_eq!(bus.broken, [], "it failed");
-    bus.advance(RETRY_DELAY_MS);
+    bus.advance(SECOND_TURN_MS);
     assert_eq!(bus.fenced.len(), 2, "and is tried again");
     bus.agent(N1, N2, true);
     let fencing = Fencing {
@@ -172,7 +177,7 @@ fn what_only_cuts_off_from_storage_decides_nothing() {
     tell(&mut bus, N1, Some(tie));
     bus.agent(N1, N2, true);
     assert_eq!(bus.broken, []);
-    bus.advance(RETRY_DELAY_MS);
+    bus.advance(SECOND_TURN_MS);
     assert_eq!(bus.fenced.len(), 2);
 }
 
@@ -254,6 +259,8 @@ fn a_run_against_a_victim_is_waited_for() {
         assert_eq!(bus.fenced.len(), 1, "one agent at a time against a node");
         bus.agent(N1, N2, success);
         bus.advance(0);
+        assert_eq!(bus.fenced.len(), 1, "it is the other node's turn");
+        bus.advance(SECOND_TURN_MS - 5000);
         assert_eq!(bus.broken.len(), usize::from(success));
         assert_eq!(bus.fenced.len(), 1 + usize::from(!success));
     }
@@ -287,7 +294,7 @@ fn another_daemons_agent_against_the_node_of_a_tie_is_waited_for() {
     let begin = Message::Begin {
         node: N3,
         run: 7,
-        limit_ms: 9000,
+        limit_ms: 12_000,
         instead_of: None,
         doing: String::new(),
     };
@@ -297,7 +304,7 @@ fn another_daemons_agent_against_the_node_of_a_tie_is_waited_for() {
     let before = bus.fenced.len();
     let tie = tie_with(&bus, N3);
     tell(&mut bus, N1, Some(tie));
-    bus.advance(8999);
+    bus.advance(11_999);
     assert_eq!(bus.fenced.len(), before);
     bus.advance(1);
     assert_eq!(bus.fenced.len(), before + 1);
@@ -352,4 +359,66 @@ fn a_node_that_was_in_no_view_fences_only_for_an_operator() {
     assert!(bus.domains[&N1].is_known());
     assert_eq!(bus.victims(N1), []);
     assert_eq!(bus.domains[&N1].ended().count(), 0);
+}
+
+/// Both nodes are in a tie, n2 since `late_ms` after n1, and their attempts fail after `fails_ms`.
+/// Returns when each attempt of two minutes started, and on which node.
+fn attempts_in_an_outage(late_ms: u64, fails_ms: [u64; 2]) -> Vec<(u64, NodeId)> {
+    let mut bus = two();
+    let attempt = Attempt {
+        limit_ms: 4000,
+        ..Attempt::default()
+    };
+    for domain in bus.domains.values_mut() {
+        domain.config.tie.head_start_ms = None;
+        domain.config.tie.attempts = [(N1, attempt), (N2, attempt)].into();
+    }
+    let mut starts: Vec<(u64, NodeId)> = Vec::new();
+    for ms in (0..120_000).step_by(100) {
+        for (node, other, notices_ms, fails_ms) in
+            [(N1, N2, 0, fails_ms[0]), (N2, N1, late_ms, fails_ms[1])]
+        {
+            if ms == notices_ms {
+                let tie = tie_with(&bus, other);
+                tell(&mut bus, node, Some(tie));
+            }
+            if starts
+                .iter()
+                .any(|(at, by)| (at + fails_ms, *by) == (ms, node))
+            {
+                bus.agent(node, other, false);
+            }
+        }
+        bus.advance(0);
+        starts.extend(bus.fenced.drain(..).map(|(by, _)| (ms, by)));
+        bus.now = bus.now.after(100);
+    }
+    starts
+}
+
+#[test]
+fn no_attempt_starts_while_one_of_the_other_node_may_take_effect() {
+    for late_ms in [0, 400, 1000] {
+        for fails_ms in [[100, 100], [4000, 4000], [100, 4000], [2300, 700]] {
+            let starts = attempts_in_an_outage(late_ms, fails_ms);
+            let changes = starts.windows(2).filter(|pair| pair[0].1 != pair[1].1);
+            let gaps: Vec<u64> = changes.map(|pair| pair[1].0 - pair[0].0).collect();
+            assert!(gaps.len() >= 8, "both keep trying: {starts:?}");
+            assert!(gaps.iter().all(|gap| *gap > 4000), "{starts:?}");
+        }
+    }
+}
+
+#[test]
+fn a_daemon_that_slept_through_its_turn_waits_for_the_next_one_unless_an_operator_asks() {
+    let mut bus = two();
+    let tie = tie_with(&bus, N1);
+    tell(&mut bus, N2, Some(tie));
+    bus.advance(5000 + GRACE_MS + 1);
+    assert_eq!(bus.fenced, []);
+    assert!(bus.domains[&N2].next_timeout() > Some(Instant(SECOND_TURN_MS)));
+    bus.one(N2, |domain, now, fx| {
+        assert!(domain.fence_in_tie(now, N1, fx));
+    });
+    assert_eq!(bus.fenced, [(N2, N1)]);
 }

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Two nodes are partitioned while neither can reach a fence device. The devices come back at any
+//! moment, and at most one node may be powered off.
+//!
+//! That rule rests on timing (`fenced_core::turns`), so these runs have no other fault of a machine
+//! or daemon. One fence daemon learns of the tie late, by up to the detection time.
+
+use super::process::Who;
+use super::{Event, World, trace};
+use crate::file::DETECTION_MS;
+use crate::truth::{Violation, broken};
+
+/// The longest outage, ms: several turns of both nodes.
+pub(crate) const OUTAGE_MS: u64 = 40_000;
+
+/// The outage of a run.
+#[derive(Default)]
+pub(super) struct Outage {
+    /// When the devices answer again, ms; none before the outage.
+    until_ms: Option<u64>,
+    /// The node that a device has powered off since.
+    fenced: Option<u32>,
+}
+
+impl World {
+    /// Begins the partition and the outage, once in a run. The partition lasts until all is healed.
+    pub(super) fn begin_outage(&mut self) {
+        let until_ms = self.now_ms + self.random.below(OUTAGE_MS);
+        trace!(self, "partition, and no fence device until {until_ms}");
+        self.outage.until_ms = Some(until_ms);
+        self.machine(2).side = 1;
+        let late = self.random.within(1, 2) as u32;
+        let notices_ms = self.now_ms + DETECTION_MS + self.random.below(DETECTION_MS);
+        self.hang(late, Who::Fenced, notices_ms);
+    }
+
+    /// How long an agent that starts now waits for its device, ms. An error: it gives up after so
+    /// long, at once or at its time limit.
+    pub(super) fn wait_for_device(&mut self, limit_ms: u64) -> Result<u64, u64> {
+        let until_ms = self.outage.until_ms.unwrap_or(0);
+        match until_ms.saturating_sub(self.now_ms) {
+            0 => Ok(0),
+            _ if self.random.percent(50) => Err(self.random.below(100)),
+            wait_ms if wait_ms < limit_ms => Ok(wait_ms),
+            _ => Err(limit_ms),
+        }
+    }
+
+    /// A device accepts a request. It acts after `act_ms`, whatever becomes of the sender.
+    pub(super) fn request_reset(&mut self, node: u32, victim: u32, act_ms: u64) {
+        self.after(act_ms, Event::Agent { node, victim });
+    }
+
+    /// A device powers a node off: it must not be the second node of the partition.
+    pub(super) fn check_one_survives(&mut self, victim: u32) -> Result<(), Violation> {
+        if self.outage.until_ms.is_none() || self.healed {
+            return Ok(());
+        }
+        match self.outage.fenced.replace(victim) {
+            Some(first) if first != victim => broken(format!(
+                "both nodes of a tie are powered off: {first}, then {victim}"
+            )),
+            Some(_) => Ok(()),
+            None => {
+                self.summary.outages += 1;
+                Ok(())
+            }
+        }
+    }
+}

@@ -334,6 +334,7 @@ pub(crate) enum Notice {
         node: NodeId,
         incarnation: Incarnation,
         boot: BootId,
+        stale_view: Option<u64>,
     },
     /// The other of two nodes is silent, or is no longer silent.
     Tie(Option<Tie>),
@@ -841,10 +842,12 @@ impl Sink for Outputs {
                 node,
                 incarnation,
                 boot,
+                stale_view,
             } => self.notice(Notice::Returned {
                 node,
                 incarnation,
                 boot,
+                stale_view,
             }),
             Effect::Tie(tie) => self.notice(Notice::Tie(tie)),
             Effect::Remember { view_floor, config } => {

@@ -668,12 +668,14 @@ impl Service<'_> {
                 node,
                 incarnation,
                 boot,
+                stale_view,
             } => {
                 if let Some(watcher) = self.watcher {
                     let event = Event::Returned {
                         node,
                         incarnation,
                         boot_id: boot,
+                        stale_view,
                     };
                     self.server.event(watcher, event);
                 }

@@ -516,9 +516,11 @@ impl Daemon {
                 node,
                 incarnation,
                 boot_id,
+                stale_view,
             } => {
-                let step = |domain: &mut Domain, fx: &mut Vec<Effect>| {
-                    domain.handle_returned(node, incarnation, boot_id, fx);
+                let step = |domain: &mut Domain, fx: &mut Vec<Effect>| match stale_view {
+                    None => domain.handle_returned(node, incarnation, boot_id, fx),
+                    Some(view) => domain.handle_stale(node, boot_id, view, fx),
                 };
                 self.domain_step(step).await
             }

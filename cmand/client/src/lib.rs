@@ -267,6 +267,10 @@ pub enum Event {
         incarnation: Incarnation,
         /// The boot that was named as ended and is running all the same.
         boot_id: BootId,
+        /// Set if the boot was not named as ended: it is no member, and still has the view with
+        /// this number. The receiver decides whether it may run.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        stale_view: Option<u64>,
     },
     /// Asks whether this client works; it must answer [`Request::Pong`]. Sent only to clients that
     /// subscribed with `answers`.

@@ -144,6 +144,9 @@ pub enum Effect {
         incarnation: Incarnation,
         /// The boot that was named as ended and is running all the same.
         boot: BootId,
+        /// Set if the boot was not named as ended: it is no member, and still has the view with
+        /// this number. The receiver decides whether it may run.
+        stale_view: Option<u64>,
     },
     /// The other of two voting nodes is silent, and this node may go on alone once the other is
     /// fenced: [`crate::Core::confirm_fenced`]. None: the tie is over.

@@ -274,6 +274,7 @@ fn a_boot_that_was_fenced_and_is_heard_is_told_to_who_watches() {
         node: other.node,
         incarnation: other.incarnation,
         boot_id: other.boot,
+        stale_view: None,
     };
     assert_eq!(told, returned);
 }

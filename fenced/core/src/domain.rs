@@ -10,6 +10,7 @@ mod change;
 mod effect;
 mod effort;
 mod recall;
+mod revived;
 mod rules;
 mod runs;
 mod spared;

@@ -20,7 +20,8 @@
 //!    exception is a tie of two nodes that vote (`domain/tie.rs`), in which the
 //!    two take [`turns`].
 //! 5. A boot that was fenced and is heard all the same is a victim again, and the
-//!    method after the one that lied comes first.
+//!    method after the one that lied comes first. So is any earlier boot of that
+//!    node (`domain/revived.rs`).
 //! 6. Before an agent is started all daemons have heard of it, with the time it may
 //!    take; against that victim no other daemon starts one before that time is over
 //!    or the run has ended.

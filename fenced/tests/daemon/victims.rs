@@ -80,6 +80,7 @@ async fn a_node_heard_in_the_boot_that_was_fenced_is_fenced_again() {
         node,
         incarnation: peer.incarnation,
         boot_id,
+        stale_view: None,
     });
     let returned = lab.cmand.relay().await;
     assert!(returned.contains(r#""returned":{"node":2"#), "{returned}");

@@ -404,8 +404,10 @@ impl World {
                 node: other,
                 incarnation,
                 boot,
-            }) => self.domain(node, |domain, _, fx| {
-                domain.handle_returned(other, incarnation, boot, fx);
+                stale_view,
+            }) => self.domain(node, |domain, _, fx| match stale_view {
+                None => domain.handle_returned(other, incarnation, boot, fx),
+                Some(view) => domain.handle_stale(other, boot, view, fx),
             }),
             Line::News(News::Tie(Some(tie))) if is_unfenced => {
                 self.claim_fenced(node, tie);

@@ -339,8 +339,9 @@ impl World {
                 node: other,
                 incarnation,
                 boot,
+                stale_view,
             } => {
-                trace!(self, "node {node} hears {other} that was fenced");
+                trace!(self, "node {node} hears {other} again: {stale_view:?}");
                 let watcher = self.machine(node).cmand.as_ref();
                 let told =
                     watcher.and_then(|cmand| Some(((Who::Cmand, cmand.process), cmand.watcher?)));
@@ -351,6 +352,7 @@ impl World {
                         node: other,
                         incarnation,
                         boot,
+                        stale_view,
                     };
                     self.say_to(node, own, watcher, Line::News(returned));
                 }

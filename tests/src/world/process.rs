@@ -91,6 +91,7 @@ pub(super) enum News {
         node: cmand_core::NodeId,
         incarnation: cmand_core::Incarnation,
         boot: cmand_core::BootId,
+        stale_view: Option<u64>,
     },
     /// The other one of two nodes is silent, or no longer.
     Tie(Option<cmand_core::Tie>),

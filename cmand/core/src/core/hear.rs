@@ -75,7 +75,11 @@ impl Core {
             }
             return Err(Drop::WrongAddress);
         }
-        let message = self.assemble(&header, key, &body)?;
+        let message = self.assemble(&header, key, &body);
+        if matches!(message, Err(Drop::Retired | Drop::Replayed)) {
+            self.note_revived(now, (&header, from), &body, fx);
+        }
+        let message = message?;
         self.note_size(now, &header, datagram.len());
         let Some(message) = message else {
             return Ok(None);
@@ -364,7 +368,7 @@ impl Core {
     }
 
     /// The heartbeat of now, but for what is said to one node only.
-    fn heartbeat(&self, now: Instant) -> Heartbeat {
+    pub(super) fn heartbeat(&self, now: Instant) -> Heartbeat {
         let detection_ms = self.config.detection_ms;
         let heard: Vec<NodeId> = self
             .peers

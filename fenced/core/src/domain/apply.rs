@@ -323,6 +323,7 @@ impl Domain {
         let joined = |member: &&Member| view.joined.contains(&member.node);
         for member in view.members.iter().filter(joined) {
             self.apply_returned(now, member.node, member.incarnation, member.boot, fx);
+            self.check_joiner(member, fx);
         }
         self.assert_accounted(view);
     }

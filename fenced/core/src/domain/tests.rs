@@ -19,6 +19,7 @@ mod nonsense;
 mod parallel;
 mod past;
 mod recall;
+mod revived;
 mod runs;
 mod versions;
 mod victims;

@@ -89,6 +89,8 @@ pub(super) struct History {
     pub(super) probed: Vec<(u64, bool)>,
     /// Pairs of a reporting node and the node that it reported as returned.
     pub(super) returned: Vec<(NodeId, NodeId)>,
+    /// Nodes that were heard with an earlier view, and its number.
+    pub(super) stale: Vec<(NodeId, u64)>,
     quorum: usize,
     records: BTreeMap<NodeIncarnation, Record>,
     present: BTreeMap<NodeId, Incarnation>,
@@ -120,6 +122,7 @@ impl History {
             told: BTreeMap::new(),
             probed: Vec::new(),
             returned: Vec::new(),
+            stale: Vec::new(),
             quorum: count as usize / 2 + 1,
             records: BTreeMap::new(),
             present: BTreeMap::new(),
@@ -215,7 +218,14 @@ impl History {
                 self.best_links.entry((node, other)).or_default().push(link);
             }
             Effect::Probed { token, alive } => self.probed.push((token, alive)),
-            Effect::Returned { node: other, .. } => self.returned.push((node, other)),
+            Effect::Returned {
+                node: other,
+                stale_view,
+                ..
+            } => match stale_view {
+                None => self.returned.push((node, other)),
+                Some(view) => self.stale.push((other, view)),
+            },
             Effect::Log { text, .. } => self.log.entry(node).or_default().push(text),
         }
         let up = self.up.get(&node).filter(|_| self.over.contains(&node));

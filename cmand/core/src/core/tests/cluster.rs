@@ -258,6 +258,12 @@ impl Cluster {
         self.nodes.get_mut(&NodeId(node)).unwrap().boots += 1;
     }
 
+    /// A machine is reverted to a snapshot with memory. The history sees a new incarnation.
+    pub(super) fn revive(&mut self, node: u32, snapshot: Option<Core>) {
+        self.history.begin(NodeId(node), Incarnation(0));
+        self.nodes.get_mut(&NodeId(node)).unwrap().core = snapshot;
+    }
+
     /// Another machine takes the place of one, and has nothing on its disk.
     pub(super) fn replace(&mut self, node: NodeId) {
         self.reset(node.0);

@@ -150,6 +150,50 @@ fn neither_another_boot_nor_a_recording_nor_an_early_answer_accuses() {
     }
 }
 
+/// The last node is reset twice, and then reverted to a snapshot of its first boot. Returns the
+/// number of the view in the snapshot.
+fn revert(cluster: &mut Cluster, id: u32) -> u64 {
+    let (node, view) = (NodeId(id), cluster.history.last_view(id).number);
+    let snapshot = cluster.nodes.get_mut(&node).unwrap().core.take();
+    for _ in 0..2 {
+        cluster.reset(id);
+        cluster.start(node);
+        cluster.run_until(10_000, Cluster::is_whole).unwrap();
+    }
+    cluster.reset(id);
+    cluster.run(3000);
+    cluster.history.stale.clear();
+    cluster.revive(id, snapshot);
+    view
+}
+
+#[test]
+fn a_boot_that_was_replaced_long_ago_is_told_of_with_its_view() {
+    let mut cluster = whole(3);
+    let view = revert(&mut cluster, 3);
+    cluster.run(2000);
+    assert_eq!(cluster.history.stale, [(NodeId(3), view); 2]);
+    // Its fencing was a lie.
+    fenced(&mut cluster, 3);
+    cluster.run(2000);
+    assert_eq!(cluster.history.returned.len(), 2);
+}
+
+#[test]
+fn a_recording_of_a_boot_that_was_replaced_is_not_told_of() {
+    let mut cluster = whole(3);
+    cluster.record = true;
+    cluster.run(1000);
+    cluster.record = false;
+    revert(&mut cluster, 3);
+    cluster.crash(NodeId(3));
+    for (from, to, bytes) in cluster.recorded.clone() {
+        cluster.inject(from, to, bytes);
+    }
+    cluster.run(1000);
+    assert_eq!(cluster.history.stale, []);
+}
+
 /// These nodes are told to keep n3 out, in this boot or in any.
 fn keep_out(cluster: &mut Cluster, nodes: &[u32], boot: Option<u8>) {
     let kept = [(NodeId(3), boot.map(|boot| crate::BootId([boot; 16])))];

@@ -575,3 +575,20 @@ fn the_leave_of_a_group_is_seen_by_who_goes_on_alone() {
     assert_eq!(group.group, GROUP);
     assert_eq!(group.departed, [(NodeId(2), Departure::NodeFailed)]);
 }
+
+#[test]
+fn a_node_that_is_reverted_to_a_snapshot_is_expelled_before_it_sees_a_tie() {
+    let mut cluster = whole(&[1, 1], Ties::Fencing);
+    let snapshot = cluster.nodes.get_mut(&NodeId(1)).unwrap().core.take();
+    cluster.reset(1);
+    cluster.start(NodeId(1));
+    cluster.run_until(5000, Cluster::is_whole).unwrap();
+    cluster.reset(1);
+    let told = wait_for_tie(&mut cluster, 2);
+    confirm(&mut cluster, 2, &told, Some(0));
+    cluster.revive(1, snapshot);
+    let has_tie = cluster.run_until(3000, |cluster| tie(cluster, 1).is_some());
+    assert_eq!(has_tie, None);
+    assert_eq!(cluster.history.expelled, [NodeId(1)]);
+    assert!(cluster.history.stale.contains(&(NodeId(1), 1)) && quorate(&cluster, 2));
+}

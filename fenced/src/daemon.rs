@@ -10,6 +10,7 @@ mod runs;
 mod settings;
 mod successor;
 mod tie;
+mod waits;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -123,6 +124,8 @@ pub(crate) struct Daemon {
     devices: BTreeMap<String, fenced_client::Device>,
     /// The current step of each run under way, by victim.
     doing: BTreeMap<NodeId, String>,
+    /// The kind and the latest end of the last step of a run against each node.
+    steps: BTreeMap<NodeId, (fenced_core::Wait, fenced_core::Instant)>,
     subscribers: BTreeSet<ClientId>,
     /// Clients that must not end, why this node is fenced when one does, and how many lockspaces it
     /// has.
@@ -196,6 +199,7 @@ impl Daemon {
             asks: BTreeMap::new(),
             devices,
             doing: BTreeMap::new(),
+            steps: BTreeMap::new(),
             subscribers: BTreeSet::new(),
             needed: BTreeMap::new(),
             waiting: BTreeMap::new(),

@@ -19,6 +19,9 @@ pub const PART_LIMIT: usize = cmand_view::PAYLOAD_LIMIT - 1024;
 /// Longest text of a victim in JSON but for its reason, bytes.
 const VICTIM_WEIGHT: usize = 384;
 
+/// Longest text of what surrounds the first reason of a victim in JSON, bytes.
+const FIRST_REASON_WEIGHT: usize = 32;
+
 /// Longest text of a byte of a reason in JSON: a control character, escaped.
 const ESCAPED: usize = 6;
 
@@ -106,7 +109,9 @@ impl Contents {
 }
 
 fn victim_weight(victim: &Victim) -> usize {
-    VICTIM_WEIGHT + reason_weight(&victim.reason)
+    let first = victim.first_reason.as_ref();
+    let first = first.map_or(0, |reason| FIRST_REASON_WEIGHT + reason_weight(reason));
+    VICTIM_WEIGHT + reason_weight(&victim.reason) + first
 }
 
 fn entry_weight(entry: &Entry) -> usize {
@@ -146,6 +151,7 @@ mod tests {
             reason: Reason::Accused("\u{1}".repeat(REASON_LIMIT)),
             place: place(),
             is_fenced: true,
+            first_reason: None,
         }
     }
 

@@ -69,9 +69,18 @@ pub struct Victim {
     /// It was fenced in that boot before it was accused: nothing is to be done but to say so.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
+    /// Why it was a victim already when it failed as a member, usually because it was being fenced.
+    /// Only the history uses this; `reason` takes part in decisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_reason: Option<Reason>,
 }
 
 impl Victim {
+    /// Why it became a victim in the first place.
+    pub(crate) fn cause(&self) -> Reason {
+        self.first_reason.as_ref().unwrap_or(&self.reason).clone()
+    }
+
     /// Whether this member is the victim after a reboot. Another incarnation of cmand
     /// on the same boot proves nothing: what the node held it may still hold.
     pub(crate) fn is_over(&self, member: &Member) -> bool {

@@ -319,6 +319,7 @@ mod tests {
             reason: Reason::Failed,
             place: Place::default(),
             is_fenced: false,
+            first_reason: None,
         }
     }
 

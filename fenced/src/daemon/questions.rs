@@ -107,6 +107,7 @@ impl Daemon {
             doing = self.doing.get(&node).cloned().unwrap_or_default();
             failure.clone_from(&self.last_failure);
         }
+        let (wait, wait_ms) = self.wait_of(node);
         Why {
             node,
             name: self.name(node).to_owned(),
@@ -115,7 +116,8 @@ impl Daemon {
             since_ms: effort.map_or(0, |effort| now.since(effort.since)),
             member: domain.cluster_members().any(|member| member == node),
             cut_off: report::is_cut_off(node, domain),
-            wait: report::wait(domain.wait()),
+            wait: report::wait(wait),
+            wait_ms,
             tie: tie.map(|(_, wait)| report::tie_wait(wait)),
             by: by.map_or_else(String::new, |by| self.name(by).to_owned()),
             doing,

@@ -16,6 +16,7 @@ use fenced_client::Reply;
 use fenced_core::Domain;
 use fenced_core::Effect;
 use fenced_core::NodeId;
+use fenced_core::Wait;
 use fenced_core::victim::Record;
 use fenced_core::wire::Message;
 
@@ -50,6 +51,7 @@ impl Daemon {
             (Purpose::Victim, 1) => course.delay.at(RandomState::new().build_hasher().finish()),
             (Purpose::Victim | Purpose::Tie, _) => Duration::ZERO,
         };
+        self.note_step(node, Wait::Delay, delay);
         self.agents
             .fence(purpose, (node, boot_id), name, run, (delay, course));
     }
@@ -70,6 +72,7 @@ impl Daemon {
         tracing::debug!(%node, name, run, method, device, %action, limit_s, "agent begins");
         let doing = format!("{name}: {}", report::doing(&progress));
         self.doing.insert(node, doing);
+        self.note_step(node, Wait::Fencing, progress.limit);
         leave.give(heard);
     }
 

@@ -163,3 +163,18 @@ async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_operator_is_told_how_long_the_delay_of_a_method_lasts() {
+    let dir = place("delay");
+    let plug = "plug = \"n2\" } ]";
+    reconfigure(&dir, plug, &format!("{plug}\ndelay_base_ms = 60000"));
+    let mut lab = Lab::begin(&dir).await;
+    lab.fail(2, &[1, 3], &[2]).await;
+    let request = fenced_client::Request::Why { node: NodeId(2) };
+    let fenced_client::Reply::Why(why) = lab.answer(request).await else {
+        panic!("another answer")
+    };
+    assert_eq!(why.wait, fenced_client::Wait::Delay);
+    assert!(why.wait_ms.is_some_and(|ms| ms <= 60_000), "{why:?}");
+}

@@ -101,7 +101,6 @@ fn scenario(cluster: &mut Cluster, begin: Instant) -> Result<()> {
         Ok(cluster.is_off("n3")? && history[0].is_object())
     })?;
     say("A hung node could wake up and write, so fenced ran a fence agent, which killed n3.");
-    println!("         The history gives the reason in parentheses: the node had failed.");
     show(cluster, "fence_tool", "n2", "history")?;
 
     say("n3 boots again.");

@@ -9,6 +9,7 @@ use super::Effect;
 use super::LOG_EVERY;
 use super::LOG_FULL;
 use super::RETRY_DELAY_MS;
+use super::Wait;
 use crate::BootId;
 use crate::Incarnation;
 use crate::Instant;
@@ -67,6 +68,22 @@ impl Domain {
         self.ready()
             .find(|(victim, _)| *victim == node)
             .map(|(_, due)| due)
+    }
+
+    /// The wait that holds up the fencing of a node, and its latest end, which may have passed.
+    /// None if the wait has no time limit.
+    #[must_use]
+    pub fn timed_wait(&self, node: NodeId) -> Option<(Wait, Instant)> {
+        if self.is_in_tie(node) {
+            return Some((Wait::Delay, self.tie_timeout()?));
+        }
+        let can = self.quorate && self.is_known();
+        let due = self.efforts.get(&node).filter(|_| can)?.not_before;
+        Some(match (self.claims.get(&node), self.agents.get(&node)) {
+            (Some(claim), _) => (Wait::Fencing, claim.until),
+            (None, Some(Agent::Pausing(until))) => (Wait::Delay, due.max(*until)),
+            (None, Some(Agent::Running { .. }) | None) => (Wait::Delay, due),
+        })
     }
 
     /// When the next victim is due.

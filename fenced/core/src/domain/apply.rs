@@ -75,6 +75,7 @@ impl Domain {
             reason: Reason::Unseen,
             place: self.place,
             is_fenced: false,
+            first_reason: None,
         };
         self.accuse(now, node, victim, fx);
     }
@@ -189,6 +190,7 @@ impl Domain {
                     reason: Reason::Accused(reason),
                     place: self.place,
                     is_fenced,
+                    first_reason: None,
                 };
                 let is_known = self.config.nodes.contains(&node);
                 if is_known && !is_over && !self.victims.contains_key(&node) {
@@ -267,6 +269,7 @@ impl Domain {
             reason: Reason::Accused(RETURNED.to_owned()),
             place: self.place,
             is_fenced: false,
+            first_reason: None,
         };
         self.accuse(now, node, victim, fx);
         if let Some(effort) = self.efforts.get_mut(&node) {
@@ -295,6 +298,7 @@ impl Domain {
                 reason: Reason::Failed,
                 place: self.place,
                 is_fenced: false,
+                first_reason: self.victims.get(&member.node).map(Victim::cause),
             };
             self.accuse(now, member.node, victim, fx);
         }
@@ -363,7 +367,7 @@ impl Domain {
         let victim = self.victims.get(&node);
         // A victim that was fenced before it was accused has its entry.
         if victim.is_none_or(|victim| !victim.is_fenced) {
-            let reason = victim.map_or(Reason::Failed, |victim| victim.reason.clone());
+            let reason = victim.map_or(Reason::Failed, Victim::cause);
             self.note(node, reason, record);
         }
         self.clear(node, record, fx);

@@ -122,7 +122,7 @@ impl Domain {
                 place: self.place,
             };
             self.history.insert(node, record);
-            self.note(node, victim.reason.clone(), record);
+            self.note(node, victim.cause(), record);
         }
     }
 

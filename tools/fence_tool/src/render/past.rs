@@ -43,7 +43,7 @@ pub(crate) fn why(
         if last.at != 0 {
             write!(out, "{}, ", time(last.at))?;
         }
-        writeln!(out, "{}: {}", ended(last), last.reason)?;
+        writeln!(out, "{}; reason: {}", ended(last), reason(&last.reason))?;
     }
     Ok(())
 }
@@ -54,7 +54,7 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
         write!(out, ", for {}", seconds(why.since_ms))?;
     }
     writeln!(out)?;
-    writeln!(out, "reason        {}", why.reason)?;
+    writeln!(out, "reason        {}", reason(&why.reason))?;
     let waits = match (why.tie, why.wait) {
         (Some(TieWait::Operator), _) => {
             "for an operator, as this node was in no view since it booted: `fence_tool fence`"
@@ -68,7 +68,15 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
         }
         (None, Wait::None) => "for nothing",
     };
-    writeln!(out, "waits         {waits}")?;
+    let has_no_end = matches!(
+        (why.tie, why.wait),
+        (Some(TieWait::Operator), _) | (None, Wait::Quorum)
+    );
+    match why.wait_ms {
+        Some(ms) => writeln!(out, "waits         {waits}; at most {} more", seconds(ms))?,
+        None if has_no_end => writeln!(out, "waits         {waits}; no time limit")?,
+        None => writeln!(out, "waits         {waits}")?,
+    }
     if !why.by.is_empty() {
         writeln!(out, "seen to by    {}", why.by)?;
     }
@@ -87,6 +95,14 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
     match why.next_ms {
         Some(ms) if ms > 0 => writeln!(out, "next          in {} here: {next}", seconds(ms)),
         Some(_) | None => writeln!(out, "next          {next}"),
+    }
+}
+
+/// Why a node was a victim. The daemon's bare "failed" would read as if the fencing had failed.
+fn reason(reason: &str) -> &str {
+    match reason {
+        "failed" => "evicted from the cluster",
+        other => other,
     }
 }
 
@@ -128,10 +144,10 @@ pub(crate) fn history(
             0 => "-".to_owned(),
             at => time(at),
         };
-        let (view, name, reason) = (past.view, &past.name, &past.reason);
+        let (view, name, reason) = (past.view, &past.name, reason(&past.reason));
         writeln!(
             out,
-            "{time:<19}  {view:>4}  {name:<width$}  {} ({reason})",
+            "{time:<19}  {view:>4}  {name:<width$}  {}; reason: {reason}",
             ended(past)
         )?;
     }
@@ -206,6 +222,7 @@ mod tests {
             member: false,
             cut_off: false,
             wait: Wait::Delay,
+            wait_ms: Some(1_900),
             tie: None,
             by: "n1".into(),
             doing: String::new(),
@@ -219,6 +236,7 @@ mod tests {
             reason: "silent, and this node cannot go on without it".into(),
             tie: Some(TieWait::Operator),
             failure: String::new(),
+            wait_ms: None,
             next_ms: None,
             methods: Vec::new(),
             last: None,

@@ -42,6 +42,7 @@ impl Dice {
             reason: Reason::Failed,
             place: Place::default(),
             is_fenced: self.below(4) == 0,
+            first_reason: None,
         }
     }
 

@@ -100,3 +100,47 @@ fn all_daemons_know_what_is_done_and_what_failed() {
     bus.agent(N1, N2, false);
     assert!(bus.pending.is_empty());
 }
+
+#[test]
+fn the_history_keeps_the_first_reason_of_a_node_that_fails_while_it_is_fenced() {
+    let mut bus = Bus::three();
+    let why = "dlm_controld ended with lockspaces".to_owned();
+    let accuse = Message::Accuse {
+        node: N2,
+        boot_id: None,
+        reason: why.clone(),
+        request: 0,
+    };
+    bus.pending.push_back((N2, accuse));
+    bus.run();
+    bus.kill(2);
+    // A daemon that joins meanwhile has the same history.
+    bus.kill_daemon(N3);
+    bus.daemon_join(3);
+    bus.run();
+    bus.agent(N1, N2, true);
+    bus.run();
+    for node in [N1, N3] {
+        let reasons = bus.domains[&node].past().map(|entry| entry.reason.clone());
+        assert!(reasons.eq([Reason::Accused(why.clone())]));
+    }
+}
+
+#[test]
+fn a_pause_and_an_announced_agent_have_known_ends() {
+    let mut bus = Bus::three();
+    bus.kill(2);
+    bus.asks(N1, N2);
+    bus.run();
+    let until = bus.domains[&N3].claims[&N2].until;
+    assert_eq!(
+        bus.domains[&N3].timed_wait(N2),
+        Some((Wait::Fencing, until))
+    );
+    bus.agent(N1, N2, false);
+    bus.run();
+    let retry = bus.now.after(RETRY_DELAY_MS);
+    assert_eq!(bus.domains[&N1].timed_wait(N2), Some((Wait::Delay, retry)));
+    bus.one(N1, |domain, now, fx| domain.handle_quorum(now, false, fx));
+    assert_eq!(bus.domains[&N1].timed_wait(N2), None);
+}

@@ -42,6 +42,7 @@ pub(crate) use self::settings::Settings;
 use crate::agent::Agents;
 use crate::agent::Leave;
 use crate::memory::Memory;
+use crate::readiness::Readiness;
 use crate::report;
 use crate::storage::Storage;
 use reload::Reload;
@@ -220,12 +221,11 @@ impl Daemon {
         mut signals: Signals,
         mut manager: Manager,
     ) -> Result<(), DaemonError> {
-        let mut is_ready = false;
+        let mut readiness = Readiness::new();
         let end = loop {
-            // A service that starts after this daemon may mount at once.
-            if self.storage.is_open() && !std::mem::replace(&mut is_ready, true) {
-                manager.tell(State::Ready);
-            }
+            // Unfencing changes the state without a step of the domain.
+            self.tell();
+            readiness.report(self.storage.is_open(), &manager);
             manager.turned();
             let timer = self.timer();
             let mut is_told_to_end = false;
@@ -242,6 +242,7 @@ impl Daemon {
                 }
                 _ = signals.told_to_end() => { is_told_to_end = true; Ok(()) }
                 () = manager.due() => Ok(()),
+                () = readiness.due() => Ok(()),
             };
             if let Err(error) = step {
                 break Err(error);
@@ -540,7 +541,10 @@ impl Daemon {
 
     /// Tells subscribers the state when it is another than they were told.
     fn tell(&mut self) {
-        let state = report::state(&self.domain.state());
+        let state = fenced_client::State {
+            awaits_unfencing: !self.storage.is_open(),
+            ..report::state(&self.domain.state())
+        };
         if state == self.told {
             return;
         }

@@ -6,6 +6,7 @@
 mod agent;
 mod daemon;
 mod memory;
+mod readiness;
 mod report;
 mod storage;
 mod witness;

@@ -32,6 +32,7 @@ pub(crate) fn state(state: &fenced_core::State) -> fenced_client::State {
             .iter()
             .map(|node| cmand_client::NodeId(node.0))
             .collect(),
+        awaits_unfencing: false,
     }
 }
 

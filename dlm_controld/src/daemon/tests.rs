@@ -287,7 +287,11 @@ impl World {
 
     fn tell_fence(&self, view: u64, victims: &[u32]) {
         let victims = victims.iter().map(|node| NodeId(*node)).collect();
-        let state = fenced_client::State { view, victims };
+        let state = fenced_client::State {
+            view,
+            victims,
+            awaits_unfencing: false,
+        };
         self.fenced
             .event(self.fenced_client, fenced_client::Event::State(state));
     }

@@ -193,6 +193,10 @@ pub struct State {
     pub view: u64,
     /// Nodes that may still write to shared storage, by ascending id.
     pub victims: Vec<NodeId>,
+    /// This node has yet to unfence itself, as with `fence_scsi`. Its writes to shared storage
+    /// would fail, so it must not join a lockspace.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_unfencing: bool,
 }
 
 /// How a victim ceased to be one.

@@ -208,6 +208,7 @@ pub(crate) fn state(view: u64, victims: &[u32]) -> State {
     State {
         view,
         victims: victims.iter().map(|id| NodeId(*id)).collect(),
+        awaits_unfencing: false,
     }
 }
 

@@ -128,6 +128,32 @@ async fn a_node_opens_its_way_to_storage_once_in_a_boot_and_only_then_is_ready()
 }
 
 #[tokio::test]
+async fn without_quorum_the_boot_continues_and_subscribers_know_that_storage_is_closed() {
+    let dir = place("boots-alone");
+    fabric_agent(&dir, "automatic=\"1\" on_target=\"1\"");
+    let manager = tokio::net::UnixDatagram::bind(dir.join("notify")).unwrap();
+    let mut cmand = Cmand::bind(&dir);
+    let mut command = fenced_command(&dir, "n1");
+    let _daemon = command
+        .env("NOTIFY_SOCKET", dir.join("notify"))
+        .spawn()
+        .unwrap();
+    let mut client = subscribe(&dir).await;
+    let closed = fenced_client::State {
+        awaits_unfencing: true,
+        ..state(0, &[])
+    };
+    until(&mut client, &closed).await;
+    let mut line = [0; 64];
+    let ready = tokio::time::timeout(crate::lab::LIMIT, manager.recv(&mut line)).await;
+    assert_eq!(&line[..ready.unwrap().unwrap()], b"READY=1\n");
+    assert_eq!(asked(&dir), "");
+    cmand.admit().await;
+    until(&mut client, &state(1, &[])).await;
+    assert_eq!(asked(&dir), "on\n");
+}
+
+#[tokio::test]
 async fn a_node_opens_its_way_to_another_disk_in_the_same_boot() {
     let dir = place("another-disk");
     fabric_agent(&dir, "automatic=\"1\" on_target=\"1\"");

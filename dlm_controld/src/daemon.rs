@@ -188,8 +188,11 @@ impl Daemon {
             module,
             ..dlm_controld_core::Config::new(settings.node)
         };
+        let mut core = Controld::new(config);
+        // Until fenced says otherwise.
+        core.set_awaits_unfencing(true);
         Ok(Self {
-            core: Controld::new(config),
+            core,
             history: History::new(&settings.nodes),
             run_requests: mpsc::channel(1).1,
             lvm: Lvm::new(settings.lvm.clone()),
@@ -742,6 +745,7 @@ impl Daemon {
     async fn handle_fenced(&mut self, frame: FencedFrame) -> Result<(), DaemonError> {
         match frame {
             ServerFrame::Event(fenced_client::Event::State(state)) => {
+                self.core.set_awaits_unfencing(state.awaits_unfencing);
                 let state = report::fence_state(&state);
                 tracing::debug!(view = state.view, victims = ?state.victims, "fence state");
                 self.history.victims(moment(), &state.victims);

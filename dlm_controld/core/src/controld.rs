@@ -92,6 +92,8 @@ pub struct Controld {
     view: Option<View>,
     quorate: bool,
     halted: bool,
+    /// This node cannot write to shared storage yet.
+    awaits_unfencing: bool,
     fencing: Fencing,
     own: OwnGroup,
     runs: Runs,
@@ -111,6 +113,7 @@ impl Controld {
             view: None,
             quorate: false,
             halted: false,
+            awaits_unfencing: false,
             fencing: Fencing::default(),
             own: OwnGroup::default(),
             runs: Runs::default(),
@@ -148,6 +151,12 @@ impl Controld {
         let unfenced = self.lockspaces.values().flat_map(Lockspace::unfenced);
         self.fencing.doubt(now, unfenced, self.view.as_ref());
         self.advance(now, fx);
+    }
+
+    /// Whether this node has yet to unfence itself. While it has, new lockspaces wait outside their
+    /// groups, where they hold up no other node. Takes effect with the next [`Self::handle_fence`].
+    pub fn set_awaits_unfencing(&mut self, awaits: bool) {
+        self.awaits_unfencing = awaits;
     }
 
     /// A view of a joined group.
@@ -672,7 +681,7 @@ impl Controld {
         let group = lockspace_group(name);
         match lockspace.stage {
             Stage::Waiting if unwanted => self.finish(name, 0, fx),
-            Stage::Waiting if agreed && !self.halted => {
+            Stage::Waiting if agreed && !self.halted && !self.awaits_unfencing => {
                 lockspace.stage = Stage::Joining;
                 fx.push(Effect::GroupJoin { group });
             }

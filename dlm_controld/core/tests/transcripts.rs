@@ -172,6 +172,7 @@ impl Player {
                 );
             }
             ["quorum", yes] => core.handle_quorum(now, yes == "yes", &mut fx),
+            ["unfenced", yes] => core.set_awaits_unfencing(yes != "yes"),
             ["fence", view, victims] => {
                 let victims = nodes(victims).into_iter().collect();
                 core.handle_fence(

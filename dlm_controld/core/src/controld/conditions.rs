@@ -63,6 +63,9 @@ impl Controld {
     /// steps, and the first that applies is reported.
     pub(super) fn obstacle(&self, lockspace: &Lockspace) -> Option<Wait> {
         match lockspace.stage {
+            Stage::Waiting if self.awaits_unfencing && self.quorate => {
+                return Some(Wait::Fencing(Vec::new()));
+            }
             Stage::Waiting => return Some(Wait::Protocol),
             // Nothing is sent to a group that is being left, and nothing started in it: cmand
             // refuses the one, and the other would be of a membership that is over.

@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
-use std::time::Instant;
 
 use cluster_rt::client::CallError;
 use cluster_rt::client::ServerFrame;
@@ -37,6 +36,7 @@ use fenced_core::Effect;
 use fenced_core::NodeId;
 use fenced_core::wire::Message;
 use fenced_core::wire::WireError;
+use nix::time::ClockId;
 
 pub(crate) use self::settings::Settings;
 use crate::agent::Agents;
@@ -45,6 +45,7 @@ use crate::memory::Memory;
 use crate::readiness::Readiness;
 use crate::report;
 use crate::storage::Storage;
+use crate::tie_mark::TieMark;
 use reload::Reload;
 
 /// The group all fence daemons of a cluster join.
@@ -114,9 +115,9 @@ pub(crate) struct Daemon {
     server: Server<Request>,
     cmand: cmand_client::Connection,
     log: Log,
-    begun: Instant,
     agents: Agents,
     memory: Memory,
+    tie_mark: TieMark,
     storage: Storage,
     reload: Reload,
     /// The agents that runs want to start, by the numbers of these, until all daemons know of them.
@@ -186,15 +187,17 @@ impl Daemon {
         }
         let mut domain = Domain::new(settings.domain.clone());
         domain.remember(memory.last().clone());
+        let tie_mark = TieMark::open(&places.socket);
+        domain.resume_tie(tie_mark.start());
         Ok(Self {
             domain,
             settings,
             server,
             cmand,
             log,
-            begun: Instant::now(),
             agents,
             memory,
+            tie_mark,
             storage,
             reload: Reload::new(places),
             asks: BTreeMap::new(),
@@ -301,8 +304,12 @@ impl Daemon {
         }
     }
 
+    /// The time since the boot, which means the same to a daemon that takes over.
     fn now(&self) -> fenced_core::Instant {
-        fenced_core::Instant(u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX))
+        let time = ClockId::CLOCK_MONOTONIC
+            .now()
+            .expect("Linux has this clock");
+        fenced_core::Instant(u64::try_from(Duration::from(time).as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Time until the domain wants to be woken; an hour when it does not.
@@ -330,6 +337,7 @@ impl Daemon {
         if let Some(state) = self.domain.memory() {
             self.memory.keep(state);
         }
+        self.tie_mark.keep(self.domain.tie_start());
         let is_sound = self.domain.is_sound();
         self.storage.see_to(is_sound, self.agents.sender());
         self.tell_cmand().await

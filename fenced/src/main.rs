@@ -9,6 +9,7 @@ mod memory;
 mod readiness;
 mod report;
 mod storage;
+mod tie_mark;
 mod witness;
 
 use std::path::PathBuf;

@@ -47,6 +47,7 @@ use crate::past::Past;
 use crate::run::Run;
 use crate::run::RunId;
 use crate::snapshot::Contents;
+use crate::turns::TieStart;
 use crate::turns::TieTimes;
 use crate::victim::CutOff;
 use crate::victim::Place;
@@ -190,6 +191,8 @@ pub struct Domain {
     /// Agent runs so far.
     runs: u64,
     tie: Option<tie::Open>,
+    /// The start of the present tie; until cmand tells of ties, that of an earlier daemon.
+    tie_start: Option<TieStart>,
     /// The last victim's boot that ended by this daemon.
     ended_last: Option<tie::Ended>,
 }
@@ -223,6 +226,7 @@ impl Domain {
             own_protocol: crate::wire::PROTOCOL,
             runs: 0,
             tie: None,
+            tie_start: None,
             ended_last: None,
         }
     }

@@ -19,8 +19,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::Deserialize;
+use serde::Serialize;
+
 use crate::Instant;
 use crate::NodeId;
+use crate::Tie;
 use crate::domain::RETRY_DELAY_MS;
 
 /// The smallest margin between the attempts of two nodes, milliseconds. A short detection time
@@ -54,6 +58,16 @@ pub struct TieTimes {
     pub attempts: BTreeMap<NodeId, Attempt>,
     /// A random number that picks this node's delay. Only this field may differ between nodes.
     pub chance: u64,
+}
+
+/// What a daemon must pass on to its successor, so that the node keeps its turns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TieStart {
+    pub(crate) tie: Tie,
+    /// When this node noticed the tie, on a clock that all daemons of one boot share.
+    pub(crate) at_ms: u64,
+    /// Whether the other node was the preferred survivor then.
+    pub(crate) yields: bool,
 }
 
 /// The two nodes of a tie, from the view of one of them.

@@ -178,3 +178,35 @@ async fn an_operator_is_told_how_long_the_delay_of_a_method_lasts() {
     assert_eq!(why.wait, fenced_client::Wait::Delay);
     assert!(why.wait_ms.is_some_and(|ms| ms <= 60_000), "{why:?}");
 }
+
+#[tokio::test]
+async fn a_daemon_that_restarts_in_a_tie_does_not_count_its_wait_anew() {
+    let dir = place("tie-restart");
+    reconfigure(
+        &dir,
+        "clean_start",
+        "post_fail_delay_ms = 60000\nclean_start",
+    );
+    let mut lab = Lab::begin(&dir).await;
+    let peer = member(2);
+    let tie = Event::Tie(Some(cmand_client::Tie {
+        view: 1,
+        tag: 0,
+        node: peer.node,
+        incarnation: Some(peer.incarnation),
+        boot_id: Some(peer.boot),
+    }));
+    let mut marks = Vec::new();
+    for number in [7, 8] {
+        lab.cmand.say(tie.clone());
+        lab.until_status(r#""tie":{"node":2,"wait":"delay"}"#).await;
+        marks.push(std::fs::read(dir.join("fenced.tie")).unwrap());
+        lab.restart(number).await;
+    }
+    assert_eq!(marks[0], marks[1]);
+    lab.cmand.say(Event::Tie(None));
+    crate::lab::wait_until("the mark is gone", async || {
+        !dir.join("fenced.tie").exists()
+    })
+    .await;
+}

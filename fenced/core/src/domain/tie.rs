@@ -23,6 +23,7 @@ use crate::Instant;
 use crate::NodeId;
 use crate::Tie;
 use crate::turns::Pair;
+use crate::turns::TieStart;
 use crate::turns::Turns;
 use crate::victim::How;
 use crate::victim::Record;
@@ -76,13 +77,30 @@ pub enum TieWait {
 }
 
 impl Domain {
+    /// Sets the start of the tie that an earlier daemon was in. Call this before the first input.
+    pub fn resume_tie(&mut self, start: Option<TieStart>) {
+        self.tie_start = start;
+    }
+
+    /// The start of the present tie, to be saved for [`Domain::resume_tie`].
+    #[must_use]
+    pub fn tie_start(&self) -> Option<TieStart> {
+        self.tie_start
+    }
+
     /// cmand tells of a tie, or that there is none any more.
     pub fn handle_tie(&mut self, now: Instant, tie: Option<Tie>, fx: &mut Vec<Effect>) {
+        let known = self.tie_start.filter(|start| Some(start.tie) == tie);
+        self.tie_start = known.or(tie.map(|tie| TieStart {
+            tie,
+            at_ms: now.0,
+            yields: self.yields_to(tie.node),
+        }));
         if self.tie.map(|open| open.tie) == tie {
             return;
         }
         self.spare_in_tie(fx);
-        self.tie = tie.map(|tie| self.open_tie(now, tie));
+        self.tie = self.tie_start.map(|start| self.open_tie(now, start));
         fx.push(Effect::Changed);
         if let Some(tie) = tie
             && let Some(fencing) = self.ended_just_now(now, &tie)
@@ -92,14 +110,15 @@ impl Domain {
         self.act_on_tie(now, fx);
     }
 
-    fn open_tie(&self, now: Instant, tie: Tie) -> Open {
+    fn open_tie(&self, now: Instant, start: TieStart) -> Open {
+        let TieStart { tie, at_ms, yields } = start;
         let config = &self.config;
         let pair = Pair {
             own: config.node,
             other: tie.node,
-            yields: self.yields_to(tie.node),
+            yields,
         };
-        let start = now.after(config.post_fail_delay_ms);
+        let start = Instant(at_ms).after(config.post_fail_delay_ms);
         let turns = (tie.view > 0).then(|| config.tie.turns(start, pair, config.detection_ms));
         Open {
             tie,

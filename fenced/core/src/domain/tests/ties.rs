@@ -422,3 +422,28 @@ fn a_daemon_that_slept_through_its_turn_waits_for_the_next_one_unless_an_operato
     });
     assert_eq!(bus.fenced, [(N2, N1)]);
 }
+
+#[test]
+fn a_daemon_that_restarts_in_a_tie_keeps_its_role_and_its_turns() {
+    let mut bus = two();
+    bus.one(N2, |domain, _, fx| domain.use_lockspaces(1, fx));
+    bus.run();
+    let tie = tie_with(&bus, N2);
+    tell(&mut bus, N1, Some(tie));
+    bus.advance(2000);
+    let start = bus.domains[&N1].tie_start();
+    let restart = |bus: &mut Bus| {
+        let mut domain = Domain::new(bus.config(N1));
+        domain.resume_tie(start);
+        bus.domains.insert(N1, domain);
+    };
+    restart(&mut bus);
+    tell(&mut bus, N1, Some(tie));
+    assert_eq!(bus.fenced, []);
+    assert_eq!(bus.domains[&N1].next_timeout(), Some(Instant(5000)));
+    // A tie that was over meanwhile is forgotten.
+    restart(&mut bus);
+    tell(&mut bus, N1, None);
+    tell(&mut bus, N1, Some(tie));
+    assert_eq!(bus.fenced, [(N1, N2)]);
+}

@@ -592,7 +592,7 @@ impl Service<'_> {
             Notice::Turned => {
                 self.is_turning = false;
                 let detection_ms = self.setup.config.cluster.detection_ms;
-                self.setup.manager.follow_detection(detection_ms);
+                self.setup.manager.follow_detection(detection_ms.into());
                 self.setup.manager.turned();
             }
             Notice::Waiting { reason } => self.setup.manager.tell(State::Status(reason)),

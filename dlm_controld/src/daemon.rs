@@ -254,6 +254,7 @@ impl Daemon {
         self.carry_out(effects).await?;
         manager.tell(State::Ready);
         let end = loop {
+            manager.follow_detection(self.settings.detection_ms.into());
             manager.turned();
             let step = tokio::select! {
                 input = self.next() => input,

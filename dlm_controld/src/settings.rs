@@ -38,6 +38,8 @@ pub(crate) struct Settings {
     pub(crate) identity: Identity,
     /// Load a module when none is loaded.
     pub(crate) load: bool,
+    /// The cluster's detection time, which the watchdog follows.
+    pub(crate) detection_ms: u32,
     /// How long fenced may be gone while there are lockspaces.
     pub(crate) fenced_limit: Duration,
     /// How POSIX locks are kept, and how fast requests for them are taken.
@@ -77,19 +79,21 @@ impl Settings {
             },
             load,
             lvm: "lvm".into(),
+            detection_ms: config.cluster.detection_ms,
             fenced_limit: GONE_LIMIT,
             plock: plock_settings(NodeId(node), &config.dlm),
         })
     }
 
-    /// Reads the nodes and the settings for POSIX locks from the file again. The other settings do
-    /// not change while the daemon runs.
+    /// Reads the nodes, the detection time and the settings for POSIX locks from the file again.
+    /// The other settings do not change while the daemon runs.
     ///
     /// # Errors
     /// The error in the file; nothing changed.
     pub(crate) fn reload(&mut self) -> Result<(), String> {
         let config = config::load(&self.file).map_err(|error| error.to_string())?;
         self.nodes = config.nodes.iter().map(|node| NodeId(node.id)).collect();
+        self.detection_ms = config.cluster.detection_ms;
         self.identity.addresses.learn(addresses(&config));
         self.plock = plock_settings(self.node, &config.dlm);
         Ok(())

@@ -229,6 +229,7 @@ impl Daemon {
             // Unfencing changes the state without a step of the domain.
             self.tell();
             readiness.report(self.storage.is_open(), &manager);
+            manager.follow_detection(self.settings.domain.detection_ms);
             manager.turned();
             let timer = self.timer();
             let mut is_told_to_end = false;

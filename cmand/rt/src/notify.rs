@@ -89,11 +89,11 @@ impl Manager {
 
     /// Extends the watchdog to twice the detection time, if the unit's limit is shorter: a pause of
     /// the machine that the cluster tolerates must not get a daemon killed.
-    pub fn follow_detection(&mut self, detection_ms: u32) {
+    pub fn follow_detection(&mut self, detection_ms: u64) {
         let Some(watch) = &mut self.watch else {
             return;
         };
-        let limit = (2 * Duration::from_millis(detection_ms.into())).max(watch.configured);
+        let limit = (2 * Duration::from_millis(detection_ms)).max(watch.configured);
         if limit != watch.limit && self.queue.try_send(State::Watchdog(limit)).is_ok() {
             watch.limit = limit;
         }

@@ -191,6 +191,7 @@ fn settings() -> Settings {
         },
         load: false,
         fenced_limit: LIMIT,
+        detection_ms: 1,
         plock: crate::plock::Settings {
             enabled: true,
             rate_limit: 0,

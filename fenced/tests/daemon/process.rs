@@ -223,9 +223,13 @@ async fn a_loop_that_is_stuck_keeps_nothing_alive() {
     drop(daemon.stdin.take());
     cmand.admit().await;
     assert_eq!(hear(LIMIT).await.unwrap(), b"READY=1\n");
-    for _ in 0..3 {
-        assert_eq!(hear(LIMIT).await.unwrap(), b"WATCHDOG=1\n");
+    let mut heard = Vec::new();
+    for _ in 0..4 {
+        heard.push(String::from_utf8(hear(LIMIT).await.unwrap()).unwrap());
     }
+    // Three keep-alives, and one request for twice the detection time.
+    heard.retain(|line| line != "WATCHDOG=1\n");
+    assert_eq!(heard, ["WATCHDOG_USEC=2000000\n"]);
     ptrace::interrupt(thread).unwrap();
     waitpid(thread, Some(WaitPidFlag::__WALL)).unwrap();
     // Drain the messages that were on their way.

@@ -60,7 +60,7 @@ const LIARS: [u64; 5] = [39, 59, 131, 169, 201];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 8] = [
+const FINDERS: [(&str, u64); 9] = [
     ("barrier-skipped", 14),
     ("file-forgotten", 115),
     ("kept-in", 211),
@@ -68,6 +68,7 @@ const FINDERS: [(&str, u64); 8] = [
     ("not-resent", 24),
     ("return-ignored", 1_181),
     ("snapshot-short", 35),
+    ("turns-too-short", 553),
     ("writer-loss-ignored", 88),
 ];
 

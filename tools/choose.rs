@@ -23,10 +23,13 @@ pub(crate) fn choose(nodes: &[(u32, &str)], meant: &str) -> anyhow::Result<usize
         [at] => Ok(*at),
         [] => {
             let all: Vec<usize> = (0..nodes.len()).collect();
-            bail!("there is no node {meant:?}; there are {}", list(&all))
+            bail!(
+                "there is no node {meant:?}; the configured nodes are {}",
+                list(&all)
+            )
         }
         several => bail!(
-            "{meant:?} matches several nodes: {}; give an id or a name that only one has",
+            "{meant:?} matches several nodes: {}; use an id or a name that is unique",
             list(several)
         ),
     }
@@ -49,7 +52,7 @@ mod tests {
         assert_eq!(chosen("n2"), Err(unknown.to_owned()));
         let both = chosen("3").unwrap_err();
         assert!(
-            both.ends_with(": 2 (3), 3 (n3); give an id or a name that only one has"),
+            both.ends_with(": 2 (3), 3 (n3); use an id or a name that is unique"),
             "{both}"
         );
         assert!(chosen("").is_err() && chosen("4294967297").is_err());

@@ -175,7 +175,7 @@ impl Output {
                 Ok(())
             }
             Err(error) => {
-                let text = format!("writing the answer: {error}");
+                let text = format!("writing the output: {error}");
                 Err(io::Error::new(error.kind(), text))
             }
             Ok(()) => Ok(()),

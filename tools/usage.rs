@@ -47,7 +47,7 @@ pub(crate) fn check_outputs(program: &str) {
     let (code, said) = run(&completions, full(), Stdio::piped());
     assert_eq!(code, Some(1), "{said}");
     assert!(
-        said.contains(": writing the answer: No space left"),
+        said.contains(": writing the output: No space left"),
         "{said}"
     );
     assert_eq!(said.lines().count(), 1, "{said}");

@@ -238,7 +238,7 @@ impl Agents {
             };
             let result = tokio::select! {
                 biased;
-                () = busy => Err("this node is fencing another one; ask again after that".to_owned()),
+                () = busy => Err("this node is fencing another node; try again later".to_owned()),
                 answers = test(questions) => Ok(answers),
             };
             // The daemon is gone when nobody receives this.
@@ -293,11 +293,11 @@ impl Agents {
             };
             let result = match lives {
                 Ok(true) => Err(format!(
-                    "node {node} still runs in the boot that was cut off, and would go on writing; \
-                     reset it first"
+                    "node {node} is still running in the boot that was fenced, and would resume \
+                     its writes; reset it first"
                 )),
                 Ok(false) => switch_on(&calls).await,
-                Err(why) => Err(format!("{why}; whether node {node} was reset is not known")),
+                Err(why) => Err(format!("{why}; cannot verify that node {node} was reset")),
             };
             // The daemon is gone when nobody receives this.
             let _ = sender
@@ -414,7 +414,7 @@ async fn test(questions: Vec<Question>) -> Vec<Tested> {
         let (answer, failure) = match action {
             None => (
                 Answer::NotAsked,
-                "the agent does not say that it knows status or monitor".to_owned(),
+                "the agent's metadata lists neither status nor monitor".to_owned(),
             ),
             Some(action) => match (fence_agent::run(&call, action).await, action) {
                 (Outcome::Success, Action::Status) => (Answer::On, String::new()),
@@ -458,7 +458,7 @@ async fn leave(
         match waiter.wait().await {
             Some(true) if is_heard => return Ok(()),
             Some(_) => {}
-            None => return Err("another fence daemon sees to it".to_owned()),
+            None => return Err("another fence daemon has taken over".to_owned()),
         }
     }
 }
@@ -476,8 +476,8 @@ where
 {
     if course.levels.is_empty() {
         return Err(format!(
-            "no fence method is configured for {node}; add [[node.fence]] to cluster.toml, or make \
-             sure that it is off and run `fence_tool ack` for it"
+            "no fence method is configured for {node}; add [[node.fence]] to cluster.toml, or \
+             make sure that the node is off and run `fence_tool ack` for it"
         ));
     }
     let mut failures = Vec::new();

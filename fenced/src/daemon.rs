@@ -76,14 +76,14 @@ pub(crate) enum DaemonError {
     Bind(#[from] BindError),
     #[error("connection to cmand: {0}")]
     Cmand(#[from] CallError),
-    #[error("cmand refused: {0}")]
+    #[error("cmand refused a request: {0}")]
     Refused(cmand_client::Refusal),
-    #[error("the cluster went on without this node: {0}; reset it")]
+    #[error("this node was expelled from the cluster: {0}; reset it")]
     Expelled(String),
     #[error(
-        "a message of the fence daemon on node {from} cannot be read: {why}. This daemon ends, so \
-         that the next one gets the domain's state anew. If that happens again, install the same \
-         release on both nodes"
+        "cannot decode a message from the fence daemon on node {from}: {why}. fenced exits, so \
+         that it gets the fence domain's state again when it restarts. If this recurs, install \
+         the same release on both nodes"
     )]
     Unreadable { from: NodeId, why: WireError },
     #[error("setting up signals: {0}")]
@@ -261,7 +261,11 @@ impl Daemon {
                 None if is_told_to_end => break Ok(()),
                 Some((reason, _)) if is_told_to_end => {
                     // Nobody else would have this node fenced should that come true.
-                    tracing::warn!(unless = %reason, "told to end, but watching a client; staying");
+                    tracing::warn!(
+                        unless = %reason,
+                        "refusing to stop: this node must be fenced if a connected client fails; \
+                         stop that client (dlm_controld) first"
+                    );
                     self.is_unwanted = true;
                 }
                 None | Some(_) => {}
@@ -406,7 +410,10 @@ impl Daemon {
             Effect::Spare { node } => {
                 if self.agents.spare(Purpose::Tie, node) {
                     self.doing.remove(&node);
-                    tracing::info!(%node, name = self.name(node), "tie over: the agent's run was ended");
+                    tracing::info!(
+                        %node, name = self.name(node),
+                        "tie ended: fencing operation cancelled"
+                    );
                 }
             }
             Effect::TieBroken { tie, fencing } => {
@@ -419,7 +426,10 @@ impl Daemon {
                 self.asks.remove(&run);
                 if self.agents.abandon(node, run) {
                     self.doing.remove(&node);
-                    tracing::info!(%node, name = self.name(node), "another fence daemon sees to it");
+                    tracing::info!(
+                        %node, name = self.name(node),
+                        "another fence daemon has taken over"
+                    );
                 }
             }
             Effect::Changed => self.tell(),
@@ -440,21 +450,24 @@ impl Daemon {
                 self.last_failure.clear();
                 if self.agents.spare(Purpose::Victim, node) {
                     self.doing.remove(&node);
-                    tracing::info!(%node, name = self.name(node), "the agent's run was ended");
+                    tracing::info!(%node, name = self.name(node), "fencing operation cancelled");
                 }
             }
             Effect::Known => {
                 let members = self.domain.members().len();
-                tracing::info!(members, "the fence domain's state is known");
+                tracing::info!(members, "fence domain state synchronized");
                 self.reload.look(&self.settings, self.agents.sender());
             }
             Effect::GaveUp { heard, bytes } => {
-                let why = "too much was said before the fence domain's state arrived";
-                tracing::warn!(heard, bytes, why, "asking for the state anew");
+                let why = "too many messages were buffered during the state transfer";
+                tracing::warn!(heard, bytes, why, "requesting the fence domain state again");
             }
             Effect::Unsent(large) => {
-                let remedy = "fence_tool ack victims that are off";
-                tracing::error!(%large, remedy, "nodes that joined cannot be told of victims");
+                let remedy = "run `fence_tool ack` for victims that you have verified to be off";
+                tracing::error!(
+                    %large, remedy,
+                    "cannot send the fence domain state to joining nodes: it is too large"
+                );
             }
         }
         Ok(())
@@ -467,7 +480,7 @@ impl Daemon {
                 let request = cmand_client::Request::GroupSend { group, payload };
                 self.cmand.0.send(&request).await?;
             }
-            Err(error) => tracing::error!(%error, "a message could not be encoded"),
+            Err(error) => tracing::error!(%error, "cannot encode a group message"),
         }
         Ok(())
     }

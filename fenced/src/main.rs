@@ -1,7 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! fenced: decides which nodes must be fenced, has it done, and says when each
-//! one is. The decisions are `fenced-core`'s; here are the sockets, the clock
-//! and the agents.
+//! fenced, the fence daemon: it fences failed nodes, and tells `dlm_controld` when their locks can
+//! be recovered.
+//!
+//! This crate is the shell around the state machine in `fenced-core`, which makes the decisions.
+//! It runs agents through `fence-agent` and serves the protocol of `fenced-client`.
+//!
+//! - `daemon`: the event loop, client requests and configuration reloads. Start reading here.
+//! - `agent`: fencing operations and device monitors, as cancellable tasks.
+//! - `witness`: the liveness probe, which checks that a node no longer answers heartbeats.
+//! - `storage`: unfencing of this node, which `readiness` waits for before it notifies systemd.
+//! - `memory`, `tie_mark`: the state that survives a restart.
+//! - `report`: conversions from the core's types to those of the control socket.
+//!
+//! `docs/internals/fencing.md` describes the design.
 
 mod agent;
 mod daemon;
@@ -28,7 +39,7 @@ use crate::daemon::DaemonError;
 use crate::daemon::Places;
 use crate::daemon::Settings;
 
-/// The fence daemon.
+/// Fence failed cluster nodes, so that their locks can be recovered.
 #[derive(Debug, Parser)]
 #[command(name = "fenced", version, after_help = EXIT_STATUS)]
 struct Options {
@@ -38,25 +49,28 @@ struct Options {
     /// Name of this node in the configuration, instead of the host name
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Control socket to offer
+    /// Control socket to listen on
     #[arg(long, value_name = "PATH", default_value = fenced_client::SOCKET)]
     socket: PathBuf,
     /// Control socket of cmand
     #[arg(long, value_name = "PATH", default_value = cmand_client::SOCKET)]
     cmand: PathBuf,
-    /// Directory for what is kept from one start to the next
+    /// Directory for the state file
     #[arg(long, value_name = "DIR", default_value = "/var/lib/cluster")]
     state: PathBuf,
-    /// Log debug lines, too
+    /// Also log debug messages
     #[arg(long)]
     debug: bool,
 }
 
 /// Foot of `--help`; the man page repeats it.
-const EXIT_STATUS: &str = "\
-Exit status: 0 ended as asked; 1 failed, for example because cmand is gone; 2 the command line
-is wrong; 3 the configuration is wrong; 4 another fenced runs; 5 the cluster went on without
-this node, which must be reset.";
+const EXIT_STATUS: &str = "Exit status:\n\
+    \x20 0  stopped on request\n\
+    \x20 1  runtime failure, for example the connection to cmand was lost\n\
+    \x20 2  invalid command line\n\
+    \x20 3  invalid configuration\n\
+    \x20 4  another fenced is running\n\
+    \x20 5  this node was expelled from the cluster and must be reset";
 
 fn main() -> ExitCode {
     let options = Options::parse();
@@ -75,7 +89,7 @@ fn main() -> ExitCode {
     };
     // The agents' options must not end in a core file or a debugger's hands.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
-        tracing::warn!(%error, "core files of this daemon may hold secrets");
+        tracing::warn!(%error, "cannot disable core dumps; they may contain fence device secrets");
     }
     let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
     let settings = match Settings::new(&config, options.node.as_deref(), credentials.as_deref()) {
@@ -106,7 +120,7 @@ fn main() -> ExitCode {
         let daemon = tokio::select! {
             daemon = start => daemon?,
             signal = signals.told_to_end() => {
-                tracing::info!(signal, "ending before the start was over");
+                tracing::info!(signal, "stopping during startup");
                 return Ok(());
             }
         };

@@ -55,7 +55,8 @@ impl Memory {
     /// The system has no thread to give.
     pub(crate) fn open(directory: &Path, cluster: &str) -> io::Result<Self> {
         let path = directory.join(FILE);
-        let cost = "should all fence daemons end now, nodes that must be fenced may be forgotten";
+        let cost =
+            "pending victims may be forgotten if all fence daemons stop before the state is saved";
         let last = read(&path, cluster);
         let keeper = match &last {
             Ok(_) => Keeper::start(path, cost)?,
@@ -87,7 +88,7 @@ impl Memory {
         };
         match serde_json::to_vec(&kept) {
             Ok(text) => self.keeper.keep(text),
-            Err(error) => tracing::error!(%error, "the state has no text"),
+            Err(error) => tracing::error!(%error, "cannot serialize the fence domain state"),
         }
         self.last = kept.state;
     }

@@ -157,15 +157,15 @@ pub(crate) fn cut_off(node: NodeId, domain: &Domain) -> Result<NodeId, Refusal> 
         return Ok(node);
     }
     let message =
-        format!("node {node} is not cut off from storage; `fence_tool ls -n` shows who is");
+        format!("node {node} is not fabric-fenced; `fence_tool ls -n` shows which nodes are");
     Err(Refusal::new(RefusalKind::NotFound, message))
 }
 
 /// Why a node that was cut off stays so.
 pub(crate) fn still_cut_off(node: NodeId, why: &str) -> Refusal {
     let message = format!(
-        "node {node} is still cut off: {why}; if you have switched its storage on yourself after a \
-         reset, say so by --by-hand"
+        "node {node} is still fabric-fenced: {why}; if you have reset it and restored its \
+         storage access yourself, use --by-hand"
     );
     Refusal::new(RefusalKind::Busy, message)
 }
@@ -175,7 +175,7 @@ pub(crate) fn victim(node: NodeId, domain: &Domain) -> Result<NodeId, Refusal> {
     if domain.victims().any(|(victim, _)| victim == node) {
         return Ok(node);
     }
-    let message = format!("node {node} is not a victim; `fence_tool ls -n` shows who is");
+    let message = format!("node {node} is not a victim; `fence_tool ls -n` lists the victims");
     Err(Refusal::new(RefusalKind::NotFound, message))
 }
 
@@ -185,8 +185,8 @@ pub(crate) fn silent(node: NodeId, name: &str, domain: &Domain) -> Result<NodeId
         return Ok(node);
     }
     let message = format!(
-        "node {node} ({name}) is a member of the cluster and runs: what it holds would be given to \
-         others while it writes; reset it, or have it fenced"
+        "node {node} ({name}) is a running member of the cluster: its locks would be granted to \
+         other nodes while it still writes; reset it, or fence it"
     );
     Err(Refusal::new(RefusalKind::Busy, message))
 }
@@ -202,13 +202,13 @@ pub(crate) fn stopped(
         Ok(false) => Ok(node),
         Ok(true) => {
             let message = format!(
-                "node {node} ({name}) answers heartbeats and runs: what it holds would be given to \
-                 others while it writes; reset it, or have it fenced"
+                "node {node} ({name}) answers heartbeats, so it is running: its locks would be \
+                 granted to other nodes while it still writes; reset it, or fence it"
             );
             Err(Refusal::new(RefusalKind::Busy, message))
         }
         Err(why) => {
-            let message = format!("{why}; whether node {node} ({name}) runs is not known");
+            let message = format!("{why}; node {node} ({name}) may still be running");
             Err(Refusal::new(RefusalKind::Busy, message))
         }
     }

@@ -91,7 +91,11 @@ impl Storage {
                 && error.kind() != ErrorKind::NotFound
             {
                 let path = self.mark.display();
-                tracing::warn!(%path, %error, "remove it, or storage may stay shut after a restart");
+                tracing::warn!(
+                    %path, %error,
+                    "cannot remove the unfencing record; delete it, or a restarted fenced may \
+                     skip unfencing"
+                );
             }
             let calls = (self.calls.clone(), self.digest);
             let task = tokio::spawn(open(calls, sender.clone()));
@@ -123,7 +127,10 @@ impl Storage {
         self.is_open = true;
         if let Err(error) = files::replace(&self.mark, &self.digest, files::PRIVATE_FILE) {
             let path = self.mark.display();
-            tracing::warn!(%path, %error, "a fenced that starts again will open the storage again");
+            tracing::warn!(
+                %path, %error,
+                "cannot record the unfencing; fenced will repeat it after a restart"
+            );
         }
     }
 

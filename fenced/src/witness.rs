@@ -31,8 +31,8 @@ impl Witness {
     pub(crate) async fn has_stopped(&self) -> Result<(), String> {
         if self.lives().await? {
             return Err(
-                "the agent says that it is done, and the node still answers heartbeats; is the \
-                 plug the node's?"
+                "the agent reported success, but the node still answers heartbeats; check that \
+                 the plug belongs to the node"
                     .to_owned(),
             );
         }
@@ -61,11 +61,9 @@ impl Witness {
                 "the reply of cmand does not fit the request: restart cmand if it was upgraded"
                     .into(),
             ),
-            Ok(Ok(Err(refusal))) => {
-                Err(format!("cmand does not say whether it stopped: {refusal}"))
-            }
-            Ok(Err(error)) => Err(format!("cmand does not say whether it stopped: {error}")),
-            Err(_) => Err("cmand does not say whether it stopped within 10 s".to_owned()),
+            Ok(Ok(Err(refusal))) => Err(format!("cmand refused the liveness probe: {refusal}")),
+            Ok(Err(error)) => Err(format!("the liveness probe through cmand failed: {error}")),
+            Err(_) => Err("the liveness probe through cmand timed out after 10 s".to_owned()),
         }
     }
 }

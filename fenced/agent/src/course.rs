@@ -140,8 +140,8 @@ impl Course {
             let end = match (method.end(known), purpose) {
                 (None, _) => Err(NOTHING),
                 (Some(End::CutOff { .. }), Purpose::Tie) => Err(
-                    "it cuts the node off and leaves it running, and it could do the same to this \
-                     one; only power decides between two nodes",
+                    "fabric fencing leaves the node running, so the two nodes could fence each \
+                     other; only power fencing resolves a tie",
                 ),
                 (Some(end), _) => Ok(end),
             };
@@ -209,10 +209,10 @@ impl Level {
             if attempt >= self.attempts || left() < RETRY_PAUSE + SHORTEST {
                 return Err(match attempt {
                     1 => why,
-                    _ => format!("{attempt} attempts, the last: {why}"),
+                    _ => format!("{attempt} attempts failed, the last with: {why}"),
                 });
             }
-            tracing::debug!(%node, method = self.name, attempt, why, "trying the method again");
+            tracing::debug!(%node, method = self.name, attempt, why, "retrying the fence method");
             tokio::time::sleep(RETRY_PAUSE).await;
             attempt += 1;
         }
@@ -232,7 +232,7 @@ impl Level {
             if !step.is_after {
                 call.timeout = call.timeout.min(left());
                 if call.timeout < SHORTEST {
-                    let text = format!("no result of the method in {} s", self.limit().as_secs());
+                    let text = format!("the method timed out after {} s", self.limit().as_secs());
                     return Err(Failure::Said(text));
                 }
             }
@@ -247,13 +247,17 @@ impl Level {
             let outcome = run(&call, step.action).await;
             let ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
             let (device, agent, action) = (&call.device, &call.agent, step.action);
-            tracing::debug!(%node, device, agent, %action, ms, ?outcome, "agent ended");
+            tracing::debug!(%node, device, agent, %action, ms, ?outcome, "agent exited");
             if let Err(why) = judge(step.action, outcome) {
                 let why = format!("device {device}: agent {agent}: {action}: {why}");
                 if !step.is_after {
                     return Err(Failure::Said(why));
                 }
-                tracing::warn!(%node, why, "the node is fenced, and a device was not switched on");
+                tracing::warn!(
+                    %node, why,
+                    "the node is fenced, but a device was not switched on again; switch it on by \
+                     hand"
+                );
             }
         }
         Ok(())
@@ -265,11 +269,15 @@ fn judge(action: Action, outcome: Outcome) -> Result<(), String> {
     match (action, outcome) {
         (Action::Status, Outcome::Off) => Ok(()),
         (Action::Status, Outcome::Success) => Err(
-            "it was switched off and the device says that it is on; is the plug the node's?".into(),
+            "the device still reports on after the off action; check that the plug belongs to \
+             the node"
+                .into(),
         ),
         (_, Outcome::Failure(why)) => Err(why),
         (_, Outcome::Success) => Ok(()),
-        (_, Outcome::Off) => Err("an answer to a question that was not asked".into()),
+        (_, Outcome::Off) => {
+            Err("unexpected result \"off\" from an action other than status".into())
+        }
     }
 }
 
@@ -364,7 +372,7 @@ mod tests {
         };
         let (count, said) = tries(2, None, true).await;
         assert!(
-            count == 2 && said.starts_with("2 attempts, the last: device d"),
+            count == 2 && said.starts_with("2 attempts failed, the last with: device d"),
             "{said}"
         );
         // The rest of the second is no more than the pause.

@@ -97,7 +97,10 @@ impl ControlGroup {
     fn kill(&self) {
         let file = OpenOptions::new().write(true).open(self.dir.join(KILL));
         if let Err(error) = file.and_then(|mut file| file.write_all(b"1")) {
-            tracing::warn!(dir = %self.dir.display(), %error, "processes of an agent not killed");
+            tracing::warn!(
+                dir = %self.dir.display(), %error,
+                "cannot kill the processes of an agent; check for leftover processes"
+            );
         }
     }
 }

@@ -1,20 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Fence agents: how one is called, what it says about itself, and what several of them do together
-//! against one node.
+//! Runs fence agents, parses their metadata, and turns the configuration into a fencing plan.
 //!
-//! The stock protocol: `name=value` lines on standard input, the action among them, nothing on the
-//! command line; exit status 0 is success, 2 of `status` means off, everything else is failure.
-//! [`run`] is one run of an agent, [`Metadata`] what it knows, [`Method`] one way to fence a node,
-//! [`Course`] all that is tried, and in which order, [`Plan`] what the configuration makes of it.
+//! Agents use the standard fence-agents protocol: the action and the options are `name=value`
+//! lines on standard input, never arguments. Exit status 0 is success, 2 from `status` means that
+//! the node is off, and anything else is a failure.
 //!
-//! Rules:
-//! 1. A run ends when the agent's own process does; nothing it has started outlives it.
-//! 2. No secret leaves the options but on the agent's standard input; what an agent prints is
-//!    scrubbed before anybody sees it.
-//! 3. A node with several power supplies is off in all of them at one time, and seen to be, before
-//!    one is switched on again.
+//! [`run`] runs one agent, and [`Metadata`] lists its actions and options. A [`Method`] is one way
+//! to fence a node, and a [`Course`] is the sequence of methods that one fencing operation tries.
+//! [`Plan`] builds and validates the methods of all nodes.
 //!
-//! Not here: who is fenced and when (`fenced-core`), what the configuration says (`cluster-rt`).
+//! # Invariants
+//! 1. A run ends when the agent's main process exits. Any processes that it started are killed.
+//! 2. Secrets are passed only on the agent's standard input, and are scrubbed from its output.
+//! 3. All power supplies of a node are switched off, and verified to be off where the agent
+//!    supports `status`, before any of them is switched on again.
+//!
+//! `fenced-core` decides which nodes are fenced and when. `cluster-rt` parses the configuration.
 
 mod course;
 mod group;

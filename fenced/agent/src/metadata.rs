@@ -67,13 +67,13 @@ pub enum MetadataError {
     #[error("{0}")]
     Start(String),
     /// The agent did not end.
-    #[error("no metadata in {} s", .0.as_secs())]
+    #[error("-o metadata timed out after {} s", .0.as_secs())]
     Time(Duration),
     /// The agent does not know the action.
-    #[error("-o metadata: {0}")]
+    #[error("-o metadata failed: {0}")]
     Status(ExitStatus),
     /// The agent's output is not metadata.
-    #[error("what -o metadata prints is no XML of a fence agent: {0}")]
+    #[error("the output of -o metadata is not fence agent XML: {0}")]
     Form(String),
 }
 
@@ -133,10 +133,10 @@ impl Metadata {
             }
         }
         if !is_agent {
-            return Err(form(&format_args!("there is no element {ROOT}")));
+            return Err(form(&format_args!("the element {ROOT} is missing")));
         }
         if metadata.actions.is_empty() {
-            return Err(form(&"it names no action"));
+            return Err(form(&"it lists no actions"));
         }
         Ok(metadata)
     }
@@ -288,7 +288,7 @@ impl Metadata {
         for name in &given {
             if !self.accepts(name) {
                 found.push(format!(
-                    "the agent does not know the option {name:?}; take it out, or correct its name"
+                    "the agent does not know the option {name:?}; remove it, or correct its name"
                 ));
             }
         }
@@ -309,8 +309,8 @@ impl Metadata {
             let is_missing = !is_given && !options.is_partial();
             if parameter.is_required && parameter.default.is_none() && is_missing {
                 found.push(format!(
-                    "the agent needs the option {name:?}; add it to the device's options or to \
-                     its use"
+                    "the agent needs the option {name:?}; add it to the options of the device \
+                     or of its entry in the method"
                 ));
             }
         }

@@ -23,7 +23,7 @@ use crate::target;
 use cluster_rt::config::Action;
 
 /// Why a method is no use.
-pub(crate) const NOTHING: &str = "its agents do nothing to the node by themselves";
+pub(crate) const NOTHING: &str = "its agents do not fence a node by themselves";
 
 /// A way to fence a node: calls of agents, each with what the configuration asks of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,14 +133,14 @@ impl Method {
         if self.end(known).is_none() {
             let name = &self.name;
             found.push(format!(
-                "method {name}: {NOTHING}; add a device that switches the node off"
+                "method {name}: {NOTHING}; add a power or fabric fence device"
             ));
         }
         for (Call { device, agent, .. }, action) in self.undoing(known) {
             let name = &self.name;
             found.push(format!(
-                "method {name}: device {device}: agent {agent} cuts the node off and leaves it its \
-                 power, so that {action} would let it write again; set action to off"
+                "method {name}: device {device}: agent {agent} is a fabric agent that leaves \
+                 the node running, so {action} would let the node write again; set action to off"
             ));
         }
         for step in self.steps(known) {
@@ -152,8 +152,8 @@ impl Method {
                 let Call { device, agent, .. } = call;
                 let known = metadata.fencing_actions();
                 found.push(format!(
-                    "method {name}: device {device}: agent {agent} does not know the action \
-                     {action}; set action to one that it knows: {known}"
+                    "method {name}: device {device}: agent {agent} does not support the action \
+                     {action}; set action to {known}"
                 ));
             }
         }
@@ -333,8 +333,8 @@ mod tests {
         assert_eq!(
             wrong,
             [
-                "method m: device d0: agent cycle does not know the action off; \
-             set action to one that it knows: reboot"
+                "method m: device d0: agent cycle does not support the action off; \
+                 set action to reboot"
             ]
         );
         for (calls, action) in [
@@ -342,7 +342,7 @@ mod tests {
             (&[("san", Action::Off), ("san", Action::On)], "on"),
         ] {
             let wrong = method(calls).complaints(&known);
-            let words = format!("so that {action} would let it write again; set action to off");
+            let words = format!("so {action} would let the node write again; set action to off");
             assert!(wrong.len() == 1 && wrong[0].ends_with(&words), "{wrong:?}");
         }
         let right = method(&[("san", Action::Off)]);
@@ -406,7 +406,7 @@ mod tests {
         }
         let alone = method(&[("fence_evacuate", Reboot)]).complaints(&known());
         assert!(
-            alone.len() == 1 && alone[0].contains("do nothing to the node"),
+            alone.len() == 1 && alone[0].contains("do not fence a node"),
             "{alone:?}"
         );
         let mut kdump = method(&[("/usr/sbin/fence_kdump", Off)]);

@@ -107,8 +107,8 @@ pub enum PlanError {
     },
     /// Others may read a file.
     #[error(
-        "fence device {device}: {path} has mode {mode:04o}, so others may read its secrets; \
-         `chmod 0600 {path}`"
+        "fence device {device}: {path} has mode {mode:04o}, so other users may be able to read \
+         its secrets; run `chmod 0600 {path}`"
     )]
     Open {
         /// Name of the fence device.
@@ -130,8 +130,9 @@ pub enum PlanError {
     },
     /// The daemon was started without the directory in which credentials are handed over.
     #[error(
-        "fence device {device}: credential {name:?} cannot be had, as the service manager has \
-         given none; add LoadCredential={name}:PATH to the service, or use options_file"
+        "fence device {device}: credential {name:?} is not available, because the service \
+         manager passed no credentials; add LoadCredential={name}:PATH to the service, or use \
+         options_file"
     )]
     NoCredentials {
         /// Name of the fence device.
@@ -314,7 +315,7 @@ impl Plan {
                 Ok((Ok(metadata), agent)) => drop(self.known.insert(agent, metadata)),
                 Ok((Err(error), agent)) => self.complain_of(&agent, &error.to_string()),
                 Err(error) => {
-                    let message = format!("asking an agent: {error}");
+                    let message = format!("cannot get the metadata of an agent: {error}");
                     self.complaints.push(Complaint::error(0, message));
                 }
             }
@@ -327,7 +328,7 @@ impl Plan {
         let agents = self.devices.iter().map(|device| device.call.agent.clone());
         for agent in agents.collect::<BTreeSet<_>>() {
             if crate::find(&agent).is_none() {
-                self.complain_of(&agent, "there is no such program");
+                self.complain_of(&agent, "program not found");
             }
         }
     }
@@ -335,7 +336,8 @@ impl Plan {
     fn complain_of(&mut self, agent: &str, error: &str) {
         let first = self.devices.iter().find(|it| it.call.agent == agent);
         let line = first.map_or(0, |device| device.line);
-        let message = format!("agent {agent}: {error}; install it, or correct agent of the device");
+        let message =
+            format!("agent {agent}: {error}; install it, or correct the device's agent setting");
         self.complaints.push(Complaint::error(line, message));
     }
 
@@ -569,7 +571,7 @@ mod tests {
         };
         assert!(
             unknown.starts_with("line 8: method power: device vm: ")
-                && unknown.contains("does not know the option \"monitor\"; take it out"),
+                && unknown.contains("does not know the option \"monitor\"; remove it"),
             "{unknown}"
         );
         assert!(

@@ -119,8 +119,11 @@ pub async fn run(call: &Call, action: Action) -> Outcome {
     let ended = tokio::time::timeout(call.timeout, running.converse(&input)).await;
     let said = running.end().await;
     match ended {
-        Err(_) => Outcome::Failure(format!("no result in {} s, killed", call.timeout.as_secs())),
-        Ok(Err(error)) => Outcome::Failure(format!("waiting for it: {error}")),
+        Err(_) => Outcome::Failure(format!(
+            "timed out after {} s and was killed",
+            call.timeout.as_secs()
+        )),
+        Ok(Err(error)) => Outcome::Failure(format!("cannot wait for the agent: {error}")),
         Ok(Ok(status)) if status.success() => Outcome::Success,
         Ok(Ok(status)) if action == Action::Status && status.code() == Some(EXIT_OFF) => {
             Outcome::Off
@@ -154,7 +157,7 @@ fn failure(status: ExitStatus, said: &Said, options: &Options) -> String {
     let mut lines = streams.map(|said| in_one_line(&options.scrub(said)));
     let mut clean = lines.find(|line| !line.is_empty()).unwrap_or_default();
     clean.truncate(clean.floor_char_boundary(OUTPUT_LIMIT));
-    format!("{status}, said: {clean:?}")
+    format!("{status}, output: {clean:?}")
 }
 
 /// An agent's output, without its complaints about options that every agent is given.
@@ -174,9 +177,8 @@ fn search_path() -> OsString {
 
 /// The agent as a command, in the environment that this service has, less what is its own.
 fn command(agent: &str) -> Result<Command, String> {
-    let program = find(agent).ok_or_else(|| {
-        format!("cannot be started: there is no program {agent:?} on PATH that may be run")
-    })?;
+    let program = find(agent)
+        .ok_or_else(|| format!("cannot be started: no executable {agent:?} found on PATH"))?;
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if !is_for_agents(&name.to_string_lossy()) {
@@ -218,7 +220,9 @@ impl Running {
             .process_group(0)
             .kill_on_drop(true);
         let control_group = ControlGroup::new()
-            .inspect_err(|error| tracing::debug!(%error, "no control group for an agent"))
+            .inspect_err(
+                |error| tracing::debug!(%error, "cannot create a control group for an agent"),
+            )
             .ok();
         let mut child = match &control_group {
             Some(group) => inside(command, group, limit).spawn()?,
@@ -329,7 +333,7 @@ impl Reader {
         if let Some(task) = self.task.take()
             && tokio::time::timeout(DRAIN_LIMIT, task).await.is_err()
         {
-            tracing::debug!("a process keeps the output of an agent open");
+            tracing::debug!("a leftover process keeps the output of an agent open");
         }
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         String::from_utf8_lossy(&kept).into_owned()

@@ -83,7 +83,8 @@ pub(crate) fn missing(call: &Call, agent: &Metadata) -> Option<String> {
         let name = stock::instead_of_plug(&call.agent).filter(|name| *name == "key");
         let name = name.unwrap_or("plug");
         return Some(format!(
-            "the agent needs the option {name:?} to identify the node; add it to the device's use"
+            "the agent needs the option {name:?} to identify the node; add it to the options of \
+             the device's entry in the method"
         ));
     }
     let has_address = has(options, agent, "ip")
@@ -91,7 +92,9 @@ pub(crate) fn missing(call: &Call, agent: &Metadata) -> Option<String> {
         || has_plug(call, agent) && has(options, agent, "port_as_ip");
     let lacks_address = controls_one_machine(call, agent) && !has_address && !is_required("ip");
     lacks_address.then(|| {
-        "the agent needs the option \"ip\"; add it to the device's options or to its use".to_owned()
+        "the agent needs the option \"ip\"; add it to the options of the device or of its entry \
+         in the method"
+            .to_owned()
     })
 }
 

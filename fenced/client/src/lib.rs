@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The protocol of fenced's control socket, and a client for it.
 //!
-//! The rule for whoever recovers after a failure: a member that failed in
-//! cluster view V is safe to recover from once a [`State`] with `view >= V`
-//! does not list it as a victim. Every such state was agreed by the whole fence
-//! domain before it was told here.
+//! The rule for recovery: if a member failed in cluster view V, its locks can be recovered once a
+//! [`State`] with `view >= V` does not list it as a victim. fenced reports only states that the
+//! whole fence domain has agreed on.
 
 mod answers;
 

@@ -71,7 +71,7 @@ pub const LOG_EVERY: u32 = 600;
 pub const RETURN_MS: u64 = 60_000;
 
 /// Why a node is a victim whose boot was fenced before.
-const RETURNED: &str = "heard in the boot that was fenced: the agent or the plug lied";
+const RETURNED: &str = "reachable in a boot that was reported as fenced: false fencing success";
 
 /// So many runs a daemon has before its numbers could be those of a later incarnation of it.
 const RUN_BITS: u32 = 20;

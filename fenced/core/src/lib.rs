@@ -1,36 +1,34 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The fence domain as a pure state machine: who must be fenced, who does it,
-//! and when everybody may believe that it is done.
+//! The fence domain as a replicated state machine: which nodes must be fenced, which daemon fences
+//! them, and when all members can rely on the result.
 //!
-//! [`Domain`] is fed with what cmand says (views, quorum, group views, group
-//! messages, all in the order of one connection), with the results of agents,
-//! and with the time. It answers with [`Effect`]s. No socket, clock or process
-//! in here: the daemon and the simulator run the same code.
+//! The inputs of [`Domain`] are cmand's events (views, quorum changes, group views and totally
+//! ordered group messages, all in the order of one connection), the results of agents, and the
+//! time. Its outputs are [`Effect`]s. It does no I/O and reads no clock, so the daemon and the
+//! simulator run the same code.
 //!
-//! # Rules the checkers test
-//! 1. A member that a cluster view says has failed is a victim at every daemon
-//!    that knows the domain's state, from that view on.
-//! 2. A member that left cleanly is no victim.
-//! 3. A victim ceases to be one only by a message that all members of the
-//!    domain receive in the same order, or with them by a view in which it is
-//!    back after a reboot.
-//! 4. An agent is started only on the domain's master, only while the master
-//!    can reach a majority, and never against the master itself. While any
-//!    other victim is left and there is a majority, there is a master. The one
-//!    exception is a tie of two nodes that vote (`domain/tie.rs`), in which the
-//!    two take [`turns`].
-//! 5. A boot that was fenced and is heard all the same is a victim again, and the
-//!    method after the one that lied comes first. So is any earlier boot of that
-//!    node (`domain/revived.rs`).
-//! 6. Before an agent is started all daemons have heard of it, with the time it may
-//!    take; against that victim no other daemon starts one before that time is over
-//!    or the run has ended.
-//! 7. The agreed state outlives all fence daemons: each keeps it, and a domain that is founded anew
-//!    has no state before all founders have said theirs.
-//! 8. No daemon claims a state ([`Domain::state`] with a view above 0) before
-//!    it has the domain's state or has founded the domain.
+//! # Invariants
+//! The simulator's checkers test these rules. The domain also asserts its part of rules 1, 3, 4
+//! and 6 (`domain/rules.rs`).
 //!
-//! The domain asserts its own part of rules 1, 3, 4 and 6 (`domain/rules.rs`).
+//! 1. A member that a cluster view reports as failed is a victim from that view on, at every
+//!    daemon that has the domain's state.
+//! 2. A member that left cleanly is not a victim.
+//! 3. A victim is cleared only at a point in the total order: by a group message, or by a view in
+//!    which it has rejoined after a reboot.
+//! 4. The fence master starts the agents, only while it is quorate, and never against itself. The
+//!    next daemon takes over a victim that stays unfenced for long (`domain/runs.rs`). While there
+//!    is quorum and another victim remains, there is a master. The exception is a tie between two
+//!    voters (`domain/tie.rs`), in which the two nodes take [`turns`].
+//! 5. A node that is reachable in a boot that was fenced becomes a victim again, and fencing starts
+//!    with the method after the one that reported the false success. A node that is reachable in
+//!    an earlier boot also becomes a victim (`domain/revived.rs`).
+//! 6. Each agent is announced to all daemons, with its timeout, before it starts. No other daemon
+//!    starts an agent against that victim until the timeout expires or the operation ends.
+//! 7. The replicated state survives a restart of all fence daemons. Each daemon saves it, and a
+//!    newly formed domain has no state until all its initial members have sent their saved copies.
+//! 8. A daemon reports a state ([`Domain::state`] with a view above 0) only after it has received
+//!    the domain's state or has formed the domain.
 
 pub mod domain;
 pub mod past;

@@ -46,7 +46,7 @@ impl std::fmt::Display for Reason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Failed => f.write_str("failed"),
-            Self::Unseen => f.write_str("not seen since the domain was founded"),
+            Self::Unseen => f.write_str("not seen since the fence domain was formed"),
             Self::Accused(reason) => f.write_str(reason),
         }
     }

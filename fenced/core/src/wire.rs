@@ -179,13 +179,13 @@ struct Envelope {
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     /// The bytes have no version, so no fence daemon of any release has sent them.
-    #[error("it is of no fence daemon: {0}")]
+    #[error("the sender is not a fence daemon: {0}")]
     Foreign(serde_json::Error),
     /// The version is known, and the contents are not.
-    #[error("it does not parse: {0}")]
+    #[error("malformed message: {0}")]
     Json(#[from] serde_json::Error),
     /// The message needs a protocol that this build does not know.
-    #[error("it needs protocol {0}, and this daemon knows none after {PROTOCOL}")]
+    #[error("it needs protocol {0}, but this daemon supports only up to {PROTOCOL}")]
     Version(u32),
 }
 

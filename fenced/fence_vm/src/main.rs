@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Fence agent for virtual machines whose host offers a power switch on a
-//! character device (virtio-serial) or a unix socket.
+//! Fence agent for the project's test machines, whose host provides a power switch on a character
+//! device (virtio-serial) or a unix socket. The host side is `qemu-test/src/power.rs`.
 //!
-//! With no command-line arguments it reads `name=value` lines from standard
-//! input, as every fence agent does; with any, it parses those. Success is
-//! exit status 0 and nothing else: a time-out, a reply that does not parse or a
-//! closed stream is a failure.
+//! Without arguments it reads `name=value` lines from standard input, like every fence agent.
+//! Otherwise it parses the command line. It reports success only when the host has confirmed the
+//! action: a timeout, a malformed reply or a closed connection is a failure.
 
 mod metadata;
 mod options;
@@ -58,7 +57,7 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
                     println!("Status: OFF");
                     return Ok(ExitCode::from(EXIT_OFF));
                 }
-                State::Unknown => bail!("the state of {plug} is not known now; try again"),
+                State::Unknown => bail!("the power state of {plug} is unknown; try again"),
             }
         }
         Action::Off => {
@@ -67,7 +66,7 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
             switch.off(plug)?;
             let state = switch.status(plug).context("verifying that it is off")?;
             if state != State::Off {
-                bail!("{plug} was switched off and is not off");
+                bail!("{plug} is not reported as off after the off action; check it on the host");
             }
         }
         Action::On => Switch::open(options)?.on(options.plug()?)?,

@@ -6,23 +6,23 @@ pub(crate) const XML: &str = r#"<?xml version="1.0" ?>
 <resource-agent name="fence_vm" shortdesc="Fence agent for virtual machines" >
 <longdesc>fence_vm resets or switches off virtual machines through a power switch that the
 host offers on a virtio-serial port or a unix socket. It reports success only after the host
-has confirmed that the machine's old instance runs no longer.</longdesc>
+has confirmed that the machine's old instance has stopped.</longdesc>
 <vendor-url></vendor-url>
 <parameters>
   <parameter name="action" unique="0" required="1">
     <getopt mixed="-o, --action=[action]" />
     <content type="string" default="reboot" />
-    <shortdesc lang="en">What to do</shortdesc>
+    <shortdesc lang="en">Fencing action</shortdesc>
   </parameter>
   <parameter name="plug" unique="0" required="1" obsoletes="port">
     <getopt mixed="-n, --plug=[name]" />
     <content type="string" />
-    <shortdesc lang="en">The machine to act on</shortdesc>
+    <shortdesc lang="en">Name of the virtual machine</shortdesc>
   </parameter>
   <parameter name="port" unique="0" required="0" deprecated="1">
     <getopt mixed="-n, --plug=[name]" />
     <content type="string" />
-    <shortdesc lang="en">The machine to act on</shortdesc>
+    <shortdesc lang="en">Name of the virtual machine</shortdesc>
   </parameter>
   <parameter name="monitor" unique="0" required="0">
     <getopt mixed="-m, --monitor=[path]" />
@@ -32,7 +32,7 @@ has confirmed that the machine's old instance runs no longer.</longdesc>
   <parameter name="power_timeout" unique="0" required="0">
     <getopt mixed="--power-timeout=[seconds]" />
     <content type="second" default="20" />
-    <shortdesc lang="en">Seconds to wait for each answer</shortdesc>
+    <shortdesc lang="en">Timeout of each request, in seconds</shortdesc>
   </parameter>
   <parameter name="delay" unique="0" required="0">
     <getopt mixed="--delay=[seconds]" />

@@ -34,7 +34,7 @@ pub(crate) enum Action {
 #[derive(Debug, Clone, Parser)]
 #[command(name = "fence_vm", version)]
 pub(crate) struct Options {
-    /// What to do
+    /// Fencing action
     #[arg(
         short = 'o',
         long,
@@ -43,13 +43,13 @@ pub(crate) struct Options {
         default_value = "reboot"
     )]
     pub(crate) action: Action,
-    /// The machine to act on
+    /// Name of the virtual machine
     #[arg(short = 'n', long, value_name = "NAME")]
     plug: Option<String>,
     /// Character device or unix socket of the power switch
     #[arg(short = 'm', long, value_name = "PATH", default_value = MONITOR)]
     pub(crate) monitor: PathBuf,
-    /// Seconds to wait for each answer
+    /// Timeout of each request, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = POWER_TIMEOUT_S)]
     power_timeout: u64,
     /// Seconds to wait before acting
@@ -62,7 +62,7 @@ impl Options {
     pub(crate) fn plug(&self) -> anyhow::Result<&str> {
         self.plug
             .as_deref()
-            .context("no machine named; give plug=NAME (or -n NAME)")
+            .context("no machine specified; set plug=NAME (or -n NAME)")
     }
 
     /// Time limit of one request.
@@ -108,7 +108,7 @@ fn parse(lines: &[String]) -> anyhow::Result<Options> {
             "delay" => options.delay = seconds(name, value)?,
             // Options that fenced, dlm_controld and pacemaker add to every call.
             "agent" | "node" | "fail_time" | "verbose" => {}
-            _ => eprintln!("fence_vm: option {name:?} is not known and ignored"),
+            _ => eprintln!("fence_vm: ignoring unknown option {name:?}"),
         }
     }
     options.plug = options.plug.or(nodename);

@@ -94,13 +94,13 @@ impl Switch {
     pub(crate) fn list(&mut self) -> anyhow::Result<Vec<String>> {
         self.ask("list", None)?
             .plugs
-            .context("the power switch named no machines")
+            .context("the reply of the power switch has no list of machines")
     }
 
     pub(crate) fn status(&mut self, plug: &str) -> anyhow::Result<State> {
         self.ask("status", Some(plug))?
             .state
-            .context("the power switch told no state")
+            .context("the reply of the power switch has no power state")
     }
 
     pub(crate) fn off(&mut self, plug: &str) -> anyhow::Result<()> {
@@ -136,7 +136,7 @@ impl Switch {
     fn write(&mut self, mut bytes: &[u8], deadline: Instant) -> anyhow::Result<()> {
         while !bytes.is_empty() {
             match self.stream.write(bytes) {
-                Ok(0) => bail!("the power switch takes no more bytes"),
+                Ok(0) => bail!("the power switch accepts no more data"),
                 Ok(n) => bytes = &bytes[n..],
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.wait(PollFlags::POLLOUT, deadline)?;
@@ -187,7 +187,7 @@ impl Switch {
 /// Opens a socket or a character device without blocking on either.
 fn open(path: &Path, deadline: Instant) -> anyhow::Result<File> {
     let kind = std::fs::metadata(path)
-        .context("is the machine given a power switch by its host?")?
+        .context("check that the host provides a power switch to this machine")?
         .file_type();
     if kind.is_socket() {
         let stream = UnixStream::connect(path)?;

@@ -115,7 +115,7 @@ fn a_machine_that_is_still_on_after_off_is_a_failure() {
         path.display()
     ));
     assert_eq!(output.status.code(), Some(1));
-    assert!(stderr(&output).contains("n2 was switched off and is not off"));
+    assert!(stderr(&output).contains("n2 is not reported as off after the off action"));
 }
 
 #[test]

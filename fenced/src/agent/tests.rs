@@ -95,18 +95,21 @@ async fn an_agent_is_not_believed_while_the_node_lives() {
     let one_lie = witness(cmand("one", &[true]));
     let result = run(Purpose::Victim, 0, &both, &one_lie).await;
     let said = &result.as_ref().unwrap().failures;
-    assert!(said[0].contains("method first: the agent says"), "{said:?}");
+    assert!(
+        said[0].contains("method first: the agent reported success"),
+        "{said:?}"
+    );
     assert_eq!(bare(result), Ok(done("second", 1)));
     let lies = witness(cmand("both", &[true, true]));
     let error = run(Purpose::Victim, 0, &both, &lies).await.unwrap_err();
     assert!(
-        error.contains("method second: the agent says that it is done, and"),
+        error.contains("method second: the agent reported success, but"),
         "{error}"
     );
     let gone = witness(PathBuf::from("/nonexistent"));
     let error = run(Purpose::Victim, 0, &both, &gone).await.unwrap_err();
     assert!(
-        error.contains("cmand does not say whether it stopped"),
+        error.contains("the liveness probe through cmand failed"),
         "{error}"
     );
 }
@@ -156,7 +159,7 @@ async fn only_power_decides_a_tie() {
     assert_eq!(bare(result), Ok(done("power", 1)));
     let result = run(Purpose::Tie, 0, &both[..1], &silent).await;
     let error = result.unwrap_err();
-    assert!(error.contains("only power decides"), "{error}");
+    assert!(error.contains("only power fencing resolves"), "{error}");
 }
 
 #[tokio::test]

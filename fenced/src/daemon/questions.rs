@@ -83,7 +83,9 @@ impl Daemon {
         let tie = domain.tie().filter(|(silent, _)| *silent == node);
         let reason = match (victim, tie) {
             (Some((_, victim)), _) => victim.reason.to_string(),
-            (None, Some(_)) => "silent, and this node cannot go on without it".to_owned(),
+            (None, Some(_)) => {
+                "unreachable, and this node is inquorate until it is fenced".to_owned()
+            }
             (None, None) => String::new(),
         };
         let effort = domain.effort(node).cloned();

@@ -64,7 +64,7 @@ impl Reload {
         }
         let file = self.file.display();
         Err(format!(
-            "{file} has another cluster name, or another name of a node; restart fenced when all \
+            "{file} changes the cluster name or the name of a node; restart fenced when all \
              nodes have that file"
         ))
     }
@@ -84,8 +84,7 @@ impl Reload {
         let mut settings = match self.read(now) {
             Ok(settings) => settings,
             Err(error) => {
-                let text = "the new configuration does not do for this daemon; it goes on with the \
-                            one before";
+                let text = "cannot apply the new configuration; keeping the previous one";
                 return tracing::error!(version, error, "{text}");
             }
         };
@@ -114,7 +113,7 @@ impl Daemon {
     /// The condition that another configuration has to wait for.
     pub(super) fn obstacle(&self) -> Option<&'static str> {
         if self.domain.tie().is_some() {
-            return Some("the tie is decided");
+            return Some("the tie is resolved");
         }
         let (_, next) = self.reload.next.as_ref()?;
         let opens = |settings: &Settings, node| settings.plan.unfencing_at_start(node);
@@ -127,8 +126,8 @@ impl Daemon {
             is_known && (is_gone || opens(&self.settings, node) != opens(next, node))
         });
         is_changed.then_some(
-            "nodes are fenced that it does not have, or whose devices or keys on shared disks it \
-             changes",
+            "fencing has finished for victims that it removes, or whose unfencing devices or \
+             keys it changes",
         )
     }
 
@@ -140,7 +139,7 @@ impl Daemon {
         let Some((version, settings)) = self.reload.next.take() else {
             return Ok(());
         };
-        tracing::info!(version, "another configuration is in force");
+        tracing::info!(version, "new configuration applied");
         settings.complain();
         let own = settings.plan.unfencing_at_start(settings.domain.node);
         self.storage.reconfigure(own);

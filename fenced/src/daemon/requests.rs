@@ -133,7 +133,10 @@ impl Daemon {
                 return Ok(());
             }
             Request::FenceWhenGone { reason, lockspaces } => {
-                tracing::debug!(%client, ?reason, lockspaces, "fence when gone");
+                tracing::debug!(
+                    %client, ?reason, lockspaces,
+                    "client asks for this node to be fenced if it disconnects"
+                );
                 match reason {
                     Some(reason) => self.needed.insert(client, (reason, lockspaces)),
                     None => self.needed.remove(&client),
@@ -170,7 +173,7 @@ impl Daemon {
                 Ok(node) => {
                     let (boot_id, calls) = self.way_back(node);
                     if calls.is_empty() {
-                        let why = "the configuration names no agent that switches it on";
+                        let why = "no configured agent can unfence it from this node";
                         self.server.reply(
                             client,
                             id,

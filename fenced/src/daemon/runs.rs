@@ -69,7 +69,7 @@ impl Daemon {
         let name = self.name(node);
         let (method, device, action) = (&progress.method, &progress.device, progress.action);
         let limit_s = progress.limit.as_secs();
-        tracing::debug!(%node, name, run, method, device, %action, limit_s, "agent begins");
+        tracing::debug!(%node, name, run, method, device, %action, limit_s, "starting agent");
         let doing = format!("{name}: {}", report::doing(&progress));
         self.doing.insert(node, doing);
         self.note_step(node, Wait::Fencing, progress.limit);
@@ -83,10 +83,11 @@ impl Daemon {
         let method = methods.and_then(|methods| methods.get(index?));
         let method = method.map_or("", |method| method.name.as_str());
         let (how, by) = (report::how(record.how), record.by);
-        let remedy = "check that the plug is the node's, and what it wrote to shared storage since";
+        let remedy =
+            "check that the plug belongs to the node, and check shared storage for corruption";
         tracing::error!(
             %node, name = self.name(node), method, %how, %by, remedy,
-            "node is heard in the boot that was fenced: the agent or the plug lied"
+            "false fencing success: the node is reachable in a boot that should have ended"
         );
     }
 
@@ -127,11 +128,10 @@ impl Daemon {
                 match result {
                     Ok(()) => {
                         self.storage.opened();
-                        tracing::info!("this node's way to shared storage is open");
+                        tracing::info!("this node is unfenced");
                     }
                     Err(why) => {
-                        let text =
-                            "this node's way to shared storage is not open, will be tried again";
+                        let text = "cannot unfence this node; retrying";
                         tracing::error!(%why, "{text}");
                         self.last_failure = why;
                     }
@@ -176,7 +176,10 @@ impl Daemon {
             Report::Settings { version, settings } => {
                 self.reload.prepared(version, settings);
                 if let Some(obstacle) = self.obstacle() {
-                    tracing::warn!(version, "another configuration waits until {obstacle}");
+                    tracing::warn!(
+                        version,
+                        "the new configuration is deferred until {obstacle}"
+                    );
                 }
                 Ok(())
             }
@@ -197,12 +200,12 @@ impl Daemon {
             return;
         }
         if known.answers {
-            tracing::info!(device = name, "fence device answers");
+            tracing::info!(device = name, "fence device responds");
         } else {
             tracing::error!(
                 device = name,
                 why = known.failure,
-                "fence device does not answer"
+                "fence device does not respond; check the device and its options"
             );
         }
         let event = fenced_client::Event::Device(known.clone());
@@ -223,13 +226,13 @@ impl Daemon {
                 let method = &done.name;
                 tracing::info!(%node, name, method, "agent reports success");
                 for why in &done.failures {
-                    let text = "a method failed before; mend it before it is needed again";
+                    let text = "an earlier fence method failed; fix it before it is needed again";
                     tracing::warn!(%node, name, %why, "{text}");
                 }
             }
             Err(why) => {
                 if !self.quiet.contains(&node) {
-                    tracing::error!(%node, name, %why, "fencing failed, will be tried again");
+                    tracing::error!(%node, name, %why, "fencing failed; retrying");
                 }
                 self.last_failure = format!("{name}: {why}");
             }

@@ -88,10 +88,10 @@ impl Settings {
     pub(super) fn complain(&self) {
         for complaint in &self.plan.complaints {
             if complaint.refuses() {
-                let text = "fencing may fail; mend cluster.toml or install the agent";
+                let text = "fencing may fail; correct cluster.toml or install the agent";
                 tracing::error!(%complaint, "{text}");
             } else {
-                tracing::warn!(%complaint, "fencing has a restriction");
+                tracing::warn!(%complaint, "fencing configuration warning");
             }
         }
     }

@@ -40,7 +40,7 @@ pub(super) async fn bind(path: &Path) -> Result<Server<Request>, BindError> {
     if !matches!(gives_way, Ok(Ok(true))) {
         return Err(running);
     }
-    tracing::info!("taking the place of a fenced that was told to end and stayed");
+    tracing::info!("taking over from a fenced that had refused to stop");
     let deadline = Instant::now() + END_LIMIT;
     loop {
         match Server::bind(path) {
@@ -67,10 +67,11 @@ impl Daemon {
     /// Another daemon wants this one's place.
     pub(super) fn give_way(&mut self) -> Result<(), Refusal> {
         if !self.is_unwanted {
-            let message = "nobody told this fenced to end; `systemctl stop fenced` does";
+            let message =
+                "the running fenced was not asked to stop; run `systemctl stop fenced` first";
             return Err(Refusal::new(RefusalKind::Busy, message.to_owned()));
         }
-        tracing::info!("another fenced takes over");
+        tracing::info!("a new fenced is taking over; exiting");
         self.gives_way = true;
         Ok(())
     }

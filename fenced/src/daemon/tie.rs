@@ -60,7 +60,7 @@ impl Daemon {
             let delay_ms = self.domain.tie_timeout().map_or(0, |due| due.since(now));
             tracing::warn!(
                 %node, name = self.name(node), delay_ms,
-                "no majority without this node: it must be fenced before anything goes on"
+                "tie: the other node must be fenced before this node regains quorum"
             );
         }
         Ok(())
@@ -73,7 +73,7 @@ impl Daemon {
         reason: &str,
         (client, id): (ClientId, u64),
     ) -> Result<(), DaemonError> {
-        tracing::info!(%node, name = self.name(node), reason, "fencing was asked for");
+        tracing::info!(%node, name = self.name(node), reason, "fencing requested");
         let now = self.now();
         let fence = |domain: &mut Domain, fx: &mut Vec<Effect>| {
             domain.fence_in_tie(now, node, fx);

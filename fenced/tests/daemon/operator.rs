@@ -44,7 +44,7 @@ async fn a_victim_that_runs_is_acknowledged_only_by_its_name() {
         lab.ask(&acknowledge(alive)).await;
         let refusal = refused(&mut lab.client).await;
         assert!(
-            refusal.contains("(n2) is a member of the cluster and runs"),
+            refusal.contains("(n2) is a running member of the cluster"),
             "{refusal}"
         );
     }
@@ -72,7 +72,7 @@ async fn a_victim_in_no_view_that_answers_heartbeats_is_acknowledged_only_by_its
             request = lab.cmand.request() => panic!("{request:?}"),
         };
         assert!(
-            refusal.contains("(n2) answers heartbeats and runs"),
+            refusal.contains("(n2) answers heartbeats, so it is running"),
             "{refusal}"
         );
     }

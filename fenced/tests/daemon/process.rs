@@ -260,7 +260,7 @@ async fn one_that_was_told_to_end_and_stayed_gives_way_to_the_next() {
     assert_eq!(status.unwrap().code(), Some(running), "nobody told it to");
     let pid = Pid::from_raw(lab.daemon.id().unwrap().cast_signed());
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).unwrap();
-    lab.until_logged("staying").await;
+    lab.until_logged("refusing to stop").await;
     let _next = fenced(&dir, "n1");
     // It leaves as one that ends, and nobody is fenced for it.
     loop {

@@ -125,11 +125,11 @@ async fn a_test_gives_way_to_fencing() {
     until_written(&dir.join("agent.log"), "status").await;
     lab.fail(2, &[1, 3], &[2]).await;
     let why = refused(&mut lab.client).await;
-    assert!(why.contains("fencing another one"), "{why}");
+    assert!(why.contains("fencing another node"), "{why}");
     until_written(&dir.join("agent.log"), "reboot").await;
     lab.ask(&Request::Test { node: N2 }).await;
     let why = refused(&mut lab.client).await;
-    assert!(why.contains("fencing another one"), "{why}");
+    assert!(why.contains("fencing another node"), "{why}");
 }
 
 #[tokio::test]

@@ -29,10 +29,10 @@ async fn another_configuration_mends_fencing_that_fails() {
     let good = std::fs::read_to_string(dir.join("cluster.toml")).unwrap();
     std::fs::write(dir.join("cluster.toml"), "[cluster]").unwrap();
     lab.cmand.say(Event::Config { version: 1 });
-    lab.until_logged("does not do for this daemon").await;
+    lab.until_logged("cannot apply the new configuration").await;
     std::fs::write(dir.join("cluster.toml"), good.replace("alpha", "beta")).unwrap();
     lab.cmand.say(Event::Config { version: 2 });
-    lab.until_logged("has another cluster name").await;
+    lab.until_logged("changes the cluster name").await;
     let right = "timeout_s = 20\noptions = { login = \"right\" }";
     std::fs::write(
         dir.join("cluster.toml"),
@@ -76,12 +76,13 @@ async fn the_key_of_a_victim_stays_the_same_until_it_is_fenced() {
     let other = "timeout_s = 20\noptions = { key = \"77\" }";
     reconfigure(&dir, "timeout_s = 20", other);
     lab.cmand.say(Event::Config { version: 1 });
-    lab.until_logged("waits until nodes are fenced").await;
-    assert!(!lab.dump().await.contains("is in force"));
+    lab.until_logged("deferred until fencing has finished")
+        .await;
+    assert!(!lab.dump().await.contains("configuration applied"));
     std::fs::write(dir.join("reached"), "").unwrap();
     lab.cmand.relay().await;
     lab.until(2, &[]).await;
-    lab.until_logged("another configuration is in force").await;
+    lab.until_logged("new configuration applied").await;
 }
 
 #[tokio::test]
@@ -100,7 +101,7 @@ async fn a_configuration_that_comes_while_the_daemon_starts_is_not_missed() {
         daemon,
         client,
     };
-    lab.until_logged("another configuration is in force").await;
+    lab.until_logged("new configuration applied").await;
     assert!(lab.status().await.contains(r#""name":"other""#));
 }
 
@@ -128,7 +129,7 @@ async fn who_left_cleanly_is_no_victim_after_another_configuration() {
     lab.until(2, &[]).await;
     reconfigure(&dir, "\"d\"", "\"other\"");
     lab.cmand.say(Event::Config { version: 1 });
-    lab.until_logged("another configuration is in force").await;
+    lab.until_logged("new configuration applied").await;
     let status = lab.status().await;
     for words in [r#""name":"other""#, r#""view":2"#, r#""victim_count":0"#] {
         assert!(status.contains(words), "{words}: {status}");
@@ -155,11 +156,11 @@ async fn a_tie_is_decided_before_another_configuration_is_taken() {
     })));
     reconfigure(&dir, "\"d\"", "\"other\"");
     lab.cmand.say(Event::Config { version: 1 });
-    lab.until_logged("waits until the tie is decided").await;
+    lab.until_logged("deferred until the tie is resolved").await;
     let status = lab.status().await;
     assert!(status.contains(r#""tie":{"node":2"#) && status.contains(r#""name":"d""#));
     lab.cmand.say(Event::Tie(None));
-    lab.until_logged("another configuration is in force").await;
+    lab.until_logged("new configuration applied").await;
     assert!(lab.status().await.contains(r#""name":"other""#));
 }
 
@@ -181,7 +182,7 @@ async fn a_victim_that_is_new_is_fenced_as_the_next_configuration_says() {
                devices = [ { device = \"d\", plug = \"n4\" } ]\n[fence]";
     reconfigure(&dir, "[fence]", new);
     lab.cmand.say(Event::Config { version: 1 });
-    lab.until_logged("another configuration is in force").await;
+    lab.until_logged("new configuration applied").await;
 }
 
 #[tokio::test]
@@ -209,12 +210,13 @@ async fn an_id_is_given_to_another_node_while_a_configuration_waits() {
     let two = format!("{first}[fence]{rest}");
     std::fs::write(dir.join("cluster.toml"), two).unwrap();
     lab.cmand.say(Event::Config { version: 1 });
-    lab.until_logged("waits until nodes are fenced").await;
+    lab.until_logged("deferred until fencing has finished")
+        .await;
     let again = all.replace("\"n3\"", "\"n5\"");
     let again = again.replace("config_version = 1", "config_version = 2");
     std::fs::write(dir.join("cluster.toml"), again).unwrap();
     lab.cmand.say(Event::Config { version: 2 });
-    lab.until_logged("another name of a node").await;
+    lab.until_logged("the name of a node").await;
     // The new one fails at once. Only the last file says how it is fenced.
     lab.fail(3, &[1], &[2, 3]).await;
     lab.until_logged("no fence method").await;
@@ -223,7 +225,7 @@ async fn an_id_is_given_to_another_node_while_a_configuration_waits() {
     lab.until(3, &[3]).await;
     wait_until("both configurations", async || {
         let log = lab.dump().await;
-        log.matches("configuration is in force").count() >= 2
+        log.matches("configuration applied").count() >= 2
     })
     .await;
     let told = until_written(&dir.join("agent.log"), "n5").await;

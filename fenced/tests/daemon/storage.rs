@@ -56,7 +56,7 @@ async fn a_node_cut_off_from_storage_is_kept_out_until_an_operator_unfences_it()
     lab.ask(&unfence).await;
     let why = refused(&mut lab.client).await;
     assert!(
-        why.contains("still runs in the boot that was cut off"),
+        why.contains("still running in the boot that was fenced"),
         "{why}"
     );
     assert_eq!((lab.cmand.lives(), lab.asked().as_str()), (0, "off\n"));
@@ -69,7 +69,7 @@ async fn a_node_cut_off_from_storage_is_kept_out_until_an_operator_unfences_it()
     wait_until("the agreement", is_unfenced).await;
     lab.ask(&unfence).await;
     let why = refused(&mut lab.client).await;
-    assert!(why.contains("is not cut off from storage"), "{why}");
+    assert!(why.contains("is not fabric-fenced"), "{why}");
 }
 
 #[tokio::test]

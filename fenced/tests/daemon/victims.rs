@@ -86,7 +86,7 @@ async fn a_node_heard_in_the_boot_that_was_fenced_is_fenced_again() {
     assert!(returned.contains(r#""returned":{"node":2"#), "{returned}");
     lab.until(2, &[2]).await;
     let told = lab.status().await;
-    assert!(told.contains("the agent or the plug lied"), "{told}");
+    assert!(told.contains("false fencing success"), "{told}");
     lab.cmand.relay().await;
     lab.until(2, &[]).await;
 }

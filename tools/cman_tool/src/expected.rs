@@ -39,7 +39,7 @@ enum Step {
 
 /// Has all members expect so many votes.
 pub(crate) fn expect(options: &Options, votes: u32) -> anyhow::Result<()> {
-    check_quorate(&status(options)?, "expected votes")?;
+    check_quorate(&status(options)?, "the expected votes")?;
     let members = nodes(options)?.into_iter().filter(|node| node.member);
     let members = members.map(|node| node.node.0).collect();
     for step in steps(&push::parse(&present(options)?)?, &members, votes)? {
@@ -60,7 +60,7 @@ pub(crate) fn give(options: &Options, meant: Option<&str>, votes: u32) -> anyhow
     while has != votes {
         let next = if has < votes { has + 1 } else { has - 1 };
         let given = carry_out(options, Step::Give(node.id, next));
-        given.with_context(|| format!("the votes of {} stay at {has}", node.name))?;
+        given.with_context(|| format!("the votes of {} remain at {has}", node.name))?;
         has = next;
     }
     Ok(())
@@ -76,10 +76,7 @@ pub(crate) fn render(out: &mut impl Write, options: &Options) -> anyhow::Result<
             &serde_json::json!({ "expected_votes": votes, "quorum": quorum }),
         );
     }
-    Ok(writeln!(
-        out,
-        "{votes} votes are expected, and {quorum} are needed to act"
-    )?)
+    Ok(writeln!(out, "expected votes: {votes}, quorum: {quorum}")?)
 }
 
 /// Has the votes of this node counted no longer: it is about to leave.
@@ -89,7 +86,7 @@ pub(crate) fn remove(options: &Options, force: bool) -> anyhow::Result<()> {
     if !force && !status.groups.is_empty() {
         // cmand would refuse the leave when its votes are gone.
         bail!(
-            "programs on this node are members of groups: {}; stop them first, or force",
+            "programs on this node are members of groups: {}; stop them first, or use --force",
             status.groups.join(", ")
         );
     }
@@ -104,7 +101,9 @@ pub(crate) fn remove(options: &Options, force: bool) -> anyhow::Result<()> {
         .iter()
         .all(|node| node.id == id || node.votes == 0)
     {
-        bail!("this node has the only votes that count: leave without remove");
+        bail!(
+            "this is the last voting node, so its votes cannot be removed; leave without `remove`"
+        );
     }
     carry_out(options, Step::Count(id, false))
 }
@@ -137,10 +136,10 @@ fn check_quorate(status: &Status, what: &str) -> anyhow::Result<()> {
         return Ok(());
     }
     bail!(
-        "{what} change only while this node may act, and it may not: {}. A lost quorum is not \
-         regained so, as two parts could act then. Start the nodes that are missing; of two nodes, \
-         have the other one fenced, or say `fence_tool ack NODE` when it is off. Where they are \
-         gone for good, see LOST QUORUM in cman_tool(8)",
+        "cannot change {what} while this node is inquorate: {}. Regaining quorum that way would \
+         risk split brain. Start the missing nodes. With two nodes, fence the other one, or run \
+         `fence_tool ack NODE` if it is off. If nodes are lost permanently, see LOST QUORUM in \
+         cman_tool(8)",
         status.reason
     )
 }
@@ -148,8 +147,8 @@ fn check_quorate(status: &Status, what: &str) -> anyhow::Result<()> {
 fn check_breaker(config: &Config) -> anyhow::Result<()> {
     if config.quorum.tie_breaker.is_some() {
         bail!(
-            "with auto_tie_breaker the votes of all nodes count, whether they are there or not: \
-             take it out of [quorum] first, and say `cman_tool config push`"
+            "cannot remove votes while auto_tie_breaker is set, because it counts the votes of \
+             absent nodes too; remove it from [quorum] and run `cman_tool config push` first"
         );
     }
     Ok(())
@@ -160,7 +159,7 @@ fn check_breaker(config: &Config) -> anyhow::Result<()> {
 fn steps(config: &Config, members: &BTreeSet<u32>, votes: u32) -> anyhow::Result<Vec<Step>> {
     let expected = config.cluster.expected_votes;
     if votes == expected {
-        bail!("{votes} votes are expected already");
+        bail!("the expected votes are already {votes}");
     }
     let absent = &config.quorum.absent;
     let mut counted: u32 = config.nodes.iter().map(|node| node.votes).sum();
@@ -187,8 +186,8 @@ fn steps(config: &Config, members: &BTreeSet<u32>, votes: u32) -> anyhow::Result
             .iter()
             .filter(|node| members.contains(&node.id));
         bail!(
-            "{votes} is too few: members have {} votes, and two parts could both act. A node that \
-             leaves with `cman_tool leave remove` is counted no longer",
+            "{votes} is too few: the members have {} votes, so two partitions could both be \
+             quorate. To remove the votes of a node, run `cman_tool leave remove` on it",
             there.map(|node| node.votes).sum::<u32>()
         );
     }
@@ -201,7 +200,7 @@ fn steps(config: &Config, members: &BTreeSet<u32>, votes: u32) -> anyhow::Result
     let to_come = votes - counted;
     if votes / 2 + 1 > counted {
         bail!(
-            "{votes} is too many: {} votes would be needed to act, and the nodes have {counted}",
+            "{votes} is too many: quorum would be {} votes, but the nodes have only {counted}",
             votes / 2 + 1
         );
     }
@@ -255,15 +254,15 @@ mod tests {
     fn what_could_let_two_parts_act_is_refused_with_the_remedy() {
         let members = BTreeSet::from([1, 2, 3]);
         for (quorum, votes, expected) in [
-            ("", 5, "5 votes are expected already"),
-            ("", 2, "2 is too few: members have 3 votes"),
+            ("", 5, "the expected votes are already 5"),
+            ("", 2, "2 is too few: the members have 3 votes"),
             ("", 0, "0 is too few"),
+            ("", 10, "quorum would be 6 votes, but the nodes have only 5"),
             (
-                "",
-                10,
-                "6 votes would be needed to act, and the nodes have 5",
+                "auto_tie_breaker = true",
+                4,
+                "while auto_tie_breaker is set",
             ),
-            ("auto_tie_breaker = true", 4, "with auto_tie_breaker"),
         ] {
             let refused = steps(&five("", quorum), &members, votes).unwrap_err();
             assert!(refused.to_string().contains(expected), "{refused}");

@@ -31,7 +31,7 @@ pub(crate) fn write(path: &Path) -> anyhow::Result<()> {
     // A bare name is a file of this directory, whose parent has no name.
     if let Some(parent) = path.parent().filter(|parent| *parent != Path::new("")) {
         let made = files::make_directory(parent, files::PUBLIC_DIRECTORY);
-        made.with_context(|| format!("making {}", parent.display()))?;
+        made.with_context(|| format!("creating {}", parent.display()))?;
     }
     let file = OpenOptions::new()
         .write(true)
@@ -40,11 +40,12 @@ pub(crate) fn write(path: &Path) -> anyhow::Result<()> {
         .open(path);
     let mut file = match file {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => bail!(
-            "{} exists; a cluster whose nodes have different keys does not form. Remove it if you \
-             mean to make a new one",
+            "{} exists; nodes with different keys cannot form a cluster, so it is not \
+             overwritten. To replace the key of a running cluster, run `cman_tool key rotate`; \
+             otherwise remove the file first",
             path.display()
         ),
-        other => other.with_context(|| format!("making {}", path.display()))?,
+        other => other.with_context(|| format!("creating {}", path.display()))?,
     };
     let written = file.write_all(&key).and_then(|()| file.sync_all());
     written.with_context(|| format!("writing {}", path.display()))

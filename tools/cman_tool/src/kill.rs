@@ -22,7 +22,7 @@ pub(crate) fn kill(options: &Options, names: &[String]) -> anyhow::Result<u8> {
         let killed = find(&known, name).and_then(|node| {
             fence(options, node.node).with_context(|| format!("killing {}", node.name))?;
             tell(&format!(
-                "{} is to be fenced; `fence_tool why {}` shows how far that is\n",
+                "fencing of {} requested; `fence_tool why {}` shows the progress\n",
                 node.name, node.name
             ));
             Ok(())
@@ -39,7 +39,7 @@ fn fence(options: &Options, node: cmand_client::NodeId) -> anyhow::Result<()> {
     let request = Request::Fence {
         node,
         boot_id: None,
-        reason: "an operator killed it with cman_tool".to_owned(),
+        reason: "an operator ran cman_tool kill".to_owned(),
     };
     let limit = Duration::from_secs(options.timeout);
     fenced_client::call_within(&beside(options, "fenced"), limit, &request)?;

@@ -76,9 +76,9 @@ fn describe(link: &Link) -> String {
     let state = match link.state {
         LinkState::Own => "this node",
         LinkState::Up => "up",
-        LinkState::Unsteady => "unsteady: heartbeats were lost lately",
-        LinkState::Mute => "mute: nothing comes from it",
-        LinkState::Deaf => "deaf: nothing gets to it",
+        LinkState::Unsteady => "unsteady: heartbeats were lost recently",
+        LinkState::Mute => "mute: one-way, nothing received from the node",
+        LinkState::Deaf => "deaf: one-way, the node receives nothing from here",
         LinkState::Down => "down",
     };
     let silent = match (link.state, link.silent_ms) {

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Query and control cmand.
+//! `cman_tool`: queries and controls cmand through its control socket. It also validates and
+//! imports configurations, generates keys and collects reports, none of which needs a daemon.
 //!
-//! Answers go to standard output, everything else to standard error. Exit
-//! status: 0 yes or done, 1 failed, 2 no, or the time for waiting is over.
+//! This file defines the commands and dispatches them; the larger ones have their own modules.
+//! Results go to standard output, and diagnostics to standard error. The exit status is 0 for
+//! success, 1 for a failure, and 2 for a negative result or an expired wait.
 
 mod check;
 #[path = "../../choose.rs"]
@@ -51,29 +53,31 @@ struct Options {
     /// Control socket of cmand
     #[arg(long, value_name = "PATH", default_value = cmand_client::SOCKET, global = true)]
     socket: PathBuf,
-    /// Seconds to wait for an answer
+    /// Seconds to wait for a reply
     #[arg(long, value_name = "SECONDS", default_value_t = 5,
           value_parser = clap::value_parser!(u64).range(1..=86_400), global = true)]
     timeout: u64,
-    /// Answer in JSON
+    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
     command: Command,
 }
 
-const EXIT_STATUS: &str = "\
-Exit status: 0 yes or done; 1 failed, or the command line or a checked file is wrong;\n\
-2 no: wait and leave whose time is over, links where one to a node that is heard does not work,
-quorum what-if where one loss stops all, config diff where something cannot be pushed, import where
-something is left to do.";
+const EXIT_STATUS: &str = "Exit status:\n\
+     \x20 0  success\n\
+     \x20 1  failure, invalid command line, or errors in a checked file\n\
+     \x20 2  `wait` or `leave` timed out; `links` found a failed link to a reachable node;\n\
+     \x20    `quorum what-if` found a single failure that loses quorum; `config diff` found \
+     that the\n\
+     \x20    file cannot be pushed; `import` left TO DO items";
 
 /// Commands of the older tool that are not there.
 const GONE: &command_line::Gone = &[
     (
         "join",
-        "cmand joins the cluster when it starts, as cluster.toml says: use \
-         `systemctl start cmand`, then `cman_tool wait -q`",
+        "cmand joins the cluster in cluster.toml when it starts: use `systemctl start cmand`, \
+         then `cman_tool wait -q`",
     ),
     (
         "debug",
@@ -83,7 +87,7 @@ const GONE: &command_line::Gone = &[
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show this node's view of the cluster, and why it may not act if it may not
+    /// Show membership and quorum, and the reason if this node is inquorate
     Status,
     /// List all configured nodes
     Nodes {
@@ -93,7 +97,7 @@ enum Command {
         /// List only this node, by id or name; may be repeated
         #[arg(short = 'n', long = "node", value_name = "NODE")]
         nodes: Vec<String>,
-        /// List only these, with commas between, and no heading: id, name, type, addr, votes,
+        /// Print only these comma-separated columns, without a header: id, name, type, addr, votes,
         /// exp, state
         #[arg(
             hide_possible_values = true,
@@ -104,29 +108,29 @@ enum Command {
         )]
         columns: Vec<select::Column>,
     },
-    /// Show the links to each node, and which of them group messages use
+    /// Show the state of the links to each node, and which one carries group messages
     Links,
-    /// Make a key for a new cluster; copy the file to every node
+    /// Generate a key for a new cluster; copy the file to every node
     Keygen {
         /// File to write; it must not exist
         #[arg(value_name = "PATH", default_value = config::KEY_FILE)]
         path: PathBuf,
     },
-    /// Change the cluster's key
+    /// Manage the cluster key
     #[command(subcommand)]
     Key(KeyCommand),
-    /// Leave the cluster cleanly and end cmand on this node
+    /// Leave the cluster cleanly and stop cmand on this node
     Leave {
-        /// Leave although programs on this node are members of groups
+        /// Leave even if programs on this node are members of groups
         #[arg(long)]
         force: bool,
-        /// Wait until cmand has ended
+        /// Wait until cmand has exited
         #[arg(short = 'w', long)]
         wait: bool,
-        /// With --wait: for so long at most, 0 for ever
+        /// Timeout for --wait; 0 waits forever
         #[arg(short = 't', long, value_name = "SECONDS", default_value_t = 0)]
         limit: u64,
-        /// Have the others need fewer votes while this node is away
+        /// Subtract this node's votes from the expected votes until it rejoins
         #[arg(long)]
         remove: bool,
         /// The same as --force and --remove
@@ -134,62 +138,62 @@ enum Command {
               hide_possible_values = true)]
         words: Vec<String>,
     },
-    /// Change the expected votes, on all members or on none
+    /// Change the expected votes, atomically on all members
     Expected {
-        /// Votes of the whole cluster
+        /// New expected votes
         #[arg(value_name = "VOTES", required_unless_present = "option")]
         votes: Option<u32>,
         /// The same as VOTES
         #[arg(short = 'e', value_name = "VOTES", conflicts_with = "votes")]
         option: Option<u32>,
     },
-    /// Change the votes of a node, on all members or on none
+    /// Change the votes of a node, atomically on all members
     Votes {
-        /// Its votes from now on
+        /// New number of votes
         #[arg(short = 'v', value_name = "VOTES",
               value_parser = clap::value_parser!(u32).range(..=i64::from(config::VOTES_MAX)))]
         votes: u32,
-        /// The node, by id or name, instead of this one
+        /// Id or name of the node; the default is this node
         #[arg(short = 'n', long = "node", value_name = "NODE")]
         node: Option<String>,
     },
     /// Wait until this node is a member of the cluster
     Wait {
-        /// Wait until it may act for the cluster
+        /// Also wait until it is quorate
         #[arg(short = 'q', long)]
         quorate: bool,
-        /// Wait for so long at most, 0 for ever
+        /// Timeout; 0 waits forever
         #[arg(short = 't', long, value_name = "SECONDS", default_value_t = 0)]
         limit: u64,
     },
-    /// Have nodes stopped at once: they are fenced, whatever runs there, without a question
+    /// Fence the given nodes immediately, without asking for confirmation
     Kill {
-        /// The node, by id or name; may be repeated
+        /// Id or name of the node; may be repeated
         #[arg(short = 'n', long = "node", value_name = "NODE", required = true)]
         nodes: Vec<String>,
     },
-    /// Show the versions of cmand and of the configuration in force
+    /// Show the versions of cmand and of the active configuration
     Version {
-        /// Have all members take this node's file, as config push does; a number is ignored
+        /// Push this node's cluster.toml, like `config push`; NUMBER is ignored
         #[arg(short = 'r', long, value_name = "NUMBER")]
         reload: Option<Option<u32>>,
     },
     /// Show the fence domain and the lockspaces, as fence_tool ls and dlm_tool ls do
     Services,
-    /// Show which losses the cluster survives, or decide whom it waits for
+    /// Show which failures quorum survives, or override wait_for_all
     #[command(subcommand)]
     Quorum(QuorumCommand),
-    /// Decide about the configuration file
+    /// Check, compare, push or accept a configuration
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Print the daemon's debug log
     Dump,
-    /// Make a configuration from that of corosync, with remarks on what has no equivalent
+    /// Convert a corosync configuration, with remarks on what has no equivalent
     Import {
         /// Corosync's configuration
         #[arg(value_name = "FILE", default_value = import::COROSYNC)]
         file: PathBuf,
-        /// Take fence devices from Pacemaker: a file with what `cibadmin --query` prints
+        /// Import Pacemaker's fence devices from this output of `cibadmin --query`
         #[arg(long, value_name = "FILE")]
         cib: Option<PathBuf>,
         /// Configuration of the stock dlm_controld; by default /etc/dlm/dlm.conf, if corosync's
@@ -200,20 +204,20 @@ enum Command {
         #[arg(short = 'o', long, value_name = "PATH")]
         output: Option<PathBuf>,
     },
-    /// Write an archive of this node's logs, states and configuration, without secrets
+    /// Write an archive of this node's logs, status and configuration, without secrets
     Report {
-        /// The archive, instead of one with a name of its own here; it must not exist. - is
-        /// standard output
+        /// Archive to create, or - for standard output; the default is a generated name in the
+        /// current directory
         #[arg(short = 'o', long, value_name = "PATH")]
         output: Option<PathBuf>,
-        /// Add the archives of all other nodes, fetched by ssh
+        /// Include the reports of all other nodes, fetched with ssh
         #[arg(long)]
         all: bool,
-        /// How far back logs go
+        /// Hours of logs to include
         #[arg(long, value_name = "HOURS", default_value_t = 24,
               value_parser = clap::value_parser!(u32).range(1..=8760))]
         hours: u32,
-        /// The configuration
+        /// Configuration file
         #[arg(long, value_name = "FILE", default_value = report::CONFIG)]
         config: PathBuf,
     },
@@ -226,9 +230,9 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum KeyCommand {
-    /// Have all members take another key while the cluster runs, or none of them
+    /// Replace the key of a running cluster, on all members or on none
     Rotate {
-        /// Take the key in this file instead of a new one
+        /// Use the key in this file instead of generating one
         #[arg(long, value_name = "KEY")]
         file: Option<PathBuf>,
     },
@@ -236,36 +240,36 @@ enum KeyCommand {
 
 #[derive(Debug, Subcommand)]
 enum QuorumCommand {
-    /// Begin without nodes that were never seen, where wait_for_all waits for them
+    /// Override wait_for_all: form the cluster without the nodes that have not been seen
     Unblock,
-    /// Show what the others do when a member fails
+    /// Show whether quorum survives the failure of each member
     #[command(long_flag_alias = "what-if")]
     WhatIf,
 }
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Found views with the file cmand has read, and act beside nodes with another one
+    /// Let this node bootstrap with its configuration, even if other nodes have a different one
     Accept,
-    /// Check a file as the daemons do when they start, and ask each fence agent what it knows
+    /// Validate a configuration file, and check its fencing against the agents' metadata
     Check {
-        /// The file
+        /// Configuration file
         #[arg(value_name = "FILE", default_value = config::PATH)]
         file: PathBuf,
         /// Name of this node in the file, instead of the host name
         #[arg(long, value_name = "NAME")]
         node: Option<String>,
     },
-    /// Show what a file changes, and whether the cluster can take it while it runs
+    /// Compare a file with the active configuration, and show whether it can be pushed
     Diff {
-        /// The file
+        /// Configuration file
         #[arg(value_name = "FILE", default_value = config::PATH)]
         file: PathBuf,
     },
-    /// Have all members take a file while the cluster runs, or none of them
+    /// Apply a configuration to the running cluster, on all members or on none
     #[command(visible_alias = "reload")]
     Push {
-        /// The file
+        /// Configuration file
         #[arg(value_name = "FILE", default_value = config::PATH)]
         file: PathBuf,
     },
@@ -319,7 +323,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
                 let path = path.display();
                 writeln!(
                     out,
-                    "{path} made; copy it to every node, readable by root only"
+                    "created {path}; copy it to every node, readable by root only"
                 )?;
             }
         }
@@ -460,7 +464,8 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             } else {
                 writeln!(
                     out,
-                    "version {version} of the configuration is in force here; all members have agreed to it"
+                    "configuration version {version} is active on this node; all members voted \
+                     for it"
                 )?;
             }
         }
@@ -534,9 +539,9 @@ fn import(
         let advice = if imported.is_complete() {
             "read its remarks"
         } else {
-            "settle its TO DOs before you use it"
+            "resolve its TO DO items before you use it"
         };
-        writeln!(out, "{} made; {advice}", output.display())?;
+        writeln!(out, "created {}; {advice}", output.display())?;
     } else {
         out.write_all(imported.toml.as_bytes())?;
     }

@@ -49,7 +49,10 @@ impl Differences {
 /// The configuration that is in force, from what cmand says.
 pub(crate) fn parse(present: &str) -> anyhow::Result<Config> {
     let config = config::parse(present).ok();
-    config.context("the configuration in force is not understood; are the versions equal?")
+    config.context(
+        "cannot parse the active configuration; check that cman_tool and cmand are of the same \
+         release",
+    )
 }
 
 /// The differences between a file and the configuration with this text.
@@ -93,18 +96,24 @@ pub(crate) fn render(out: &mut impl Write, differences: &Differences) -> std::io
         )?;
     }
     if changes.is_empty() {
-        return writeln!(out, "the file changes nothing of version {version}");
+        return writeln!(
+            out,
+            "no changes from the active configuration, version {version}"
+        );
     }
     let (live, stopped): (Vec<_>, Vec<_>) =
         changes.iter().partition(|change| change.obstacle.is_none());
     if !live.is_empty() {
-        writeln!(out, "Taken while the cluster runs (cman_tool config push):")?;
+        writeln!(
+            out,
+            "Can be changed while the cluster runs (cman_tool config push):"
+        )?;
         for change in live {
             writeln!(out, "  {}", change.what)?;
         }
     }
     if !stopped.is_empty() {
-        writeln!(out, "Not while the cluster runs:")?;
+        writeln!(out, "Cannot be changed while the cluster runs:")?;
         for change in stopped {
             let obstacle = change.obstacle.unwrap_or_default();
             writeln!(out, "  {}: {obstacle}", change.what)?;
@@ -113,7 +122,7 @@ pub(crate) fn render(out: &mut impl Write, differences: &Differences) -> std::io
     if new_version <= version {
         writeln!(
             out,
-            "To be pushed it needs a config_version above {version}; it has {new_version}"
+            "To push the file, set config_version above {version}; it is {new_version}"
         )?;
     }
     Ok(())

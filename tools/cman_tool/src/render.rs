@@ -73,10 +73,13 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> std::io::Result<(
 pub(crate) fn accepted(out: &mut impl Write, beside: &[String]) -> std::io::Result<()> {
     writeln!(
         out,
-        "this node may found views with its present configuration"
+        "configuration accepted: this node may bootstrap the cluster with it"
     )?;
     for foreign in beside {
-        writeln!(out, "and acts beside this one: {foreign}")?;
+        writeln!(
+            out,
+            "ignoring a node with a mismatched configuration: {foreign}"
+        )?;
     }
     Ok(())
 }

@@ -211,7 +211,7 @@ pub(crate) fn write(request: &Request<'_>) -> anyhow::Result<Option<PathBuf>> {
 fn fill(request: &Request<'_>, file: &mut dyn Write, name: &str, now: u64) -> anyhow::Result<()> {
     let text = std::fs::read(request.config).and_then(|bytes| match bytes.contains(&0) {
         // Its secrets would not be found.
-        true => Err(std::io::Error::other("left out: it is not in UTF-8")),
+        true => Err(std::io::Error::other("omitted: the file is not UTF-8")),
         false => Ok(bytes),
     });
     let text = text.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
@@ -245,7 +245,9 @@ fn fill(request: &Request<'_>, file: &mut dyn Write, name: &str, now: u64) -> an
         match fetch(node, request.hours) {
             Ok(bytes) => archive.append(&format!("nodes/{node}.tar.gz"), &bytes)?,
             Err(error) => {
-                tell(&format!("no report of {node}: {error:#}; make one there\n"));
+                tell(&format!(
+                    "cannot fetch the report of {node}: {error:#}; run `cman_tool report` there\n"
+                ));
                 archive.add(&format!("nodes/{node}.txt"), &format!("{error:#}\n"))?;
             }
         }
@@ -264,7 +266,7 @@ fn fetch(node: &str, hours: u32) -> anyhow::Result<Vec<u8>> {
     }
     anyhow::ensure!(
         archive.starts_with(b"\x1f\x8b"),
-        "its answer is too long, or its login prints something"
+        "the output is not an archive: it is too large, or a login script prints text"
     );
     Ok(archive)
 }
@@ -356,7 +358,10 @@ fn run(words: &[&str], limit: Duration) -> std::io::Result<([Vec<u8>; 2], Option
         if begun.elapsed() >= limit {
             child.kill()?;
             child.wait()?;
-            break Some(format!("not within {} s; killed", limit.as_secs()));
+            break Some(format!(
+                "timed out after {} s and was killed",
+                limit.as_secs()
+            ));
         }
         std::thread::sleep(LOOK);
     };
@@ -392,7 +397,7 @@ pub(crate) fn render(out: &mut impl Write, place: &Path, is_of_all: bool) -> std
     let place = place.display();
     writeln!(
         out,
-        "{place} made; passwords and keys are not in it, names and addresses are{more}"
+        "created {place}; it contains names and addresses, but no passwords or keys{more}"
     )
 }
 

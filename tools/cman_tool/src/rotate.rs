@@ -50,12 +50,12 @@ pub(crate) fn render(out: &mut impl Write, rotated: &Rotated) -> std::io::Result
     } = rotated;
     writeln!(
         out,
-        "all members use key {key}, and have it in their key files; {former} opens nothing any more"
+        "all members use key {key} and have saved it in their key files; key {former} is retired"
     )?;
     for node in missing {
         writeln!(
             out,
-            "{node} is no member: copy the key file to it before cmand starts there"
+            "{node} is not a member: copy the key file to it before cmand starts there"
         )?;
     }
     Ok(())

@@ -55,7 +55,7 @@ pub(crate) fn until_gone(options: &Options, limit_s: u64) -> u8 {
         if limit.is_over() {
             return late(
                 limit_s,
-                "cmand has not ended yet; it will when the others know",
+                "cmand is still running; it exits when the other members have agreed to the leave",
             );
         }
         limit.pause();
@@ -69,10 +69,12 @@ fn missing(status: &Status, quorate: bool) -> anyhow::Result<Option<String>> {
         Membership::Member | Membership::Joining if !status.reason.is_empty() => {
             Ok(Some(status.reason.clone()))
         }
-        Membership::Member | Membership::Joining => Ok(Some("it is joining".to_owned())),
+        Membership::Member | Membership::Joining => {
+            Ok(Some("this node is still joining".to_owned()))
+        }
         Membership::Leaving => bail!("this node is leaving the cluster"),
         Membership::Expelled => bail!(
-            "the cluster went on without this node, which must be reset: {}",
+            "this node was expelled from the cluster and must be reset: {}",
             status.reason
         ),
     }

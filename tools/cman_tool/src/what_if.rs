@@ -123,16 +123,13 @@ pub(crate) fn render(out: &mut impl Write, what_if: &WhatIf) -> std::io::Result<
         any,
         nodes,
     } = what_if;
-    writeln!(out, "Votes: {votes} heard, {quorum} needed")?;
-    writeln!(
-        out,
-        "Members that can fail at once, whichever they are: {any}"
-    )?;
+    writeln!(out, "Votes: {votes} reachable, {quorum} needed for quorum")?;
+    writeln!(out, "Member failures tolerated in the worst case: {any}")?;
     for loss in nodes {
         let others = match loss.others {
-            Others::GoOn => "the others go on",
-            Others::GoOnAfterFencing => "the other one goes on once it is fenced",
-            Others::Stop => "nobody can act until others are back",
+            Others::GoOn => "the others keep quorum",
+            Others::GoOnAfterFencing => "the other node regains quorum after fencing it",
+            Others::Stop => "quorum is lost until nodes rejoin",
         };
         writeln!(out, "Without {}: {others}", loss.name)?;
     }

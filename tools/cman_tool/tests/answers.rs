@@ -152,7 +152,7 @@ async fn nodes_are_chosen_and_listed_as_asked() {
     assert_eq!((code, answer.as_str()), (1, ""));
     assert_eq!(
         why,
-        "cman_tool: there is no node \"n9\"; there are 1 (n1), 3 (n3)\n"
+        "cman_tool: there is no node \"n9\"; the configured nodes are 1 (n1), 3 (n3)\n"
     );
 }
 
@@ -238,7 +238,7 @@ async fn killed_nodes_are_fenced_and_a_wrong_name_stops_nobody() {
         "{why}"
     );
     assert_eq!(lines[1], "cman_tool: killing n1: it is a victim already");
-    assert!(lines[2].starts_with("n3 is to be fenced"), "{why}");
+    assert!(lines[2].starts_with("fencing of n3 requested"), "{why}");
     assert_eq!(*killed.lock().unwrap(), [1, 3]);
 }
 

@@ -98,7 +98,7 @@ fn each_mistake_has_its_line_and_a_remedy() {
             "{ device = \"pdu\", plugg = \"1\" }",
             "{ device = \"pdu\", plug = \"1\" }",
             "cluster.toml:8: method power: device pdu: the agent does not know the option \
-             \"plugg\"; take it out, or correct its name",
+             \"plugg\"; remove it, or correct its name",
         ),
         (
             "{ device = \"pdu\" }",

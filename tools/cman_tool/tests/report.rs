@@ -29,7 +29,10 @@ fn a_node_that_is_down_is_named_and_the_others_are_in_the_archive() {
         .output()
         .unwrap();
     let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-    assert!(err.contains("no report of down: no route"), "{err}");
+    assert!(
+        err.contains("cannot fetch the report of down: no route"),
+        "{err}"
+    );
     assert!(
         out.contains("no route") && out.contains("/cman_tool/status.json"),
         "{out}{err}"

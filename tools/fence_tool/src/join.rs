@@ -26,19 +26,19 @@ fn seconds() -> RangedI64ValueParser {
 /// How long to wait for each thing, in seconds; -1: for ever.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Limits {
-    /// Wait so long for fenced to answer; -1 for ever
+    /// Seconds to wait for fenced to respond; -1 waits forever
     #[arg(short = 't', long, value_name = "SECONDS", default_value_t = 0,
           allow_negative_numbers = true, value_parser = seconds())]
     start: i64,
-    /// Then so long for the cluster to be quorate; go on if it is not
+    /// Then wait this long for quorum; continue on timeout
     #[arg(short = 'q', long, value_name = "SECONDS", default_value_t = 0,
           allow_negative_numbers = true, value_parser = seconds())]
     quorate: i64,
-    /// Then so long for all nodes to be members; go on if they are not
+    /// Then wait this long for all nodes to be members; continue on timeout
     #[arg(short = 'm', long, value_name = "SECONDS", default_value_t = 0,
           allow_negative_numbers = true, value_parser = seconds())]
     members: i64,
-    /// Then so long for this node to be in the fence domain; fail if it is not
+    /// Then wait this long to join the domain; fail on timeout
     #[arg(short = 'w', long, value_name = "SECONDS", default_value_t = 0,
           allow_negative_numbers = true, value_parser = seconds())]
     wait: i64,
@@ -58,17 +58,17 @@ pub(crate) fn join(options: &Options, limits: &Limits) -> anyhow::Result<()> {
     }
     let quorum = || Ok(cluster(options)?.quorate);
     if *quorate != 0 && !is_in_time(*quorate, quorum)? {
-        tell("fence_tool: the cluster is not quorate yet; going on\n");
+        tell("fence_tool: the cluster is not quorate yet; continuing\n");
     }
     let all = || Ok(status(options)?.nodes.iter().all(|node| node.member));
     if *members != 0 && !is_in_time(*members, all)? {
-        tell("fence_tool: not all nodes are members yet; going on\n");
+        tell("fence_tool: not all nodes are members yet; continuing\n");
     }
     let is_in = || Ok(status(options)?.wait != Wait::Messages);
     if *wait != 0 && !is_in_time(*wait, is_in)? {
         bail!(
-            "this node is not in the fence domain after {wait} s; `cman_tool status` says whether \
-             there is a majority"
+            "this node has not joined the fence domain after {wait} s; check quorum with \
+             `cman_tool status`"
         );
     }
     Ok(())

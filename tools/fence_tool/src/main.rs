@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Query fenced and tell it what an operator knows.
+//! `fence_tool`: queries fenced through its control socket, and lets an operator fence, unfence or
+//! acknowledge a node.
 //!
-//! Answers go to standard output, everything else to standard error. Exit
-//! status: 0 done or yes, 1 failed, 2 no.
+//! This file defines the commands and their confirmation prompts; `render` formats the replies.
+//! Results go to standard output, and diagnostics to standard error. The exit status is 0 for
+//! success, 1 for a failure, and 2 for a negative result.
 
 #[path = "../../choose.rs"]
 mod choose;
@@ -54,18 +56,18 @@ const OTHER: &str =
 /// The word that an operator types to say that a node is off.
 const CONFIRMATION: &str = "absolutely";
 
-/// Query the fence domain.
+/// Query and control fencing.
 #[derive(Debug, Parser)]
 #[command(name = "fence_tool", version, arg_required_else_help = true, after_help = EXIT_STATUS)]
 struct Options {
     /// Control socket of fenced
     #[arg(long, value_name = "PATH", default_value = fenced_client::SOCKET, global = true)]
     socket: PathBuf,
-    /// Seconds to wait for an answer
+    /// Seconds to wait for a reply
     #[arg(long, value_name = "SECONDS", default_value_t = 5,
           value_parser = clap::value_parser!(u64).range(1..=86_400), global = true)]
     timeout: u64,
-    /// Answer in JSON
+    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -73,47 +75,50 @@ struct Options {
 }
 
 /// Foot of `--help`; the man page repeats it.
-const EXIT_STATUS: &str = "\
-Exit status: 0 done or yes; 1 failed, or the command line is wrong; 2 no: why of a node that is\n\
-no victim, plan of one that nothing can fence, test where a device does not answer.";
+const EXIT_STATUS: &str = "Exit status:\n\
+     \x20 0  success\n\
+     \x20 1  failure, or invalid command line\n\
+     \x20 2  `why`: the node is not a victim; `plan`: no method can fence the node;\n\
+     \x20    `test`: the node has no fence device, or one did not respond or could not be \
+     queried";
 
 /// Commands of the older tool that are not there.
 const GONE: &command_line::Gone = &[(
     "leave",
-    "fenced leaves the fence domain when it ends: use `systemctl stop fenced`",
+    "fenced leaves the fence domain when it stops: use `systemctl stop fenced`",
 )];
 
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Show the fence domain
     Ls {
-        /// Also list all nodes
+        /// Also list all nodes and fence devices
         #[arg(short = 'n', long = "nodes")]
         nodes: bool,
     },
-    /// Show what will be done to a node when it must be fenced, and how long that may take
+    /// Show the fencing plan of a node: its methods, steps and timeouts
     Plan {
         /// Id or name of the node
         #[arg(value_name = "NODE")]
         node: String,
     },
-    /// Show why a node must be fenced or not, what is done about it, and what failed
+    /// Show whether and why a node is a victim, the progress of fencing, and any errors
     Why {
         /// Id or name of the node
         #[arg(value_name = "NODE")]
         node: String,
     },
-    /// Show who was fenced, by whom, how and when
+    /// Show which nodes were fenced, by which node, how and when
     History,
-    /// Ask each fence device of a node from here how the node is; changes nothing
+    /// Query each fence device of a node from this node; changes nothing
     Test {
         /// Id or name of the node
         #[arg(value_name = "NODE")]
         node: String,
     },
-    /// Show what a fence agent says of itself, and its options
+    /// Show the actions and options of a fence agent
     Metadata {
-        /// A program on the path, or an absolute path
+        /// Name of a program on PATH, or an absolute path
         #[arg(value_name = "AGENT")]
         agent: String,
     },
@@ -126,38 +131,37 @@ enum Command {
         /// The shell
         shell: Shell,
     },
-    /// Have a node fenced although it is a member, or the other one of two without which this one
-    /// cannot go on
+    /// Fence a node, even a member or the other node of a two-node tie
     Fence {
         /// Id or name of the node
         #[arg(value_name = "NODE")]
         node: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
-        /// Wait until it is fenced, at most so many seconds
+        /// Wait up to this many seconds until the node is fenced
         #[arg(long, value_name = "SECONDS",
               value_parser = clap::value_parser!(u64).range(1..=86_400))]
         wait: Option<u64>,
     },
-    /// Have the storage of a node switched on that was cut off from it, and was reset since
+    /// Restore the storage access of a fabric-fenced node after it has been reset
     Unfence {
         /// Id or name of the node
         #[arg(value_name = "NODE")]
         node: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
-        /// Run no agent: its storage was switched on by hand
+        /// Run no agent, because storage access was restored by hand
         #[arg(long)]
         by_hand: bool,
     },
-    /// Declare that a victim is off or was reset, so that recovery goes on
+    /// Confirm that a victim is off or was reset, so that recovery can continue
     Ack {
         /// Id or name of the victim
         #[arg(value_name = "NODE")]
         node: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
@@ -236,12 +240,12 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Fence { node, yes, wait } => {
             let node = find(&status(options)?, node)?;
             if !yes && !doomed(&node)? {
-                bail!("nothing was done");
+                bail!("not confirmed; nothing was done");
             }
             let fence = Request::Fence {
                 node: node.node,
                 boot_id: None,
-                reason: "an operator asked for it".to_owned(),
+                reason: "requested by an operator".to_owned(),
             };
             let Some(seconds) = wait else {
                 ask(options, &fence)?;
@@ -254,7 +258,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Unfence { node, yes, by_hand } => {
             let node = find(&status(options)?, node)?;
             if !yes && !unfenced(&node)? {
-                bail!("nothing was done");
+                bail!("not confirmed; nothing was done");
             }
             let node = node.node;
             let limit = limit(options).max(UNFENCE_LIMIT);
@@ -270,7 +274,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             let node = victim.node.0;
             let is_in_tie = status.tie.is_some_and(|tie| tie.node == victim.node);
             if !victim.victim && !is_in_tie {
-                bail!("node {node} is not a victim; `fence_tool ls -n` shows who is");
+                bail!("node {node} is not a victim; `fence_tool ls -n` lists the victims");
             }
             let victim = fenced_client::Node {
                 // In a tie the node is silent, whatever the last view says.
@@ -278,7 +282,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
                 ..victim
             };
             if !victim.member && !yes && !confirmed(&victim)? {
-                bail!("nothing was done");
+                bail!("not confirmed; nothing was done");
             }
             let name = &victim.name;
             let acknowledge = |alive: Option<String>| Request::Acknowledge {
@@ -286,7 +290,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
                 alive,
             };
             let refusal = if victim.member {
-                format!("node {node} ({name}) is a member of the cluster at this moment: it runs")
+                format!("node {node} ({name}) is a running member of the cluster")
             } else {
                 match fenced_client::call_within(
                     &options.socket,
@@ -360,12 +364,14 @@ fn status(options: &Options) -> anyhow::Result<Status> {
 fn named_alive(why: &str, name: &str) -> anyhow::Result<String> {
     tell(&format!(
         "NOT DONE: {why}.\n\
-         If it runs, what it holds will be given to others while it goes on writing. Every file\n\
-         system and every volume that it shares with them will be destroyed. Reset it instead.\n\
-         To do it all the same, type the name of the node: "
+         If the node is running, its locks will be granted to other nodes while it still \
+         writes.\n\
+         That will destroy every file system and volume that it shares with them. Reset it \
+         instead.\n\
+         To acknowledge it anyway, type the name of the node: "
     ));
     if typed()?.as_deref() != Some(name) {
-        bail!("that is not its name; nothing was done");
+        bail!("the name does not match; nothing was done");
     }
     Ok(name.to_owned())
 }
@@ -374,9 +380,9 @@ fn named_alive(why: &str, name: &str) -> anyhow::Result<String> {
 fn doomed(node: &fenced_client::Node) -> anyhow::Result<bool> {
     let node = &node.name;
     tell(&format!(
-        "{node} will be reset, or cut off from storage, whatever runs there: what its\n\
-         programs have not written is lost. `fence_tool ls` shows when it is done.\n\
-         To do it, type \"{CONFIRMATION}\": "
+        "{node} will be reset or cut off from storage, whatever is running on it.\n\
+         Data that it has not written yet will be lost. `fence_tool ls` shows the progress.\n\
+         To fence it, type \"{CONFIRMATION}\": "
     ));
     said()
 }
@@ -385,9 +391,10 @@ fn doomed(node: &fenced_client::Node) -> anyhow::Result<bool> {
 fn unfenced(node: &fenced_client::Node) -> anyhow::Result<bool> {
     let node = &node.name;
     tell(&format!(
-        "{node} was cut off from storage, and others were given what it held.\n\
-         If it was not reset since and its storage is switched on, it goes on writing there and\n\
-         destroys it. If you have made sure that {node} was reset since,\n\
+        "{node} was fabric-fenced, and its locks were granted to other nodes.\n\
+         If it has not been reset since then, it will resume its writes and corrupt shared \
+         storage.\n\
+         If you have made sure that {node} was reset after it was fenced,\n\
          type \"{CONFIRMATION}\": "
     ));
     said()
@@ -396,7 +403,7 @@ fn unfenced(node: &fenced_client::Node) -> anyhow::Result<bool> {
 /// Whether the operator types the word.
 fn said() -> anyhow::Result<bool> {
     let Some(word) = typed()? else {
-        bail!("nobody is there to answer; nothing was done. A script says --yes");
+        bail!("no confirmation on standard input; nothing was done. In a script, use --yes");
     };
     Ok(word == CONFIRMATION)
 }
@@ -415,8 +422,8 @@ fn typed() -> anyhow::Result<Option<String>> {
 fn confirmed(node: &fenced_client::Node) -> anyhow::Result<bool> {
     let node = &node.name;
     tell(&format!(
-        "{node} will be taken for off, and what it held will be given to others.\n\
-         If it still runs and writes to shared storage, that storage will be corrupted.\n\
+        "{node} will be treated as fenced, and its locks will be granted to other nodes.\n\
+         If it is still running and writes to shared storage, that storage will be corrupted.\n\
          This cannot be undone. If you have made sure that {node} is off or was reset,\n\
          type \"{CONFIRMATION}\": "
     ));

@@ -85,20 +85,22 @@ impl Agent {
         writeln!(out, "agent         {}: {}", self.agent, self.about)?;
         writeln!(out, "actions       {}", self.actions.join(" "))?;
         let fences = match (self.kind, self.unfences_at_start) {
-            ("companion", _) => "NOTHING is done to the node; it goes with others in a method",
-            ("crash", _) => "waits for the node to say that it has crashed",
-            ("fabric", true) => "cuts the node off until its next boot",
-            ("fabric", false) => {
-                "cuts the node off until it is reset and `fence_tool unfence` is said"
+            ("companion", _) => {
+                "does NOT fence the node; use it only in a method with other devices"
             }
-            (..) => "the boot of the node ends",
+            ("crash", _) => "waits for the node to report that it has crashed",
+            ("fabric", true) => "fabric fencing, until the node's next boot",
+            ("fabric", false) => {
+                "fabric fencing, until the node is reset and you run `fence_tool unfence`"
+            }
+            (..) => "power fencing",
         };
         writeln!(out, "fences by     {}: {fences}", self.default_action)?;
         let question = match self.question {
-            "" => "nothing: it knows neither status nor monitor",
+            "" => "none: the agent supports neither status nor monitor",
             question => question,
         };
-        writeln!(out, "test asks     {question}")?;
+        writeln!(out, "test action   {question}")?;
         for option in &self.options {
             let AgentOption { name, about, .. } = option;
             write!(out, "option        {name}")?;

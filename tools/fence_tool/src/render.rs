@@ -49,10 +49,10 @@ pub(crate) fn ls(out: &mut impl Write, listed: &Listed, nodes: bool) -> std::io:
         writeln!(out, "doing         {}", status.doing)?;
     }
     for complaint in &status.complaints {
-        writeln!(out, "complaint     {complaint}")?;
+        writeln!(out, "config error  {complaint}")?;
     }
     for device in status.devices.iter().filter(|device| is_silent(device)) {
-        writeln!(out, "silent device {}: {}", device.name, device.failure)?;
+        writeln!(out, "failed device {}: {}", device.name, device.failure)?;
     }
     for trouble in troubles {
         writeln!(out, "trouble       {trouble}")?;
@@ -76,7 +76,7 @@ pub(crate) fn ls(out: &mut impl Write, listed: &Listed, nodes: bool) -> std::io:
                 write!(out, " reason {}", node.reason)?;
             }
             if node.cut_off {
-                write!(out, " cut off from storage, kept out until unfenced")?;
+                write!(out, " fabric-fenced, barred until unfenced")?;
             }
             writeln!(out)?;
         }
@@ -84,10 +84,10 @@ pub(crate) fn ls(out: &mut impl Write, listed: &Listed, nodes: bool) -> std::io:
         writeln!(out, "all devices")?;
         for device in &status.devices {
             let state = match (device.monitor_s, device.at) {
-                (0, _) => "not watched",
-                (_, 0) => "not asked yet",
+                (0, _) => "not monitored",
+                (_, 0) => "not checked yet",
                 (..) if device.answers => "answers",
-                (..) => "silent",
+                (..) => "failed",
             };
             writeln!(out, "device {} agent {} {state}", device.name, device.agent)?;
         }
@@ -118,7 +118,7 @@ pub(crate) mod tests {
     use fenced_client::Wait;
 
     /// Compares with a file under review; `REWRITE=1` writes it anew.
-    pub(crate) fn is_as_under_review(name: &str, said: &[u8]) {
+    pub(crate) fn is_as_under_review(name: &str, output: &[u8]) {
         let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
         let (path, said) = (path.join(name), String::from_utf8_lossy(said));
         if std::env::var_os("REWRITE").is_some() {
@@ -196,7 +196,7 @@ pub(crate) mod tests {
                 wait: fenced_client::TieWait::Delay,
             }),
             doing: String::new(),
-            complaints: vec!["agent fence_san: there is no such program".into()],
+            complaints: vec!["agent fence_san: program not found".into()],
             devices: vec![Device {
                 failure: "exit status: 1".into(),
                 ..device("pdu", 60, false)

@@ -52,8 +52,8 @@ impl Before {
             }
             if begun.elapsed() >= limit {
                 bail!(
-                    "fenced does not know the state of the fence domain yet; nothing was done. \
-                     `cman_tool status` says whether there is a majority"
+                    "fenced is still waiting for the fence domain's state; nothing was done. \
+                     Check quorum with `cman_tool status`"
                 );
             }
             std::thread::sleep(PAUSE);
@@ -72,11 +72,11 @@ impl Before {
                 let (limit, name, failure) = (self.limit.as_secs(), &why.name, &why.failure);
                 if is_known(&why) && !why.victim {
                     bail!(
-                        "{name} was not fenced within {limit} s, and nobody is about to: it is no \
-                         victim any more; ask again if it must be fenced"
+                        "{name} was not fenced within {limit} s and is no longer a victim; \
+                         repeat the command if it must be fenced"
                     );
                 }
-                bail!("{name} is not fenced within {limit} s; it will be tried again. {failure}");
+                bail!("{name} was not fenced within {limit} s; fenced keeps trying. {failure}");
             }
             std::thread::sleep(PAUSE);
         }

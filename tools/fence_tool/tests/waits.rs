@@ -70,7 +70,7 @@ fn why((victim, last, wait): Said) -> Why {
 
 /// Runs the tool, with a fenced that says one after the other of these, and the last one for ever.
 /// Answers how often it had been asked when it was to fence the node, and in all.
-async fn fence(directory: &Path, wait_s: &str, said: &[Said]) -> (Output, usize, usize) {
+async fn fence(directory: &Path, wait_s: &str, output: &[Said]) -> (Output, usize, usize) {
     let socket = new_socket(directory);
     let mut fenced: Server<Request> = Server::bind(&socket).unwrap();
     let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_fence_tool"));
@@ -124,12 +124,12 @@ async fn it_ends_when_the_node_is_fenced_and_fails_when_it_is_not() {
     for (said, want) in [
         (
             &[none, victim][..],
-            "n2 is not fenced within 1 s; it will be tried again. no answer",
+            "n2 was not fenced within 1 s; fenced keeps trying. no answer",
         ),
         // A tie that has ended by itself.
         (
             &[victim, none],
-            "n2 was not fenced within 1 s, and nobody is about to",
+            "n2 was not fenced within 1 s and is no longer a victim",
         ),
         (&[unknown], "nothing was done"),
     ] {

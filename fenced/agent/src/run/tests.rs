@@ -135,7 +135,7 @@ async fn a_hanging_agent_is_killed_with_its_children() {
     let text = format!("sleep 1000 & echo $! > {}; wait", file.display());
     let (outcome, child) = time_out(call("hang", &text), &file).await;
     let why = why(outcome);
-    assert!(why.contains("no result in"), "{why}");
+    assert!(why.contains("timed out after"), "{why}");
     dies(child).await;
 }
 
@@ -218,7 +218,7 @@ async fn a_missing_agent_is_a_failure_that_names_it() {
         ..call("none", "exit 0")
     };
     let why = why(reboot(&missing).await);
-    assert!(why.contains("no program \"no_such_agent\""), "{why}");
+    assert!(why.contains("no executable \"no_such_agent\""), "{why}");
     assert_eq!(find("no_such_agent"), None);
     assert!(find("sh").is_some());
 }
@@ -276,5 +276,5 @@ async fn the_reason_is_found_on_either_stream() {
     let noise = "echo \"Parse error: Ignoring unknown option 'node'\" >&2";
     let agent = call("noisy", &format!("{noise}; echo refused; exit 1"));
     let why = why(reboot(&agent).await);
-    assert!(why.ends_with("said: \"refused\""), "{why}");
+    assert!(why.ends_with("output: \"refused\""), "{why}");
 }

@@ -23,19 +23,19 @@ pub(crate) fn why(
     } else if why.wait == Wait::Messages {
         writeln!(
             out,
-            "victim        not known yet: the fence domain's state has not arrived"
+            "victim        not known yet: waiting for the fence domain's state"
         )?;
     } else {
         let state = match why.member {
             true => "it is a member of the cluster",
-            false => "it is in no view, and nothing of it is left that must be fenced",
+            false => "it is not a member, and does not need to be fenced",
         };
         writeln!(out, "victim        no: {state}")?;
     }
     if why.cut_off {
         writeln!(
             out,
-            "cut off       from storage; kept out until it is reset and `fence_tool unfence` is said"
+            "cut off       from storage; barred until it is reset and you run `fence_tool unfence`"
         )?;
     }
     if let Some(last) = &why.last {
@@ -57,14 +57,15 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
     writeln!(out, "reason        {}", reason(&why.reason))?;
     let waits = match (why.tie, why.wait) {
         (Some(TieWait::Operator), _) => {
-            "for an operator, as this node was in no view since it booted: `fence_tool fence`"
+            "for an operator, because this node has not been a member since it booted: run \
+             `fence_tool fence`"
         }
-        (Some(TieWait::Delay), _) | (None, Wait::Delay) => "until the delay is over",
-        (Some(TieWait::View), _) => "for the view without it; it is fenced",
-        (None, Wait::Quorum) => "for a majority: without one nobody is fenced",
-        (None, Wait::Messages) => "for the domain's state, which has not arrived yet",
+        (Some(TieWait::Delay), _) | (None, Wait::Delay) => "for the delay to expire",
+        (Some(TieWait::View), _) => "for the new view; the node is already fenced",
+        (None, Wait::Quorum) => "for quorum, which fencing requires",
+        (None, Wait::Messages) => "for the fence domain's state",
         (Some(TieWait::Fencing), _) | (None, Wait::Fencing) => {
-            "for agents that run, against it or another victim"
+            "for an agent that is running against this or another victim"
         }
         (None, Wait::None) => "for nothing",
     };
@@ -74,11 +75,11 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
     );
     match why.wait_ms {
         Some(ms) => writeln!(out, "waits         {waits}; at most {} more", seconds(ms))?,
-        None if has_no_end => writeln!(out, "waits         {waits}; no time limit")?,
+        None if has_no_end => writeln!(out, "waits         {waits}; no timeout")?,
         None => writeln!(out, "waits         {waits}")?,
     }
     if !why.by.is_empty() {
-        writeln!(out, "seen to by    {}", why.by)?;
+        writeln!(out, "handled by    {}", why.by)?;
     }
     if !why.doing.is_empty() {
         writeln!(out, "doing         {}", why.doing)?;
@@ -87,13 +88,15 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
         writeln!(out, "failed        {}", why.failure)?;
     }
     let next = match &why.methods[..] {
-        [] => "no method: add [[node.fence]] to cluster.toml, or switch it off and say so by \
-               `fence_tool ack`"
+        [] => "no method: add [[node.fence]] to cluster.toml, or switch the node off and run \
+             `fence_tool ack`"
             .to_owned(),
         methods => format!("method {}", methods.join(", then ")),
     };
     match why.next_ms {
-        Some(ms) if ms > 0 => writeln!(out, "next          in {} here: {next}", seconds(ms)),
+        Some(ms) if ms > 0 => {
+            writeln!(out, "next          in {} on this node: {next}", seconds(ms))
+        }
         Some(_) | None => writeln!(out, "next          {next}"),
     }
 }
@@ -109,9 +112,9 @@ fn reason(reason: &str) -> &str {
 /// How a victim ceased to be one, in words.
 fn ended(past: &Past) -> String {
     let mut text = match past.how {
-        How::Agent if past.cut_off => format!("cut off from storage by {}", past.by),
+        How::Agent if past.cut_off => format!("fabric-fenced by {}", past.by),
         How::Agent => format!("fenced by {}", past.by),
-        How::Member => "back after a reboot of its own".to_owned(),
+        How::Member => "rejoined after a reboot".to_owned(),
         How::Override => format!("declared off by an operator on {}", past.by),
     };
     if !past.method.is_empty() {
@@ -121,7 +124,7 @@ fn ended(past: &Past) -> String {
         text += &format!(", after {}", seconds(took_ms));
     }
     if past.refuted {
-        text += ", but it ran on: it was heard in the same boot";
+        text += ", but it kept running: it was later reachable in the same boot";
     }
     text
 }
@@ -226,14 +229,15 @@ mod tests {
             tie: None,
             by: "n1".into(),
             doing: String::new(),
-            failure: "method power: device pdu: agent fence_apc: off: no result in 30 s, killed"
+            failure: "method power: device pdu: agent fence_apc: off: timed out after 30 s and \
+                      was killed"
                 .into(),
             next_ms: Some(1_900),
             methods: vec!["power".into(), "san".into()],
             last: Some(fenced()),
         };
         let silent = Why {
-            reason: "silent, and this node cannot go on without it".into(),
+            reason: "unreachable, and this node is inquorate until it is fenced".into(),
             tie: Some(TieWait::Operator),
             failure: String::new(),
             wait_ms: None,

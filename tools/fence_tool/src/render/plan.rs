@@ -16,22 +16,23 @@ pub(crate) fn plan(out: &mut impl Write, plan: &Plan) -> std::io::Result<()> {
     if plan.methods.is_empty() {
         writeln!(
             out,
-            "method        none: add [[node.fence]] to cluster.toml; until then only an operator\n\
-             \x20             can say that it is off, by `fence_tool ack`"
+            "method        none: add [[node.fence]] to cluster.toml; until then, recovery waits \
+             for\n\
+             \x20             an operator to run `fence_tool ack`"
         )?;
         return Ok(());
     }
     let (least, most) = (plan.delay_ms, plan.delay_max_ms);
     if most > least {
-        writeln!(out, "first wait    {} to {}", seconds(least), seconds(most))?;
+        writeln!(out, "delay         {} to {}", seconds(least), seconds(most))?;
     } else if least > 0 {
-        writeln!(out, "first wait    {}", seconds(least))?;
+        writeln!(out, "delay         {}", seconds(least))?;
     }
     for method in &plan.methods {
         describe(out, method)?;
     }
     let worst = seconds(plan.limit_ms);
-    writeln!(out, "worst case    {worst}, then the first method again")
+    writeln!(out, "worst case    {worst}, then the methods are retried")
 }
 
 fn describe(out: &mut impl Write, method: &PlannedMethod) -> std::io::Result<()> {
@@ -45,15 +46,19 @@ fn describe(out: &mut impl Write, method: &PlannedMethod) -> std::io::Result<()>
         write!(out, ", {attempts} attempts")?;
     }
     if !method.refused.is_empty() {
-        write!(out, "; LEFT OUT: {}", method.refused)?;
+        write!(out, "; SKIPPED: {}", method.refused)?;
     } else if !method.ends_boot {
-        write!(out, "; cuts the node off and leaves it running")?;
+        write!(out, "; fabric fencing, leaves the node running")?;
     }
     writeln!(out)?;
     for step in &method.steps {
         let limit = seconds(step.limit_ms);
         let (action, device, agent) = (&step.action, &step.device, &step.agent);
-        let after = if step.after { ", fenced by then" } else { "" };
+        let after = if step.after {
+            ", after the node is fenced"
+        } else {
+            ""
+        };
         writeln!(
             out,
             "  {action:<12}{device} ({agent}), at most {limit}{after}"
@@ -120,7 +125,7 @@ mod tests {
             delay_max_ms: 4000,
             limit_ms: 133_500,
         };
-        let nothing = "its agents do nothing to the node by themselves";
+        let nothing = "its agents do not fence a node by themselves";
         all.methods.push(PlannedMethod {
             refused: nothing.into(),
             ..method("ping", false, &[("reboot", false)])
@@ -152,12 +157,12 @@ mod tests {
             one(
                 Answer::Failed,
                 "status",
-                "exit status: 1, said: \"login denied\"",
+                "exit status: 1, output: \"login denied\"",
             ),
             one(
                 Answer::NotAsked,
                 "",
-                "the agent does not say that it knows status or monitor",
+                "the agent's metadata lists neither status nor monitor",
             ),
         ];
         let mut text = Vec::new();

@@ -41,7 +41,10 @@ fn a_boot_heard_after_it_was_fenced_is_a_victim_again_and_the_next_method_comes_
     assert_eq!(bus.domains[&N1].ended().count(), 0);
     assert_eq!((bus.fenced.len(), bus.first), (2, 1));
     let reason = bus.domains[&N3].victims().next().unwrap().1.reason.clone();
-    assert!(reason.to_string().contains("lied"), "{reason}");
+    assert!(
+        reason.to_string().contains("false fencing success"),
+        "{reason}"
+    );
     bus.success.method = 1;
     bus.agent(N1, N2, true);
     bus.run();

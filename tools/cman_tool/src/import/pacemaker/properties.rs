@@ -54,7 +54,7 @@ impl Properties {
         );
         settings.dismiss(
             "fencing-reaction fence-reaction",
-            "a fenced node that still runs is kept out of the cluster, but does not panic",
+            "a fenced node that still runs is barred from rejoining, but does not panic",
         );
         settings.dismiss("fence-remote-without-quorum", "there are no remote nodes");
         let others = pairs.all().filter(|pair| !concerns_fencing(&pair.name));

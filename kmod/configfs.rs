@@ -241,7 +241,10 @@ fn erase(act: impl FnOnce(&mut State)) {
         let _memory = NoReclaim::enter();
         let mut state = STATE.lock();
         if let Err(e) = tell(&mut state, lockspace::count() != 0) {
-            pr_warn!("a node is still up here, errno {}\n", e.to_errno());
+            pr_warn!(
+                "configfs: cannot apply a removal to the DLM connections: error {}\n",
+                e.to_errno()
+            );
         }
     });
 }
@@ -251,7 +254,7 @@ fn tell(state: &mut State, in_use: bool) -> Result<bool> {
     let mut is_introduced = false;
     while let Some(step) = state.cluster.next_step(in_use) {
         let reserved = state.cluster.reserve();
-        reserved.map_err(|refused| refuse(&"a node", refused))?;
+        reserved.map_err(|refused| refuse(&"node update", refused))?;
         match step {
             Step::Local(own) => {
                 let identity = NodeIncarnation {
@@ -262,7 +265,8 @@ fn tell(state: &mut State, in_use: bool) -> Result<bool> {
                 transport::set_mark(state.settings.get(Setting::Mark));
                 transport::set_local(identity, own.addresses, port);
                 pr_info!(
-                    "this is node {} at {} port {}; the lock wire is clear, for nobody has a key\n",
+                    "this is node {} at {} port {}; DLM traffic is unencrypted, because configfs \
+                     provides no key\n",
                     own.node.0,
                     own.addresses.first(),
                     port

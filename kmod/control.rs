@@ -119,13 +119,13 @@ impl Holders {
     fn claim(&mut self, role: Role, port: u32) -> Result<(), Refusal> {
         let holder = self.of(role).ok_or(Refusal {
             error: EINVAL,
-            text: c"this is no role that can be claimed",
+            text: c"invalid role",
             attribute: Some(netlink::Attr::Role),
         })?;
         if ![Holder::None, Holder::Port(port)].contains(holder) {
             return Err(Refusal {
                 error: EBUSY,
-                text: c"another socket holds this role; end the daemon that has it first",
+                text: c"another socket holds this role; stop the daemon that owns it first",
                 attribute: Some(netlink::Attr::Role),
             });
         }
@@ -169,12 +169,12 @@ impl WorkItem for Cleaner {
     fn run(_this: Arc<Cleaner>) {
         let before = STATE.lock().holders;
         if before.lockspaces == Holder::Closed {
-            lockspace::stop_all("the lockspaces daemon has gone");
+            lockspace::stop_all("dlm_controld disconnected");
             lockspace::role_closed();
         }
         if before.membership == Holder::Closed {
             lockspace::set_quorate(false);
-            lockspace::stop_all("the membership daemon has gone");
+            lockspace::stop_all("cmand disconnected");
         }
         // A socket that was closed meanwhile has queued this work again.
         let mut state = STATE.lock();
@@ -306,7 +306,7 @@ fn claim(role: Role, port: u32) -> Result<(), Refusal> {
     loop {
         let taken = controller::take(Way::Netlink, attempt).map_err(|error| Refusal {
             error,
-            text: c"the module is steered through configfs; the kernel's log says by whom",
+            text: c"the module is controlled through configfs; the kernel log names the controller",
             attribute: Some(netlink::Attr::Role),
         })?;
         match taken {
@@ -384,7 +384,7 @@ impl Handler for Commands {
 fn require_local() -> Result<Local, Refusal> {
     local().ok_or(Refusal {
         error: errno::ENOTCONN.into(),
-        text: c"this node has no name yet: cluster-set comes first",
+        text: c"the local node is not configured; send cluster-set first",
         attribute: None,
     })
 }

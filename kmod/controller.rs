@@ -176,13 +176,19 @@ fn log_refusal(caller: &Program, way: Way, taken: Way, by: &Option<Program>) {
     let (way, taken) = (way.name(), taken.name());
     match by {
         Some(by) => pr_warn!(
-            "{} may not steer by {}: {} steers by {}; end it and release its lockspaces first\n",
+            "{} cannot control the module through {}: {} controls it through {}; release all \
+             lockspaces and stop that controller first\n",
             caller,
             way,
             by,
             taken
         ),
-        None => pr_warn!("{} may not steer by {}: {} is in use\n", caller, way, taken),
+        None => pr_warn!(
+            "{} cannot control the module through {}: {} is in use\n",
+            caller,
+            way,
+            taken
+        ),
     }
 }
 

@@ -37,7 +37,7 @@ module! {
     params: {
         extensions: u32 {
             default: 1,
-            description: "0: announce no extensions of lock protocol 3.2 to other nodes",
+            description: "Offer extensions of DLM protocol 3.2 to peers (0 = no, default 1)",
         },
     },
 }

@@ -328,7 +328,7 @@ pub(crate) fn unlock(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Re
         Ok(true) => {}
         Ok(false) => return Ok(0),
         Err(e) => pr_err!(
-            "{}: unlock of file {number:#x} not noted in the VFS: {e:?}\n",
+            "{}: cannot record the unlock of file {number:#x} in the VFS: {e:?}\n",
             ls.display_name()
         ),
     }
@@ -476,7 +476,7 @@ impl FileOps for PlockFile {
         let mut present = plocks.reader.lock();
         if let Some(present) = &*present {
             pr_warn!(
-                "{} may not keep POSIX locks: {} does; end that first\n",
+                "{} cannot open dlm_plock: {} has it open; stop that process first\n",
                 caller,
                 present
             );

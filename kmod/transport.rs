@@ -388,7 +388,7 @@ pub(crate) fn set_node(node: NodeId, config: NodeConfig, key: Option<Key>) -> Re
     drop(replaced);
     if let Err(e) = (shared.hooks.peer_appeared)(node) {
         pr_warn!(
-            "node {}: not shown to anybody, errno {}\n",
+            "node {}: cannot create its debugfs entry: error {}\n",
             node.0,
             e.to_errno()
         );
@@ -580,7 +580,7 @@ pub(crate) fn member_added(node: NodeId) {
     match find(node) {
         Some(peer) => peer.member_added(),
         None => pr_warn!(
-            "node {} is a member but was never named by node-set\n",
+            "node {} is a lockspace member, but the controller has not configured its address\n",
             node.0
         ),
     }

@@ -225,7 +225,10 @@ impl Calls {
     #[inline(always)]
     pub(crate) fn queue_completion(&mut self, call: Call) {
         if !self.is_closed && self.queue.push(call).is_err() {
-            pr_err_once!("a completion was lost: somebody waits for ever\n");
+            pr_err_once!(
+                "internal error: a completion callback was lost, so its caller will hang; report \
+                 this bug\n"
+            );
         }
     }
 

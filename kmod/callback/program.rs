@@ -213,7 +213,10 @@ impl ProgramOwner {
     /// Says so if a completion had no room, which only a mistake of ours can cause.
     fn check_lost(&self) {
         if self.state.lock().fifo.lost() > 0 {
-            pr_err_once!("a completion was lost: somebody waits for ever\n");
+            pr_err_once!(
+                "internal error: a completion callback was lost, so its caller will hang; report \
+                 this bug\n"
+            );
         }
     }
 

@@ -218,11 +218,16 @@ impl Entry {
         };
         let name = self.ls.display_name();
         if lockspace::find_by_id(id).is_some_and(|other| !Arc::ptr_eq(&other, &self.ls)) {
-            pr_err!("{}: another lockspace has the id {}\n", name, id);
+            pr_err!(
+                "{}: cannot start: another lockspace has the id {}; use a different lockspace \
+                 name\n",
+                name,
+                id
+            );
             return Err(EINVAL);
         }
         self.ls.start(args).inspect_err(|e| {
-            pr_warn!("{}: start ignored, errno {}\n", name, e.to_errno());
+            pr_warn!("{}: cannot start: error {}\n", name, e.to_errno());
         })
     }
 

@@ -84,7 +84,10 @@ impl Folder for Root {
             .with(c"spaces", Spaces)?
             .with(c"comms", Comms)?;
         if core::mem::replace(&mut STATE.lock().has_cluster, true) {
-            pr_warn!("configfs: there is a directory of a cluster already\n");
+            pr_warn!(
+                "configfs: cannot create a second cluster directory; remove the existing one \
+                 first\n"
+            );
             return Err(EBUSY);
         }
         Ok(new)
@@ -160,7 +163,7 @@ impl Folder for Cluster {
         };
         task::check_admin()?;
         let value = word(written)?;
-        write(&"a setting", |state, in_use| {
+        write(&"cluster setting", |state, in_use| {
             state.settings.set(*which, value, in_use)?;
             // This node may have been named before.
             if *which == Setting::TcpPort {
@@ -319,7 +322,7 @@ impl Folder for Spaces {
         let (own, nodes) = (Space(CString::try_from(name)?), CString::try_from(name)?);
         let new = Loose::new(name, own)?.with(c"nodes", Nodes(nodes))?;
         note(
-            &"a lockspace",
+            &"new lockspace",
             |cluster| cluster.add_space(name.to_bytes()),
             |cluster| cluster.remove_space(name.to_bytes()),
         )?;

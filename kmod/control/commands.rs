@@ -107,7 +107,7 @@ pub(super) fn run(request: &Request<'_>, reply: &mut Writer<'_>) -> Result<bool,
 fn required<'a>(request: &Request<'a>, attr: Attr) -> Result<Attribute<'a>, Refusal> {
     request.attributes.find(attr).ok_or(Refusal {
         error: EINVAL,
-        text: c"an attribute is missing",
+        text: c"a required attribute is missing",
         attribute: Some(attr),
     })
 }
@@ -120,7 +120,7 @@ fn flag(request: &Request<'_>, attr: Attr) -> Result<bool, Refusal> {
     match required(request, attr)?.u8() {
         Some(0) => Ok(false),
         Some(1) => Ok(true),
-        _other => refuse(EINVAL, c"a flag is 0 or 1", attr),
+        _other => refuse(EINVAL, c"a flag must be 0 or 1", attr),
     }
 }
 
@@ -132,7 +132,7 @@ fn address(request: &Request<'_>) -> Result<Address, Refusal> {
     let bytes = required(request, Attr::Address)?.value;
     match Address::from_bytes(bytes) {
         Some(address) => Ok(address),
-        None => refuse(EINVAL, c"an address has 4 or 16 bytes", Attr::Address),
+        None => refuse(EINVAL, c"an address must have 4 or 16 bytes", Attr::Address),
     }
 }
 
@@ -143,7 +143,7 @@ fn key(request: &Request<'_>) -> Result<Option<Key>, Refusal> {
     };
     match attribute.value.first_chunk() {
         Some(bytes) if attribute.value.len() == bytes.len() => Ok(Some(Key::new(*bytes))),
-        Some(_) | None => refuse(EINVAL, c"a key has 32 bytes", Attr::Key),
+        Some(_) | None => refuse(EINVAL, c"a key must have 32 bytes", Attr::Key),
     }
 }
 
@@ -173,7 +173,8 @@ fn incarnation(request: &Request<'_>) -> Result<u64, Refusal> {
 
 fn run_claim(request: &Request<'_>) -> Done {
     if number(request, Attr::AbiVersion)? != ABI_VERSION {
-        let text = c"the daemon speaks another version of this family than the module";
+        let text =
+            c"netlink ABI version mismatch; install a daemon and a module from compatible releases";
         return refuse(errno::EPROTO.into(), text, Attr::AbiVersion);
     }
     let role = Role::from_raw(number(request, Attr::Role)?);
@@ -204,7 +205,8 @@ fn cluster_set(request: &Request<'_>) -> Done {
         }
     }
     if lockspace::count() != 0 {
-        let text = c"lockspaces exist; this node can get another identity when all are released";
+        let text =
+            c"cannot change the local node's identity while lockspaces exist; release them first";
         return refuse(EBUSY, text, Attr::NodeId);
     }
     let identity = NodeIncarnation {
@@ -247,7 +249,7 @@ fn node_set(request: &Request<'_>) -> Done {
     if node == local.node {
         return refuse(
             EINVAL,
-            c"this is the local node; cluster-set is about it",
+            c"node-set cannot change the local node; use cluster-set",
             Attr::NodeId,
         );
     }
@@ -268,7 +270,7 @@ fn node_del(request: &Request<'_>) -> Done {
     check(Role::Membership, request.port)?;
     let node = node_id(request)?;
     if !transport::remove_node(node) {
-        return refuse(ENOENT, c"no node-set named this node", Attr::NodeId);
+        return refuse(ENOENT, c"no such node", Attr::NodeId);
     }
     Ok(last_words::set(node, None)?)
 }
@@ -284,7 +286,7 @@ fn find_lockspace(request: &Request<'_>) -> Result<Arc<Lockspace>, Refusal> {
     let name = required(request, Attr::LsName)?.text();
     match lockspace::find_by_name(name) {
         Some(ls) => Ok(ls),
-        None => refuse(ENOENT, c"there is no lockspace of this name", Attr::LsName),
+        None => refuse(ENOENT, c"no such lockspace", Attr::LsName),
     }
 }
 
@@ -302,10 +304,18 @@ fn ls_answer(request: &Request<'_>) -> Done {
     check(Role::Lockspaces, request.port)?;
     let result = valid(required(request, Attr::Result)?.i32(), Attr::Result)?;
     if !(-(bindings::MAX_ERRNO as i32)..=0).contains(&result) {
-        return refuse(EINVAL, c"the answer is 0 or a negative errno", Attr::Result);
+        return refuse(
+            EINVAL,
+            c"the result must be 0 or a negative errno",
+            Attr::Result,
+        );
     }
     match find_lockspace(request)?.answer(result) {
-        Err(e) if e == ENOENT => refuse(ENOENT, c"the lockspace waits for no answer", Attr::LsName),
+        Err(e) if e == ENOENT => refuse(
+            ENOENT,
+            c"the lockspace has no pending join or leave request",
+            Attr::LsName,
+        ),
         other => Ok(other?),
     }
 }
@@ -317,7 +327,7 @@ fn ls_start(request: &Request<'_>) -> Done {
     if id == 0 || lockspace::find_by_id(id).is_some_and(|other| !Arc::ptr_eq(&other, &ls)) {
         return refuse(
             EINVAL,
-            c"the id is 0 or that of another lockspace",
+            c"the lockspace id is 0, or another lockspace uses it",
             Attr::LsId,
         );
     }
@@ -349,7 +359,7 @@ fn members(request: &Request<'_>) -> Result<KVec<StartMember>, Refusal> {
             .iter()
             .any(|other: &StartMember| other.node == member.node)
         {
-            return refuse(EINVAL, c"a member is named twice", Attr::Member);
+            return refuse(EINVAL, c"duplicate member", Attr::Member);
         }
         members.push(member, GFP_KERNEL).map_err(Error::from)?;
     }
@@ -380,7 +390,7 @@ fn member(found: &Attribute<'_>, local: &Local) -> Result<StartMember, Refusal> 
         }),
         None => refuse(
             EINVAL,
-            c"a member is unknown: node-set comes first",
+            c"unknown member; send node-set for it first",
             Attr::Member,
         ),
     }
@@ -393,7 +403,7 @@ fn failed(request: &Request<'_>) -> Result<KVec<NodeId>, Refusal> {
         if failed.len() == MEMBERS_MAX {
             return refuse(
                 E2BIG,
-                c"more nodes failed than can be members",
+                c"too many failed nodes for one lockspace",
                 Attr::Failed,
             );
         }

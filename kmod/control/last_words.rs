@@ -71,15 +71,19 @@ pub(super) fn say(from: &Address, words: &[(NodeId, LastWord)]) {
         for (node, word) in words {
             match socket.send(&word.address, word.port, &word.bytes) {
                 Ok(()) => count += 1,
-                Err(e) => pr_warn!("node {}: no last word, errno {}\n", node.0, e.to_errno()),
+                Err(e) => pr_warn!(
+                    "node {}: cannot send the death notice: error {}\n",
+                    node.0,
+                    e.to_errno()
+                ),
             }
         }
         count
     });
     match said {
-        Ok(count) => pr_info!("the membership daemon has gone; told {count} nodes\n"),
+        Ok(count) => pr_info!("cmand disconnected; sent its death notice to {count} nodes\n"),
         Err(e) => pr_warn!(
-            "the membership daemon has gone; told nobody, errno {}\n",
+            "cmand disconnected; cannot send its death notice: error {}\n",
             e.to_errno()
         ),
     }

@@ -51,10 +51,10 @@ impl Links {
                 continue;
             };
             if known.iter().any(is_taken) {
-                return refuse(EINVAL, c"a link is named twice", Attr::Link);
+                return refuse(EINVAL, c"duplicate link number or address", Attr::Link);
             }
             if !known.add(link) {
-                return refuse(E2BIG, c"a node has at most 8 links", Attr::Link);
+                return refuse(E2BIG, c"a node can have at most 8 links", Attr::Link);
             }
         }
         let first = Link { number: 0, address };

@@ -82,6 +82,6 @@ pub(crate) fn notify_peer(node: NodeId, suspicion: Suspicion) {
 fn log_unsent(told: Result) {
     match told {
         Ok(()) => {}
-        Err(e) => pr_warn!("an event could not be sent, errno {}\n", e.to_errno()),
+        Err(e) => pr_warn!("cannot send a netlink event: error {}\n", e.to_errno()),
     }
 }

@@ -20,8 +20,5 @@ pub(super) fn refuse<T>(error: Error, text: &'static CStr, attribute: Attr) -> R
 
 /// A value that was read, or a refusal of the attribute.
 pub(super) fn valid<T>(value: Option<T>, attr: Attr) -> Result<T, Refusal> {
-    value.map_or_else(
-        || refuse(EINVAL, c"an attribute has a wrong value", attr),
-        Ok,
-    )
+    value.map_or_else(|| refuse(EINVAL, c"invalid attribute value", attr), Ok)
 }

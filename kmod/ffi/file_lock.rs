@@ -242,7 +242,7 @@ impl Deferred {
         if self.note().is_err() {
             // The file system's own lock counts; this only costs the clean-up when the file is
             // closed, which lockd does by itself.
-            pr_warn!("a lock of lockd is not noted in the VFS for want of memory\n");
+            pr_warn!("cannot record a POSIX lock for lockd in the VFS: out of memory\n");
         }
         // SAFETY: by the invariants; `self` ends here.
         let is_wanted = unsafe { (self.grant)(self.original, 0) } == 0;

@@ -50,11 +50,11 @@ impl Refused {
 
 impl From<Error> for Refused {
     fn from(error: Error) -> Self {
-        Self::new(error.to_errno(), "there is no memory")
+        Self::new(error.to_errno(), "out of memory")
     }
 }
 
-const NO_ENTRY: Refused = Refused::new(errno::ENOENT, "there is no such entry");
+const NO_ENTRY: Refused = Refused::new(errno::ENOENT, "no such entry");
 
 /// One node and one entry of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,7 +204,7 @@ impl<A: Copy + PartialEq> Configuration<A> {
     /// An entry for a node.
     pub fn add_comm(&mut self, node: NodeId) -> Result<(), Refused> {
         if node.0 == 0 || self.comm(node).is_some() {
-            let why = "a node has a number from 1 on, and one entry";
+            let why = "the node id is 0 or already exists";
             return Err(Refused::new(errno::EINVAL, why));
         }
         let incarnation = self.next_incarnation;
@@ -241,11 +241,11 @@ impl<A: Copy + PartialEq> Configuration<A> {
         }
         let comm = self.comm_mut(node)?;
         if comm.addresses.contains(&address) {
-            let why = "the node has this address already";
+            let why = "the node already has this address";
             return Err(Refused::new(errno::EEXIST, why));
         }
         if comm.addresses.len() == ADDRESSES_MAX {
-            let why = "a node has at most 8 addresses";
+            let why = "a node can have at most 8 addresses";
             return Err(Refused::new(errno::ENOSPC, why));
         }
         let pushed = comm.addresses.push(address, GFP_MAY_WAIT);
@@ -262,7 +262,7 @@ impl<A: Copy + PartialEq> Configuration<A> {
     pub fn set_mark(&mut self, node: NodeId, mark: u32) -> Result<(), Refused> {
         let comm = self.comm_mut(node)?;
         if comm.addresses.is_empty() {
-            let why = "the node has no address yet; write that first";
+            let why = "the node has no address; write its `addr` first";
             return Err(Refused::new(errno::ENOENT, why));
         }
         comm.mark = mark;
@@ -292,7 +292,8 @@ impl<A: Copy + PartialEq> Configuration<A> {
             own.node != node || comm.own().is_some_and(|new| new.addresses != own.addresses)
         };
         if own.is_some_and(is_other) {
-            let why = "lockspaces exist under another identity of this node; release them first";
+            let why = "cannot change the local node's identity while lockspaces exist; release \
+                       them first";
             return Err(Refused::new(errno::EBUSY, why));
         }
         comm.is_local = true;
@@ -399,11 +400,11 @@ impl<A: Copy + PartialEq> Configuration<A> {
         let incarnation = self.comm(node).map(|comm| comm.incarnation);
         let space = self.space(space)?;
         if node.0 == 0 || space.members.iter().any(|member| member.node == node) {
-            let why = "a member has a number from 1 on, and one entry";
+            let why = "the node id is 0 or already a member";
             return Err(Refused::new(errno::EINVAL, why));
         }
         if space.members.len() == MEMBERS_MAX {
-            let why = "a lockspace has at most 249 members";
+            let why = "a lockspace can have at most 249 members";
             return Err(Refused::new(errno::ENOSPC, why));
         }
         // Recording the member's removal later must not fail.
@@ -489,7 +490,7 @@ impl<A: Copy + PartialEq> Configuration<A> {
     /// A lockspace is started with the members that are written down; `id` is its own on the wire.
     pub fn start(&mut self, name: &[u8], id: u32) -> Result<StartArgs, Refused> {
         if id == 0 {
-            let why = "the lockspace has no id; write that first";
+            let why = "the lockspace has no id; write its `id` first";
             return Err(Refused::new(errno::EINVAL, why));
         }
         let Self {
@@ -527,17 +528,17 @@ impl Space {
     ) -> Result<StartArgs, Refused> {
         let own = own.ok_or(Refused::new(
             errno::ENOTCONN,
-            "this node has no entry with an address",
+            "the local node has no entry with an address in `comms`",
         ))?;
         if self.members.iter().all(|member| member.node != own) {
-            let why = "this node is not among the members that are written down";
+            let why = "the local node is not in the lockspace's `nodes` directory";
             return Err(Refused::new(errno::EINVAL, why));
         }
         let mut members = KVec::new();
         for member in self.members.iter() {
             let incarnation = incarnation(member.node).ok_or(Refused::new(
                 errno::ENOTCONN,
-                "a member has no entry with an address",
+                "a member has no entry with an address in `comms`",
             ))?;
             let member = StartMember {
                 node: member.node,

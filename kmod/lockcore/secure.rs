@@ -192,15 +192,16 @@ impl Refusal {
     pub const fn sentence(self) -> &'static str {
         match self {
             Self::Clear => {
-                "it speaks clear DLM though it should not: the node runs the in-tree dlm?"
+                "the peer sent unencrypted DLM traffic; if it runs the in-tree module, set \
+                 wire = \"in-tree\" for it in cluster.toml"
             }
-            Self::Foreign => "it speaks no lock wire of this version",
-            Self::OtherNode => "it is another node, or takes this one for another",
+            Self::Foreign => "the peer uses an unknown protocol or version",
+            Self::OtherNode => "node id mismatch; check the addresses in cluster.toml",
             Self::OtherIncarnation => {
-                "it is another incarnation of the node, or takes this one for another"
+                "incarnation mismatch; one of the two nodes has probably restarted"
             }
-            Self::TooLong => "it sent a record that is too long",
-            Self::NotAuthentic => "what it sent is not authentic",
+            Self::TooLong => "the peer sent a record that is too long",
+            Self::NotAuthentic => "authentication failed (wrong key, or modified or replayed data)",
         }
     }
 }

@@ -234,7 +234,8 @@ impl Lockspace {
     pub(super) fn note_broken(&self) {
         if !self.is_broken.xchg(true, ordering::Full) {
             pr_err!(
-                "{}: the state of a shard makes no sense, locking stops; release the lockspace\n",
+                "{}: internal error: inconsistent lock state, stopping lockspace; release it and \
+                 report this bug\n",
                 self.display_name()
             );
             // The thread looks at everything at the latest then.

@@ -58,7 +58,10 @@ impl Lockspace {
         drop(files);
         if lost {
             // There is room for every open file. Without, the locks stay until the release.
-            pr_warn_once!("locks of a closed file stay\n");
+            pr_warn_once!(
+                "cannot release the locks of a closed device file; they remain until the lockspace \
+                 is released\n"
+            );
         }
         if rest {
             self.wake_recoverd();

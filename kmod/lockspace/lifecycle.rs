@@ -316,7 +316,7 @@ impl Lockspace {
         match self.handshake.ask(knows_names_only, told) {
             Ok(result) => pr_info!("{}: group event done {}\n", self.display_name(), result),
             Err(e) => pr_warn!(
-                "{}: left without the controller's answer: {}\n",
+                "{}: left the lockspace without a reply from the controller: error {}\n",
                 self.display_name(),
                 e.to_errno()
             ),

@@ -441,7 +441,10 @@ impl Lockspace {
             Ok(()) | Err(Refused::NotFound) => Ok(()),
             Err(Refused::Blocked | Refused::NoMemory) => Err(EAGAIN),
             Err(error @ (Refused::Busy | Refused::Invalid | Refused::Again)) => {
-                pr_warn_once!("a lock of a closed file stays: {}\n", error.errno());
+                pr_warn_once!(
+                    "cannot release a lock of a closed device file: error {}\n",
+                    error.errno()
+                );
                 Ok(())
             }
         }

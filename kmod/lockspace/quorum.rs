@@ -34,9 +34,9 @@ pub(crate) fn set_quorate(quorate: bool) {
         ls.heed_quorum();
         if before != quorate {
             let word = if quorate {
-                "quorate again, goes on"
+                "quorate, locking resumed"
             } else {
-                "no quorum, waits"
+                "no quorum, locking suspended"
             };
             pr_info!("{}: {}\n", ls.display_name(), word);
         }

@@ -76,7 +76,11 @@ pub(crate) fn stop_all(why: &str) {
     registry::for_each(&mut |ls| {
         pr_warn!("{}: {}, stopping lockspace\n", ls.display_name(), why);
         if let Err(e) = ls.stop(Stop::All) {
-            pr_err!("{}: not stopped: {}\n", ls.display_name(), e.to_errno());
+            pr_err!(
+                "{}: cannot stop lockspace: error {}\n",
+                ls.display_name(),
+                e.to_errno()
+            );
         }
     });
 }
@@ -88,7 +92,7 @@ pub(crate) fn role_closed() {
         // A join fails with it, a leave goes on without.
         if ls.answer(no_controller).is_ok() {
             pr_warn!(
-                "{}: the controller left before it answered\n",
+                "{}: the controller disconnected during a join or leave request\n",
                 ls.display_name()
             );
         }

@@ -144,7 +144,7 @@ impl Listener {
         if now_ms >= wanted.again_at {
             wanted.again_at = match self.open_all(&wanted.addresses, wanted.port, false) {
                 Ok(()) => {
-                    pr_info!("listening on all addresses now\n");
+                    pr_info!("now listening on all local node addresses\n");
                     u64::MAX
                 }
                 Err(_) => now_ms.saturating_add(LISTEN_AGAIN_MS),
@@ -174,7 +174,7 @@ impl Listener {
                 Ok(place) => places.push_within_capacity(place).map_err(|_| EINVAL)?,
                 Err(e) => {
                     if is_first {
-                        pr_err!("cannot listen on {}: {}\n", address, e.to_errno());
+                        pr_err!("cannot listen on {}: error {}\n", address, e.to_errno());
                     }
                     done = Err(e);
                 }
@@ -240,7 +240,8 @@ impl Listener {
         let Some((peer, path)) = find_by_address(&address) else {
             if let Some(unsaid) = self.strangers.may_say() {
                 pr_info!(
-                    "connection from {} refused: no node of the cluster ({} more before)\n",
+                    "connection from {} refused: not a cluster node ({} similar messages \
+                     suppressed)\n",
                     address,
                     unsaid
                 );

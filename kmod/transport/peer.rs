@@ -521,7 +521,10 @@ impl PeerNode {
             // long or too short.
             while let Err(e) = machine.send(now, packet, sequenced, fx) {
                 if e != ENOMEM {
-                    pr_err!("node {}: a packet of a wrong length\n", self.node.0);
+                    pr_err!(
+                        "node {}: internal error: dropped an outgoing packet of invalid length\n",
+                        self.node.0
+                    );
                     return Sent::default();
                 }
                 time::sleep_ms(NO_MEMORY_MS);
@@ -615,13 +618,17 @@ impl PeerNode {
         }
         if let Some(path) = moved {
             pr_info!(
-                "node {}: lock messages go to {} now\n",
+                "node {}: DLM traffic switched to {}\n",
                 self.node.0,
                 path.to
             );
         }
         if let Some(suspicion) = suspicion {
-            pr_info!("node {}: {}\n", self.node.0, suspicion.name());
+            pr_info!(
+                "node {}: connection suspicion: {}\n",
+                self.node.0,
+                suspicion.name()
+            );
             (self.shared.hooks.suspicion_changed)(self.node, suspicion);
         }
         if let Some(id) = connect {

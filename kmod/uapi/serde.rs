@@ -34,7 +34,7 @@ macro_rules! by_name {
                 let name = String::deserialize(deserializer)?;
                 let found = Self::ALL.iter().find(|one| one.name() == name);
                 found.copied().ok_or_else(|| {
-                    D::Error::custom(format!("{name:?}: no {}", stringify!($name)))
+                    D::Error::custom(format!("{name:?} is not a valid {}", stringify!($name)))
                 })
             }
         }

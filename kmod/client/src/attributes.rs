@@ -160,7 +160,7 @@ impl Attributes {
         let Some(value) = self.all(kind).next() else {
             return Ok(None);
         };
-        let wrong = |_| format!("attribute {kind} has {} bytes, not {N}", value.len());
+        let wrong = |_| format!("attribute {kind} has {} bytes, expected {N}", value.len());
         Ok(Some(value.try_into().map_err(wrong)?))
     }
 
@@ -198,7 +198,7 @@ impl Attributes {
         if let Ok(sixteen) = <[u8; 16]>::try_from(value) {
             return Ok(Some(IpAddr::from(sixteen)));
         }
-        Err(format!("an address of {} bytes", value.len()).into())
+        Err(format!("address has {} bytes, expected 4 or 16", value.len()).into())
     }
 }
 
@@ -213,7 +213,7 @@ pub(crate) fn text(value: &[u8]) -> Result<String, DecodeError> {
 
 /// The value of an attribute that every such message has; fails where it is missing.
 pub(crate) fn required<T>(value: Option<T>, what: &str) -> Result<T, DecodeError> {
-    value.ok_or_else(|| format!("no {what}").into())
+    value.ok_or_else(|| format!("missing {what}").into())
 }
 
 #[cfg(test)]

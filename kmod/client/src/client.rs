@@ -276,7 +276,7 @@ impl Client {
         let answers = self.ask(operation, command, all, NLM_F_ACK)?;
         let answer = answers
             .first()
-            .ok_or_else(|| socket::malformed(operation, &"an empty answer"))?;
+            .ok_or_else(|| socket::malformed(operation, &"empty reply"))?;
         parse(answer).map_err(|error| socket::malformed(operation, &error))
     }
 

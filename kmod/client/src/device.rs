@@ -20,10 +20,13 @@ const DIRECTORIES: [&str; 2] = ["/dev", "/dev/misc"];
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
     /// The kernel offers no such device.
-    #[error("device {0}: not in /proc/misc; is the module loaded, does the lockspace exist?")]
+    #[error(
+        "device {0} is not in /proc/misc; check that the dlm module is loaded and the lockspace \
+         exists"
+    )]
     Missing(String),
     /// It has no node in `/dev`.
-    #[error("device {name}: no node for it; make one with `mknod /dev/{name} c 10 {minor}`")]
+    #[error("/dev/{name} does not exist; create it with `mknod /dev/{name} c 10 {minor}`")]
     NoNode {
         /// Name of the device, as `/proc/misc` lists it.
         name: String,

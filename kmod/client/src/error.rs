@@ -10,8 +10,8 @@ use nix::errno::Errno;
 pub enum Error {
     /// The kernel has no family of this name.
     #[error(
-        "the kernel has no netlink family `{0}`: the cluster's dlm.ko is not loaded, \
-         or the distribution's is; try `modprobe dlm`"
+        "the kernel has no netlink family `{0}`: Conclave's dlm.ko is not loaded, or the in-tree \
+         module is loaded instead; try `modprobe dlm`"
     )]
     NotLoaded(&'static str),
     /// The kernel understood and refused.
@@ -42,8 +42,8 @@ pub enum Error {
     },
     /// The answer is none this client understands.
     #[error(
-        "{operation}: the kernel's answer does not parse: {what}; \
-         are module and program of one version?"
+        "{operation}: cannot parse the kernel's reply: {what}; check that dlm.ko and this program \
+         are from compatible releases"
     )]
     Malformed {
         /// The requested operation.
@@ -63,7 +63,7 @@ pub enum Error {
     },
     /// Notifications came faster than they were read and some are lost: ask for
     /// the state instead.
-    #[error("notifications of dlm.ko were lost")]
+    #[error("notifications from dlm.ko were lost: the socket's receive buffer overflowed")]
     Lost,
 }
 

@@ -93,8 +93,9 @@ impl Events {
             .groups
             .iter()
             .find(|(name, _)| name == netlink::GROUP);
-        let (_, group) = group
-            .ok_or_else(|| socket::malformed("listening", &"the family has no group `events`"))?;
+        let (_, group) = group.ok_or_else(|| {
+            socket::malformed("listening", &"the family has no multicast group `events`")
+        })?;
         Ok(Self {
             socket: socket::listen(*group, BUFFER)?,
             family: family.id,
@@ -117,7 +118,7 @@ impl Events {
                 Err(error) => return nothing(error),
             };
             let events = decode(&datagram, self.family);
-            let malformed = |error| socket::malformed("a notification", &error);
+            let malformed = |error| socket::malformed("decoding a notification", &error);
             self.queue.extend(events.map_err(malformed)?);
         }
     }

@@ -82,7 +82,7 @@ impl Channel {
 
     /// Looks a family up; the kernel loads a module for it if it has one.
     pub(crate) fn family(&mut self, name: &'static str) -> Result<Family, Error> {
-        let operation = format!("looking up family {name}");
+        let operation = format!("looking up netlink family {name}");
         let packet = Packet {
             command: controller::GET_FAMILY,
             version: controller::VERSION,
@@ -95,7 +95,7 @@ impl Channel {
         })?;
         let answer = answers
             .first()
-            .ok_or_else(|| malformed(&operation, &"no answer"))?;
+            .ok_or_else(|| malformed(&operation, &"empty reply"))?;
         parse_family(answer).map_err(|error| malformed(&operation, &error))
     }
 
@@ -156,7 +156,7 @@ impl Channel {
                     }
                     NetlinkPayload::Noop => {}
                     NetlinkPayload::Overrun(_) | _ => {
-                        return Err(malformed(operation, &"an overrun message"));
+                        return Err(malformed(operation, &"netlink overrun"));
                     }
                 }
             }

@@ -191,10 +191,14 @@ impl Node {
             return None;
         }
         Some(match self.suspicion {
-            Suspicion::None => "it is connected and acknowledges nothing",
-            Suspicion::Reset => "the connection broke",
-            Suspicion::SendStuck => "what is sent does not get out",
-            Suspicion::ConnectFailed => "no connection can be made: is TCP port 21064 open?",
+            Suspicion::None => {
+                "the connection is established, but the peer sends no acknowledgements"
+            }
+            Suspicion::Reset => "the connection was reset",
+            Suspicion::SendStuck => {
+                "TCP transmission is stalled; check the network path and its MTU"
+            }
+            Suspicion::ConnectFailed => "cannot connect; check that TCP port 21064 is open",
         })
     }
 }

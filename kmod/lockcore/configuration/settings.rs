@@ -72,27 +72,27 @@ impl Settings {
         let refused = match setting {
             Setting::TcpPort | Setting::Protocol if in_use => Some(Refused::new(
                 errno::EBUSY,
-                "lockspaces exist; release them first",
+                "cannot change the port or protocol while lockspaces exist; release them first",
             )),
             Setting::TcpPort if value == 0 || value > u32::from(u16::MAX) => Some(Refused::new(
                 errno::EINVAL,
-                "a port is a number from 1 to 65535",
+                "tcp_port must be from 1 to 65535",
             )),
             Setting::BufferSize if value < 4096 => Some(Refused::new(
                 errno::EINVAL,
-                "a buffer has 4096 bytes or more",
+                "buffer_size must be at least 4096",
             )),
             Setting::Protocol if value == 1 => Some(Refused::new(
                 errno::EOPNOTSUPP,
-                "this module has no SCTP; use TCP (protocol=tcp in dlm.conf)",
+                "this module does not support SCTP; use TCP (protocol=tcp in dlm.conf)",
             )),
             Setting::Protocol if value > 1 => {
-                Some(Refused::new(errno::EINVAL, "0 is TCP, 1 would be SCTP"))
+                Some(Refused::new(errno::EINVAL, "unknown protocol; use 0 (TCP)"))
             }
             Setting::RsbtblSize | Setting::RecoverTimer | Setting::TossSecs | Setting::ScanSecs
                 if value == 0 =>
             {
-                Some(Refused::new(errno::EINVAL, "it must not be 0"))
+                Some(Refused::new(errno::EINVAL, "the value must not be 0"))
             }
             Setting::TcpPort
             | Setting::BufferSize

@@ -349,7 +349,7 @@ fn lengths_beyond_any_are_not_waited_for() {
 fn clear_dlm_is_known_by_its_first_bytes_and_a_hello_by_an_in_tree_node() {
     let [mut one, mut two] = ends();
     assert_eq!(two.hear(&clear_packet()[..4]), Err(Refusal::Clear));
-    assert!(Refusal::Clear.sentence().contains("in-tree dlm?"));
+    assert!(Refusal::Clear.sentence().contains("in-tree module"));
     let hello = one.preface();
     assert!(crate::lockcore::wire::header::packet_length(&hello).is_some_and(|len| len.is_err()));
     let [_, mut two] = ends();

@@ -132,7 +132,10 @@ impl<O> Shard<O> {
             // Two masters: a bug somewhere. The one that has the locks of this node stays.
             crate::platform::log(
                 crate::platform::Level::Error,
-                format_args!("node {} also masters {:?}", master.0, name),
+                format_args!(
+                    "internal error: node {} also masters {:?}; report this bug",
+                    master.0, name
+                ),
             );
             return Ok(());
         }

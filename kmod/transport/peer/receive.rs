@@ -179,7 +179,10 @@ impl PeerNode {
                 Err(ended) => {
                     if ended == Ended::Malformed {
                         self.count_unreadable();
-                        pr_warn!("node {}: not a packet, connection closed\n", self.node.0);
+                        pr_warn!(
+                            "node {}: malformed packet, connection closed\n",
+                            self.node.0
+                        );
                     }
                     return Err(ended);
                 }
@@ -191,7 +194,7 @@ impl PeerNode {
     fn refused(self: &Arc<Self>, link: &Arc<Link>, refusal: Refusal) {
         if let Some(unsaid) = self.refusals.may_say() {
             pr_warn!(
-                "node {}: a connection is refused: {} ({} more before)\n",
+                "node {}: connection refused: {} ({} similar messages suppressed)\n",
                 self.node.0,
                 refusal.sentence(),
                 unsaid

@@ -158,7 +158,11 @@ impl Daemon {
         let (mut to_cmand, cmand) = cmand_client::connect(&sockets.cmand).await?;
         let fenced = Fenced::connect(&sockets.fenced, settings.fenced_limit).await?;
         let module = kernel.begin()?;
-        tracing::info!(kernel = kernel.name(), ?module, "lock manager taken");
+        tracing::info!(
+            kernel = kernel.name(),
+            ?module,
+            "controlling the kernel module"
+        );
         let client = "dlm_controld".to_owned();
         to_cmand
             .send(&cmand_client::Request::Subscribe {
@@ -227,7 +231,7 @@ impl Daemon {
         while !self.kernel.is_found() {
             if Instant::now() >= end {
                 tracing::warn!(
-                    "programs as lvmlockd do not find the cluster's name in configfs yet"
+                    "the cluster name is not in configfs yet; lvmlockd may fail to start"
                 );
                 break;
             }
@@ -268,7 +272,7 @@ impl Daemon {
                     let lockspaces = names.join(", ");
                     tracing::warn!(
                         lockspaces,
-                        "told to end, but there are lockspaces; staying: unmount or release them"
+                        "refusing to stop: lockspaces are in use; unmount or release them first"
                     );
                     Ok(())
                 }
@@ -284,7 +288,7 @@ impl Daemon {
         match &end {
             Ok(()) => self.leave().await?,
             Err(error) => {
-                tracing::error!(%error, "ending; lockspaces are stopped and stay so");
+                tracing::error!(%error, "exiting; lockspaces on this node will remain stopped");
                 // No POSIX lock is given any more.
                 let locks = Arc::clone(&self.locks);
                 let _locks = locks.lock().await;
@@ -328,12 +332,13 @@ impl Daemon {
             Next::Fenced(News::Frame(frame)) => self.handle_fenced(*frame).await,
             Next::Fenced(News::Gone(error)) => {
                 let limit_s = self.settings.fenced_limit.as_secs();
-                let text = "fenced has gone; lockspaces go on if it is back in time";
+                let text =
+                    "lost the connection to fenced; exiting unless it returns within the timeout";
                 tracing::warn!(%error, limit_s, "{text}");
                 Ok(())
             }
             Next::Fenced(News::Back(connection)) => {
-                tracing::info!("fenced is back");
+                tracing::info!("reconnected to fenced");
                 self.fenced.welcome(connection).await;
                 Ok(())
             }
@@ -464,7 +469,7 @@ impl Daemon {
                 boot_id,
                 reason,
             } => {
-                tracing::warn!(%node, %reason, "asking for fencing");
+                tracing::warn!(%node, %reason, "requesting fencing");
                 self.history.accused(moment(), node);
                 self.fenced
                     .send(&fenced_client::Request::Fence {
@@ -524,12 +529,12 @@ impl Daemon {
         let now = self.now();
         match event {
             KernelEvent::Join { name, flags } => {
-                tracing::info!(lockspace = name, "the kernel asks to join");
+                tracing::info!(lockspace = name, "join request from the kernel");
                 self.step(|core, fx| core.handle_join(now, &name, flags, fx))
                     .await
             }
             KernelEvent::Leave { name, recover } => {
-                tracing::info!(lockspace = name, recover, "the kernel asks to leave");
+                tracing::info!(lockspace = name, recover, "leave request from the kernel");
                 self.step(|core, fx| core.handle_leave(now, &name, recover, fx))
                     .await
             }
@@ -543,11 +548,15 @@ impl Daemon {
                 Ok(())
             }
             KernelEvent::Recovered { name, result, .. } => {
-                tracing::warn!(lockspace = name, result, "recovery ended without success");
+                tracing::warn!(lockspace = name, result, "recovery did not complete");
                 Ok(())
             }
             KernelEvent::Peer { node, what } => {
-                tracing::info!(node, what, "the kernel doubts a peer");
+                tracing::info!(
+                    node,
+                    what,
+                    "the kernel's suspicion of a DLM connection changed"
+                );
                 Ok(())
             }
             KernelEvent::Lost => self.catch_up().await,
@@ -556,7 +565,7 @@ impl Daemon {
 
     /// Looks at the kernel because notifications of it were lost.
     async fn catch_up(&mut self) -> Result<(), DaemonError> {
-        tracing::warn!("notifications of the kernel were lost; looking at its state");
+        tracing::warn!("kernel notifications were lost; rereading the lockspace state");
         let known: BTreeMap<String, bool> = self
             .core
             .report()
@@ -605,7 +614,7 @@ impl Daemon {
                 Ok(())
             }
             Done::StartFailed { lockspace, error } => {
-                tracing::error!(lockspace, %error, "starting failed");
+                tracing::error!(lockspace, %error, "cannot start the lockspace");
                 let result = error.result();
                 self.step(|core, fx| core.handle_start_failed(now, &lockspace, result, fx))
                     .await
@@ -614,7 +623,10 @@ impl Daemon {
                 lockspace,
                 incarnation,
             } => {
-                tracing::warn!(lockspace, "nobody waits for the answer any more");
+                tracing::warn!(
+                    lockspace,
+                    "the process that requested the join or leave is no longer waiting"
+                );
                 self.step(|core, fx| core.handle_abandoned(now, &lockspace, incarnation, fx))
                     .await
             }
@@ -699,7 +711,10 @@ impl Daemon {
     /// The configuration has other nodes, addresses or settings for POSIX locks now, perhaps.
     async fn reload(&mut self) -> Result<(), DaemonError> {
         if let Err(error) = self.settings.reload() {
-            tracing::error!(error, "the new configuration is not read");
+            tracing::error!(
+                error,
+                "cannot load the new configuration; keeping the previous one"
+            );
             return Ok(());
         }
         self.history.configure(&self.settings.nodes);
@@ -727,7 +742,11 @@ impl Daemon {
         match (reply, lockspace) {
             (Ok(_), _) => Ok(()),
             (Err(refusal), Some(lockspace)) => {
-                tracing::error!(lockspace, %refusal, "cmand does not let it join");
+                tracing::error!(
+                    lockspace,
+                    %refusal,
+                    "cannot join the lockspace: cmand refused the group join"
+                );
                 let now = self.now();
                 self.step(|core, fx| core.handle_join_refused(now, &lockspace, fx))
                     .await
@@ -737,7 +756,7 @@ impl Daemon {
                 Err(DaemonError::Refused(refusal))
             }
             (Err(refusal), None) => {
-                tracing::error!(%refusal, "cmand refused what it was asked");
+                tracing::error!(%refusal, "cmand refused a request");
                 Ok(())
             }
         }
@@ -779,7 +798,7 @@ impl Daemon {
                 ..
             } => {
                 // An accusation is repeated until fenced heard it.
-                tracing::error!(%refusal, "fenced refused");
+                tracing::error!(%refusal, "fenced refused a request");
                 Ok(())
             }
         }
@@ -822,12 +841,12 @@ impl Daemon {
             .await?;
         match tokio::time::timeout(LEAVE_LIMIT, self.last_view()).await {
             Ok(left) => left?,
-            Err(_) => tracing::warn!("cmand has not let this node leave; ending all the same"),
+            Err(_) => tracing::warn!("cmand did not confirm the leave in time; exiting anyway"),
         }
         // A task that has asked for a lockspace meanwhile would wait for ever.
         while let Some(event) = self.events.take()? {
             if let KernelEvent::Join { name, .. } = event {
-                tracing::info!(lockspace = name, "refused: this daemon ends");
+                tracing::info!(lockspace = name, "join refused: dlm_controld is stopping");
                 self.kernel.answer(&name, -(Errno::EUNATCH as i32))?;
             }
         }
@@ -869,7 +888,7 @@ impl Daemon {
             }
         };
         if tokio::time::timeout(HALT_LIMIT, stopped).await.is_err() {
-            tracing::error!("the kernel has not stopped all lockspaces yet");
+            tracing::error!("timed out waiting for the kernel to stop all lockspaces");
         }
     }
 }

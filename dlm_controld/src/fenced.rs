@@ -79,7 +79,8 @@ impl Fenced {
     /// with none no longer.
     pub(crate) async fn fence_when_gone(&mut self, lockspaces: u32) {
         self.lockspaces = lockspaces;
-        let reason = (lockspaces > 0).then(|| "dlm_controld ended with lockspaces".to_owned());
+        let reason =
+            (lockspaces > 0).then(|| "dlm_controld exited with active lockspaces".to_owned());
         self.send(&Request::FenceWhenGone { reason, lockspaces })
             .await;
     }
@@ -91,7 +92,7 @@ impl Fenced {
             && let Err(error) = sender.send(request).await
         {
             // The next news says so, too.
-            tracing::debug!(%error, "fenced does not hear");
+            tracing::debug!(%error, "cannot send a request to fenced");
         }
     }
 

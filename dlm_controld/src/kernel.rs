@@ -36,13 +36,19 @@ pub(crate) enum KernelError {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("node {0} is in the view and not in the configuration")]
+    #[error(
+        "node {0} is a cluster member but is not in this node's configuration file; check the file \
+         with `cman_tool config diff`"
+    )]
     UnknownNode(u32),
     #[error(transparent)]
     Device(#[from] dlm_client::device::DeviceError),
-    #[error("loading module {module}: {why}; load it by hand, or choose --no-load")]
+    #[error("cannot load module {module}: {why}; load it manually before starting dlm_controld")]
     Load { module: &'static str, why: String },
-    #[error("no lock manager in the kernel: neither netlink family `dlm` nor {path}")]
+    #[error(
+        "no dlm module is loaded: found neither the netlink family `dlm` nor {path}; \
+         run `modprobe dlm`"
+    )]
     NoModule { path: PathBuf },
 }
 

@@ -408,7 +408,7 @@ fn serve(daemon: &Daemon, mut client: UnixStream) -> std::io::Result<()> {
         return Ok(());
     };
     let bytes = daemon.answer(&question).unwrap_or_else(|error| {
-        tracing::debug!(%error, "a question of libdlmcontrol has no answer");
+        tracing::debug!(%error, "cannot answer a libdlmcontrol query");
         nothing(&question, Errno::ETIMEDOUT)
     });
     client.write_all(&bytes)
@@ -421,8 +421,8 @@ pub(crate) fn start(socket: &Path) {
     let listener = match listener {
         Ok(listener) => listener,
         Err(error) => {
-            let text =
-                "programs of libdlmcontrol, as lvmlockd and Debian's dlm_tool, get no answers";
+            let text = "cannot listen; libdlmcontrol clients such as lvmlockd will not work; check \
+                        that no other dlm_controld is running";
             tracing::warn!(%error, socket = NAME, "{text}");
             return;
         }
@@ -438,7 +438,7 @@ pub(crate) fn start(socket: &Path) {
     };
     let thread = std::thread::Builder::new().name("libdlmcontrol".to_owned());
     if let Err(error) = thread.spawn(serve_all) {
-        tracing::warn!(%error, "starting the thread for libdlmcontrol");
+        tracing::warn!(%error, "cannot start the libdlmcontrol thread; lvmlockd will not work");
     }
 }
 

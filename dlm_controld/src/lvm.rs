@@ -36,7 +36,7 @@ impl Lvm {
         if self.running.len() >= RUNNING_MAX {
             tracing::error!(
                 run = id,
-                "cannot run lvm: {RUNNING_MAX} commands have not ended"
+                "cannot run lvm: {RUNNING_MAX} commands are still running"
             );
             self.running.spawn(async { (id, false) });
             return;

@@ -1,8 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! dlm_controld: agrees with its peers on who is in which lockspace, and stops
-//! and starts the kernel's lockspaces accordingly. The decisions are
-//! `dlm_controld-core`'s; here are the sockets, the clock, the kernel and the
-//! threads that call it.
+//! dlm_controld manages lockspace membership and POSIX locks for the kernel's DLM.
+//!
+//! It agrees with its peers on the members of each lockspace. On every change it stops the
+//! lockspace in the kernel, waits for quorum and fencing, and starts it again. `dlm_controld-core`
+//! makes the decisions; this crate is the I/O shell around it:
+//!
+//! - `daemon`: the event loop. Start reading here.
+//! - `kernel`: the backends for Conclave's module (netlink) and the in-tree module (configfs).
+//! - `workers`: threads for the kernel calls that can block.
+//! - `plock`: the plock device, through which file systems request POSIX locks.
+//! - `libdlmcontrol`, `lvm`: the stock daemon's sockets, for lvmlockd and the stock `dlm_tool`.
 
 mod daemon;
 mod fenced;
@@ -31,7 +38,7 @@ use crate::settings::DaemonError;
 use crate::settings::Settings;
 use crate::settings::Sockets;
 
-/// The lockspace daemon.
+/// Manage the membership and the POSIX locks of DLM lockspaces.
 #[derive(Debug, Parser)]
 #[command(name = "dlm_controld", version, after_help = EXIT_STATUS)]
 struct Options {
@@ -41,7 +48,7 @@ struct Options {
     /// Name of this node in the configuration, instead of the host name
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Control socket to offer
+    /// Control socket to listen on
     #[arg(long, value_name = "PATH", default_value = dlm_controld_client::SOCKET)]
     socket: PathBuf,
     /// Control socket of cmand
@@ -50,20 +57,20 @@ struct Options {
     /// Control socket of fenced
     #[arg(long, value_name = "PATH", default_value = fenced_client::SOCKET)]
     fenced: PathBuf,
-    /// Fail instead of loading a module when none is loaded
+    /// Fail if the dlm module is not loaded, instead of loading it
     #[arg(long)]
     no_load: bool,
-    /// Log debug lines, too
+    /// Also log debug messages
     #[arg(long)]
     debug: bool,
 }
 
 /// Foot of `--help`; the man page repeats it.
 const EXIT_STATUS: &str = "\
-Exit status: 0 ended as asked; 1 failed, for example because cmand or fenced is gone; 2 the
-command line is wrong; 3 the configuration is wrong; 4 another dlm_controld runs; 5 this node
-must be reset: the kernel has lockspaces of an earlier incarnation, or the cluster went on without
-this node; 6 the other daemons follow a protocol this one cannot.";
+Exit status: 0 stopped on request; 1 failure, such as a lost connection to cmand or fenced;
+2 usage error; 3 invalid configuration; 4 another dlm_controld is running; 5 this node must be
+reset, because it was expelled or the kernel has lockspaces that cannot be recovered;
+6 the protocol of the other nodes' dlm_controld is incompatible.";
 
 fn main() -> ExitCode {
     let options = Options::parse();
@@ -114,7 +121,7 @@ fn main() -> ExitCode {
         let daemon = tokio::select! {
             daemon = started => daemon?,
             signal = signals.told_to_end() => {
-                tracing::info!(signal, "ending before the start was over");
+                tracing::info!(signal, "exiting on a signal during startup");
                 return Ok(());
             }
         };

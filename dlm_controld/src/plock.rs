@@ -164,7 +164,10 @@ impl Plocks {
         if let Some(Err(error)) = written
             && log::is_due("plock device", "write")
         {
-            tracing::error!(%error, "an answer about a POSIX lock was not taken by the kernel");
+            tracing::error!(
+                %error,
+                "cannot write the result of a POSIX lock request to the kernel"
+            );
         }
     }
 

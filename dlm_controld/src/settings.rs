@@ -123,26 +123,29 @@ fn plock_settings(node: NodeId, dlm: &cluster_rt::config::Dlm) -> crate::plock::
 pub(crate) enum DaemonError {
     #[error(transparent)]
     Bind(#[from] BindError),
-    #[error("connection to another daemon: {0}; lockspaces stay stopped")]
+    #[error("connection to cmand or fenced failed: {0}; lockspaces remain stopped")]
     Connection(#[from] CallError),
-    #[error("cmand refused: {0}")]
+    #[error("cmand refused a request: {0}")]
     Refused(cmand_client::Refusal),
-    #[error("fenced refused: {0}")]
+    #[error("fenced refused a request: {0}")]
     FencedRefused(fenced_client::Refusal),
-    #[error("the cluster went on without this node: {0}; reset it")]
+    #[error("this node was expelled from the cluster: {0}; reset it")]
     Expelled(String),
     #[error("{0}")]
     Kernel(#[from] KernelError),
     #[error(
-        "the kernel has lockspaces that no daemon controls: {0}; \
-         they cannot be taken over, so this node must be reset"
+        "the kernel has lockspaces that no daemon controls: {0}; dlm_controld cannot take them \
+         over, so this node must be reset"
     )]
     Leftovers(String),
-    #[error("the other daemons follow protocol {0}, which this one cannot; update it")]
+    #[error(
+        "cannot agree on a protocol with the other nodes' dlm_controld (version: {0}); install a \
+         compatible release"
+    )]
     Protocol(String),
-    #[error("the kernel did not start lockspace {lockspace} again: errno {errno}")]
+    #[error("the kernel failed to restart lockspace {lockspace}: errno {errno}; reset this node")]
     Stuck { lockspace: String, errno: i32 },
-    #[error("system: {0}")]
+    #[error("system error: {0}")]
     System(#[from] std::io::Error),
 }
 

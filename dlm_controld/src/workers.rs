@@ -256,7 +256,7 @@ fn answer(
         // or asked when that one had found nobody.
         tracing::info!(
             lockspace = name,
-            "somebody else of that name had the answer"
+            "the reply crossed with a new request for a lockspace of the same name"
         );
         return Ok(None);
     }

@@ -1,15 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Seeded simulation of a whole cluster.
+//! Deterministic simulation of a whole cluster.
 //!
-//! The simulator runs the source that the kernel module and the daemons run: membership with its
-//! sealed datagrams, the fence domain, the protocol of lockspaces, shards, recovery, and
-//! conversations with peers. Around it are models: machines with power and processes, a network
-//! that delays, loses and breaks, fence agents, and clients ([`world`]). One number decides
-//! everything, so that a run can be repeated; [`truth`] checks after each step what clients may
-//! rely on, [`plocks`] what programs with POSIX locks may, and [`views`] what daemons may.
+//! The simulator runs the production cores of the daemons and the kernel module: membership with
+//! its encrypted datagrams, the fence domain, lockspace membership, locking, recovery and the DLM
+//! connections. The [`world`] module models their environment: machines, processes, fence agents,
+//! clients, and a network that delays, drops and partitions. One seed determines the whole run, so
+//! every failure is reproducible.
 //!
-//! A run has two parts. First things go wrong, as the [`plan`] of the seed has it, and nothing may
-//! be broken. Then everything is healed, and all that was asked for must be done.
+//! Checkers run after each step: [`truth`] for the guarantees of DLM locks, [`plocks`] for POSIX
+//! locks, and [`views`] for membership.
+//!
+//! A run has two phases. The first tests safety: it injects the faults of the seed's [`plan`], and
+//! no invariant may be violated. The second tests liveness: all faults are healed, and every
+//! outstanding operation must complete.
+//!
+//! A [`Mistake`] injects a known bug, to test that the checkers detect it.
 
 pub mod file;
 pub mod kernel;

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The protocol of dlm_controld's control socket, and a client for it.
 //!
-//! The socket only answers queries; lockspaces are joined and left through the kernel.
+//! The socket is read-only: a [`Request`] queries the daemon's status, lockspaces, POSIX locks or
+//! logs. Programs join and leave lockspaces through the kernel.
 
 use std::fmt;
 use std::path::Path;

@@ -1,53 +1,61 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Lockspace membership as a pure state machine: who is in which lockspace,
-//! when the kernel stops one, and when it may start it again.
+//! Lockspace membership as a deterministic state machine: it decides which nodes are in each
+//! lockspace, when the kernel must stop a lockspace, and when it can start it again.
 //!
-//! [`Controld`] is fed with what cmand says (views, quorum, group views, group
-//! messages, in the order of one connection), with what fenced says, with what
-//! the kernel asks and has done, and with the time. It answers with
-//! [`Effect`]s. No socket, clock or thread in here: the daemon and the
-//! simulator run the same code.
+//! [`Controld`] takes events from cmand (views, quorum, group views and group messages, in the
+//! order of one connection), the state of the fence domain, the kernel's requests and results, and
+//! the time. It emits [`Effect`]s. It uses no socket, clock or thread, so the daemon and the
+//! simulator run the same code. POSIX locks have their own state machine in [`plock`].
 //!
-//! # One lockspace
-//! Every lockspace has a group `dlm:ls:NAME`; its members are the nodes that
-//! use it. Each group view is a *change*: every member stops its kernel at
-//! once, waits until the conditions hold, and then says so by a START message
-//! that carries the change's number. When the START of every member of the
-//! newest change is in, each member starts its kernel with the same members.
+//! # Membership changes
+//!
+//! Each lockspace has a group `dlm:ls:NAME`, whose members are the nodes that use it. Each view of
+//! that group is a *change*. Every member stops the lockspace in its kernel immediately, waits for
+//! the conditions below, and then sends a START message with the number of the change. The START
+//! messages form a barrier: once a member has one from every member of the newest change, it starts
+//! the lockspace with that member list.
 //!
 //! ```text
-//!  kernel asks to join       own group view            all STARTs in
+//!  join request          first group view          all STARTs received
 //! ──► Waiting ──► Joining ──────────────► Member ┌──────────────────► running
 //!   (protocol)   (cmand)                    │    │ conditions, START     │
 //!                                     stop  └────┴──◄── group view ──────┘
-//!                    kernel asks to leave: Leaving ── own last view ──► gone
+//!                          leave request: Leaving ── last group view ──► gone
 //! ```
 //!
-//! Conditions: the kernel has stopped; the view is quorate and not older than
-//! the change; every member that failed since the last completed start is
-//! fenced. A member that only just joined cannot know who failed before; when
-//! *all* members are such, nobody who knows is left, and they wait until no
-//! node at all is to be fenced.
+//! A member sends START when all of these hold:
 //!
-//! A daemon that fails with lockspaces in the kernel is witnessed by the other daemons, who have
-//! its node fenced. When there was no other daemon, fenced on its node does, and the next daemon
-//! there, which finds what is left. A node that joins the lockspace before that hears of it from
-//! the group's view (`lost`), and waits for the fencing like those who saw it happen.
+//! - The kernel has stopped the lockspace.
+//! - The cluster view is quorate and at least as new as the change.
+//! - Every member that failed since the last completed start is fenced. A new member does not know
+//!   of earlier failures, so if *all* members are new, they wait until the fence domain has no
+//!   victims.
 //!
-//! # Rules the checkers test
-//! 1. No kernel is started while this node is not quorate.
-//! 2. No kernel is started while a node that may hold locks of that lockspace,
-//!    and is not a member of the change, is neither fenced nor cleanly gone.
-//! 3. All members start a change with the same members.
-//! 4. When a kernel is started with a change, every member of that change has
-//!    stopped its kernel since whatever it ran before.
-//! 5. A join or leave request of the kernel is answered at most once, and a
-//!    joining kernel is answered only after it was started.
+//! # Failure of the daemon
+//!
+//! If dlm_controld fails while its kernel has lockspaces, the other daemons have its node fenced.
+//! If no other daemon is running, the node's own fenced requests the fencing, and so does the next
+//! dlm_controld on that node when it finds the abandoned lockspaces. A node that joins such a
+//! lockspace in the meantime learns of the failure from the group view (`lost`), and also waits for
+//! the fencing.
+//!
+//! # Invariants
+//!
+//! The simulator's checkers test these rules:
+//!
+//! 1. An inquorate node starts no lockspace.
+//! 2. A lockspace does not start while a node outside the change may hold locks in it, unless that
+//!    node was fenced or left cleanly.
+//! 3. All members start a change with the same member list.
+//! 4. When a member starts a change, every member of that change has stopped the lockspace since
+//!    its previous start.
+//! 5. Each join or leave request from the kernel gets at most one reply, and a join succeeds only
+//!    after the lockspace has started.
 //! 6. With the in-tree module, no lockspace runs with a member that has no node entry, and none
-//!    starts while the module would take a failed member for cleanly gone (`in_tree.rs`).
+//!    starts while the module would mistake a failure for a clean leave (`in_tree.rs`).
 //!
-//! The core asserts its own part of rules 1 to 4 (`controld/conditions.rs`). It asserts on its own
-//! state only: no message, view or request of the kernel can make an assertion fail.
+//! The core asserts its part of rules 1 to 4 (`controld/conditions.rs`). The assertions cover only
+//! its own state: no message, view or kernel request can make one fail.
 
 mod controld;
 mod effect;

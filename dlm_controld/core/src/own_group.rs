@@ -1,15 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The group of all daemons: which protocol they follow, and which nodes
-//! have lockspaces in their kernel.
+//! The group of all dlm_controld daemons. It negotiates the protocol version, and tracks which
+//! nodes have lockspaces in their kernel.
 //!
-//! Daemons follow the newest version that all of them can, and agree anew when one joins or
-//! departs: so a rolling upgrade ends with the new version, and an earlier release can come back.
-//! Versions before [`FOLLOWS_MEMBERS`] are neither left nor returned to; a daemon that cannot
-//! follow the version in force is refused. Members see the same messages in the same order, but one
-//! that joins has not seen those before. So everybody introduces itself anew when somebody joins,
-//! and only what was said for that counts: all members that have every introduction decide alike.
-//! Older daemons do not say what they introduce themselves for; with one of them, every
-//! introduction counts, as it does for them.
+//! The daemons use the highest version that all members support, and renegotiate whenever one joins
+//! or departs. A rolling upgrade therefore ends on the new version, and a rolled-back node can
+//! rejoin. The exception is a version below [`FOLLOWS_MEMBERS`]: a running group never switches to
+//! or from one, and refuses a daemon that does not support the active version.
+//!
+//! Members receive messages in total order, but a joiner has not seen the earlier ones. So after
+//! every join, each member sends a new introduction, tagged with the number of that group view.
+//! Only introductions with that tag count, and all members decide from the same set.
+//!
+//! Compatibility: the tag is optional on the wire. A daemon that omits it counts every introduction
+//! and does not renegotiate after a departure. While such a daemon is a member, all members do the
+//! same.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -27,7 +31,7 @@ pub(crate) struct Introduction {
     pub(crate) range: Range,
     /// The version it follows already.
     pub(crate) running: Option<u16>,
-    /// Number of the group view for which it was said; none from daemons of before.
+    /// The group view that this introduction belongs to; `None` if the sender omits the tag.
     pub(crate) view: Option<u64>,
 }
 
@@ -106,8 +110,8 @@ impl OwnGroup {
         self.agree(ours)
     }
 
-    /// Tries again to agree after members have departed: perhaps only their introductions were
-    /// missing. Older daemons do not try then, so no daemon does while an older one is a member.
+    /// Renegotiates after members have departed, since only their introductions may have been
+    /// missing. Does nothing while a member omits the view tag (see the module documentation).
     pub(crate) fn go_on(&mut self, ours: Range) -> Agreement {
         if self.has_old() {
             return Agreement::Pending;
@@ -115,7 +119,7 @@ impl OwnGroup {
         self.agree(ours)
     }
 
-    /// Whether a member is a daemon of before.
+    /// Whether any member's introduction lacks the view tag.
     fn has_old(&self) -> bool {
         self.introductions.values().any(|one| one.view.is_none())
     }
@@ -332,7 +336,7 @@ mod tests {
                     last = joiner.introduce(node, of(view(3), 2, Some(1)), ours);
                 }
             }
-            // With daemons of before it is as it was.
+            // Without view tags, the stale introductions count.
             assert_eq!(last, Agreement::Agreed(expected));
         }
     }

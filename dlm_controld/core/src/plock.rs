@@ -239,18 +239,20 @@ impl fmt::Display for Notice {
             Self::Ready {
                 adopted: true,
                 files,
-            } => write!(f, "state taken over, {files} files with locks"),
-            Self::Ready { adopted: false, .. } => write!(f, "there were no locks yet"),
+            } => write!(f, "state transfer complete, {files} files with locks"),
+            Self::Ready { adopted: false, .. } => write!(f, "starting with no locks"),
             Self::AskedAgain { heard } => write!(
                 f,
-                "{heard} messages came before the state did, which is too much; asking anew"
+                "too many messages ({heard}) buffered during state transfer; requesting a new \
+                 snapshot"
             ),
             Self::TooLarge(large) => write!(
                 f,
-                "{large}; nodes that join this lockspace get no POSIX locks until there are fewer"
+                "{large}; joining nodes cannot serve POSIX locks in this lockspace until some \
+                 locks are released"
             ),
-            Self::Dropped { from } => write!(f, "message of node {from} dropped: does not parse"),
-            Self::Purged { nodes } => write!(f, "locks of {nodes} failed nodes dropped"),
+            Self::Dropped { from } => write!(f, "dropped a malformed message from node {from}"),
+            Self::Purged { nodes } => write!(f, "released the locks of {nodes} failed nodes"),
         }
     }
 }

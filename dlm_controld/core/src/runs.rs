@@ -38,7 +38,7 @@ pub enum RunError {
     #[error("this node has not joined the cluster, or another node's dlm_controld is too old")]
     Protocol,
     /// The one node that was asked for does not run the daemon.
-    #[error("dlm_controld does not run on node {0}")]
+    #[error("dlm_controld is not running on node {0}")]
     Absent(NodeId),
 }
 

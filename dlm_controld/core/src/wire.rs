@@ -170,13 +170,13 @@ struct Envelope {
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     /// Not JSON, or not of these messages.
-    #[error("does not parse: {0}")]
+    #[error("malformed message: {0}")]
     Json(#[from] serde_json::Error),
     /// The message has another version.
-    #[error("is of version {0}, this daemon speaks {VERSION}")]
+    #[error("unsupported message version {0}; this daemon supports version {VERSION}")]
     Version(u32),
     /// Longer than any message.
-    #[error("has {0} bytes, at most {LENGTH_LIMIT} are possible")]
+    #[error("the message has {0} bytes; the limit is {LENGTH_LIMIT}")]
     Length(usize),
 }
 

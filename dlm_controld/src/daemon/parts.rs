@@ -51,8 +51,8 @@ pub(super) async fn refuse_leftovers(
         match asked.await {
             Ok(Ok(_)) => break,
             // fenced may be about to start, too.
-            Ok(Err(error)) => tracing::error!(%error, "asking to be fenced failed"),
-            Err(error) => tracing::error!(%error, "asking to be fenced failed"),
+            Ok(Err(error)) => tracing::error!(%error, "cannot request fencing of this node"),
+            Err(error) => tracing::error!(%error, "cannot request fencing of this node"),
         }
         if begun.elapsed() >= FENCED_LIMIT {
             break;
@@ -83,9 +83,8 @@ pub(super) fn notice_to_log(notice: Notice) -> Result<(), DaemonError> {
     match notice {
         Notice::Agreed { version } => tracing::info!(version, "protocol agreed"),
         Notice::DirectoryUnsaid => tracing::warn!(
-            "weight and nodir of the configuration have no effect: another node runs a \
-             dlm_controld that does not know them; update it, and restart dlm_controld everywhere \
-             at once"
+            "the weight and nodir settings have no effect: another node's dlm_controld does not \
+             support them; upgrade it, then restart dlm_controld on all nodes at once"
         ),
         Notice::Refused { version } => {
             let version = version.map_or("none in common".to_owned(), |v| v.to_string());
@@ -98,14 +97,16 @@ pub(super) fn notice_to_log(notice: Notice) -> Result<(), DaemonError> {
         } => {
             tracing::warn!(group, %from, reason, "message dropped");
         }
-        Notice::Odd { lockspace, what } => tracing::warn!(lockspace, what, "odd request"),
+        Notice::Odd { lockspace, what } => {
+            tracing::warn!(lockspace, what, "unexpected request from the kernel");
+        }
         Notice::Changing {
             lockspace,
             change,
             members,
         } => {
             let members = list(&members);
-            tracing::info!(lockspace, change, members, "membership changes");
+            tracing::info!(lockspace, change, members, "membership change");
         }
         Notice::Waiting { lockspace, wait } => {
             let wait = report::describe(&wait);

@@ -604,7 +604,10 @@ async fn it_may_not_end_unnoticed_while_there_are_lockspaces() {
     world.join().await;
     world.wait_for("answer web 0").await;
     let why = world.when_gone().await;
-    assert_eq!(why.as_deref(), Some("dlm_controld ended with lockspaces"));
+    assert_eq!(
+        why.as_deref(),
+        Some("dlm_controld exited with active lockspaces")
+    );
     let leave = KernelEvent::Leave {
         name: "web".into(),
         recover: false,

@@ -29,7 +29,7 @@ pub(crate) type Chosen = (Arc<dyn Kernel>, KernelEvents);
 pub(crate) fn choose(identity: &Identity, load: bool) -> Result<Chosen, KernelError> {
     // A module may be loaded while configfs is not mounted.
     if let Err(error) = mount_configfs() {
-        tracing::warn!(%error, "lvmlockd and others will not find the cluster");
+        tracing::warn!(%error, "configfs is not mounted; lvmlockd will not find the cluster");
     }
     if let Some(chosen) = present(identity)? {
         return Ok(chosen);
@@ -63,7 +63,7 @@ fn present(identity: &Identity) -> Result<Option<Chosen>, KernelError> {
 fn modprobe(module: &'static str) -> Result<(), KernelError> {
     let failed = |why: String| KernelError::Load { module, why };
     let output = Command::new("modprobe").arg(module).output();
-    let output = output.map_err(|error| failed(format!("running modprobe: {error}")))?;
+    let output = output.map_err(|error| failed(format!("cannot run modprobe: {error}")))?;
     if output.status.success() {
         return Ok(());
     }

@@ -140,7 +140,7 @@ impl<F: Files> Configfs<F> {
     fn make(&self, path: &Path) -> Result<(), KernelError> {
         match self.files.make_directory(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            other => other.map_err(failed("making", path)),
+            other => other.map_err(failed("creating", path)),
         }
     }
 
@@ -232,7 +232,12 @@ impl<F: Files> Configfs<F> {
                 && found.trim() != default
             {
                 let found = found.trim();
-                tracing::info!(setting, found, default, "resetting a setting of the module");
+                tracing::info!(
+                    setting,
+                    found,
+                    default,
+                    "resetting a module setting to its default"
+                );
                 self.write(&file, default.as_bytes())?;
             }
         }

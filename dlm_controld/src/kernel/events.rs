@@ -24,7 +24,7 @@ pub(crate) enum KernelEvents {
 
 fn failed(source: io::Error) -> KernelError {
     KernelError::File {
-        action: "listening to",
+        action: "receiving events from",
         path: "the kernel".into(),
         source,
     }

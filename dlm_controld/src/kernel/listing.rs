@@ -89,7 +89,10 @@ impl<F: Files + 'static> Listing<F> {
         let shared = Arc::clone(&self.0);
         let thread = std::thread::Builder::new().name("listing".to_owned());
         if let Err(error) = thread.spawn(move || shared.keep()) {
-            tracing::warn!(%error, "lockspaces are not listed in configfs: lvmlockd cannot be used");
+            tracing::warn!(
+                %error,
+                "cannot start the thread that lists lockspaces in configfs; lvmlockd will not work"
+            );
         }
     }
 
@@ -106,7 +109,7 @@ impl<F: Files + 'static> Listing<F> {
         wanted.spaces.insert(lockspace.to_owned(), members.clone());
         while let Err(error) = self.0.list_members(lockspace, &members) {
             if !self.0.is_short(lockspace, &members).unwrap_or(true) {
-                tracing::warn!(lockspace, %error, "its members are not listed in configfs yet");
+                tracing::warn!(lockspace, %error, "cannot list the members in configfs; retrying");
                 wanted.is_late = true;
                 self.0.changed.notify_all();
                 return;
@@ -114,8 +117,8 @@ impl<F: Files + 'static> Listing<F> {
             tracing::error!(
                 lockspace,
                 %error,
-                "not started yet: configfs does not list all its members, and it cannot be removed \
-                 there"
+                "delaying the start of the lockspace: cannot complete or remove its member list in \
+                 configfs; retrying"
             );
             drop(wanted);
             std::thread::sleep(AGAIN);
@@ -129,7 +132,7 @@ impl<F: Files + 'static> Listing<F> {
         if wanted.spaces.remove(lockspace).is_some()
             && let Err(error) = self.0.remove_space(lockspace)
         {
-            tracing::warn!(lockspace, %error, "it is still listed in configfs");
+            tracing::warn!(lockspace, %error, "cannot remove the lockspace from configfs");
         }
     }
 
@@ -146,7 +149,10 @@ impl<F: Files + 'static> Listing<F> {
         let (_wanted, waited) = waited.unwrap_or_else(PoisonError::into_inner);
         if waited.timed_out() {
             let directory = cluster();
-            tracing::warn!(?directory, "somebody holds it up; remove it with rmdir");
+            tracing::warn!(
+                ?directory,
+                "timed out removing the configfs directory; remove it with rmdir"
+            );
         }
     }
 }
@@ -171,7 +177,7 @@ impl<F: Files> Shared<F> {
             {
                 tracing::warn!(
                     %error,
-                    "lvmlockd does not find the cluster in configfs yet; it is tried again"
+                    "cannot list the cluster in configfs, where lvmlockd looks for it; retrying"
                 );
             }
             was_listed = listed.is_ok();
@@ -191,7 +197,11 @@ impl<F: Files> Shared<F> {
         let removed = self.list(&Spaces::new());
         match removed.and_then(|()| self.files.remove_directory(&cluster())) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                tracing::warn!(%error, directory = ?cluster(), "not removed; do that with rmdir");
+                tracing::warn!(
+                    %error,
+                    directory = ?cluster(),
+                    "cannot remove the configfs directory; remove it with rmdir"
+                );
             }
             Ok(()) | Err(_) => {}
         }

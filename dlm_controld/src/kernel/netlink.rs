@@ -81,7 +81,10 @@ impl Netlink {
             }
             if Instant::now() >= end {
                 // The module says what it makes of that.
-                tracing::warn!(nodes = ?missing, "cmand has not told the module about members");
+                tracing::warn!(
+                    nodes = ?missing,
+                    "timed out waiting for cmand to configure these members in the module"
+                );
                 return Ok(());
             }
             std::thread::sleep(LOOK);

@@ -105,7 +105,8 @@ impl Requests {
         if records.is_empty() || !rest.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let unknown = || io::Error::other("the kernel's records are of another version");
+        let unknown =
+            || io::Error::other("the kernel uses an unsupported version of the plock interface");
         let records = records.iter().map(Record::decode);
         records.collect::<Option<_>>().ok_or_else(unknown)
     }

@@ -85,7 +85,7 @@ pub(crate) fn since(begun: Instant) -> super::Instant {
 
 fn complain(error: &std::io::Error) {
     if log::is_due("plock device", "read") {
-        tracing::error!(%error, "POSIX locks wait: the kernel's requests cannot be read");
+        tracing::error!(%error, "cannot read POSIX lock requests from the kernel; retrying");
     }
     thread::sleep(PAUSE);
 }

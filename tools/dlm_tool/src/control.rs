@@ -69,7 +69,10 @@ impl Control {
             .context("reading the version of dlm-control")?;
         let major = u32::from_ne_bytes([version[0], version[1], version[2], version[3]]);
         if major != MAJOR {
-            bail!("the kernel's device interface is of version {major}, this tool speaks {MAJOR}");
+            bail!(
+                "the kernel's device interface has version {major}, but this tool supports only \
+                 version {MAJOR}"
+            );
         }
         Ok(Self { file, version })
     }
@@ -111,13 +114,14 @@ pub(crate) fn set_mode(name: &str, mode: u32) -> anyhow::Result<()> {
     }
     let node = device::node(&device)?;
     std::fs::set_permissions(&node, Permissions::from_mode(mode))
-        .with_context(|| format!("setting the permission of {}", node.display()))
+        .with_context(|| format!("setting the permissions of {}", node.display()))
 }
 
 fn check(name: &str) -> anyhow::Result<()> {
     if name.is_empty() || name.len() > NAME_LIMIT || name.contains(['\0', '/']) {
         bail!(
-            "lockspace name {name:?}: 1 to {NAME_LIMIT} bytes without zero and slash are possible"
+            "invalid lockspace name {name:?}: it must have 1 to {NAME_LIMIT} bytes, without NUL or \
+             '/'"
         );
     }
     Ok(())

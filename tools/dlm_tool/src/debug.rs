@@ -229,7 +229,8 @@ fn waiter(line: &str) -> anyhow::Result<Waiter> {
 }
 
 fn last(all: &mut [Resource]) -> anyhow::Result<&mut Resource> {
-    all.last_mut().context("it belongs to no resource")
+    all.last_mut()
+        .context("no resource line precedes this line")
 }
 
 fn resource(line: &str) -> anyhow::Result<Resource> {
@@ -251,7 +252,7 @@ fn resource(line: &str) -> anyhow::Result<Resource> {
 fn head(line: &str) -> anyhow::Result<(Vec<&str>, Name)> {
     let mut fields: Vec<&str> = line.splitn(HEAD + 2, ' ').collect();
     if fields.len() < HEAD + 2 {
-        bail!("there is no name");
+        bail!("missing resource name");
     }
     let (text, kind) = (fields.pop(), fields.pop());
     let text = text.unwrap_or_default();
@@ -264,14 +265,16 @@ fn head(line: &str) -> anyhow::Result<(Vec<&str>, Name)> {
         },
         Some("hex") => {
             let bytes = text.split(' ').map(|byte| u8::from_str_radix(byte, 16));
-            let bytes = bytes.collect::<Result<Vec<u8>, _>>().context("the name")?;
+            let bytes = bytes
+                .collect::<Result<Vec<u8>, _>>()
+                .context("invalid hex resource name")?;
             Name {
                 length,
                 name: String::from_utf8_lossy(&bytes).into_owned(),
                 name_hex: Some(text.replace(' ', "")),
             }
         }
-        Some(_) | None => bail!("the name is neither text nor hex"),
+        Some(_) | None => bail!("the resource name is neither text nor hex"),
     };
     Ok((fields, name))
 }
@@ -287,7 +290,7 @@ fn lvb(line: &str) -> anyhow::Result<Lvb> {
 fn lock(line: &str) -> anyhow::Result<Lock> {
     let fields: Vec<&str> = line.split(' ').collect();
     if fields.len() < LOCK {
-        bail!("{} values of a lock, not {LOCK}", fields.len());
+        bail!("the lock has {} fields, expected {LOCK}", fields.len());
     }
     let mode = |at| Ok::<Mode, anyhow::Error>(Mode(decimal(&fields, at)?));
     Ok(Lock {
@@ -315,14 +318,14 @@ fn lock(line: &str) -> anyhow::Result<Lock> {
 
 fn decimal<T: FromStr>(fields: &[&str], at: usize) -> anyhow::Result<T> {
     let number = fields.get(at).and_then(|field| field.parse().ok());
-    number.with_context(|| format!("value {} is no number", at + 1))
+    number.with_context(|| format!("field {} is not a number", at + 1))
 }
 
 fn hex(fields: &[&str], at: usize) -> anyhow::Result<u32> {
     let number = fields
         .get(at)
         .and_then(|field| u32::from_str_radix(field, 16).ok());
-    number.with_context(|| format!("value {} is no hex number", at + 1))
+    number.with_context(|| format!("field {} is not a hex number", at + 1))
 }
 
 #[cfg(test)]
@@ -336,13 +339,19 @@ mod tests {
     #[test]
     fn damaged_lists_are_errors_that_name_the_line() {
         for (damaged, expected) in [
-            ("version\nlkb 1\n", "line 2: 2 values of a lock, not 17"),
-            ("rsb 0 0 0 200 0 0 0 3\n", "line 1: there is no name"),
+            (
+                "version\nlkb 1\n",
+                "line 2: the lock has 2 fields, expected 17",
+            ),
+            ("rsb 0 0 0 200 0 0 0 3\n", "line 1: missing resource name"),
             (
                 "rsb 0 x 0 200 0 0 0 3 str web\n",
-                "line 1: value 3 is no number",
+                "line 1: field 3 is not a number",
             ),
-            ("lvb 1 1 00\n", "line 1: it belongs to no resource"),
+            (
+                "lvb 1 1 00\n",
+                "line 1: no resource line precedes this line",
+            ),
         ] {
             let error = format!("{:#}", resources(damaged).unwrap_err());
             assert_eq!(error, expected);

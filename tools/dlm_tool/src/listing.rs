@@ -85,7 +85,7 @@ fn listing(common: &Common, name: &str, kind: &str) -> anyhow::Result<(PathBuf, 
             Err(error).with_context(|| format!("reading {}", path.display()))
         }
         Err(error) => bail!(
-            "reading {}: {error}; is the module dlm loaded, and debugfs mounted?",
+            "reading {}: {error}; check that the dlm module is loaded and debugfs is mounted",
             path.display()
         ),
     }

@@ -102,30 +102,35 @@ fn parse_one(bytes: &[u8]) -> anyhow::Result<(Lock, usize)> {
     let quote = bytes
         .iter()
         .position(|byte| *byte == b'"')
-        .context("there is no name")?;
+        .context("missing resource name")?;
     let head = std::str::from_utf8(&bytes[..quote])?;
     let fields: Vec<&str> = head.split_ascii_whitespace().collect();
     if fields.len() != FIELDS {
-        bail!("{} fields before the name, not {FIELDS}", fields.len());
+        bail!(
+            "{} fields before the resource name, expected {FIELDS}",
+            fields.len()
+        );
     }
-    let length: usize = fields[12].parse().context("length of the name")?;
+    let length: usize = fields[12].parse().context("invalid name length")?;
     let start = quote + 1;
-    let end = start.checked_add(length).context("length of the name")?;
-    let name = bytes.get(start..end).context("the name is cut")?;
+    let end = start.checked_add(length).context("invalid name length")?;
+    let name = bytes
+        .get(start..end)
+        .context("the resource name is truncated")?;
     if bytes.get(end) != Some(&b'"') {
-        bail!("the name is longer than its length says");
+        bail!("the resource name is longer than its length field");
     }
     let next = match bytes.get(end + 1) {
         Some(b'\n') => end + 2,
         None => end + 1,
-        Some(_) => bail!("something follows the name"),
+        Some(_) => bail!("unexpected text after the resource name"),
     };
     Ok((lock(&fields, name)?, next))
 }
 
 fn lock(fields: &[&str], name: &[u8]) -> anyhow::Result<Lock> {
-    let hex = |at: usize| u32::from_str_radix(fields[at], 16).context("a hex field");
-    let number = |at: usize| fields[at].parse::<i32>().context("a number");
+    let hex = |at: usize| u32::from_str_radix(fields[at], 16).context("invalid hex field");
+    let number = |at: usize| fields[at].parse::<i32>().context("invalid number");
     let granted = number(7)? == GRANTED;
     let text = String::from_utf8_lossy(name);
     let plain = text.chars().all(|c| c != '\u{fffd}' && !c.is_control());
@@ -133,7 +138,7 @@ fn lock(fields: &[&str], name: &[u8]) -> anyhow::Result<Lock> {
         id: hex(0)?,
         node: number(1)?,
         remote_id: hex(2)?,
-        pid: fields[3].parse().context("the process")?,
+        pid: fields[3].parse().context("invalid pid")?,
         granted: Mode(number(8)?),
         // The kernel leaves the last requested mode there after the grant.
         requested: if granted {

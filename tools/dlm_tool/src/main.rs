@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Query dlm_controld, look at locks, create and release lockspaces.
+//! `dlm_tool` inspects, joins and leaves lockspaces.
 //!
-//! Answers go to standard output, everything else to standard error. Exit status: 0 done, 1 failed,
-//! 255 a lockspace was not joined or left, as the field's tool has them.
+//! It queries dlm_controld's control socket, reads locks from debugfs, and joins and leaves through
+//! the `dlm-control` device. Results go to standard output, and diagnostics to standard error. The
+//! exit statuses are those of the stock tool: 0 for success, 1 for failure, and 255 for a failed
+//! join or leave.
 
 #[path = "../../command_line.rs"]
 mod command_line;
@@ -44,54 +46,41 @@ const DEBUGFS: &str = "/sys/kernel/debug/dlm";
 /// Exit status of join and leave that failed.
 const NOT_DONE: u8 = 255;
 
-const WRONG_REPLY: &str =
-    "the reply of dlm_controld does not fit the request: restart it if it was upgraded";
+const WRONG_REPLY: &str = "unexpected reply from dlm_controld; if it was upgraded, restart it";
 
 /// How settings are changed. A restart of the daemons under a lockspace would get the node fenced.
-const PUSH: &str = "settings are in [dlm] of cluster.toml: `cman_tool config push` changes those \
-                    that can change in use";
+const PUSH: &str = "edit [dlm] in cluster.toml; `cman_tool config push` applies the settings that \
+                    can change at run time";
 
 /// Commands of the field's tool that are not there.
 const GONE: &command_line::Gone = &[
-    ("fence_ack", "fenced sees to that: use `fence_tool ack`"),
+    ("fence_ack", "fenced handles fencing; use `fence_tool ack`"),
     (
         "dump_config",
-        "settings are in cluster.toml: `cman_tool config diff` says whether they are in force",
+        "the settings are in cluster.toml; `cman_tool config diff` shows whether they are active",
     ),
     ("reload_config", PUSH),
     ("set_config", PUSH),
     ("joinleave", "use `dlm_tool join`, then `dlm_tool leave`"),
     (
         "deadlock_check",
-        "no search has to be begun: `dlm_tool lockdebug` shows who waits",
+        "there is no on-demand deadlock search; `dlm_tool lockdebug` shows waiting locks",
     ),
-    ("run", "dlm_controld runs nothing on other nodes: use ssh"),
-    (
-        "run_start",
-        "dlm_controld runs nothing on other nodes: use ssh",
-    ),
-    (
-        "run_check",
-        "dlm_controld runs nothing on other nodes: use ssh",
-    ),
-    (
-        "run_cancel",
-        "dlm_controld runs nothing on other nodes: use ssh",
-    ),
-    (
-        "run_list",
-        "dlm_controld runs nothing on other nodes: use ssh",
-    ),
+    ("run", "use ssh to run commands on other nodes"),
+    ("run_start", "use ssh to run commands on other nodes"),
+    ("run_check", "use ssh to run commands on other nodes"),
+    ("run_cancel", "use ssh to run commands on other nodes"),
+    ("run_list", "use ssh to run commands on other nodes"),
 ];
 
-/// Query and steer lockspaces.
+/// Inspect, join and leave DLM lockspaces.
 #[derive(Debug, Parser)]
 #[command(
     name = "dlm_tool",
     version,
     arg_required_else_help = true,
-    after_help = "Exit status: 0 done; 1 failed, there is no such lockspace, or the command line \
-                  is wrong; 255 join or leave failed."
+    after_help = "Exit status: 0 success; 1 failure, no such lockspace, or usage error; 255 join \
+                  or leave failed."
 )]
 struct Options {
     #[command(flatten)]
@@ -105,14 +94,14 @@ struct Common {
     /// Control socket of dlm_controld
     #[arg(long, value_name = "PATH", default_value = dlm_controld_client::SOCKET, global = true)]
     socket: PathBuf,
-    /// Seconds to wait for an answer; join and leave wait without a limit if not given
+    /// Timeout in seconds; by default, join and leave have none
     #[arg(long, value_name = "SECONDS",
           value_parser = clap::value_parser!(u64).range(1..=86_400), global = true)]
     timeout: Option<u64>,
-    /// Where debugfs shows locks
+    /// The DLM's debugfs directory
     #[arg(long, value_name = "DIR", default_value = DEBUGFS, global = true)]
     debugfs: PathBuf,
-    /// Answer in JSON
+    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
 }
@@ -146,7 +135,7 @@ impl Common {
             None => {
                 let limit_s = self.timeout.unwrap_or_default();
                 let waits = self.waits_for(name);
-                bail!("{what} lockspace {name:?}: not within {limit_s} s ({waits}); given up")
+                bail!("{what} lockspace {name:?} timed out after {limit_s} s ({waits})")
             }
         }
     }
@@ -155,26 +144,26 @@ impl Common {
     fn waits_for(&self, name: &str) -> String {
         let all = match self.ask(&Request::Lockspaces) {
             Ok(Reply::Lockspaces(all)) => all,
-            Ok(_) => return "no reason known".to_owned(),
+            Ok(_) => return "reason unknown".to_owned(),
             Err(error) => return error.to_string(),
         };
         let found = all.iter().find(|lockspace| lockspace.name == name);
         let wait = found.and_then(|lockspace| render::wait(&lockspace.wait));
-        wait.unwrap_or_else(|| "dlm_controld waits for nothing".to_owned())
+        wait.unwrap_or_else(|| "dlm_controld is not waiting for anything".to_owned())
     }
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show lockspaces and the changes they go through
+    /// List lockspaces, their members and pending membership changes
     Ls {
-        /// Only this one
+        /// Show only this lockspace
         name: Option<String>,
-        /// Also list all nodes
+        /// Also show the state of each node
         #[arg(short = 'n', long)]
         nodes: bool,
     },
-    /// Show the daemon and what it knows of nodes
+    /// Show the state of dlm_controld, the nodes and the DLM connections
     Status,
     /// Print the daemon's debug log
     Dump,
@@ -183,53 +172,53 @@ enum Command {
         /// The shell
         shell: Shell,
     },
-    /// Create a lockspace on this node, or join it
+    /// Join a lockspace, creating it if necessary
     Join(Join),
-    /// Release a lockspace; locks that programs of this node hold in it are dropped
+    /// Leave a lockspace, dropping the locks that local programs hold in it
     Leave {
-        /// The lockspace
+        /// Lockspace name
         name: String,
     },
-    /// Show the POSIX locks (fcntl) of a lockspace, of all nodes
+    /// Show the POSIX (fcntl) locks of all nodes in a lockspace
     Plocks {
-        /// The lockspace
+        /// Lockspace name
         name: String,
     },
-    /// Print the last requests for POSIX locks on this node and their answers
+    /// Print this node's recent POSIX lock requests and their results
     #[command(name = "log_plock")]
     LogPlock,
-    /// Show the locks this node knows in a lockspace
+    /// List this node's locks in a lockspace
     Lockdump {
-        /// The lockspace
+        /// Lockspace name
         name: String,
-        /// Also locks of other nodes that are mastered here
+        /// Also list other nodes' locks on resources mastered by this node
         #[arg(short = 'M', long)]
         master_copies: bool,
     },
-    /// Show resources and locks of a lockspace with all that this node knows of them
+    /// Show this node's resources and lock queues in a lockspace
     Lockdebug {
-        /// The lockspace
+        /// Lockspace name
         name: String,
         #[command(flatten)]
         detail: Detail,
     },
-    /// Measure how long this node waits for each resource and holds it (builds with BPF)
+    /// Measure this node's wait and hold times per resource (needs a build with BPF)
     Trace(trace::Trace),
 }
 
 #[derive(Debug, Args)]
 struct Join {
-    /// The lockspace
+    /// Lockspace name
     name: String,
-    /// It must not exist on this node yet
+    /// 1: fail if the lockspace already exists on this node
     #[arg(short = 'e', long, value_name = "0|1", default_value = "0",
           value_parser = ["0", "1"], hide_default_value = true, hide_possible_values = true)]
     exclusive: String,
-    /// Create it as file systems do
+    /// 1: create a file system lockspace (DLM_LSFL_FS)
     #[arg(short = 'f', long, value_name = "0|1", default_value = "0",
           value_parser = ["0", "1"], hide_default_value = true, hide_possible_values = true)]
     fs: String,
-    /// Permission of its device, octal
+    /// Permissions of the lockspace's device, in octal
     #[arg(short = 'm', long, value_name = "MODE", default_value = "0600",
           value_parser = parse_mode)]
     mode: u32,
@@ -304,7 +293,9 @@ fn plocks(out: &mut impl Write, common: &Common, name: &str) -> anyhow::Result<(
             }
         };
         if !found.ready {
-            bail!("this node has joined lockspace {name:?} and is not told its POSIX locks yet");
+            bail!(
+                "this node has not received the POSIX locks of lockspace {name:?} yet; try again"
+            );
         }
         let is_over = found.more == 0 || found.locks.is_empty();
         all.extend(found.locks);
@@ -347,7 +338,7 @@ fn ls(
 }
 
 fn no_lockspace<T>(name: &str) -> anyhow::Result<T> {
-    bail!("no lockspace {name:?} on this node; `dlm_tool ls` shows which there are")
+    bail!("no lockspace {name:?} on this node; `dlm_tool ls` lists the lockspaces")
 }
 
 fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {

@@ -185,7 +185,7 @@ pub(crate) fn module(out: &mut impl Write, module: &dlm_client::Status) -> Resul
         out,
         "cluster nodeid {node} quorate {quorate} name {cluster}"
     )?;
-    writeln!(out, "steered by {controller}")
+    writeln!(out, "controlled by {controller}")
 }
 
 /// How packets travel between this node and each other one.
@@ -193,12 +193,12 @@ pub(crate) fn wire(out: &mut impl Write, peers: &[dlm_client::Node]) -> Result<(
     for peer in peers {
         let wire = peer.wire.map_or("unknown", dlm_client::Wire::name);
         let state = peer.state.map_or("unknown", dlm_client::PeerState::name);
-        let doubt = peer.suspicion;
+        let suspicion = peer.suspicion;
         let at = peer.address.map(|address| format!(" at {address}"));
         writeln!(
             out,
-            "wire {} {wire}{} {state} doubt {doubt} unacked {} resets {} duplicates {} refusals {} \
-             auth_failures {}",
+            "wire {} {wire}{} {state} suspicion {suspicion} unacked {} resets {} duplicates {} \
+             refusals {} auth_failures {}",
             peer.node,
             at.unwrap_or_default(),
             peer.unacked,

@@ -31,12 +31,12 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Args)]
 pub(crate) struct Trace {
-    /// The lockspace
+    /// Lockspace name
     name: String,
-    /// How long to trace; Ctrl-C ends it earlier
+    /// Duration of the trace; Ctrl-C stops it early
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     seconds: u32,
-    /// How many resources to show, those with the longest waits first
+    /// Number of resources to show, longest waits first
     #[arg(long, value_name = "COUNT", default_value_t = 20)]
     top: usize,
 }
@@ -96,7 +96,11 @@ fn render(out: &mut impl Write, report: &Report) -> std::io::Result<()> {
         writeln!(out, " {:6}  \"{}\"", sums.basts, row.name)?;
     }
     if report.more > 0 {
-        writeln!(out, "{} more; --top shows them", report.more)?;
+        writeln!(
+            out,
+            "{} more not shown; raise --top to see all resources",
+            report.more
+        )?;
     }
     if report.lost > 0 {
         let lost = report.lost;

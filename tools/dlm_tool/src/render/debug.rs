@@ -16,13 +16,13 @@ const LVB_LINE: usize = 16;
 /// How much is shown.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(crate) struct Detail {
-    /// Add how many resources and locks there are of each kind
+    /// Also count the resources and locks by type
     #[arg(short = 's', long)]
     pub(crate) summary: bool,
-    /// Add times, flags and process of each lock
+    /// Also show the timestamp, flags and pid of each lock
     #[arg(short = 'v', long)]
     pub(crate) verbose: bool,
-    /// Make long lines instead of several
+    /// Use wide lines instead of splitting the details
     #[arg(short = 'w', long)]
     pub(crate) wide: bool,
 }

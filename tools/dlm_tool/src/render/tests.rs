@@ -279,10 +279,11 @@ fn the_wire_to_each_node_is_a_line() {
         wire(&mut out, &[peer]).unwrap();
         String::from_utf8(out).unwrap()
     };
-    let line = "wire 2 authenticated at 10.78.0.2 established doubt send-stuck unacked 4 resets 5 \
-                duplicates 6 refusals 7 auth_failures 8\n";
+    let line = "wire 2 authenticated at 10.78.0.2 established suspicion send-stuck unacked 4 \
+                resets 5 duplicates 6 refusals 7 auth_failures 8\n";
     assert_eq!(shown(4_999), line);
-    let dead = "wire 2 is dead: nothing acknowledged for 12.3 s: what is sent does not get out\n";
+    let dead = "wire 2 is dead: nothing acknowledged for 12.3 s: TCP transmission is stalled; \
+                check the network path and its MTU\n";
     assert_eq!(shown(12_345), format!("{line}{dead}"));
 }
 
@@ -300,6 +301,6 @@ fn a_module_that_another_daemon_steers_says_who() {
     module(&mut out, &status).unwrap();
     assert_eq!(
         String::from_utf8(out).unwrap(),
-        "cluster nodeid 3 quorate 1 name alpha\nsteered by configfs dlm_controld (pid 7)\n"
+        "cluster nodeid 3 quorate 1 name alpha\ncontrolled by configfs dlm_controld (pid 7)\n"
     );
 }

@@ -126,7 +126,7 @@ impl Sockets {
         }
         for (Endpoint { link, address }, _) in &self.open[count..] {
             let address = address.ip().to_string();
-            tracing::info!(%link, address, "the address is there");
+            tracing::info!(%link, address, "local address is available");
         }
         self.open.len() > count
     }
@@ -142,8 +142,8 @@ impl Sockets {
             format!("addresses {} and {last} are", first.join(", "))
         };
         Some(format!(
-            "{which} not on any interface yet; waiting. If it never will be, \
-             correct the [[node]] section"
+            "{which} not on any interface yet; waiting. Check the network setup and the [[node]] \
+             section"
         ))
     }
 
@@ -178,12 +178,14 @@ pub(crate) fn check(new: &[Endpoint], present: &[Endpoint]) -> Result<(), String
             continue;
         };
         let (ip, port) = (address.ip(), address.port());
-        let what = format!("its address {ip} of link {link}");
+        let what = format!("its address {ip} on link {link}");
         if error.kind() == ErrorKind::AddrNotAvailable {
-            return Err(format!("{what} is on no interface"));
+            return Err(format!("{what} is not on any interface"));
         }
         if error.kind() == ErrorKind::AddrInUse {
-            return Err(format!("{what}: another program has UDP port {port} there"));
+            return Err(format!(
+                "{what}: UDP port {port} is in use by another program"
+            ));
         }
         return Err(format!("{what} cannot be used: {error}"));
     }
@@ -204,12 +206,12 @@ fn bind(address: SocketAddr) -> Result<Option<UdpSocket>, Error> {
             return Err(Error::PortInUse { address });
         }
         Err(source) => {
-            let what = "opening the UDP socket";
+            let what = "cannot open the UDP socket";
             return Err(Error::System { what, source });
         }
     };
     prepare(&socket).map_err(|source| Error::System {
-        what: "preparing the UDP socket",
+        what: "cannot configure the UDP socket",
         source,
     })?;
     Ok(Some(socket))
@@ -261,7 +263,7 @@ pub(crate) fn wait(
         let mut files = [PollFd::new(commands.as_fd(), PollFlags::POLLIN)];
         match poll(&mut files, PollTimeout::from(PAUSE_MS)) {
             Ok(_) | Err(Errno::EINTR) => {}
-            Err(errno) => panic!("poll on our own file fails: {errno}"),
+            Err(errno) => panic!("cannot poll the command queue: {errno}"),
         }
         for command in commands.take()? {
             waiting
@@ -277,7 +279,7 @@ pub(crate) fn wait(
             let address = socket.local_addr().map(|address| address.ip().to_string());
             tracing::info!(
                 address = address.unwrap_or_default(),
-                "the address is there"
+                "local address is available"
             );
             return Some(waiting.held);
         }
@@ -414,16 +416,17 @@ mod tests {
         let own = UdpSocket::bind(endpoints[0].address).unwrap();
         check(&endpoints, &endpoints[..1]).unwrap();
         let reason = check(&endpoints, &[]).unwrap_err();
-        assert!(
-            reason.contains("link 0: another program has UDP port"),
-            "{reason}"
-        );
+        assert!(reason.contains("link 0: UDP port"), "{reason}");
         drop(own);
         check(&endpoints, &[]).unwrap();
         let away = Endpoint {
             address: SocketAddr::from(([192, 0, 2, 1], 1)),
             ..endpoints[0]
         };
-        assert!(check(&[away], &[]).unwrap_err().contains("on no interface"));
+        assert!(
+            check(&[away], &[])
+                .unwrap_err()
+                .contains("not on any interface")
+        );
     }
 }

@@ -11,9 +11,9 @@ use cmand_core::BootId;
 
 /// Cluster membership daemon
 ///
-/// Finds the other nodes of the cluster, agrees with them on who is a member,
-/// and gives the other cluster daemons views, quorum and ordered groups. Runs in
-/// the foreground and logs to stderr; start it with a service manager.
+/// Detects node failures, agrees on the membership with the other nodes, and
+/// provides quorum and totally ordered group messages to the other cluster daemons.
+/// Runs in the foreground and logs to stderr; start it with a service manager.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "cmand", version, max_term_width = 100)]
 pub struct Args {
@@ -21,7 +21,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE", default_value = cluster_rt::config::PATH)]
     pub config: PathBuf,
 
-    /// Name of this machine's node, where it is not the host name
+    /// Name of the local node, if it differs from the host name
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
 
@@ -29,11 +29,11 @@ pub struct Args {
     #[arg(long, value_name = "FILE", default_value = cmand_client::SOCKET)]
     pub socket: PathBuf,
 
-    /// Directory for what is kept from one start to the next
+    /// Directory for persistent state
     #[arg(long, value_name = "DIR", default_value = "/var/lib/cluster")]
     pub state: PathBuf,
 
-    /// Whether to tell the kernel's lock manager about nodes and quorum
+    /// Whether to send nodes and quorum to the DLM kernel module
     #[arg(long, value_name = "USE", default_value = "auto")]
     pub kernel: KernelUse,
 
@@ -41,7 +41,7 @@ pub struct Args {
     #[arg(long, value_name = "UUID")]
     pub boot: Option<BootId>,
 
-    /// Log decisions too
+    /// Also log debug messages
     #[arg(long)]
     pub debug: bool,
 }
@@ -65,9 +65,9 @@ impl Args {
 /// Use of the kernel's lock manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum KernelUse {
-    /// Where a module is loaded, now or later
+    /// Whenever the module is loaded
     Auto,
-    /// Not at all; for clusters without lock manager
+    /// Never; for clusters that do not use the DLM
     Off,
 }
 

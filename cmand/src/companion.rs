@@ -118,8 +118,8 @@ impl Companion {
             Ok(running) => self.running = Some(running),
             Err(error) => tracing::warn!(
                 %error,
-                "starting the process that tells the others when cmand is killed: without it they \
-                 find this node silent after the detection time"
+                "cannot start the death notice helper; if cmand is killed, the other nodes may \
+                 notice only after the detection timeout"
             ),
         }
     }
@@ -163,10 +163,7 @@ impl Companion {
         if self.started_at.elapsed() >= PAUSE_MAX {
             self.pause = PAUSE_MIN;
         }
-        tracing::warn!(
-            status,
-            "the process that tells the others when cmand is killed has ended; starting it again"
-        );
+        tracing::warn!(status, "the death notice helper exited; restarting it");
     }
 
     fn write(&mut self) {

@@ -385,7 +385,7 @@ impl Engine {
             return Ok(());
         }
         self.commands.ring().map_err(|errno| Error::System {
-            what: "waking the membership thread",
+            what: "cannot wake the membership thread",
             source: errno.into(),
         })
     }
@@ -402,7 +402,7 @@ pub(crate) fn start(
     kernel: Option<mpsc::Sender<known::Update>>,
 ) -> Result<Engine, Error> {
     let system = |source| Error::System {
-        what: "starting the membership thread",
+        what: "cannot start the membership thread",
         source,
     };
     let (commands, queue) = mailbox::channel().map_err(|errno| system(errno.into()))?;
@@ -527,7 +527,7 @@ impl Thread {
             .collect();
         match poll(&mut files, PollTimeout::from(wait)) {
             Ok(_) | Err(Errno::EINTR) => {}
-            Err(errno) => panic!("poll on our own files fails: {errno}"),
+            Err(errno) => panic!("cannot poll the sockets: {errno}"),
         }
         // Errors of a socket count, too: they are taken by receiving.
         let mut ready = files.iter().map(|file| file.any().unwrap_or(true));
@@ -766,7 +766,7 @@ impl Outputs {
                 let is_refused = kind == std::io::ErrorKind::ConnectionRefused;
                 let before = failing.insert(link, kind).or(last);
                 if before != Some(kind) && !is_refused {
-                    tracing::warn!(%to, %error, "sending fails; the network counts as silent");
+                    tracing::warn!(%to, %error, "cannot send packets; treating them as lost");
                 }
             });
         }
@@ -824,14 +824,17 @@ impl Sink for Outputs {
             } => self.notices.deliver(group, from, payload),
             Effect::Told { from, payload } => self.notice(Notice::Told { from, payload }),
             Effect::Expelled { reason } => {
-                tracing::error!(reason, "expelled: the others went on; reset this node");
+                tracing::error!(
+                    reason,
+                    "expelled: the cluster continued without this node; reset this node"
+                );
                 self.end(Notice::Expelled { reason });
             }
             Effect::Rejoining {
                 incarnation,
                 reason,
             } => {
-                tracing::warn!(%incarnation, reason, "joining again as a new incarnation");
+                tracing::warn!(%incarnation, reason, "rejoining as a new incarnation");
                 self.kernel(known::Update::Rejoin(incarnation.0));
                 self.notice(Notice::Rejoining);
             }

@@ -23,7 +23,7 @@ pub enum Error {
     #[error(transparent)]
     Key(#[from] KeyError),
     /// An address of this node is that of a whole network.
-    #[error("{0} is the broadcast address of a network; write the node's own address")]
+    #[error("{0} is a broadcast address; configure the node's own address")]
     Broadcast(std::net::IpAddr),
     /// Somebody has the UDP port.
     #[error("UDP port {address} is in use; is another instance running?")]
@@ -36,8 +36,8 @@ pub enum Error {
     Socket(#[from] BindError),
     /// The kernel still has lockspaces of an earlier incarnation.
     #[error(
-        "the kernel still has lockspaces of an earlier lifetime of the cluster software: {}; \
-         reset this node",
+        "the kernel still has lockspaces from a previous run of the cluster daemons: {}; reset \
+         this node",
         lockspaces.join(", ")
     )]
     LeftoverLockspaces {
@@ -45,10 +45,12 @@ pub enum Error {
         lockspaces: Vec<String>,
     },
     /// The cluster does not take this node.
-    #[error("the cluster does not take this node: {0}")]
+    #[error("join rejected: {0}")]
     Refused(String),
     /// A leave was asked for, and the others could not be told in time.
-    #[error("ending without having left the cluster: {0}; the others will see a failure")]
+    #[error(
+        "exiting without a clean leave: {0}; the other nodes will treat this as a node failure"
+    )]
     NotLeft(String),
     /// The system failed.
     #[error("{what}: {source}")]
@@ -69,7 +71,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The real-time thread is gone.
-    #[error("the membership thread ended")]
+    #[error("the membership thread exited unexpectedly")]
     EngineGone,
 }
 

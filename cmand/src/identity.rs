@@ -57,7 +57,7 @@ fn kernel_boot() -> Result<BootId, Error> {
 fn unreadable(path: &str) -> impl FnOnce(io::Error) -> Error {
     let path = PathBuf::from(path);
     move |source| Error::File {
-        what: "reading",
+        what: "cannot read",
         path,
         source,
     }

@@ -142,8 +142,8 @@ pub(crate) fn start(
     if let Err(error) = spawned {
         tracing::error!(
             %error,
-            "starting the kernel thread; the lock manager is told nothing, and the other nodes may \
-             not be told when cmand is killed"
+            "cannot start the thread that controls the DLM module; the module gets no membership \
+             updates, and the other nodes may get no death notice if cmand is killed"
         );
         return (None, findings);
     }
@@ -334,7 +334,7 @@ impl Keeper {
         self.retry_at = None;
         match told {
             Ok(()) => {
-                tracing::info!("the kernel's lock manager is told about nodes and quorum");
+                tracing::info!("sent nodes and quorum to the DLM module");
                 self.complaint.clear();
             }
             Err(error) => {
@@ -351,7 +351,7 @@ impl Keeper {
         // A failed check is no reason to close the socket: the peers would be told that this daemon
         // has ended.
         if !Path::new(MODULE).try_exists().unwrap_or(true) {
-            tracing::warn!("the kernel's lock manager was unloaded");
+            tracing::warn!("the DLM module was unloaded");
             self.client = None;
             self.is_behind = false;
         }
@@ -373,7 +373,7 @@ impl Keeper {
     fn complain(&mut self, error: &dlm_client::Error) {
         let text = error.to_string();
         if text != self.complaint {
-            tracing::error!(error = text, "telling the kernel's lock manager");
+            tracing::error!(error = text, "cannot update the DLM module");
             self.complaint = text;
         }
     }

@@ -56,7 +56,7 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         kernel::refuse_leftover_lockspaces()?;
     }
     let memory = memory::Memory::open(&args.state).map_err(|source| Error::System {
-        what: "starting threads",
+        what: "cannot start a thread",
         source,
     })?;
     let identity = identity::Identity::new(args.boot)?;
@@ -71,11 +71,11 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         .enable_all()
         .build()
         .map_err(|source| Error::System {
-            what: "starting threads",
+            what: "cannot start the async runtime",
             source,
         })?;
     let manager = Manager::of_this_process().map_err(|source| Error::System {
-        what: "starting threads",
+        what: "cannot start a thread",
         source,
     })?;
     let (kernel, findings) =
@@ -122,8 +122,8 @@ fn doubted_key(path: &Path, present: &Secret) -> Option<Secret> {
             let name = Fingerprint::of(&key.0);
             tracing::warn!(
                 key = %name,
-                "the cluster's key was being changed when this node ended: it goes by the new one \
-                 if the others do"
+                "a key rotation was in progress when cmand last exited; this node will use the new \
+                 key if the other nodes do"
             );
             Some(key)
         }
@@ -132,7 +132,7 @@ fn doubted_key(path: &Path, present: &Secret) -> Option<Secret> {
             None
         }
         Err(error) => {
-            tracing::error!(%error, "the key that this node agreed to last is not known");
+            tracing::error!(%error, "cannot read the new key of an interrupted key rotation");
             None
         }
     }

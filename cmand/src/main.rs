@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The membership daemon: from the command line to an exit status.
+//! Entry point of cmand, the membership daemon: parses the command line, sets up signals and
+//! logging, calls [`cmand::run`] and maps its result to an exit status. The same program also runs
+//! as the helper process that sends death notices ([`last_words`]).
 
 use std::process::ExitCode;
 

@@ -33,12 +33,15 @@ pub(crate) struct Observer {
 impl Observer {
     /// To be called by the membership thread before it becomes a real-time one.
     pub(crate) fn start(own: NodeId) -> Self {
-        let arrivals = optional(Arrivals::load(), "arrivals are not watched during a pause");
+        let arrivals = optional(
+            Arrivals::load(),
+            "cannot record packet arrivals during a pause",
+        );
         let scheduling = Scheduling::watch_this_thread();
         Self {
             own,
             arrivals: arrivals.and_then(spawn),
-            scheduling: optional(scheduling, "the cause of a pause will not be known"),
+            scheduling: optional(scheduling, "cannot record the cause of a pause"),
             ran_at: Instant::default(),
         }
     }
@@ -71,11 +74,11 @@ impl Observer {
                 task = %wait.name.escape_default(),
                 pid = wait.pid,
                 waited_ms = instant(wait.waited).0,
-                "another task had the processor"
+                "another task occupied the CPU"
             ),
             Some(_) | None => tracing::warn!(
-                "no task kept cmand from the processor: cmand was stopped or blocked, or the \
-                 whole machine stood still"
+                "no other task occupied the CPU: cmand was stopped or blocked, or the whole \
+                 machine was paused"
             ),
         }
     }
@@ -99,15 +102,15 @@ fn spawn(arrivals: Arrivals) -> Option<(Arc<Arrivals>, mpsc::Sender<IpAddr>)> {
     let run = move || {
         for address in addresses {
             match attach(&filter, address) {
-                Ok(interface) => tracing::info!(interface, "the kernel notes arrivals"),
-                Err(error) => tracing::warn!(%address, %error, "arrivals are not watched there"),
+                Ok(interface) => tracing::info!(interface, "recording packet arrivals with BPF"),
+                Err(error) => tracing::warn!(%address, %error, "cannot record packet arrivals"),
             }
         }
     };
     let spawned = std::thread::Builder::new()
         .name("filter".to_owned())
         .spawn(run);
-    let complain = |error: &_| tracing::warn!(%error, "arrivals are not watched");
+    let complain = |error: &_| tracing::warn!(%error, "cannot record packet arrivals");
     spawned.inspect_err(complain).ok()?;
     Some((arrivals, sender))
 }

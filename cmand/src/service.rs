@@ -159,7 +159,7 @@ pub(crate) async fn run(
     start: impl FnOnce(Notices) -> Result<Engine, Error>,
 ) -> Result<(), Error> {
     let system = |source| Error::System {
-        what: "waiting for signals",
+        what: "cannot set up signal handling",
         source,
     };
     let server = Server::bind(&setup.args.socket)?;
@@ -249,7 +249,7 @@ impl Service<'_> {
                 () = expired => {
                     let reason = self.quorum.as_ref().map(|(_, reason)| reason.clone());
                     let reason = reason.filter(|reason| !reason.is_empty());
-                    let text = reason.unwrap_or_else(|| "no agreement in time".to_owned());
+                    let text = reason.unwrap_or_else(|| "the agreement timed out".to_owned());
                     return Err(Error::NotLeft(text));
                 }
                 input = self.server.next() => self.handle_input(input)?,
@@ -324,7 +324,7 @@ impl Service<'_> {
     /// uses lockspaces means that this node is reset.
     fn handle_signal(&mut self, signal: &str) -> Result<Flow, Error> {
         if self.leaving {
-            return Err(Error::NotLeft("asked to end a second time".to_owned()));
+            return Err(Error::NotLeft("received a second stop signal".to_owned()));
         }
         for (group, client) in &self.owners {
             let client = self.name_of(*client);
@@ -332,7 +332,7 @@ impl Service<'_> {
                 signal,
                 group,
                 client,
-                "told to end, but a client is a member of a group; staying: end it first"
+                "refusing to stop: a client is still in a group; stop that client first"
             );
         }
         if !self.owners.is_empty() {
@@ -455,7 +455,7 @@ impl Service<'_> {
             }
             Request::TieBroken { tie, fencing } => {
                 if self.tie_breaker != Some(caller.client) {
-                    let message = "only who watches ties says that one is broken";
+                    let message = "only the client that watches ties can report a tie as resolved";
                     return Err(Refusal::new(RefusalKind::Invalid, message));
                 }
                 self.reply(caller, Ok(Reply::Done));
@@ -501,8 +501,8 @@ impl Service<'_> {
     ) -> Result<Command, Refusal> {
         if self.setup.config.node(node.0).is_none() {
             let message = format!(
-                "no node has the id {node}: one that was taken out of the configuration is put \
-                 back there until it is fenced"
+                "no node has the id {node}; if it was removed from the configuration, add it again \
+                 until it is fenced"
             );
             return Err(Refusal::new(RefusalKind::NotFound, message));
         }
@@ -533,12 +533,13 @@ impl Service<'_> {
     /// A group has one member per node: the first client that asks.
     fn claim(&mut self, caller: Caller, group: &str) -> Result<(), Refusal> {
         if !self.subscribers.contains_key(&caller.client) {
-            let message = "subscribe before joining a group: its messages are events";
+            let message =
+                "subscribe before joining a group: group messages are delivered as events";
             return Err(Refusal::new(RefusalKind::Invalid, message));
         }
         if let Some(owner) = self.owners.get(group) {
             let message = format!(
-                "client {} is this node's member of group {group:?} already",
+                "client {} on this node is already a member of group {group:?}",
                 self.name_of(*owner)
             );
             return Err(Refusal::new(RefusalKind::Busy, message));
@@ -568,7 +569,7 @@ impl Service<'_> {
             tracing::warn!(
                 group,
                 client = name.as_deref(),
-                "a member is gone without leaving"
+                "client disconnected without leaving its group"
             );
             self.owners.remove(&group);
             self.engine.command(Command::FailGroup { group })?;
@@ -599,7 +600,7 @@ impl Service<'_> {
             Notice::Failed(error) => return Err(error),
             Notice::Answer { caller, result } => self.answer(caller, result)?,
             Notice::CannotLeave(error) => {
-                tracing::warn!(%error, "ending without a leave");
+                tracing::warn!(%error, "exiting without a clean leave");
                 return Ok(Flow::End);
             }
             Notice::Status {
@@ -686,8 +687,8 @@ impl Service<'_> {
                     (Some(client), _) => self.server.event(client, Event::Tie(tie)),
                     (None, Some(tie)) if tie.view > 0 => tracing::warn!(
                         node = %tie.node,
-                        "of two nodes the other one is silent, and no fenced runs here to have it \
-                         fenced"
+                        "the other node is unreachable and cannot be fenced, because fenced is not \
+                         running here; start fenced"
                     ),
                     (None, _) => {}
                 }
@@ -826,7 +827,10 @@ impl Service<'_> {
             return expelled.clone();
         }
         if self.tie.is_some() && self.tie_breaker.is_none() && !status.quorate {
-            return format!("{}; fenced does not run here: start it", status.reason);
+            return format!(
+                "{}; fenced is not running on this node: start it",
+                status.reason
+            );
         }
         status.reason.clone()
     }

@@ -64,7 +64,7 @@ fn the_page_of_the_configuration_has_every_key_and_no_other() {
     let mistakes = config::parse(text).expect_err("an unknown key in each section");
     let known = mistakes
         .iter()
-        .filter_map(|mistake| mistake.message.split("it knows: ").nth(1))
+        .filter_map(|mistake| mistake.message.split("valid keys: ").nth(1))
         .flat_map(|keys| keys.split(", "));
     let sections = [
         "cluster",

@@ -27,7 +27,8 @@ pub enum Error {
     NotBuilt,
     /// The kernel has no BPF or no such tracepoint, or the process lacks a capability.
     #[error(
-        "{what}: {reason}; that needs a kernel with BPF, and CAP_BPF, CAP_PERFMON and CAP_NET_ADMIN"
+        "{what} failed: {reason}; BPF programs need kernel support, CAP_BPF, CAP_PERFMON and \
+         CAP_NET_ADMIN"
     )]
     Refused {
         /// The step that failed.

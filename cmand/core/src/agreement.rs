@@ -155,7 +155,7 @@ impl Agreement {
         };
         self.is_owed |= !joined.is_empty();
         self.has_presented = false;
-        let mut steps = self.end("a node came or went meanwhile; push it again");
+        let mut steps = self.end("the membership changed during the vote; try again");
         // At the start of a cluster all have joined.
         let mut old = members.iter().filter(|node| !joined.contains(node));
         let presenter = old.next().or(members.first());

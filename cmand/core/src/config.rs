@@ -85,7 +85,7 @@ impl std::fmt::Display for Ties {
     /// In the words of the configuration file.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Nobody => f.write_str("no rule for ties"),
+            Self::Nobody => f.write_str("neither two_node nor auto_tie_breaker"),
             Self::Fencing => f.write_str("two_node"),
             Self::Breaker(Breaker::Lowest) => f.write_str("auto_tie_breaker with the lowest node"),
             Self::Breaker(Breaker::Highest) => {

@@ -203,14 +203,16 @@ pub enum RequestError {
 impl std::fmt::Display for RequestError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::GroupName => "a group name has 1 to 128 bytes",
-            Self::PayloadLength => "a group message has at most 32768 bytes",
-            Self::AlreadyMember => "this node is a member of the group already",
+            Self::GroupName => "a group name must be 1 to 128 bytes long",
+            Self::PayloadLength => "a group message must not exceed 32768 bytes",
+            Self::AlreadyMember => "this node is already a member of the group",
             Self::NotMember => "this node is not a member of the group",
-            Self::Full => "too many messages wait to be sent; try again later",
+            Self::Full => "the send queue is full; try again later",
             Self::TooManyGroups => "there are too many groups",
             Self::Ended => "this node is leaving the cluster or was expelled from it",
-            Self::GroupsJoined => "local clients are members of groups; stop them first, or force",
+            Self::GroupsJoined => {
+                "local clients are still members of groups; stop them first, or force the leave"
+            }
         })
     }
 }

@@ -115,7 +115,7 @@ impl Rotation {
     /// A view is in force; `id`: its number and tag.
     pub fn handle_view(&mut self, id: (u64, u64), members: &[NodeId]) -> Vec<Step> {
         self.members = members.iter().copied().collect();
-        let reason = "a node came or went meanwhile; say it again";
+        let reason = "the membership changed during the key rotation; try again";
         let refused = self.ready.take().map(|_| refuse(reason));
         // Nobody presents a key to who joins: it must have it.
         let steps = self.agreement.handle_view(id, members, &[]);
@@ -130,7 +130,7 @@ impl Rotation {
     pub fn leave(&mut self) -> Step {
         self.ready = None;
         self.agreement.end("");
-        refuse("this node is in no view any more")
+        refuse("this node is no longer a cluster member")
     }
 
     /// A member told all something.
@@ -155,13 +155,15 @@ impl Rotation {
         }
     }
 
-    /// This node's operator has waited long enough. The answer names the awaited nodes. The order
-    /// of messages decides whether the new key still comes into force.
+    /// Aborts a rotation that has timed out, with a reason that names the nodes that have not
+    /// answered. Once the vote has begun, the abort is a no vote, and its position in the total
+    /// order decides whether the new key is still activated.
     pub fn give_up(&mut self, limit_s: u64, name: impl Fn(NodeId) -> String) -> Option<Step> {
         let said = |missing: Vec<NodeId>| {
             let names: Vec<String> = missing.into_iter().map(&name).collect();
             format!(
-                "{} did not answer within {limit_s} s; is its cmand of an earlier version?",
+                "{} did not answer within {limit_s} s; check that cmand is responsive there, and \
+                 try again",
                 names.join(", ")
             )
         };
@@ -192,7 +194,7 @@ impl Rotation {
                 }
                 agreement::Step::Forget { by, reason } => Step::Forget { by, reason },
                 agreement::Step::Answer(Err(reason)) => refuse(&reason),
-                agreement::Step::Busy { .. } => refuse("another change of the key is under way"),
+                agreement::Step::Busy { .. } => refuse("another key rotation is in progress"),
                 // The operator is answered when all use it; and keys are presented to nobody.
                 agreement::Step::Answer(Ok(()))
                 | agreement::Step::Present

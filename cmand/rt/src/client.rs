@@ -109,7 +109,7 @@ pub enum CallError {
         source: std::io::Error,
     },
     /// The socket is there and may not be used by this user.
-    #[error("no permission to talk to {daemon} ({path}); run as root")]
+    #[error("cannot connect to {daemon} ({path}): permission denied; run as root")]
     Permission {
         /// Name of the daemon.
         daemon: &'static str,
@@ -119,9 +119,9 @@ pub enum CallError {
     /// The daemon exists but does not answer. A request that changes state may still be carried
     /// out.
     #[error(
-        "{daemon} does not answer ({path}, nothing within {} s); it is stopped or hangs: see \
-         `systemctl status {daemon}`. Where it only waits until the cluster can agree, what was \
-         asked for happens then, and a longer --timeout waits for it",
+        "{daemon} does not answer ({path}, nothing within {} s); it may be stopped or hung: see \
+         `systemctl status {daemon}`. If it is only waiting for the cluster to agree, the request \
+         will still be carried out; use a longer --timeout to wait for it",
         limit.as_secs()
     )]
     NoAnswer {
@@ -134,7 +134,7 @@ pub enum CallError {
     },
     /// The connection broke.
     #[error(
-        "the connection to {daemon} broke: {source}; it has ended, or is being restarted: see \
+        "lost the connection to {daemon}: {source}; it has exited or is restarting: see \
          `systemctl status {daemon}`"
     )]
     Broken {
@@ -144,7 +144,10 @@ pub enum CallError {
         source: std::io::Error,
     },
     /// The daemon sent something this client does not understand.
-    #[error("talking to {daemon}: {source}; tool and daemon may be of different versions")]
+    #[error(
+        "protocol error on the connection to {daemon}: {source}; the client and the daemon may be \
+         from different releases"
+    )]
     Frame {
         /// Name of the daemon.
         daemon: &'static str,

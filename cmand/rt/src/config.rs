@@ -264,8 +264,8 @@ pub fn check_length(text: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the file is too long to be given to other nodes: {length} bytes, and {FILE_LIMIT} at \
-         most. Shorten its comments, or move options of fence devices to an options_file"
+        "the configuration is too large to send to other nodes: {length} bytes, and the limit is \
+         {FILE_LIMIT}. Shorten its comments, or move fence device options to an options_file"
     ))
 }
 
@@ -336,8 +336,8 @@ impl Config {
 pub enum IdentityError {
     /// No node has the name.
     #[error(
-        "no [[node]] is called {name:?} (there are: {names}); \
-         give this machine's node a section, or its name with --node"
+        "no [[node]] is named {name:?} (configured nodes: {names}); add a section for this \
+         machine, or give its node name with --node"
     )]
     Unknown {
         /// The name looked for.
@@ -354,7 +354,7 @@ pub enum IdentityError {
         names: [String; 2],
     },
     /// The system does not tell its name.
-    #[error("reading the host name: {0}; give the node's name with --node")]
+    #[error("cannot read the host name: {0}; give the node's name with --node")]
     Hostname(std::io::Error),
 }
 
@@ -372,7 +372,7 @@ pub struct ConfigError {
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The file could not be read.
-    #[error("reading {path}: {source}")]
+    #[error("cannot read {path}: {source}")]
     Read {
         /// Path of the configuration file.
         path: PathBuf,
@@ -381,8 +381,8 @@ pub enum LoadError {
     },
     /// The file holds secrets and everybody may read it.
     #[error(
-        "{path} holds passwords of fence devices, and mode {mode:04o} lets every user of this \
-         machine read them; `chmod 0600 {path}` on every node, and change those passwords"
+        "{path} contains fence device passwords but is world-readable (mode {mode:04o}); run \
+         `chmod 0600 {path}` on every node, and change those passwords"
     )]
     Open {
         /// Path of the configuration file.
@@ -466,12 +466,12 @@ fn decode(bytes: Vec<u8>) -> Result<String, ConfigError> {
         _ => None,
     };
     if let Some(encoding) = wide {
-        return Err(wrong(1, "the text is UTF-16", encoding));
+        return Err(wrong(1, "the file is encoded in UTF-16", encoding));
     }
     String::from_utf8(bytes).map_err(|error| {
         let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         let line = good.split(|byte| *byte == b'\n').count();
-        wrong(line, "a character is not UTF-8, perhaps Latin-1", "LATIN1")
+        wrong(line, "invalid UTF-8, possibly Latin-1", "LATIN1")
     })
 }
 

@@ -57,7 +57,7 @@ pub fn open_lock(path: &Path) -> io::Result<File> {
         .open(path)?;
     let found = file.metadata()?;
     if !found.is_file() || found.uid() != nix::unistd::geteuid().as_raw() {
-        let text = "it is not a file of this user; remove it";
+        let text = "not a regular file owned by this user; remove it";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }
     if found.mode() & 0o7777 != PRIVATE_FILE {

@@ -24,7 +24,7 @@ const PREFIX: usize = 4;
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The length prefix names more than the reader allows.
-    #[error("frame of {length} bytes; at most {limit} are accepted")]
+    #[error("a frame of {length} bytes exceeds the limit of {limit}")]
     TooLong {
         /// The length of the frame according to the prefix (or the value), in bytes.
         length: usize,
@@ -32,7 +32,7 @@ pub enum FrameError {
         limit: usize,
     },
     /// The bytes are not JSON, or not the JSON of the expected type.
-    #[error("frame does not parse: {0}")]
+    #[error("cannot parse frame: {0}")]
     Json(#[from] serde_json::Error),
 }
 

@@ -144,7 +144,12 @@ fn write_all(path: &Path, cost: &str, mut must_preserve: bool, texts: &Receiver<
         next = match written {
             Ok(()) => texts.recv().ok(),
             Err(error) => {
-                tracing::error!(path = %path.display(), %error, cost, "not written");
+                tracing::error!(
+                    path = %path.display(),
+                    %error,
+                    cost,
+                    "cannot write the state file; retrying"
+                );
                 match texts.recv_timeout(RETRY) {
                     Ok(later) => Some(later),
                     Err(RecvTimeoutError::Timeout) => Some(Text(text, None)),
@@ -164,7 +169,7 @@ fn preserve(path: &Path) -> io::Result<Option<PathBuf>> {
         Ok(_) | Err(_) => return Ok(None),
     };
     let failed = |why: String| {
-        let text = format!("preserving the unusable file failed: {why}; move it away");
+        let text = format!("cannot preserve the unusable file: {why}; move it away");
         Err(io::Error::other(text))
     };
     for number in 0..COPIES_MAX {

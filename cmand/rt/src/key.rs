@@ -23,7 +23,7 @@ const KEY_MAX: u64 = 4096;
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     /// The key file could not be read.
-    #[error("reading the key file {path}: {source}{}", hint(source))]
+    #[error("cannot read the key file {path}: {source}{}", hint(source))]
     Read {
         /// Path of the key file.
         path: PathBuf,
@@ -40,7 +40,7 @@ pub enum KeyError {
     },
     /// The key file is too short or too long.
     #[error(
-        "the key file {path} has {length} bytes; a key has 32 to 4096: make one with \
+        "the key file {path} has {length} bytes, but a key must have 32 to 4096; create one with \
          `cman_tool keygen`"
     )]
     Length {
@@ -53,7 +53,7 @@ pub enum KeyError {
 
 fn hint(source: &std::io::Error) -> &'static str {
     if source.kind() == std::io::ErrorKind::NotFound {
-        "; make one with `cman_tool keygen` and copy it to all nodes"
+        "; create one with `cman_tool keygen` and copy it to all nodes"
     } else {
         ""
     }

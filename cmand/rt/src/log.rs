@@ -209,7 +209,7 @@ pub fn is_due(cause: &'static str, peer: impl std::fmt::Display) -> bool {
 fn sum_up() {
     let told = limits().sum_up(Instant::now());
     for LeftOut { cause, peer, lines } in told {
-        tracing::warn!(cause, peer, "{lines} more");
+        tracing::warn!(cause, peer, "{lines} more messages suppressed");
     }
 }
 
@@ -230,7 +230,7 @@ pub fn abort_on_panic(log: &Log) {
     let log = log.clone();
     std::panic::set_hook(Box::new(move |panic| {
         let what = panic.to_string();
-        tracing::error!(what, "broken invariant; ending");
+        tracing::error!(what, "internal error; aborting");
         log.flush();
         std::process::abort();
     }));
@@ -243,7 +243,7 @@ fn build(level: Level, out: impl std::io::Write + Send + 'static) -> (Log, LogLa
         .name("log".to_owned())
         .spawn(move || source.write(out));
     if let Err(error) = spawned {
-        eprintln!("log: starting the writer: {error}; only memory keeps the log");
+        eprintln!("cannot start the log writer: {error}; the log is kept in memory only");
     }
     let log = Log { memory };
     let layer = LogLayer {

@@ -124,7 +124,7 @@ fn send_all(states: &Receiver<State>) {
     for state in states {
         // A missing manager must not stop the cluster.
         if let Err(error) = send(&state) {
-            tracing::warn!(%error, ?state, "telling the service manager failed");
+            tracing::warn!(%error, ?state, "cannot notify the service manager");
         }
     }
 }

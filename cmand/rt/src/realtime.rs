@@ -25,13 +25,14 @@ pub fn enter() -> Vec<String> {
     let mut warnings = Vec::new();
     if let Err((error, capability)) = lock_memory() {
         warnings.push(format!(
-            "locking memory: {error}; under memory pressure this node may be late \
+            "locking memory failed: {error}; under memory pressure this node may miss heartbeats \
              (needs {capability})"
         ));
     }
     if let Err(error) = schedule(PRIORITY) {
         warnings.push(format!(
-            "real-time scheduling: {error}; under load this node may be late (needs CAP_SYS_NICE)"
+            "cannot enable real-time scheduling: {error}; under load this node may miss heartbeats \
+             (needs CAP_SYS_NICE)"
         ));
     }
     warnings

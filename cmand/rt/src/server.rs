@@ -100,7 +100,7 @@ impl Peer {
         if self.is_privileged() {
             return Ok(());
         }
-        let message = format!("user {} may not do this; run as root", self.uid);
+        let message = format!("permission denied for user {}; run as root", self.uid);
         Err(Refusal::new(RefusalKind::Permission, message))
     }
 }
@@ -137,7 +137,7 @@ pub enum BindError {
         path: PathBuf,
     },
     /// The system refused.
-    #[error("opening the control socket {path}: {source}")]
+    #[error("cannot open the control socket {path}: {source}")]
     System {
         /// The file at fault.
         path: PathBuf,
@@ -234,7 +234,11 @@ impl<Q> Server<Q> {
         let bytes = match frame::encode(what, frame::REPLY_LIMIT) {
             Ok(bytes) => bytes,
             Err(error) => {
-                tracing::error!(%client, %error, "encoding for a client; it is disconnected");
+                tracing::error!(
+                    %client,
+                    %error,
+                    "cannot encode a message; disconnecting the client"
+                );
                 return self.close(client);
             }
         };

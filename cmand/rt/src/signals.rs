@@ -117,11 +117,11 @@ async fn hear(mut streams: Vec<(i32, Stream)>, wishes: mpsc::Sender<&'static str
             Ok(Signal::SIGHUP) => {
                 if log::is_due("SIGHUP", 0) {
                     tracing::info!(
-                        "SIGHUP is ignored; `cman_tool config push` gives all another configuration"
+                        "ignoring SIGHUP; to change the configuration, run `cman_tool config push`"
                     );
                 }
             }
-            Ok(_) | Err(_) => tracing::debug!(number, "a signal is ignored"),
+            Ok(_) | Err(_) => tracing::debug!(number, "ignoring a signal"),
         }
     }
 }

@@ -84,14 +84,20 @@ impl Service<'_> {
         let busy = |message: String| Refusal::new(RefusalKind::Busy, message);
         self.check_majority()?;
         if self.push.is_some() {
-            return Err(busy("another push on this node is under way".to_owned()));
+            return Err(busy(
+                "another push from this node is in progress".to_owned(),
+            ));
         }
         if let Some(motive) = self.motive {
             let cause = match motive {
-                Motive::Count => "votes of a node that went or came are being counted anew",
-                Motive::Dispute => "the members are voting on the file that this node started with",
+                Motive::Count => {
+                    "a quorum reconfiguration for a node that left or rejoined is in progress"
+                }
+                Motive::Dispute => {
+                    "the members are voting on the configuration that this node started with"
+                }
             };
-            return Err(busy(format!("{cause}: push it again")));
+            return Err(busy(format!("{cause}; push again later")));
         }
         let payload = self.proposal(text);
         let payload = payload.map_err(|message| Refusal::new(RefusalKind::Invalid, message))?;
@@ -126,7 +132,12 @@ impl Service<'_> {
             }
             Err(reason) => {
                 let node = self.name(node);
-                tracing::warn!(node, counts, reason, "its votes cannot be counted anew");
+                tracing::warn!(
+                    node,
+                    counts,
+                    reason,
+                    "cannot adjust the expected votes for a node"
+                );
                 Ok(())
             }
         }
@@ -137,8 +148,8 @@ impl Service<'_> {
         let busy = |message: String| Refusal::new(RefusalKind::Busy, message);
         match &self.quorum {
             Some((true, _)) if self.expelled.is_none() => Ok(()),
-            Some((false, reason)) => Err(busy(format!("nobody can agree to it: {reason}"))),
-            Some(_) | None => Err(busy("this node is in no view".to_owned())),
+            Some((false, reason)) => Err(busy(format!("this node is inquorate: {reason}"))),
+            Some(_) | None => Err(busy("this node is not a cluster member".to_owned())),
         }
     }
 
@@ -149,7 +160,7 @@ impl Service<'_> {
         let (version, present) = (new.cluster.config_version, config.cluster.config_version);
         if version <= present {
             return Err(format!(
-                "config_version is {version}, and {present} is in force: raise it"
+                "config_version is {version}, but must be higher than the active version {present}"
             ));
         }
         self.check_applicable(text, new)
@@ -166,14 +177,14 @@ impl Service<'_> {
         let obstacle = changes.find_map(|change| Some((change.what, change.obstacle?)));
         if let Some((what, obstacle)) = obstacle {
             return Err(format!(
-                "{what} cannot change while the cluster runs: {obstacle}"
+                "{what} cannot change while the cluster is running: {obstacle}"
             ));
         }
         let port = config.cluster.port;
         let own = new.node(node.id);
         let own = own.ok_or_else(|| {
             let name = &node.name;
-            format!("{name} is a member: stop cmand on {name} first")
+            format!("cannot remove {name} while it is a member: stop cmand on {name} first")
         })?;
         if own.address != node.address {
             return Err(cmand_core::member_cannot_move(&node.name));
@@ -192,7 +203,8 @@ impl Service<'_> {
         if file != self.setup.text && file != text {
             let path = path.display();
             return Err(format!(
-                "{path} was changed there and is not in force: push that one, or put the old one back"
+                "{path} has local changes that are not active: push that file, or restore the \
+                 active configuration"
             ));
         }
         Ok(new)
@@ -215,7 +227,7 @@ impl Service<'_> {
             mode
         };
         let written = files::replace(path, text.as_bytes(), mode);
-        written.map_err(|error| format!("writing {}: {error}", path.display()))
+        written.map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
     pub(super) fn handle_told(&mut self, from: NodeId, payload: &[u8]) -> Result<(), Error> {
@@ -228,7 +240,7 @@ impl Service<'_> {
             }
             Ok(Said::Key { key }) => self.handle_key_word(from, key),
             Err(error) => {
-                tracing::warn!(%from, %error, "a member told something that is not understood");
+                tracing::warn!(%from, %error, "cannot decode a message from a member");
                 Ok(())
             }
         }
@@ -259,11 +271,13 @@ impl Service<'_> {
 
     /// This node is in no view any more.
     pub(super) fn end_agreement(&mut self) -> Result<(), Error> {
-        let steps = self.agreement.end("this node is in no view any more");
+        let steps = self
+            .agreement
+            .end("this node is no longer a cluster member");
         if self.motive.take() == Some(Motive::Dispute) {
             self.precedence.interrupt();
         }
-        self.refuse_push(RefusalKind::Busy, "this node is in no view any more");
+        self.refuse_push(RefusalKind::Busy, "this node is no longer a cluster member");
         self.carry_out(steps)
     }
 
@@ -276,7 +290,8 @@ impl Service<'_> {
                     self.end_dispute_vote(&step)?;
                 } else if let Step::Answer(Err(reason)) = step {
                     self.complain(format!(
-                        "votes of a node that went or came cannot be counted anew: {reason}"
+                        "cannot adjust the expected votes for a node that left or rejoined: \
+                         {reason}"
                     ));
                 }
                 continue;
@@ -294,11 +309,7 @@ impl Service<'_> {
                 }
                 Step::Answer(Err(reason)) => self.refuse_push(RefusalKind::Invalid, &reason),
                 Step::Forget { by, reason } => {
-                    tracing::warn!(
-                        by = self.name(by),
-                        reason,
-                        "a new configuration is not taken"
-                    );
+                    tracing::warn!(by = self.name(by), reason, "new configuration rejected");
                     self.awaited = None;
                     self.engine.command(Command::ForgetConfig)?;
                     // There is none where this node objected.
@@ -306,7 +317,7 @@ impl Service<'_> {
                 }
                 Step::Busy { with } => {
                     let reason =
-                        format!("the file that {} has pushed is looked at", self.name(with));
+                        format!("a push from {} is in progress; try again", self.name(with));
                     self.refuse_push(RefusalKind::Busy, &reason);
                 }
                 Step::Present => self.present()?,
@@ -429,7 +440,8 @@ impl Service<'_> {
         }
         let sender = self.kept.0.clone();
         self.setup.memory.when_kept(move |written| {
-            let result = written.map_err(|error| format!("it cannot be remembered: {error}"));
+            let result =
+                written.map_err(|error| format!("cannot write the state file cmand.view: {error}"));
             // Without a service the daemon is ending.
             let _ = sender.send((of, result));
         });
@@ -462,8 +474,9 @@ impl Service<'_> {
         };
         if other.version == version && version > 0 && !config::changes(present, &new).is_empty() {
             self.complain(format!(
-                "this node's file is not that of {name}, and both have config_version {version}: \
-                 raise it in the right one, and say `cman_tool config push`"
+                "this node's configuration differs from that of {name}, but both have \
+                 config_version {version}: increase it in the correct file, and run \
+                 `cman_tool config push`"
             ));
         }
         match self.precedence.handle_presented(version, &other) {
@@ -486,11 +499,11 @@ impl Service<'_> {
         let present = &self.setup.config;
         // Nobody joins with other nodes or votes, so this is a file that is being left.
         if !convert::live_config(&new).counts_as(&convert::live_config(present)) {
-            return Err("it has other nodes or votes".to_owned());
+            return Err("its nodes or votes differ from the active ones".to_owned());
         }
         // The nodes may be up, and the kernel refuses an address that is another's.
         if hands_on_an_address(present, &new) {
-            return Err("a node has the address that another one had".to_owned());
+            return Err("it gives a node the previous address of another node".to_owned());
         }
         self.check_moves(&new)?;
         Ok(new)
@@ -510,7 +523,7 @@ impl Service<'_> {
             if moves && is_in_use(NodeId(old.id)) {
                 let name = &old.name;
                 return Err(format!(
-                    "it has another address for {name}, which is a member or has to be fenced"
+                    "it changes the address of {name}, which is a member or must be fenced"
                 ));
             }
         }
@@ -535,8 +548,8 @@ impl Service<'_> {
                 self.go_by(of, new, text);
             }
             Err(reason) => self.complain(format!(
-                "this node's file is older than that of the cluster, and cannot be replaced: \
-                 {reason}. Copy it from {of}, and start the daemons again"
+                "this node's configuration is older than the cluster's, and cannot be replaced: \
+                 {reason}. Copy the file from {of}, and restart the daemons"
             )),
         }
         Ok(is_taken)
@@ -590,8 +603,8 @@ impl Service<'_> {
             // Every user can read the status, and a message may quote the file.
             let (name, line) = (self.name(from), mistake.line);
             self.complain(format!(
-                "the file of {name} is not understood here: line {line}; \
-                 `cman_tool config check` on a copy of it says why"
+                "cannot parse the configuration of {name}: error in line {line}; for details, run \
+                 `cman_tool config check` on a copy of it on this node"
             ));
         }
         parsed.ok()
@@ -634,8 +647,8 @@ impl Service<'_> {
         let path = &self.setup.args.config;
         if let Err(error) = files::rename(&self.next_file(), path) {
             let path = path.display();
-            let text = "the new configuration is in force, but may not be in the file";
-            tracing::error!(%error, %path, "{text}: compare it with `cman_tool config diff`");
+            let text = "the new configuration is active, but may not have been saved";
+            tracing::error!(%error, %path, "{text}: check the file with `cman_tool config diff`");
         }
         if let Ok(new) = config::parse(&text) {
             self.go_by(&by, new, text);
@@ -648,7 +661,7 @@ impl Service<'_> {
     /// The file is another one now.
     pub(super) fn go_by(&mut self, by: &str, new: Config, text: String) {
         let version = new.cluster.config_version;
-        tracing::info!(version, by, "another configuration");
+        tracing::info!(version, by, "new configuration is active");
         self.setup.node = new
             .node(self.setup.node.id)
             .unwrap_or(&self.setup.node)

@@ -170,7 +170,7 @@ impl Service<'_> {
             }
         }
         Err(format!(
-            "there are too many files {}.refused.*",
+            "too many files match {}.refused.*; delete some",
             path.display()
         ))
     }

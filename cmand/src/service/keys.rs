@@ -119,13 +119,13 @@ impl KeyChange {
         if file != self.present.0 && file != key.0 {
             let path = self.path.display();
             return Err(format!(
-                "{path} was changed there and is not in force: put the key of the cluster back"
+                "{path} does not contain the active key: restore the cluster's key file"
             ));
         }
         let written = key::write_next(&self.path, &key.0);
         written.map_err(|error| {
             let path = key::next(&self.path);
-            format!("writing {}: {error}", path.display())
+            format!("cannot write {}: {error}", path.display())
         })?;
         self.next = Some(key.clone());
         Ok(())
@@ -153,16 +153,16 @@ impl Service<'_> {
         let refusal = |kind, message: &str| Refusal::new(kind, message);
         self.check_majority()?;
         if self.keys.wish.is_some() {
-            let message = "another change of the key on this node is under way";
+            let message = "another key rotation from this node is in progress";
             return Err(refusal(RefusalKind::Busy, message));
         }
         if !key::has_right_length(&key.0) {
-            let message = "a key has 32 to 4096 bytes: make one with `cman_tool keygen`";
+            let message = "a key must have 32 to 4096 bytes; create one with `cman_tool keygen`";
             return Err(refusal(RefusalKind::Invalid, message));
         }
         let former = Fingerprint::of(&self.keys.present.0);
         if key == self.keys.present {
-            let message = format!("the cluster uses this key, {former}, already");
+            let message = format!("the cluster already uses this key ({former})");
             return Err(refusal(RefusalKind::Invalid, &message));
         }
         self.keys.wish = Some(Wish {
@@ -215,12 +215,12 @@ impl Service<'_> {
                 },
                 Step::Take { by } => {
                     let by = self.name(by);
-                    tracing::info!(by, "all members have agreed to another key");
+                    tracing::info!(by, "all members have agreed to the new key");
                     self.take_key()?;
                 }
                 Step::Forget { by, reason } => {
                     let by = self.name(by);
-                    tracing::warn!(by, reason, "a new key is not taken");
+                    tracing::warn!(by, reason, "new key rejected");
                     self.keys.drop_next();
                     self.engine.command(Command::ForgetKey)?;
                 }
@@ -248,7 +248,10 @@ impl Service<'_> {
             Ok(private) => private,
             // The asking node finds that this node does not answer.
             Err(error) => {
-                tracing::error!(%error, "reading /dev/urandom; no key can be sealed for this node");
+                tracing::error!(
+                    %error,
+                    "cannot read /dev/urandom; this node cannot receive the new key"
+                );
                 return Ok(());
             }
         };
@@ -266,7 +269,7 @@ impl Service<'_> {
         let (private, wrap) = match drawn {
             Ok(drawn) => drawn,
             Err(error) => {
-                let reason = format!("reading /dev/urandom: {error}");
+                let reason = format!("cannot read /dev/urandom: {error}");
                 self.refuse_key(RefusalKind::Busy, &reason);
                 return Ok(());
             }
@@ -275,7 +278,7 @@ impl Service<'_> {
         let text = serde_json::to_string(&parcel).expect("numbers can be written as JSON");
         let payload = encode(Word::Agree(agreement::Word::Propose { text }));
         if payload.len() > PAYLOAD_LIMIT {
-            let reason = "the key is too long for so many nodes: take one of 64 bytes";
+            let reason = "the key is too long for this number of nodes; use a key of 64 bytes";
             self.refuse_key(RefusalKind::Invalid, reason);
             return Ok(());
         }
@@ -290,7 +293,7 @@ impl Service<'_> {
         let me = NodeId(self.setup.node.id);
         let key = half.and_then(|half| parcel?.open(me, &half));
         let key = key.filter(|key| key::has_right_length(key));
-        let key = Secret(key.ok_or("the new key did not arrive whole: say it again")?);
+        let key = Secret(key.ok_or("cannot decrypt the new key; try again")?);
         self.keys.put_beside(&key)?;
         Ok(key)
     }
@@ -316,10 +319,8 @@ impl Service<'_> {
         };
         if let Err(error) = key::take_next(&self.keys.path, &key.0) {
             let (name, path) = (Fingerprint::of(&key.0), self.keys.path.display());
-            let text = format!(
-                "the cluster's key is {name}, and {path} cannot be given it: {error}. It is tried \
-                 again and again"
-            );
+            let text =
+                format!("cannot write the cluster's new key {name} to {path}: {error}; retrying");
             if self.keys.trouble.as_ref() != Some(&text) {
                 tracing::error!("{text}");
             }
@@ -381,8 +382,8 @@ impl Service<'_> {
         if let Some(Step::Refuse { .. }) = step {
             return self.change_key(step);
         }
-        let reason = "not all members use the new key yet: `cman_tool status` shows which one is \
-                      in force, and who has not taken it";
+        let reason = "not all members use the new key yet; `cman_tool status` shows the active key \
+                      and the nodes that have not activated it";
         self.refuse_key(RefusalKind::Busy, reason);
         Ok(())
     }

@@ -43,7 +43,10 @@ fn a_node_that_was_fenced_is_counted_again_when_it_is_back() {
     let left = expects(&place, &[(&n1, 1), (&n2, 2)], 2);
     let (start, end) = left.split_once("last_man_standing_window_s = 1\n").unwrap();
     assert!(start.contains("# Ours.\n[quorum]"), "{left}");
-    assert!(end.starts_with("absent = [3] # kept by cmand"), "{left}");
+    assert!(
+        end.starts_with("absent = [3] # maintained by cmand"),
+        "{left}"
+    );
     let n3 = place.start("n3", "n3", &text);
     n3.wait_for_members(3);
     let back = expects(&place, &[(&n1, 1), (&n2, 2), (&n3, 3)], 3);

@@ -82,7 +82,7 @@ fn a_second_network_and_other_times_come_while_the_cluster_runs() {
         (daemons[1].status().config_version == 5).then_some(())
     });
     let refusal = push(&daemons[1], &new).unwrap_err();
-    let older = "config_version is 4, and 5 is in force";
+    let older = "config_version is 4, but must be higher than the active version 5";
     assert!(refusal.message.contains(older), "{refusal}");
 }
 
@@ -104,7 +104,7 @@ fn a_fourth_node_comes_and_another_one_goes_while_the_cluster_runs() {
     n4.wait_for_members(4);
     let three = versioned(&place, 2, &[(1, 1), (2, 2), (4, 4)]);
     let refusal = push(&n4, &three).unwrap_err();
-    let expected = "n3 is a member: stop cmand on n3 first";
+    let expected = "cannot remove n3 while it is a member: stop cmand on n3 first";
     assert!(refusal.message.contains(expected), "{refusal}");
     n3.signal(Signal::SIGTERM);
     n3.wait();
@@ -123,7 +123,7 @@ fn a_fourth_node_comes_and_another_one_goes_while_the_cluster_runs() {
         let reason = n3.status().reason;
         reason.contains("copy its configuration").then_some(reason)
     });
-    assert!(reason.contains("another configuration"), "{reason}");
+    assert!(reason.contains("a different configuration"), "{reason}");
     assert_eq!(n1.status().members, 3);
 }
 
@@ -146,7 +146,7 @@ fn a_node_that_is_down_moves_with_one_push_and_joins_at_its_new_address() {
     let new = versioned(&place, 1, &[(1, 1), (2, 2), (3, 33)]);
     for daemon in [&n1, &n3] {
         let refusal = push(daemon, &new).unwrap_err();
-        let remedy = "stop the daemons on n3, push the file on another node";
+        let remedy = "stop the daemons on n3, push the configuration from another node";
         assert!(refusal.message.contains(remedy), "{refusal}");
     }
     stop(&mut n3);
@@ -155,7 +155,7 @@ fn a_node_that_is_down_moves_with_one_push_and_joins_at_its_new_address() {
     wait_for("the file", || (file(&place, 2) == new).then_some(()));
     assert_eq!(n1.status().view, view);
     let (_, log) = place.start("old", "n3", &place.three_config()).wait();
-    assert!(log.contains("or its configured address"), "{log}");
+    assert!(log.contains("or use the configured address"), "{log}");
     let n3 = place.start("n3", "n3", &new);
     for daemon in [&n1, &n2, &n3] {
         daemon.wait_for_members(3);
@@ -189,7 +189,7 @@ fn the_file_of_a_node_that_joins_moves_no_victim() {
     let edited = versioned(&place, 2, &[(1, 1), (2, 2), (3, 33)]);
     let _n2 = place.start("n2", "n2", &edited);
     let trouble = wait_for("the trouble", || n1.status().troubles.pop());
-    assert!(trouble.contains("another address for n3"), "{trouble}");
+    assert!(trouble.contains("changes the address of n3"), "{trouble}");
     assert_eq!(file(&place, 1), old);
 }
 
@@ -204,7 +204,7 @@ fn who_was_away_during_a_move_refuses_nobody_and_is_given_the_file() {
     let n4 = place.start("n4", "n4", &old);
     n4.wait_for_members(4);
     assert_eq!(file(&place, 4), new);
-    assert!(!n4.log().contains("refused a node"), "{}", n4.log());
+    assert!(!n4.log().contains("join rejected"), "{}", n4.log());
 }
 
 #[test]
@@ -244,11 +244,11 @@ fn one_node_that_cannot_take_it_keeps_it_from_all() {
     refused(
         &daemons[0],
         &config(&place, 0, 3),
-        "config_version is 0, and 0 is in force: raise it",
+        "config_version is 0, but must be higher than the active version 0",
     );
     refused(&daemons[0], "[cluster]", "no name");
     let votes = new.replacen("id = 2\n", "id = 2\nvotes = 3\n", 1);
-    refused(&daemons[0], &votes, "it changes too many votes at once");
+    refused(&daemons[0], &votes, "too many votes change at once");
     let options = place.file("options");
     let device = format!(
         "{new}[[fence_device]]\nname = \"d\"\nagent = \"fence_x\"\noptions_file = {options:?}\n"
@@ -259,7 +259,7 @@ fn one_node_that_cannot_take_it_keeps_it_from_all() {
     refused(
         &daemons[0],
         &away,
-        "n3: its address 192.0.2.1 of link 2 is on no interface",
+        "n3: its address 192.0.2.1 on link 2 is not on any interface",
     );
     std::fs::write(place.file("n2.toml"), "# Half a change\n").unwrap();
     refused(&daemons[0], &new, "n2: ");
@@ -299,7 +299,7 @@ fn who_was_away_gets_the_file_when_it_joins_and_nobody_agrees_without_a_majority
     assert!(
         refusal
             .message
-            .contains("nobody can agree to it: 2 of 3 votes"),
+            .contains("this node is inquorate: 2 of 3 votes"),
         "{refusal}"
     );
 }
@@ -347,7 +347,7 @@ fn the_longest_file_is_pushed_offered_and_presented() {
     let place = Place::new();
     let [n1, n2, mut n3] = place.three();
     let refusal = push(&n1, &padded(&config(&place, 1, 0), FILE_LIMIT + 1)).unwrap_err();
-    assert!(refusal.message.contains("262144 at most"), "{refusal}");
+    assert!(refusal.message.contains("the limit is 262144"), "{refusal}");
     // A node with other votes is offered the file; one with the same votes joins first.
     for version in [1, 2] {
         stop(&mut n3);
@@ -373,5 +373,5 @@ fn a_file_that_is_too_long_to_be_told_is_said_to_be() {
         let status = n1.status();
         (!status.troubles.is_empty()).then_some(status.troubles)
     });
-    assert!(troubles[0].contains("too long to be given"), "{troubles:?}");
+    assert!(troubles[0].contains("too large to send"), "{troubles:?}");
 }

@@ -60,7 +60,7 @@ fn a_node_with_a_file_of_its_own_founds_nothing_until_an_operator_says_so() {
     let [n1, n2] = two(&place);
     let config = place.config("alpha", "key", &[(3, 3)]);
     let n3 = place.start("n3", "n3", &config);
-    let differs = "n3 has another configuration: node 1 is not in its file";
+    let differs = "n3 has a different configuration: node 1 is configured here but not there";
     wait_for("n1 to know how the files differ", || {
         n1.status()
             .foreign
@@ -71,7 +71,7 @@ fn a_node_with_a_file_of_its_own_founds_nothing_until_an_operator_says_so() {
     // It must have met both: what is accepted is who was heard until then.
     wait_for("n3 to know both, too", || {
         let status = n3.status();
-        let differs = format!("node 1 at {} is of this cluster", place.address(1));
+        let differs = format!("node 1 at {} belongs to this cluster", place.address(1));
         (status.foreign.len() == 2 && status.reason.contains(&differs)).then_some(())
     });
     assert_eq!(n3.status().membership, Membership::Joining);
@@ -106,7 +106,7 @@ fn a_second_node_with_a_used_id_ends_with_a_clear_error() {
         "{log}"
     );
     // Another one may have refused it first.
-    n1.wait_for_log("refused a node: node id 2");
+    n1.wait_for_log("join rejected: node id 2");
     assert_eq!((n1.status().view, n2.status().view), (view, view));
 }
 

@@ -116,13 +116,16 @@ fn one_that_cannot_write_its_key_file_keeps_it_from_all_and_says_why() {
     let refusal = rotate(&daemons[0], &[1; 32]).unwrap_err();
     let expected = "n2: ";
     assert!(refusal.message.starts_with(expected), "{refusal}");
-    assert!(refusal.message.contains("was changed there"), "{refusal}");
+    assert!(
+        refusal.message.contains("does not contain the active key"),
+        "{refusal}"
+    );
     place.write_key("keys2/key", &[7; 32]);
     // The objection does not wait for the third node, which may still write the key.
-    daemons[2].wait_for_log("a new key is not taken");
+    daemons[2].wait_for_log("new key rejected");
     std::fs::create_dir_all(place.file("keys3/key.next.new/full")).unwrap();
     let refusal = rotate(&daemons[0], &[1; 32]).unwrap_err();
-    assert!(refusal.message.contains("n3: writing "), "{refusal}");
+    assert!(refusal.message.contains("n3: cannot write "), "{refusal}");
     for node in 1..=3 {
         assert_eq!(key(&place, node), [7; 32]);
     }
@@ -145,7 +148,8 @@ fn who_was_away_ends_with_what_to_do_and_who_was_killed_in_the_middle_joins() {
     let mut n3 = start(&place, 3);
     let (status, log) = n3.wait();
     assert_eq!(status.code(), Some(i32::from(exit::REFUSED)), "{log}");
-    let expected = format!("this node uses key {former}, and the cluster {new}: copy the key file");
+    let expected =
+        format!("this node uses key {former}, but the cluster uses {new}: copy the key file");
     assert!(log.contains(&expected), "{log}");
     // As a daemon leaves it that is killed when it has agreed and does not know of the others.
     place.write_key("keys3/key.next", &[1; 32]);

@@ -23,7 +23,7 @@ use super::cluster::wait_for;
 
 /// The line that the others log when the daemon of a node is gone.
 pub(crate) fn ended(node: u32) -> String {
-    format!("node ended: its cmand is gone without a leave: node={node} ")
+    format!("node failed: its cmand exited without a clean leave: node={node} ")
 }
 
 fn read(process: Pid, file: &str) -> Option<String> {
@@ -123,7 +123,7 @@ fn who_leaves_or_stands_still_has_no_last_word() {
     n2.signal(Signal::SIGCONT);
     n1.wait_for_members(2);
     for log in [n1.log(), n2.log()] {
-        assert!(!log.contains("gone without a leave"), "{log}");
+        assert!(!log.contains("exited without a clean leave"), "{log}");
     }
 }
 
@@ -139,7 +139,7 @@ fn a_process_beside_the_daemon_that_ends_is_replaced_and_without_one_silence_tel
             .find(|process| *process != first)
     });
     wait_for_words(&n3);
-    let line = "the process that tells the others when cmand is killed has ended";
+    let line = "the death notice helper exited";
     let log = n3.wait_for_log(line);
     assert_eq!(log.matches(line).count(), 1, "{log}");
     n3.signal(Signal::SIGKILL);

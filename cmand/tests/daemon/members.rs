@@ -66,10 +66,10 @@ fn the_last_of_three_may_not_act_and_says_why() {
     assert_eq!((status.total_votes, status.quorum), (1, 2));
     let reason = &status.reason;
     assert!(
-        reason.starts_with("2 of 3 votes needed, 1 heard: n2 silent for "),
+        reason.starts_with("2 of 3 votes needed, 1 reachable: n2 unreachable for "),
         "{reason}"
     );
-    for prefix in ["n2 silent for ", "n3 silent for "] {
+    for prefix in ["n2 unreachable for ", "n3 unreachable for "] {
         let seconds = number_after(reason, prefix);
         assert!(seconds >= DETECTION.as_secs(), "{reason}");
     }
@@ -95,7 +95,7 @@ fn a_stopped_node_is_left_behind_and_joins_again_if_it_held_nothing() {
     n3.signal(Signal::SIGCONT);
     n1.wait_for_members(3);
     assert_ne!(n1.nodes()[2].incarnation, incarnation, "a new incarnation");
-    n3.wait_for_log("joining again as a new incarnation");
+    n3.wait_for_log("rejoining as a new incarnation");
     n3.wait_for_log("this node was not scheduled");
 }
 

@@ -31,7 +31,7 @@ fn other_signals_than_those_to_end_do_nothing() {
     ] {
         n1.signal(signal);
     }
-    n1.wait_for_log("SIGHUP is ignored");
+    n1.wait_for_log("ignoring SIGHUP");
     n1.signal(Signal::SIGTERM);
     let (status, log) = n1.wait();
     // It was alone, and so there was nobody to leave.
@@ -50,7 +50,7 @@ fn a_daemon_with_members_of_groups_says_who_they_are_and_stays() {
         let line = format!("signal={signal} group=locks client=lockd");
         wait_for("the refusal", || {
             let log = n3.log();
-            let refused = log.lines().find(|line| line.contains("staying"))?;
+            let refused = log.lines().find(|line| line.contains("refusing to stop"))?;
             log.contains(&line).then(|| refused.to_owned())
         });
         assert_eq!(n3.wait_for_members(3).groups, ["locks"]);

@@ -62,7 +62,7 @@ fn a_key_that_others_can_read_is_refused() {
 fn a_node_that_is_not_configured_is_refused() {
     let place = Place::new();
     let log = fails(&place, "n9", "n9", &place.three_config(), exit::CONFIG);
-    assert!(log.contains("(there are: n1, n2, n3)"), "{log}");
+    assert!(log.contains("(configured nodes: n1, n2, n3)"), "{log}");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn the_broadcast_address_of_a_network_is_refused() {
     let place = Place::new();
     let config = away(&place).replace(AWAY, "127.255.255.255");
     let log = fails(&place, "n1", "n1", &config, exit::CONFIG);
-    assert!(log.contains("is the broadcast address"), "{log}");
+    assert!(log.contains("is a broadcast address"), "{log}");
 }
 
 /// An address for documentation: no machine has it.

@@ -27,7 +27,7 @@ fn a_node_goes_on_alone_when_its_fence_daemon_says_so() {
     });
     let reason = &status.reason;
     assert!(
-        reason.ends_with("fenced does not run here: start it"),
+        reason.ends_with("fenced is not running on this node: start it"),
         "{reason}"
     );
     let mut fenced = Client::subscribe(&n1, "fenced");

@@ -58,7 +58,7 @@ impl std::fmt::Display for TooLarge {
         let Self { parts, bytes } = self;
         write!(
             f,
-            "the group's state has {parts} parts and {bytes} bytes, which is too much"
+            "the group's state is too large to transfer: {parts} parts, {bytes} bytes"
         )
     }
 }

@@ -57,7 +57,11 @@ pub struct NotABootId(String);
 
 impl fmt::Display for NotABootId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}: not a boot id as the kernel writes it", self.0)
+        write!(
+            f,
+            "{:?} is not a boot id; expected a UUID as in /proc/sys/kernel/random/boot_id",
+            self.0
+        )
     }
 }
 

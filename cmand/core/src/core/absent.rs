@@ -79,9 +79,9 @@ impl Core {
         };
         self.attendance.asked_at = Some(now);
         let text = if counts {
-            format!("node is back, and its votes are to count again: node={node}")
+            format!("node has rejoined; proposing to count its votes again: node={node}")
         } else {
-            format!("node is away, and its votes are to count no longer: node={node}")
+            format!("node is absent; proposing to stop counting its votes: node={node}")
         };
         log(fx, Level::Info, text);
         fx.push(Effect::Count { node, counts });
@@ -148,8 +148,8 @@ impl Core {
         let (here, gone): (Vec<NodeId>, Vec<NodeId>) = self.config.voters().partition(is_there);
         let (here, gone, back) = (names(here), names(gone), back.join(", "));
         Some(format!(
-            "all nodes stop when {here} does: the votes of {back} do not count before {gone} is \
-             back. Start it, or another machine with its id and name"
+            "the cluster loses quorum if {here} fails: the votes of {back} do not count until \
+             {gone} rejoins. Start {gone}, or a replacement with the same id and name"
         ))
     }
 

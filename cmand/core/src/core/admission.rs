@@ -59,14 +59,14 @@ impl Core {
         if !beat.heard.contains(&self.config.node) {
             let own = self.config.name(self.config.node);
             Some(format!(
-                "does not admit this node; if that lasts, run `fence_tool why {own}` there"
+                "does not admit this node; if this persists, run `fence_tool why {own}` there"
             ))
         } else if let Some(other) = others.find(|one| *one != node && !beat.heard.contains(one)) {
             Some(format!("has no contact with {}", self.config.name(other)))
         } else if beat.health().disk == Disk::Failing {
             Some("cannot write its state file cmand.view".to_owned())
         } else if beat.view.is_none() && !beat.founds {
-            Some("may not form a new cluster; run `cman_tool status` there".to_owned())
+            Some("cannot form a new cluster; run `cman_tool status` there".to_owned())
         } else if beat.view.is_some() && (!beat.quorate || beat.stopped) {
             Some("is in a view without quorum; run `cman_tool status` there".to_owned())
         } else {

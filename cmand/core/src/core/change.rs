@@ -146,7 +146,8 @@ impl Core {
         if self.config.with(live.clone()).majorities() == self.majorities {
             self.go_by(now, live, fx);
         } else {
-            let text = "configuration not taken: it has other nodes or votes";
+            let text =
+                "cannot apply the configuration: its nodes or votes differ from the active ones";
             log(fx, Level::Warn, text.to_owned());
         }
         self.changed = true;
@@ -197,7 +198,7 @@ impl Core {
         self.change_peers(now);
         self.evidence.begin_anew(now);
         self.beat_at = now;
-        log(fx, Level::Info, "configuration taken".to_owned());
+        log(fx, Level::Info, "configuration applied".to_owned());
     }
 
     pub(super) fn change_peers(&mut self, now: Instant) {
@@ -273,7 +274,7 @@ impl Core {
         if has_it {
             self.others.before = None;
             self.config.detection_ms = detection_ms;
-            let text = "all nodes that are heard have taken the configuration";
+            let text = "all reachable nodes have applied the configuration";
             log(fx, Level::Info, text.to_owned());
         }
     }

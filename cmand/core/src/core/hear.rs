@@ -171,7 +171,7 @@ impl Core {
         }
         let since = *rival.heard_since.get_or_insert(now);
         if rival.both && known_is_heard {
-            let what = "another machine with this id and address";
+            let what = "stop the other machine that uses this id and address";
             self.refuse(now, header, from, what, fx);
             return Err(Drop::Rival);
         }
@@ -179,7 +179,7 @@ impl Core {
             return Err(Drop::Rival);
         }
         let text = format!(
-            "node started again: node={} incarnation={}",
+            "node restarted: node={} incarnation={}",
             header.from, header.incarnation
         );
         log(fx, Level::Info, text);
@@ -205,7 +205,7 @@ impl Core {
         let (_, since) = known.unwrap_or((header.incarnation, now));
         peer.misplaced = Some((header.incarnation, since));
         if now.since(since) >= patience_ms && !self.only_others_hear(now, header.from) {
-            self.refuse(now, header, from, "its configured address", fx);
+            self.refuse(now, header, from, "use the configured address", fx);
         }
     }
 
@@ -233,11 +233,11 @@ impl Core {
             None => format!("configured for {}", peer.address()),
         };
         let text = format!(
-            "node id {} is {holder}; this node came from {}: give it an id of its own, \
-             or {what}",
+            "node id {} is {holder}, but the joining node sends from {}: give it a unique id, or \
+             {what}",
             header.from, to.address
         );
-        log(fx, Level::Warn, format!("refused a node: {text}"));
+        log(fx, Level::Warn, format!("join rejected: {text}"));
         let incarnation = header.incarnation;
         self.post_to(header.from, to, &Message::Refuse { incarnation, text }, fx);
     }
@@ -258,7 +258,7 @@ impl Core {
             return;
         }
         self.standing = Standing::Refused;
-        let reason = format!("{} says: {text}", self.config.name(from));
+        let reason = format!("{} reports: {text}", self.config.name(from));
         fx.push(Effect::Refused { reason });
     }
 
@@ -312,7 +312,8 @@ impl Core {
             remote.gap_at = Some(now);
         }
         if (late_ms..detection_ms).contains(&silent_ms) {
-            let text = format!("node late: node={from} silent_ms={silent_ms} of={detection_ms}");
+            let text =
+                format!("heartbeat late: node={from} silent_ms={silent_ms} of={detection_ms}");
             log(fx, Level::Warn, text);
         }
         self.changed |= !peer.was_heard || silent_ms >= late_ms;

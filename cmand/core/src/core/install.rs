@@ -65,7 +65,10 @@ impl Core {
         if survives && self.at_the_end(value.flush).0 != value.groups {
             // The table is the proposer's word, so a wrong one must not trip an assertion.
             self.acceptor.pending = None;
-            let text = format!("view {} has other groups than this node", value.id.number);
+            let text = format!(
+                "the group table of view {} differs from this node's",
+                value.id.number
+            );
             log(fx, Level::Warn, text.clone());
             return self.outvoted(now, &text, fx);
         }

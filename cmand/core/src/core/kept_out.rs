@@ -58,8 +58,9 @@ impl Core {
         let is_new = self.kept_out.logged.get(&node) != Some(&boot);
         if self.kept_out.has(node, boot) && is_new {
             self.kept_out.logged.insert(node, boot);
-            let remedy = "reset it, switch its storage on again, then fence_tool unfence";
-            let text = format!("node kept out: cut off from storage: node={node}: {remedy}");
+            let remedy = "reset it, restore its storage access, then run `fence_tool unfence`";
+            let text =
+                format!("fabric-fenced node is barred from rejoining: node={node}: {remedy}");
             log(fx, Level::Warn, text);
         }
     }

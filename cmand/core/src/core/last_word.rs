@@ -40,7 +40,8 @@ impl Core {
         self.count("last_words");
         self.changed = true;
         let text = format!(
-            "node ended: its cmand is gone without a leave: node={} incarnation={} silent_ms={silent_ms}",
+            "node failed: its cmand exited without a clean leave: node={} incarnation={} \
+             silent_ms={silent_ms}",
             header.from, header.incarnation
         );
         log(fx, Level::Warn, text);

@@ -186,7 +186,7 @@ impl Core {
         }
         let is_steady = remote_link(peer, best.link).is_some_and(Link::is_steady);
         let text = format!(
-            "group messages go on another link: node={node} link={}",
+            "group messages switched to another link: node={node} link={}",
             best.link
         );
         log(fx, Level::Debug, text);

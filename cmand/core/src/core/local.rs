@@ -328,7 +328,7 @@ impl Core {
             }),
             Outcome::Leaves => {
                 self.changed = true;
-                log(fx, Level::Info, format!("node leaves: node={sender}"));
+                log(fx, Level::Info, format!("node is leaving: node={sender}"));
                 if sender == me {
                     self.standing = Standing::Going { since: now };
                 }
@@ -354,7 +354,7 @@ impl Core {
         match Operation::decode(bytes) {
             Ok(Operation::Join(group) | Operation::Leave(group) | Operation::Fail(group)) => {
                 self.local.remove(group);
-                let text = format!("group not joined: too many groups: group={group:?}");
+                let text = format!("cannot join group: too many groups: group={group:?}");
                 log(fx, Level::Warn, text);
             }
             Ok(Operation::Send(..) | Operation::LeaveCluster | Operation::Tell(_)) | Err(_) => {}

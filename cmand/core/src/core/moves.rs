@@ -40,7 +40,7 @@ impl Core {
         if self.is_in_view(node) {
             return Err(member_cannot_move(self.config.name(node)));
         }
-        self.may_drop(node, "its address cannot change before that")
+        self.may_drop(node, "its address cannot change until then")
     }
 
     /// Whether this node's view has any incarnation of a node.
@@ -78,7 +78,8 @@ impl Core {
 #[must_use]
 pub fn member_cannot_move(name: &str) -> String {
     format!(
-        "{name} is a member, and lock managers know it by its address: stop the daemons on \
-         {name}, push the file on another node, copy it to {name}, and start them again"
+        "cannot change the address of {name} while it is a member, because the DLM identifies it \
+         by that address: stop the daemons on {name}, push the configuration from another node, \
+         copy it to {name}, and start the daemons again"
     )
 }

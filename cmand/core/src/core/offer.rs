@@ -125,7 +125,7 @@ impl Core {
         }
         // Pending requests of clients stay valid.
         let waiting = std::mem::take(&mut self.waiting);
-        self.rejoin(now, "with the cluster's configuration", fx);
+        self.rejoin(now, "adopted the cluster's configuration", fx);
         self.waiting = waiting;
         self.others = Others::default();
         self.config = self.config.with(live);

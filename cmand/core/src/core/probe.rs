@@ -99,7 +99,8 @@ impl Core {
             let token = probe.token;
             let alive = true;
             fx.push(Effect::Probed { token, alive });
-            let text = format!("node lives although it was said to be fenced: node={from}");
+            let text =
+                format!("node is still running although fencing reported success: node={from}");
             log(fx, Level::Warn, text);
             false
         });

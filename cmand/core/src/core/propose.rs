@@ -314,7 +314,8 @@ impl Core {
             .into_iter()
             .filter(|node| *node != me && !is_excused(node))
         {
-            let text = format!("no answer to a proposal; going on without it: node={node}");
+            let text =
+                format!("node did not answer a view proposal; retrying without it: node={node}");
             log(fx, Level::Warn, text);
             self.avoided.insert(node, until);
         }
@@ -426,7 +427,7 @@ impl Core {
         let (node, promise) = attempt.promises.iter().find(witness)?;
         (!has_majority).then(|| {
             format!(
-                "{} took part in view {} before it started again; this node knows view {} only",
+                "{} was in view {} before it restarted, but this node is still in view {}",
                 self.config.name(*node),
                 promise.floor,
                 base.number

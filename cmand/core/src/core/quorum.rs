@@ -283,7 +283,10 @@ impl Core {
     /// # Errors
     /// Why not, for the operator.
     pub(super) fn may_recount(&self, new: &Config) -> Result<ViewId, String> {
-        let installed = self.view.as_ref().ok_or("this node is in no view")?;
+        let installed = self
+            .view
+            .as_ref()
+            .ok_or("this node is not a cluster member")?;
         let members: Vec<_> = installed
             .value
             .members
@@ -293,17 +296,22 @@ impl Core {
         let ids = || members.iter().map(|(member, _)| member.node);
         if let Some(node) = ids().find(|node| !new.nodes.contains_key(node)) {
             let name = self.config.name(node);
-            return Err(format!("{name} is a member: stop cmand on {name} first"));
+            return Err(format!(
+                "cannot remove {name} while it is a member: stop cmand on {name} first"
+            ));
         }
         let present = self.config.nodes.keys();
         for node in present.filter(|node| !new.nodes.contains_key(node)) {
-            let why = format!("only a file that has {} says how", self.config.name(*node));
+            let why = format!(
+                "removing {} would remove its fence methods",
+                self.config.name(*node)
+            );
             self.may_drop(*node, &why)?;
         }
         if !self.config.is_majority(ids()) {
             return Err(format!(
-                "nodes and votes change only while members have {} of the {} votes, and they have \
-                 {}: start the others first. A node that is gone for good is replaced under its id \
+                "changing nodes or votes needs {} of the {} votes, but the members have {}: start \
+                 the other nodes first. To replace a node that is permanently lost, reuse its id \
                  and name",
                 self.config.quorum(),
                 self.config.expected_votes,
@@ -313,12 +321,14 @@ impl Core {
         if !always_meet(&self.config, new) {
             let text = match &new.ties {
                 Ties::Breaker(_) if always_meet(&self.config, &new.without_ties()) => {
-                    "with auto_tie_breaker two parts could act while nodes take this: push it \
-                     without auto_tie_breaker first, and then with it"
+                    "with auto_tie_breaker, two partitions could both be quorate during this \
+                     change: push it without auto_tie_breaker first, then enable auto_tie_breaker \
+                     in a second push"
                 }
                 Ties::Nobody | Ties::Fencing | Ties::Breaker(_) => {
-                    "it changes too many votes at once: two parts could act while nodes take it. \
-                     Push it in steps of one vote, such as one node that is new or gone"
+                    "too many votes change at once, so two partitions could both be quorate during \
+                     the change. Push it in steps of one vote, for example by adding or removing \
+                     one node at a time"
                 }
             };
             return Err(text.to_owned());
@@ -331,8 +341,7 @@ impl Core {
         let ground = new.ground(&proposal, false);
         if !ground.is_some_and(Ground::is_quorate) {
             return Err(format!(
-                "the members would have {} votes, and {} would be needed to act: start other nodes \
-                 first",
+                "the members would have {} votes, but quorum would be {}: start more nodes first",
                 new.votes(ids()),
                 new.quorum()
             ));

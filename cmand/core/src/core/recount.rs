@@ -45,7 +45,7 @@ impl Core {
     ) -> Result<(), String> {
         let view = self.may_recount(&new)?;
         if !self.forget_recount(fx) {
-            return Err("another change of nodes or votes is under way".to_owned());
+            return Err("another change of nodes or votes is in progress; try again".to_owned());
         }
         self.expect(view, new, live, fx);
         Ok(())
@@ -70,7 +70,7 @@ impl Core {
         live: &LiveConfig,
         fx: &mut dyn Sink,
     ) -> Result<(), String> {
-        let view = self.view_id().ok_or("this node is in no view")?;
+        let view = self.view_id().ok_or("this node is not a cluster member")?;
         let new = self.config.with(live.clone());
         self.others.expected = Some(new.digest());
         self.expect(view, new, live, fx);

@@ -181,7 +181,7 @@ impl Core {
         // of the last change any more when this one is agreed on.
         let next = self.ring.next.as_ref();
         if next.is_some_and(|next| next.stage.is_offered()) {
-            return Err("another change of the key is under way".to_owned());
+            return Err("another key rotation is in progress".to_owned());
         }
         self.add_key(secret, Stage::Offered(now));
         Ok(())
@@ -213,7 +213,7 @@ impl Core {
         };
         let name = next.keys.name();
         let former = std::mem::replace(&mut self.ring.present, next.keys);
-        let text = format!("key taken: key={name} former={}", former.name());
+        let text = format!("new key activated: key={name} former={}", former.name());
         log(fx, Level::Info, text);
         if let Some((oldest, _)) = self.ring.former.replace((former, now)) {
             self.ring.leave(oldest);
@@ -342,8 +342,8 @@ impl Core {
         peer.refused_at = Some(now);
         let (theirs, ours) = (keys.name(), self.key_name());
         let text = format!(
-            "this node uses key {theirs}, and the cluster {ours}: copy the key file of a member \
-             (/etc/cluster/cluster.key) to this node, and start cmand again"
+            "this node uses key {theirs}, but the cluster uses {ours}: copy the key file of a \
+             member (/etc/cluster/cluster.key) to this node, and restart cmand"
         );
         let (to, incarnation) = (header.from, header.incarnation);
         let key = keys.key(self.config.node, self.config.incarnation);
@@ -359,7 +359,7 @@ impl Core {
             if let Some((former, _)) = self.ring.former.take() {
                 self.ring.leave(former);
             }
-            let text = format!("all members use the key: key={present}");
+            let text = format!("all members use the new key: key={present}");
             log(fx, Level::Info, text);
             fx.push(Effect::Key(KeyNews::Settled(present)));
         }
@@ -377,7 +377,9 @@ impl Core {
         if let Some(next) = self.ring.next.take_if(is_over) {
             let name = next.keys.name();
             self.ring.leave(next.keys);
-            let text = format!("the cluster did not take a key: key={name} present={present}");
+            let text = format!(
+                "discarding a key that the cluster did not activate: key={name} present={present}"
+            );
             log(fx, Level::Info, text);
             fx.push(Effect::Key(KeyNews::Dropped(name)));
         }
@@ -438,15 +440,14 @@ impl Core {
             // other key.
             let text = match unopened.key {
                 Some(key) => format!(
-                    "{name}, or somebody in its place, uses key {key}, which this cluster does not \
-                     go by, and this node {present}: copy the key file of this node to {name}, and \
-                     start cmand there again"
+                    "packets from the address of {name} use the obsolete key {key}, but this node \
+                     uses {present}: copy this node's key file to {name}, and restart cmand there"
                 ),
                 None => format!(
-                    "packets from the address of {name} do not open with this node's key \
-                     {present}: where `cman_tool status` on {name} shows another one, copy the key \
-                     file from the node that is in the cluster to the other one, and start cmand \
-                     there again"
+                    "packets from the address of {name} fail authentication with this node's key \
+                     {present}: if `cman_tool status` on {name} shows a different key, copy the \
+                     key file from the node that is a cluster member to the other node, and \
+                     restart cmand there"
                 ),
             };
             all.push((*node, text));
@@ -456,8 +457,8 @@ impl Core {
             for node in self.laggards() {
                 let (name, key) = (self.config.name(node), keys.name());
                 let text = format!(
-                    "{name} has not taken the cluster's key {present} yet; until it has, the \
-                     former one, {key}, is good for members"
+                    "{name} has not activated the new key {present} yet; until it does, the \
+                     previous key {key} is still accepted from members"
                 );
                 all.push((node, text));
             }

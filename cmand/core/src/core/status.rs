@@ -127,9 +127,9 @@ impl Core {
     pub(super) fn quorum_reason(&self, now: Instant) -> String {
         match self.standing {
             Standing::Expelled => {
-                return "the others went on without this node; reset it".to_owned();
+                return "the cluster continued without this node; reset this node".to_owned();
             }
-            Standing::Refused => return "the cluster does not take this node".to_owned(),
+            Standing::Refused => return "the cluster rejected this node's join".to_owned(),
             Standing::Left => return "this node has left the cluster".to_owned(),
             Standing::Joining | Standing::Member | Standing::Leaving | Standing::Going { .. } => {}
         }
@@ -139,7 +139,7 @@ impl Core {
         if let Some(member) = self.falsely_fenced() {
             let name = self.config.name(member.node);
             let remedy = self.remedy();
-            return format!("{name} was said to be fenced, and was heard since{remedy}");
+            return format!("{name} is still running although fencing reported success{remedy}");
         }
         if let Some(conflict) = self.conflict().filter(|_| self.acts(now)) {
             return conflict;
@@ -168,7 +168,7 @@ impl Core {
         }
         let remedy = self.remedy();
         format!(
-            "{prefix}{needed} of {} votes needed, {heard} heard: {missing}{remedy}",
+            "{prefix}{needed} of {} votes needed, {heard} reachable: {missing}{remedy}",
             self.expected()
         )
     }
@@ -182,9 +182,9 @@ impl Core {
         let name = self.config.name(node);
         let now = format!("`fence_tool fence {node}`");
         if self.view.is_some() {
-            format!("; this node goes on once {name} is fenced, which {now} does at once")
+            format!("; this node regains quorum once {name} is fenced; to fence it now, run {now}")
         } else {
-            format!("; start {name}, or have it fenced to begin without it: {now}")
+            format!("; start {name}, or fence it to form the cluster without it: {now}")
         }
     }
 
@@ -197,8 +197,8 @@ impl Core {
         let missing: Vec<&str> = missing.map(|node| self.config.name(node)).collect();
         (!missing.is_empty()).then(|| {
             format!(
-                "wait_for_all: waiting for {}; start them, or begin without them by `cman_tool \
-                 quorum unblock`",
+                "wait_for_all: waiting for {}; start them, or run `cman_tool quorum unblock` to \
+                 form the cluster without them",
                 missing.join(", ")
             )
         })
@@ -214,7 +214,7 @@ impl Core {
             return "here".to_owned();
         };
         if peer.other_config {
-            return "has another configuration".to_owned();
+            return "has a different configuration".to_owned();
         }
         if let Some((_, beat)) = peer.heard(now, self.config.detection_ms) {
             let text = match beat.view {
@@ -228,7 +228,7 @@ impl Core {
             return "has left".to_owned();
         }
         if self.has_ended(node) {
-            return "has no cmand any more".to_owned();
+            return "is not running cmand".to_owned();
         }
         // Its heartbeats arrive, but echo none of this node's.
         let arrives = |remote: &RemoteIncarnation| {
@@ -238,8 +238,12 @@ impl Core {
             return "does not receive this node's packets".to_owned();
         }
         match peer.silent_ms(now) {
-            None => "never heard".to_owned(),
-            Some(silent) => format!("silent for {}.{} s", silent / 1000, silent % 1000 / 100),
+            None => "never seen".to_owned(),
+            Some(silent) => format!(
+                "unreachable for {}.{} s",
+                silent / 1000,
+                silent % 1000 / 100
+            ),
         }
     }
 

@@ -270,11 +270,11 @@ impl Core {
             let who = self.describe_foreign(place);
             let text = if begins {
                 format!(
-                    "{who} can act for the cluster too; both stop until an operator ends one side, \
-                     or says `cman_tool config accept` on this node"
+                    "{who}; it also has quorum, so both sides are blocked to prevent split brain: \
+                     stop one side, or run `cman_tool config accept` on this node"
                 )
             } else {
-                format!("{who}; it is not taken in")
+                format!("{who}; it is not admitted")
             };
             log(fx, Level::Warn, text);
         }
@@ -355,16 +355,17 @@ impl Core {
             .foreign
             .iter()
             .find(|(_, foreign)| foreign.conflict);
-        let remedy = "end one side, or say `cman_tool config accept` on";
+        let remedy = "to prevent split brain, both sides are blocked: stop one side, or run \
+                      `cman_tool config accept` on";
         if let Some((place, _)) = own {
             let who = self.describe_foreign(*place);
-            return Some(format!("{who}, and can act too; {remedy} this node"));
+            return Some(format!("{who}, and it also has quorum; {remedy} this node"));
         }
         let node = strangers.stopped.first()?;
         let name = self.config.name(*node);
         Some(format!(
-            "{name} has met a node with another configuration that can act too; {remedy} {name} \
-             and this node"
+            "{name} reaches a node that has a different configuration and also has quorum; \
+             {remedy} {name} and this node"
         ))
     }
 
@@ -380,10 +381,10 @@ impl Core {
                 if [self.majorities, self.digest].contains(&digest) => {}
             RememberedConfig::Digest(_) => {
                 return Err(
-                    "this node's configuration is not the one of the last quorate view it \
-                     was in: it waits for a view that takes it in. Only where no other node can \
-                     act any more: put the file with the highest config_version of all nodes \
-                     here, and say `cman_tool config accept`"
+                    "this node's configuration differs from that of its last quorate view, so it \
+                     waits to join a running cluster; only if no other node can be quorate, \
+                     install the configuration with the highest config_version of all nodes here \
+                     and run `cman_tool config accept`"
                         .to_owned(),
                 );
             }
@@ -402,12 +403,13 @@ impl Core {
             let who = self.describe_foreign(*place);
             if one.acts {
                 return Err(format!(
-                    "{who}, and can act: copy its configuration to this node, and start cmand again"
+                    "{who}, and it is quorate: copy its configuration to this node, and restart \
+                     cmand"
                 ));
             }
             return Err(format!(
-                "{who}: no view is founded beside it; where it is gone for good, say \
-                 `cman_tool config accept`"
+                "{who}; a new cluster cannot form until the configurations match. If that node is \
+                 permanently gone, run `cman_tool config accept`"
             ));
         }
         let patience_ms = self.config.detection_ms * 2;
@@ -417,7 +419,9 @@ impl Core {
         });
         if unproven && now.since(self.born) < patience_ms {
             return Err(
-                "a node that is not in this node's file sends packets of this cluster".to_owned(),
+                "receiving packets for this cluster from a node that is not in the local \
+                 configuration"
+                    .to_owned(),
             );
         }
         Ok(())
@@ -431,7 +435,11 @@ impl Core {
         };
         if reason != self.strangers.told {
             if let Some(text) = &reason {
-                log(fx, Level::Warn, format!("founding no view: {text}"));
+                log(
+                    fx,
+                    Level::Warn,
+                    format!("cannot form a new cluster: {text}"),
+                );
             }
             self.strangers.told = reason;
         }
@@ -506,10 +514,10 @@ impl Core {
     fn describe_foreign(&self, (node, address): Place) -> String {
         let listed = self.peers.get(&node);
         let who = if listed.is_some_and(|peer| peer.address() == address) {
-            format!("{} has another configuration", self.config.name(node))
+            format!("{} has a different configuration", self.config.name(node))
         } else {
             format!(
-                "node {node} at {} is of this cluster and not in this node's file",
+                "node {node} at {} belongs to this cluster but is not in the local configuration",
                 address.ip()
             )
         };
@@ -526,44 +534,44 @@ impl Core {
 fn difference(ours: &Config, me: NodeId, theirs: &FileSummary) -> String {
     if me != ours.node {
         return format!(
-            "its file has node {me} at this node's address, which is node {} here",
+            "this node's address belongs to node {me} there, and to node {} here",
             ours.node
         );
     }
     let own = ours.summary();
     for (node, votes) in &own.nodes {
         match theirs.nodes.iter().find(|(other, _)| other == node) {
-            None => return format!("node {node} is not in its file"),
+            None => return format!("node {node} is configured here but not there"),
             Some((_, other)) if other != votes => {
-                return format!("node {node} has {other} votes in its file, {votes} here");
+                return format!("node {node} has {other} votes there, {votes} here");
             }
             Some(_) => {}
         }
     }
     let listed = |node: &NodeId| ours.nodes.contains_key(node);
     if let Some((node, _)) = theirs.nodes.iter().find(|(node, _)| !listed(node)) {
-        return format!("node {node} is in its file only");
+        return format!("node {node} is configured there but not here");
     }
     if theirs.expected_votes != own.expected_votes {
         return format!(
-            "expected_votes is {} in its file, {} here",
+            "expected_votes is {} there, {} here",
             theirs.expected_votes, own.expected_votes
         );
     }
     if theirs.detection_ms != own.detection_ms {
         return format!(
-            "detection_ms is {} in its file, {} here",
+            "detection_ms is {} there, {} here",
             theirs.detection_ms, own.detection_ms
         );
     }
     if theirs.ties != own.ties {
-        return format!("{} in its file, {} here", theirs.ties, own.ties);
+        return format!("{} there, {} here", theirs.ties, own.ties);
     }
     if theirs.wait_for_all != own.wait_for_all {
         return format!(
-            "wait_for_all is {} in its file, {} here",
+            "wait_for_all is {} there, {} here",
             theirs.wait_for_all, own.wait_for_all
         );
     }
-    "the addresses of nodes differ".to_owned()
+    "the node addresses differ".to_owned()
 }

@@ -142,10 +142,10 @@ impl Core {
         // The tie may have ended in this moment.
         self.look_after_tie(now, fx);
         if self.standoff.told != Some(*tie) {
-            let text = format!("node fenced for a tie that is over: node={node}");
+            let text = format!("ignoring a fencing result for a tie that has ended: node={node}");
             return log(fx, Level::Warn, text);
         }
-        let text = format!("node fenced: going on without it: node={node}");
+        let text = format!("node fenced; continuing without it: node={node}");
         log(fx, Level::Info, text);
         self.standoff.confirmed = Some((how, now));
         if let Some(outlived) = &mut self.outlived {
@@ -161,7 +161,9 @@ impl Core {
             && (member.node, member.boot) == (from, beat.boot)
             && dead_since.is_some_and(|since| Instant(beat.echo.1) > since)
         {
-            let text = format!("fenced node lives: stopping until it is fenced again: node={from}");
+            let text = format!(
+                "fenced node is still running; inquorate until it is fenced again: node={from}"
+            );
             log(fx, Level::Warn, text);
             *dead_since = None;
             self.changed = true;
@@ -175,7 +177,8 @@ impl Core {
         };
         let is_meant = tie.node == from && tie.boot_id.is_none_or(|boot| boot == beat.boot);
         if is_meant && Instant(beat.echo.1) > *since {
-            let text = format!("node lives although it was said to be fenced: node={from}");
+            let text =
+                format!("node is still running although fencing reported success: node={from}");
             log(fx, Level::Warn, text);
             // Told anew, should it fall silent again.
             self.standoff = Standoff::default();

@@ -51,12 +51,15 @@ impl Trouble {
     /// The message for the end of the trouble; `None` if the end is reported elsewhere.
     fn end(&self, name: impl Fn(NodeId) -> String) -> Option<String> {
         match self {
-            Self::Client(client) => {
-                Some(format!("{client} on this node answers again, or is gone"))
-            }
-            Self::Daemon(node) => Some(format!("all daemons on {} answer again", name(*node))),
-            Self::Wire(node) => Some(format!("the lock wire to {} works again", name(*node))),
-            Self::Size(node, _) => Some(format!("large packets get to {} again", name(*node))),
+            Self::Client(client) => Some(format!(
+                "{client} on this node is responding again, or has exited"
+            )),
+            Self::Daemon(node) => Some(format!(
+                "all daemons on {} are responding again",
+                name(*node)
+            )),
+            Self::Wire(node) => Some(format!("the DLM connection to {} works again", name(*node))),
+            Self::Size(node, _) => Some(format!("large packets reach {} again", name(*node))),
             Self::Link(node, link) => Some(format!("link {link} to {} works again", name(*node))),
             Self::Storage => Some("the state file cmand.view is up to date again".to_owned()),
             Self::Out(_)
@@ -82,8 +85,8 @@ impl Core {
             if silent_ms >= told_ms {
                 let silent_s = silent_ms / 1000;
                 let text = format!(
-                    "{name} on this node has not answered for {silent_s} s; after {limit_s} s this \
-                     node can be put out"
+                    "{name} on this node has not responded for {silent_s} s; after {limit_s} s \
+                     this node can be evicted"
                 );
                 all.push((Trouble::Client(name.clone()), text));
             }
@@ -93,8 +96,8 @@ impl Core {
             if silent_ms >= told_ms {
                 let (name, silent_s) = (self.config.name(node), silent_ms / 1000);
                 let text = format!(
-                    "a daemon on {name} has not answered for {silent_s} s; after {limit_s} s \
-                     {name} can be put out"
+                    "a daemon on {name} has not responded for {silent_s} s; after {limit_s} s \
+                     {name} can be evicted"
                 );
                 all.push((Trouble::Daemon(node), text));
             }
@@ -104,14 +107,11 @@ impl Core {
             Verdict::Sound => {}
             Verdict::Out(node) => {
                 let name = self.config.name(node);
-                let text = format!("{name} is put out for that, unless it ends soon");
+                let text = format!("{name} will be evicted unless the fault clears soon");
                 all.push((Trouble::Out(node), text));
             }
             Verdict::Nobody(reason) => {
-                all.push((
-                    Trouble::Nobody,
-                    format!("nobody is put out for that: {reason}"),
-                ));
+                all.push((Trouble::Nobody, format!("no node is evicted: {reason}")));
             }
         }
         all.extend(self.storage_trouble(now));
@@ -137,8 +137,8 @@ impl Core {
                 let (name, dead_s) = (self.config.name(*node), now.since(found.since) / 1000);
                 let reason = &found.wire.reason;
                 let text = format!(
-                    "the lock wire to {name} is dead although its heartbeats arrive: nothing \
-                 acknowledged for {dead_s} s: {reason}"
+                    "the DLM connection to {name} is dead although its heartbeats arrive: nothing \
+                     acknowledged for {dead_s} s: {reason}"
                 );
                 (Trouble::Wire(*node), text)
             })
@@ -161,8 +161,8 @@ impl Core {
                     String::new()
                 };
                 let text = format!(
-                    "packets of more than {room} bytes do not get through to {name}{on}, so \
-                     smaller ones are sent: check the MTU on the way"
+                    "packets larger than {room} bytes do not reach {name}{on}, so smaller ones are \
+                     sent: check the path MTU"
                 );
                 all.push((Trouble::Size(*node, *link), text));
             }
@@ -211,14 +211,14 @@ impl Core {
         let what = match self.link_state(now, peer, link) {
             LinkState::Up => return None,
             LinkState::Down => "is down".to_owned(),
-            LinkState::Mute => format!("brings nothing from {name}, which hears this node there"),
-            LinkState::Deaf => format!("carries nothing to {name}, which is heard there"),
+            LinkState::Mute => format!("is one-way: packets from {name} do not arrive"),
+            LinkState::Deaf => format!("is one-way: packets to {name} do not arrive"),
             LinkState::Unsteady if known.is_some_and(is_flapping) => {
-                "comes and goes, or loses packets".to_owned()
+                "is flapping or losing packets".to_owned()
             }
             // The trouble is over when the link is used again.
             LinkState::Unsteady if self.told_troubles.contains(trouble) => {
-                "is back, and not steady for long enough yet".to_owned()
+                "is up again, but not stable yet".to_owned()
             }
             LinkState::Unsteady => return None,
         };
@@ -228,8 +228,8 @@ impl Core {
         ) {
             (true, _) => "",
             (false, true) if link != FIRST_LINK => "",
-            (false, true) => "; lock messages go only there, and wait",
-            (false, false) => "; lock messages wait: no link works in both directions",
+            (false, true) => "; DLM traffic is blocked: it can use only this link",
+            (false, false) => "; DLM traffic is blocked: no link works in both directions",
         };
         Some(format!("link {link} to {name} {what}{locks}"))
     }

@@ -48,7 +48,7 @@ impl Case {
         let sound =
             |(a, b): &&(NodeId, NodeId)| !self.silent.contains(a) && !self.silent.contains(b);
         let wires: Vec<_> = self.wires.iter().filter(sound).copied().collect();
-        let half = "half of the members or more would have to go";
+        let half = "at least half of the members would have to be evicted";
         let most = self.votes.len().saturating_sub(1) / 2;
         let left = most.checked_sub(self.silent.len());
         let Some(cover) = left.and_then(|left| cover(&wires, left.min(COVER_MAX))) else {
@@ -57,7 +57,7 @@ impl Case {
         let goes = |node: &NodeId| self.silent.contains(node) || cover.contains(node);
         let rest = self.votes.iter().filter(|(node, _)| !goes(node));
         if rest.map(|(_, votes)| votes).sum::<u32>() < self.quorum {
-            return Verdict::Nobody("the others would not have a majority of the votes");
+            return Verdict::Nobody("the remaining members would not have a majority of the votes");
         }
         let first = self.silent.last().or(cover.last());
         first.map_or(Verdict::Sound, |node| Verdict::Out(*node))

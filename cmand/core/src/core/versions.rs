@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Nodes of different releases in one cluster.
 //!
-//! Each heartbeat says the highest protocol that its sender knows. The protocol of a view is the
-//! lowest of its members, and a new kind of message, group operation or table is used only from the
-//! protocol on that brings it. Fields that need no agreement go at the end of the heartbeat, where
-//! earlier releases skip them.
+//! Each heartbeat announces the highest protocol that its sender supports. A view uses the lowest
+//! protocol of its members, and a message, group operation or table is used only if that protocol
+//! includes it. Fields that need no agreement go at the end of the heartbeat, where a receiver
+//! ignores those that it does not know.
 //!
-//! The heartbeat also says whether the node runs another lock manager than its file names, as
-//! after a kernel update without our module. So the status of every node shows it.
+//! The heartbeat also reports whether the node runs the in-tree module although its configuration
+//! expects Conclave's, for example after a kernel update. Every node shows that in its status.
 
 use super::Core;
 use super::troubles::Trouble;
@@ -64,9 +64,10 @@ impl Core {
         own.into_iter().chain(others).map(|node| {
             let name = self.config.name(node);
             let text = format!(
-                "{name} runs the kernel's own dlm.ko, and nodes with Conclave's refuse its lock \
-                 messages: install Conclave's module for the kernel of {name} and reboot it. To \
-                 keep it so, without authentication, stop the cluster and set its wire = \"in-tree\""
+                "{name} runs the in-tree dlm.ko, so nodes with Conclave's module reject its DLM \
+                 traffic: install Conclave's module for the kernel of {name} and reboot it. To \
+                 keep the in-tree module, without authentication, stop the cluster and set wire = \
+                 \"in-tree\" for that node"
             );
             (Trouble::Module(node), text)
         })

@@ -71,14 +71,14 @@ impl Core {
         let name = self.config.name(node);
         if victims.named.contains(&node) {
             return Err(format!(
-                "{name} has to be fenced, and {why}: have it fenced, or say \
-                 `fence_tool ack {name}` when it is off, and push again"
+                "{name} must be fenced first, and {why}: fence it, or run `fence_tool ack {name}` \
+                 once it is powered off, then push again"
             ));
         }
         if victims.spoken_of.is_some() && victims.unaccounted.contains_key(&node) {
             return Err(format!(
-                "fenced has not said yet whether {name} has to be fenced: push again when \
-                 `fence_tool ls` shows it"
+                "fenced has not yet reported whether {name} must be fenced: check `fence_tool ls`, \
+                 then push again"
             ));
         }
         Ok(())

@@ -106,7 +106,7 @@ fn read(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Confi
         .map(|section| quorum::take_absent(section, &mut nodes, mistakes));
     let absent = absent.unwrap_or_default();
     let Some(section) = root.table("cluster", "[cluster]", mistakes) else {
-        mistakes.add(&(0..0), "there is no section [cluster]");
+        mistakes.add(&(0..0), "the [cluster] section is missing");
         return None;
     };
     let cluster = cluster(section, &nodes, absent.values().sum(), mistakes);
@@ -168,7 +168,10 @@ fn expected_votes(
     let sum = nodes.iter().map(|node| node.votes).sum();
     let Some(expected) = section.optional::<i64>("expected_votes", mistakes) else {
         if sum == 0 && !nodes.is_empty() {
-            mistakes.add(&section.at, "no node has votes; nobody could ever act");
+            mistakes.add(
+                &section.at,
+                "no node has votes, so the cluster could never be quorate",
+            );
         }
         return sum;
     };
@@ -178,8 +181,8 @@ fn expected_votes(
     };
     let Some(counted) = value.checked_sub(absent).filter(|counted| *counted >= sum) else {
         let message = format!(
-            "expected_votes is {value}, but the nodes have {} votes; \
-             two parts of the cluster could both act",
+            "expected_votes is {value}, but the nodes have {} votes; two partitions could both be \
+             quorate",
             sum + absent
         );
         mistakes.add(&expected.at, message);
@@ -187,8 +190,8 @@ fn expected_votes(
     };
     if counted / 2 + 1 > sum {
         let message = format!(
-            "expected_votes is {value}, so {} votes are needed, \
-             but the nodes have only {sum}; nobody could ever act",
+            "expected_votes is {value}, so {} votes are needed, but the nodes have only {sum}; the \
+             cluster could never be quorate",
             counted / 2 + 1
         );
         mistakes.add(&expected.at, message);
@@ -243,7 +246,9 @@ fn nodes(root: &mut Section<'_, '_>, devices: &Devices, mistakes: &mut Mistakes<
             let message = format!("more than {NODE_LIMIT} nodes");
             mistakes.add(&first.at, message);
         }
-        None if sections.is_empty() => mistakes.add(&(0..0), "there is no section [[node]]"),
+        None if sections.is_empty() => {
+            mistakes.add(&(0..0), "at least one [[node]] section is required");
+        }
         None => {}
     }
     let mut ids = Unique::new("node id");
@@ -307,7 +312,7 @@ fn check_loopback(addresses: &[(u8, At<IpAddr>)], mistakes: &mut Mistakes<'_>) {
         let mut others = addresses.iter().filter(|(other, _)| other == link);
         if value.is_loopback() && others.any(|(_, other)| !other.value.is_loopback()) {
             let message = format!(
-                "{value} is a loopback address; write the one at which the other nodes reach this one"
+                "{value} is a loopback address; use an address that the other nodes can reach"
             );
             mistakes.add(at, message);
         }
@@ -342,7 +347,8 @@ fn one_family(nodes: &[Node], mistakes: &mut Mistakes<'_>) {
         } else {
             String::new()
         };
-        let message = format!("{on}some nodes have IPv4 addresses and some IPv6; use one");
+        let message =
+            format!("{on}some nodes have IPv4 addresses and some IPv6; use one address family");
         mistakes.add(&(0..0), message);
     }
 }
@@ -394,7 +400,7 @@ fn first_address(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> 
         return address("address", text, mistakes);
     };
     if section.optional::<String>("address", mistakes).is_some() {
-        let message = format!("address and {first} are the same; leave one of them out");
+        let message = format!("address and {first} are synonyms; remove one of them");
         mistakes.add(&ring.at, message);
     }
     address(first, ring, mistakes)
@@ -453,8 +459,8 @@ fn methods(
             used.action.or(device.and_then(|device| device.action))
         };
         if !devices.is_empty() && devices.iter().all(|used| does(used) == Some(Action::On)) {
-            let message = "a method that only switches on fences nobody; one of its devices must \
-                           have the action reboot or off";
+            let message = "a fence method that only switches devices on cannot fence a node; one \
+                           of its devices must have the action reboot or off";
             mistakes.add(&section.at, message);
         }
         let attempts = section.number("attempts", 1..=FENCE_ATTEMPTS_MAX, 1, mistakes);
@@ -499,7 +505,7 @@ fn usage(
         .is_some_and(|(_, is_secret)| *is_secret);
     let options = options(rest, is_secret);
     if !known.contains_key(&device.value) {
-        let message = format!("there is no [[fence_device]] called {:?}", device.value);
+        let message = format!("no [[fence_device]] is named {:?}", device.value);
         mistakes.add(&device.at, message);
     }
     Some(FenceUse {
@@ -515,8 +521,8 @@ fn action(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<
     let action = Action::of_method(&text.value);
     if action.is_none() {
         let message = format!(
-            "action {:?} does nothing to the node, so it would be called fenced while it runs; \
-             it must be reboot, off or on (or their names of old, disable and enable)",
+            "action {:?} does not fence the node; it must be reboot, off or on (or the legacy \
+             names disable and enable)",
             text.value
         );
         mistakes.add(&text.at, message);
@@ -598,7 +604,7 @@ fn credential(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Opt
     let name = section.optional::<String>("credential", mistakes)?;
     if name.value.is_empty() || name.value.contains('/') || name.value.starts_with('.') {
         let message = format!(
-            "credential {:?} must be a name as LoadCredential= of the service has it",
+            "credential {:?} must be a name from LoadCredential= in the service unit, not a path",
             name.value
         );
         mistakes.add(&name.at, message);
@@ -683,11 +689,12 @@ fn lockspaces(
     section: &mut Section<'_, '_>,
     mistakes: &mut Mistakes<'_>,
 ) -> BTreeSet<String> {
-    let names = section.texts(key, "the names of lockspaces, [\"web\"]", mistakes);
+    let names = section.texts(key, "lockspace names, such as [\"web\"]", mistakes);
     for name in &names {
         if name.value.is_empty() || name.value.len() > LOCKSPACE_LIMIT {
             let message = format!(
-                "{key}: {:?} is no name of a lockspace, which has 1 to {LOCKSPACE_LIMIT} bytes",
+                "{key}: {:?} is not a valid lockspace name; it must be 1 to {LOCKSPACE_LIMIT} \
+                 bytes long",
                 name.value
             );
             mistakes.add(&name.at, message);

@@ -13,12 +13,12 @@ use super::Dlm;
 use super::FenceDevice;
 use super::Node;
 
-const KERNEL: &str = "the kernel's lock manager goes by it as long as there are lockspaces";
-const IDENTITY: &str = "nodes know each other and themselves by it";
-const LOG_DEBUG: &str = "dlm_controld tells it to the kernel only when it starts";
-const ENABLE_PLOCK: &str = "programs may hold POSIX locks, and all nodes must keep them or none";
-const OWNERSHIP: &str = "dlm_controld tracks the POSIX locks under way by it from its start";
-const NODIR: &str = "a lockspace keeps its directory, or has none, until all nodes have left it";
+const KERNEL: &str = "the DLM depends on it while any lockspace exists";
+const IDENTITY: &str = "the nodes use it to identify each other";
+const LOG_DEBUG: &str = "dlm_controld passes it to the kernel only at startup";
+const ENABLE_PLOCK: &str = "programs may hold POSIX locks, and all nodes must use the same setting";
+const OWNERSHIP: &str = "dlm_controld sets up its tracking of POSIX lock requests at startup";
+const NODIR: &str = "a lockspace keeps its directory mode until all nodes have left it";
 
 /// One thing that is different.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,7 +12,8 @@ use toml_edit::TableLike;
 use toml_edit::Value;
 
 /// Stands behind a list that nobody wrote.
-const REMARK: &str = " # kept by cmand: their votes count again when they are back";
+const REMARK: &str =
+    " # maintained by cmand: the votes of these nodes count again when they rejoin";
 
 /// A text that is being changed.
 #[derive(Debug)]

@@ -30,10 +30,10 @@ fn find(hosts: &str, name: &str) -> Result<IpAddr, String> {
     match addresses[..] {
         [address] => Ok(address),
         [] => Err(format!(
-            "must be the node's own IP address, or a name that has one in {PATH} (not of loopback)"
+            "must be the node's own IP address, or a name with a non-loopback address in {PATH}"
         )),
         [one, other, ..] => Err(format!(
-            "is both {one} and {other} in {PATH}; write the address that is meant"
+            "resolves to both {one} and {other} in {PATH}; use an IP address instead"
         )),
     }
 }
@@ -55,7 +55,11 @@ mod tests {
                 .contains("both 10.0.0.3 and fd00::3")
         );
         for name in ["n2", "n4", ""] {
-            assert!(found(name).unwrap_err().contains("a name that has one"));
+            assert!(
+                found(name)
+                    .unwrap_err()
+                    .contains("a name with a non-loopback address")
+            );
         }
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn take_absent(
         if let Some(word) = section.word(KEY) {
             mistakes.add(
                 &word.at,
-                format!("{KEY} must be a list of node ids, [3, 1]"),
+                format!("{KEY} must be a list of node ids, such as [3, 1]"),
             );
         }
         return absent;
@@ -73,7 +73,7 @@ pub(super) fn take_absent(
             }
             None => {
                 let message = format!(
-                    "{KEY}: no other node with votes has the id {}; take it out of the list",
+                    "{KEY}: id {} is listed twice or is not a voting node; remove it from the list",
                     number.value
                 );
                 mistakes.add(&number.at, message);
@@ -99,34 +99,35 @@ pub(super) fn read(
     let is_set = |value: &Option<At<bool>>| value.as_ref().is_some_and(|value| value.value);
     let is_lowered = last_man_standing_s.is_some() || !absent.is_empty();
     if let Some(at) = has_breaker.as_ref().filter(|at| at.value && is_lowered) {
-        let message = "with auto_tie_breaker the votes of all nodes count; leave it out, or \
-                       last_man_standing and absent: of the last two nodes one goes on when the \
-                       other is fenced";
+        let message = "auto_tie_breaker needs the votes of all nodes to count, so it cannot be \
+                       combined with last_man_standing or absent; remove one of them. With \
+                       last_man_standing or absent, fencing resolves a tie between the last two \
+                       nodes";
         mistakes.add(&at.at, message);
     }
     let waits_not = wait_for_all.as_ref().filter(|wait| !wait.value);
     if let Some(wait) = waits_not.filter(|_| last_man_standing_s.is_some()) {
-        let message = "wait_for_all cannot be false with last_man_standing: nodes that were away \
-                       do not know that others go on with fewer votes";
+        let message = "wait_for_all cannot be false with last_man_standing: nodes that were down \
+                       cannot know that the others continued with fewer votes";
         mistakes.add(&wait.at, message);
     }
     if let Some(at) = two_node.as_ref().filter(|value| value.value) {
         check_two_node(at, nodes, &absent, expected_votes, mistakes);
         if is_set(&has_breaker) {
-            let message = "two_node and auto_tie_breaker both decide who of two nodes goes on; \
-                           leave one out";
+            let message = "two_node and auto_tie_breaker both decide which of two nodes keeps \
+                           quorum; remove one of them";
             mistakes.add(&at.at, message);
         }
         if let Some(wait) = wait_for_all.as_ref().filter(|wait| !wait.value) {
             let message = "wait_for_all cannot be false with two_node: a node that starts alone \
-                           does not know whether the other one runs; `fence_tool fence` lets it \
-                           begin";
+                           cannot know whether its peer is running; to start one node alone, run \
+                           `fence_tool fence` for its peer";
             mistakes.add(&wait.at, message);
         }
     }
     let tie_breaker = match node {
         Some(node) if !is_set(&has_breaker) => {
-            let message = "auto_tie_breaker_node means nothing without auto_tie_breaker = true";
+            let message = "auto_tie_breaker_node requires auto_tie_breaker = true";
             mistakes.add(&node.at, message);
             None
         }
@@ -158,7 +159,7 @@ fn last_man_standing(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>)
     let is_on = is_on.is_some_and(|value| value.value);
     let window = section.optional::<i64>(WINDOW, mistakes);
     if let Some(window) = window.as_ref().filter(|_| !is_on) {
-        let message = format!("{WINDOW} means nothing without last_man_standing = true");
+        let message = format!("{WINDOW} requires last_man_standing = true");
         mistakes.add(&window.at, message);
     }
     let window = window.and_then(|window| within(WINDOW, &window, 1..=WINDOW_S_MAX, mistakes));
@@ -178,18 +179,18 @@ fn check_two_node(
     let votes: Vec<u32> = nodes.iter().map(full).collect();
     let voters: Vec<u32> = votes.into_iter().filter(|votes| *votes > 0).collect();
     let message = match voters[..] {
-        [one, two] if one != two => format!(
-            "two_node needs two nodes with as many votes as each other, and they have {one} and \
-             {two}"
-        ),
+        [one, two] if one != two => {
+            format!("two_node needs two nodes with equal votes, but they have {one} and {two}")
+        }
         [one, two] if expected_votes.is_some_and(|expected| one + two != expected) => format!(
-            "two_node needs expected_votes to be the {} of both nodes; leave it out",
+            "two_node needs expected_votes to be {}, the sum of both nodes' votes; remove \
+             expected_votes",
             one + two
         ),
         [_, _] => return,
         _ => format!(
-            "two_node needs exactly two nodes with votes, and there are {}; others may have \
-             votes = 0",
+            "two_node needs exactly two nodes with votes, but there are {}; additional nodes must \
+             have votes = 0",
             voters.len()
         ),
     };
@@ -209,7 +210,7 @@ fn tie_breaker(
             match nodes.iter().find(votes) {
                 Some(node) => ids.push(node.id),
                 None => {
-                    let message = format!("{KEY}: no node with votes has the id {}", number.value);
+                    let message = format!("{KEY}: no voting node has the id {}", number.value);
                     mistakes.add(&number.at, message);
                 }
             }
@@ -223,8 +224,9 @@ fn tie_breaker(
         Some("lowest") => TieBreaker::Lowest,
         Some("highest") => TieBreaker::Highest,
         _ => {
-            let message =
-                format!("{KEY} must be \"lowest\", \"highest\" or a list of node ids, [3, 1]");
+            let message = format!(
+                "{KEY} must be \"lowest\", \"highest\" or a list of node ids, such as [3, 1]"
+            );
             mistakes.add(&word.at, message);
             return None;
         }

@@ -90,7 +90,7 @@ impl Kind for String {
 }
 
 impl Kind for i64 {
-    const NAME: &'static str = "a whole number";
+    const NAME: &'static str = "an integer";
     fn read(value: &DeValue<'_>) -> Option<Self> {
         let number = value.as_integer()?;
         Self::from_str_radix(number.as_str(), number.radix()).ok()
@@ -281,7 +281,7 @@ impl<'t, 'a> Section<'t, 'a> {
                 }
                 None => mistakes.add(
                     &value.span(),
-                    format!("option {key} must be one line of text, a whole number, true or false"),
+                    format!("option {key} must be a single-line string, an integer, true or false"),
                 ),
             }
         }
@@ -295,7 +295,7 @@ impl<'t, 'a> Section<'t, 'a> {
             let name = key.get_ref().as_ref();
             if !self.asked.contains(name) {
                 let message = format!(
-                    "{} has no key {name:?}; it knows: {}",
+                    "{} has no key {name:?}; valid keys: {}",
                     self.name,
                     known.join(", ")
                 );

@@ -89,15 +89,15 @@ name = "ipmi"
         [
             "line 2: name \"al pha\" must have 1 to 63 letters, digits, dots, dashes or \
              underscores",
-            "line 3: [cluster] has no key \"detecton_ms\"; it knows: answer_ms, \
-             config_version, detection_ms, expected_votes, key_file, name, port",
+            "line 3: [cluster] has no key \"detecton_ms\"; valid keys: answer_ms, config_version, \
+             detection_ms, expected_votes, key_file, name, port",
             "line 4: port is 70000; it must be 1 to 65535",
             "line 10: node id 1 is used twice",
             "line 11: node name n1 is used twice",
-            "line 12: address \"somewhere\" must be the node's own IP address, or a name that has \
-             one in /etc/hosts (not of loopback)",
-            "line 13: votes must be a whole number",
-            "line 16: there is no [[fence_device]] called \"vm\"",
+            "line 12: address \"somewhere\" must be the node's own IP address, or a name with a \
+             non-loopback address in /etc/hosts",
+            "line 13: votes must be an integer",
+            "line 16: no [[fence_device]] is named \"vm\"",
             "line 17: [[fence_device]] has no agent (a string)",
         ]
     );
@@ -118,7 +118,7 @@ fn single_mistakes_are_found_where_they_are() {
         (
             4,
             "expected_votes = 2",
-            "two parts of the cluster could both act",
+            "two partitions could both be quorate",
         ),
         (4, "expected_votes = 6", "so 4 votes are needed"),
         (4, "expected_votes = -1", "must be 1 to 64000"),
@@ -135,12 +135,12 @@ fn single_mistakes_are_found_where_they_are() {
         (
             4,
             "[dlm]\nnodir = \"web\"",
-            "nodir must be a list of the names of lockspaces, [\"web\"]",
+            "nodir must be a list of lockspace names, such as [\"web\"]",
         ),
         (
             4,
             "[dlm]\nnodir = [\"web\", \"\"]",
-            "nodir: \"\" is no name of a lockspace",
+            "nodir: \"\" is not a valid lockspace name",
         ),
         (
             4,
@@ -152,11 +152,7 @@ fn single_mistakes_are_found_where_they_are() {
             "detection_ms = 100",
             "detection_ms is 100; it must be 200 to 60000",
         ),
-        (
-            4,
-            "detection_ms = 1.5",
-            "detection_ms must be a whole number",
-        ),
+        (4, "detection_ms = 1.5", "detection_ms must be an integer"),
         (4, "key_file = \"cluster.key\"", "absolute path"),
         (6, "id = 0", "id is 0; it must be 1 to 2147483647"),
         (
@@ -173,7 +169,7 @@ fn single_mistakes_are_found_where_they_are() {
         (
             15,
             "devices = [ { device = \"vm\", x = [1] } ]",
-            "option x must be one line",
+            "option x must be a single-line string",
         ),
         (
             22,
@@ -183,12 +179,12 @@ fn single_mistakes_are_found_where_they_are() {
         (
             15,
             "devices = [ { device = \"vm\", action = \"status\" } ]",
-            "action \"status\" does nothing to the node",
+            "action \"status\" does not fence the node",
         ),
         (
             15,
             "devices = [ { device = \"vm\", action = \"on\" } ]",
-            "a method that only switches on fences nobody",
+            "a fence method that only switches devices on cannot fence a node",
         ),
         (
             23,
@@ -203,7 +199,7 @@ fn single_mistakes_are_found_where_they_are() {
         (
             23,
             "credential = \"../x\"",
-            "must be a name as LoadCredential=",
+            "must be a name from LoadCredential=",
         ),
         (23, "timeout_s = 0", "timeout_s is 0; it must be 1 to 3600"),
         (25, "clean_start = 1", "clean_start must be true or false"),
@@ -271,7 +267,7 @@ fn rules_that_could_let_two_parts_act_are_refused_with_their_line() {
         ),
         (
             "two_node = true\n[[node]]\nid = 3\nname = \"n3\"\naddress = \"10.77.1.3\"",
-            "line 12: two_node needs exactly two nodes with votes, and there are 3",
+            "line 12: two_node needs exactly two nodes with votes, but there are 3",
         ),
         (
             "two_node = true\n[[node]]\nid = 3\nname = \"n3\"\naddress = \"10.77.1.3\"\nvotes = 0",
@@ -279,11 +275,11 @@ fn rules_that_could_let_two_parts_act_are_refused_with_their_line() {
         ),
         (
             "auto_tie_breaker_node = \"lowest\"",
-            "line 12: auto_tie_breaker_node means nothing without",
+            "line 12: auto_tie_breaker_node requires",
         ),
         (
             "auto_tie_breaker = true\nauto_tie_breaker_node = [1, 7]",
-            "line 13: auto_tie_breaker_node: no node with votes has the id 7",
+            "line 13: auto_tie_breaker_node: no voting node has the id 7",
         ),
         (
             "auto_tie_breaker = true\nauto_tie_breaker_node = \"middle\"",
@@ -295,7 +291,7 @@ fn rules_that_could_let_two_parts_act_are_refused_with_their_line() {
         ),
         (
             "last_man_standing = true\nauto_tie_breaker = true",
-            "line 13: with auto_tie_breaker the votes of all nodes count",
+            "line 13: auto_tie_breaker needs the votes of all nodes to count",
         ),
         (
             "last_man_standing = true\nwait_for_all = false",
@@ -303,7 +299,7 @@ fn rules_that_could_let_two_parts_act_are_refused_with_their_line() {
         ),
         (
             "last_man_standing_window_s = 5",
-            "line 12: last_man_standing_window_s means nothing without",
+            "line 12: last_man_standing_window_s requires",
         ),
         (
             "last_man_standing = true\nlast_man_standing_window_s = 0",
@@ -312,7 +308,7 @@ fn rules_that_could_let_two_parts_act_are_refused_with_their_line() {
         ("absent = 1", "line 12: absent must be a list of node ids"),
         (
             "absent = [2, 2]",
-            "line 12: absent: no other node with votes has the id 2",
+            "line 12: absent: id 2 is listed twice or is not a voting node",
         ),
         ("absent = [1, 2]", "line 1: no node has votes"),
         (
@@ -335,7 +331,7 @@ fn rules_that_could_let_two_parts_act_are_refused_with_their_line() {
     let more = PAIR.replace("name = \"pair\"", "name = \"pair\"\nexpected_votes = 3");
     let found = mistakes(&(more + "two_node = true")).join("\n");
     assert!(
-        found.contains("needs expected_votes to be the 2 of both"),
+        found.contains("needs expected_votes to be 2, the sum of both"),
         "{found}"
     );
 }
@@ -367,13 +363,13 @@ fn a_cluster_without_votes_or_nodes_is_refused() {
                 address = \"::1\"\nvotes = 0\n";
     assert_eq!(
         mistakes(text),
-        ["line 1: no node has votes; nobody could ever act"]
+        ["line 1: no node has votes, so the cluster could never be quorate"]
     );
     assert_eq!(
         mistakes(""),
         [
-            "line 1: there is no section [[node]]",
-            "line 1: there is no section [cluster]"
+            "line 1: at least one [[node]] section is required",
+            "line 1: the [cluster] section is missing"
         ]
     );
 }
@@ -401,7 +397,7 @@ fn an_unreadable_file_is_named() {
     assert!(
         error
             .to_string()
-            .starts_with("reading /nonexistent/cluster.toml: ")
+            .starts_with("cannot read /nonexistent/cluster.toml: ")
     );
 }
 
@@ -476,7 +472,7 @@ fn mistakes_with_links_are_found() {
         (
             "ring0_addr = \"10.77.1.1\"\naddress = \"10.77.1.1\"",
             "",
-            "line 12: address and ring0_addr are the same; leave one of them out",
+            "line 12: address and ring0_addr are synonyms; remove one of them",
         ),
         (
             "ring1_addr = \"10.77.1.1\"",
@@ -583,12 +579,16 @@ fn addresses_and_names_that_could_mean_another_machine_are_refused() {
         (
             8,
             "address = \"localhost\"",
-            "a name that has one in /etc/hosts",
+            "a name with a non-loopback address in /etc/hosts",
         ),
         (11, "name = \"N2\"", "n2 and N2 differ only by case"),
         (23, &option(r#""x\naction" = "status""#), "option name"),
         (23, &option(r#""action " = "status""#), "option name"),
-        (23, &option(r#"x = "1\raction=status""#), "one line of text"),
+        (
+            23,
+            &option(r#"x = "1\raction=status""#),
+            "a single-line string",
+        ),
     ] {
         let found = mistakes(&with(line, text));
         let is_it = |one: &String| one.starts_with(&format!("line {line}: ")) && one.contains(said);

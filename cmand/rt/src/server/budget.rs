@@ -50,24 +50,25 @@ impl std::fmt::Display for NoRoom {
             Self::Clients => write!(f, "too many clients: {CLIENT_LIMIT} are connected"),
             Self::Others => write!(
                 f,
-                "too many clients: {OTHERS_LIMIT} that are not root are connected"
+                "too many clients: {OTHERS_LIMIT} unprivileged clients are connected"
             ),
             Self::User(uid) => write!(
                 f,
-                "too many clients: {USER_LIMIT} of user {uid} are connected; close one"
+                "too many clients: user {uid} has {USER_LIMIT} connections; close one"
             ),
             Self::Outbox => write!(
                 f,
-                "it does not read what it asked for: {OUTBOX_LIMIT} bytes wait"
+                "the client is not reading: its queue has reached the limit of {OUTBOX_LIMIT} bytes"
             ),
             Self::Privileged => write!(
                 f,
-                "clients do not read what they asked for: {PRIVILEGED_LIMIT} bytes wait"
+                "clients are not reading: their queues have reached the limit of \
+                 {PRIVILEGED_LIMIT} bytes"
             ),
             Self::OthersBytes => write!(
                 f,
-                "clients that are not root do not read what they asked for: \
-                 {OTHERS_BYTES_LIMIT} bytes wait"
+                "unprivileged clients are not reading: their queues have reached the limit of \
+                 {OTHERS_BYTES_LIMIT} bytes"
             ),
         }
     }

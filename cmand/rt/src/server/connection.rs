@@ -152,7 +152,7 @@ pub(super) async fn accept<Q: DeserializeOwned + Send + 'static>(
             }
             Err(error) => {
                 if log::is_due("accepting a client", "") {
-                    tracing::warn!(%error, "accepting a client");
+                    tracing::warn!(%error, "cannot accept a client");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -170,7 +170,7 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
 ) -> bool {
     let Ok(credentials) = stream.peer_cred() else {
         if log::is_due("client without a user", "") {
-            tracing::warn!(%client, "the kernel does not say who a client is; refused");
+            tracing::warn!(%client, "cannot get a client's credentials; connection refused");
         }
         return false;
     };
@@ -183,7 +183,7 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
         Err(why) => {
             let Peer { uid, pid } = peer;
             if log::is_due("client refused", uid) {
-                tracing::warn!(uid, pid, %why, "a client is refused");
+                tracing::warn!(uid, pid, %why, "client refused");
             }
             turn_away(&stream, &why);
             return false;
@@ -193,7 +193,7 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
         Ok(halves) => halves,
         Err(error) => {
             if log::is_due("accepting a client", "") {
-                tracing::warn!(%error, "accepting a client");
+                tracing::warn!(%error, "cannot accept a client");
             }
             return false;
         }
@@ -332,11 +332,11 @@ impl<Q: DeserializeOwned> Reader<Q> {
                 None => read.await,
                 Some(deadline) => tokio::time::timeout_at(deadline, read)
                     .await
-                    .map_err(|_| "it stopped in the middle of a frame".to_owned())?,
+                    .map_err(|_| "timed out in the middle of a frame".to_owned())?,
             };
             match read.map_err(|error| error.to_string())? {
                 0 if decoder.is_partial() => {
-                    return Err("it left in the middle of a frame".to_owned());
+                    return Err("connection closed in the middle of a frame".to_owned());
                 }
                 0 => return Ok(()),
                 length => decoder.feed(&buffer[..length]),
@@ -367,7 +367,7 @@ impl<Q: DeserializeOwned> Reader<Q> {
                 self.inputs.send(input).await.is_ok()
             }
             Err(error) => {
-                let message = format!("request not understood: {error}");
+                let message = format!("invalid request: {error}");
                 self.refuse(id, RefusalKind::Invalid, message);
                 true
             }

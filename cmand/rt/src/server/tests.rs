@@ -138,7 +138,7 @@ async fn an_unknown_request_is_refused_and_the_connection_stays() {
         .unwrap();
     sender.send(&"what?").await.unwrap();
     let refused = format!("{:?}", within(receiver.next()).await.unwrap());
-    assert!(refused.contains("request not understood"), "{refused}");
+    assert!(refused.contains("invalid request"), "{refused}");
     sender.send(&5_u64).await.unwrap();
     let served = format!("{:?}", within(receiver.next()).await.unwrap());
     assert!(served.contains("Ok(10)"), "{served}");
@@ -284,7 +284,7 @@ fn stranger() {
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);
         let told = String::from_utf8_lossy(&answer);
-        refused += usize::from(told.contains("of user 65534 are connected"));
+        refused += usize::from(told.contains("too many clients: user 65534 has"));
     }
     assert_eq!(refused, 2 * CLIENT_LIMIT - USER_LIMIT);
     // Until the other test has looked.

@@ -92,7 +92,7 @@ fn the_last_of_five_goes_on_and_all_count_again_when_they_are_back() {
     assert_eq!(count(&cluster, 1), (1, 1, 4));
     let told = cluster.core(1).uncounted().unwrap();
     assert!(
-        told.contains("n3, n4, n5 do not count before n2 is back"),
+        told.contains("n3, n4, n5 do not count until n2 rejoins"),
         "{told}"
     );
     cluster.start(NodeId(2));

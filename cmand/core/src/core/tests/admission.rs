@@ -23,7 +23,7 @@ fn joining(prepare: impl FnOnce(&mut Cluster)) -> Cluster {
 fn a_joiner_and_the_members_name_the_member_that_it_cannot_reach() {
     for (from, to, cause) in [
         (3, 2, "n2 does not receive this node's packets, although n1"),
-        (2, 3, "n2 never heard, although n1"),
+        (2, 3, "n2 never seen, although n1"),
     ] {
         let cluster = joining(|cluster| cluster.cut.extend([(NodeId(from), NodeId(to))]));
         let reason = cluster.core(3).status(cluster.now).reason;

@@ -147,7 +147,10 @@ fn a_view_with_a_wrong_group_table_is_not_installed_and_trips_no_assertion() {
     let core = cluster.nodes.get_mut(&NodeId(5)).unwrap().core.as_mut();
     let mut fx = Vec::new();
     core.unwrap().handle_install(now, NodeId(1), value, &mut fx);
-    let is_refusal = |effect: &Effect| matches!(effect, Effect::Log { text, .. } if text.contains("has other groups"));
+    let is_refusal = |effect: &Effect| {
+        let refusal = "the group table of view";
+        matches!(effect, Effect::Log { text, .. } if text.contains(refusal))
+    };
     assert!(fx.iter().any(is_refusal), "{fx:?}");
     assert!(!fx.iter().any(|effect| matches!(effect, Effect::View(_))));
 }

@@ -298,7 +298,7 @@ fn a_node_moves_only_when_it_is_no_member_and_no_victim() {
     cluster.crash(NodeId(3));
     cluster.run(3 * DETECTION_MS);
     let refusal = expect(&mut cluster, &[NodeId(3)]).unwrap_err();
-    assert!(refusal.contains("n3 has to be fenced"), "{refusal}");
+    assert!(refusal.contains("n3 must be fenced first"), "{refusal}");
     expect(&mut cluster, &[]).unwrap();
 }
 

@@ -367,7 +367,7 @@ impl Cluster {
                     node.remembered = config;
                 }
             }
-            Effect::Log { text, .. } if text.contains("has other groups") => {
+            Effect::Log { text, .. } if text.contains("the group table of view") => {
                 panic!("n{node}: {text}")
             }
             Effect::Tie(tie) => self.nodes.get_mut(&node).unwrap().tie = tie,

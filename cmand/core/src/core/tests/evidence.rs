@@ -100,10 +100,10 @@ fn a_node_whose_daemon_hangs_goes_after_the_limit() {
         assert_eq!(ward.members(other), [1, 2, 3], "n{victim} went too early");
         let (here, there) = (ward.troubles(victim), ward.troubles(other));
         assert!(
-            here.starts_with("fenced on this node has not answered for "),
+            here.starts_with("fenced on this node has not responded for "),
             "{here}"
         );
-        let text = format!("a daemon on n{victim} has not answered for ");
+        let text = format!("a daemon on n{victim} has not responded for ");
         assert!(there.starts_with(&text), "{there}");
         ward.run(4 * ASK_MS);
         assert!(!ward.members(other).contains(&victim));
@@ -134,7 +134,7 @@ fn where_all_are_slow_nobody_goes() {
         assert_eq!(ward.cluster.history.last_view(1).number, 1);
         let troubles = ward.troubles(1);
         assert!(
-            troubles.contains("nobody is put out for that: half of the members"),
+            troubles.contains("no node is evicted: at least half of the members"),
             "{troubles}"
         );
     }
@@ -166,7 +166,7 @@ fn of_two_without_a_lock_wire_one_goes_and_the_one_with_two_dead_wires_first() {
     assert_eq!(ward.members(3), [1, 2, 3]);
     let troubles = ward.troubles(1);
     let text =
-        "the lock wire to n2 is dead although its heartbeats arrive: nothing acknowledged for";
+        "the DLM connection to n2 is dead although its heartbeats arrive: nothing acknowledged for";
     assert!(
         troubles.starts_with(text) && troubles.contains("it is filtered"),
         "{troubles}"
@@ -187,10 +187,7 @@ fn two_nodes_with_a_dead_lock_wire_stay_and_say_so() {
     ward.run(5 * ANSWER_MS);
     assert_eq!(ward.members(1), [1, 2]);
     let troubles = ward.troubles(2);
-    assert!(
-        troubles.contains("nobody is put out for that"),
-        "{troubles}"
-    );
+    assert!(troubles.contains("no node is evicted"), "{troubles}");
 }
 
 #[test]
@@ -258,7 +255,7 @@ fn a_link_that_drops_large_packets_stops_neither_messages_nor_views() {
     ward.run(10 * DETECTION_MS);
     let troubles = ward.troubles(1);
     assert!(
-        troubles.contains("more than 512 bytes do not get through to n2"),
+        troubles.contains("larger than 512 bytes do not reach n2"),
         "{troubles}"
     );
     // Messages are under way when the third dies.

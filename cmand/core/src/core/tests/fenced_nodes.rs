@@ -257,7 +257,9 @@ fn a_member_that_is_kept_out_is_one_no_longer() {
         assert_eq!(view.number, 2, "in one step");
         assert_eq!(cluster.history.expelled, [NodeId(kept)]);
         let told = cluster.history.logged(2);
-        let lines = told.iter().filter(|line| line.contains("node kept out"));
+        let lines = told
+            .iter()
+            .filter(|line| line.contains("barred from rejoining"));
         assert_eq!(lines.count(), 1, "{told:?}");
     }
 }

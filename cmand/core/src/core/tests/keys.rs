@@ -191,7 +191,7 @@ fn who_was_away_is_refused_by_the_names_of_both_keys() {
     }
     let troubles = cluster.core(1).status(cluster.now).troubles.concat();
     assert!(
-        troubles.contains("n3, or somebody in its place"),
+        troubles.contains("address of n3 use the obsolete key"),
         "{troubles}"
     );
     assert_eq!(cluster.history.last_view(1).number, view);
@@ -218,7 +218,7 @@ fn of_a_key_that_nobody_knows_it_is_said_that_packets_do_not_open() {
     for node in [1, 3] {
         let troubles = cluster.core(node).status(cluster.now).troubles.concat();
         assert!(
-            troubles.contains("do not open with this node's key"),
+            troubles.contains("fail authentication with this node's key"),
             "{troubles}"
         );
     }

@@ -153,6 +153,7 @@ fn the_status_says_what_is_missing() {
     cluster.run(10);
     let status = cluster.core(1).status(cluster.now);
     assert!(!status.quorate);
-    let reason = "2 of 3 votes needed, 1 heard: n2 has no cmand any more, n3 has no cmand any more";
+    let reason =
+        "2 of 3 votes needed, 1 reachable: n2 is not running cmand, n3 is not running cmand";
     assert_eq!(status.reason, reason);
 }

@@ -182,7 +182,7 @@ fn a_stream_of_messages_has_no_longer_gap_when_a_link_fails() {
 
 #[test]
 fn an_operator_sees_a_link_that_is_down_and_when_it_is_back() {
-    let wait = "; lock messages go only there, and wait";
+    let wait = "; DLM traffic is blocked: it can use only this link";
     for (locks_on_link_0, more) in [(false, ""), (true, wait)] {
         let mut cluster = Cluster::new(1, 3);
         cluster.links = 2;
@@ -264,7 +264,7 @@ fn a_link_that_works_in_one_direction_is_not_used() {
         (vec![1], vec![1])
     );
     assert_eq!(used(&cluster, 1, 3), [0]);
-    assert!(troubles(&cluster, 1).starts_with("link 0 to n2 carries nothing to n2"));
+    assert!(troubles(&cluster, 1).starts_with("link 0 to n2 is one-way: packets to n2"));
     assert!(is_untouched(&cluster));
 }
 
@@ -322,7 +322,7 @@ fn a_link_that_comes_and_goes_is_left_alone_after_a_while() {
     cluster.run(DETECTION_MS);
     let text = troubles(&cluster, 1);
     assert!(
-        text.contains("link 0 to n2 comes and goes, or loses packets"),
+        text.contains("link 0 to n2 is flapping or losing packets"),
         "{text}"
     );
 }
@@ -423,7 +423,7 @@ fn large_messages_go_on_over_a_link_that_carries_less() {
     cluster.run(5 * DETECTION_MS);
     let text = troubles(&cluster, 1);
     assert!(
-        text.contains("more than 512 bytes do not get through to n2 on link 1"),
+        text.contains("larger than 512 bytes do not reach n2 on link 1"),
         "{text}"
     );
     cluster.cut_link(0);
@@ -479,7 +479,7 @@ fn nobody_goes_for_a_port_that_is_shut_on_another_link_while_link_0_is_down() {
     run_without_wires(&mut cluster, 3 * ANSWER_MS, false);
     assert!(is_untouched(&cluster));
     let text = troubles(&cluster, 1);
-    assert!(text.contains("the lock wire to n3 is dead"), "{text}");
+    assert!(text.contains("the DLM connection to n3 is dead"), "{text}");
     // Connections on link 0 may need ten seconds, and then the limit is that of ever.
     cluster.heal();
     run_without_wires(&mut cluster, 2 * ANSWER_MS - 3 * DETECTION_MS, false);

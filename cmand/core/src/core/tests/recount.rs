@@ -69,7 +69,10 @@ fn a_node_comes_and_another_one_goes_while_the_cluster_runs() {
     assert_eq!(count(&cluster, 4), (4, 3, 4));
     // One that is in use stays.
     let refused = push(&mut cluster, &without, Ties::Nobody).unwrap_err();
-    assert_eq!(refused, "n2 is a member: stop cmand on n2 first");
+    assert_eq!(
+        refused,
+        "cannot remove n2 while it is a member: stop cmand on n2 first"
+    );
     cluster
         .with(NodeId(2), |core, now, fx| core.leave(now, true, fx))
         .unwrap();
@@ -116,7 +119,7 @@ fn who_was_away_is_given_the_file_and_joins_with_it() {
     cluster.isolate(3);
     cluster.run(3 * DETECTION_MS);
     let reason = cluster.core(3).status(cluster.now).reason;
-    assert!(reason.contains("not the one of the last"), "{reason}");
+    assert!(reason.contains("differs from that of its last"), "{reason}");
 }
 
 #[test]
@@ -148,7 +151,10 @@ fn one_node_becomes_two() {
     let mut cluster = cluster(3, 2, &[(1, 1)], Ties::Nobody);
     let two = [(1, 1), (2, 1)];
     let refused = push(&mut cluster, &two, Ties::Nobody).unwrap_err();
-    assert!(refused.contains("would have 1 votes, and 2"), "{refused}");
+    assert!(
+        refused.contains("would have 1 votes, but quorum would be 2"),
+        "{refused}"
+    );
     push(&mut cluster, &two, Ties::Fencing).unwrap();
     assert!(cluster.core(1).is_quorate(cluster.now));
     start_new(&mut cluster, 2);
@@ -231,7 +237,7 @@ fn who_has_to_be_fenced_stays_in_the_file_until_it_is() {
     cluster.with(NodeId(2), |core, _, _| core.keep_listed(2, &[NodeId(3)]));
     let two = [(1, 1), (2, 1)];
     let refused = push(&mut cluster, &two, Ties::Fencing).unwrap_err();
-    assert!(refused.contains("n3 has to be fenced"), "{refused}");
+    assert!(refused.contains("n3 must be fenced first"), "{refused}");
     // Its votes may change.
     push(&mut cluster, &[(1, 1), (2, 1), (3, 0)], Ties::Fencing).unwrap();
     cluster.with(NodeId(2), |core, _, _| core.keep_listed(3, &[]));
@@ -320,7 +326,7 @@ fn nothing_changes_where_half_of_the_votes_act() {
     let is_gone = |cluster: &Cluster| cluster.history.last_view(1).members.len() == 1;
     cluster.run_until(3000, is_gone).unwrap();
     let refused = push(&mut cluster, &[(1, 1), (3, 1)], Ties::Fencing).unwrap_err();
-    assert!(refused.contains("start the others first"), "{refused}");
+    assert!(refused.contains("start the other nodes first"), "{refused}");
 }
 
 /// Of three nodes two agree that the third one goes, and lose their power before they have the

@@ -84,13 +84,13 @@ fn the_minority_says_why_and_goes_on_when_nobody_moved_on() {
         assert_eq!(status.votes, 1);
         let reason = &status.reason;
         assert!(
-            reason.starts_with("2 of 3 votes needed, 1 heard: "),
+            reason.starts_with("2 of 3 votes needed, 1 reachable: "),
             "{reason}"
         );
         let other = if node == 1 {
-            "n2 silent for 1."
+            "n2 unreachable for 1."
         } else {
-            "n1 silent for 1."
+            "n1 unreachable for 1."
         };
         assert!(reason.contains(other), "{reason}");
     }
@@ -197,7 +197,11 @@ fn who_was_left_behind_is_expelled_if_it_held_groups_and_joins_again_if_not() {
             assert_eq!(cluster.history.expelled, [NodeId(3)]);
             let status = cluster.core(3).status(cluster.now);
             assert_eq!(status.standing, Standing::Expelled);
-            assert!(status.reason.contains("reset it"), "{}", status.reason);
+            assert!(
+                status.reason.contains("reset this node"),
+                "{}",
+                status.reason
+            );
             let refused = cluster.with(NodeId(3), |core, now, fx| core.join_group(now, "h", fx));
             assert_eq!(refused, Err(RequestError::Ended));
         } else {
@@ -783,7 +787,7 @@ fn a_node_without_our_module_is_named_by_all() {
         cluster.run(500);
         for node in 1..=3 {
             let troubles = cluster.core(node).status(cluster.now).troubles.concat();
-            assert_eq!(troubles.starts_with("n2 runs the kernel's own"), is_lacking);
+            assert_eq!(troubles.starts_with("n2 runs the in-tree"), is_lacking);
         }
     }
 }

@@ -48,13 +48,15 @@ fn a_node_alone_in_its_file_founds_nothing_beside_the_others() {
     assert_eq!(cluster.core(3).status(cluster.now).view, 0);
     let said = reason(&cluster, 3);
     assert!(
-        said.contains("node 1 at 10.0.0.1 is of this cluster and not in this node's file"),
+        said.contains(
+            "node 1 at 10.0.0.1 belongs to this cluster but is not in the local configuration"
+        ),
         "{said}"
     );
     let foreign = cluster.core(1).status(cluster.now).foreign;
     assert_eq!(
         foreign,
-        ["n3 has another configuration: node 1 is not in its file"]
+        ["n3 has a different configuration: node 1 is configured here but not there"]
     );
 }
 
@@ -70,7 +72,7 @@ fn who_comes_after_a_node_with_a_file_of_its_own_founds_nothing_either() {
     for node in [1, 2] {
         assert_eq!(cluster.core(node).status(cluster.now).view, 0);
         let said = reason(&cluster, node);
-        assert!(said.contains("n3 has another configuration"), "{said}");
+        assert!(said.contains("n3 has a different configuration"), "{said}");
     }
     // The operator ends it: the others found their view.
     cluster.crash(NodeId(3));
@@ -94,7 +96,7 @@ fn two_clusters_that_meet_stop_until_an_operator_decides() {
     assert!(stopped(&cluster), "they do not begin again by themselves");
     let said = reason(&cluster, 2);
     assert!(
-        said.contains("n3 has another configuration: node 1 is not in its file"),
+        said.contains("n3 has a different configuration: node 1 is configured here but not there"),
         "{said}"
     );
     assert!(said.contains("cman_tool config accept"), "{said}");
@@ -125,7 +127,7 @@ fn one_member_that_meets_another_cluster_stops_all_of_its_own() {
     assert!(cluster.run_until(2000, stopped).is_some());
     let said = reason(&cluster, 2);
     assert!(
-        said.contains("n1 has met a node with another configuration"),
+        said.contains("n1 reaches a node that has a different configuration"),
         "{said}"
     );
 }
@@ -158,7 +160,7 @@ fn a_node_whose_file_was_changed_founds_nothing_until_that_is_accepted() {
     assert!(!quorate(&cluster, 3));
     let said = reason(&cluster, 3);
     assert!(
-        said.contains("not the one of the last quorate view"),
+        said.contains("differs from that of its last quorate view"),
         "{said}"
     );
     assert_eq!(accept(&mut cluster, 3), Vec::<String>::new());
@@ -285,7 +287,7 @@ fn a_node_that_says_another_thing_each_time_fills_no_log() {
         }
     }
     let foreign = cluster.core(1).status(cluster.now).foreign;
-    let last = "n3 has another configuration: expected_votes is 199 in its file, 3 here";
+    let last = "n3 has a different configuration: expected_votes is 199 there, 3 here";
     assert_eq!(foreign, [last]);
     assert!(cluster.history.logged(1).len() <= before + 2);
 }

@@ -82,7 +82,8 @@ fn of_two_nodes_one_goes_on_when_the_other_one_is_fenced() {
         assert_eq!(told.incarnation, Some(incarnation));
         assert!(!quorate(&cluster, survivor));
         let reason = reason(&cluster, survivor);
-        let remedy = format!("once n{victim} is fenced, which `fence_tool fence {victim}` does");
+        let remedy =
+            format!("once n{victim} is fenced; to fence it now, run `fence_tool fence {victim}`");
         assert!(reason.contains(&remedy), "{reason}");
         cluster.run(5000);
         assert!(!quorate(&cluster, survivor), "nothing but fencing helps");
@@ -143,7 +144,7 @@ fn both_begin_again_together_and_neither_alone() {
     let status = cluster.core(2).status(cluster.now);
     assert_eq!((status.view, status.quorate), (0, false));
     let reason = &status.reason;
-    let remedy = "start n1, or have it fenced to begin without it: `fence_tool fence 1`";
+    let remedy = "start n1, or fence it to form the cluster without it: `fence_tool fence 1`";
     assert!(reason.contains(remedy), "{reason}");
     cluster.start(NodeId(1));
     assert!(cluster.run_until(3000, Cluster::is_whole).is_some());
@@ -256,7 +257,7 @@ fn a_fenced_node_that_answers_before_the_view_is_decided_was_not_fenced() {
     cluster.cut.clear();
     cluster.run(DETECTION_MS / 4 + 50);
     let log = cluster.history.logged(1);
-    let says = |line: &String| line.contains("lives although it was said to be fenced");
+    let says = |line: &String| line.contains("still running although fencing reported success");
     assert!(log.iter().any(says), "{log:?}");
     assert!(cluster.run_until(4000, Cluster::is_whole).is_some());
     let views = cluster.history.views(1);
@@ -287,7 +288,8 @@ fn who_went_on_stops_when_it_hears_the_fenced_node_until_that_is_fenced_again() 
     cluster.run(5000);
     assert!(!quorate(&cluster, 1) && !quorate(&cluster, 2));
     let reason = reason(&cluster, 1);
-    let says = "n2 was said to be fenced, and was heard since; this node goes on once n2 is fenced";
+    let says = "n2 is still running although fencing reported success; this node regains quorum \
+                once n2 is fenced";
     assert!(reason.contains(says), "{reason}");
     cluster.reset(2);
     confirm(&mut cluster, 1, &told, Some(1));

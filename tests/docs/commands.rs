@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Compares the command lines in a page with the programs' help. Only `--help` is ever run.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use crate::page::Page;
@@ -81,10 +82,15 @@ fn first_unknown(line: &str) -> Option<&str> {
     None
 }
 
-fn help_of(path: &[&str]) -> String {
+/// The path of a program that was built together with this test.
+pub(crate) fn built(program: &str) -> PathBuf {
     let test = std::env::current_exe().expect("the test has a path");
     let programs = test.ancestors().nth(2).expect("it is in PROFILE/deps");
-    let output = Command::new(programs.join(path[0]))
+    programs.join(program)
+}
+
+fn help_of(path: &[&str]) -> String {
+    let output = Command::new(built(path[0]))
         .args(&path[1..])
         .arg("--help")
         .output();

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Checks the links, source paths, command lines and configuration examples of all Markdown pages.
+//! Checks the links, source paths, command lines and configuration examples of all Markdown pages,
+//! and the examples of cluster.toml(5).
 
 mod commands;
+mod manual;
 mod page;
 
 use page::Page;

@@ -96,7 +96,7 @@ impl Node {
         self.start("cmand");
         self.start("fenced");
         self.wait_for_quorum();
-        self.wait_for_log("fenced", "state is known");
+        self.wait_for_log("fenced", "state synchronized");
     }
 
     pub(crate) fn kill(&mut self) {

@@ -96,8 +96,8 @@ struct Habit {
 }
 
 const HABITS: [Habit; 8] = [
-    habit("hangs", "sure", "no result in 10 s, killed"),
-    habit("deaf", "sure", "no result in 10 s, killed"),
+    habit("hangs", "sure", "timed out after 10 s and was killed"),
+    habit("deaf", "sure", "timed out after 10 s and was killed"),
     habit("child", "odd", ""),
     habit("loud", "odd", ""),
     habit("lies", "sure", "still answers heartbeats"),
@@ -222,7 +222,7 @@ impl Lab {
         let master = self.daemon(1, "fenced")?.clone();
         let (since, of_master) = (next.position(), master.position());
         self.tool("fence_tool", "fence 3 --yes").await?;
-        let begins = |line: &str| line.contains("agent begins") && line.contains("device=odd");
+        let begins = |line: &str| line.contains("starting agent") && line.contains("device=odd");
         master
             .wait_for_line_after(of_master, STEP_LIMIT, begins)
             .await?;

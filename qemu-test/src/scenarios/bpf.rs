@@ -52,9 +52,9 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("trace", trace_both(&stack)).await?;
 
     let (cmand, peer) = (stack.daemons(1)?.cmand, stack.daemons(2)?.cmand);
-    says(&cmand, 0, "the kernel notes arrivals").await?;
+    says(&cmand, 0, "recording packet arrivals").await?;
     cluster.node(1).sh(HOG).await?;
-    says(&cmand, 0, "another task had the processor task=hog").await?;
+    says(&cmand, 0, "another task occupied the CPU task=hog").await?;
     let accuses = ctx.timed("helped", accuses_when_starved(&stack, &cmand, &peer));
     ensure!(
         !accuses.await?,
@@ -66,7 +66,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     let cmand = cluster
         .node(1)
         .spawn_argv("cmand", &["sh", "-c", &script])?;
-    says(&cmand, 0, "arrivals are not watched during a pause").await?;
+    says(&cmand, 0, "record packet arrivals during a pause").await?;
     let accuses = ctx.timed("alone", accuses_when_starved(&stack, &cmand, &peer));
     ensure!(
         accuses.await?,

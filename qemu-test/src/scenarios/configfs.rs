@@ -278,8 +278,8 @@ async fn rivals(node: &Node) -> Result<()> {
         .await?;
     sh(
         node,
-        "dmesg | grep -q 'dlm-steer.*may not steer by netlink: mkdir.*configfs' || wrong log; \
-              rmdir $c/comms/5 $c",
+        "dmesg | grep -q 'dlm-steer.*cannot control the module through netlink: mkdir.*configfs' \
+              || wrong log; rmdir $c/comms/5 $c",
     )
     .await?;
     let program = steer("steer")?;

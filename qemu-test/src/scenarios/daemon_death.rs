@@ -123,7 +123,7 @@ async fn stays(cluster: &Cluster, stack: &Stack) -> Result<()> {
     let daemon = stack.daemons(1)?.dlm_controld;
     let since = daemon.position();
     daemon.kill(Signal::SIGTERM as i32).await?;
-    let refuses = |line: &str| line.contains("there are lockspaces; staying");
+    let refuses = |line: &str| line.contains("refusing to stop: lockspaces are in use");
     daemon
         .wait_for_line_after(since, STEP_LIMIT, refuses)
         .await?;

@@ -52,7 +52,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     // It belongs to dlm_controld: who else reads it would take requests from that.
     let second = "for f in /dev/misc/dlm_plock /dev/dlm_plock; do test -e $f && break; done; \
                   sh -c \"exec 3<>$f\" 2>&1 | grep -qi busy && \
-                  dmesg | grep -q 'may not keep POSIX locks: .*end that first'";
+                  dmesg | grep -q 'cannot open dlm_plock: .*stop that process first'";
     node.sh(second).await?.ok()?;
     client.say("lock a door EX").await?;
     client.expect("ast a status=0 mode=EX").await?;

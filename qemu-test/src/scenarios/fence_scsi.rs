@@ -148,7 +148,7 @@ async fn cut_off(cluster: &Cluster, stack: &Stack) -> Result<()> {
     let cmand = stack.daemons(1)?.cmand;
     let since = cmand.position();
     cluster.switch().heal(CUT, 1);
-    let is_kept_out = |line: &str| line.contains("node kept out: cut off from storage");
+    let is_kept_out = |line: &str| line.contains("fabric-fenced node is barred");
     cmand
         .wait_for_line_after(since, STEP_LIMIT, is_kept_out)
         .await?;

@@ -109,7 +109,7 @@ async fn killed(ctx: &Ctx, cluster: &Cluster, stack: &Stack, id: u32) -> Result<
         .cmand
         .kill(Signal::SIGKILL as i32)
         .await?;
-    let ended = format!("gone without a leave: node={id} ");
+    let ended = format!("exited without a clean leave: node={id} ");
     let line = witness
         .wait_for_line_after(since, STEP_LIMIT, |line| line.contains(&ended))
         .await?;
@@ -128,7 +128,7 @@ async fn stopped(cluster: &Cluster, stack: &Stack, id: u32, daemon: &Running) ->
     let before = resets(cluster, id);
     let other = id % 3 + 1;
     daemon.kill(Signal::SIGSTOP as i32).await?;
-    let text = format!("a daemon on n{id} has not answered for ");
+    let text = format!("a daemon on n{id} has not responded for ");
     let is_told = || async {
         let status = stack.status(other).await?;
         let troubles = status["troubles"].as_array().cloned().unwrap_or_default();

@@ -81,7 +81,7 @@ async fn each_lockspace(cluster: &Cluster, verb: &str) -> Result<()> {
 /// Waits until the status of both ends names the link, or does not any more.
 async fn is_told(stack: &Stack, told: bool) -> Result<()> {
     for (id, other) in [(1, "n2"), (2, "n1")] {
-        let text = format!("do not get through to {other}");
+        let text = format!("do not reach {other}");
         let look = || async {
             let troubles = stack.status(id).await?["troubles"].to_string();
             Ok(troubles.contains(&text) == told)

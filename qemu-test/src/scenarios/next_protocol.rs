@@ -140,7 +140,7 @@ async fn lose_module(stack: &Stack, id: u32) -> Result<()> {
     let in_tree = Module::InTree.load(stack.node(id).kind());
     stack.prepare_with(id, &in_tree).await?;
     stack.start_daemons(id).await?;
-    let said = format!("n{id} runs the kernel's own dlm.ko");
+    let said = format!("n{id} runs the in-tree dlm.ko");
     for node in ALL {
         for command in ["cman_tool status", "dlm_tool status", "fence_tool ls"] {
             let look = || async { Ok(stack.tool(node, command).await?.text().contains(&said)) };

@@ -205,7 +205,7 @@ async fn refuse(cluster: &Cluster, stack: &Stack) -> Result<()> {
     restart_in_use(node).await?;
     sh(node, "systemctl stop cmand").await?;
     journal_has(node, "dlm_controld", "lockspaces=web").await?;
-    journal_has(node, "fenced", "but watching a client").await?;
+    journal_has(node, "fenced", "refusing to stop: this node must be fenced").await?;
     journal_has(node, "cmand", "client=dlm_controld").await?;
     stack
         .wait_for_view(node.id(), &[1, 2, 3], STEP_LIMIT)
@@ -224,7 +224,7 @@ async fn restart_in_use(node: &Node) -> Result<()> {
     are_active(node).await?;
     let (after, all) = (sh(node, pid).await?, sh(node, "pidof fenced").await?);
     ensure!(before != after && all == after, "{before} {after} {all}");
-    journal_has(node, "fenced", "taking the place of a fenced").await?;
+    journal_has(node, "fenced", "taking over from a fenced").await?;
     let web = json(node, "dlm_tool ls web --json").await?;
     ensure!(web[0]["stopped"] == false, "{web}");
     Ok(())

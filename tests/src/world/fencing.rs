@@ -439,7 +439,8 @@ impl World {
                 if fenced.needed.len() == count {
                     return Ok(());
                 }
-                self.accuse(node, node, None, "dlm_controld ended with lockspaces")
+                let reason = "dlm_controld exited with active lockspaces";
+                self.accuse(node, node, None, reason)
             }
             Line::Plea(Plea::Watch) => {
                 fenced.watchers.push(from);

@@ -360,7 +360,7 @@ impl World {
             Effect::Probed { .. } => {
                 return broken(format!("node {node}: a probe nobody asked for"));
             }
-            Effect::Log { text, .. } if text.contains("has other groups") => {
+            Effect::Log { text, .. } if text.contains("the group table of") => {
                 return broken(format!("node {node}: {text}"));
             }
             Effect::Log { text, .. } => trace!(self, "node {node} cmand: {text}"),

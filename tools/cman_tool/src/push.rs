@@ -157,7 +157,7 @@ mod tests {
                 change("ring1_addr of n1", None),
                 change(
                     "name of n2",
-                    Some("nodes know each other and themselves by it"),
+                    Some("the nodes use it to identify each other"),
                 ),
             ],
         }

@@ -158,8 +158,9 @@ mod tests {
         Status {
             total_votes: 1,
             quorate: false,
-            reason: "2 of 3 votes needed, 1 heard: n2 silent for 1.2 s, n3 silent for 1.3 s".into(),
-            foreign: vec!["n3 has another configuration: node 2 is not in its file".into()],
+            reason: "2 of 3 votes needed, 1 reachable: n2 has left, n3 unreachable for 1.3 s"
+                .into(),
+            foreign: vec!["n3 has a different configuration: the node addresses differ".into()],
             troubles: vec!["the lock wire to n2 is dead".into()],
             ..member()
         }

@@ -286,7 +286,7 @@ async fn expected_votes_change_in_the_file_that_is_in_force() {
     let (code, out, said) = pushed(&place, "expected 2", true).await;
     assert_eq!((code, said.len()), (0, 1), "{out}");
     assert!(
-        said[0].contains("\nabsent = [3] # kept by cmand"),
+        said[0].contains("\nabsent = [3] # maintained by cmand"),
         "{said:?}"
     );
     let (code, out, said) = pushed(&place, "expected 1", false).await;

@@ -146,7 +146,7 @@ fn a_file_that_is_too_long_for_a_push_is_a_mistake() {
     let dir = place("long");
     let long = format!("{}# {}\n", text(&dir), "x".repeat(256 * 1024));
     let (status, said) = check(&dir, &long, &[]);
-    assert!(said.contains("bytes, and 262144 at most"), "{said}");
+    assert!(said.contains("and the limit is 262144"), "{said}");
     assert_ne!(status, 0);
     std::fs::remove_dir_all(&dir).unwrap();
 }

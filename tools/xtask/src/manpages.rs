@@ -107,7 +107,7 @@ fn of_line(line: &str) -> Vec<String> {
 /// options that ours lack.
 fn of_page(plain: &str) -> BTreeSet<String> {
     let mut options: BTreeSet<String> = long_options(plain).into_iter().collect();
-    let own = plain.split(".SH COMMANDS OF OLD").next().unwrap_or(plain);
+    let own = plain.split(".SH LEGACY COMMANDS").next().unwrap_or(plain);
     let bold = own
         .split("\\fB")
         .skip(1)
@@ -193,7 +193,7 @@ mod tests {
     fn a_short_option_that_is_missing_or_of_another_long_one_is_named() {
         let known = of_help("Options:\n  -a, --all  All\n  -e <VOTES>  So many\n      --json\n");
         let page = "\\fB\\-a\\fR, \\fB\\-\\-json\\fR \\-\\-all\n.B \\-x\n.B kill \\-s\n\
-                    .SH COMMANDS OF OLD\n.B \\-d\n";
+                    .SH LEGACY COMMANDS\n.B \\-d\n";
         assert_eq!(
             compare("x.8", page, &known),
             [

@@ -3,11 +3,12 @@
 //! after a reply that no operation can end with.
 //!
 //! A forced unlock that was noted meanwhile is done in place of the operation, and so is a cancel
-//! of a new request. The cancel of a conversion goes to the master, behind it: a master that is
-//! gone may have taken the granted mode away, and only the new one has found that out.
+//! of a new request, unless `owes_request`. The cancel of a conversion goes to the master, behind
+//! it: a master that is gone may have taken the granted mode away, and only the new one has found
+//! that out.
 
 use super::{Effects, Shard, Status};
-use crate::lockcore::arena::{Key, LockIndex};
+use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
 use crate::lockcore::flags::FORCEUNLOCK;
 use crate::lockcore::lkb::state::{OVERLAP_CANCEL, OVERLAP_UNLOCK, RESEND, RETRY};
 use crate::lockcore::lkb::Waiting;
@@ -43,9 +44,18 @@ impl<O> Shard<O> {
         let waited = core::mem::take(&mut lock.waiting);
         let unlock = lock.is(OVERLAP_UNLOCK);
         let cancel = lock.is(OVERLAP_CANCEL);
+        let (r, is_recovered) = (lock.resource, lock.is(RESEND));
         lock.set(RETRY | RESEND | OVERLAP_UNLOCK | OVERLAP_CANCEL, false);
         match waited {
             Waiting::None => {}
+            Waiting::Lookup | Waiting::Request if is_recovered && self.owes_request(r) => {
+                self.start_request(i, fx);
+                if unlock {
+                    self.force_unlock(i, fx);
+                } else if cancel {
+                    self.cancel(i, fx);
+                }
+            }
             Waiting::Cancel => self.cancel(i, fx),
             Waiting::Unlock => self.start_unlock(i, fx),
             Waiting::Lookup | Waiting::Request => self.resubmit_request(i, unlock, cancel, fx),
@@ -62,6 +72,14 @@ impl<O> Shard<O> {
                 }
             }
         }
+    }
+
+    /// Whether this node keeps the directory record of a resource that another node masters. It
+    /// ignores that master's `Remove` while a request is pending, because the request recreates the
+    /// resource there. So the request must be sent even if it is withdrawn, or the record is stale.
+    fn owes_request(&self, r: ResourceIndex) -> bool {
+        let rsb = self.resource(r);
+        rsb.directory == self.own() && rsb.master().is_some_and(|master| master != self.own())
     }
 
     fn resubmit_request<F: Effects<Owner = O>>(

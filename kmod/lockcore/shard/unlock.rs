@@ -201,6 +201,12 @@ impl<O> Shard<O> {
         }
     }
 
+    /// Starts a forced unlock that was accepted earlier.
+    pub(super) fn force_unlock<F: Effects<Owner = O>>(&mut self, i: LockIndex, fx: &mut F) {
+        let plan = self.plan_forced(i);
+        self.unlock_by(plan, i, fx);
+    }
+
     /// Takes back what a lock waits for, if there is anything.
     pub(super) fn cancel<F: Effects<Owner = O>>(&mut self, i: LockIndex, fx: &mut F) {
         let plan = self.plan_cancel(i);

@@ -50,26 +50,25 @@ const WITHIN: u64 = 2_000;
 /// Seeds that show in seconds that nothing is found where nothing is planted.
 const CLEAN: u64 = 40;
 
-/// Seeds that found faults of the daemons.
-const MENDED: [u64; 9] = [
-    1_307, 5_274, 6_193, 6_409, 7_362, 8_690, 11_874, 12_011, 12_308,
+/// Seeds that found faults of the daemons or the module.
+const MENDED: [u64; 10] = [
+    1_307, 1_669, 5_274, 6_193, 6_409, 7_362, 8_690, 11_874, 12_011, 12_308,
 ];
 
 /// Seeds in which agents lie in a tie of two nodes.
-const LIARS: [u64; 5] = [39, 59, 131, 169, 201];
+const LIARS: [u64; 5] = [59, 131, 169, 319, 439];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 9] = [
-    ("barrier-skipped", 14),
-    ("file-forgotten", 115),
-    ("kept-in", 211),
+const FINDERS: [(&str, u64); 8] = [
+    ("goes-on-before-repair", 56),
+    ("kept-in", 231),
     ("not-repeated", 32),
     ("not-resent", 24),
-    ("return-ignored", 1_181),
-    ("snapshot-short", 35),
-    ("turns-too-short", 553),
-    ("writer-loss-ignored", 88),
+    ("one-address", 402),
+    ("return-ignored", 1_257),
+    ("turns-too-short", 213),
+    ("writer-loss-ignored", 63),
 ];
 
 /// cmand tells that an incarnation is down before it names the next one, and that ends its

@@ -138,7 +138,10 @@ impl World {
             return broken(format!("node {to} does not report the dead node {from}"));
         }
         // A node that believes a lie itself is checked when it hears a heartbeat.
-        let other = self.machines[&from].cmand.as_ref();
+        // One that was paused gives its peers a grace period before it counts them as failed.
+        let machine = &self.machines[&from];
+        let other = machine.cmand.as_ref();
+        let other = other.filter(|_| machine.paused_until + DETECTION_MS < self.now_ms);
         if other.is_some_and(|other| other.is_quorate() && other.incarnation_of(to).is_some()) {
             return broken(format!(
                 "node {from} acts in a view that node {to} has left"

@@ -80,6 +80,14 @@ impl Input<'_> {
         if !has_own_limit && self.metadata.is_some_and(can_disable) {
             options.set(DISABLE_TIMEOUT, "1", false);
         }
+        if !self.has(&options, DISABLE_TIMEOUT) && self.metadata.is_some_and(can_disable) {
+            for name in OWN_TIMEOUTS {
+                let knows = |agent: &Metadata| agent.parameter(name).is_some();
+                if !self.has(&options, name) && self.metadata.is_some_and(knows) {
+                    options.set(name, &self.device.timeout_s.to_string(), false);
+                }
+            }
+        }
         options
     }
 
@@ -140,6 +148,8 @@ mod tests {
                 "{own}"
             );
         }
+        assert!(sent("fence_pdu", "power_timeout = 5").contains("login_timeout=30\n"));
+        assert!(!sent("fence_pdu", "disable_timeout = 0").contains("login_timeout"));
         assert!(!sent("fence_kdump", "").contains("disable_timeout"));
         let plan = Cluster::of("fence_pdu", "", ["", ""]).plan();
         let monitor = &plan.devices[0].call.options;

@@ -323,6 +323,15 @@ impl Plan {
         self.apply_metadata();
     }
 
+    /// The same with metadata that the caller has. An agent without any is not judged.
+    pub fn use_metadata(&mut self, metadata: impl Fn(&str) -> Option<Metadata>) {
+        for Device { call, .. } in &self.devices {
+            let known = metadata(&call.agent).map(|known| (call.agent.clone(), known));
+            self.known.extend(known);
+        }
+        self.apply_metadata();
+    }
+
     /// Checks only that the agents are installed, for a caller that must not run them.
     pub fn find_agents(&mut self) {
         let agents = self.devices.iter().map(|device| device.call.agent.clone());

@@ -13,7 +13,7 @@ pub(crate) const KDUMP: &str = "fence_kdump";
 pub(crate) const SCSI: &str = "fence_scsi";
 
 /// The same for multipath devices.
-const MPATH: &str = "fence_mpath";
+pub(crate) const MPATH: &str = "fence_mpath";
 
 /// Resets the machine at the other end of a serial cable, so two nodes use the same call.
 pub(crate) const SERIAL: &str = "fence_rcd_serial";

@@ -25,6 +25,19 @@ const MANNER: [&str; 8] = [
     "verbose",
 ];
 
+/// Prefixes of options for logging in. A controller has one machine, whoever logs in and how.
+const LOGIN: [&str; 9] = [
+    "auth",
+    "cipher",
+    "hexadecimal_kg",
+    "lanplus",
+    "login",
+    "passw",
+    "privlvl",
+    "ssl",
+    "username",
+];
+
 /// Two calls with equal targets act on the same machine.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Target {
@@ -63,7 +76,8 @@ fn selects(call: &Call, agent: &Metadata, name: &str) -> bool {
     } else if name == "plug" {
         !controls_one_machine(call, agent) || has(&call.options, agent, "port_as_ip")
     } else {
-        true
+        let is_login = LOGIN.iter().any(|prefix| name.starts_with(prefix));
+        !(is_login && controls_one_machine(call, agent))
     }
 }
 
@@ -87,6 +101,11 @@ pub(crate) fn missing(call: &Call, agent: &Metadata) -> Option<String> {
              the device's entry in the method"
         ));
     }
+    if stock::program(&call.agent) == stock::MPATH && !has_numeric_key(options, agent) {
+        let message = "the agent takes \"key\" or \"plug\" as the node's reservation key; set it \
+                       to the hexadecimal reservation_key in that node's multipath.conf";
+        return Some(message.to_owned());
+    }
     let has_address = has(options, agent, "ip")
         || has(options, agent, "target")
         || has_plug(call, agent) && has(options, agent, "port_as_ip");
@@ -95,6 +114,19 @@ pub(crate) fn missing(call: &Call, agent: &Metadata) -> Option<String> {
         "the agent needs the option \"ip\"; add it to the options of the device or of its entry \
          in the method"
             .to_owned()
+    })
+}
+
+/// Whether the reservation key is a hexadecimal number other than 0. `key` overrides `plug`.
+fn has_numeric_key(options: &Options, agent: &Metadata) -> bool {
+    let name = agent.name_in(options, "key");
+    let name = name.or_else(|| agent.name_in(options, "plug"));
+    let lines = options.lines();
+    let mut pairs = lines.lines().filter_map(|line| line.split_once('='));
+    let key = pairs.find(|(given, _)| Some(*given) == name);
+    key.is_none_or(|(_, key)| {
+        let digits = key.strip_prefix("0x").unwrap_or(key);
+        u64::from_str_radix(digits, 16).is_ok_and(|number| number != 0)
     })
 }
 

@@ -126,7 +126,7 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
         remarks.account_for(document);
     }
     let body = toml::body(&draft);
-    review::text(&body, &mut remarks);
+    review::text(&body, machine, &mut remarks);
     let remarks = remarks.into_sorted();
     Ok(Imported {
         toml: toml::with_remarks(&body, &remarks),

@@ -28,7 +28,10 @@ fn metadata(agent: &str) -> Metadata {
         "fence_kdump" => (optional("nodename timeout"), "off"),
         "fence_scsi" => (PLUG.to_owned() + &optional("key"), "on off"),
         "fence_mpath" => (optional("plug key"), "on off"),
-        "fence_bmc" => (optional("plug port_as_ip") + COMMON, "on off reboot"),
+        "fence_bmc" => {
+            let parameters = optional("plug port_as_ip lanplus username") + COMMON;
+            (parameters, "on off reboot")
+        }
         "fence_pve" => (optional("plug nodename pve_node_auto"), "on off reboot"),
         "fence_rcd_serial" => (String::new(), "reboot"),
         "fence_by_name" => (optional("nodename plug"), "on off reboot"),
@@ -132,6 +135,7 @@ fn a_call_must_name_the_machine_as_its_agent_needs_it() {
     }
     Cluster::of("fence_scsi", "", ["", ""]).is_good();
     Cluster::of("fence_mpath", "", ["key = 1", "plug = 2"]).is_good();
+    Cluster::of("fence_mpath", "", ["key = '0xa'", "plug = 'n2'"]).has(Error, "hexadecimal");
     Cluster::of("fence_mpath", "", ["key = 1", ""]).has(Error, "the option \"key\"");
     Cluster::of("fence_bmc", "", ["ip = 'a'", "plug = 'b'"]).has(Error, "the option \"ip\"");
     Cluster::of("fence_bmc", "port_as_ip = true", PLUGS).is_good();
@@ -153,6 +157,8 @@ fn two_nodes_must_differ_in_an_option_that_selects_the_machine() {
         ("fence_pdu", "plug = 1", ["", "login_timeout = 9"]),
         ("fence_bmc", "ip = 'a'", ["", ""]),
         ("fence_bmc", "ip = 'a'", PLUGS),
+        ("fence_bmc", "ip = 'a'", ["lanplus = 1", "lanplus = true"]),
+        ("fence_bmc", "ip = 'a'", ["username = 'x'", ""]),
         ("fence_scsi", "key = 7", ["", ""]),
         ("fence_by_name", "plug = 1", ["", ""]),
     ] {

@@ -21,6 +21,9 @@ const WITHOUT_PLUG: &str = "heuristics_ping kdump rcd_serial";
 
 const BY_NODENAME: &str = "kdump scsi";
 
+/// Agents for which `nodename` is the host of a virtual machine.
+const HOST_IN_NODENAME: &str = "pve";
+
 /// Agents that identify a node by the reservation key in `key`, if there is one.
 const RESERVATIONS: &str = "mpath scsi";
 
@@ -41,6 +44,12 @@ pub(super) struct Agent {
     pub(super) unfences: bool,
 }
 
+/// The metadata of an installed agent. The input must not be able to start arbitrary programs.
+pub(super) fn metadata(name: &str, machine: &dyn Machine) -> Option<Metadata> {
+    let may_run = name.starts_with("fence_") && name.chars().all(is_name_character);
+    may_run.then(|| machine.metadata(name)).flatten()
+}
+
 impl Agent {
     pub(super) fn new(name: &str, machine: &dyn Machine) -> Self {
         let program = name.rsplit('/').next().unwrap_or(name);
@@ -48,9 +57,7 @@ impl Agent {
             let short = program.strip_prefix("fence_");
             list.split_whitespace().any(|one| Some(one) == short)
         };
-        // The input must not be able to start arbitrary programs.
-        let may_run = name.starts_with("fence_") && name.chars().all(is_name_character);
-        let metadata = may_run.then(|| machine.metadata(name)).flatten();
+        let metadata = metadata(name, machine);
         let metadata = metadata.as_ref();
         let has = |option: &str| {
             metadata.is_some_and(|known| known.parameters().any(|(name, _)| name == option))
@@ -65,7 +72,7 @@ impl Agent {
             plug,
             is_guessed: metadata.is_none() && !is_in(CONTROLLERS) && !is_in(RESERVATIONS),
             is_controller: is_in(CONTROLLERS) || (has("port_as_ip") && !is_in(NOT_CONTROLLERS)),
-            reads_nodename: is_in(BY_NODENAME) || has("nodename"),
+            reads_nodename: is_in(BY_NODENAME) || (has("nodename") && !is_in(HOST_IN_NODENAME)),
             uses_reservations: is_in(RESERVATIONS),
             unfences: metadata.map_or(is_in(RESERVATIONS), Metadata::unfences_at_start),
         }

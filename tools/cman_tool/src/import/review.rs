@@ -8,12 +8,15 @@ use std::collections::BTreeSet;
 
 use cluster_rt::config;
 use fence_agent::Kind;
+use fence_agent::Plan;
 
+use super::agent;
 use super::draft::Device;
 use super::draft::Draft;
 use super::draft::Node;
 use super::draft::Options;
 use super::draft::Use;
+use super::machine::Machine;
 use super::remarks::Remarks;
 use super::source::Place;
 
@@ -74,10 +77,14 @@ fn fixed_call(used: &Use, devices: &[Device]) -> Option<Call> {
 /// A call that is the same for two nodes reports at least one of them as fenced while it runs.
 fn remove_shared_calls(draft: &mut Draft, remarks: &mut Remarks) {
     let devices = &draft.devices;
+    // Each of two nodes resets the machine at the other end of its cable.
+    let is_pair = draft.nodes.len() == 2;
+    let is_cabled = |(agent, _): &Call| is_pair && agent.ends_with("fence_rcd_serial");
     let mut victims: BTreeMap<Call, BTreeSet<String>> = BTreeMap::new();
     for node in &draft.nodes {
         let uses = node.methods.iter().flat_map(|method| &method.uses);
-        for call in uses.filter_map(|used| fixed_call(used, devices)) {
+        let calls = uses.filter_map(|used| fixed_call(used, devices));
+        for call in calls.filter(|call| !is_cabled(call)) {
             victims.entry(call).or_default().insert(node.name.clone());
         }
     }
@@ -102,13 +109,29 @@ fn remove_shared_calls(draft: &mut Draft, remarks: &mut Remarks) {
     }
 }
 
+/// Adds a TO DO for each reason for which `config check` would refuse the fencing.
+fn validate(config: &config::Config, machine: &dyn Machine, remarks: &mut Remarks) {
+    let mut plan = Plan::of_checker(config);
+    plan.use_metadata(|name| agent::metadata(name, machine));
+    let messages: BTreeSet<&str> = plan.errors().map(|error| error.message.as_str()).collect();
+    for message in messages {
+        remarks.todo(Place::NONE, message);
+    }
+}
+
 /// Makes sure that a result without TO DOs is a valid cluster.toml. With TO DOs, the errors would
 /// mostly repeat them, and `config check` reports the rest.
-pub(super) fn text(body: &str, remarks: &mut Remarks) {
+pub(super) fn text(body: &str, machine: &dyn Machine, remarks: &mut Remarks) {
     if remarks.has_todo() {
         return;
     }
-    for mistake in config::parse(body).err().unwrap_or_default() {
+    let mistakes = match config::parse(body) {
+        // An import of corosync.conf alone is complete without fencing, and has a remark on that.
+        Ok(config) if config.fence_devices.is_empty() => return,
+        Ok(config) => return validate(&config, machine, remarks),
+        Err(mistakes) => mistakes,
+    };
+    for mistake in mistakes {
         let line = mistake
             .line
             .checked_sub(1)

@@ -18,7 +18,7 @@ use fence_agent::Metadata;
 
 use super::*;
 
-/// Knows the hosts `host1` to `host9`, and has two agents installed.
+/// Knows the hosts `host1` to `host9`, and has three agents installed.
 struct Lab;
 
 impl Machine for Lab {
@@ -39,11 +39,16 @@ impl Machine for Lab {
             agent.starts_with("fence_") && !agent.contains('/'),
             "{agent} would be run"
         );
-        let parameter = ["fence_by_port", "fence_by_nodename"]
-            .contains(&agent)
-            .then(|| &agent[9..])?;
+        let names = match agent {
+            "fence_by_port" => "port",
+            "fence_by_nodename" => "nodename",
+            "fence_pve" => "plug nodename",
+            _ => return None,
+        };
+        let parameter = |name| format!("<parameter name='{name}'/>");
+        let parameters: String = names.split(' ').map(parameter).collect();
         let text = format!(
-            "<resource-agent><parameter name='{parameter}'/><action name='off'/>\
+            "<resource-agent>{parameters}<action name='off'/>\
              <action name='reboot'/></resource-agent>"
         );
         Some(Metadata::parse(&text).unwrap())

@@ -50,6 +50,8 @@ impl Call {
         let mut on_timeout_s = None;
         let action = if !device.agent.reboots() {
             None
+        } else if is_split && stays_off(device) {
+            Some(Action::Off)
         } else if is_split {
             self::mapped(device, Action::On, remarks)?;
             on_timeout_s = Some(timeout(device, Action::On, properties, remarks));
@@ -72,6 +74,15 @@ impl Call {
             delay_max_ms,
         })
     }
+}
+
+/// Whether Pacemaker skips the `on` of a reboot by several devices.
+fn stays_off(device: &Device<'_>) -> bool {
+    let settings = &device.settings;
+    let item = settings.get("pcmk_reboot_action");
+    let item = item.or_else(|| settings.get("action"));
+    let item = item.filter(|item| item.peek() == "off");
+    item.map(Item::read).is_some()
 }
 
 /// The action that the agent gets in place of `requested`, if it has the same kind of effect.

@@ -92,6 +92,7 @@ fn the_agent_gets_the_node_where_pacemaker_passes_it() {
         ),
         ("fence_mpath", "pcmk_host_list=n1|key=1", "a()"),
         ("fence_kdump", "", "a()"),
+        ("fence_pve", "pcmk_host_map=n1:7|nodename=x", "a(plug=7)"),
         ("fence_by_port", "", "a(port=n1)"),
         ("fence_by_nodename", "", "a()"),
     ] {
@@ -152,6 +153,12 @@ fn a_device_for_one_machine_is_never_given_to_another_node() {
             ["", ""]
         );
     }
+}
+
+#[test]
+fn two_nodes_may_reset_each_other_over_a_cable() {
+    let cable = device("a", "fence_rcd_serial", "pcmk_host_list=n1 n2");
+    assert_eq!(race("", &cable).assert_complete().methods(), ["a()", "a()"]);
 }
 
 #[test]
@@ -290,6 +297,16 @@ fn actions_and_their_timeouts_follow_pacemaker() {
 }
 
 #[test]
+fn a_device_that_stays_off_does_so_in_a_level_too() {
+    let both = levels(&[("target-pattern='.'", "a,b")]);
+    for off in ["pcmk_reboot_action=off", "action=off"] {
+        let imported = two("", &(strip("a", off) + &strip("b", "")), &both);
+        let methods = imported.assert_complete().methods();
+        assert_eq!(methods[0], "a(off plug=1)+b(plug=1)");
+    }
+}
+
+#[test]
 fn the_node_that_won_the_fence_race_still_wins() {
     let controller = |n, more| {
         device(
@@ -364,6 +381,15 @@ fn what_only_the_operator_can_settle_is_a_todo() {
     race("", &device("a", "fence_scsi", "")).assert_todo("cuts its power");
     let resources = format!("<resources>{}</resources>", strip("a", ""));
     import(&corosync_conf(2, ""), Some(&resources), None).assert_todo("only the resources");
+}
+
+#[test]
+fn what_config_check_would_refuse_is_a_todo() {
+    let unknown = device("a", "fence_by_port", &format!("{MAP}|ssl=1"));
+    two("", &unknown, "").assert_todo("does not know the option");
+    two("", &strip("a", "delay=60"), "").assert_todo("during its delay");
+    let network = device("a", "fence_azure_arm", &format!("{MAP}|network-fencing=on"));
+    race("", &network).assert_todo("decides a tie");
 }
 
 #[test]

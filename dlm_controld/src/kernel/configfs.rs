@@ -228,16 +228,20 @@ impl<F: Files> Configfs<F> {
     fn restore_defaults(&self) -> Result<(), KernelError> {
         for (setting, default) in DEFAULTS {
             let file = self.cluster().join(setting);
-            if let Some(found) = self.read(&file)?
-                && found.trim() != default
-            {
-                let found = found.trim();
+            let Some(found) = self.read(&file)? else {
+                continue;
+            };
+            let found = found.trim();
+            if found != default {
                 tracing::info!(
                     setting,
                     found,
                     default,
                     "resetting a module setting to its default"
                 );
+            }
+            // On Linux 6.12 and earlier, `mark` reads as 0 in a new directory, whatever its value.
+            if found != default || setting == "mark" {
                 self.write(&file, default.as_bytes())?;
             }
         }

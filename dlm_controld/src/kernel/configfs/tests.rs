@@ -66,6 +66,7 @@ fn it_begins_by_wiping_and_ends_with_the_monitor_and_then_the_local_node() {
         "rmdir C/cluster/spaces/old",
         "rmdir C/cluster",
         "mkdir C/cluster",
+        r#"write C/cluster/mark "0""#,
         r#"write C/cluster/log_debug "0""#,
         r#"write C/cluster/recover_callbacks "1""#,
         r#"write C/cluster/cluster_name "alpha""#,

@@ -48,7 +48,7 @@ mod tests {
             [0, 0, 1, 2].map(Ok)
         );
         assert_eq!(chosen("N3.example.org"), Ok(2));
-        let unknown = "there is no node \"n2\"; there are 1 (n1), 2 (3), 3 (n3)";
+        let unknown = "there is no node \"n2\"; the configured nodes are 1 (n1), 2 (3), 3 (n3)";
         assert_eq!(chosen("n2"), Err(unknown.to_owned()));
         let both = chosen("3").unwrap_err();
         assert!(

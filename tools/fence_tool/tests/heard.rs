@@ -26,7 +26,7 @@ fn victim() -> Status {
 }
 
 /// Runs the tool, with a fenced that hears node 2.
-async fn ack(socket: &Path, output: &str) -> (Output, Vec<Option<String>>) {
+async fn ack(socket: &Path, said: &str) -> (Output, Vec<Option<String>>) {
     let mut fenced: Server<Request> = Server::bind(socket).unwrap();
     let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_fence_tool"))
         .args(["ack", "2", "--yes", "--timeout", "60", "--socket"])

@@ -70,7 +70,7 @@ fn why((victim, last, wait): Said) -> Why {
 
 /// Runs the tool, with a fenced that says one after the other of these, and the last one for ever.
 /// Answers how often it had been asked when it was to fence the node, and in all.
-async fn fence(directory: &Path, wait_s: &str, output: &[Said]) -> (Output, usize, usize) {
+async fn fence(directory: &Path, wait_s: &str, said: &[Said]) -> (Output, usize, usize) {
     let socket = new_socket(directory);
     let mut fenced: Server<Request> = Server::bind(&socket).unwrap();
     let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_fence_tool"));

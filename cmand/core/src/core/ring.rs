@@ -343,7 +343,7 @@ impl Core {
         let (theirs, ours) = (keys.name(), self.key_name());
         let text = format!(
             "this node uses key {theirs}, but the cluster uses {ours}: copy the key file of a \
-             member (/etc/cluster/cluster.key) to this node, and restart cmand"
+             member to this node, and restart cmand"
         );
         let (to, incarnation) = (header.from, header.incarnation);
         let key = keys.key(self.config.node, self.config.incarnation);

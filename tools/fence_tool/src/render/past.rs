@@ -104,7 +104,7 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
 /// Why a node was a victim. The daemon's bare "failed" would read as if the fencing had failed.
 fn reason(reason: &str) -> &str {
     match reason {
-        "failed" => "evicted from the cluster",
+        "failed" => "lost from the membership",
         other => other,
     }
 }

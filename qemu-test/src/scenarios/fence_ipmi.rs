@@ -11,6 +11,7 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
+use super::bmc;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::power::Action;
@@ -40,41 +41,6 @@ const HOST: u32 = 2;
 
 const PASSWORD: &str = "hunter2";
 
-/// The controller's one user and its power button.
-const CONTROLLER: &str = r#"name "n3"
-set_working_mc 0x20
-startlan 1
-  addr 0.0.0.0 623
-  priv_limit admin
-  allowed_auths_callback none md2 md5 straight
-  allowed_auths_user none md2 md5 straight
-  allowed_auths_operator none md2 md5 straight
-  allowed_auths_admin none md2 md5 straight
-  guid a123456789abcdefa123456789abcdef
-endlan
-chassis_control "/run/bmc/chassis n3"
-user 2 true "fence" "hunter2" admin 10 none md2 md5 straight
-"#;
-
-const COMMANDS: &str = "mc_setbmc 0x20\n\
-    mc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\n\
-    mc_enable 0x20\n";
-
-/// Called with the machine and `get power`, or `set power 0`.
-const CHASSIS: &str = r#"#!/bin/sh
-press() { printf 'action=%s\nplug=%s\n' $2 $1 | /opt/conclave/bin/fence_vm >&2; }
-case "$2 $3 $4" in
-"get power ")
-    press $1 status
-    case $? in
-    0) echo power:1 ;;
-    2) echo power:0 ;;
-    esac ;;
-"set power 0") press $1 off ;;
-"set power 1") press $1 on ;;
-esac
-"#;
-
 const METHODS: &str = r#"[[node.fence]]
 name = "wrong"
 devices = [ { device = "bmc", password = "wrong" } ]
@@ -90,7 +56,8 @@ async fn run(ctx: Ctx) -> Result<()> {
     let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
     let cluster = ctx.boot(&spec).await?;
     let host = cluster.node(HOST);
-    ctx.timed("bmc", simulate(host)).await?;
+    let controller = bmc::simulate(host, "n3", host.address(), PASSWORD);
+    ctx.timed("bmc", controller).await?;
     let device = format!(
         "[[fence_device]]\nname = \"bmc\"\nagent = \"fence_ipmilan\"\ntimeout_s = 60\noptions = {{ \
          ip = \"{}\", username = \"fence\", password = \"{PASSWORD}\", lanplus = true }}\n",
@@ -110,23 +77,6 @@ async fn run(ctx: Ctx) -> Result<()> {
         stack.wait_for_view(1, &[1, 2, 3], STEP_LIMIT).await
     })
     .await
-}
-
-async fn simulate(host: &Node) -> Result<()> {
-    for (name, text, mode) in [
-        ("lan.conf", CONTROLLER, 0o600),
-        ("bmc.emu", COMMANDS, 0o644),
-        ("chassis", CHASSIS, 0o755),
-    ] {
-        let path = format!("/run/bmc/{name}");
-        host.write_file(&path, text.as_bytes(), mode).await?;
-    }
-    let words = "ipmi_sim -n -c /run/bmc/lan.conf -f /run/bmc/bmc.emu -s /run/bmc/state";
-    let words: Vec<&str> = words.split(' ').collect();
-    host.spawn_argv("ipmi_sim", &words)?;
-    let answers = "printf 'ip=127.0.0.1\\nusername=fence\\npassword=hunter2\\nlanplus=1\\n\
-                   action=status\\n' | fence_ipmilan";
-    host.wait_for_sh(answers, STEP_LIMIT).await.map(drop)
 }
 
 /// An operator learns which of the methods would not work, before one is needed.

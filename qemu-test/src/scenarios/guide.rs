@@ -1,19 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `docs/guide.md` from its first command to its last, out of the document: three machines with
-//! systemd get the packages and a GFS2, one dies, and comes back by itself.
-//!
-//! The root of a test node is in memory. So the files that the guide has changed are put back after
-//! the reset, before systemd begins; nothing else is done for that node.
+//! Follows `docs/guide.md` and `docs/ocfs2.md`, command by command, on three machines with systemd
+//! and the packages. n1 simulates the management controllers.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::Context;
 use anyhow::Result;
-use anyhow::ensure;
 
+use super::bmc;
 use super::walkthrough;
-use super::walkthrough::LIMIT;
 use super::walkthrough::Step;
+use super::walkthrough::SystemDisk;
 use super::walkthrough::named;
 use super::walkthrough::sh;
 use super::walkthrough::steps;
@@ -22,90 +20,90 @@ use crate::node::Node;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
-use crate::shared_fs::DISK_MIB;
-use crate::spec::ClusterSpec;
 use crate::spec::Kind;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "guide",
-    about: "docs/guide.md with the packages, up to a GFS2 node that dies and returns by itself",
+    about: "docs/guide.md: packages, IPMI, GFS2, a crash, and the switch to our module",
     rungs: &[Kind::Qemu],
     limit: Duration::from_secs(1800),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx)),
+    run: |ctx| Box::pin(run(ctx, None, GUIDE.to_owned())),
+};
+
+pub(super) const OCFS2: Scenario = Scenario {
+    name: "ocfs2-6.12",
+    about: "the guide on Debian 13's kernel, with the file system of docs/ocfs2.md",
+    run: |ctx| Box::pin(run(ctx, Some("6.12"), with_ocfs2())),
+    ..SCENARIO
 };
 
 const GUIDE: &str = include_str!("../../../docs/guide.md");
 
-/// Packs what a disk would have kept.
-const SAVE: &str =
-    "{ dpkg -L $(dpkg-query -Wf '${Package} ' 'conclave' \"conclave-dlm-module-$(uname -r)\")
-    find /etc/cluster /etc/fstab /etc/systemd /var/lib/cluster /usr/lib/modules/*/modules.*
-    echo /srv/shared; } |
-    tar cf /run/disk.tar -I 'gzip -1' --no-recursion --ignore-failed-read -T -";
+/// The guide with OCFS2 in place of GFS2, and without the last step.
+fn with_ocfs2() -> String {
+    let sections = GUIDE
+        .split("\n## ")
+        .filter_map(|section| match section.lines().next() {
+            Some("Create a file system") => Some(include_str!("../../../docs/ocfs2.md")),
+            Some("Switch to Conclave's module") => None,
+            Some(_) | None => Some(section),
+        });
+    sections.collect::<Vec<_>>().join("\n")
+}
 
-async fn run(ctx: Ctx) -> Result<()> {
-    let mut spec = ClusterSpec::new(ctx.kind(), 3).with_shared_disk(DISK_MIB);
-    spec.append = walkthrough::kernel_words();
-    let cluster = ctx.boot(&spec).await?;
+async fn run(ctx: Ctx, series: Option<&'static str>, page: String) -> Result<()> {
+    let cluster = ctx.boot(&walkthrough::spec(&ctx, series)).await?;
     let [n1, n2, n3] = [1, 2, 3].map(|id| cluster.node(id));
-    for (name, bytes) in walkthrough::packages(&ctx)? {
-        for node in cluster.nodes() {
-            node.write_file(&format!("/root/{name}"), &bytes, 0o644)
-                .await?;
-        }
-    }
-    let booted = async { tokio::try_join!(boot(n1, ""), boot(n2, ""), boot(n3, "")) };
+    let booted = async { tokio::try_join!(boot(&ctx, n1), boot(&ctx, n2), boot(&ctx, n3)) };
     ctx.timed("systemd", booted).await?;
-    // Our disk and network have other names than those of the guide.
-    let network = format!("10.77.{}.", n1.address().octets()[2]);
-    let guide = GUIDE
+    let network = n1.address().octets()[2];
+    for id in 1..=3 {
+        let address = Ipv4Addr::new(10, 77, network, 100 + id);
+        sh(n1, &format!("ip address add {address}/24 dev eth0")).await?;
+        bmc::simulate(n1, &format!("n{id}"), address, "change-me").await?;
+    }
+    // The rig has other names for the disk and the network, and emulated machines are slow.
+    let page = page
         .replace("virtio-shared", "virtio-shared1")
-        .replace("10.77.1.", &network);
-    let mut disk = Vec::new();
-    for (who, step) in steps(&guide) {
+        .replace("10.77.1.", &format!("10.77.{network}."))
+        .replace("[cluster]\n", "[cluster]\ndetection_ms = 5000\n")
+        .replace("[[fence_device]]\n", "[[fence_device]]\ntimeout_s = 120\n");
+    let mut crashed: Option<SystemDisk> = None;
+    for (who, step) in steps(&page) {
+        if let Some(disk) = crashed.take_if(|_| who == "n3") {
+            ctx.timed("back", disk.boot(&ctx, n3, "")).await?;
+        }
         match step {
             Step::File { path, text } => {
                 named(&cluster, who)?
                     .write_file(path, text.as_bytes(), 0o644)
                     .await?;
             }
-            Step::Command(command) if who == "all" => {
-                tokio::try_join!(sh(n1, command), sh(n2, command), sh(n3, command))?;
-            }
             Step::Command(command) if command.contains("sysrq-trigger") => {
-                sh(n3, SAVE).await?;
-                disk = n3.read_file("/run/disk.tar").await?;
-                named(&cluster, who)?.spawn_argv("sysrq", &["sh", "-c", command])?;
+                crashed = Some(SystemDisk::save(n3).await?);
+                n3.spawn_argv("sysrq", &["sh", "-c", command])?;
             }
-            Step::Command(command) => follow(&cluster, named(&cluster, who)?, command).await?,
+            Step::Command(command) => follow(&cluster, who, command).await?,
         }
     }
-    n3.wait_until_up().await?;
-    n3.write_file("/run/disk.tar", &disk, 0o600).await?;
-    ctx.timed("back", boot(n3, "tar xf /run/disk.tar -C /"))
-        .await?;
-    n3.wait_for_sh("grep 'without n3' /srv/shared/hello", LIMIT)
-        .await?;
-    let status = sh(n3, "dlm_tool status").await?;
-    ensure!(
-        status.contains("wire 1 authenticated"),
-        "not our module: {status}"
-    );
     Ok(())
 }
 
-async fn boot(node: &Node, script: &str) -> Result<()> {
-    walkthrough::start_systemd(node, script).await?;
+async fn boot(ctx: &Ctx, node: &Node) -> Result<()> {
+    walkthrough::copy_packages(ctx, node).await?;
+    // Python's first run compiles its modules, which takes an emulated machine very long.
+    walkthrough::start_systemd(node, "fence_ipmilan -o metadata >/dev/null").await?;
     walkthrough::wait_for_boot(node).await
 }
 
-/// Runs a command on one node. The nodes have no ssh, so `scp` is done for them.
-async fn follow(cluster: &Cluster, node: &Node, command: &str) -> Result<()> {
+/// Runs a command. The nodes have no ssh, so `scp` is done for them.
+async fn follow(cluster: &Cluster, who: &str, command: &str) -> Result<()> {
     let words: Vec<&str> = command.split(' ').collect();
     let ["scp", files @ .., to] = &words[..] else {
-        return sh(node, command).await.map(drop);
+        return walkthrough::run(cluster, who, command).await;
     };
+    let node = named(cluster, who)?;
     let (to, directory) = to.split_once(':').context("scp without a node")?;
     for file in files {
         let path = format!("{directory}{}", file.rsplit('/').next().unwrap_or(file));

@@ -187,6 +187,7 @@ registry! {
     ];
     Long bpf::SCENARIO guards &["cmand/bpf", "tools/dlm_tool/src/trace"];
     Long guide::SCENARIO guards UNITS, &["docs/guide.md", "tools/packaging"];
+    Long guide::OCFS2 guards &["docs/guide.md", "docs/ocfs2.md"];
     Long soak::SCENARIO guards &["cmand/core/src/core/detector"];
 }
 
@@ -220,7 +221,7 @@ mod tests {
             let entries = REGISTRY.iter().filter(|entry| entry.guards(path));
             entries.map(|entry| entry.scenario.name).collect::<Vec<_>>()
         };
-        assert_eq!(guarding("docs/guide.md"), ["guide"]);
+        assert_eq!(guarding("docs/guide.md"), ["guide", "ocfs2-6.12"]);
         assert_eq!(
             guarding("cmand/systemd/cmand.service"),
             ["systemd", "guide"]

@@ -1,13 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The Debian package under systemd, on the kernels of Debian's stable releases with their in-tree
 //! lock manager. The nodes follow `docs/lvm.md`, and then fail and reboot in several ways.
-//!
-//! A node's root is in memory, so every boot installs the package again and restores `/etc`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
@@ -15,12 +12,13 @@ use super::plock_client::PlockClient;
 use super::walkthrough;
 use super::walkthrough::LIMIT;
 use super::walkthrough::Step;
+use super::walkthrough::SystemDisk;
 use super::walkthrough::sh;
+use super::walkthrough::until;
 use crate::cluster::Cluster;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
-use crate::spec::ClusterSpec;
 use crate::spec::Kind;
 use crate::stack::Module;
 use crate::stack::Stack;
@@ -43,36 +41,29 @@ pub(super) const LINUX_6_12: Scenario = Scenario {
 
 const HOW_TO: &str = include_str!("../../../docs/lvm.md");
 
-/// The settings that a disk would keep.
-const SAVE: &str = "tar cf /run/disk.tar /etc/cluster /etc/fstab /etc/lvm /etc/systemd /srv/web \
-                    --exclude '/srv/web/*'";
-
 /// Creates files from short-lived processes, so that new lock requests never stop. Any error ends
 /// it without the last line.
 const CHURN: &str = "mkdir /srv/web/$(hostname); cd /srv/web/$(hostname); i=0
     until [ -e /run/stop ]; do i=$((i + 1)); touch $i & stat $i-no 2>&1 | grep -q 'No such'
         wait $!; echo $i; done; echo done";
 
-struct Run {
+/// Holds once a node has mounted the file system.
+const IS_MOUNTED: &str = "test -s /srv/web/large.name";
+
+struct Run<'a> {
+    ctx: &'a Ctx,
     cluster: Arc<Cluster>,
     stack: Stack,
-    package: Vec<u8>,
 }
 
 async fn run(ctx: Ctx, series: &'static str) -> Result<()> {
-    let spec = ClusterSpec {
-        series: Some(series),
-        append: walkthrough::kernel_words(),
-        ..ClusterSpec::new(ctx.kind(), 3)
-            .with_shared_disk(768)
-            .tolerant()
-    };
+    let spec = walkthrough::spec(&ctx, Some(series)).tolerant();
+    // A false positive of FORTIFY_SOURCE in Linux 6.1: the message has a flexible array.
+    ctx.watchdog().allow("dlm_add_requestqueue");
     let cluster = ctx.boot(&spec).await?;
-    let mut packages = walkthrough::packages(&ctx)?.into_iter();
-    let package = packages.find(|(name, _)| name.starts_with("conclave_"));
     let run = Run {
+        ctx: &ctx,
         stack: Stack::new(&cluster, |_| Module::InTree),
-        package: package.context("no package: cargo xtask deb")?.1,
         cluster,
     };
     let release = sh(run.cluster.node(1), "uname -r").await?;
@@ -80,63 +71,47 @@ async fn run(ctx: Ctx, series: &'static str) -> Result<()> {
     let booted = async { tokio::try_join!(run.install(1), run.install(2), run.install(3)) };
     ctx.timed("systemd", booted).await?;
     ctx.timed("how-to", run.follow_how_to()).await?;
-    sh(run.cluster.node(1), SAVE).await?;
-    let disk = run.cluster.node(1).read_file("/run/disk.tar").await?;
+    ctx.timed("refresh", run.refresh_on_request()).await?;
     ctx.timed("waiter", run.kill_waiter()).await?;
-    ctx.timed("churn", run.die_under_churn(&disk)).await?;
-    ctx.timed("reboot", run.reboot_cleanly(&disk)).await?;
-    ctx.timed("alone", run.boot_without_quorum(&disk)).await
+    let [n2, n3] = [2, 3].map(|id| SystemDisk::save(run.cluster.node(id)));
+    let (n2, n3) = tokio::try_join!(n2, n3)?;
+    ctx.timed("churn", run.die_under_churn()).await?;
+    ctx.timed("back", run.boot_and_mount(3, &n3, "")).await?;
+    ctx.timed("reboot", run.reboot_cleanly()).await?;
+    ctx.timed("alone", run.boot_without_quorum(&n2, &n3)).await
 }
 
-impl Run {
-    /// Installs the package and starts systemd after a script.
-    async fn start(&self, id: u32, script: &str) -> Result<()> {
-        let node = self.cluster.node(id);
-        node.write_file("/run/conclave.deb", &self.package, 0o644)
-            .await?;
-        // As with a newly booted stock system, the units load the modules.
-        let script = format!("dpkg -i /run/conclave.deb\n{script}");
-        walkthrough::start_systemd(node, &script).await
-    }
-
+impl Run<'_> {
     async fn install(&self, id: u32) -> Result<()> {
+        let node = self.cluster.node(id);
         self.stack.prepare(id).await?;
+        walkthrough::copy_packages(self.ctx, node).await?;
+        // The package's scripts are slow under emulation, so only one node runs them.
+        let install = match id {
+            1 => "cp /usr/sbin/dlm_tool /root/stock_dlm_tool; dpkg -i /root/conclave_*.deb",
+            _ => "dpkg -x /root/conclave_*.deb /",
+        };
+        // The units load the module.
         let enable = "rmmod dlm; systemctl --root=/ enable cmand fenced dlm_controld";
-        self.start(id, enable).await?;
-        walkthrough::wait_for_boot(self.cluster.node(id)).await?;
+        walkthrough::start_systemd(node, &format!("{install}; {enable}")).await?;
+        walkthrough::wait_for_boot(node).await?;
         self.stack.wait_for_view(id, &[1, 2, 3], LIMIT).await
     }
 
-    /// Brings a node that was reset to the start of systemd, with its settings.
-    async fn restore(&self, id: u32, disk: &[u8]) -> Result<()> {
+    async fn boot_and_mount(&self, id: u32, disk: &SystemDisk, script: &str) -> Result<()> {
         let node = self.cluster.node(id);
-        node.wait_until_up().await?;
-        node.write_file("/run/disk.tar", disk, 0o600).await?;
-        self.start(id, "tar xf /run/disk.tar -C /").await
-    }
-
-    async fn wait_for_mount(&self, id: u32) -> Result<()> {
-        let read = "grep grown /srv/web/large.name";
-        self.cluster
-            .node(id)
-            .wait_for_sh(read, LIMIT)
-            .await
-            .map(drop)
+        disk.boot(self.ctx, node, script).await?;
+        until(node, IS_MOUNTED).await
     }
 
     async fn follow_how_to(&self) -> Result<()> {
-        let [n1, n2, n3] = [1, 2, 3].map(|id| self.cluster.node(id));
+        let [n2, n3] = [2, 3].map(|id| self.cluster.node(id));
         let how_to = HOW_TO
             .replace("virtio-shared", "virtio-shared1")
             .replace("alpha:", "conclave:");
         for (who, step) in walkthrough::steps(&how_to) {
-            let Step::Command(command) = step else {
-                continue;
-            };
-            if who == "all" {
-                tokio::try_join!(sh(n1, command), sh(n2, command), sh(n3, command))?;
-            } else {
-                sh(walkthrough::named(&self.cluster, who)?, command).await?;
+            if let Step::Command(command) = step {
+                walkthrough::run(&self.cluster, who, command).await?;
             }
         }
         // More than the volume held before n1 extended it.
@@ -146,6 +121,16 @@ impl Run {
         )
         .await?;
         sh(n3, "rm /srv/web/large").await.map(drop)
+    }
+
+    /// Debian's lvmlockd lacks libdlmcontrol, so the stock tool sends its request after `lvextend`.
+    async fn refresh_on_request(&self) -> Result<()> {
+        let extend = "lvextend --size 740M data/web
+            /root/stock_dlm_tool run_start 'lvm lvchange --refresh --nolocking /dev/data/web'";
+        sh(self.cluster.node(1), extend).await?;
+        let has_grown = "[ $(blockdev --getsize64 /dev/data/web) = $((740 << 20)) ]";
+        until(self.cluster.node(2), has_grown).await?;
+        until(self.cluster.node(3), has_grown).await
     }
 
     /// The request of a process that is killed while it waits must not be granted later.
@@ -165,8 +150,8 @@ impl Run {
         tokio::try_join!(holder.quit(), next.quit()).map(drop)
     }
 
-    /// n3 dies while the others make new lock requests. It then boots into a quorate cluster.
-    async fn die_under_churn(&self, disk: &[u8]) -> Result<()> {
+    /// n3 dies while the others make new lock requests.
+    async fn die_under_churn(&self) -> Result<()> {
         let mut loads = Vec::new();
         for node in self.cluster.nodes() {
             let load = node.spawn_argv("churn", &["sh", "-ec", CHURN])?;
@@ -182,41 +167,38 @@ impl Run {
             sh(node, "touch /run/stop").await?;
             load.wait_for_line(LIMIT, |line| line == "done").await?;
         }
-        self.restore(3, disk).await?;
-        self.wait_for_mount(3).await
+        Ok(())
     }
 
     /// A node with an active shared volume group leaves without being fenced.
-    async fn reboot_cleanly(&self, disk: &[u8]) -> Result<()> {
+    async fn reboot_cleanly(&self) -> Result<()> {
         let (node, fenced) = (
             self.cluster.node(2),
             self.cluster.power_log().events().len(),
         );
         let before = node.boot();
         node.spawn_argv("reboot", &["systemctl", "reboot"])?;
+        let rebooted = || async { Ok(node.boot().is_some_and(|boot| Some(boot) != before)) };
+        self.stack.wait("the reboot of n2", LIMIT, rebooted).await?;
         self.stack.wait_for_view(1, &[1, 3], LIMIT).await?;
         self.stack.wait_for_no_victims(1).await?;
         let events = self.cluster.power_log().events();
         ensure!(events.len() == fenced, "n2 was fenced: {events:?}");
-        let rebooted = || async { Ok(node.boot().is_some_and(|boot| Some(boot) != before)) };
-        self.stack.wait("the reboot of n2", LIMIT, rebooted).await?;
-        self.restore(2, disk).await?;
-        self.wait_for_mount(2).await
+        Ok(())
     }
 
-    /// After a total power failure, n1 boots alone. Its mount must wait for quorum, not fail.
-    async fn boot_without_quorum(&self, disk: &[u8]) -> Result<()> {
+    /// The other nodes lose power, and n2 boots alone. Its mount must wait for quorum; logins not.
+    async fn boot_without_quorum(&self, second: &SystemDisk, third: &SystemDisk) -> Result<()> {
         let [n1, n2, n3] = [1, 2, 3].map(|id| self.cluster.node(id));
-        tokio::try_join!(n1.power_off(), n2.power_off(), n3.power_off())?;
-        tokio::try_join!(n1.power_on(), n2.power_on(), n3.power_on())?;
-        self.restore(1, disk).await?;
-        n1.wait_for_sh("test -d /sys/kernel/dlm/lvm_global", LIMIT)
-            .await?;
-        ensure!(self.stack.status(1).await?["quorate"] == false);
-        tokio::try_join!(self.restore(2, disk), self.restore(3, disk))?;
-        for id in 1..=3 {
-            self.wait_for_mount(id).await?;
-        }
-        Ok(())
+        tokio::try_join!(n1.power_off(), n3.power_off())?;
+        n3.power_on().await?;
+        // n1 stays away and is fenced at startup, which need not take a minute.
+        let sooner = "sed -i /post_join_delay_ms/d /etc/cluster/cluster.toml";
+        second.boot(self.ctx, n2, sooner).await?;
+        until(n2, "test -d /sys/kernel/dlm/lvm_global").await?;
+        until(n2, "systemctl is-active systemd-user-sessions").await?;
+        ensure!(self.stack.status(2).await?["quorate"] == false);
+        self.boot_and_mount(3, third, sooner).await?;
+        until(n2, IS_MOUNTED).await
     }
 }

@@ -12,15 +12,26 @@ use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::node::program_of;
 use crate::scenario::Ctx;
+use crate::shared_fs::DISK_MIB;
+use crate::spec::ClusterSpec;
 
 /// More time than one command or a boot takes on an emulated machine.
 pub(super) const LIMIT: Duration = Duration::from_secs(400);
 
-/// Mounts wait for their disks by udev.
-const UDEV: &str = "mkdir sysinit.target.wants multi-user.target.wants
+/// What mounts need from the early boot. Emulation is slow, so udev handles only the devices that
+/// matter here, and only the generator for fstab runs.
+const EARLY_BOOT: &str = "mkdir sysinit.target.wants multi-user.target.wants
     ln -s ../systemd-udevd.service ../systemd-udev-trigger.service sysinit.target.wants
+    ln -s ../systemd-modules-load.service ../systemd-tmpfiles-setup.service sysinit.target.wants
     ln -s ../systemd-udevd-kernel.socket ../systemd-udevd-control.socket sockets.target.wants
-    ln -s ../remote-fs.target multi-user.target.wants";
+    ln -s ../remote-fs.target ../systemd-user-sessions.service multi-user.target.wants
+    sed -i 's/trigger --type=all.*/trigger -c add -s block -s misc/' systemd-udev-trigger.service
+    find ../system-generators -type f ! -name systemd-fstab-generator -delete";
+
+/// Packs the files that the pages and the package's scripts write.
+const SAVE: &str = "cd /; tar cf run/disk.tar --one-file-system etc/cluster etc/fstab etc/lvm \
+    etc/systemd etc/modules-load.d etc/tmpfiles.d srv var/lib/cluster var/lib/dpkg/status \
+    $(find var/lib/dpkg/info -name 'conclave*')";
 
 /// One thing that the reader of the guide does.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,38 +67,81 @@ pub(super) async fn sh(node: &Node, script: &str) -> Result<String> {
     Ok(node.run(program, LIMIT).await?.ok()?.text())
 }
 
-/// The kernel command line for systemd. On a busy host, udev finds a disk later than systemd would
-/// wait for it.
-pub(super) fn kernel_words() -> String {
-    format!(
-        "node.init=systemd systemd.unit=multi-user.target systemd.default_device_timeout_sec={}",
-        LIMIT.as_secs()
-    )
+/// Waits for a condition. Frequent checks would take most of an emulated machine's time.
+pub(super) async fn until(node: &Node, condition: &str) -> Result<()> {
+    let script = format!("until {condition}; do sleep 1; done");
+    sh(node, &script).await.map(drop)
 }
 
-/// The names and contents of the built Debian packages.
-pub(super) fn packages(ctx: &Ctx) -> Result<Vec<(String, Vec<u8>)>> {
-    let mut packages = Vec::new();
+/// Runs a command on the node that `who` names, or on all.
+pub(super) async fn run(cluster: &Cluster, who: &str, command: &str) -> Result<()> {
+    if who == "all" {
+        let [n1, n2, n3] = [1, 2, 3].map(|id| sh(cluster.node(id), command));
+        return tokio::try_join!(n1, n2, n3).map(drop);
+    }
+    sh(named(cluster, who)?, command).await.map(drop)
+}
+
+/// Three machines that start systemd, with a shared disk.
+pub(super) fn spec(ctx: &Ctx, series: Option<&'static str>) -> ClusterSpec {
+    // On a busy host, udev finds a disk later than systemd would wait for it. The last three
+    // parameters make emulation faster.
+    let append = format!(
+        "node.init=systemd systemd.unit=multi-user.target systemd.default_device_timeout_sec={} \
+         norandmaps mitigations=off lsm=capability",
+        LIMIT.as_secs()
+    );
+    ClusterSpec {
+        series,
+        append,
+        ..ClusterSpec::new(ctx.kind(), 3).with_shared_disk(DISK_MIB)
+    }
+}
+
+/// Copies the built Debian packages into `/root`.
+pub(super) async fn copy_packages(ctx: &Ctx, node: &Node) -> Result<()> {
     let directory = ctx.host().assets.target().join("deb/out");
     for entry in std::fs::read_dir(directory).context("no packages: cargo xtask deb")? {
         let entry = entry?;
         let name = entry.file_name().display().to_string();
         if name.ends_with(".deb") && !name.contains("dbgsym") {
-            packages.push((name, std::fs::read(entry.path())?));
+            let (path, bytes) = (format!("/root/{name}"), std::fs::read(entry.path())?);
+            node.write_file(&path, &bytes, 0o644).await?;
         }
     }
-    Ok(packages)
+    Ok(())
 }
 
 /// Starts systemd after a script.
 pub(super) async fn start_systemd(node: &Node, script: &str) -> Result<()> {
     let (id, name, go) = (node.id(), node.name(), handover::GO);
     let identity = format!("echo {id:032x} >/etc/machine-id; echo {name} >/etc/hostname");
-    let script = format!("{identity}\n{PRUNE}\n{UDEV}\n{script}\ntouch {go}");
+    let script = format!("{identity}\n{PRUNE}\n{EARLY_BOOT}\n{script}\ntouch {go}");
     sh(node, &script).await.map(drop)
 }
 
 pub(super) async fn wait_for_boot(node: &Node) -> Result<()> {
-    let is_up = "systemctl is-active multi-user.target && udevadm settle";
-    node.wait_for_sh(is_up, LIMIT).await.map(drop)
+    until(node, "test -S /run/systemd/private").await?;
+    let script = "systemctl is-system-running --wait || systemctl is-active multi-user.target
+        udevadm settle";
+    sh(node, script).await.map(drop)
+}
+
+/// What a node's system disk would keep across a reboot. The root of a test node is in memory.
+pub(super) struct SystemDisk(Vec<u8>);
+
+impl SystemDisk {
+    pub(super) async fn save(node: &Node) -> Result<Self> {
+        sh(node, SAVE).await?;
+        node.read_file("/run/disk.tar").await.map(Self)
+    }
+
+    /// Restores a node that was reset, and starts systemd after a script.
+    pub(super) async fn boot(&self, ctx: &Ctx, node: &Node, script: &str) -> Result<()> {
+        node.wait_until_up().await?;
+        copy_packages(ctx, node).await?;
+        node.write_file("/run/disk.tar", &self.0, 0o600).await?;
+        let restore = "dpkg -x /root/conclave_*.deb /; tar xf /run/disk.tar -C /";
+        start_systemd(node, &format!("{restore}\n{script}")).await
+    }
 }

@@ -40,6 +40,7 @@ const ROOT: Recipe<'_> = Recipe {
         "debhelper",
         "dh-dkms",
         "dkms",
+        "fence-agents-ipmilan",
         "kmod",
         "lintian",
         "rpm",

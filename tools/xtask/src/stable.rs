@@ -36,7 +36,7 @@ pub(crate) struct Stable {
     suite: &'static str,
 }
 
-/// All that are tested. Each has a scenario `linux-SERIES`.
+/// All that are tested. The name of a scenario that boots one ends with `-SERIES`.
 const ALL: [Stable; 2] = [
     Stable {
         series: Series::new(6, 1),
@@ -51,7 +51,10 @@ const ALL: [Stable; 2] = [
 impl Stable {
     /// The kernels that these scenarios boot.
     pub(crate) fn needed_by(scenarios: &[String]) -> Vec<Stable> {
-        let is_needed = |kernel: &Stable| scenarios.contains(&format!("linux-{}", kernel.series));
+        let is_needed = |kernel: &Stable| {
+            let suffix = format!("-{}", kernel.series);
+            scenarios.iter().any(|name| name.ends_with(&suffix))
+        };
         ALL.into_iter().filter(is_needed).collect()
     }
 

@@ -43,7 +43,7 @@ pub(crate) struct Args {
     /// Also the scenarios, package checks and benches that guard what changed since commit BASE.
     #[arg(long, value_name = "BASE")]
     changed: Option<String>,
-    /// About an hour: release programs, most scenarios, fuzzing, packages, benches.
+    /// About 90 minutes: release programs, most scenarios, fuzzing, packages, benches.
     #[arg(long)]
     full: bool,
     /// Hours: more seeds and inputs, faults planted for the fuzzers, all scenarios on every kind

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! A node's management controller: OpenIPMI's simulator, connected to the rig's power switch.
+
+use std::net::Ipv4Addr;
+
+use anyhow::Result;
+
+use crate::node::Node;
+use crate::stack::STEP_LIMIT;
+
+/// The controller's one user and its power button.
+const CONTROLLER: &str = r#"name "@NODE@"
+set_working_mc 0x20
+startlan 1
+  addr @ADDRESS@ 623
+  priv_limit admin
+  allowed_auths_callback none md2 md5 straight
+  allowed_auths_user none md2 md5 straight
+  allowed_auths_operator none md2 md5 straight
+  allowed_auths_admin none md2 md5 straight
+  guid a123456789abcdefa123456789abcdef
+endlan
+chassis_control "/run/bmc-@NODE@/chassis @NODE@"
+user 2 true "fence" "@PASSWORD@" admin 10 none md2 md5 straight
+"#;
+
+const COMMANDS: &str = "mc_setbmc 0x20\n\
+    mc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\n\
+    mc_enable 0x20\n";
+
+/// Called with the machine and `get power`, or `set power 0`.
+const CHASSIS: &str = r#"#!/bin/sh
+press() { printf 'action=%s\nplug=%s\n' $2 $1 | /opt/conclave/bin/fence_vm >&2; }
+case "$2 $3 $4" in
+"get power ")
+    press $1 status
+    case $? in
+    0) echo power:1 ;;
+    2) echo power:0 ;;
+    esac ;;
+"set power 0") press $1 off ;;
+"set power 1") press $1 on ;;
+esac
+"#;
+
+/// Runs the controller of `node` on `host`, at one of the host's addresses. Its user is `fence`.
+pub(super) async fn simulate(
+    host: &Node,
+    node: &str,
+    address: Ipv4Addr,
+    password: &str,
+) -> Result<()> {
+    let controller = CONTROLLER
+        .replace("@NODE@", node)
+        .replace("@ADDRESS@", &address.to_string())
+        .replace("@PASSWORD@", password);
+    let dir = format!("/run/bmc-{node}");
+    for (name, text, mode) in [
+        ("lan.conf", controller.as_str(), 0o600),
+        ("bmc.emu", COMMANDS, 0o644),
+        ("chassis", CHASSIS, 0o755),
+    ] {
+        let path = format!("{dir}/{name}");
+        host.write_file(&path, text.as_bytes(), mode).await?;
+    }
+    let words = format!("ipmi_sim -n -c {dir}/lan.conf -f {dir}/bmc.emu -s {dir}/state");
+    let words: Vec<&str> = words.split(' ').collect();
+    host.spawn_argv("ipmi_sim", &words)?;
+    let answers = format!("ipmitool -I lanplus -H {address} -U fence -P {password} power status");
+    host.wait_for_sh(&answers, STEP_LIMIT).await.map(drop)
+}

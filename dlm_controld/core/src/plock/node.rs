@@ -17,6 +17,7 @@ use group_transfer::Turn;
 
 use super::Effect;
 use super::Notice;
+use super::Operation;
 use super::Request;
 use super::file::Asked;
 use super::file::File;
@@ -193,7 +194,8 @@ impl Plocks {
         };
         let is_here = self.state.caches.get(&number) == Some(&owned)
             && !self.sent.contains_key(&number)
-            && !self.dropped.contains(&number);
+            && !self.dropped.contains(&number)
+            && (self.sent.is_empty() || !self.would_wait(request));
         if is_here {
             self.used.insert(number, now);
             self.run(request, fx);
@@ -203,6 +205,16 @@ impl Plocks {
             *self.sent.entry(number).or_default() += 1;
         }
         self.outbox.push(request);
+    }
+
+    /// Whether a request for an owned file would have to wait. It must then not overtake requests
+    /// for other files: `close` returns before its unlock is applied, and the deadlock search would
+    /// find that lock still held.
+    fn would_wait(&self, request: Request) -> bool {
+        let node = self.config.node;
+        let is_blocked = |file: &File| file.conflict(&Asked { node, request }).is_some();
+        matches!(request.operation, Operation::Lock { wait: true, .. })
+            && self.private.file(request.number).is_some_and(is_blocked)
     }
 
     /// Sends the requests that are to be sent, unless this node still waits for the state.

@@ -428,8 +428,15 @@ impl World {
 
     /// A link that fails costs no view: where nothing else fails, nobody does.
     fn check_links(&self, view: &cmand_core::View) -> Result<(), Violation> {
+        // A joiner that adopts a new configuration becomes a new incarnation. A ballot that was
+        // already under way can still admit the old one, which then fails.
+        let is_replaced = |member: cmand_core::Member| {
+            let cmand = self.machines[&member.node.0].cmand.as_ref();
+            cmand.is_some_and(|cmand| cmand.incarnation != member.incarnation.0)
+        };
         let mut departed = view.departed.iter();
-        let failed = departed.find(|gone| gone.why == Departure::NodeFailed);
+        let failed =
+            departed.find(|gone| gone.why == Departure::NodeFailed && !is_replaced(gone.member));
         match failed {
             Some(gone) if self.plan.links > 1 && self.plan.is_calm() && !self.healed => {
                 broken(format!(

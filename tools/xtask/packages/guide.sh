@@ -110,7 +110,8 @@ awk '
 while read -r who line <&3; do
 	case $line in
 	*mkfs.gfs2*) break ;;
-	*gfs2-utils*) continue ;;
+	# The containers have no package archive and no management controllers.
+	*gfs2-utils* | "fence_tool test "*) continue ;;
 	"<"*)
 		path=${line#<}
 		awk -v want="${path##* }" '

@@ -68,7 +68,9 @@ async fn run(ctx: Ctx, series: &'static str) -> Result<()> {
     };
     let release = sh(run.cluster.node(1), "uname -r").await?;
     ensure!(release.starts_with(&format!("{series}.")), "{release}");
-    let booted = async { tokio::try_join!(run.install(1), run.install(2), run.install(3)) };
+    // A node that starts much later than the others is fenced, so all install first.
+    tokio::try_join!(run.install(1), run.install(2), run.install(3))?;
+    let booted = async { tokio::try_join!(run.start(1), run.start(2), run.start(3)) };
     ctx.timed("systemd", booted).await?;
     ctx.timed("how-to", run.follow_how_to()).await?;
     ctx.timed("refresh", run.refresh_on_request()).await?;
@@ -91,9 +93,14 @@ impl Run<'_> {
             1 => "cp /usr/sbin/dlm_tool /root/stock_dlm_tool; dpkg -i /root/conclave_*.deb",
             _ => "dpkg -x /root/conclave_*.deb /",
         };
+        sh(node, install).await.map(drop)
+    }
+
+    async fn start(&self, id: u32) -> Result<()> {
+        let node = self.cluster.node(id);
         // The units load the module.
         let enable = "rmmod dlm; systemctl --root=/ enable cmand fenced dlm_controld";
-        walkthrough::start_systemd(node, &format!("{install}; {enable}")).await?;
+        walkthrough::start_systemd(node, enable).await?;
         walkthrough::wait_for_boot(node).await?;
         self.stack.wait_for_view(id, &[1, 2, 3], LIMIT).await
     }

@@ -414,7 +414,8 @@ async fn test(questions: Vec<Question>) -> Vec<Tested> {
         let (answer, failure) = match action {
             None => (
                 Answer::NotAsked,
-                "the agent's metadata lists neither status nor monitor".to_owned(),
+                "the agent's metadata is unavailable, or lists neither status nor monitor"
+                    .to_owned(),
             ),
             Some(action) => match (fence_agent::run(&call, action).await, action) {
                 (Outcome::Success, Action::Status) => (Answer::On, String::new()),

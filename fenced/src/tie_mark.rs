@@ -18,7 +18,7 @@ pub(crate) struct TieMark {
 }
 
 impl TieMark {
-    /// Reads the mark of an earlier daemon. Without a usable one, a tie is counted anew.
+    /// Reads the previous daemon's mark. Without a usable one, a tie's timetable starts again.
     pub(crate) fn open(socket: &Path) -> Self {
         let path = socket.with_extension("tie");
         let text = std::fs::read(&path).unwrap_or_default();

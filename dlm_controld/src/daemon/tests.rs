@@ -668,12 +668,8 @@ async fn a_group_that_cmand_refuses_fails_the_join() {
     world.wait_for("answer web -13").await;
 }
 
-#[tokio::test]
-async fn a_daemon_that_failed_is_fenced_by_request() {
-    let mut world = World::new(FakeKernel::default()).await;
-    world.join().await;
-    world.wait_for("answer web 0").await;
-    world.tell(Event::Group(cmand_client::GroupView {
+fn second_daemon_failed() -> Event {
+    Event::Group(cmand_client::GroupView {
         group: "dlm:ls:web".into(),
         number: 2,
         view: 1,
@@ -681,7 +677,15 @@ async fn a_daemon_that_failed_is_fenced_by_request() {
         joined: vec![],
         departed: vec![(NodeId(2), cmand_client::Departure::ProcessFailed)],
         lost: vec![NodeId(2)],
-    }));
+    })
+}
+
+#[tokio::test]
+async fn a_daemon_that_failed_is_fenced_by_request() {
+    let mut world = World::new(FakeKernel::default()).await;
+    world.join().await;
+    world.wait_for("answer web 0").await;
+    world.tell(second_daemon_failed());
     loop {
         let (_, request) = asked(&mut world.fenced, fenced_client::Reply::Done).await;
         if let fenced_client::Request::Fence { node, .. } = request {
@@ -714,15 +718,7 @@ async fn a_fenced_node_that_stays_in_the_view_gets_a_new_entry_before_the_start(
     let mut world = World::new(FakeKernel::default()).await;
     world.join().await;
     world.wait_for("answer web 0").await;
-    world.tell(Event::Group(cmand_client::GroupView {
-        group: "dlm:ls:web".into(),
-        number: 2,
-        view: 1,
-        members: vec![NodeId(1)],
-        joined: vec![],
-        departed: vec![(NodeId(2), cmand_client::Departure::ProcessFailed)],
-        lost: vec![NodeId(2)],
-    }));
+    world.tell(second_daemon_failed());
     world.wait_for("stopped web").await;
     world.tell_fence(1, &[2]);
     world.tell_fence(1, &[]);

@@ -73,22 +73,29 @@ impl Input<'_> {
             }
             options.extend(layer);
         }
-        // `disable_timeout` would also override a limit that the operator has set.
-        let mut limits = OWN_TIMEOUTS.iter().chain([&DISABLE_TIMEOUT]);
-        let has_own_limit = limits.any(|name| self.has(&options, name));
-        let can_disable = |agent: &Metadata| agent.parameter(DISABLE_TIMEOUT).is_some();
-        if !has_own_limit && self.metadata.is_some_and(can_disable) {
-            options.set(DISABLE_TIMEOUT, "1", false);
+        self.extend_timeouts(&mut options);
+        options
+    }
+
+    /// Keeps the agent's short default timeouts from ending a call before `timeout_s`.
+    fn extend_timeouts(self, options: &mut Options) {
+        let knows = |name: &str| {
+            self.metadata
+                .is_some_and(|agent| agent.parameter(name).is_some())
+        };
+        if !knows(DISABLE_TIMEOUT) || self.has(options, DISABLE_TIMEOUT) {
+            return;
         }
-        if !self.has(&options, DISABLE_TIMEOUT) && self.metadata.is_some_and(can_disable) {
-            for name in OWN_TIMEOUTS {
-                let knows = |agent: &Metadata| agent.parameter(name).is_some();
-                if !self.has(&options, name) && self.metadata.is_some_and(knows) {
-                    options.set(name, &self.device.timeout_s.to_string(), false);
-                }
+        if !OWN_TIMEOUTS.iter().any(|name| self.has(options, name)) {
+            options.set(DISABLE_TIMEOUT, "1", false);
+            return;
+        }
+        // `disable_timeout` would also override the timeout that the operator has set.
+        for name in OWN_TIMEOUTS {
+            if knows(name) && !self.has(options, name) {
+                options.set(name, &self.device.timeout_s.to_string(), false);
             }
         }
-        options
     }
 
     /// Whether an option is set, under any of its names.

@@ -80,8 +80,8 @@ pub struct Why {
     pub cut_off: bool,
     /// The condition that the node's fencing waits for.
     pub wait: Wait,
-    /// The most that is left of the present delay or agent, milliseconds; none if the wait has no
-    /// time limit, or this node does not know it.
+    /// The longest that the current delay or agent can still take, in milliseconds. None if the
+    /// wait has no timeout, or this node does not know it.
     #[serde(default)]
     pub wait_ms: Option<u64>,
     /// The same where two nodes vote, and it is the silent one.

@@ -58,8 +58,10 @@ struct Run<'a> {
 
 async fn run(ctx: Ctx, series: &'static str) -> Result<()> {
     let spec = walkthrough::spec(&ctx, Some(series)).tolerant();
-    // A false positive of FORTIFY_SOURCE in Linux 6.1: the message has a flexible array.
-    ctx.watchdog().allow("dlm_add_requestqueue");
+    if series == "6.1" {
+        // A false positive of FORTIFY_SOURCE: the copied message ends with a flexible array.
+        ctx.watchdog().allow("dlm_add_requestqueue");
+    }
     let cluster = ctx.boot(&spec).await?;
     let run = Run {
         ctx: &ctx,
@@ -194,7 +196,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The other nodes lose power, and n2 boots alone. Its mount must wait for quorum; logins not.
+    /// The other nodes lose power, and n2 boots alone. Only its mount may wait for quorum.
     async fn boot_without_quorum(&self, second: &SystemDisk, third: &SystemDisk) -> Result<()> {
         let [n1, n2, n3] = [1, 2, 3].map(|id| self.cluster.node(id));
         tokio::try_join!(n1.power_off(), n3.power_off())?;

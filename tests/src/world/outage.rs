@@ -34,8 +34,8 @@ impl World {
         self.hang(late, Who::Fenced, notices_ms);
     }
 
-    /// How long an agent that starts now waits for its device, ms. An error: it gives up after so
-    /// long, at once or at its time limit.
+    /// How long an agent that starts now waits for its device, ms. `Err` holds the time after
+    /// which it fails instead: at once, or at its timeout.
     pub(super) fn wait_for_device(&mut self, limit_ms: u64) -> Result<u64, u64> {
         let until_ms = self.outage.until_ms.unwrap_or(0);
         match until_ms.saturating_sub(self.now_ms) {

@@ -71,7 +71,7 @@ impl Domain {
     }
 
     /// The wait that holds up the fencing of a node, and its latest end, which may have passed.
-    /// None if the wait has no time limit.
+    /// None if the wait has no timeout.
     #[must_use]
     pub fn timed_wait(&self, node: NodeId) -> Option<(Wait, Instant)> {
         if self.is_in_tie(node) {

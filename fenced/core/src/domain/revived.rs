@@ -6,8 +6,8 @@
 //! a machine runs one boot at a time. So a record from view W ends every boot that was left behind
 //! in a view before W, and a heartbeat with such a view proves that one of them runs.
 //!
-//! A boot that joins anew has no earlier view. The history catches it, as far as that reaches; any
-//! older one is a member like others, because cmand admits no node that holds anything.
+//! A boot that joins from scratch reports no earlier view. It is recognized while the history has
+//! it. An older one becomes a normal member, which is safe: cmand admits no node that holds locks.
 //!
 //! Both lead to an ordinary accusation, which daemons of all releases apply alike. Once the boot is
 //! fenced, it is the one that the record names.

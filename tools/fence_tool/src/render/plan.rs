@@ -162,7 +162,7 @@ mod tests {
             one(
                 Answer::NotAsked,
                 "",
-                "the agent's metadata lists neither status nor monitor",
+                "the agent's metadata is unavailable, or lists neither status nor monitor",
             ),
         ];
         let mut text = Vec::new();

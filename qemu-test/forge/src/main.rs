@@ -85,9 +85,19 @@ fn tell(line: &str) -> Result<()> {
     writeln!(std::io::stdout(), "{line}").context("writing a line")
 }
 
+/// Returns `None` if the module accepted the connection and reset it before `connect` returned.
+fn connect(address: IpAddr) -> Result<Option<TcpStream>> {
+    match TcpStream::connect((address, PORT)) {
+        Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(None),
+        outcome => outcome.map(Some).context("connecting"),
+    }
+}
+
 /// Sends it all, and returns what came of that.
 fn say(address: IpAddr, words: &[u8]) -> Result<String> {
-    let mut stream = TcpStream::connect((address, PORT)).context("connecting")?;
+    let Some(mut stream) = connect(address)? else {
+        return Ok("reset".to_owned());
+    };
     stream.set_read_timeout(Some(PATIENCE))?;
     let sent = stream.write_all(words);
     let mut answer = [0; 4096];
@@ -144,8 +154,8 @@ fn hello(options: &Options) -> Result<Vec<u8>> {
 }
 
 fn flood(address: IpAddr, count: u32) -> Result<()> {
-    let connect = |_| TcpStream::connect((address, PORT)).context("connecting");
-    let streams = (0..count).map(connect).collect::<Result<Vec<_>>>()?;
+    let streams = (0..count).filter_map(|_| connect(address).transpose());
+    let streams = streams.collect::<Result<Vec<_>>>()?;
     tell(&format!("holds {} connections", streams.len()))?;
     let mut rest = Vec::new();
     std::io::stdin().read_to_end(&mut rest)?;

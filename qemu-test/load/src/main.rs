@@ -32,9 +32,6 @@ const LENGTH: usize = 64;
 /// thousands.
 const WINDOW: u64 = 512;
 
-/// Messages that are handed to cmand together.
-const BURST: u64 = 16;
-
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -86,14 +83,10 @@ impl Member {
         Ok(())
     }
 
-    /// Sends so many messages in one write.
-    async fn send(&mut self, count: u64) -> Result<()> {
+    /// Sends one message with one write, as corosync's library does.
+    async fn send(&mut self) -> Result<()> {
         let (group, payload) = (GROUP.to_owned(), vec![b'x'; LENGTH]);
-        let request = Request::GroupSend { group, payload };
-        for _ in 0..count {
-            self.connection.0.queue(&request)?;
-        }
-        Ok(self.connection.0.flush().await?)
+        self.ask(&Request::GroupSend { group, payload }).await
     }
 
     /// The next event, or none for a reply.
@@ -117,7 +110,7 @@ impl Member {
         let mut times = Vec::new();
         for _ in 0..count {
             let begin = Instant::now();
-            self.send(1).await?;
+            self.send().await?;
             self.message().await?;
             times.push(begin.elapsed());
         }
@@ -130,9 +123,9 @@ impl Member {
         let begin = Instant::now();
         let (mut sent, mut delivered) = (0_u64, 0_u64);
         while begin.elapsed() < time {
-            while sent + BURST <= delivered + WINDOW {
-                self.send(BURST).await?;
-                sent += BURST;
+            while sent < delivered + WINDOW {
+                self.send().await?;
+                sent += 1;
             }
             self.message().await?;
             delivered += 1;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Membership daemons alone, cmand and Debian's corosync, each with its default configuration, on
-//! namespaces of this host.
+//! Membership daemons alone, cmand and Debian's corosync, both with encryption and their default
+//! timeouts, on namespaces of this host.
 //!
 //! Messages are sent by a member of a group with 64 bytes each, on the last node, which decides on
 //! no order; the time is that until the message is back at its sender, so until all nodes have it.
@@ -135,8 +135,8 @@ impl Cluster<'_> {
             }
             Module::InTree => {
                 let mut text =
-                    "totem {\n version: 2\n cluster_name: bench\n crypto_cipher: none\n \
-                                crypto_hash: none\n}\nquorum {\n provider: corosync_votequorum\n}\n\
+                    "totem {\n version: 2\n cluster_name: bench\n crypto_cipher: aes256\n \
+                                crypto_hash: sha256\n}\nquorum {\n provider: corosync_votequorum\n}\n\
                                 logging {\n to_stderr: yes\n to_syslog: no\n}\nnodelist {\n"
                         .to_owned();
                 for id in nodes {
@@ -146,6 +146,7 @@ impl Cluster<'_> {
                     );
                 }
                 text += "}\n";
+                self.nodes.write(node, "/etc/corosync/authkey", &[7; 256])?;
                 let path = "/etc/corosync/corosync.conf";
                 self.nodes.write(node, path, text.as_bytes())
             }

@@ -21,7 +21,7 @@ use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
 use crate::stack::STEP_LIMIT;
 
-/// What this bench measures: the parts of the wait in their order, and then all of it.
+/// The phases of the wait and its total: with each stack's default timeout, and with equal ones.
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("silence seen", "s"),
     Figure::cost("view", "s"),
@@ -29,7 +29,23 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("locks recovered", "s"),
     Figure::cost("journal replayed", "s"),
     Figure::cost("first write", "s").with_bar(Of::Ratio, 0.4),
+    Figure::cost("silence seen, equal", "s"),
+    Figure::cost("view, equal", "s"),
+    Figure::cost("fenced, equal", "s"),
+    Figure::cost("locks recovered, equal", "s"),
+    Figure::cost("journal replayed, equal", "s"),
+    Figure::cost("first write, equal", "s"),
 ];
+
+/// corosync's token timeout on three nodes: 3000 ms, and 650 ms for each node beyond two.
+const COROSYNC_DETECTION: &str = "detection_ms = 3650";
+
+/// Which failure detection timeout our stack uses. corosync always has its default.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Timeout {
+    Default,
+    Equal,
+}
 
 /// The node that dies, and one that goes on.
 const VICTIM: u32 = 3;
@@ -44,8 +60,12 @@ const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
                     do echo wrote $i; done";
 
 /// Cuts the power of the victim and measures until a survivor has written to its file.
-pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
-    let stack = sample.mount(None).await?;
+pub(super) async fn measure(sample: &mut StackSample<'_>, timeout: Timeout) -> Result<()> {
+    let (detection, suffix) = match timeout {
+        Timeout::Default => ("", ""),
+        Timeout::Equal => (COROSYNC_DETECTION, ", equal"),
+    };
+    let stack = sample.mount(detection, None).await?;
     let cluster = std::sync::Arc::clone(&sample.cluster);
     for node in cluster.nodes() {
         let load = node.spawn("load", program_of(&["sh", "-c", LOAD]))?;
@@ -127,10 +147,9 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
         fenced < written,
         "written after {written} s, fenced after {fenced} s"
     );
-    sample.add("silence seen", seen)?;
-    sample.add("view", view)?;
-    sample.add("fenced", fenced)?;
-    sample.add("locks recovered", recovered)?;
-    sample.add("journal replayed", replayed)?;
-    sample.add("first write", written)
+    let times = [seen, view, fenced, recovered, replayed, written];
+    for (figure, time) in FIGURES.iter().zip(times) {
+        sample.add(&format!("{}{suffix}", figure.name), time)?;
+    }
+    Ok(())
 }

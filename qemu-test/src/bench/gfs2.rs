@@ -61,7 +61,7 @@ const LIMIT: Duration = Duration::from_secs(400);
 
 /// Takes a sample of all figures.
 pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
-    sample.mount(None).await?;
+    sample.mount("", None).await?;
     let nodes = sample.cluster.nodes().to_vec();
     let count = sample.size.pick(10_000, 30);
     // First, for GFS2 goes on with removed files in the background. Ten thousand would take half a

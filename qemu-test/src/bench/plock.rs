@@ -71,7 +71,7 @@ impl Case {
 
     /// Takes a sample of its figures.
     pub(super) async fn measure(self, sample: &mut StackSample<'_>) -> Result<()> {
-        sample.mount(Some(self.settings)).await?;
+        sample.mount("", Some(self.settings)).await?;
         let nodes = sample.cluster.nodes().to_vec();
         let count = sample.size.pick(1000, 100);
         let one = spun(&nodes[0], 1, count).await?;

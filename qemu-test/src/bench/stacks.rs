@@ -46,13 +46,13 @@ impl StackSample<'_> {
         self.sheet.add(self.side, name, value)
     }
 
-    /// Starts the stack on all nodes and mounts a new file system on each. `dlm`: a setting of
-    /// ours, and the same of the distribution's dlm_controld.
-    pub(super) async fn mount(&self, dlm: Option<[&str; 2]>) -> Result<AnyStack> {
+    /// Starts the stack on all nodes and mounts a new file system on each. `line` goes into
+    /// our `[cluster]`. `dlm`: a setting of ours, and the same of the distribution's dlm_controld.
+    pub(super) async fn mount(&self, line: &str, dlm: Option<[&str; 2]>) -> Result<AnyStack> {
         let cluster = &self.cluster;
         let stack = match self.side {
             Module::Ours => {
-                let stack = Stack::new(cluster, |_| Module::Ours);
+                let stack = Stack::new(cluster, |_| Module::Ours).with_cluster(line);
                 AnyStack::Ours(match dlm {
                     Some([ours, _]) => stack.with_dlm(ours),
                     None => stack,

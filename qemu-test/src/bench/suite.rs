@@ -23,6 +23,7 @@ use super::cluster;
 use super::drive::Driver;
 use super::drive::Wire;
 use super::failover;
+use super::failover::Timeout;
 use super::figure::Figure;
 use super::figure::Row;
 use super::figure::Sheet;
@@ -63,7 +64,7 @@ pub struct Suite {
 }
 
 impl Suite {
-    /// A quick run leaves out the last parts if they only repeat another one at a larger size. The
+    /// A quick run leaves out the last parts if they only repeat another with other numbers. The
     /// parts of such a bench have equally many figures, in the same order.
     fn at(self, size: Size) -> Self {
         let is_run = |part: &&Part| size == Size::Full || !part.is_repetition();
@@ -146,7 +147,10 @@ pub const ALL: &[Suite] = &[
         name: "failover",
         about: "a GFS2 node loses its power; the peer is Debian's corosync and dlm_controld",
         figures: failover::FIGURES,
-        parts: &[Part::Failover],
+        parts: &[
+            Part::Failover(Timeout::Default),
+            Part::Failover(Timeout::Equal),
+        ],
     },
     Suite {
         name: "cluster",
@@ -190,7 +194,7 @@ enum Part {
     Recovery(recovery::Case),
     Plock(plock::Case),
     Gfs2,
-    Failover,
+    Failover(Timeout),
     /// Without machines: so many namespaces.
     Cluster(u32),
 }
@@ -199,6 +203,7 @@ impl Part {
     fn is_repetition(self) -> bool {
         matches!(self, Part::Cluster(nodes) if nodes > cluster::SIZES[0])
             || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
+            || matches!(self, Part::Failover(Timeout::Equal))
     }
 
     fn name(self) -> String {
@@ -215,7 +220,8 @@ impl Part {
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
             Part::Gfs2 => "files".to_owned(),
-            Part::Failover => "power cut".to_owned(),
+            Part::Failover(Timeout::Default) => "power cut".to_owned(),
+            Part::Failover(Timeout::Equal) => "power cut, equal timeouts".to_owned(),
             Part::Cluster(nodes) => format!("{nodes} nodes"),
         }
     }
@@ -236,7 +242,7 @@ impl Part {
             Part::Memory(_) => (1, memory::MEMORY_MIB),
             Part::Recovery(case) => (case.nodes, case.memory_mib),
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
-            Part::Gfs2 | Part::Failover => return Ok(stacks::spec(size, 3)),
+            Part::Gfs2 | Part::Failover(_) => return Ok(stacks::spec(size, 3)),
             Part::Cluster(_) => bail!("it has no machines"),
         };
         let kind = size.kind();
@@ -277,7 +283,7 @@ impl Part {
         match self {
             Part::Plock(case) => Some(case.measure(sample).await),
             Part::Gfs2 => Some(gfs2::measure(sample).await),
-            Part::Failover => Some(failover::measure(sample).await),
+            Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
             Part::Local
             | Part::TwoProcessors
             | Part::Instructions
@@ -295,7 +301,7 @@ impl Part {
 
     async fn measure(self, sample: &mut Sample<'_>) -> Result<()> {
         match self {
-            Part::Plock(_) | Part::Gfs2 | Part::Failover | Part::Cluster(_) => Ok(()),
+            Part::Plock(_) | Part::Gfs2 | Part::Failover(_) | Part::Cluster(_) => Ok(()),
             Part::Local => local::times(sample).await,
             Part::TwoProcessors => local::two_processors(sample).await,
             Part::Instructions => local::instructions(sample).await,

@@ -148,14 +148,14 @@ registry! {
     Full bench_module::INTREE guards &["qemu-test/bench"];
     Full configfs::SCENARIO guards STOCK, &["kmod/controller", "kmod/ffi"];
     Full tracepoints::SCENARIO guards &["kmod/trace.c", "kmod/ffi/trace", "kmod/lockspace"];
-    Default load::SCENARIO guards MODULE, &["tests/clients"];
+    Full load::SCENARIO guards MODULE, &["tests/clients"];
     Full short_memory::SCENARIO guards MODULE;
     Default main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
     Default quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
     Full unshared::SCENARIO guards MODULE;
     Full links::SCENARIO guards CMAND, WIRE;
     Full reconfigure::SCENARIO guards CMAND, FENCED, CONTROLD, &["tools/cman_tool/src"];
-    Default main_job::MIXED guards CONTROLD, MODULE;
+    Full main_job::MIXED guards CONTROLD, MODULE;
     Full directory::SCENARIO guards &["kmod/lockcore"];
     Default file_system::GFS2 guards CONTROLD, MODULE, GFS2;
     Full file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];

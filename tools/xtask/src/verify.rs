@@ -33,6 +33,13 @@ use crate::setup;
 use crate::setup::Prepared;
 use crate::trial;
 
+/// Workspace tests that take a minute or more, and run only with `--full` and `--long`.
+const SLOW_TESTS: [&str; 3] = [
+    "every_planted_mistake_is_found",
+    "a_cluster_that_begins_without_all_is_found",
+    "half_an_hour_of_loss_and_pauses_costs_no_view",
+];
+
 /// Arguments of `cargo xtask test`.
 #[derive(Debug, clap::Args)]
 #[group(multiple = false)]
@@ -191,7 +198,10 @@ impl Test<'_> {
         self.part("cargo test", |tally| {
             let processors = std::thread::available_parallelism().map_or(1, usize::from);
             let mut command = cargo(layout.workspace());
-            command.args(["test", "--workspace", "--no-fail-fast"]);
+            command.args(["test", "--workspace", "--no-fail-fast", "--"]);
+            if tier < Tier::Full {
+                command.args(SLOW_TESTS.iter().flat_map(|name| ["--skip", name]));
+            }
             command.env(
                 "RUST_TEST_THREADS",
                 processors.max(TEST_THREADS).to_string(),

@@ -4,6 +4,7 @@
 
 mod contents;
 mod files;
+mod manual;
 mod places;
 #[cfg(test)]
 mod tests;

@@ -12,6 +12,7 @@ use super::files::put;
 use super::files::put_tree;
 use super::files::read;
 use super::files::write;
+use super::manual;
 use super::places::Places;
 use crate::kmod;
 use crate::manpages::PAGES;
@@ -21,22 +22,13 @@ use crate::series;
 use crate::sizes;
 
 /// Files of the checkout, and their places below `share`.
-const SHARED: [(&str, &str); 6] = [
+const SHARED: [(&str, &str); 3] = [
     ("cmand/man/cluster.toml.5", "man/man5/cluster.toml.5"),
     (
         "tools/packaging/etc/cluster.toml",
         "doc/conclave/examples/cluster.toml",
     ),
     ("kmod/uapi/dlm.yaml", "conclave/dlm.yaml"),
-    ("README.md", "doc/conclave/README.md"),
-    ("ARCHITECTURE.md", "doc/conclave/ARCHITECTURE.md"),
-    ("tests/hazards.md", "doc/conclave/hazards.md"),
-];
-
-/// Directories of the checkout, and their places below `share`.
-const DIRECTORIES: [(&str, &str); 2] = [
-    ("docs", "doc/conclave"),
-    ("tools/schemas", "conclave/schemas"),
 ];
 
 /// Files of `tools/packaging/etc`, and their places below `lib`.
@@ -67,9 +59,8 @@ pub(super) fn user_space(layout: &Layout, built: &Path, places: &Places) -> Resu
     for (source, place) in SHARED {
         put(&from.join(source), &share.join(place), 0o644)?;
     }
-    for (source, place) in DIRECTORIES {
-        put_tree(&from.join(source), &share.join(place))?;
-    }
+    put_tree(&from.join("tools/schemas"), &share.join("conclave/schemas"))?;
+    manual::install(from, &share.join("doc/conclave"))?;
     for daemon in DAEMONS {
         let unit = read(&from.join(format!("{daemon}/systemd/{daemon}.service")))?;
         let place = lib.join(format!("systemd/system/{daemon}.service"));

@@ -88,6 +88,29 @@ fn a_prefix_gets_no_debian_files() {
 }
 
 #[test]
+fn links_of_the_installed_manual_resolve() {
+    let stage = Stage::new("links");
+    stage.install(&[]);
+    let mut links = 0;
+    for directory in ["", "internals"] {
+        let directory = stage.path("usr/share/doc/conclave").join(directory);
+        for page in fs::read_dir(&directory).unwrap() {
+            let page = page.unwrap().path();
+            if page.is_dir() {
+                continue;
+            }
+            for rest in read(&page).unwrap().split("](").skip(1) {
+                let target = rest.split([')', '#']).next().unwrap();
+                let is_found = target.contains("://") || directory.join(target).exists();
+                assert!(is_found, "{}: {target}", page.display());
+                links += 1;
+            }
+        }
+    }
+    assert!(links > 100, "{links}");
+}
+
+#[test]
 fn the_default_prefix_is_usr_local() {
     let places = Line::parse_from(["install"]).args.places().unwrap();
     assert_eq!(places.staged(&places.sbin), Path::new("/usr/local/sbin"));

@@ -138,6 +138,10 @@ pub struct Row {
     /// Greatest sample less the least, divided by the median, of that of both which has more; none
     /// of a single sample.
     pub spread: Option<f64>,
+    /// The least and the greatest sample of ours; none of a single sample.
+    pub ours_range: Option<[f64; 2]>,
+    /// The same of the peer's.
+    pub peer_range: Option<[f64; 2]>,
     /// The bar in words, if there is one.
     pub bar: Option<String>,
     /// Whether it holds.
@@ -227,6 +231,7 @@ impl Sheet {
             [Side::Ours, Side::Peer].map(|side| of(side).map_or(&[][..], Vec::as_slice));
         let spread = spread(ours).into_iter().chain(spread(peer));
         let spread = spread.reduce(f64::max);
+        let (ours_range, peer_range) = (range(ours), range(peer));
         let (ours, peer) = (median(ours), figure.has_peer.then(|| median(peer)));
         let ratio = peer.filter(|peer| *peer != 0.0).map(|peer| ours / peer);
         Row {
@@ -236,6 +241,8 @@ impl Sheet {
             peer,
             ratio,
             spread,
+            ours_range,
+            peer_range,
             bar: figure.bar_text(),
             holds: figure.holds(ours, ratio),
         }
@@ -254,12 +261,17 @@ pub(super) fn median(samples: &[f64]) -> f64 {
     }
 }
 
-fn spread(samples: &[f64]) -> Option<f64> {
+fn range(samples: &[f64]) -> Option<[f64; 2]> {
     if samples.len() < 2 {
         return None;
     }
     let least = samples.iter().copied().reduce(f64::min)?;
     let greatest = samples.iter().copied().reduce(f64::max)?;
+    Some([least, greatest])
+}
+
+fn spread(samples: &[f64]) -> Option<f64> {
+    let [least, greatest] = range(samples)?;
     let middle = median(samples);
     if middle == 0.0 {
         return (least == greatest).then_some(0.0);
@@ -329,6 +341,8 @@ mod tests {
             (3.0, Some(1.5), Some(2.0))
         );
         assert_eq!(call.spread, Some(98.0 / 3.0));
+        assert_eq!(call.ours_range, Some([2.0, 100.0]));
+        assert_eq!(call.peer_range, Some([1.0, 2.0]));
         assert_eq!((&call.bar, call.holds), (&None, None));
         let calls = &rows[1];
         assert_eq!(calls.bar.as_deref(), Some("ratio >= 0.5"));

@@ -126,6 +126,8 @@ mod tests {
             peer: Some(peer),
             ratio: Some(ours / peer),
             spread: None,
+            ours_range: None,
+            peer_range: None,
             bar: None,
             holds: None,
         }
@@ -135,6 +137,7 @@ mod tests {
         vec![
             Row {
                 spread: Some(0.0423),
+                ours_range: Some([14.5, 15.1]),
                 ..row("lock+unlock", "µs", 15.04, 4.4)
             },
             Row {
@@ -183,6 +186,7 @@ mod tests {
                 .map(String::as_str)
                 .collect();
             let mut wanted = HEAD.to_vec();
+            wanted.extend(["ours_range", "peer_range"]);
             wanted.sort_unstable();
             let mut keys = keys;
             keys.sort_unstable();

@@ -136,8 +136,8 @@ impl Cluster<'_> {
             Module::InTree => {
                 let mut text =
                     "totem {\n version: 2\n cluster_name: bench\n crypto_cipher: aes256\n \
-                                crypto_hash: sha256\n}\nquorum {\n provider: corosync_votequorum\n}\n\
-                                logging {\n to_stderr: yes\n to_syslog: no\n}\nnodelist {\n"
+                     crypto_hash: sha256\n}\nquorum {\n provider: corosync_votequorum\n}\n\
+                     logging {\n to_stderr: yes\n to_syslog: no\n}\nnodelist {\n"
                         .to_owned();
                 for id in nodes {
                     let address = Namespaces::address(id);

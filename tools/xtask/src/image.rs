@@ -27,6 +27,8 @@ use crate::run::Log;
 pub(crate) const NODE: Recipe<'_> = Recipe {
     packages: &[
         "corosync",
+        "corosync-notifyd",
+        "crmsh",
         "dlm-controld",
         "fence-agents-ipmilan",
         "fence-agents-kdump",
@@ -44,7 +46,13 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
         "ocfs2-tools",
         "open-iscsi",
         "openipmi",
+        "pacemaker",
+        "pacemaker-cli-utils",
+        "pcs",
         "procps",
+        "resource-agents",
+        "sbd",
+        "snmptrapd",
         "strace",
         "systemd",
     ],

@@ -40,6 +40,10 @@ pub(super) const FIGURES: &[Figure] = &[
 /// corosync's token timeout on three nodes: 3000 ms, and 650 ms for each node beyond two.
 const COROSYNC_DETECTION: &str = "detection_ms = 3650";
 
+/// The stock dlm_controld fences nobody for 30 s after a node has joined. The bench cuts the power
+/// sooner than that, but stands for a cluster that has been running for a while.
+const NO_JOIN_DELAY: &str = "post_join_delay=0";
+
 /// Which failure detection timeout our stack uses. corosync always has its default.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Timeout {
@@ -65,7 +69,7 @@ pub(super) async fn measure(sample: &mut StackSample<'_>, timeout: Timeout) -> R
         Timeout::Default => ("", ""),
         Timeout::Equal => (COROSYNC_DETECTION, ", equal"),
     };
-    let stack = sample.mount(detection, None).await?;
+    let stack = sample.mount(detection, Some(["", NO_JOIN_DELAY])).await?;
     let cluster = std::sync::Arc::clone(&sample.cluster);
     for node in cluster.nodes() {
         let load = node.spawn("load", program_of(&["sh", "-c", LOAD]))?;

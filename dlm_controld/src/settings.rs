@@ -56,13 +56,16 @@ const _: () = assert!(config::WEIGHT_MAX <= wire::WEIGHT_MAX);
 
 impl Settings {
     /// # Errors
-    /// When this machine is none of the configured nodes.
+    /// [`SettingsError`].
     pub(crate) fn new(
         config: &Config,
         file: &Path,
         name: Option<&str>,
         load: bool,
-    ) -> Result<Self, IdentityError> {
+    ) -> Result<Self, SettingsError> {
+        if !config.fence.enabled {
+            return Err(SettingsError::FencingDisabled);
+        }
         let local = config.local_node(name)?;
         let (node, weight) = (local.id, local.weight);
         Ok(Self {
@@ -118,6 +121,18 @@ fn plock_settings(node: NodeId, dlm: &cluster_rt::config::Dlm) -> crate::plock::
     }
 }
 
+/// The configuration is valid, but the daemon cannot run with it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SettingsError {
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(
+        "lockspaces need fenced, but the configuration has enabled = false in [fence]; enable \
+         fencing on all nodes, or disable dlm_controld"
+    )]
+    FencingDisabled,
+}
+
 /// Why the daemon ended although nobody asked it to.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DaemonError {
@@ -163,5 +178,19 @@ impl DaemonError {
             Self::Expelled(_) | Self::Leftovers(_) | Self::Stuck { .. } => exit::RESET,
             Self::Protocol(_) => exit::REFUSED,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_without_fencing_gets_no_lockspaces() {
+        let text = "[cluster]\nname = 'a'\n[[node]]\nid = 1\nname = 'n1'\naddress = '10.0.0.1'\n\
+                    [fence]\nenabled = false\n";
+        let config = config::parse(text).unwrap();
+        let settings = Settings::new(&config, Path::new(config::PATH), Some("n1"), false);
+        assert!(matches!(settings, Err(SettingsError::FencingDisabled)));
     }
 }

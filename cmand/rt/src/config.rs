@@ -12,6 +12,7 @@ mod build;
 mod changes;
 mod edit;
 mod fence;
+mod groupd;
 mod hosts;
 mod options;
 mod quorum;
@@ -34,6 +35,7 @@ pub use edit::Edit;
 pub use fence::FenceDevice;
 pub use fence::FenceMethod;
 pub use fence::FenceUse;
+pub use groupd::Groupd;
 pub use hosts::resolve;
 pub use options::Options;
 pub use options::OptionsError;
@@ -151,6 +153,8 @@ pub struct Config {
     pub fence: Fence,
     /// The settings of section `[dlm]`.
     pub dlm: Dlm,
+    /// The settings of section `[groupd]`.
+    pub groupd: Groupd,
 }
 
 /// The settings of section `[cluster]`.
@@ -220,6 +224,8 @@ impl Node {
 /// The settings of section `[fence]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fence {
+    /// Whether the cluster runs fenced. Without it, dlm_controld refuses to start.
+    pub enabled: bool,
     /// Wait this long after a failure.
     pub post_fail_delay_ms: u32,
     /// Wait this long for nodes that were never seen.

@@ -46,6 +46,7 @@ use super::POST_JOIN_DELAY_MS;
 use super::VOTES_MAX;
 use super::WEIGHT_MAX;
 use super::Wire;
+use super::groupd;
 use super::hosts;
 use super::quorum;
 use super::reader::At;
@@ -100,6 +101,7 @@ fn read(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Confi
     let links = links(root, &nodes, mistakes);
     let fence = fence(root, mistakes);
     let dlm = dlm(root, mistakes);
+    let groupd = root.table("groupd", "[groupd]", mistakes);
     let mut quorum = root.table("quorum", "[quorum]", mistakes);
     let absent = quorum
         .as_mut()
@@ -113,9 +115,11 @@ fn read(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Confi
     let expected_votes = cluster.as_ref().map(|cluster| cluster.expected_votes);
     let quorum =
         quorum.map(|section| quorum::read(section, &nodes, absent, expected_votes, mistakes));
+    let quorum = quorum.unwrap_or_default();
+    let groupd = groupd.map(|section| groupd::read(section, &nodes, &quorum, mistakes));
     Some(Config {
         cluster: cluster?,
-        quorum: quorum.unwrap_or_default(),
+        quorum,
         nodes,
         links,
         fence_devices: fence_devices
@@ -124,6 +128,7 @@ fn read(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Confi
             .collect(),
         fence,
         dlm,
+        groupd: groupd.unwrap_or_default(),
     })
 }
 
@@ -618,6 +623,7 @@ fn is_program(name: &str) -> bool {
 
 fn fence(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Fence {
     let mut fence = Fence {
+        enabled: true,
         post_fail_delay_ms: 0,
         post_join_delay_ms: POST_JOIN_DELAY_MS,
         clean_start: false,
@@ -625,6 +631,8 @@ fn fence(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Fence {
         tie_delay_ms: None,
     };
     if let Some(mut section) = root.table("fence", "[fence]", mistakes) {
+        let enabled = section.optional::<bool>("enabled", mistakes);
+        fence.enabled = enabled.is_none_or(|yes| yes.value);
         let limits = 0..=DELAY_MS_MAX;
         fence.post_fail_delay_ms =
             section.number("post_fail_delay_ms", limits.clone(), 0, mistakes);

@@ -10,11 +10,13 @@ use std::collections::BTreeSet;
 
 use super::Config;
 use super::Dlm;
+use super::Fence;
 use super::FenceDevice;
 use super::Node;
 
 const KERNEL: &str = "the DLM depends on it while any lockspace exists";
 const IDENTITY: &str = "the nodes use it to identify each other";
+const FENCING: &str = "lockspaces depend on fencing, and all nodes must use the same setting";
 const LOG_DEBUG: &str = "dlm_controld passes it to the kernel only at startup";
 const ENABLE_PLOCK: &str = "programs may hold POSIX locks, and all nodes must use the same setting";
 const OWNERSHIP: &str = "dlm_controld sets up its tracking of POSIX lock requests at startup";
@@ -64,8 +66,9 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
             .collect()
     };
     all.note("[[fence_device]]", devices(old) != devices(new), None);
-    all.note("[fence]", old.fence != new.fence, None);
+    all.compare_fence(&old.fence, &new.fence);
     all.compare_dlm(&old.dlm, &new.dlm);
+    all.note("[groupd]", old.groupd != new.groupd, None);
     all.0
 }
 
@@ -93,6 +96,12 @@ impl Changes {
             let what = what.to_owned();
             self.0.push(Change { what, obstacle });
         }
+    }
+
+    fn compare_fence(&mut self, old: &Fence, new: &Fence) {
+        let enabled = old.enabled;
+        self.note("[fence] enabled", enabled != new.enabled, Some(FENCING));
+        self.note("[fence]", *old != Fence { enabled, ..*new }, None);
     }
 
     fn compare_dlm(&mut self, old: &Dlm, new: &Dlm) {
@@ -188,7 +197,17 @@ mod tests {
 
     #[test]
     fn each_change_is_named_and_what_the_kernel_keeps_is_an_obstacle() {
-        let cases: [Case<'_>; 16] = [
+        let cases: [Case<'_>; 18] = [
+            (
+                "agent = \"x\"",
+                "agent = \"x\"\n[fence]\nenabled = false",
+                &[("[fence] enabled", false)],
+            ),
+            (
+                "agent = \"x\"",
+                "agent = \"x\"\n[groupd]\nhold_ms = 1",
+                &[("[groupd]", true)],
+            ),
             ("id = 2", "# Moved down.\nid = 2", &[]),
             ("name = \"a\"", "name = \"b\"", &[("name", false)]),
             (

@@ -33,6 +33,7 @@ pub(crate) fn core_config(
     } = live_config(config);
     core::Config {
         priorities,
+        has_fencing: config.fence.enabled,
         cluster: config.cluster.name.clone(),
         key,
         node: core::NodeId(node.id),

@@ -50,6 +50,7 @@ use crate::datagrams::Datagram;
 use crate::datagrams::Inbox;
 use crate::known;
 use crate::mailbox;
+use crate::notices::Message;
 use crate::notices::Notices;
 use crate::observer::Observer;
 
@@ -79,6 +80,7 @@ pub(crate) enum Command {
     Join {
         caller: Caller,
         group: String,
+        is_stateless: bool,
     },
     LeaveGroup {
         caller: Caller,
@@ -269,10 +271,7 @@ pub(crate) enum Notice {
         reason: String,
     },
     Group(GroupView),
-    Message {
-        group: String,
-        message: cmand_client::Event,
-    },
+    Message(Message),
     /// Whether the core can take a configuration, or why not.
     Expected {
         of: Proposal,
@@ -311,7 +310,10 @@ pub(crate) enum Notice {
     Expelled {
         reason: String,
     },
-    Rejoining,
+    /// A new incarnation begins, without the local members of these stateless groups.
+    Rejoining {
+        dropped: Vec<String>,
+    },
     Refused {
         reason: String,
     },
@@ -573,8 +575,16 @@ impl Thread {
         // The answer comes before what the request brings about.
         let mut fx = Vec::new();
         let (caller, result) = match command {
-            Command::Join { caller, group } => {
-                let result = core.join_group(now, &group, &mut fx);
+            Command::Join {
+                caller,
+                group,
+                is_stateless,
+            } => {
+                let result = if is_stateless {
+                    core.join_group_stateless(now, &group, &mut fx)
+                } else {
+                    core.join_group(now, &group, &mut fx)
+                };
                 let member = result.is_ok().then_some(caller.client);
                 self.outputs.notices.set_member(group, member);
                 (Some(caller), result)
@@ -833,10 +843,11 @@ impl Sink for Outputs {
             Effect::Rejoining {
                 incarnation,
                 reason,
+                dropped,
             } => {
                 tracing::warn!(%incarnation, reason, "rejoining as a new incarnation");
                 self.kernel(known::Update::Rejoin(incarnation.0));
-                self.notice(Notice::Rejoining);
+                self.notice(Notice::Rejoining { dropped });
             }
             Effect::Refused { reason } => self.end(Notice::Refused { reason }),
             Effect::Left => self.end(Notice::Left),

@@ -98,7 +98,7 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         if let Some(key) = next_key {
             engine.command(engine::Command::DoubtKey(key))?;
         }
-        if config.nodes.iter().any(|node| !node.fence.is_empty()) {
+        if config.fence.enabled && config.nodes.iter().any(|node| !node.fence.is_empty()) {
             // Until fenced has spoken, nobody knows who has to be fenced.
             engine.command(engine::Command::KeepListed {
                 view: 0,

@@ -8,9 +8,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_rt::client::ServerFrame;
+use cluster_rt::frame;
 use cluster_rt::server::Bypass;
 use cluster_rt::server::ClientId;
+use cluster_rt::server::Framing;
 use cmand_client::Event;
+use cmand_client::binary;
 use cmand_core::NodeId;
 use tokio::sync::mpsc;
 
@@ -18,7 +22,43 @@ use crate::engine::Notice;
 
 /// Bytes of payload that the membership thread encodes itself at a time. More goes to the service:
 /// heartbeats must not wait for it.
-const BYPASS_BYTES: usize = 8 * 1024;
+const JSON_BYTES: usize = 8 * 1024;
+
+/// The same for binary frames, which are only copied. A default socket buffer holds this much.
+const BINARY_BYTES: usize = 160 * 1024;
+
+/// A group message for the local member.
+#[derive(Debug)]
+pub(crate) struct Message {
+    pub(crate) group: String,
+    from: NodeId,
+    payload: Vec<u8>,
+}
+
+/// The frames of these messages.
+pub(crate) fn encode(messages: &[Message], framing: Framing) -> Vec<u8> {
+    let mut out = Vec::new();
+    for Message {
+        group,
+        from,
+        payload,
+    } in messages
+    {
+        match framing {
+            Framing::Binary => binary::encode_message(&mut out, group, *from, payload),
+            Framing::Json => {
+                let event = ServerFrame::<(), _>::Event(Event::Message {
+                    group: group.clone(),
+                    from: *from,
+                    payload: payload.clone(),
+                });
+                let json = frame::encode(&event, frame::REPLY_LIMIT);
+                out.extend(json.expect("the largest group message fits in a frame"));
+            }
+        }
+    }
+    out
+}
 
 /// A notice, and a token that the service keeps until it has handled it.
 pub(crate) type Posted = (Notice, Arc<()>);
@@ -33,7 +73,7 @@ pub(crate) struct Notices {
     members: BTreeMap<String, ClientId>,
     /// Messages of one group that go together at the next [`Self::flush`].
     group: String,
-    messages: Vec<Event>,
+    messages: Vec<Message>,
     bytes: usize,
 }
 
@@ -75,7 +115,7 @@ impl Notices {
             self.group.clone_from(&group);
         }
         self.bytes += payload.len();
-        self.messages.push(Event::Message {
+        self.messages.push(Message {
             group,
             from,
             payload,
@@ -88,18 +128,21 @@ impl Notices {
             return;
         }
         let messages = std::mem::take(&mut self.messages);
-        let is_short = std::mem::take(&mut self.bytes) <= BYPASS_BYTES;
+        let bytes = std::mem::take(&mut self.bytes);
+        let encode_if_short = |framing| {
+            let limit = match framing {
+                Framing::Json => JSON_BYTES,
+                Framing::Binary => BINARY_BYTES,
+            };
+            (bytes <= limit).then(|| encode(&messages, framing))
+        };
         let is_next = Arc::get_mut(&mut self.token).is_some();
-        let member = self
-            .members
-            .get(&self.group)
-            .filter(|_| is_short && is_next);
-        if member.is_some_and(|client| self.bypass.events(*client, &messages)) {
+        let member = self.members.get(&self.group).filter(|_| is_next);
+        if member.is_some_and(|client| self.bypass.frames(*client, encode_if_short)) {
             return;
         }
         for message in messages {
-            let group = self.group.clone();
-            self.send(Notice::Message { group, message });
+            self.send(Notice::Message(message));
         }
     }
 }
@@ -133,10 +176,7 @@ mod tests {
 
         let in_hand = service.try_recv().unwrap();
         deliver(1);
-        assert!(matches!(
-            service.try_recv(),
-            Ok((Notice::Message { .. }, _))
-        ));
+        assert!(matches!(service.try_recv(), Ok((Notice::Message(_), _))));
         drop(in_hand);
         deliver(2);
         assert!(service.is_empty());

@@ -23,6 +23,7 @@ use cluster_rt::notify::Manager;
 use cluster_rt::notify::State;
 use cluster_rt::realtime;
 use cluster_rt::server::ClientId;
+use cluster_rt::server::Framing;
 use cluster_rt::server::Input;
 use cluster_rt::server::Peer;
 use cluster_rt::server::Server;
@@ -56,6 +57,7 @@ use crate::engine::Command;
 use crate::engine::Engine;
 use crate::engine::Notice;
 use crate::memory::Memory;
+use crate::notices;
 use crate::notices::Notices;
 use crate::notices::Posted;
 use answers::Answers;
@@ -162,7 +164,7 @@ pub(crate) async fn run(
         what: "cannot set up signal handling",
         source,
     };
-    let server = Server::bind(&setup.args.socket)?;
+    let server = Server::bind_with(&setup.args.socket, cmand_client::binary::decode_send)?;
     let (sender, mut notices) = Notices::new(server.bypass());
     let engine = start(sender)?;
     // After the last thread has begun. On a busy node messages would wait here for their turn.
@@ -410,9 +412,12 @@ impl Service<'_> {
                 let client = caller.client.0;
                 Some(Command::ClientAnswered { client })
             }
-            Request::GroupJoin { group } => {
-                self.claim(caller, &group)?;
-                Some(Command::Join { caller, group })
+            Request::GroupJoin { group } => Some(self.join(caller, group, false)?),
+            Request::GroupJoinStateless { group } => Some(self.join(caller, group, true)?),
+            Request::Binary => {
+                self.reply(caller, Ok(Reply::Done));
+                self.server.set_framing(caller.client, Framing::Binary);
+                None
             }
             Request::GroupLeave { group } => {
                 self.check_owner(caller, &group)?;
@@ -531,23 +536,31 @@ impl Service<'_> {
     }
 
     /// A group has one member per node: the first client that asks.
-    fn claim(&mut self, caller: Caller, group: &str) -> Result<(), Refusal> {
+    fn join(
+        &mut self,
+        caller: Caller,
+        group: String,
+        is_stateless: bool,
+    ) -> Result<Command, Refusal> {
         if !self.subscribers.contains_key(&caller.client) {
             let message =
                 "subscribe before joining a group: group messages are delivered as events";
             return Err(Refusal::new(RefusalKind::Invalid, message));
         }
-        if let Some(owner) = self.owners.get(group) {
+        if let Some(owner) = self.owners.get(&group) {
             let message = format!(
                 "client {} on this node is already a member of group {group:?}",
                 self.name_of(*owner)
             );
             return Err(Refusal::new(RefusalKind::Busy, message));
         }
-        self.owners.insert(group.to_owned(), caller.client);
-        self.joins
-            .insert((caller.client, caller.id), group.to_owned());
-        Ok(())
+        self.owners.insert(group.clone(), caller.client);
+        self.joins.insert((caller.client, caller.id), group.clone());
+        Ok(Command::Join {
+            caller,
+            group,
+            is_stateless,
+        })
     }
 
     fn check_owner(&self, caller: Caller, group: &str) -> Result<(), Refusal> {
@@ -620,9 +633,10 @@ impl Service<'_> {
                 self.tell_all(&Event::Quorum { quorate, reason });
             }
             Notice::Group(view) => self.handle_group(view)?,
-            Notice::Message { group, message } => {
-                if let Some(member) = self.member_of(&group) {
-                    self.server.event(member, message);
+            Notice::Message(message) => {
+                if let Some(member) = self.member_of(&message.group) {
+                    let encode = |framing| notices::encode(&[message], framing);
+                    self.server.frames(member, encode);
                 }
             }
             Notice::Expected { of, result } => self.expected(of, result)?,
@@ -646,7 +660,8 @@ impl Service<'_> {
                 self.end_agreement()?;
                 self.end_key_change()?;
             }
-            Notice::Rejoining => {
+            Notice::Rejoining { dropped } => {
+                self.disconnect_members(&dropped)?;
                 self.view = None;
                 self.end_agreement()?;
                 self.end_key_change()?;
@@ -683,9 +698,10 @@ impl Service<'_> {
             }
             Notice::Tie(tie) => {
                 self.tie = tie;
+                let has_fencing = self.setup.config.fence.enabled;
                 match (self.tie_breaker, tie) {
                     (Some(client), _) => self.server.event(client, Event::Tie(tie)),
-                    (None, Some(tie)) if tie.view > 0 => tracing::warn!(
+                    (None, Some(tie)) if tie.view > 0 && has_fencing => tracing::warn!(
                         node = %tie.node,
                         "the other node is unreachable and cannot be fenced, because fenced is not \
                          running here; start fenced"
@@ -737,6 +753,17 @@ impl Service<'_> {
             true => Ok(()),
             false => self.answers.released(&self.engine, owner),
         }
+    }
+
+    /// Closes the connections of the local members that the core has dropped from these groups.
+    fn disconnect_members(&mut self, groups: &[String]) -> Result<(), Error> {
+        for group in groups {
+            if let Some(member) = self.member_of(group) {
+                self.server.close(member);
+                self.disown(group)?;
+            }
+        }
+        Ok(())
     }
 
     fn handle_view(&mut self, view: View) {
@@ -826,7 +853,8 @@ impl Service<'_> {
         if let Some(expelled) = &self.expelled {
             return expelled.clone();
         }
-        if self.tie.is_some() && self.tie_breaker.is_none() && !status.quorate {
+        let lacks_fenced = self.setup.config.fence.enabled && self.tie_breaker.is_none();
+        if self.tie.is_some() && lacks_fenced && !status.quorate {
             return format!(
                 "{}; fenced is not running on this node: start it",
                 status.reason

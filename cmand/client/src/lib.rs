@@ -9,7 +9,10 @@
 //! Only the primary component forms new views. A node that loses quorum keeps its last view and
 //! receives [`Event::Quorum`] with `quorate: false`. If the partition heals before a later view is
 //! formed, the node continues in its view. Otherwise a node with group members is expelled
-//! ([`Event::Expelled`]), and a node without any rejoins as a new incarnation.
+//! ([`Event::Expelled`]), and a node without any rejoins as a new incarnation. For the one
+//! exception, see [`Request::GroupJoinStateless`].
+
+pub mod binary;
 
 use std::path::Path;
 use std::time::Duration;
@@ -146,6 +149,16 @@ pub enum Request {
         /// others fence this node for what these clients hold.
         force: bool,
     },
+    /// Like [`Request::GroupJoin`], for a member that holds nothing. With `[fence] enabled =
+    /// false`, an evicted node that has only such members is not expelled. cmand discards their
+    /// undelivered messages, closes their connections, and rejoins as a new incarnation.
+    GroupJoinStateless {
+        /// Name of the group; cmand creates it when its first member joins.
+        group: String,
+    },
+    /// After the reply, group messages to this connection are [`binary`] frames. A [`Connection`]
+    /// cannot read those; use [`cluster_rt::frame::Decoder::take_body`].
+    Binary,
 }
 
 impl Request {
@@ -158,6 +171,8 @@ impl Request {
             | Self::Subscribe { .. }
             | Self::Pong
             | Self::GroupJoin { .. }
+            | Self::GroupJoinStateless { .. }
+            | Self::Binary
             | Self::GroupLeave { .. }
             | Self::GroupSend { .. }
             | Self::Probe { .. }

@@ -54,6 +54,8 @@ pub struct Config {
     pub ties: Ties,
     /// A cluster begins when all nodes that vote are there, not only a majority.
     pub wait_for_all: bool,
+    /// Whether the cluster runs fenced. All nodes must agree, and it never changes in a core.
+    pub has_fencing: bool,
     /// Nodes whose votes are not counted while they are away.
     pub absent: Absent,
     /// A node silent for this long is suspected.
@@ -236,14 +238,16 @@ impl Config {
                 .collect(),
             ties: self.ties.clone(),
             wait_for_all: self.wait_for_all,
+            has_fencing: self.has_fencing,
         }
     }
 
-    /// A digest of the settings by which majorities are counted. A change of links or times does
-    /// not affect it.
+    /// A digest of the settings by which majorities are counted. A change of links, times or
+    /// `has_fencing` does not affect it.
     pub(crate) fn majorities(&self) -> u64 {
         let timeless = Self {
             detection_ms: 0,
+            has_fencing: true,
             ..self.clone()
         };
         timeless.digest()
@@ -264,6 +268,9 @@ impl Config {
         // know these rules.
         if self.wait_for_all {
             hash.update(b"wait_for_all");
+        }
+        if !self.has_fencing {
+            hash.update(b"no fencing");
         }
         match &self.ties {
             Ties::Nobody => {}

@@ -121,6 +121,9 @@ pub enum Effect {
         incarnation: Incarnation,
         /// How this node found out, one line for logs.
         reason: String,
+        /// The stateless groups that this node is no longer a member of. Its undelivered messages
+        /// to them are discarded.
+        dropped: Vec<String>,
     },
     /// The cluster does not take this node. Nothing follows.
     Refused {

@@ -354,12 +354,14 @@ pub struct FileSummary {
     pub ties: Ties,
     /// A cluster begins when all nodes that vote are there.
     pub wait_for_all: bool,
+    /// The cluster runs fenced.
+    pub has_fencing: bool,
 }
 
 impl FileSummary {
     /// Whether it has something that early versions do not know.
     fn has_rules(&self) -> bool {
-        self.ties != Ties::Nobody || self.wait_for_all
+        self.ties != Ties::Nobody || self.wait_for_all || !self.has_fencing
     }
 }
 

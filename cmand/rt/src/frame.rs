@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Frames of the control sockets: a little-endian `u32` length, then that many
-//! bytes of JSON.
+//! bytes of JSON. A daemon may also define binary frames, whose body starts with [`BINARY`].
 //!
 //! Pure: turns values into bytes and bytes into values, and knows no socket.
 //! The length is checked against the reader's limit before anything is kept,
@@ -15,6 +15,9 @@ pub const REQUEST_LIMIT: usize = 2 * crate::config::FILE_LIMIT + 1024;
 
 /// Most bytes of JSON in one frame from a daemon; debug dumps are the largest.
 pub const REPLY_LIMIT: usize = 8 * 1024 * 1024;
+
+/// The first byte of a binary body. No JSON text starts with it.
+pub const BINARY: u8 = 0;
 
 /// Bytes of the length prefix.
 const PREFIX: usize = 4;
@@ -49,6 +52,17 @@ pub fn encode<T: Serialize>(value: &T, limit: usize) -> Result<Vec<u8>, FrameErr
         _ => return Err(FrameError::TooLong { length, limit }),
     }
     Ok(bytes)
+}
+
+/// Appends a frame whose body is the concatenation of `parts`.
+pub fn append(out: &mut Vec<u8>, parts: &[&[u8]]) {
+    let length: usize = parts.iter().map(|part| part.len()).sum();
+    out.reserve(PREFIX + length);
+    // Every reader refuses a saturated length.
+    out.extend(u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes());
+    for part in parts {
+        out.extend_from_slice(part);
+    }
 }
 
 /// Collects bytes of a stream and hands out whole frames.
@@ -99,6 +113,14 @@ impl Decoder {
         &mut self,
         read: impl FnOnce(&[u8]) -> serde_json::Result<T>,
     ) -> Result<Option<T>, FrameError> {
+        Ok(self.take_body()?.map(read).transpose()?)
+    }
+
+    /// The body of the next whole frame, without a copy, or `None` until more bytes are fed.
+    ///
+    /// # Errors
+    /// [`FrameError::TooLong`]; the stream must then be closed.
+    pub fn take_body(&mut self) -> Result<Option<&[u8]>, FrameError> {
         let rest = &self.buffer[self.taken..];
         let Some(prefix) = rest.first_chunk::<PREFIX>() else {
             return Ok(None);
@@ -110,12 +132,11 @@ impl Decoder {
                 limit: self.limit,
             });
         }
-        let Some(json) = rest.get(PREFIX..PREFIX + length) else {
+        let Some(body) = rest.get(PREFIX..PREFIX + length) else {
             return Ok(None);
         };
-        let value = read(json)?;
         self.taken += PREFIX + length;
-        Ok(Some(value))
+        Ok(Some(body))
     }
 }
 

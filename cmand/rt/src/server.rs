@@ -146,6 +146,18 @@ pub enum BindError {
     },
 }
 
+/// The encoding that a client has chosen for those events that have two.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Framing {
+    /// JSON, the default.
+    Json,
+    /// The daemon's binary frames.
+    Binary,
+}
+
+/// Decodes the body of a binary request. `None`: the body must be JSON.
+pub type BinaryDecoder<Q> = fn(&[u8]) -> Option<Q>;
+
 type Clients = Arc<Mutex<BTreeMap<ClientId, Outbox>>>;
 
 fn locked(clients: &Clients) -> MutexGuard<'_, BTreeMap<ClientId, Outbox>> {
@@ -173,6 +185,14 @@ impl<Q: DeserializeOwned + Send + 'static> Server<Q> {
     /// # Errors
     /// [`BindError`].
     pub fn bind(path: &Path) -> Result<Self, BindError> {
+        Self::bind_with(path, |_| None)
+    }
+
+    /// Like [`Self::bind`], for a daemon that also accepts binary requests. Their id is 0.
+    ///
+    /// # Errors
+    /// [`BindError`].
+    pub fn bind_with(path: &Path, binary: BinaryDecoder<Q>) -> Result<Self, BindError> {
         let system = |source| BindError::System {
             path: path.to_owned(),
             source,
@@ -191,7 +211,7 @@ impl<Q: DeserializeOwned + Send + 'static> Server<Q> {
         let clients = Clients::default();
         let (inputs, inbox) = mpsc::channel(INBOX_LIMIT);
         let budget = Budget::default();
-        let accept = connection::accept(listener, budget.clone(), clients.clone(), inputs);
+        let accept = connection::accept(listener, budget.clone(), clients.clone(), inputs, binary);
         let accepting = tokio::spawn(accept);
         Ok(Self {
             path: path.to_owned(),
@@ -245,6 +265,21 @@ impl<Q> Server<Q> {
         queue(&mut locked(&self.clients), client, bytes);
     }
 
+    /// Records the encoding that a client has asked for.
+    pub fn set_framing(&self, client: ClientId, framing: Framing) {
+        if let Some(outbox) = locked(&self.clients).get_mut(&client) {
+            outbox.framing = framing;
+        }
+    }
+
+    /// Sends whole frames, which `encode` makes in the client's encoding.
+    pub fn frames(&self, client: ClientId, encode: impl FnOnce(Framing) -> Vec<u8>) {
+        let mut clients = locked(&self.clients);
+        if let Some(bytes) = clients.get(&client).map(|outbox| encode(outbox.framing)) {
+            queue(&mut clients, client, bytes);
+        }
+    }
+
     /// A way to clients for another thread.
     #[must_use]
     pub fn bypass(&self) -> Bypass {
@@ -289,20 +324,24 @@ fn queue(clients: &mut BTreeMap<ClientId, Outbox>, client: ClientId, bytes: Vec<
 pub struct Bypass(Clients);
 
 impl Bypass {
-    /// Sends all of these events, or none: `false` if the client is gone, has older frames waiting,
-    /// or the server is busy with its clients. Then they must go by [`Server::event`].
+    /// Sends all the frames that `encode` makes, or none: `false` if it declines, the client is
+    /// gone or has older frames waiting, or the server is busy. Use [`Server::frames`] then.
     #[must_use]
-    pub fn events<E: Serialize>(&self, client: ClientId, events: &[E]) -> bool {
-        let encode =
-            |event| frame::encode(&ServerFrame::<(), &E>::Event(event), frame::REPLY_LIMIT);
-        let frames: Result<Vec<_>, _> = events.iter().map(encode).collect();
-        let (Ok(frames), Ok(mut clients)) = (frames, self.0.try_lock()) else {
+    pub fn frames(
+        &self,
+        client: ClientId,
+        encode: impl FnOnce(Framing) -> Option<Vec<u8>>,
+    ) -> bool {
+        let Ok(mut clients) = self.0.try_lock() else {
             return false;
         };
-        let mut bytes = frames.concat();
-        let written = clients
-            .get(&client)
-            .map_or(0, |outbox| outbox.write_now(&bytes));
+        let Some(outbox) = clients.get(&client).filter(|outbox| outbox.may_bypass()) else {
+            return false;
+        };
+        let Some(mut bytes) = encode(outbox.framing) else {
+            return false;
+        };
+        let written = outbox.write_now(&bytes);
         if (1..bytes.len()).contains(&written) {
             queue(&mut clients, client, bytes.split_off(written));
         }

@@ -6,6 +6,7 @@
 //! daemons that exchange short messages that is every second wake-up.
 
 use std::io;
+use std::io::IoSlice;
 use std::io::Read;
 use std::io::Write;
 use std::net::Shutdown;
@@ -63,10 +64,15 @@ impl Outgoing {
     }
 
     /// Writes everything. When it is cancelled a part may have been written.
-    pub(crate) async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
-            match (&*self.0).write(bytes) {
-                Ok(length) => bytes = &bytes[length..],
+    pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write_parts(&mut [IoSlice::new(bytes)]).await
+    }
+
+    /// Writes several buffers without joining them first.
+    pub(crate) async fn write_parts(&mut self, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
+        while !parts.is_empty() {
+            match (&*self.0).write_vectored(parts) {
+                Ok(length) => IoSlice::advance_slices(&mut parts, length),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.room().await?,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),

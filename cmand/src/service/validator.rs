@@ -98,10 +98,10 @@ impl Validator {
 
 /// The errors of a file that an older file does not have.
 async fn new_errors(fenced: &Path, text: &str, older: &str) -> Vec<Finding> {
-    let has_devices = config::parse(text).is_ok_and(|config| !config.fence_devices.is_empty());
+    let has_fenced = config::parse(text)
+        .is_ok_and(|config| config.fence.enabled && !config.fence_devices.is_empty());
     let deadline = Instant::now() + START_LIMIT;
-    while has_devices && Instant::now() < deadline && fenced_client::connect(fenced).await.is_err()
-    {
+    while has_fenced && Instant::now() < deadline && fenced_client::connect(fenced).await.is_err() {
         tokio::time::sleep(START_INTERVAL).await;
     }
     let (mut new, old) = tokio::join!(errors(fenced, text), errors(fenced, older));

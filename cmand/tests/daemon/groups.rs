@@ -88,7 +88,7 @@ impl Client {
         }
     }
 
-    fn next_group(&mut self) -> GroupView {
+    pub(crate) fn next_group(&mut self) -> GroupView {
         match self.until("group view", |event| matches!(event, Event::Group(_))) {
             Event::Group(view) => view,
             _ => unreachable!("a group view was looked for"),
@@ -99,6 +99,19 @@ impl Client {
         let group = group.to_owned();
         self.ask(&Request::GroupJoin { group }).unwrap();
         self.next_group()
+    }
+
+    pub(crate) fn join_stateless(&mut self, group: &str) -> GroupView {
+        let group = group.to_owned();
+        self.ask(&Request::GroupJoinStateless { group }).unwrap();
+        self.next_group()
+    }
+
+    /// Reads until the daemon closes the connection.
+    pub(crate) fn wait_for_close(mut self) {
+        let drain = async { while self.connection.1.next().await.is_ok() {} };
+        let closed = async { tokio::time::timeout(LIMIT, drain).await };
+        self.runtime.block_on(closed).expect("a closed connection");
     }
 
     pub(crate) fn send(&mut self, group: &str, payload: &[u8]) {

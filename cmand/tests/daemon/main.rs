@@ -10,6 +10,7 @@
 )]
 
 mod absent;
+mod binary;
 mod candidates;
 mod cluster;
 mod configs;
@@ -21,5 +22,6 @@ mod links;
 mod members;
 mod signals;
 mod starts;
+mod stateless;
 mod ties;
 mod watchdog;

@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! JSON from control sockets, and what daemons say in their groups.
+//! JSON and binary frames from control sockets, and what daemons say in their groups.
 //!
 //! The bytes choose from the words that the protocols know, so that inputs are JSON of the right
 //! form more often than not; a first byte of 255 gives the rest as it is.
 
+use cluster_rt::frame::Decoder;
+use cmand_client::binary;
+
 use crate::input::Input;
 
 /// The dictionary: verbs, keys, and values that have been trouble elsewhere.
-const WORDS: [&str; 48] = [
+const WORDS: [&str; 50] = [
     "status",
     "nodes",
     "dump",
@@ -56,6 +59,8 @@ const WORDS: [&str; 48] = [
     "lockspace",
     "wait",
     "request",
+    "group_join_stateless",
+    "binary",
 ];
 
 const DEPTH: u32 = 5;
@@ -98,6 +103,24 @@ pub fn run(data: &[u8]) {
         value(&mut Input(data), DEPTH).to_string().into_bytes()
     };
     look(&text);
+    look_at_binary(&text);
+    let mut decoder = Decoder::new(4096);
+    for part in text.chunks(7) {
+        decoder.feed(part);
+        while let Ok(Some(body)) = decoder.take_body() {
+            look_at_binary(body);
+        }
+    }
+}
+
+/// A binary body has exactly one encoding.
+fn look_at_binary(body: &[u8]) {
+    if let Some((group, from, payload)) = binary::decode_message(body) {
+        let mut again = Vec::new();
+        binary::encode_message(&mut again, group, from, payload);
+        assert_eq!(&again[4..], body);
+        assert_eq!(binary::decode_send(body).is_some(), from.0 == 0);
+    }
 }
 
 fn look(text: &[u8]) {
@@ -139,6 +162,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         r#"{"probe":{"node":2,"boot_id":null}}"#,
         r#"{"leave":{"force":false}}"#,
         r#""status""#,
+        "\x0b\0\0\0\0\0\0\0\0\x01\0\0\0gx",
     ];
     texts
         .iter()

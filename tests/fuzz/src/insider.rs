@@ -136,6 +136,7 @@ impl Node {
             expected_votes: NODES,
             ties: cmand_core::Ties::Nobody,
             wait_for_all: false,
+            has_fencing: true,
             absent: cmand_core::Absent::default(),
             detection_ms: 1000,
             answer_ms: 10_000,

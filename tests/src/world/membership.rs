@@ -112,6 +112,7 @@ impl World {
             expected_votes: live.expected_votes,
             ties: live.ties,
             wait_for_all: live.wait_for_all,
+            has_fencing: true,
             absent: live.absent,
             detection_ms: live.detection_ms,
             answer_ms: live.answer_ms,
@@ -311,6 +312,7 @@ impl World {
             Effect::Rejoining {
                 incarnation,
                 reason,
+                ..
             } => {
                 trace!(self, "node {node} joins again as {incarnation}: {reason}");
                 if let Some(cmand) = &mut self.machine(node).cmand {

@@ -57,9 +57,13 @@ impl Core {
     ) -> Option<String> {
         let mut others = others.iter().map(|(other, _)| *other);
         if !beat.heard.contains(&self.config.node) {
-            let own = self.config.name(self.config.node);
+            let command = if self.config.has_fencing {
+                format!("fence_tool why {}", self.config.name(self.config.node))
+            } else {
+                "cman_tool status".to_owned()
+            };
             Some(format!(
-                "does not admit this node; if this persists, run `fence_tool why {own}` there"
+                "does not admit this node; if this persists, run `{command}` there"
             ))
         } else if let Some(other) = others.find(|one| *one != node && !beat.heard.contains(one)) {
             Some(format!("has no contact with {}", self.config.name(other)))

@@ -191,8 +191,10 @@ impl Core {
         let waiting = self.view.as_ref().map_or(0, |view| view.order.waiting());
         match self.standing {
             Standing::Going { .. } => self.end_by_leave(fx),
-            Standing::Leaving if idle => self.end_by_leave(fx),
-            Standing::Member if idle && waiting == 0 => self.rejoin(now, reason, fx),
+            Standing::Leaving if idle || self.is_stateless() => self.end_by_leave(fx),
+            Standing::Member if (idle && waiting == 0) || self.is_stateless() => {
+                self.rejoin(now, reason, fx);
+            }
             Standing::Member | Standing::Leaving | Standing::Joining => {
                 // A last time: who had this node fenced must hear that it was not.
                 self.send_heartbeats(now, fx);
@@ -231,6 +233,11 @@ impl Core {
     /// Begins a new incarnation: this node held nothing.
     pub(super) fn rejoin(&mut self, now: Instant, reason: &str, fx: &mut dyn Sink) {
         self.all_down(fx);
+        // Before the first view, joins are only pending, and stay valid.
+        let dropped = match self.view {
+            Some(_) => std::mem::take(&mut self.local).into_keys().collect(),
+            None => Vec::new(),
+        };
         let incarnation = Incarnation(self.config.incarnation.0.wrapping_add(1));
         self.config.incarnation = incarnation;
         self.key = self.ring.present().key(self.config.node, incarnation);
@@ -258,6 +265,7 @@ impl Core {
         fx.push(Effect::Rejoining {
             incarnation,
             reason: reason.to_owned(),
+            dropped,
         });
     }
 

@@ -27,9 +27,17 @@ use crate::wire::TELL_LIMIT;
 /// faster than the cluster delivers is told to wait.
 const WAITING_LIMIT: usize = 4 * 1024 * 1024;
 
+/// This node's membership of a group.
+#[derive(Debug)]
+pub(super) struct LocalGroup {
+    stage: Stage,
+    /// The client holds nothing that would require a reset after an eviction.
+    is_stateless: bool,
+}
+
 /// Where this node stands in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LocalGroup {
+enum Stage {
     /// Its join is not agreed yet.
     Joining,
     /// Its join is agreed: the node receives the group's views and messages.
@@ -112,6 +120,30 @@ impl Core {
         group: &str,
         fx: &mut dyn Sink,
     ) -> Result<(), RequestError> {
+        self.join_as(now, group, false, fx)
+    }
+
+    /// Like [`Self::join_group`], for a client that holds nothing. In a cluster without fencing,
+    /// an evicted node with only such members drops them and rejoins ([`Effect::Rejoining`]).
+    ///
+    /// # Errors
+    /// [`RequestError`]; nothing changed.
+    pub fn join_group_stateless(
+        &mut self,
+        now: Instant,
+        group: &str,
+        fx: &mut dyn Sink,
+    ) -> Result<(), RequestError> {
+        self.join_as(now, group, true, fx)
+    }
+
+    fn join_as(
+        &mut self,
+        now: Instant,
+        group: &str,
+        is_stateless: bool,
+        fx: &mut dyn Sink,
+    ) -> Result<(), RequestError> {
         self.check_open()?;
         if group.is_empty() || group.len() > GROUP_NAME_LIMIT {
             return Err(RequestError::GroupName);
@@ -123,7 +155,11 @@ impl Core {
         if self.local.len() >= GROUP_LIMIT || groups.is_some_and(|g| g.count() >= GROUP_LIMIT) {
             return Err(RequestError::TooManyGroups);
         }
-        self.local.insert(group.to_owned(), LocalGroup::Joining);
+        let local = LocalGroup {
+            stage: Stage::Joining,
+            is_stateless,
+        };
+        self.local.insert(group.to_owned(), local);
         self.submit(now, Operation::Join(group), fx);
         Ok(())
     }
@@ -162,11 +198,11 @@ impl Core {
         fx: &mut dyn Sink,
     ) -> Result<(), RequestError> {
         self.check_open()?;
-        match self.local.get_mut(group) {
-            Some(state @ (LocalGroup::Joining | LocalGroup::Member)) => {
-                *state = LocalGroup::Leaving;
+        match self.local.get_mut(group).map(|local| &mut local.stage) {
+            Some(state @ (Stage::Joining | Stage::Member)) => {
+                *state = Stage::Leaving;
             }
-            Some(LocalGroup::Leaving) | None => return Err(RequestError::NotMember),
+            Some(Stage::Leaving) | None => return Err(RequestError::NotMember),
         }
         self.submit(now, operation, fx);
         Ok(())
@@ -184,9 +220,9 @@ impl Core {
         fx: &mut dyn Sink,
     ) -> Result<(), RequestError> {
         self.check_open()?;
-        match self.local.get(group) {
-            Some(LocalGroup::Joining | LocalGroup::Member) => {}
-            Some(LocalGroup::Leaving) | None => return Err(RequestError::NotMember),
+        match self.local.get(group).map(|local| local.stage) {
+            Some(Stage::Joining | Stage::Member) => {}
+            Some(Stage::Leaving) | None => return Err(RequestError::NotMember),
         }
         if payload.len() > PAYLOAD_LIMIT {
             return Err(RequestError::PayloadLength);
@@ -344,8 +380,10 @@ impl Core {
     fn change_local(&mut self, change: &Change) {
         if change.joined.is_empty() {
             self.local.remove(&change.group);
-        } else if let Some(state @ LocalGroup::Joining) = self.local.get_mut(&change.group) {
-            *state = LocalGroup::Member;
+        } else if let Some(local) = self.local.get_mut(&change.group)
+            && local.stage == Stage::Joining
+        {
+            local.stage = Stage::Member;
         }
     }
 
@@ -359,6 +397,11 @@ impl Core {
             }
             Ok(Operation::Send(..) | Operation::LeaveCluster | Operation::Tell(_)) | Err(_) => {}
         }
+    }
+
+    /// Whether an eviction may discard all local group members and their undelivered messages.
+    pub(super) fn is_stateless(&self) -> bool {
+        !self.config.has_fencing && self.local.values().all(|local| local.is_stateless)
     }
 
     /// Groups this node is a member of, or becoming one.

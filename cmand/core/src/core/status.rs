@@ -180,6 +180,9 @@ impl Core {
             return String::new();
         };
         let name = self.config.name(node);
+        if !self.config.has_fencing {
+            return format!("; fencing is disabled, so this node waits for {name}");
+        }
         let now = format!("`fence_tool fence {node}`");
         if self.view.is_some() {
             format!("; this node regains quorum once {name} is fenced; to fence it now, run {now}")

@@ -573,5 +573,11 @@ fn difference(ours: &Config, me: NodeId, theirs: &FileSummary) -> String {
             theirs.wait_for_all, own.wait_for_all
         );
     }
+    if theirs.has_fencing != own.has_fencing {
+        return format!(
+            "[fence] enabled is {} there, {} here",
+            theirs.has_fencing, own.has_fencing
+        );
+    }
     "the node addresses differ".to_owned()
 }

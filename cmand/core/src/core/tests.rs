@@ -29,5 +29,6 @@ mod rounds;
 mod scenarios;
 mod seeds;
 mod smith;
+mod stateless;
 mod strangers;
 mod ties;

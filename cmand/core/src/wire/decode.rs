@@ -146,6 +146,7 @@ fn summary(from: &mut Reader<'_>) -> Result<FileSummary, Malformed> {
         nodes: from.list(NODE_LIMIT, |from| Ok((node(from)?, from.u32()?)))?,
         ties: Ties::Nobody,
         wait_for_all: false,
+        has_fencing: true,
     })
 }
 
@@ -160,7 +161,10 @@ fn summary_with_rules(from: &mut Reader<'_>) -> Result<FileSummary, Malformed> {
         (4, false) => Ties::Breaker(Breaker::FirstOf(nodes)),
         _ => return Err(Malformed),
     };
-    summary.wait_for_all = from.bool()?;
+    let flags @ 0..4 = from.u8()? else {
+        return Err(Malformed);
+    };
+    (summary.wait_for_all, summary.has_fencing) = (flags & 1 != 0, flags & 2 == 0);
     // One without rules is another message.
     if summary.has_rules() {
         Ok(summary)

@@ -262,7 +262,8 @@ fn rules(out: &mut Writer, summary: &FileSummary) {
     };
     out.u8(kind);
     out.list(nodes, |out, node| out.u32(node.0));
-    out.bool(summary.wait_for_all);
+    // Release 0.1.0 drops a summary with bit 1. It still sees from the digest that files differ.
+    out.u8(u8::from(summary.wait_for_all) | u8::from(!summary.has_fencing) << 1);
 }
 
 fn chunk(out: &mut Writer, chunk: &Chunk) {

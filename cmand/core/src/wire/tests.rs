@@ -171,6 +171,7 @@ fn messages() -> Vec<Message> {
                 nodes: vec![(NodeId(1), 2), (NodeId(4), 1)],
                 ties: Ties::Nobody,
                 wait_for_all: false,
+                has_fencing: true,
             },
         },
         Message::File {
@@ -180,6 +181,7 @@ fn messages() -> Vec<Message> {
                 nodes: vec![(NodeId(1), 1), (NodeId(4), 1)],
                 ties: Ties::Breaker(crate::Breaker::FirstOf(vec![NodeId(4)])),
                 wait_for_all: true,
+                has_fencing: true,
             },
         },
         Message::Install {

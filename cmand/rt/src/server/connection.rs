@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One task that accepts, and per client one that reads and one that writes.
 
+use std::io::IoSlice;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +14,11 @@ use tokio::sync::mpsc;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::BinaryDecoder;
 use super::ClientId;
 use super::Clients;
 use super::FRAME_TIMEOUT;
+use super::Framing;
 use super::Input;
 use super::OTHERS_REQUEST_LIMIT;
 use super::Peer;
@@ -41,6 +44,11 @@ const LINGER: Duration = Duration::from_secs(1);
 /// Frames that are written at once, if so many wait.
 const TOGETHER: usize = 32;
 
+/// Bytes in one read. A privileged client that fills the small buffer gets the large one, which
+/// holds several of the largest group messages.
+const READ_SMALL: usize = 16 * 1024;
+const READ_LARGE: usize = 128 * 1024;
+
 /// After each reply a client that is not privileged waits so long for its next request to be read,
 /// and its place is taken for as long after it has gone: however many connect and ask, a daemon
 /// with real-time threads leaves the processor to others.
@@ -57,6 +65,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// queue is written.
 #[derive(Debug)]
 pub(super) struct Outbox {
+    pub(super) framing: Framing,
     queue: mpsc::UnboundedSender<Parcel>,
     writing: JoinHandle<()>,
     socket: Arc<std::os::unix::net::UnixStream>,
@@ -81,11 +90,13 @@ impl Outbox {
         Ok(())
     }
 
-    /// Writes past the queue if that is empty; returns how many bytes the socket took.
+    /// Whether a write past the queue is allowed, and would overtake nothing.
+    pub(super) fn may_bypass(&self) -> bool {
+        self.place.is_privileged() && self.place.is_written()
+    }
+
+    /// Writes past the queue; returns how many bytes the socket took.
     pub(super) fn write_now(&self, bytes: &[u8]) -> usize {
-        if !self.place.is_privileged() || !self.place.is_written() {
-            return 0;
-        }
         // The writer meets the same error, and the reader reports it.
         (&*self.socket).write(bytes).unwrap_or(0)
     }
@@ -117,8 +128,9 @@ impl Writer {
         let write = async {
             let mut parcels = Vec::new();
             while self.queue.recv_many(&mut parcels, TOGETHER).await > 0 {
-                let together: Vec<&[u8]> = parcels.iter().map(Parcel::bytes).collect();
-                if self.stream.write_all(&together.concat()).await.is_err() {
+                let parts = parcels.iter().map(Parcel::bytes).map(IoSlice::new);
+                let mut parts: Vec<_> = parts.collect();
+                if self.stream.write_parts(&mut parts).await.is_err() {
                     return;
                 }
                 if !self.place.is_privileged() {
@@ -140,13 +152,14 @@ pub(super) async fn accept<Q: DeserializeOwned + Send + 'static>(
     budget: Budget,
     clients: Clients,
     inputs: mpsc::Sender<Input<Q>>,
+    binary: BinaryDecoder<Q>,
 ) {
     let mut last = 0;
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
                 last += 1;
-                if !admit(ClientId(last), stream, &budget, &clients, &inputs) {
+                if !admit(ClientId(last), stream, &budget, &clients, &inputs, binary) {
                     tokio::time::sleep(REFUSED_PAUSE).await;
                 }
             }
@@ -167,6 +180,7 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
     budget: &Budget,
     clients: &Clients,
     inputs: &mpsc::Sender<Input<Q>>,
+    binary: BinaryDecoder<Q>,
 ) -> bool {
     let Ok(credentials) = stream.peer_cred() else {
         if log::is_due("client without a user", "") {
@@ -211,6 +225,7 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
         place: Arc::clone(&place),
     };
     let outbox = Outbox {
+        framing: Framing::Json,
         queue,
         writing: tokio::spawn(writer.run(closed.clone())),
         socket,
@@ -225,6 +240,7 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
         stream: read_half,
         clients: clients.clone(),
         inputs: inputs.clone(),
+        binary,
         written: (!place.is_privileged()).then_some(written),
         place,
     };
@@ -254,14 +270,19 @@ fn refuse(outbox: &Outbox, id: u64, refusal: Refusal) {
 
 /// A request with its id, which is there also when the request is not understood.
 fn read<Q: DeserializeOwned>(
-    json: &[u8],
+    body: &[u8],
+    binary: BinaryDecoder<Q>,
 ) -> serde_json::Result<ClientFrame<serde_json::Result<Q>>> {
-    if let Ok(ClientFrame { id, request }) = serde_json::from_slice(json) {
+    if let Some(request) = binary(body) {
+        let request = Ok(request);
+        return Ok(ClientFrame { id: 0, request });
+    }
+    if let Ok(ClientFrame { id, request }) = serde_json::from_slice(body) {
         let request = Ok(request);
         return Ok(ClientFrame { id, request });
     }
     let ClientFrame { id, request } =
-        serde_json::from_slice::<ClientFrame<serde_json::Value>>(json)?;
+        serde_json::from_slice::<ClientFrame<serde_json::Value>>(body)?;
     let request = serde_json::from_value(request);
     Ok(ClientFrame { id, request })
 }
@@ -273,6 +294,7 @@ struct Reader<Q> {
     stream: Incoming,
     clients: Clients,
     inputs: mpsc::Sender<Input<Q>>,
+    binary: BinaryDecoder<Q>,
     /// One permit for each request that may be taken; none for a privileged client,
     /// whose requests are taken as they come.
     written: Option<Arc<Semaphore>>,
@@ -315,10 +337,12 @@ impl<Q: DeserializeOwned> Reader<Q> {
             Some(_) => OTHERS_REQUEST_LIMIT,
         };
         let mut decoder = Decoder::new(limit);
-        let mut buffer = vec![0; 16 * 1024];
+        let mut buffer = vec![0; READ_SMALL];
+        let binary = self.binary;
+        let parse = |body: &[u8]| read(body, binary);
         let mut begun = None;
         loop {
-            while let Some(asked) = decoder.take_by(read).map_err(|error| error.to_string())? {
+            while let Some(asked) = decoder.take_by(parse).map_err(|error| error.to_string())? {
                 begun = None;
                 if !self.pass_on(asked).await {
                     return Ok(());
@@ -339,7 +363,12 @@ impl<Q: DeserializeOwned> Reader<Q> {
                     return Err("connection closed in the middle of a frame".to_owned());
                 }
                 0 => return Ok(()),
-                length => decoder.feed(&buffer[..length]),
+                length => {
+                    decoder.feed(&buffer[..length]);
+                    if length == buffer.len() && self.place.is_privileged() {
+                        buffer.resize(READ_LARGE, 0);
+                    }
+                }
             }
         }
     }

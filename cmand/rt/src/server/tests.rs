@@ -404,13 +404,17 @@ async fn events_past_the_queue_overtake_nothing_and_arrive_whole() {
         panic!("the client is gone");
     };
     let bypass = server.bypass();
+    let send = |events: &[&str]| {
+        let encode = |event| frame::encode(&ServerFrame::<(), _>::Event(event), 2 << 20).unwrap();
+        bypass.frames(client, |_| Some(events.iter().flat_map(encode).collect()))
+    };
     // The socket takes only a part of it.
     let long = "x".repeat(1 << 20);
-    assert!(bypass.events(client, &["first", &long]));
+    assert!(send(&["first", &long]));
     for expected in ["first", &long] {
         let frame = within(receiver.next()).await.unwrap();
         assert!(matches!(frame, ServerFrame::Event(event) if event == expected));
     }
     server.event(client, "queued");
-    assert!(!bypass.events(client, &["later"]));
+    assert!(!send(&["later"]));
 }

@@ -150,6 +150,9 @@ pub(super) struct Cluster {
     pub(super) print: bool,
     pub(super) ties: Ties,
     pub(super) wait_for_all: bool,
+    pub(super) has_fencing: bool,
+    /// Whether clients join the group as stateless members, also after they were dropped from it.
+    pub(super) is_stateless: bool,
     pub(super) desk: Desk,
 }
 
@@ -203,6 +206,8 @@ impl Cluster {
             print: std::env::var_os("CORE_TEST_PRINT").is_some(),
             ties: Ties::Nobody,
             wait_for_all: false,
+            has_fencing: true,
+            is_stateless: false,
             desk: Desk::default(),
             locks_on_link_0: false,
         }
@@ -233,6 +238,7 @@ impl Cluster {
             expected_votes,
             ties: self.ties.clone(),
             wait_for_all: self.wait_for_all,
+            has_fencing: self.has_fencing,
             absent: Absent::default(),
             detection_ms: DETECTION_MS,
             answer_ms: ANSWER_MS,
@@ -289,9 +295,18 @@ impl Cluster {
         self.with(node, |core, _, _| core.keep_listed(0, &[]));
         self.doubt_key(node);
         if joins {
-            self.with(node, |core, now, fx| core.join_group(now, GROUP, fx))
-                .unwrap();
+            self.join(node);
         }
+    }
+
+    fn join(&mut self, node: NodeId) {
+        let join = if self.is_stateless {
+            Core::join_group_stateless
+        } else {
+            Core::join_group
+        };
+        self.with(node, |core, now, fx| join(core, now, GROUP, fx))
+            .unwrap();
     }
 
     pub(super) fn start_all(&mut self) {
@@ -340,8 +355,14 @@ impl Cluster {
         let mut fx = Vec::new();
         let core = self.nodes.get_mut(&node).unwrap().core.as_mut().unwrap();
         let result = action(core, self.now, &mut fx);
+        let is_dropped = fx.iter().any(
+            |effect| matches!(effect, Effect::Rejoining { dropped, .. } if dropped == &[GROUP]),
+        );
         for effect in fx {
             self.carry_out(node, effect);
+        }
+        if is_dropped {
+            self.join(node);
         }
         self.complete_writes(node);
         result

@@ -210,8 +210,10 @@ impl Run {
     }
 }
 
-fn run(seed: u64) {
+fn run(seed: u64, is_stateless: bool) {
     let mut run = Run::new(seed);
+    run.cluster.has_fencing = !is_stateless;
+    run.cluster.is_stateless = is_stateless;
     run.faulty();
     run.healed();
     for node in 1..=run.cluster.nodes.len() {
@@ -220,15 +222,25 @@ fn run(seed: u64) {
     // The last suspicion of the faults may still take effect.
     run.healed();
     run.cluster.history.check_sequences();
+    assert!(!is_stateless || run.cluster.history.expelled.is_empty());
 }
 
 #[test]
 fn seeded_runs_keep_every_rule() {
+    run_seeds(SEEDS, false);
+}
+
+#[test]
+fn stateless_nodes_keep_every_rule_and_are_never_expelled() {
+    run_seeds(SEEDS / 2, true);
+}
+
+fn run_seeds(count: u64, is_stateless: bool) {
     if let Some(seed) = number("CORE_TEST_SEED") {
-        return run(seed);
+        return run(seed, is_stateless);
     }
-    for seed in 0..number("CORE_TEST_SEEDS").unwrap_or(SEEDS) {
-        if let Err(panic) = std::panic::catch_unwind(|| run(seed)) {
+    for seed in 0..number("CORE_TEST_SEEDS").unwrap_or(count) {
+        if let Err(panic) = std::panic::catch_unwind(|| run(seed, is_stateless)) {
             println!("failing: CORE_TEST_SEED={seed}");
             std::panic::resume_unwind(panic);
         }

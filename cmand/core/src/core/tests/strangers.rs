@@ -269,6 +269,7 @@ fn a_node_that_says_another_thing_each_time_fills_no_log() {
             nodes: (1..=3).map(|node| (NodeId(node), 1)).collect(),
             ties: crate::Ties::Nobody,
             wait_for_all: false,
+            has_fencing: true,
         };
         let header = Header {
             from: NodeId(3),

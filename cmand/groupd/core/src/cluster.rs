@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! What the shell reports about the configuration and the network.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::NodeId;
+
+/// The part of the active configuration that groupd uses; see `cluster.toml(5)`.
+#[derive(Debug, Clone, Default)]
+pub struct Cluster {
+    /// The cluster's name.
+    pub name: String,
+    /// The version of the configuration.
+    pub config_version: u32,
+    /// All configured nodes.
+    pub nodes: BTreeMap<NodeId, Node>,
+    /// A quorum is more than half of these votes.
+    pub expected_votes: u32,
+    /// Two nodes vote, and fencing decides between them.
+    pub two_node: bool,
+    /// Reported to clients only.
+    pub wait_for_all: bool,
+    /// Reported to clients only.
+    pub last_man_standing: bool,
+    /// Reported to clients only.
+    pub auto_tie_breaker: bool,
+    /// cmand's failure detection time.
+    pub detection_ms: u32,
+    /// How long a loss of quorum is hidden from clients.
+    pub hold_ms: u32,
+    /// Report both nodes of a tie as quorate.
+    pub tie_is_quorate: bool,
+    /// Whether the cluster runs fenced.
+    pub has_fenced: bool,
+}
+
+impl Cluster {
+    /// The names of the enabled votequorum options.
+    pub fn quorum_options(&self) -> impl Iterator<Item = &'static str> {
+        let options = [
+            ("two_node", self.two_node),
+            ("wait_for_all", self.wait_for_all),
+            ("last_man_standing", self.last_man_standing),
+            ("auto_tie_breaker", self.auto_tie_breaker),
+        ];
+        options
+            .into_iter()
+            .filter_map(|(name, is_set)| is_set.then_some(name))
+    }
+}
+
+/// A configured node.
+#[derive(Debug, Clone, Default)]
+pub struct Node {
+    /// Its name, which Pacemaker uses too.
+    pub name: String,
+    /// Its votes.
+    pub votes: u32,
+    /// Its address on each link.
+    pub addresses: BTreeMap<u8, IpAddr>,
+}
+
+/// The reachable nodes, each with the links that work in both directions.
+pub type Reachability = BTreeMap<NodeId, BTreeSet<u8>>;
+
+/// What this node's files in `/etc/corosync` contribute.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LocalFiles {
+    /// Users that may connect.
+    pub uids: BTreeSet<u32>,
+    /// Groups that may connect.
+    pub gids: BTreeSet<u32>,
+    /// Why some of the files' content is not in effect.
+    pub error: Option<String>,
+}

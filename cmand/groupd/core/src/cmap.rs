@@ -1,0 +1,260 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The cmap service: a typed key-value map with iterators and trackers, local to each node.
+
+mod value;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+pub(crate) use value::Value;
+
+use crate::ClientId;
+use crate::Host;
+use crate::Rejected;
+use crate::handles::Handles;
+use crate::ipc;
+use crate::ipc::DONE;
+use crate::ipc::Error;
+use crate::ipc::Fields;
+use crate::ipc::Message;
+use crate::ipc::Outcome;
+
+const SET: u32 = 0;
+const DELETE: u32 = 1;
+const GET: u32 = 2;
+const ADJUST_INT: u32 = 3;
+const ITER_INIT: u32 = 4;
+const ITER_NEXT: u32 = 5;
+const ITER_FINALIZE: u32 = 6;
+const TRACK_ADD: u32 = 7;
+const TRACK_DELETE: u32 = 8;
+const SET_CURRENT_MAP: u32 = 9;
+
+const NOTIFY_EVENT: u32 = 9;
+
+/// Bits of a tracker's type.
+const DELETED: u32 = 1;
+const MODIFIED: u32 = 2;
+const ADDED: u32 = 4;
+const PREFIX: u32 = 8;
+
+const KEY_ROOM: usize = 256;
+
+/// Clients cannot add keys to a map of this size, which bounds its memory to about 64 MiB.
+const KEY_LIMIT: usize = 4096;
+
+/// Keys with this prefix form the statistics map, which a client selects separately.
+const STATS: &str = "stats.";
+
+/// Prefixes of the keys that groupd maintains. Writing them would have no effect on the cluster.
+const READ_ONLY: [&str; 11] = [
+    "config.",
+    "internal_configuration.",
+    "nodelist.",
+    "quorum.",
+    "runtime.config.",
+    "runtime.members.",
+    "runtime.votequorum.",
+    STATS,
+    "system.",
+    "totem.",
+    "uidgid.config.",
+];
+
+pub(crate) type Keys = BTreeMap<String, Value>;
+
+#[derive(Debug)]
+struct Tracker {
+    key: String,
+    kinds: u32,
+    cookie: u64,
+}
+
+impl Tracker {
+    fn wants(&self, key: &str, kind: u32) -> bool {
+        let is_below = self.kinds & PREFIX != 0 && key.starts_with(&self.key);
+        self.kinds & kind != 0 && (is_below || key == self.key)
+    }
+}
+
+#[derive(Debug)]
+struct Cursor {
+    prefix: String,
+    from: Bound<String>,
+}
+
+#[derive(Debug, Default)]
+struct Client {
+    uses_stats: bool,
+    cursors: Handles<Cursor>,
+    trackers: Handles<Tracker>,
+}
+
+impl Client {
+    fn sees(&self, key: &str) -> bool {
+        self.uses_stats == key.starts_with(STATS)
+    }
+
+    /// A `room` of zero asks for the type and length only.
+    fn get(&self, keys: &Keys, key: &str, room: u64) -> Outcome {
+        let value = keys
+            .get(key)
+            .filter(|_| self.sees(key))
+            .ok_or(Error::NotExist)?;
+        let fields = Fields::new().count(value.bytes.len()).slot(value.kind);
+        match room {
+            0 => Ok(fields),
+            _ if room < value.bytes.len() as u64 => Err(Error::InvalidParam),
+            _ => Ok(fields.bytes(&value.bytes)),
+        }
+    }
+
+    fn next(&mut self, keys: &Keys, handle: u64) -> Outcome {
+        let from = self.cursors.get(handle)?.from.clone();
+        let next = keys
+            .range((from, Bound::Unbounded))
+            .find(|(key, _)| self.sees(key));
+        let cursor = self.cursors.get(handle)?;
+        let next = next.filter(|(key, _)| key.starts_with(&cursor.prefix));
+        let (key, value) = next.ok_or(Error::NoSections)?;
+        cursor.from = Bound::Excluded(key.clone());
+        let fields = Fields::new().name(key.as_bytes(), KEY_ROOM);
+        Ok(fields.count(value.bytes.len()).slot(value.kind))
+    }
+
+    fn select_map(&mut self, map: u32) -> Outcome {
+        if map > 1 {
+            return Err(Error::NotExist);
+        }
+        self.uses_stats = map == 1;
+        DONE
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Cmap {
+    keys: Keys,
+    clients: BTreeMap<ClientId, Client>,
+}
+
+impl Cmap {
+    pub(crate) fn disconnect(&mut self, client: ClientId) {
+        self.clients.remove(&client);
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Value> {
+        self.keys.get(key)
+    }
+
+    pub(crate) fn handle(
+        &mut self,
+        client: ClientId,
+        request: Message<'_>,
+        host: &mut dyn Host,
+    ) -> Result<(), Rejected> {
+        let own = self.clients.entry(client).or_default();
+        let id = request.u32(0)?;
+        let outcome = match id {
+            SET | DELETE | ADJUST_INT if own.uses_stats => Err(Error::Access),
+            SET => {
+                let bytes = request.bytes(296, request.u64(280)? as usize)?;
+                let value = Value::parse(request.u32(288)? as u8, bytes);
+                self.edit(&request.text(16)?, |_| value.map(Some), host)
+            }
+            DELETE => self.edit(&request.text(16)?, |old| old.map(|_| None), host),
+            ADJUST_INT => {
+                let step = request.u32(280)?.cast_signed();
+                self.edit(&request.text(16)?, |old| old?.plus(step).map(Some), host)
+            }
+            GET => own.get(&self.keys, &request.text(16)?, request.u64(280)?),
+            ITER_INIT => {
+                let prefix = request.text(16)?;
+                let from = Bound::Included(prefix.clone());
+                own.cursors.open(Cursor { prefix, from })
+            }
+            ITER_NEXT => own.next(&self.keys, request.u64(16)?),
+            ITER_FINALIZE => own.cursors.close(request.u64(16)?).and(DONE),
+            TRACK_ADD if request.u32(280)? >= 2 * PREFIX => Err(Error::InvalidParam),
+            TRACK_ADD => own.trackers.open(Tracker {
+                key: request.text(16)?,
+                kinds: request.u32(280)?,
+                cookie: request.u64(288)?,
+            }),
+            TRACK_DELETE => {
+                let closed = own.trackers.close(request.u64(16)?);
+                closed.map(|tracker| Fields::new().slot(tracker.cookie))
+            }
+            SET_CURRENT_MAP => own.select_map(request.u32(16)?),
+            _ => Err(Error::InvalidParam),
+        };
+        let id = if id == SET_CURRENT_MAP { 10 } else { id };
+        host.respond(client, &ipc::response(id, outcome));
+        Ok(())
+    }
+
+    /// A client's change. `change` maps the present value to the new one, or to `None` to delete.
+    fn edit(
+        &mut self,
+        key: &str,
+        change: impl FnOnce(Result<&Value, Error>) -> Result<Option<Value>, Error>,
+        host: &mut dyn Host,
+    ) -> Outcome {
+        if READ_ONLY.iter().any(|prefix| key.starts_with(prefix)) {
+            return Err(Error::Access);
+        }
+        let new = change(self.keys.get(key).ok_or(Error::NotExist))?;
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:".contains(&byte);
+        if !(3..KEY_ROOM).contains(&key.len()) || !key.bytes().all(is_allowed) {
+            return Err(Error::NameTooLong);
+        }
+        if self.keys.len() >= KEY_LIMIT && !self.keys.contains_key(key) {
+            return Err(Error::NoResources);
+        }
+        self.set(key, new, host);
+        DONE
+    }
+
+    /// Stores or deletes a key, and notifies its trackers of a change.
+    pub(crate) fn set(&mut self, key: &str, new: Option<Value>, host: &mut dyn Host) {
+        let old = match &new {
+            Some(value) => self.keys.insert(key.to_owned(), value.clone()),
+            None => self.keys.remove(key),
+        };
+        let kind = match (&old, &new) {
+            _ if old == new => return,
+            (None, _) => ADDED,
+            (_, None) => DELETED,
+            (Some(_), Some(_)) => MODIFIED,
+        };
+        let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
+        let values = [&new.bytes[..], &old.bytes].concat();
+        for (id, client) in self.clients.iter().filter(|(_, client)| client.sees(key)) {
+            for tracker in client
+                .trackers
+                .iter()
+                .filter(|tracker| tracker.wants(key, kind))
+            {
+                let fields = Fields::new()
+                    .slot(tracker.cookie)
+                    .name(key.as_bytes(), KEY_ROOM);
+                let fields = fields.slot(kind).slot(new.kind).slot(old.kind);
+                let fields = fields.count(new.bytes.len()).count(old.bytes.len());
+                host.notify(*id, &fields.event(NOTIFY_EVENT, values.len()), &values);
+            }
+        }
+    }
+
+    /// Stores `keys`, and deletes all other keys that have one of the prefixes.
+    pub(crate) fn replace(&mut self, prefixes: &[&str], keys: Keys, host: &mut dyn Host) {
+        let is_stale = |key: &&String| {
+            prefixes.iter().any(|prefix| key.starts_with(prefix)) && !keys.contains_key(*key)
+        };
+        let stale: Vec<String> = self.keys.keys().filter(is_stale).cloned().collect();
+        for key in stale {
+            self.set(&key, None, host);
+        }
+        for (key, value) in keys {
+            self.set(&key, Some(value), host);
+        }
+    }
+}

@@ -1,0 +1,312 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Routes inputs to the ring protocol and the services.
+
+use std::collections::BTreeMap;
+
+use cmand_view::GroupView;
+use cmand_view::View;
+
+use crate::ClientId;
+use crate::Cluster;
+use crate::Effect;
+use crate::Host;
+use crate::Instant;
+use crate::LocalFiles;
+use crate::NodeId;
+use crate::Reachability;
+use crate::Rejected;
+use crate::Ring;
+use crate::Service;
+use crate::cfg::Cfg;
+use crate::cmap::Cmap;
+use crate::cpg::Cpg;
+use crate::ipc::Message;
+use crate::keys;
+use crate::quorum::Quorum;
+use crate::quorum::Status;
+use crate::rings::Rings;
+use crate::rings::Transition;
+use crate::stream::Inbox;
+use crate::stream::Outbox;
+use crate::wire::Operation;
+use crate::wire::Packet;
+use crate::wire::Record;
+
+/// One node's groupd.
+///
+/// Call [`Self::advance`] before a batch of requests, so that none sees an expired quorum, and
+/// after every batch of inputs.
+#[derive(Debug)]
+pub struct Groupd {
+    local: NodeId,
+    cluster: Cluster,
+    rings: Rings,
+    outbox: Outbox,
+    inboxes: BTreeMap<NodeId, Inbox>,
+    cpg: Cpg,
+    cmap: Cmap,
+    quorum: Quorum,
+    cfg: Cfg,
+}
+
+impl Groupd {
+    /// Starts in an inquorate singleton ring.
+    pub fn new(local: NodeId, cluster: Cluster, host: &mut dyn Host) -> Self {
+        let mut groupd = Self {
+            local,
+            cluster: Cluster::default(),
+            rings: Rings::new(local),
+            outbox: Outbox::default(),
+            inboxes: BTreeMap::new(),
+            cpg: Cpg::new(local),
+            cmap: Cmap::default(),
+            quorum: Quorum::default(),
+            cfg: Cfg::new(local),
+        };
+        groupd.configure(cluster, host);
+        let first = Transition {
+            joined: vec![local],
+            ..Transition::default()
+        };
+        keys::publish_members(&mut groupd.cmap, &groupd.cluster, &first, host);
+        groupd
+    }
+
+    /// The local node.
+    #[must_use]
+    pub fn node(&self) -> NodeId {
+        self.local
+    }
+
+    /// The active configuration.
+    #[must_use]
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// The ring that clients see.
+    #[must_use]
+    pub fn ring(&self) -> &Ring {
+        self.rings.ring()
+    }
+
+    /// Whether everything that clients have sent is delivered.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.outbox.is_empty()
+    }
+
+    /// Applies a new configuration.
+    pub fn configure(&mut self, cluster: Cluster, host: &mut dyn Host) {
+        keys::publish_cluster(&mut self.cmap, &cluster, self.local, host);
+        keys::publish_links(&mut self.cmap, &cluster, self.rings.reachable(), host);
+        if cluster.expected_votes != self.cluster.expected_votes {
+            self.quorum.notify_expected(cluster.expected_votes, host);
+        }
+        self.cluster = cluster;
+    }
+
+    /// Applies the content of the local files.
+    pub fn load(&mut self, files: &LocalFiles, host: &mut dyn Host) {
+        keys::publish_files(&mut self.cmap, files, host);
+        self.cfg.handle_reloaded(host);
+    }
+
+    /// Whether a process with these effective ids may connect.
+    #[must_use]
+    pub fn admits(&self, uid: u32, gid: u32) -> bool {
+        uid == 0 || gid == 0 || keys::admits(&self.cmap, uid, gid)
+    }
+
+    /// A client has connected.
+    pub fn connect(&mut self, client: ClientId, service: Service) {
+        if service == Service::Cpg {
+            self.cpg.connect(client);
+        }
+    }
+
+    /// A client is gone.
+    pub fn disconnect(&mut self, client: ClientId) {
+        self.cpg.disconnect(client, &mut self.outbox);
+        self.cmap.disconnect(client);
+        self.quorum.disconnect(client);
+        self.cfg.disconnect(client);
+    }
+
+    /// Carries out a client's request.
+    ///
+    /// # Errors
+    /// See [`Rejected`].
+    pub fn handle_request(
+        &mut self,
+        client: ClientId,
+        service: Service,
+        request: &[u8],
+        host: &mut dyn Host,
+    ) -> Result<(), Rejected> {
+        let (request, cluster, outbox) = (Message(request), &self.cluster, &mut self.outbox);
+        let status = Status {
+            local: self.local,
+            cluster,
+            ring: self.rings.ring(),
+        };
+        match service {
+            Service::Cpg => self.cpg.handle(client, request, outbox, host),
+            Service::Cmap => self.cmap.handle(client, request, host),
+            Service::Quorum => self.quorum.handle_quorum(client, request, status, host),
+            Service::Votequorum => self.quorum.handle_votequorum(client, request, status, host),
+            Service::Cfg => self
+                .cfg
+                .handle(client, request, cluster, &self.rings, outbox, host),
+        }
+    }
+
+    /// Whether a client has so many unread events that its group's senders must wait.
+    pub fn set_lagging(&mut self, client: ClientId, is_lagging: bool) {
+        self.cpg.set_lagging(client, is_lagging, &mut self.outbox);
+    }
+
+    /// fenced's answer to [`Effect::Fence`].
+    pub fn handle_fenced(&mut self, is_accepted: bool, host: &mut dyn Host) {
+        self.cfg.handle_fenced(is_accepted, host);
+    }
+
+    /// cmand has installed a view.
+    pub fn handle_view(&mut self, view: View) {
+        self.rings.handle_view(view);
+    }
+
+    /// cmand's quorum state has changed.
+    pub fn handle_quorum(&mut self, is_quorate: bool) {
+        self.rings.handle_quorum(is_quorate);
+    }
+
+    /// The members of [`crate::GROUP`] have changed.
+    pub fn handle_group(&mut self, group: GroupView) {
+        self.rings.handle_group(group);
+    }
+
+    /// cmand has answered the poll that was sent at `sent_at`.
+    pub fn handle_poll(&mut self, sent_at: Instant, reachable: Reachability, host: &mut dyn Host) {
+        if reachable != *self.rings.reachable() {
+            keys::publish_links(&mut self.cmap, &self.cluster, &reachable, host);
+        }
+        self.rings.handle_poll(sent_at, reachable);
+    }
+
+    /// The connection to cmand is lost, or this node is expelled.
+    pub fn handle_disconnect(&mut self, now: Instant, host: &mut dyn Host) {
+        self.handle_poll(now, Reachability::new(), host);
+        self.rings.handle_disconnect();
+        self.advance(now, host);
+    }
+
+    /// cmand has delivered a message of [`crate::GROUP`].
+    pub fn handle_message(
+        &mut self,
+        now: Instant,
+        from: NodeId,
+        message: &[u8],
+        host: &mut dyn Host,
+    ) {
+        let current = Packet::decode(message).filter(|(epoch, _)| *epoch == self.rings.epoch());
+        match current.map(|(_, packet)| packet) {
+            Some(Packet::Hello(hello)) => {
+                let transition = self.rings.handle_hello(from, hello);
+                self.announce(now, transition.as_ref(), host);
+            }
+            Some(Packet::Withdraw) => self.rings.handle_withdrawal(),
+            Some(Packet::Data(data)) if self.rings.is_active() => self.receive(from, data, host),
+            Some(Packet::Data(_)) | None => {}
+        }
+    }
+
+    /// Handles timeouts, and sends what clients have submitted. Returns whether that has made room
+    /// for throttled requests.
+    pub fn advance(&mut self, now: Instant, host: &mut dyn Host) -> bool {
+        self.cfg.advance(now, host);
+        let transition =
+            self.rings
+                .advance(now, &self.cluster, || self.cpg.local_processes(), host);
+        self.announce(now, transition.as_ref(), host);
+        while self.rings.is_active()
+            && let Some(data) = self.outbox.next_packet()
+        {
+            host.multicast(&Packet::Data(&data).encode(self.rings.epoch()));
+        }
+        let loops_back = self.rings.is_looping() && !self.outbox.is_empty();
+        while loops_back && let Some((client, record)) = self.outbox.pop() {
+            self.apply(self.local, Some(client), &record, host);
+        }
+        loops_back
+    }
+
+    /// When [`Self::advance`] is due at the latest.
+    #[must_use]
+    pub fn next_timeout(&self, now: Instant) -> Option<Instant> {
+        let ring = self.rings.next_timeout(now, &self.cluster);
+        ring.into_iter().chain(self.cfg.next_timeout()).min()
+    }
+
+    /// Notifies clients of a new ring or quorum state. A loss of quorum precedes the group changes,
+    /// so that no client acts on a departure as if it were in the majority.
+    fn announce(&mut self, now: Instant, transition: Option<&Transition>, host: &mut dyn Host) {
+        if !self.rings.update_quorum(now, &self.cluster) && transition.is_none() {
+            return;
+        }
+        let ring = self.rings.ring();
+        let status = Status {
+            local: self.local,
+            cluster: &self.cluster,
+            ring,
+        };
+        host.push(Effect::Ring(ring.clone()));
+        if !ring.is_quorate {
+            self.quorum.notify(status, transition, host);
+        }
+        if let Some(transition) = transition {
+            self.inboxes.clear();
+            self.outbox.rewind();
+            self.cpg.install(transition, ring, &mut self.outbox, host);
+            keys::publish_members(&mut self.cmap, &self.cluster, transition, host);
+        }
+        if ring.is_quorate {
+            self.quorum.notify(status, transition, host);
+        }
+    }
+
+    fn receive(&mut self, from: NodeId, data: &[u8], host: &mut dyn Host) {
+        let is_own = from == self.local;
+        if is_own {
+            self.outbox.acknowledge(data.len());
+        }
+        let mut inbox = self.inboxes.remove(&from).unwrap_or_default();
+        inbox.feed(data, |record| {
+            let sent = if is_own { self.outbox.pop() } else { None };
+            self.apply(from, sent.map(|(client, _)| client), record, host);
+        });
+        self.inboxes.insert(from, inbox);
+    }
+
+    fn apply(
+        &mut self,
+        from: NodeId,
+        client: Option<ClientId>,
+        record: &[u8],
+        host: &mut dyn Host,
+    ) {
+        let Some(record) = Record::decode(record) else {
+            return;
+        };
+        if record.operation == Operation::Kill(self.local) {
+            host.push(Effect::Stop(format!(
+                "a client on node {from} killed this node"
+            )));
+        } else if record.operation == Operation::Reload && from != self.local {
+            host.push(Effect::Reload);
+        } else {
+            self.cpg
+                .apply(from, client, record, self.rings.ring(), host);
+        }
+    }
+}

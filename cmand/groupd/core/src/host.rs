@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! What the core needs from its shell.
+
+use cmand_view::Member;
+
+use crate::Ring;
+
+/// One connection of a client. Ids are never reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientId(pub u64);
+
+/// Why a request was not carried out. No state has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rejected {
+    /// Back-pressure: offer the same request again after the next input.
+    Throttled,
+    /// The client violates the protocol and must be disconnected.
+    Invalid(&'static str),
+}
+
+/// An infrequent action for the shell.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    /// Clients see a new ring, or a new quorum state in the same ring.
+    Ring(Ring),
+    /// Ask fenced to fence a member, and pass the result to [`crate::Groupd::handle_fenced`].
+    Fence {
+        /// The node and boot to fence.
+        member: Member,
+        /// The client's reason.
+        reason: String,
+    },
+    /// Read the local files again, and pass them to [`crate::Groupd::load`].
+    Reload,
+    /// Exit, for the given reason.
+    Stop(String),
+}
+
+/// The shell. Calls that name a client that is gone do nothing.
+pub trait Host {
+    /// Queues the response to a client's request.
+    fn respond(&mut self, client: ClientId, response: &[u8]);
+    /// Queues an event, which consists of `head` followed by `payload`.
+    fn notify(&mut self, client: ClientId, head: &[u8], payload: &[u8]);
+    /// Sends a message to [`crate::GROUP`].
+    fn multicast(&mut self, message: &[u8]);
+    /// Disconnects a client. A call of [`crate::Groupd::disconnect`] follows.
+    fn disconnect(&mut self, client: ClientId, reason: &str);
+    /// Queues an action.
+    fn push(&mut self, effect: Effect);
+    /// Whether a client may use this process id.
+    fn is_own_pid(&self, client: ClientId, pid: u32) -> bool;
+    /// Opens a zero-copy buffer and writes its token into it; `None` if it is not the client's.
+    fn open_buffer(&mut self, client: ClientId, path: &[u8]) -> Option<()>;
+    /// The request that is stored in a zero-copy buffer.
+    fn read_buffer(&mut self, client: ClientId, token: u64) -> Option<Vec<u8>>;
+    /// Closes a zero-copy buffer.
+    fn close_buffer(&mut self, client: ClientId, token: u64);
+}

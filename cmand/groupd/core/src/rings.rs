@@ -1,0 +1,348 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Decides which ring the clients see, and whether it is quorate.
+//!
+//! In the primary component, a ring has the members of cmand's view. Every view, group view and
+//! withdrawal starts a new epoch, in which each groupd sends a hello; the last hello installs the
+//! ring. Outside the primary component cmand delivers nothing, so after a hold time this node forms
+//! a *singleton ring*, in which its messages loop back.
+//!
+//! ```text
+//!              cmand is usable          all hellos
+//!   Silent ------------------> Greeted ------------> Active
+//!     ^                           |   hold expired     |
+//!     | new epoch (any stage)     +---> Withdrawn <----+
+//! ```
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+use cmand_view::GroupView;
+use cmand_view::Member;
+use cmand_view::View;
+
+use crate::Cluster;
+use crate::Host;
+use crate::Instant;
+use crate::NodeId;
+use crate::Reachability;
+use crate::wire::Epoch;
+use crate::wire::Hello;
+use crate::wire::Packet;
+
+/// The hold time while fenced decides a tie. Pacemaker's CIB requests time out after 30 s.
+pub const TIE_HOLD_MS: u32 = 25_000;
+
+/// A membership as clients see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ring {
+    /// Increases with each ring. It is odd for singleton rings, so they share no id with others.
+    pub number: u64,
+    /// The nodes in ascending order, including this one.
+    pub members: Vec<NodeId>,
+    /// Whether clients may act for the cluster.
+    pub is_quorate: bool,
+}
+
+/// The difference between a ring and the previous one.
+#[derive(Debug, Default)]
+pub(crate) struct Transition {
+    /// A node that was away in between is in both `left` and `joined`.
+    pub(crate) left: Vec<NodeId>,
+    pub(crate) joined: Vec<NodeId>,
+    /// The state of each node that runs groupd.
+    pub(crate) hellos: BTreeMap<NodeId, Hello>,
+}
+
+/// This node's part in the current epoch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Silent,
+    Greeted,
+    Active,
+    Withdrawn,
+}
+
+/// What is known over one connection to cmand.
+#[derive(Debug, Default)]
+struct Session {
+    view: Option<View>,
+    is_quorate: bool,
+    /// When the last answered poll was sent.
+    polled_at: Option<Instant>,
+    reachable: Reachability,
+    /// The nodes that run groupd.
+    peers: Vec<NodeId>,
+    epoch: Epoch,
+    stage: Stage,
+    hellos: BTreeMap<NodeId, Hello>,
+}
+
+/// The state of cmand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Health {
+    /// It delivers messages, although clean leaves may have made the view inquorate.
+    Usable,
+    /// It has lost the other voter of a two-node cluster.
+    Tie,
+    /// It has lost quorum in another way.
+    Minority,
+    /// It has not answered within the detection time.
+    Unresponsive,
+    /// It is gone, expelled or without a view.
+    Absent,
+}
+
+#[derive(Debug)]
+pub(crate) struct Rings {
+    local: NodeId,
+    cmand: Session,
+    ring: Ring,
+    /// The epoch in which `ring` was formed; `None` for a singleton ring.
+    formed_in: Option<Epoch>,
+    /// The nodes whose groupd took part in `ring`.
+    participants: BTreeSet<NodeId>,
+    /// Nodes that have departed from a view since `ring` was formed.
+    departed: BTreeSet<NodeId>,
+    holding_since: Option<Instant>,
+    /// `tie_is_quorate` applies to the present tie, also after a stall of cmand.
+    is_in_quorate_tie: bool,
+}
+
+impl Rings {
+    pub(crate) fn new(local: NodeId) -> Self {
+        Self {
+            local,
+            cmand: Session::default(),
+            ring: Ring {
+                number: 1,
+                members: vec![local],
+                is_quorate: false,
+            },
+            formed_in: None,
+            participants: BTreeSet::new(),
+            departed: BTreeSet::new(),
+            holding_since: None,
+            is_in_quorate_tie: false,
+        }
+    }
+
+    pub(crate) fn ring(&self) -> &Ring {
+        &self.ring
+    }
+
+    pub(crate) fn reachable(&self) -> &Reachability {
+        &self.cmand.reachable
+    }
+
+    /// A node of the ring, in the incarnation that clients know.
+    pub(crate) fn member(&self, node: NodeId) -> Option<Member> {
+        let is_shown = self.ring.members.contains(&node) && !self.departed.contains(&node);
+        self.cmand
+            .view
+            .as_ref()?
+            .member(node)
+            .copied()
+            .filter(|_| is_shown)
+    }
+
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.cmand.epoch
+    }
+
+    /// Whether records travel through cmand.
+    pub(crate) fn is_active(&self) -> bool {
+        self.cmand.stage == Stage::Active
+    }
+
+    /// Whether records loop back. After a hello they wait, or the hello would be out of date.
+    pub(crate) fn is_looping(&self) -> bool {
+        self.formed_in.is_none() && self.cmand.stage != Stage::Greeted
+    }
+
+    pub(crate) fn handle_view(&mut self, view: View) {
+        self.departed
+            .extend(view.departed.iter().map(|gone| gone.member.node));
+        // cmand's quorum event follows; until then the state of the previous view would mislead.
+        self.cmand.is_quorate = view.quorate;
+        self.start_epoch(view.number, self.epoch().group, 0);
+        self.cmand.view = Some(view);
+    }
+
+    pub(crate) fn handle_group(&mut self, group: GroupView) {
+        self.start_epoch(self.epoch().view, group.number, 0);
+        self.cmand.peers = group.members;
+    }
+
+    pub(crate) fn handle_withdrawal(&mut self) {
+        let epoch = self.epoch();
+        self.start_epoch(epoch.view, epoch.group, epoch.withdrawals + 1);
+    }
+
+    fn start_epoch(&mut self, view: u64, group: u64, withdrawals: u64) {
+        self.cmand.epoch = Epoch {
+            view,
+            group,
+            withdrawals,
+        };
+        self.cmand.stage = Stage::Silent;
+        self.cmand.hellos.clear();
+    }
+
+    pub(crate) fn handle_quorum(&mut self, is_quorate: bool) {
+        self.cmand.is_quorate = is_quorate;
+    }
+
+    pub(crate) fn handle_poll(&mut self, sent_at: Instant, reachable: Reachability) {
+        self.cmand.polled_at = Some(sent_at);
+        self.cmand.reachable = reachable;
+    }
+
+    pub(crate) fn handle_disconnect(&mut self) {
+        self.cmand = Session::default();
+    }
+
+    /// Installs the epoch's ring if this hello is the last one.
+    pub(crate) fn handle_hello(&mut self, from: NodeId, hello: Hello) -> Option<Transition> {
+        let cmand = &mut self.cmand;
+        cmand.hellos.insert(from, hello);
+        if cmand.stage != Stage::Greeted || !cmand.hellos.keys().eq(&cmand.peers) {
+            return None;
+        }
+        let members = cmand.view.as_ref()?.members.iter();
+        let members = members.map(|member| member.node).collect();
+        let highest = cmand.hellos.values().map(|hello| hello.ring).max()?;
+        cmand.stage = Stage::Active;
+        let hellos = std::mem::take(&mut cmand.hellos);
+        Some(self.install((highest | 1).wrapping_add(1), members, hellos))
+    }
+
+    fn install(
+        &mut self,
+        number: u64,
+        members: Vec<NodeId>,
+        hellos: BTreeMap<NodeId, Hello>,
+    ) -> Transition {
+        let was_away = |node: &NodeId| {
+            let is_elsewhere = |hello: &Hello| hello.previous != self.formed_in;
+            self.departed.contains(node)
+                || (self.participants.contains(node) && hellos.get(node).is_some_and(is_elsewhere))
+        };
+        let changed = |nodes: &[NodeId], others: &[NodeId]| {
+            let nodes = nodes.iter().copied().filter(|node| *node != self.local);
+            nodes
+                .filter(|node| !others.contains(node) || was_away(node))
+                .collect()
+        };
+        let left = changed(&self.ring.members, &members);
+        let joined = changed(&members, &self.ring.members);
+        (self.ring.number, self.ring.members) = (number, members);
+        self.formed_in = self.is_active().then_some(self.epoch());
+        self.participants = hellos.keys().copied().collect();
+        self.departed.clear();
+        Transition {
+            left,
+            joined,
+            hellos,
+        }
+    }
+
+    /// Sends a hello if one is due, or forms a singleton ring if the hold time is over.
+    pub(crate) fn advance(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        processes: impl FnOnce() -> Vec<(u32, Vec<u8>)>,
+        host: &mut dyn Host,
+    ) -> Option<Transition> {
+        let health = self.health(now, cluster);
+        let (ring, previous) = (self.ring.number, self.formed_in);
+        let hello = || Hello {
+            ring,
+            previous,
+            processes: processes(),
+        };
+        if health == Health::Usable {
+            self.holding_since = None;
+            if self.cmand.stage == Stage::Silent && self.cmand.peers.contains(&self.local) {
+                host.multicast(&Packet::Hello(hello()).encode(self.epoch()));
+                self.cmand.stage = Stage::Greeted;
+            }
+            return None;
+        }
+        if now.since(*self.holding_since.get_or_insert(now)) < hold_ms(health, cluster) {
+            return None;
+        }
+        if matches!(self.cmand.stage, Stage::Greeted | Stage::Active) {
+            host.multicast(&Packet::Withdraw.encode(self.epoch()));
+            self.cmand.stage = Stage::Withdrawn;
+        }
+        previous.map(|_| self.install(ring | 1, vec![self.local], [(self.local, hello())].into()))
+    }
+
+    /// Updates the ring's quorum state, and returns whether it has changed. Quorum is gained only
+    /// in an active ring, so a tie never confers it on a node that has just started.
+    pub(crate) fn update_quorum(&mut self, now: Instant, cluster: &Cluster) -> bool {
+        let had_quorum = self.ring.is_quorate;
+        let is_holding = self.formed_in.is_some();
+        let health = self.health(now, cluster);
+        self.is_in_quorate_tie = match health {
+            Health::Tie => cluster.tie_is_quorate && (had_quorum || self.is_in_quorate_tie),
+            Health::Unresponsive => self.is_in_quorate_tie,
+            Health::Usable | Health::Minority | Health::Absent => false,
+        };
+        self.ring.is_quorate = match health {
+            Health::Usable => self.cmand.is_quorate && (had_quorum || self.is_active()),
+            Health::Tie if self.is_in_quorate_tie => true,
+            Health::Tie | Health::Minority => had_quorum && is_holding,
+            Health::Unresponsive | Health::Absent => false,
+        };
+        self.ring.is_quorate != had_quorum
+    }
+
+    pub(crate) fn next_timeout(&self, now: Instant, cluster: &Cluster) -> Option<Instant> {
+        let hold_ms = hold_ms(self.health(now, cluster), cluster);
+        let deadlines = [
+            self.lease(cluster),
+            self.holding_since.map(|since| since.after(hold_ms)),
+        ];
+        deadlines.into_iter().flatten().filter(|at| *at > now).min()
+    }
+
+    /// When cmand counts as unresponsive.
+    fn lease(&self, cluster: &Cluster) -> Option<Instant> {
+        Some(self.cmand.polled_at?.after(cluster.detection_ms.into()))
+    }
+
+    fn health(&self, now: Instant, cluster: &Cluster) -> Health {
+        let Some(view) = &self.cmand.view else {
+            return Health::Absent;
+        };
+        let mut members = view.members.iter().map(|member| member.node);
+        let is_reachable = |node| node == self.local || self.cmand.reachable.contains_key(&node);
+        let votes = |node: &NodeId| cluster.nodes.get(node).is_some_and(|node| node.votes > 0);
+        if self.lease(cluster).is_none_or(|end| end <= now) {
+            Health::Unresponsive
+        } else if self.cmand.is_quorate {
+            Health::Usable
+        } else if !view.quorate {
+            if members.all(is_reachable) {
+                Health::Usable
+            } else {
+                Health::Minority
+            }
+        } else if cluster.two_node && votes(&self.local) && members.filter(votes).count() == 2 {
+            Health::Tie
+        } else {
+            Health::Minority
+        }
+    }
+}
+
+fn hold_ms(health: Health, cluster: &Cluster) -> u64 {
+    match health {
+        Health::Tie if cluster.has_fenced && !cluster.tie_is_quorate => TIE_HOLD_MS.into(),
+        Health::Tie | Health::Minority | Health::Unresponsive => cluster.hold_ms.into(),
+        Health::Usable | Health::Absent => 0,
+    }
+}

@@ -1,0 +1,253 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The connection to cmand. It never blocks, so that clients learn when cmand hangs.
+
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use anyhow::Result;
+use anyhow::anyhow;
+use anyhow::bail;
+use cluster_rt::client::ClientFrame;
+use cluster_rt::client::ServerFrame;
+use cluster_rt::config;
+use cluster_rt::frame;
+use cmand_client::Event;
+use cmand_client::LinkState;
+use cmand_client::Reply;
+use cmand_client::Request;
+use cmand_client::binary;
+use groupd_core::Cluster;
+use groupd_core::GROUP;
+use groupd_core::Groupd;
+use groupd_core::Host;
+use groupd_core::Instant;
+use groupd_core::Node;
+use groupd_core::NodeId;
+use groupd_core::Reachability;
+use rustix::net;
+
+/// The id of join requests, which cmand refuses until the previous groupd's failure is agreed.
+const JOIN_ID: u64 = 1;
+const OTHER_ID: u64 = 2;
+
+/// Holds the core's whole send window, as far as `net.core.wmem_max` allows.
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// This node's membership in [`GROUP`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Outside,
+    Joined,
+    Leaving,
+    Ended,
+}
+
+#[derive(Debug)]
+pub(crate) struct Cmand {
+    socket: UnixStream,
+    input: Vec<u8>,
+    decoder: frame::Decoder,
+    output: Vec<u8>,
+    stage: Stage,
+    /// When the unanswered poll was sent.
+    polled_at: Option<Instant>,
+}
+
+impl Cmand {
+    pub(crate) fn connect(path: &Path) -> io::Result<Self> {
+        let (family, flags) = (net::AddressFamily::UNIX, net::SocketFlags::NONBLOCK);
+        let socket = net::socket_with(family, net::SocketType::STREAM, flags, None)?;
+        net::sockopt::set_socket_send_buffer_size(&socket, BUFFER_BYTES)?;
+        net::connect(&socket, &net::SocketAddrUnix::new(path)?)?;
+        let mut cmand = Self {
+            socket: socket.into(),
+            input: vec![0; BUFFER_BYTES],
+            decoder: frame::Decoder::new(frame::REPLY_LIMIT),
+            output: Vec::new(),
+            stage: Stage::Outside,
+            polled_at: None,
+        };
+        let subscribe = Request::Subscribe {
+            client: "groupd".to_owned(),
+            answers: true,
+        };
+        for request in [Request::Binary, subscribe, Request::Config] {
+            cmand.queue(OTHER_ID, request);
+        }
+        Ok(cmand)
+    }
+
+    pub(crate) fn socket(&self) -> &UnixStream {
+        &self.socket
+    }
+
+    fn queue(&mut self, id: u64, request: Request) {
+        let bytes = frame::encode(&ClientFrame { id, request }, frame::REQUEST_LIMIT);
+        self.output
+            .extend(bytes.expect("groupd's requests are short"));
+    }
+
+    /// Asks for the state of the nodes. The answer proves that cmand's membership thread runs.
+    pub(crate) fn poll(&mut self, now: Instant) {
+        if self.polled_at.is_none() {
+            self.polled_at = Some(now);
+            self.queue(OTHER_ID, Request::Nodes);
+        }
+        if self.stage == Stage::Outside {
+            self.stage = Stage::Joined;
+            self.queue(
+                JOIN_ID,
+                Request::GroupJoinStateless {
+                    group: GROUP.to_owned(),
+                },
+            );
+        }
+    }
+
+    /// Leaves the group, and returns whether that is complete.
+    pub(crate) fn leave(&mut self) -> bool {
+        if self.stage == Stage::Joined {
+            self.stage = Stage::Leaving;
+            self.queue(
+                OTHER_ID,
+                Request::GroupLeave {
+                    group: GROUP.to_owned(),
+                },
+            );
+        }
+        self.stage != Stage::Leaving
+    }
+
+    /// Sends the core's frames and all queued requests. Returns false if some must wait.
+    pub(crate) fn flush(&mut self, frames: &[u8]) -> bool {
+        if self.stage == Stage::Joined {
+            self.output.extend_from_slice(frames);
+        }
+        if !self.output.is_empty() {
+            // If cmand is gone, the next read shows it.
+            let written = self.socket.write(&self.output).unwrap_or(0);
+            self.output.drain(..written);
+        }
+        self.output.is_empty()
+    }
+
+    /// Passes cmand's output to the core. Returns whether that included a configuration.
+    pub(crate) fn receive(
+        &mut self,
+        now: Instant,
+        core: &mut Groupd,
+        host: &mut dyn Host,
+    ) -> Result<bool> {
+        match self.socket.read(&mut self.input)? {
+            0 => bail!("cmand closed the connection"),
+            length => self.decoder.feed(&self.input[..length]),
+        }
+        let mut is_reconfigured = false;
+        while let Some(body) = self.decoder.take_body()? {
+            if let Some((_, from, payload)) = binary::decode_message(body) {
+                core.handle_message(now, from, payload, host);
+                continue;
+            }
+            match serde_json::from_slice(body)? {
+                ServerFrame::Event(event) => self.handle_event(now, event, core, host),
+                ServerFrame::Reply { id, reply } => match reply {
+                    Ok(Reply::Config(text)) => {
+                        core.configure(cluster(&text)?, host);
+                        is_reconfigured = true;
+                    }
+                    Ok(Reply::Nodes(nodes)) => {
+                        if let Some(sent_at) = self.polled_at.take() {
+                            core.handle_poll(sent_at, reachability(&nodes), host);
+                        }
+                    }
+                    Ok(_) => {}
+                    Err(_) if self.stage == Stage::Ended => {}
+                    Err(_) if id == JOIN_ID => self.stage = Stage::Outside,
+                    Err(refusal) => bail!("cmand refused a request: {refusal}"),
+                },
+            }
+        }
+        Ok(is_reconfigured)
+    }
+
+    fn handle_event(&mut self, now: Instant, event: Event, core: &mut Groupd, host: &mut dyn Host) {
+        match event {
+            Event::View(view) => core.handle_view(view),
+            Event::Quorum { quorate, .. } => core.handle_quorum(quorate),
+            Event::Group(group) if group.members.contains(&core.node()) => core.handle_group(group),
+            Event::Group(_) => {
+                self.stage = Stage::Ended;
+                core.handle_disconnect(now, host);
+            }
+            Event::Expelled { reason } => {
+                tracing::error!(
+                    reason,
+                    "this node was expelled; it is inquorate until it is reset"
+                );
+                self.stage = Stage::Ended;
+                core.handle_disconnect(now, host);
+            }
+            Event::Ping => self.queue(OTHER_ID, Request::Pong),
+            Event::Config { .. } => self.queue(OTHER_ID, Request::Config),
+            Event::Message { .. } | Event::Returned { .. } | Event::Tie(_) => {}
+        }
+    }
+}
+
+/// Asks cmand for this node's id and the configuration, and waits for the answers.
+pub(crate) fn identify(path: &Path) -> Result<(NodeId, Cluster)> {
+    let ask = |request| cmand_client::call(path, &request);
+    match (ask(Request::Status)?, ask(Request::Config)?) {
+        (Reply::Status(status), Reply::Config(text)) => Ok((status.node, cluster(&text)?)),
+        _ => bail!("cmand sent an unexpected reply"),
+    }
+}
+
+fn reachability(nodes: &[cmand_client::Node]) -> Reachability {
+    let working = [LinkState::Own, LinkState::Up, LinkState::Unsteady];
+    let links = |node: &cmand_client::Node| {
+        let links = node
+            .links
+            .iter()
+            .filter(|link| working.contains(&link.state));
+        (node.node, links.map(|link| link.link).collect())
+    };
+    nodes.iter().filter(|node| node.heard).map(links).collect()
+}
+
+pub(crate) fn cluster(text: &str) -> Result<Cluster> {
+    let config = config::parse(text).map_err(|errors| {
+        anyhow!(
+            "cannot parse cmand's configuration: {}; restart groupd after an upgrade",
+            errors[0]
+        )
+    })?;
+    let node = |node: &config::Node| {
+        let (name, addresses) = (node.name.clone(), node.addresses().collect());
+        (
+            NodeId(node.id),
+            Node {
+                name,
+                votes: node.votes,
+                addresses,
+            },
+        )
+    };
+    Ok(Cluster {
+        nodes: config.nodes.iter().map(node).collect(),
+        name: config.cluster.name,
+        config_version: config.cluster.config_version,
+        expected_votes: config.cluster.expected_votes,
+        two_node: config.quorum.two_node,
+        wait_for_all: config.quorum.wait_for_all,
+        last_man_standing: config.quorum.last_man_standing_s.is_some(),
+        auto_tie_breaker: config.quorum.tie_breaker.is_some(),
+        detection_ms: config.cluster.detection_ms,
+        hold_ms: config.groupd.hold_ms,
+        tie_is_quorate: config.groupd.tie_is_quorate,
+        has_fenced: config.fence.enabled,
+    })
+}

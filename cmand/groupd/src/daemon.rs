@@ -1,0 +1,248 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The event loop. Work that can block, such as file I/O and calls to fenced, goes to `worker`.
+
+use std::os::fd::AsFd;
+
+use anyhow::Context;
+use anyhow::Result;
+use cluster_rt::client::CallError;
+use cluster_rt::log;
+use cluster_rt::notify::Manager;
+use cluster_rt::notify::State;
+use cluster_rt::realtime;
+use groupd_core::Cluster;
+use groupd_core::Effect;
+use groupd_core::Groupd;
+use groupd_core::Instant;
+use groupd_core::NodeId;
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
+use nix::sys::resource;
+use nix::sys::resource::Resource::RLIMIT_NOFILE;
+use nix::sys::signal::Signal;
+use nix::sys::signalfd::SignalFd;
+use nix::time::ClockId;
+
+use crate::Options;
+use crate::cmand;
+use crate::cmand::Cmand;
+use crate::server::Server;
+use crate::server::Source;
+use crate::worker;
+use crate::worker::Done;
+use crate::worker::Job;
+use crate::worker::Worker;
+
+/// Polls of cmand in each detection time, as many as cmand sends heartbeats.
+const POLLS: u64 = 8;
+
+/// The longest time between two polls, or between two attempts to connect.
+const POLL_MS_MAX: u16 = 250;
+
+/// How long a stopping groupd waits until its clients' last messages are delivered.
+const STOP_MS: u64 = 2000;
+
+#[derive(Debug)]
+struct Daemon {
+    options: Options,
+    core: Groupd,
+    server: Server,
+    cmand: Option<Cmand>,
+    worker: Worker,
+    manager: Manager,
+    signals: SignalFd,
+    next_poll: Instant,
+    stop_by: Option<Instant>,
+}
+
+/// Serves clients until a signal or a client stops groupd.
+pub(crate) fn run(options: Options) -> Result<()> {
+    let signals = SignalFd::new(&(Signal::SIGTERM | Signal::SIGINT))?;
+    let manager = Manager::of_this_process()?;
+    // Each connection needs seven descriptors.
+    let (_, most) = resource::getrlimit(RLIMIT_NOFILE)?;
+    resource::setrlimit(RLIMIT_NOFILE, most, most)?;
+    let mut server = Server::bind("", &options.buffers)?;
+    server.watch(&signals, Source::Signals)?;
+    let Some((node, cluster)) = wait_for_cmand(&options, &signals)? else {
+        return Ok(());
+    };
+    worker::generate(&options, &cluster);
+    let files = worker::load(&options, &cluster);
+    let mut core = Groupd::new(node, cluster, &mut server.clients);
+    core.load(&files, &mut server.clients);
+    let worker = Worker::start(options.clone()).context("cannot start a thread")?;
+    for warning in realtime::enter() {
+        tracing::warn!("{warning}");
+    }
+    realtime::enter_below();
+    manager.tell(State::Ready);
+    tracing::info!(%node, "ready");
+    Daemon {
+        options,
+        core,
+        server,
+        cmand: None,
+        worker,
+        manager,
+        signals,
+        next_poll: Instant(0),
+        stop_by: None,
+    }
+    .serve()
+}
+
+/// Returns `None` if a signal arrives first.
+fn wait_for_cmand(options: &Options, signals: &SignalFd) -> Result<Option<(NodeId, Cluster)>> {
+    loop {
+        match cmand::identify(&options.cmand) {
+            Ok(identity) => return Ok(Some(identity)),
+            Err(error) if matches!(error.downcast_ref(), None | Some(CallError::Refused(_))) => {
+                return Err(error);
+            }
+            Err(error) if log::is_due("waiting for cmand", "") => {
+                tracing::info!("waiting: {error}")
+            }
+            Err(_) => {}
+        }
+        if nix::poll::poll(
+            &mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)],
+            POLL_MS_MAX,
+        )? > 0
+        {
+            return Ok(None);
+        }
+    }
+}
+
+/// This clock keeps running while the machine is suspended, so quorum expires then too.
+fn clock() -> Result<Instant> {
+    let time = std::time::Duration::from(ClockId::CLOCK_BOOTTIME.now()?);
+    Ok(Instant(time.as_millis() as u64))
+}
+
+impl Daemon {
+    fn serve(mut self) -> Result<()> {
+        loop {
+            let now = clock()?;
+            if self.server.is_ready(Source::Signals) && self.signals.read_signal()?.is_some() {
+                self.stop(now, "received a signal");
+            }
+            if self.server.is_ready(Source::Cmand) {
+                self.receive(now);
+            }
+            if self.next_poll <= now {
+                self.poll(now)?;
+            }
+            self.collect_results();
+            self.core.advance(now, &mut self.server.clients);
+            self.server.serve(now, &mut self.core);
+            let has_made_room = self.core.advance(now, &mut self.server.clients);
+            self.apply_effects(now);
+            let is_stopped = self.stop_by.is_some_and(|deadline| {
+                deadline <= now
+                    || (self.core.is_drained() && self.cmand.as_mut().is_none_or(Cmand::leave))
+            });
+            let deadline = self.flush(now);
+            if is_stopped {
+                return Ok(());
+            }
+            self.server.wait(if has_made_room {
+                0
+            } else {
+                deadline.since(now)
+            })?;
+        }
+    }
+
+    fn receive(&mut self, now: Instant) {
+        let Some(cmand) = &mut self.cmand else { return };
+        match cmand.receive(now, &mut self.core, &mut self.server.clients) {
+            Ok(true) => self
+                .worker
+                .submit(Job::Generate(self.core.cluster().clone())),
+            Ok(false) => {}
+            Err(error) => {
+                if log::is_due("cmand lost", "") {
+                    tracing::warn!("reconnecting to cmand: {error:#}");
+                }
+                self.cmand = None;
+                self.core.handle_disconnect(now, &mut self.server.clients);
+            }
+        }
+    }
+
+    fn poll(&mut self, now: Instant) -> Result<()> {
+        let detection_ms = u64::from(self.core.cluster().detection_ms);
+        self.next_poll = now.after((detection_ms / POLLS).min(POLL_MS_MAX.into()));
+        self.manager.follow_detection(detection_ms);
+        self.manager.turned();
+        if self.cmand.is_none()
+            && let Ok(cmand) = Cmand::connect(&self.options.cmand)
+        {
+            self.server.watch(cmand.socket(), Source::Cmand)?;
+            self.cmand = Some(cmand);
+        }
+        if let Some(cmand) = &mut self.cmand {
+            cmand.poll(now);
+        }
+        Ok(())
+    }
+
+    fn collect_results(&mut self) {
+        for done in self.worker.results() {
+            match done {
+                Done::Loaded(files) => self.core.load(&files, &mut self.server.clients),
+                Done::Fenced(is_accepted) => self
+                    .core
+                    .handle_fenced(is_accepted, &mut self.server.clients),
+            }
+        }
+    }
+
+    fn apply_effects(&mut self, now: Instant) {
+        for effect in std::mem::take(&mut self.server.clients.effects) {
+            match effect {
+                Effect::Ring(ring) => {
+                    let members: Vec<String> = ring.members.iter().map(NodeId::to_string).collect();
+                    let quorate = if ring.is_quorate { "yes" } else { "no" };
+                    let line = format!(
+                        "ring={} members={} quorate={quorate}",
+                        ring.number,
+                        members.join(",")
+                    );
+                    tracing::info!("ring: {line}");
+                    self.manager.tell(State::Status(line));
+                }
+                Effect::Fence { member, reason } => self.worker.submit(Job::Fence(member, reason)),
+                Effect::Reload => self.worker.submit(Job::Load(self.core.cluster().clone())),
+                Effect::Stop(reason) => self.stop(now, &reason),
+            }
+        }
+    }
+
+    fn stop(&mut self, now: Instant, reason: &str) {
+        tracing::info!("stopping: {reason}");
+        self.manager.tell(State::Stopping);
+        self.stop_by.get_or_insert(now.after(STOP_MS));
+    }
+
+    /// Writes to cmand and the clients, and returns when the loop must run again.
+    fn flush(&mut self, now: Instant) -> Instant {
+        let clients = &mut self.server.clients;
+        let is_sent = self
+            .cmand
+            .as_mut()
+            .is_none_or(|cmand| cmand.flush(&clients.frames));
+        clients.frames.clear();
+        let deadlines = [
+            clients.flush(now, &mut self.core),
+            self.core.next_timeout(now),
+            (!is_sent).then(|| now.after(1)),
+        ];
+        deadlines
+            .into_iter()
+            .flatten()
+            .fold(self.next_poll, Instant::min)
+    }
+}

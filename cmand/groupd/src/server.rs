@@ -1,0 +1,173 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The server side of libqb's shared-memory IPC: waits for sockets, and admits clients.
+
+mod backlog;
+mod clients;
+mod connection;
+mod listener;
+mod peer;
+mod ring_buffer;
+#[cfg(test)]
+mod tests;
+mod zero_copy;
+
+use std::collections::VecDeque;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixListener;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use anyhow::ensure;
+use cluster_rt::log;
+use groupd_core::ClientId;
+use groupd_core::Groupd;
+use groupd_core::Instant;
+use groupd_core::Service;
+use nix::errno::Errno;
+use nix::libc;
+use nix::sys::epoll::Epoll;
+use nix::sys::epoll::EpollCreateFlags;
+use nix::sys::epoll::EpollEvent;
+use nix::sys::epoll::EpollFlags;
+
+pub(crate) use clients::Clients;
+use connection::Connection;
+pub(crate) use listener::InUse;
+use peer::Peer;
+
+/// Refused connections that stay open. libqb reports the reason only while the socket is open.
+const REFUSED_LIMIT: usize = 16;
+
+/// Descriptors of the event loop. Listeners have the lowest epoll tokens, and clients the next.
+#[derive(Debug, Clone, Copy)]
+#[repr(u64)]
+pub(crate) enum Source {
+    Cmand = u64::MAX - 1,
+    Signals,
+}
+
+#[derive(Debug)]
+pub(crate) struct Server {
+    pub(crate) clients: Clients,
+    epoll: Epoll,
+    ready: Vec<EpollEvent>,
+    listeners: Vec<UnixListener>,
+    refused: VecDeque<UnixStream>,
+    directory: PathBuf,
+    last_token: u64,
+}
+
+impl Server {
+    /// Binds the services' sockets. Only tests use a `prefix`.
+    pub(crate) fn bind(prefix: &str, directory: &Path) -> Result<Self> {
+        ensure!(
+            cfg!(all(
+                target_endian = "little",
+                target_pointer_width = "64",
+                target_env = "gnu"
+            )),
+            "only 64-bit little-endian systems with glibc are supported"
+        );
+        ensure!(
+            directory.is_dir(),
+            "{} is not a directory; see --buffers",
+            directory.display()
+        );
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
+        let mut listeners = Vec::new();
+        for (token, service) in (0..).zip(Service::ALL) {
+            let listener = listener::bind(format!("{prefix}{}", service.name()))?;
+            epoll.add(&listener, EpollEvent::new(EpollFlags::EPOLLIN, token))?;
+            listeners.push(listener);
+        }
+        Ok(Self {
+            clients: Clients::default(),
+            epoll,
+            ready: Vec::new(),
+            last_token: listeners.len() as u64,
+            listeners,
+            refused: VecDeque::new(),
+            directory: std::path::absolute(directory)?,
+        })
+    }
+
+    /// Makes [`Self::wait`] return when a descriptor is readable, until the descriptor is closed.
+    pub(crate) fn watch(&self, descriptor: impl AsFd, source: Source) -> nix::Result<()> {
+        self.epoll.add(
+            descriptor,
+            EpollEvent::new(EpollFlags::EPOLLIN, source as u64),
+        )
+    }
+
+    pub(crate) fn wait(&mut self, timeout_ms: u64) -> nix::Result<()> {
+        self.ready.resize(64, EpollEvent::empty());
+        let timeout_ms = u16::try_from(timeout_ms).unwrap_or(u16::MAX);
+        let count = match self.epoll.wait(&mut self.ready, timeout_ms) {
+            // The process was stopped and continued.
+            Err(Errno::EINTR) => self.epoll.wait(&mut self.ready, 0_u16)?,
+            result => result?,
+        };
+        self.ready.truncate(count);
+        Ok(())
+    }
+
+    pub(crate) fn is_ready(&self, source: Source) -> bool {
+        self.ready.iter().any(|event| event.data() == source as u64)
+    }
+
+    /// Accepts clients and handles requests, after [`Self::wait`].
+    pub(crate) fn serve(&mut self, now: Instant, core: &mut Groupd) {
+        for index in 0..self.ready.len() {
+            let token = self.ready[index].data();
+            if let Some(connection) = self.clients.touch(ClientId(token)) {
+                connection.read_socket();
+            } else if token < self.listeners.len() as u64
+                && let Err(error) = self.accept(token as usize, now, core)
+                && log::is_due("accepting a client", "")
+            {
+                tracing::warn!(%error, buffers = ?self.directory, "cannot accept a client");
+            }
+        }
+        self.clients.serve(core);
+    }
+
+    fn accept(&mut self, index: usize, now: Instant, core: &mut Groupd) -> io::Result<()> {
+        let (service, (socket, _)) = (Service::ALL[index], self.listeners[index].accept()?);
+        socket.set_nonblocking(true)?;
+        let peer = Peer::of(&socket)?;
+        if !core.admits(peer.uid, peer.gid) && peer.uid != nix::unistd::geteuid().as_raw() {
+            self.refuse(
+                socket,
+                peer,
+                libc::EACCES,
+                "/etc/corosync/uidgid.d does not list its user",
+            );
+        } else if !self.clients.has_room(peer) {
+            self.refuse(socket, peer, libc::EAGAIN, "there are too many connections");
+        } else {
+            self.last_token += 1;
+            let client = ClientId(self.last_token);
+            self.epoll
+                .add(&socket, EpollEvent::new(EpollFlags::EPOLLIN, client.0))?;
+            self.clients.insert(
+                client,
+                Connection::open(socket, peer, service, &self.directory, now)?,
+            );
+            core.connect(client, service);
+            tracing::debug!(service = service.name(), pid = peer.pid, "client connected");
+        }
+        Ok(())
+    }
+
+    fn refuse(&mut self, socket: UnixStream, peer: Peer, errno: i32, reason: &str) {
+        if log::is_due("client refused", peer.uid) {
+            tracing::warn!("refusing a client because {reason}: {peer}");
+        }
+        connection::refuse(&socket, errno);
+        self.refused.push_front(socket);
+        self.refused.truncate(REFUSED_LIMIT);
+    }
+}

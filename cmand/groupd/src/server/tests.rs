@@ -1,0 +1,318 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Clients that misbehave, against the real server and core in a singleton ring. The test drives
+//! the event loop and the clock. The scenario `corosync-oracle` covers the stock libraries.
+
+use std::fs::File;
+use std::io::Read;
+use std::io::Write;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::fs::FileExt;
+use std::os::unix::net::SocketAddr;
+
+use groupd_core::Cluster;
+use groupd_core::NodeId;
+use groupd_core::ipc::Fields;
+use groupd_core::ipc::Message;
+use nix::sys::resource;
+
+use super::ring_buffer::Batch;
+use super::ring_buffer::RingBuffer;
+use super::*;
+
+struct Rig {
+    name: String,
+    server: Server,
+    core: Groupd,
+    now: Instant,
+}
+
+struct Client {
+    socket: UnixStream,
+    /// Requests, responses and events, each with its header and data files.
+    rings: [(RingBuffer, [File; 2]); 3],
+}
+
+impl Rig {
+    fn new(test: &str) -> Self {
+        let (_, most) = resource::getrlimit(resource::Resource::RLIMIT_NOFILE).unwrap();
+        resource::setrlimit(resource::Resource::RLIMIT_NOFILE, most, most).unwrap();
+        let name = format!("groupd-{test}-{}", std::process::id());
+        let directory = std::env::temp_dir().join(&name);
+        std::fs::create_dir_all(&directory).unwrap();
+        let mut server = Server::bind(&name, &directory).unwrap();
+        let core = Groupd::new(NodeId(1), Cluster::default(), &mut server.clients);
+        Self {
+            name,
+            server,
+            core,
+            now: Instant(0),
+        }
+    }
+
+    /// Runs the event loop until it would sleep.
+    fn run(&mut self) {
+        loop {
+            self.server.wait(0).unwrap();
+            self.server.serve(self.now, &mut self.core);
+            let has_made_room = self.core.advance(self.now, &mut self.server.clients);
+            let next = self.server.clients.flush(self.now, &mut self.core);
+            if self.server.ready.is_empty() && !has_made_room && next != Some(self.now) {
+                return;
+            }
+        }
+    }
+
+    fn connect(&mut self, service: &str) -> Result<Client, i32> {
+        let address = listener::address(&format!("{}{service}", self.name));
+        let mut socket =
+            UnixStream::connect_addr(&SocketAddr::from_abstract_name(address).unwrap()).unwrap();
+        socket.set_nonblocking(true).unwrap();
+        socket.write_all(&[0; connection::HANDSHAKE_BYTES]).unwrap();
+        self.run();
+        let mut greeting = [0; 12328];
+        socket.read_exact(&mut greeting).unwrap();
+        let errno = -Message(&greeting).u32(16).unwrap().cast_signed();
+        let open = |at: usize| {
+            let base = std::ffi::CStr::from_bytes_until_nul(&greeting[at..]).unwrap();
+            let paths = RingBuffer::paths(Path::new(base.to_str().unwrap()));
+            let files =
+                paths.map(|path| File::options().read(true).write(true).open(path).unwrap());
+            let [header, data] = files.each_ref().map(|file| file.try_clone().unwrap());
+            let size = data.metadata().unwrap().len() as usize;
+            (RingBuffer::open(header, data, size).unwrap(), files)
+        };
+        (errno == 0)
+            .then(|| Client {
+                socket,
+                rings: [40, 4136, 8232].map(open),
+            })
+            .ok_or(errno)
+    }
+
+    fn member(&mut self, group: &str) -> Client {
+        let mut client = self.connect("cpg").unwrap();
+        client.send(&join(group, std::process::id()));
+        self.run();
+        assert_eq!(client.event().unwrap()[0], 4);
+        client
+    }
+
+    fn assert_serves(&mut self, client: &mut Client, payload: &[u8]) {
+        assert!(client.send(&mcast(payload)));
+        self.run();
+        assert!(client.event().unwrap()[184..] == *payload);
+    }
+}
+
+impl Drop for Rig {
+    fn drop(&mut self) {
+        std::fs::remove_dir_all(&self.server.directory).unwrap();
+    }
+}
+
+impl Client {
+    fn send(&mut self, request: &[u8]) -> bool {
+        let mut batch = Batch::default();
+        batch.push(request, &[]);
+        self.rings[0].0.write(&batch).unwrap() && self.socket.write(&[0]).is_ok()
+    }
+
+    fn event(&mut self) -> Option<Vec<u8>> {
+        self.socket.read_exact(&mut [0]).ok()?;
+        Some(self.rings[2].0.read(1).unwrap().get(0)?.0.to_vec())
+    }
+
+    fn is_disconnected(&mut self) -> bool {
+        self.socket.write(&[]).is_err()
+    }
+}
+
+fn join(group: &str, pid: u32) -> Vec<u8> {
+    Fields::new()
+        .name(group.as_bytes(), 128)
+        .slot(pid)
+        .count(0)
+        .request(0)
+}
+
+fn mcast(payload: &[u8]) -> Vec<u8> {
+    Fields::new()
+        .count(0)
+        .count(0)
+        .count(payload.len())
+        .bytes(payload)
+        .request(2)
+}
+
+fn zero_copy(path: &str) -> Vec<u8> {
+    Fields::new()
+        .count(64)
+        .padded(path.as_bytes(), 128)
+        .request(9)
+}
+
+#[test]
+fn messages_of_all_sizes_wrap_around_and_leave_no_files() {
+    let mut rig = Rig::new("sizes");
+    let mut client = rig.member("g");
+    for size in [0, 1, 471, 473, 70_001, 1_047_552, 8_187, 999_999].repeat(3) {
+        rig.assert_serves(
+            &mut client,
+            &(0..size).map(|at| (at % 251) as u8).collect::<Vec<_>>(),
+        );
+    }
+    assert_eq!(rig.server.directory.read_dir().unwrap().count(), 0);
+}
+
+#[test]
+fn damage_to_any_file_costs_only_that_client() {
+    let mut rig = Rig::new("damage");
+    let mut bystander = rig.member("other");
+    let truncate = |file: &File| file.set_len(0).unwrap();
+    let scribble = |file: &File| file.write_all_at(&[0xff; 8252], 0).unwrap();
+    for (ring, file) in [(0, 0), (0, 1), (1, 0), (1, 1), (2, 0), (2, 1)] {
+        for damage in [truncate, scribble] {
+            let mut client = rig.connect("cpg").unwrap();
+            client.send(&join("g", std::process::id()));
+            damage(&client.rings[ring].1[file]);
+            rig.run();
+            // groupd reads the data of requests, and the headers of the other two.
+            assert!(
+                client.is_disconnected() || (ring == 0) != (file == 1),
+                "{ring} {file}"
+            );
+            drop(client);
+            rig.assert_serves(&mut bystander, b"x");
+        }
+    }
+}
+
+#[test]
+fn a_client_that_lies_is_disconnected() {
+    let mut rig = Rig::new("lies");
+    let (own, link) = (
+        rig.server.directory.join("own"),
+        format!("/dev/shm/corosync_zerocopy-{}", rig.name),
+    );
+    std::fs::write(&own, [7; 64]).unwrap();
+    std::os::unix::fs::symlink(&own, &link).unwrap();
+    let head = || Fields::new().count(0).count(0);
+    for request in [
+        vec![0; 3],
+        join("g", u32::MAX),
+        head().count(100).bytes(b"short").request(2),
+        head().count(2).count(4).count(1).bytes(b"long").request(12),
+        head().count(9).count(4).count(3).bytes(b"last").request(12),
+        zero_copy(own.to_str().unwrap()),
+        zero_copy(&link),
+        Fields::new().count(1).request(11),
+    ] {
+        let mut client = rig.member("g");
+        client.send(&head().count(9).count(1).count(1).bytes(b"1").request(12));
+        client.send(&request);
+        rig.run();
+        assert!(client.is_disconnected(), "{request:?}");
+    }
+    assert_eq!(std::fs::read(own).unwrap(), [7; 64]);
+    std::fs::remove_file(link).unwrap();
+}
+
+#[test]
+fn a_buffer_of_another_user_is_refused() {
+    let path = format!("/dev/shm/corosync_zerocopy-owner-{}", std::process::id());
+    std::fs::write(&path, [0; 64]).unwrap();
+    let (mut buffers, uid) = (
+        zero_copy::Buffers::default(),
+        nix::unistd::geteuid().as_raw(),
+    );
+    assert!(buffers.open(path.as_bytes(), uid + 1).is_none());
+    assert!(buffers.open(path.as_bytes(), uid).is_some());
+}
+
+#[test]
+fn a_flood_is_throttled_without_loss_until_the_reader_stalls() {
+    let mut rig = Rig::new("flood");
+    let (mut client, mut bystander) = (rig.member("g"), rig.member("other"));
+    let flood = |rig: &mut Rig, client: &mut Client| {
+        (0..200)
+            .take_while(|count| {
+                rig.run();
+                client.send(&mcast(&vec![*count; 500_000]))
+            })
+            .count()
+    };
+    let sent = flood(&mut rig, &mut client);
+    assert!((32..45).contains(&sent), "{sent}");
+    rig.assert_serves(&mut bystander, b"x");
+    for count in 0..sent {
+        assert_eq!(usize::from(client.event().unwrap()[184]), count);
+        rig.now = rig.now.after(9_000);
+        rig.run();
+    }
+    flood(&mut rig, &mut client);
+    assert!(!client.is_disconnected());
+    rig.now = rig.now.after(10_000);
+    rig.run();
+    assert!(client.is_disconnected());
+    rig.assert_serves(&mut bystander, b"y");
+}
+
+#[test]
+fn unread_responses_and_tracker_events_are_bounded() {
+    let mut rig = Rig::new("unread");
+    let key = || Fields::new().name(b"key", 256);
+    let [mut tracker, mut writer] = [(); 2].map(|()| rig.connect("cmap").unwrap());
+    for _ in 0..1000 {
+        tracker.send(&key().count(7).count(0).request(7));
+        rig.run();
+    }
+    for value in 0..5 {
+        assert!(!tracker.is_disconnected());
+        writer.send(
+            &key()
+                .count(16384)
+                .count(12)
+                .bytes(&[value; 16384])
+                .request(0),
+        );
+        rig.run();
+    }
+    assert!(tracker.is_disconnected() && !writer.is_disconnected());
+    for _ in 0..10 {
+        writer.send(&key().count(16384).request(2));
+    }
+    rig.run();
+    assert!(writer.is_disconnected());
+}
+
+#[test]
+fn a_thousand_connections_are_limited() {
+    let mut rig = Rig::new("thousand");
+    let mut bystander = rig.member("g");
+    let attempts: Vec<_> = (0..1000)
+        .map(|_| rig.connect("cfg").map(|client| client.socket))
+        .collect();
+    assert_eq!(
+        attempts.iter().flatten().count(),
+        clients::PROCESS_LIMIT - 1
+    );
+    assert_eq!(attempts[999].as_ref().err(), Some(&libc::EAGAIN));
+    rig.assert_serves(&mut bystander, b"x");
+    drop(attempts);
+    rig.run();
+    assert_eq!(rig.server.directory.read_dir().unwrap().count(), 0);
+    assert!(rig.connect("cfg").is_ok());
+}
+
+#[test]
+fn the_holder_of_a_socket_name_is_named() {
+    let rig = Rig::new("holder");
+    let error = Server::bind(&rig.name, &rig.server.directory).unwrap_err();
+    assert!(error.is::<InUse>());
+    assert!(
+        error
+            .to_string()
+            .contains(&format!(" pid={} uid=", std::process::id())),
+        "{error}"
+    );
+}

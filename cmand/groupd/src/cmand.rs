@@ -52,6 +52,7 @@ pub(crate) struct Cmand {
     decoder: frame::Decoder,
     output: Vec<u8>,
     stage: Stage,
+    is_quorate: bool,
     /// When the unanswered poll was sent.
     polled_at: Option<Instant>,
 }
@@ -68,6 +69,7 @@ impl Cmand {
             decoder: frame::Decoder::new(frame::REPLY_LIMIT),
             output: Vec::new(),
             stage: Stage::Outside,
+            is_quorate: false,
             polled_at: None,
         };
         let subscribe = Request::Subscribe {
@@ -95,6 +97,7 @@ impl Cmand {
         if self.polled_at.is_none() {
             self.polled_at = Some(now);
             self.queue(OTHER_ID, Request::Nodes);
+            self.ask_why();
         }
         if self.stage == Stage::Outside {
             self.stage = Stage::Joined;
@@ -104,6 +107,13 @@ impl Cmand {
                     group: GROUP.to_owned(),
                 },
             );
+        }
+    }
+
+    /// Asks an inquorate cmand whether it lacks votes or is blocked.
+    fn ask_why(&mut self) {
+        if !self.is_quorate {
+            self.queue(OTHER_ID, Request::Status);
         }
     }
 
@@ -154,9 +164,15 @@ impl Cmand {
             match serde_json::from_slice(body)? {
                 ServerFrame::Event(event) => self.handle_event(now, event, core, host),
                 ServerFrame::Reply { id, reply } => match reply {
-                    Ok(Reply::Config(text)) => {
-                        core.configure(cluster(&text)?, host);
-                        is_reconfigured = true;
+                    Ok(Reply::Config(text)) => match cluster(&text) {
+                        Ok(cluster) => {
+                            core.configure(cluster, host);
+                            is_reconfigured = true;
+                        }
+                        Err(error) => tracing::error!("{error}"),
+                    },
+                    Ok(Reply::Status(status)) => {
+                        core.handle_blocked(!status.quorate && status.total_votes >= status.quorum)
                     }
                     Ok(Reply::Nodes(nodes)) => {
                         if let Some(sent_at) = self.polled_at.take() {
@@ -176,12 +192,14 @@ impl Cmand {
     fn handle_event(&mut self, now: Instant, event: Event, core: &mut Groupd, host: &mut dyn Host) {
         match event {
             Event::View(view) => core.handle_view(view),
-            Event::Quorum { quorate, .. } => core.handle_quorum(quorate),
-            Event::Group(group) if group.members.contains(&core.node()) => core.handle_group(group),
-            Event::Group(_) => {
-                self.stage = Stage::Ended;
-                core.handle_disconnect(now, host);
+            Event::Quorum { quorate, .. } => {
+                core.handle_quorum(quorate);
+                self.is_quorate = quorate;
+                self.ask_why();
             }
+            Event::Group(group) if group.members.contains(&core.node()) => core.handle_group(group),
+            // groupd is about to exit. Pacemaker may reset the node if it sees a loss of quorum.
+            Event::Group(_) => self.stage = Stage::Ended,
             Event::Expelled { reason } => {
                 tracing::error!(
                     reason,

@@ -41,6 +41,9 @@ use peer::Peer;
 /// Refused connections that stay open. libqb reports the reason only while the socket is open.
 const REFUSED_LIMIT: usize = 16;
 
+/// Without a pause, a lack of descriptors would make a real-time thread spin.
+const ACCEPT_PAUSE_MS: u64 = 100;
+
 /// Descriptors of the event loop. Listeners have the lowest epoll tokens, and clients the next.
 #[derive(Debug, Clone, Copy)]
 #[repr(u64)]
@@ -56,6 +59,8 @@ pub(crate) struct Server {
     ready: Vec<EpollEvent>,
     listeners: Vec<UnixListener>,
     refused: VecDeque<UnixStream>,
+    /// After a failed `accept`, when to watch the listeners again.
+    paused_until: Option<Instant>,
     directory: PathBuf,
     last_token: u64,
 }
@@ -90,6 +95,7 @@ impl Server {
             last_token: listeners.len() as u64,
             listeners,
             refused: VecDeque::new(),
+            paused_until: None,
             directory: std::path::absolute(directory)?,
         })
     }
@@ -120,6 +126,9 @@ impl Server {
 
     /// Accepts clients and handles requests, after [`Self::wait`].
     pub(crate) fn serve(&mut self, now: Instant, core: &mut Groupd) {
+        if self.paused_until.take_if(|until| *until <= now).is_some() {
+            self.listen_for(EpollFlags::EPOLLIN);
+        }
         for index in 0..self.ready.len() {
             let token = self.ready[index].data();
             if let Some(connection) = self.clients.touch(ClientId(token)) {
@@ -135,7 +144,11 @@ impl Server {
     }
 
     fn accept(&mut self, index: usize, now: Instant, core: &mut Groupd) -> io::Result<()> {
-        let (service, (socket, _)) = (Service::ALL[index], self.listeners[index].accept()?);
+        let service = Service::ALL[index];
+        let (socket, _) = self.listeners[index].accept().inspect_err(|_| {
+            self.paused_until = Some(now.after(ACCEPT_PAUSE_MS));
+            self.listen_for(EpollFlags::empty());
+        })?;
         socket.set_nonblocking(true)?;
         let peer = Peer::of(&socket)?;
         if !core.admits(peer.uid, peer.gid) && peer.uid != nix::unistd::geteuid().as_raw() {
@@ -160,6 +173,14 @@ impl Server {
             tracing::debug!(service = service.name(), pid = peer.pid, "client connected");
         }
         Ok(())
+    }
+
+    fn listen_for(&self, flags: EpollFlags) {
+        for (token, listener) in (0..).zip(&self.listeners) {
+            self.epoll
+                .modify(listener, &mut EpollEvent::new(flags, token))
+                .expect("the listeners are registered");
+        }
     }
 
     fn refuse(&mut self, socket: UnixStream, peer: Peer, errno: i32, reason: &str) {

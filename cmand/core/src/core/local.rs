@@ -27,6 +27,10 @@ use crate::wire::TELL_LIMIT;
 /// faster than the cluster delivers is told to wait.
 const WAITING_LIMIT: usize = 4 * 1024 * 1024;
 
+/// Additional room for stateless members. groupd limits itself to less, and loses its clients'
+/// membership if a send is refused because another client has filled the queue.
+const STATELESS_RESERVE: usize = 1024 * 1024;
+
 /// This node's membership of a group.
 #[derive(Debug)]
 pub(super) struct LocalGroup {
@@ -227,7 +231,8 @@ impl Core {
         if payload.len() > PAYLOAD_LIMIT {
             return Err(RequestError::PayloadLength);
         }
-        if self.waiting() + payload.len() > WAITING_LIMIT {
+        let reserve = usize::from(self.local[group].is_stateless) * STATELESS_RESERVE;
+        if self.waiting() + payload.len() > WAITING_LIMIT + reserve {
             return Err(RequestError::Full);
         }
         let operation = Operation::Send(group, payload);

@@ -115,6 +115,8 @@ impl Cfg {
                     submit(Operation::Kill(member.node))?;
                     (KILL_RESPONSE, DONE)
                 }
+                // In a tie, fenced would take the request for the operator's, and skip its delay.
+                Some(_) if !rings.is_cmand_usable() => (KILL_RESPONSE, Err(Error::TryAgain)),
                 Some(_) if self.fencing.is_some() => return Err(Rejected::Throttled),
                 Some(member) => {
                     let reason = request.text(24)?;

@@ -47,8 +47,9 @@ const RING_EVENT: u32 = 13;
 /// Each iterator holds a snapshot of the table, so a connection gets few.
 const ITERATOR_LIMIT: usize = 16;
 
-/// The largest fragmented message. Every receiver allocates its length at the first fragment.
-const TOTAL_LIMIT: u32 = 1 << 30;
+/// The largest fragmented message. Its sender reads no events until it has sent all of it, so the
+/// whole message must fit its backlog.
+const TOTAL_LIMIT: u32 = 32 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -262,7 +263,11 @@ impl Cpg {
         if payload.len() > PAYLOAD_LIMIT || total > TOTAL_LIMIT {
             return Ok(Err(Error::TooBig));
         }
-        self.check_room(client, outbox)?;
+        // The lagging member may be the sender itself, which libcpg blocks until the last fragment.
+        if position == FIRST {
+            self.check_room(client, outbox)?;
+        }
+        outbox.check_room(client)?;
         let changes = self.group_of(client).map(Group::changes);
         Ok(self.joined(client).and_then(|membership| {
             if position == FIRST {

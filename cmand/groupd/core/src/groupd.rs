@@ -28,6 +28,7 @@ use crate::rings::Rings;
 use crate::rings::Transition;
 use crate::stream::Inbox;
 use crate::stream::Outbox;
+use crate::stream::Receipts;
 use crate::wire::Operation;
 use crate::wire::Packet;
 use crate::wire::Record;
@@ -43,6 +44,7 @@ pub struct Groupd {
     rings: Rings,
     outbox: Outbox,
     inboxes: BTreeMap<NodeId, Inbox>,
+    receipts: Receipts,
     cpg: Cpg,
     cmap: Cmap,
     quorum: Quorum,
@@ -58,6 +60,7 @@ impl Groupd {
             rings: Rings::new(local),
             outbox: Outbox::default(),
             inboxes: BTreeMap::new(),
+            receipts: Receipts::default(),
             cpg: Cpg::new(local),
             cmap: Cmap::default(),
             quorum: Quorum::default(),
@@ -154,7 +157,13 @@ impl Groupd {
             Service::Cpg => self.cpg.handle(client, request, outbox, host),
             Service::Cmap => self.cmap.handle(client, request, host),
             Service::Quorum => self.quorum.handle_quorum(client, request, status, host),
-            Service::Votequorum => self.quorum.handle_votequorum(client, request, status, host),
+            Service::Votequorum => self.quorum.handle_votequorum(
+                client,
+                request,
+                status,
+                self.rings.is_cmand_hung(),
+                host,
+            ),
             Service::Cfg => self
                 .cfg
                 .handle(client, request, cluster, &self.rings, outbox, host),
@@ -179,6 +188,12 @@ impl Groupd {
     /// cmand's quorum state has changed.
     pub fn handle_quorum(&mut self, is_quorate: bool) {
         self.rings.handle_quorum(is_quorate);
+    }
+
+    /// Whether cmand is inquorate although it has enough votes: it has met another quorate cluster,
+    /// or a node that was reported as fenced. Messages still flow then, so there must be no hold.
+    pub fn handle_blocked(&mut self, is_blocked: bool) {
+        self.rings.handle_blocked(is_blocked);
     }
 
     /// The members of [`crate::GROUP`] have changed.
@@ -217,6 +232,7 @@ impl Groupd {
             }
             Some(Packet::Withdraw) => self.rings.handle_withdrawal(),
             Some(Packet::Data(data)) if self.rings.is_active() => self.receive(from, data, host),
+            Some(Packet::Receipt) => self.receipts.confirm(from),
             Some(Packet::Data(_)) | None => {}
         }
     }
@@ -230,6 +246,7 @@ impl Groupd {
                 .advance(now, &self.cluster, || self.cpg.local_processes(), host);
         self.announce(now, transition.as_ref(), host);
         while self.rings.is_active()
+            && self.receipts.allows_sending()
             && let Some(data) = self.outbox.next_packet()
         {
             host.multicast(&Packet::Data(&data).encode(self.rings.epoch()));
@@ -266,6 +283,7 @@ impl Groupd {
         }
         if let Some(transition) = transition {
             self.inboxes.clear();
+            self.receipts = Receipts::new(transition.hellos.keys().copied());
             self.outbox.rewind();
             self.cpg.install(transition, ring, &mut self.outbox, host);
             keys::publish_members(&mut self.cmap, &self.cluster, transition, host);
@@ -276,6 +294,9 @@ impl Groupd {
     }
 
     fn receive(&mut self, from: NodeId, data: &[u8], host: &mut dyn Host) {
+        if self.receipts.count(data.len()) {
+            host.multicast(&Packet::Receipt.encode(self.rings.epoch()));
+        }
         let is_own = from == self.local;
         if is_own {
             self.outbox.acknowledge(data.len());

@@ -45,13 +45,16 @@ enum Reason {
 struct Assembly {
     total: u32,
     missing: usize,
+    /// The group's count of changes at the first fragment. Later members get no fragment, because
+    /// libcpg may still have an unfinished buffer from their earlier membership.
+    began: u64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     members: BTreeMap<Process, Option<Assembly>>,
-    /// The connections of the members on this node.
-    clients: BTreeMap<Process, ClientId>,
+    /// The connections of the members on this node, each with the count of changes at its join.
+    clients: BTreeMap<Process, (ClientId, u64)>,
     lagging: BTreeSet<Process>,
     changes: u64,
 }
@@ -100,14 +103,15 @@ impl Group {
             .count(self.members.len());
         let fields = self.addresses(fields.count(joined.len()).count(left.len()));
         let fields = left.iter().chain(joined).copied().fold(fields, address);
-        self.notify(CONFCHG_EVENT, &fields, &[], host);
+        self.notify(self.changes, CONFCHG_EVENT, &fields, &[], host);
         self.clients
             .retain(|process, _| self.members.contains_key(process));
     }
 
-    fn notify(&self, id: u32, fields: &Fields, payload: &[u8], host: &mut dyn Host) {
+    /// Notifies the local members that joined before a count of changes.
+    fn notify(&self, before: u64, id: u32, fields: &Fields, payload: &[u8], host: &mut dyn Host) {
         let head = fields.event(id, payload.len());
-        for client in self.clients.values() {
+        for (client, _) in self.clients.values().filter(|(_, joined)| *joined < before) {
             host.notify(*client, &head, payload);
         }
     }
@@ -119,17 +123,18 @@ impl Group {
         total: u32,
         position: u32,
         length: usize,
-    ) -> Option<()> {
+    ) -> Option<Assembly> {
         let state = self.members.get_mut(&sender)?;
         let earlier = state.take().filter(|assembly| assembly.total == total);
-        let missing = if position == FIRST {
-            total as usize
-        } else {
-            earlier?.missing
+        let new = Assembly {
+            total,
+            missing: total as usize,
+            began: self.changes,
         };
-        let missing = missing.checked_sub(length)?;
-        *state = (missing > 0).then_some(Assembly { total, missing });
-        ((missing == 0) == (position == LAST)).then_some(())
+        let mut assembly = if position == FIRST { new } else { earlier? };
+        assembly.missing = assembly.missing.checked_sub(length)?;
+        *state = (assembly.missing > 0).then_some(assembly);
+        (state.is_none() == (position == LAST)).then_some(assembly)
     }
 
     /// Applies a member's record. An error is a reason to disconnect the sender.
@@ -147,18 +152,19 @@ impl Group {
             Operation::Send(_) if self.clients.is_empty() => {}
             Operation::Send(payload) => {
                 let fields = named().count(payload.len()).slot(node.0).slot(pid);
-                self.notify(DELIVER_EVENT, &fields, payload, host);
+                self.notify(self.changes, DELIVER_EVENT, &fields, payload, host);
             }
             Operation::Fragment {
                 total,
                 position,
                 payload,
             } => {
-                self.assemble(sender, total, position, payload.len())
+                let assembly = self
+                    .assemble(sender, total, position, payload.len())
                     .ok_or("its fragments do not add up to the length of their message")?;
                 let fields = named().slot(total).count(payload.len());
                 let fields = fields.slot(node.0).slot(pid).slot(position);
-                self.notify(FRAGMENT_EVENT, &fields, payload, host);
+                self.notify(assembly.began, FRAGMENT_EVENT, &fields, payload, host);
             }
             Operation::Lagging(true) => _ = self.lagging.insert(sender),
             Operation::Lagging(false) => _ = self.lagging.remove(&sender),
@@ -207,7 +213,9 @@ impl Groups {
             Some(group) if group.members.len() >= MEMBER_LIMIT => Err(FULL),
             Some(_) | None => {
                 let group = self.0.entry(name.to_vec()).or_default();
-                group.clients.extend(client.map(|client| (sender, client)));
+                group
+                    .clients
+                    .extend(client.map(|client| (sender, (client, group.changes))));
                 group.change(name, &[], &[(sender, Reason::Join)], host);
                 Ok(())
             }
@@ -232,7 +240,7 @@ impl Groups {
                 (!stays(process)).then_some((process, Reason::ProcessDown))
             });
             let left: Vec<_> = left.collect();
-            for client in left
+            for (client, _) in left
                 .iter()
                 .filter_map(|(process, _)| group.clients.get(process))
             {

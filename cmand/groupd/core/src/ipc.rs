@@ -55,6 +55,7 @@ impl Service {
 /// The values of `cs_error_t` that groupd returns for a failed call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Error {
+    TryAgain = 6,
     InvalidParam = 7,
     BadHandle = 9,
     Busy = 10,

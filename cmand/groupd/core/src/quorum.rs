@@ -196,12 +196,15 @@ impl Quorum {
         client: ClientId,
         request: Message<'_>,
         status: Status<'_>,
+        is_cmand_hung: bool,
         host: &mut dyn Host,
     ) -> Result<(), Rejected> {
         const GETINFO: u32 = 0;
         const TRACKSTART: u32 = 3;
         const TRACKSTOP: u32 = 4;
         let (id, outcome) = match request.u32(0)? {
+            // sbd takes any successful answer as a sign of life.
+            GETINFO if is_cmand_hung => (1, Err(Error::TryAgain)),
             GETINFO => (1, status.info(request.node(16, status.local)?)),
             TRACKSTART => {
                 let model = Model::Votequorum {

@@ -68,6 +68,8 @@ enum Stage {
 struct Session {
     view: Option<View>,
     is_quorate: bool,
+    /// cmand has enough votes, but has stopped because it suspects a split brain.
+    is_blocked: bool,
     /// When the last answered poll was sent.
     polled_at: Option<Instant>,
     reachable: Reachability,
@@ -89,7 +91,7 @@ enum Health {
     Minority,
     /// It has not answered within the detection time.
     Unresponsive,
-    /// It is gone, expelled or without a view.
+    /// It is gone, expelled, blocked or without a view.
     Absent,
 }
 
@@ -105,6 +107,8 @@ pub(crate) struct Rings {
     /// Nodes that have departed from a view since `ring` was formed.
     departed: BTreeSet<NodeId>,
     holding_since: Option<Instant>,
+    /// As of the last update of the quorum state.
+    health: Health,
     /// `tie_is_quorate` applies to the present tie, also after a stall of cmand.
     is_in_quorate_tie: bool,
 }
@@ -123,6 +127,7 @@ impl Rings {
             participants: BTreeSet::new(),
             departed: BTreeSet::new(),
             holding_since: None,
+            health: Health::Absent,
             is_in_quorate_tie: false,
         }
     }
@@ -144,6 +149,14 @@ impl Rings {
             .member(node)
             .copied()
             .filter(|_| is_shown)
+    }
+
+    pub(crate) fn is_cmand_usable(&self) -> bool {
+        self.health == Health::Usable
+    }
+
+    pub(crate) fn is_cmand_hung(&self) -> bool {
+        self.health == Health::Unresponsive
     }
 
     pub(crate) fn epoch(&self) -> Epoch {
@@ -191,6 +204,11 @@ impl Rings {
 
     pub(crate) fn handle_quorum(&mut self, is_quorate: bool) {
         self.cmand.is_quorate = is_quorate;
+        self.cmand.is_blocked &= !is_quorate;
+    }
+
+    pub(crate) fn handle_blocked(&mut self, is_blocked: bool) {
+        self.cmand.is_blocked = is_blocked;
     }
 
     pub(crate) fn handle_poll(&mut self, sent_at: Instant, reachable: Reachability) {
@@ -285,13 +303,13 @@ impl Rings {
     pub(crate) fn update_quorum(&mut self, now: Instant, cluster: &Cluster) -> bool {
         let had_quorum = self.ring.is_quorate;
         let is_holding = self.formed_in.is_some();
-        let health = self.health(now, cluster);
-        self.is_in_quorate_tie = match health {
+        self.health = self.health(now, cluster);
+        self.is_in_quorate_tie = match self.health {
             Health::Tie => cluster.tie_is_quorate && (had_quorum || self.is_in_quorate_tie),
             Health::Unresponsive => self.is_in_quorate_tie,
             Health::Usable | Health::Minority | Health::Absent => false,
         };
-        self.ring.is_quorate = match health {
+        self.ring.is_quorate = match self.health {
             Health::Usable => self.cmand.is_quorate && (had_quorum || self.is_active()),
             Health::Tie if self.is_in_quorate_tie => true,
             Health::Tie | Health::Minority => had_quorum && is_holding,
@@ -315,7 +333,7 @@ impl Rings {
     }
 
     fn health(&self, now: Instant, cluster: &Cluster) -> Health {
-        let Some(view) = &self.cmand.view else {
+        let Some(view) = self.cmand.view.as_ref().filter(|_| !self.cmand.is_blocked) else {
             return Health::Absent;
         };
         let mut members = view.members.iter().map(|member| member.node);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::collections::VecDeque;
 
 use crate::ClientId;
+use crate::NodeId;
 use crate::Rejected;
 use crate::ipc::MESSAGE_LIMIT;
 use crate::wire::DATA_LIMIT;
@@ -101,6 +102,47 @@ impl Outbox {
     /// One of this node's packets was delivered.
     pub(crate) fn acknowledge(&mut self, length: usize) {
         self.in_flight -= length;
+    }
+}
+
+/// Flow control between nodes. cmand disconnects a groupd that is 16 MiB behind, so each groupd
+/// confirms the data that it has processed, and senders wait for the slowest.
+#[derive(Debug, Default)]
+pub(crate) struct Receipts {
+    /// Bytes from all senders in this epoch.
+    delivered: u64,
+    confirmed: BTreeMap<NodeId, u64>,
+    slowest: u64,
+}
+
+impl Receipts {
+    /// The bytes that one receipt confirms.
+    const STEP: u64 = 1 << 20;
+    const LEAD_LIMIT: u64 = 4 * Self::STEP;
+
+    pub(crate) fn new(nodes: impl Iterator<Item = NodeId>) -> Self {
+        Self {
+            delivered: 0,
+            slowest: 0,
+            confirmed: nodes.map(|node| (node, 0)).collect(),
+        }
+    }
+
+    /// Counts a delivered packet, and returns whether a receipt is due.
+    pub(crate) fn count(&mut self, length: usize) -> bool {
+        self.delivered += length as u64;
+        self.delivered % Self::STEP < length as u64
+    }
+
+    pub(crate) fn confirm(&mut self, node: NodeId) {
+        self.confirmed
+            .entry(node)
+            .and_modify(|bytes| *bytes += Self::STEP);
+        self.slowest = self.confirmed.values().copied().min().unwrap_or(0);
+    }
+
+    pub(crate) fn allows_sending(&self) -> bool {
+        self.delivered < self.slowest + Self::LEAD_LIMIT
     }
 }
 

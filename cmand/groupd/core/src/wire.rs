@@ -8,6 +8,7 @@
 //! | 1, hello | protocol u8, ring u64, previous epoch or zeros, count u8, that many (pid, name) |
 //! | 2, data | the next bytes of the sender's stream of records |
 //! | 3, withdraw | none |
+//! | 4, receipt | none |
 //!
 //! A [`Record`] is its length (u32), a pid (u32), a group name, its kind (u8) and a body. A name
 //! is its length (u8) and its bytes.
@@ -64,6 +65,8 @@ pub enum Packet<'a> {
     Data(&'a [u8]),
     /// The sender has moved to a singleton ring, which ends the epoch.
     Withdraw,
+    /// The sender has processed another MiB of data.
+    Receipt,
 }
 
 impl<'a> Packet<'a> {
@@ -74,6 +77,7 @@ impl<'a> Packet<'a> {
             Self::Hello(_) => 1,
             Self::Data(_) => 2,
             Self::Withdraw => 3,
+            Self::Receipt => 4,
         }];
         put_epoch(&mut out, epoch);
         match self {
@@ -87,7 +91,7 @@ impl<'a> Packet<'a> {
                 }
             }
             Self::Data(bytes) => out.extend_from_slice(bytes),
-            Self::Withdraw => {}
+            Self::Withdraw | Self::Receipt => {}
         }
         out
     }
@@ -101,6 +105,7 @@ impl<'a> Packet<'a> {
             1 => Self::Hello(reader.hello()?),
             2 => Self::Data(reader.0),
             3 => Self::Withdraw,
+            4 => Self::Receipt,
             _ => return None,
         };
         Some((epoch, packet))
@@ -289,6 +294,7 @@ mod tests {
             (hello(vec![(9, b"g".to_vec())]), 1, &greeting[..]),
             (Packet::Data(b"xy"), 2, b"xy"),
             (Packet::Withdraw, 3, b""),
+            (Packet::Receipt, 4, b""),
         ] {
             let golden = [&[kind][..], epoch, body].concat();
             assert_eq!(packet.encode(EPOCH), golden);

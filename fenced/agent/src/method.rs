@@ -164,7 +164,7 @@ impl Method {
             complaints.extend(metadata.and_then(|agent| target::missing(call, agent)));
             if stock::needs_sbd(&call.agent) {
                 complaints.push(format!(
-                    "agent {} relies on the sbd service, which needs corosync or Pacemaker, and \
+                    "agent {} relies on the sbd service, which fenced does not monitor, and \
                      can report success while the node runs; use power or fabric fencing",
                     call.agent
                 ));

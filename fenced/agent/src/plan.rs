@@ -59,6 +59,8 @@ struct Sources {
     /// Each with the options from its file and its credential.
     devices: Vec<(FenceDevice, Options)>,
     quorum: Quorum,
+    /// Whether the cluster runs fenced.
+    is_enabled: bool,
 }
 
 /// Where credentials are that the service manager hands over.
@@ -182,6 +184,7 @@ impl Plan {
             nodes: config.nodes.clone(),
             devices,
             quorum: config.quorum.clone(),
+            is_enabled: config.fence.enabled,
         };
         let mut plan = Self {
             sources,
@@ -355,6 +358,7 @@ impl Plan {
         self.build_calls();
         let validation = Validation {
             plan: self,
+            is_enabled: self.sources.is_enabled,
             nodes: &self.sources.nodes,
             quorum: &self.sources.quorum,
         };

@@ -21,7 +21,10 @@ pub(crate) const SERIAL: &str = "fence_rcd_serial";
 /// Takes `nodename` for the Proxmox host, unless `pve_node` or `pve_node_auto` is set.
 pub(crate) const PVE: &str = "fence_pve";
 
-/// Agents that rely on the sbd service, which runs only with corosync or Pacemaker.
+/// Passes Pacemaker's requests on to fenced.
+pub(crate) const CONCLAVE: &str = "fence_conclave";
+
+/// Agents that rely on the sbd service, which fenced cannot verify to be running on the victim.
 const NEED_SBD: [&str; 2] = ["fence_sbd", "fence_watchdog"];
 
 /// Agents that select a machine by `plug` although they have the option `port_as_ip`. All others

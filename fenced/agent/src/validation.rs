@@ -83,11 +83,14 @@ pub(crate) struct Validation<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) nodes: &'a [Node],
     pub(crate) quorum: &'a Quorum,
+    /// Whether the cluster runs fenced.
+    pub(crate) is_enabled: bool,
 }
 
 impl Validation<'_> {
     pub(crate) fn complaints(&self) -> Vec<Complaint> {
         let mut found = self.shared_calls();
+        found.extend(self.circular_devices());
         for node in self.nodes {
             found.extend(self.coverage(node));
             for (line, method) in self.methods(node) {
@@ -129,6 +132,19 @@ impl Validation<'_> {
         calls.map(|(call, _)| (call, Kind::of_call(call, self.plan.known.get(&call.agent))))
     }
 
+    fn circular_devices(&self) -> impl Iterator<Item = Complaint> {
+        let devices = self.plan.devices.iter();
+        let circular = devices.filter(|it| stock::program(&it.call.agent) == stock::CONCLAVE);
+        circular.map(|device| {
+            let message = format!(
+                "device {}: fence_conclave only asks fenced, which would wait for itself; use it \
+                 in Pacemaker, and the agent of the real device here",
+                device.call.device
+            );
+            Complaint::error(device.line, message)
+        })
+    }
+
     fn shared_calls(&self) -> Vec<Complaint> {
         let mut owners: BTreeMap<Target, &Node> = BTreeMap::new();
         let mut found = Vec::new();
@@ -162,6 +178,11 @@ impl Validation<'_> {
 
     /// Whether a node's methods cover all the situations in which it has to be fenced.
     fn coverage(&self, node: &Node) -> Option<Complaint> {
+        if !self.is_enabled {
+            let (name, first) = (&node.name, node.fence.first()?);
+            let message = format!("the methods of {name} are unused: [fence] has enabled = false");
+            return Some(Complaint::warning(first.line, message));
+        }
         let calls = self
             .methods(node)
             .flat_map(|(_, method)| self.fencing(method));

@@ -20,6 +20,11 @@ pub(super) async fn errors(text: &str) -> Vec<Finding> {
             return mistakes.map(|it| finding(it.line, it.message)).collect();
         }
     };
+    if !config.fence.enabled {
+        let message = "[fence] has enabled = false, but fenced is running; change that setting \
+                       only while the cluster is stopped";
+        return vec![finding(0, message.to_owned())];
+    }
     let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
     let mut plan = match Plan::new(&config, credentials.as_deref()) {
         Ok(plan) => plan,

@@ -31,12 +31,16 @@ impl Settings {
     /// `credentials`: the directory in which the service manager leaves secrets.
     ///
     /// # Errors
-    /// When this machine is none of the configured nodes, or secrets of a device cannot be had.
+    /// When fenced is disabled, this machine is none of the configured nodes, or secrets of a
+    /// device cannot be read.
     pub(crate) fn new(
         config: &Config,
         name: Option<&str>,
         credentials: Option<&Path>,
     ) -> Result<Self, SettingsError> {
+        if !config.fence.enabled {
+            return Err(SettingsError::Disabled);
+        }
         let own = config.local_node(name)?;
         let node = NodeId(own.id);
         let plan = Plan::new(config, credentials)?;
@@ -134,6 +138,11 @@ fn devices(plan: &Plan) -> BTreeMap<NodeId, BTreeSet<u32>> {
 /// The configuration does not do for this machine.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
+    #[error(
+        "the configuration has `enabled = false` in [fence], so this cluster runs no fenced; \
+         disable fenced.service, or remove that line on all nodes while the cluster is stopped"
+    )]
+    Disabled,
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]

@@ -6,6 +6,7 @@
 
 mod agents;
 mod cmand;
+mod disabled;
 mod lab;
 mod operator;
 mod process;

@@ -203,6 +203,24 @@ fn an_agent_that_only_cuts_the_network_does_not_reboot() {
 }
 
 #[test]
+fn fence_conclave_is_refused_as_a_device() {
+    Cluster::of("/usr/sbin/fence_conclave", "", PLUGS).has(Error, "wait for itself");
+}
+
+#[test]
+fn a_cluster_without_fenced_needs_no_methods() {
+    const DISABLED: &str = "[quorum]\ntwo_node = true\n[fence]\nenabled = false\n";
+    let node = |id| format!("[[node]]\nid = {id}\nname = 'n{id}'\naddress = '192.0.2.{id}'\n");
+    let text = format!("[cluster]\nname = 'a'\n{DISABLED}{}{}", node(1), node(2));
+    let mut plan = Plan::of_checker(&cluster_rt::config::parse(&text).unwrap());
+    plan.use_metadata(|_| None);
+    assert_eq!(plan.complaints, []);
+    Cluster::of("fence_pdu", "", PLUGS)
+        .with(DISABLED)
+        .has(Warning, "unused");
+}
+
+#[test]
 fn agents_that_need_sbd_are_refused() {
     Cluster::of("/usr/sbin/fence_sbd", "", PLUGS).has(Error, "the sbd service");
 }

@@ -106,6 +106,11 @@ pub(crate) enum Report {
         /// Or why nobody can tell.
         lives: Result<bool, String>,
     },
+    /// The same for the `EnsureFenced` request with this number.
+    Probed {
+        request: u64,
+        lives: Result<bool, String>,
+    },
     /// Another configuration can be taken: its agents have given their metadata.
     Settings {
         /// Its `config_version`.
@@ -258,6 +263,27 @@ impl Agents {
 
     /// Asks whether a victim lives, for somebody who says that it has stopped.
     pub(crate) fn look(&self, node: NodeId, boot_id: Option<BootId>, asker: (ClientId, u64)) {
+        self.report_liveness(node, boot_id, move |lives| Report::Looked {
+            node,
+            asker,
+            lives,
+        });
+    }
+
+    /// Asks whether a fenced node lives, for the `EnsureFenced` request with this number.
+    pub(crate) fn probe(&self, node: NodeId, boot_id: Option<BootId>, request: u64) {
+        self.report_liveness(node, boot_id, move |lives| Report::Probed {
+            request,
+            lives,
+        });
+    }
+
+    fn report_liveness(
+        &self,
+        node: NodeId,
+        boot_id: Option<BootId>,
+        report: impl FnOnce(Result<bool, String>) -> Report + Send + 'static,
+    ) {
         let witness = Witness {
             cmand: self.cmand.clone(),
             node,
@@ -267,7 +293,7 @@ impl Agents {
         tokio::spawn(async move {
             let lives = witness.lives().await;
             // The daemon is gone when nobody receives this.
-            let _ = sender.send(Report::Looked { node, asker, lives }).await;
+            let _ = sender.send(report(lives)).await;
         });
     }
 

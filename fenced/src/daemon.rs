@@ -3,6 +3,7 @@
 //! agents' reports, signals and the domain's timer, feeds the domain, and carries out
 //! its effects afterwards, never inside.
 
+mod ensure;
 mod questions;
 mod reload;
 mod requests;
@@ -134,6 +135,8 @@ pub(crate) struct Daemon {
     needed: BTreeMap<ClientId, (String, u32)>,
     /// Clients' requests that wait for the domain, by the number in the message.
     waiting: BTreeMap<u64, (ClientId, u64)>,
+    /// Requests that wait until a node is fenced, by the same numbers.
+    ensures: BTreeMap<u64, ensure::Pending>,
     next_request: u64,
     last_failure: String,
     /// Victims whose attempts are not worth lines in the log any more.
@@ -207,6 +210,7 @@ impl Daemon {
             subscribers: BTreeSet::new(),
             needed: BTreeMap::new(),
             waiting: BTreeMap::new(),
+            ensures: BTreeMap::new(),
             next_request: 1,
             last_failure: String::new(),
             quiet: BTreeSet::new(),
@@ -255,6 +259,9 @@ impl Daemon {
                 break Ok(());
             }
             if let Err(error) = self.reconfigure().await {
+                break Err(error);
+            }
+            if let Err(error) = self.advance_ensures().await {
                 break Err(error);
             }
             match self.needed.values().next() {
@@ -317,9 +324,11 @@ impl Daemon {
         fenced_core::Instant(u64::try_from(Duration::from(time).as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Time until the domain wants to be woken; an hour when it does not.
+    /// Time until the next timeout of the domain or of a request; an hour if there is none.
     fn timer(&self) -> Duration {
-        let due = self.domain.next_timeout();
+        let ensures = self.ensures.values();
+        let deadlines = ensures.filter_map(|pending| pending.request.next_timeout());
+        let due = deadlines.chain(self.domain.next_timeout()).min();
         due.map_or(Duration::from_secs(3600), |due| {
             Duration::from_millis(due.0.saturating_sub(self.now().0))
         })
@@ -435,6 +444,9 @@ impl Daemon {
             Effect::Changed => self.tell(),
             Effect::Answered { request } => {
                 self.tell();
+                if let Some(pending) = self.ensures.get_mut(&request) {
+                    pending.request.handle_delivered();
+                }
                 if let Some((client, id)) = self.waiting.remove(&request) {
                     self.server.reply(client, id, Ok(Reply::Done));
                 }

@@ -114,6 +114,26 @@ pub enum Request {
         #[serde(default)]
         alive: Option<String>,
     },
+    /// Make sure that a node is fenced, and answer `Reply::Fenced(true)` when it is. A node that
+    /// was fenced and has not been a member since is not fenced again, and a tie keeps its turns.
+    ///
+    /// There is no timeout. Refused if the node is running when the wait ends, or if this node has
+    /// neither quorum nor a tie. A victim remains one after a refusal or a closed connection.
+    EnsureFenced {
+        /// Id of the node in the configuration.
+        node: NodeId,
+        /// Whether it is enough that the node is cut off from storage.
+        #[serde(default)]
+        accept_fabric: bool,
+        /// Why, one line for logs.
+        reason: String,
+    },
+    /// Whether a node is known to be power-fenced, and not a member since. The answer can be out of
+    /// date, so recovery must use [`Request::EnsureFenced`].
+    IsFenced {
+        /// Id of the node in the configuration.
+        node: NodeId,
+    },
 }
 
 impl Request {
@@ -127,6 +147,8 @@ impl Request {
             | Self::Dump
             | Self::Subscribe { .. }
             | Self::Fence { .. }
+            | Self::EnsureFenced { .. }
+            | Self::IsFenced { .. }
             | Self::FenceWhenGone { .. }
             | Self::GiveWay
             | Self::Unfence { .. }
@@ -155,6 +177,8 @@ pub enum Reply {
     Validated(Vec<Finding>),
     /// To [`Request::Dump`].
     Dump(String),
+    /// To [`Request::EnsureFenced`] and [`Request::IsFenced`].
+    Fenced(bool),
 }
 
 /// An event for a subscriber: the state of fenced, after each change.

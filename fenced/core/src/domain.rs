@@ -9,10 +9,12 @@ mod apply;
 mod change;
 mod effect;
 mod effort;
+pub mod ensure;
 mod recall;
 mod revived;
 mod rules;
 mod runs;
+mod sightings;
 mod spared;
 mod tie;
 mod versions;
@@ -35,6 +37,7 @@ use self::agents::Agent;
 use self::change::Change;
 use self::change::Said;
 use self::runs::Claim;
+use self::sightings::Sightings;
 use crate::BootId;
 use crate::Departure;
 use crate::GroupView;
@@ -157,6 +160,8 @@ pub struct Domain {
     efforts: BTreeMap<NodeId, Effort>,
     /// How each node was fenced last, which decides what may be done to it.
     history: BTreeMap<NodeId, Record>,
+    /// Which of those records are current; local evidence, so not part of the state.
+    sightings: Sightings,
     /// All that was agreed on lately, for people.
     past: Past,
     /// Nodes whose storage is on again, as an operator said here, and not all members know yet.
@@ -209,6 +214,7 @@ impl Domain {
             victims: BTreeMap::new(),
             efforts: BTreeMap::new(),
             history: BTreeMap::new(),
+            sightings: Sightings::default(),
             past: Past::default(),
             unfenced_here: BTreeSet::new(),
             claims: BTreeMap::new(),

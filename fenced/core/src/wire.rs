@@ -202,6 +202,13 @@ impl WireError {
 }
 
 impl Message {
+    /// A message that changes nothing, and tells its sender that everything before it has been
+    /// delivered. No node has the id 0, so this needs no new protocol.
+    pub(crate) fn barrier(request: u64) -> Self {
+        let node = NodeId(0);
+        Self::Unfence { node, request }
+    }
+
     /// The message that carries this part of a snapshot.
     pub(crate) fn of_part(part: Part<Contents>) -> Self {
         let Part {

@@ -29,6 +29,7 @@ impl Daemon {
             Input::Gone { client } => {
                 self.subscribers.remove(&client);
                 self.waiting.retain(|_, (waiter, _)| *waiter != client);
+                self.ensures.retain(|_, pending| pending.client != client);
                 match self.needed.remove(&client) {
                     Some((reason, _)) => {
                         self.accuse_own(reason).await?;
@@ -99,6 +100,20 @@ impl Daemon {
                 self.tell_of((client, id), node, |daemon, node| {
                     Reply::Why(Box::new(daemon.why(node)))
                 });
+                return Ok(());
+            }
+            Request::IsFenced { node } => {
+                self.tell_of((client, id), node, |daemon, node| {
+                    Reply::Fenced(daemon.domain.is_fenced(node))
+                });
+                return Ok(());
+            }
+            Request::EnsureFenced {
+                node,
+                accept_fabric,
+                reason,
+            } => {
+                self.begin_ensure((client, id), node, accept_fabric, reason);
                 return Ok(());
             }
             Request::History => {

@@ -153,6 +153,10 @@ impl Daemon {
                     Ok(())
                 }
             },
+            Report::Probed { request, lives } => {
+                self.handle_probe(request, lives);
+                Ok(())
+            }
             Report::Device { device, at, result } => {
                 self.handle_device(device, at, result);
                 Ok(())

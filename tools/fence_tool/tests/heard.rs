@@ -74,6 +74,8 @@ async fn ack(socket: &Path, said: &str) -> (Output, Vec<Option<String>>) {
             | Request::Fence { .. }
             | Request::FenceWhenGone { .. }
             | Request::GiveWay
+            | Request::EnsureFenced { .. }
+            | Request::IsFenced { .. }
             | Request::Unfence { .. }) => panic!("{other:?}"),
         };
         fenced.reply(client, id, reply);

@@ -106,6 +106,7 @@ impl Domain {
         if let Change::View(view) = &change {
             self.view = Some(Arc::new(view.clone()));
             self.order.view = view.number;
+            self.sightings.note_view(view);
             fx.push(Effect::Changed);
         }
         self.order.count = self.order.count.saturating_add(1);
@@ -369,6 +370,7 @@ impl Domain {
         if victim.is_none_or(|victim| !victim.is_fenced) {
             let reason = victim.map_or(Reason::Failed, Victim::cause);
             self.note(node, reason, record);
+            self.sightings.note_cleared(node, self.place.view);
         }
         self.clear(node, record, fx);
     }

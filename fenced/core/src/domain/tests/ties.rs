@@ -9,7 +9,7 @@ use crate::turns::GRACE_MS;
 const SECOND_TURN_MS: u64 = 10_001;
 
 /// Two nodes in a view, each with its fence daemon.
-fn two() -> Bus {
+pub(super) fn two() -> Bus {
     let mut bus = Bus::new();
     bus.nodes = 2;
     bus.cluster_join(&[1, 2]);
@@ -19,7 +19,7 @@ fn two() -> Bus {
     bus
 }
 
-fn tie_with(bus: &Bus, node: NodeId) -> Tie {
+pub(super) fn tie_with(bus: &Bus, node: NodeId) -> Tie {
     let member = bus.cluster[&node];
     Tie {
         view: bus.view,
@@ -31,7 +31,7 @@ fn tie_with(bus: &Bus, node: NodeId) -> Tie {
 }
 
 /// cmand tells a node of a tie, as it does when a majority is gone.
-fn tell(bus: &mut Bus, node: NodeId, tie: Option<Tie>) {
+pub(super) fn tell(bus: &mut Bus, node: NodeId, tie: Option<Tie>) {
     bus.one(node, |domain, now, fx| {
         domain.handle_quorum(now, tie.is_none(), fx);
         domain.handle_tie(now, tie, fx);
@@ -39,7 +39,7 @@ fn tell(bus: &mut Bus, node: NodeId, tie: Option<Tie>) {
 }
 
 /// The view without a node that was fenced.
-fn go_on_without(bus: &mut Bus, gone: NodeId, fencing: Fencing) {
+pub(super) fn go_on_without(bus: &mut Bus, gone: NodeId, fencing: Fencing) {
     let member = bus.cluster.remove(&gone).unwrap();
     bus.domains.remove(&gone);
     bus.view += 1;

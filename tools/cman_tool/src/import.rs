@@ -41,6 +41,10 @@ pub(crate) const COROSYNC: &str = "/etc/corosync/corosync.conf";
 /// Where the stock dlm_controld reads its configuration.
 const DLM: &str = "/etc/dlm/dlm.conf";
 
+/// Introduces [`Imported::cib_commands`].
+pub(crate) const CIB_ADVICE: &str =
+    "If you keep Pacemaker, save its CIB and run this in maintenance mode (see docs/pacemaker.md):";
+
 /// The input files: their paths, or their contents.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Inputs<T> {
@@ -56,6 +60,8 @@ pub(crate) struct Imported {
     pub(crate) toml: String,
     /// The TO DOs, then the other remarks; each by file and line.
     remarks: Vec<Remark>,
+    /// Shell commands that adapt Pacemaker's CIB, to be run in this order.
+    pub(crate) cib_commands: Vec<String>,
 }
 
 impl Imported {
@@ -109,15 +115,15 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
         pacemaker::translate(cib, machine, &mut draft, &mut remarks);
     }
     review::nodes(&draft, &mut remarks);
-    if cib.is_some() || !draft.devices.is_empty() {
-        review::fencing(&mut draft, &mut remarks);
-    } else {
+    if cib.is_none() && draft.devices.is_empty() {
         remarks.note(
             Place::NONE,
             "no fencing is configured. To import Pacemaker's, add --cib FILE with the output of \
              `cibadmin --query`; otherwise write [[fence_device]] and [[node.fence]]. If a node \
              without a method fails, recovery waits for an operator",
         );
+    } else if draft.runs_fenced() {
+        review::fencing(&mut draft, &mut remarks);
     }
     for document in [Some(&conf), cib.as_ref(), dlm.as_ref()]
         .into_iter()
@@ -127,10 +133,15 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
     }
     let body = toml::body(&draft);
     review::text(&body, machine, &mut remarks);
+    if let Some(cib) = cib.filter(|_| draft.runs_fenced()) {
+        let commands = pacemaker::handover::commands(&cib, &body, machine, &mut remarks);
+        draft.cib_commands.extend(commands);
+    }
     let remarks = remarks.into_sorted();
     Ok(Imported {
-        toml: toml::with_remarks(&body, &remarks),
+        toml: toml::with_remarks(&body, &remarks, &draft.cib_commands),
         remarks,
+        cib_commands: draft.cib_commands,
     })
 }
 

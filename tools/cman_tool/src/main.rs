@@ -542,6 +542,10 @@ fn import(
             "resolve its TO DO items before you use it"
         };
         writeln!(out, "created {}; {advice}", output.display())?;
+        if !imported.cib_commands.is_empty() {
+            let commands = imported.cib_commands.join("\n");
+            writeln!(out, "# {}\n{commands}", import::CIB_ADVICE)?;
+        }
     } else {
         out.write_all(imported.toml.as_bytes())?;
     }

@@ -217,7 +217,12 @@ fn other_sections(root: &Item, remarks: &mut Remarks) {
     Settings::last_wins(&[root]).dismiss("compatibility", PROCESS);
     for section in root.sections() {
         match section.name.as_str() {
-            "uidgid" | "qb" | "aisexec" | "amf" | "service" => section.dismiss(PROCESS),
+            "uidgid" => remarks.note(
+                section.cover(),
+                "move this uidgid section to a file in /etc/corosync/uidgid.d on every node. \
+                 groupd reads only that directory, and denies the access otherwise",
+            ),
+            "qb" | "aisexec" | "amf" | "service" => section.dismiss(PROCESS),
             "nozzle" => section.dismiss("there is no virtual network device"),
             "resources" => remarks.note(
                 section.cover(),

@@ -25,6 +25,9 @@ pub(super) struct Draft {
     pub(super) quorum: Table,
     pub(super) fence: Table,
     pub(super) dlm: Table,
+    pub(super) groupd: Table,
+    /// Shell commands that adapt Pacemaker's CIB to this configuration.
+    pub(super) cib_commands: Vec<String>,
     /// `None`: the default.
     pub(super) detection_ms: Option<u32>,
     /// The priorities that are not the default, by link.
@@ -94,6 +97,15 @@ impl Draft {
         self.quorum.iter().any(|(name, _)| *name == key)
     }
 
+    /// Leaves fencing to Pacemaker.
+    pub(super) fn disable_fenced(&mut self) {
+        self.fence.push(("enabled", "false".to_owned()));
+    }
+
+    pub(super) fn runs_fenced(&self) -> bool {
+        self.fence.iter().all(|(key, _)| *key != "enabled")
+    }
+
     /// Adds a device under a valid and unique name, and returns its index.
     pub(super) fn add_device(&mut self, mut device: Device) -> usize {
         let taken: Vec<&str> = self.devices.iter().map(|old| old.name.as_str()).collect();
@@ -125,7 +137,7 @@ pub(super) fn valid_name(name: &str) -> String {
     valid.take(config::NAME_LIMIT).collect()
 }
 
-fn unique_name(wanted: &str, taken: &[&str]) -> String {
+pub(super) fn unique_name(wanted: &str, taken: &[&str]) -> String {
     let base = valid_name(wanted);
     let (mut name, mut number) = (base.clone(), 1);
     while taken.iter().any(|other| other.eq_ignore_ascii_case(&name)) {

@@ -7,19 +7,24 @@
 
 mod call;
 mod device;
+mod fencer;
+pub(super) mod handover;
 mod hosts;
 mod methods;
 mod pattern;
 mod placement;
 mod properties;
 mod references;
+mod removal;
 mod resources;
 mod sets;
+mod survey;
 mod topology;
 mod values;
 mod xml;
 
 use self::device::Devices;
+use self::fencer::Fencer;
 use self::properties::Properties;
 use self::topology::Topology;
 use super::document::Form;
@@ -30,6 +35,8 @@ use super::remarks::Remarks;
 use super::source::Malformed;
 
 const NOT_FENCING: &str = "unrelated to how nodes are fenced";
+
+const PACEMAKERS: &str = "Pacemaker keeps managing this";
 
 /// Parses a CIB, or its `configuration` or `resources`. The result always has `configuration` as
 /// a child.
@@ -76,7 +83,17 @@ pub(super) fn translate(
             remarks.todo(configuration.place, message);
         }
         let members = members(configuration, draft, remarks);
-        let properties = Properties::read(configuration, draft, remarks);
+        let pairs = properties::pairs(configuration, remarks);
+        let fencer = Fencer::read(&pairs, remarks);
+        fencer.translate(configuration, draft, remarks);
+        fencer.translate_tie(configuration, &pairs, draft, remarks);
+        properties::quorum_policy(&pairs.settings, draft, remarks);
+        if !draft.runs_fenced() {
+            let all = pairs.all().chain(configuration.sections());
+            all.for_each(|item| item.dismiss(PACEMAKERS));
+            continue;
+        }
+        let properties = Properties::read(&pairs, draft, remarks);
         let topology = Topology::read(configuration, &members, draft, remarks);
         let devices = Devices::read(configuration, &properties, machine, draft, remarks);
         methods::translate(&devices, &topology, &properties, draft, remarks);
@@ -95,7 +112,7 @@ fn members<'a>(
     for element in sections.into_iter().flat_map(|nodes| nodes.named("node")) {
         let attribute = |name| element.attribute(name).map_or("", Item::peek);
         if ["remote", "ping"].contains(&attribute("type")) {
-            element.dismiss("remote nodes are not cluster members here, and are not fenced");
+            element.dismiss("remote nodes are not cluster members; only Pacemaker fences them");
             continue;
         }
         element.dismiss("node attributes only serve to select fencing levels");
@@ -130,7 +147,7 @@ fn dismiss_the_rest(configuration: &Item) {
     for section in configuration.sections() {
         match section.name.as_str() {
             "acls" | "tags" | "op_defaults" => section.dismiss(NOT_FENCING),
-            "alerts" => section.dismiss("fencing events are logged, but no alerts are sent"),
+            "alerts" => section.dismiss("fenced logs its events; only Pacemaker sends alerts"),
             _ => {}
         }
     }

@@ -7,6 +7,7 @@
 mod accounting;
 mod corosync_and_dlm;
 mod files;
+mod handover;
 mod pacemaker;
 mod topologies;
 

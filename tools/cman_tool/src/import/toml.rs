@@ -56,6 +56,7 @@ pub(super) fn body(draft: &Draft) -> String {
         table("quorum", &draft.quorum),
         table("fence", &draft.fence),
         table("dlm", &draft.dlm),
+        table("groupd", &draft.groupd),
     ];
     for (link, priority) in &draft.link_priorities {
         sections.push(format!(
@@ -130,8 +131,8 @@ fn device(device: &Device) -> String {
     out
 }
 
-/// The file with all remarks at the top.
-pub(super) fn with_remarks(body: &str, remarks: &[Remark]) -> String {
+/// The file with all remarks and CIB commands at the top.
+pub(super) fn with_remarks(body: &str, remarks: &[Remark], commands: &[String]) -> String {
     let mut head = String::from("# Made by `cman_tool import`; see cluster.toml(5).\n#\n");
     for remark in remarks {
         let mark = if remark.open { "TO DO: " } else { "" };
@@ -140,6 +141,10 @@ pub(super) fn with_remarks(body: &str, remarks: &[Remark]) -> String {
         });
         let lines = wrapped(&format!("{mark}{place}{}.", remark.message));
         head += &format!("# - {}\n", lines.join("\n#   "));
+    }
+    if !commands.is_empty() {
+        head += &format!("#\n# {}\n#\n", super::CIB_ADVICE);
+        head.extend(commands.iter().map(|command| format!("#   {command}\n")));
     }
     format!("{head}\n{body}")
 }

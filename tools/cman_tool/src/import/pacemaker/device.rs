@@ -12,6 +12,7 @@ use super::properties::Properties;
 use super::resources;
 use super::resources::Resource;
 use super::resources::SCHEDULING;
+use super::survey;
 use super::values;
 use crate::import::agent::Agent;
 use crate::import::document::Item;
@@ -161,8 +162,10 @@ fn is_stopped(resource: &Resource<'_>, remarks: &mut Remarks) -> bool {
 }
 
 fn unsupported(agent: &str) -> Option<&'static str> {
-    if ["fence_sbd", "fence_watchdog", "external/sbd"].contains(&agent) {
-        Some("needs SBD, which does not work here; use another way to fence")
+    if survey::SBD.contains(&agent) {
+        Some("needs SBD, which fenced cannot use; do without it, or see docs/pacemaker.md")
+    } else if agent == "fence_conclave" {
+        Some("only asks fenced; import the CIB as it was before the migration")
     } else if !agent.starts_with("fence_") || agent == "fence_legacy" {
         Some("is not a fence agent but a Linux-HA plugin; use the fence agent for the same device")
     } else {

@@ -29,7 +29,7 @@ impl<'a> Placement<'a> {
             let kinds = ["rsc_location", "rsc_colocation", "rsc_order", "rsc_ticket"];
             if kinds.contains(&constraint.name.as_str()) {
                 constraint.dismiss(
-                    "there are no constraints. Any node may have to run any fence device, so run \
+                    "fenced has no constraints. Any node may have to run any fence device, so run \
                      `fence_tool test` on all of them",
                 );
             }

@@ -27,10 +27,7 @@ pub(super) struct Properties {
 }
 
 impl Properties {
-    pub(super) fn read(configuration: &Item, draft: &mut Draft, remarks: &mut Remarks) -> Self {
-        let sections = configuration.enter("crm_config");
-        let pairs = Pairs::read(&sections, "cluster_property_set", remarks);
-        pairs.reject_conditional(concerns_fencing, remarks);
+    pub(super) fn read(pairs: &Pairs<'_>, draft: &mut Draft, remarks: &mut Remarks) -> Self {
         let settings = &pairs.settings;
         safeguards(settings, draft, remarks);
         quorum(settings, draft, remarks);
@@ -56,7 +53,10 @@ impl Properties {
             "fencing-reaction fence-reaction",
             "a fenced node that still runs is barred from rejoining, but does not panic",
         );
-        settings.dismiss("fence-remote-without-quorum", "there are no remote nodes");
+        settings.dismiss(
+            "fence-remote-without-quorum",
+            "only Pacemaker fences remote nodes",
+        );
         let others = pairs.all().filter(|pair| !concerns_fencing(&pair.name));
         others.for_each(|pair| pair.dismiss(NOT_FENCING));
         Self {
@@ -67,8 +67,16 @@ impl Properties {
     }
 }
 
+/// All cluster properties.
+pub(super) fn pairs<'a>(configuration: &'a Item, remarks: &mut Remarks) -> Pairs<'a> {
+    let sections = configuration.enter("crm_config");
+    let pairs = Pairs::read(&sections, "cluster_property_set", remarks);
+    pairs.reject_conditional(concerns_fencing, remarks);
+    pairs
+}
+
 /// Applications store their own properties too, so only names like these must be understood.
-fn concerns_fencing(name: &str) -> bool {
+pub(super) fn concerns_fencing(name: &str) -> bool {
     let words = ["fenc", "stonith", "watchdog", "quorum", "symmetric"];
     words
         .iter()
@@ -94,22 +102,16 @@ pub(super) fn timeout_s(
     Some(remarks.limit(item, timeout_ms.div_ceil(1000), 1..=TIMEOUT_S_MAX, " s"))
 }
 
-fn switch<'a>(item: Option<&'a Item>, remarks: &mut Remarks) -> Option<(&'a Item, bool)> {
+pub(super) fn switch<'a>(
+    item: Option<&'a Item>,
+    remarks: &mut Remarks,
+) -> Option<(&'a Item, bool)> {
     let item = item?;
     Some((item, remarks.parse(item, "true or false", values::boolean)?))
 }
 
-/// The properties that switch fencing off, or replace it by a watchdog.
+/// The properties for startup fencing and for SBD.
 fn safeguards(settings: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
-    let enabled = settings.get_any(&["fencing-enabled", "stonith-enabled"]);
-    if let Some((item, false)) = switch(enabled, remarks) {
-        let message = format!(
-            "{} is false, so Pacemaker did not fence. Here recovery always waits for fencing; make \
-             sure that every node has a method that works",
-            item.name
-        );
-        remarks.todo(item.place, message);
-    }
     if let Some((item, false)) = switch(settings.get("startup-fencing"), remarks) {
         draft.fence.push(("clean_start", "true".to_owned()));
         let message = "startup-fencing=false became clean_start, which can corrupt data if an \
@@ -117,33 +119,30 @@ fn safeguards(settings: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks)
         remarks.note(item.place, message);
     }
     if let Some((item, true)) = switch(settings.get("have-watchdog"), remarks) {
-        let message = "have-watchdog: the cluster runs SBD, which does not work here. A hung node \
-                       no longer resets itself";
+        let message = "have-watchdog: the cluster runs SBD, which needs Pacemaker and groupd. \
+                       fenced does not rely on it";
         remarks.note(item.place, message);
-    }
-    let watchdog = settings.get_any(&["fencing-watchdog-timeout", "stonith-watchdog-timeout"]);
-    if let Some(item) = watchdog.filter(|item| values::duration_ms(item.read()) != Some(0)) {
-        let message = format!(
-            "{}: Pacemaker assumed that a lost node resets itself by its watchdog. There is no \
-             watchdog fencing here, so every node needs a fence device",
-            item.name
-        );
-        remarks.todo(item.place, message);
     }
 }
 
-/// The properties for partitions without a majority.
-fn quorum(settings: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
+/// The policy for partitions without a majority.
+pub(super) fn quorum_policy(settings: &Settings<'_>, draft: &Draft, remarks: &mut Remarks) {
     let is_two_node = draft.has_quorum_option("two_node");
     if let Some(policy) = settings.get("no-quorum-policy") {
         if policy.peek().eq_ignore_ascii_case("ignore") && !is_two_node {
-            let message = "no-quorum-policy=ignore has no equivalent: nothing is fenced or \
-                           recovered without quorum. For two nodes, set two_node in [quorum]";
+            let message = "no-quorum-policy=ignore is unsafe here: each node without quorum is a \
+                           partition of its own, and fenced does not act for it. Choose another \
+                           policy; for two nodes, set two_node in [quorum]";
             remarks.todo(policy.cover(), message);
         } else {
-            policy.dismiss("a node without quorum waits for it, and does not fence itself");
+            policy.dismiss("only Pacemaker applies it; fenced and the DLM wait for quorum");
         }
     }
+}
+
+/// The properties for votes and for fence races.
+fn quorum(settings: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
+    let is_two_node = draft.has_quorum_option("two_node");
     settings.dismiss("expected-quorum-votes", "the votes come from corosync.conf");
     let Some(delay) = settings.get("priority-fencing-delay") else {
         return;

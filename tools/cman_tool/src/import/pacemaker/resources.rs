@@ -8,8 +8,7 @@ use crate::import::remarks::Remarks;
 
 const COLLECTIONS: [&str; 3] = ["group", "clone", "master"];
 
-const OTHER_RESOURCES: &str = "nothing here starts or monitors resources, or fences a node because \
-    a resource failed; move mounts to /etc/fstab";
+const OTHER_RESOURCES: &str = "Pacemaker manages resources; without it, move mounts to /etc/fstab";
 
 pub(super) const SCHEDULING: &str = "fence devices are not scheduled as resources here";
 
@@ -90,7 +89,7 @@ fn find<'a>(parent: &'a Item, outer: &[&'a Item], lineages: &mut Vec<Vec<&'a Ite
 }
 
 /// A primitive without a class, whose template is missing, could be a fence device.
-fn may_fence(resource: &Item) -> bool {
+pub(super) fn may_fence(resource: &Item) -> bool {
     if resource.name != "primitive" {
         return resource.sections().any(may_fence);
     }

@@ -92,8 +92,11 @@ impl Run<'_> {
         walkthrough::copy_packages(self.ctx, node).await?;
         // The package's scripts are slow under emulation, so only one node runs them.
         let install = match id {
-            1 => "cp /usr/sbin/dlm_tool /root/stock_dlm_tool; dpkg -i /root/conclave_*.deb",
-            _ => "dpkg -x /root/conclave_*.deb /",
+            1 => {
+                "cp /usr/sbin/dlm_tool /root/stock_dlm_tool
+                dpkg -i /root/conclave_*.deb /root/conclave-base_*.deb"
+            }
+            _ => walkthrough::UNPACK,
         };
         sh(node, install).await.map(drop)
     }

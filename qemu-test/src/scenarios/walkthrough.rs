@@ -33,6 +33,10 @@ const SAVE: &str = "cd /; tar cf run/disk.tar --one-file-system etc/cluster etc/
     etc/systemd etc/modules-load.d etc/tmpfiles.d srv var/lib/cluster var/lib/dpkg/status \
     $(find var/lib/dpkg/info -name 'conclave*')";
 
+/// Unpacks the daemons and tools without running the packages' scripts.
+pub(super) const UNPACK: &str =
+    "dpkg -x /root/conclave_*.deb /; dpkg -x /root/conclave-base_*.deb /";
+
 /// One thing that the reader of the guide does.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step<'a> {
@@ -141,7 +145,7 @@ impl SystemDisk {
         node.wait_until_up().await?;
         copy_packages(ctx, node).await?;
         node.write_file("/run/disk.tar", &self.0, 0o600).await?;
-        let restore = "dpkg -x /root/conclave_*.deb /; tar xf /run/disk.tar -C /";
-        start_systemd(node, &format!("{restore}\n{script}")).await
+        let restore = "tar xf /run/disk.tar -C /";
+        start_systemd(node, &format!("{UNPACK}\n{restore}\n{script}")).await
     }
 }

@@ -6,7 +6,7 @@
 Name:           conclave
 Version:        0.2.0
 Release:        1%{?dist}
-Summary:        Cluster membership, fencing and lockspace control
+Summary:        Lockspace control for clusters with shared storage
 License:        GPL-2.0-only
 Source0:        %{name}-%{version}.tar.gz
 
@@ -14,7 +14,7 @@ BuildRequires:  cargo >= 1.95
 BuildRequires:  gcc
 BuildRequires:  systemd-rpm-macros
 Requires:       kmod
-Suggests:       fence-agents
+Requires:       %{name}-base = %{version}
 # Both have a dlm_controld and a dlm_tool. The libraries (dlm-lib, libdlm3) do not conflict.
 %if 0%{?suse_version}
 Conflicts:      libdlm
@@ -23,13 +23,21 @@ Conflicts:      dlm
 %endif
 
 %description
-The daemons and tools of a cluster whose nodes share storage: cmand provides
-membership and quorum, fenced fences failed nodes, and dlm_controld controls
-the recovery of the kernel's lock manager. GFS2, OCFS2, lvmlockd and programs
-that use libdlm run on it unchanged.
+dlm_controld controls the recovery of the kernel's lock manager. With
+conclave-base, this is the complete cluster stack. GFS2, OCFS2, lvmlockd and
+programs that use libdlm run on it unchanged.
 
 This package uses the kernel's own dlm module, so each node needs
 wire = "in-tree" in /etc/cluster/cluster.toml.
+
+%package base
+Summary:        Cluster membership, fencing and corosync client interface
+Suggests:       fence-agents
+Conflicts:      %{name} < %{version}
+
+%description base
+cmand provides membership and quorum, and fenced fences failed nodes. groupd
+serves the corosync client libraries, so that Pacemaker can run on cmand.
 
 %prep
 %autosetup
@@ -40,6 +48,7 @@ cargo build --release --locked
 %install
 cargo xtask install --no-build --destdir %{buildroot} --prefix %{_prefix} --sbindir %{_sbindir}
 install -d %{buildroot}%{_sysconfdir}/cluster
+install -D tools/packaging/debian/deactivate %{buildroot}%{_libexecdir}/%{name}/deactivate
 install -m 0644 CHANGELOG.md %{buildroot}%{_datadir}/doc/%{name}
 
 %check
@@ -53,37 +62,52 @@ done
 if [ "$1" -eq 0 ]; then
     if [ -d /run/systemd/system ]; then
         # A daemon refuses to stop while it is in use, and systemd then leaves it running.
-        for name in dlm_controld fenced cmand; do
-            systemctl stop "$name.service" || :
-            if grep -qsx "$name" /proc/[0-9]*/comm; then
-                echo "conclave: $name is in use; see journalctl -u $name." >&2
-                echo "Unmount and stop what uses lockspaces, then remove the package again." >&2
-                exit 1
-            fi
-        done
+        systemctl stop dlm_controld.service || :
+        if grep -qsx dlm_controld /proc/[0-9]*/comm; then
+            echo "conclave: dlm_controld is in use; see journalctl -u dlm_controld." >&2
+            echo "Unmount and stop what uses lockspaces, then remove the package again." >&2
+            exit 1
+        fi
     fi
-    systemctl --no-reload disable cmand.service fenced.service dlm_controld.service || :
+    systemctl --no-reload disable dlm_controld.service || :
+fi
+
+%preun base
+if [ "$1" -eq 0 ]; then
+    %{_libexecdir}/%{name}/deactivate || exit 1
+    systemctl --no-reload disable cmand.service fenced.service groupd.service || :
 fi
 
 %files
-%license LICENSE
-%dir %{_sysconfdir}/cluster
-%{_sbindir}/cmand
-%{_sbindir}/fenced
-%{_sbindir}/dlm_controld
-%{_sbindir}/fence_vm
-%{_sbindir}/cman_tool
-%{_sbindir}/dlm_tool
-%{_sbindir}/fence_tool
-%{_unitdir}/*.service
+%{_sbindir}/dlm_*
+%{_unitdir}/dlm_controld.service
+%{_unitdir}/shared-vg@.service
 %{_udevrulesdir}/51-conclave.rules
 %{_modulesloaddir}/conclave.conf
+%{_mandir}/man8/dlm_*
+%{_datadir}/*/*/*dlm_tool
+%{_datadir}/fish/*/dlm_tool.fish
+
+%files base
+%license LICENSE
+%dir %{_sysconfdir}/cluster
+%{_sbindir}/cman*
+%{_sbindir}/fence*
+%{_sbindir}/groupd
+%{_libexecdir}/%{name}
+%{_unitdir}/cmand.service
+%{_unitdir}/fenced.service
+%{_unitdir}/groupd.service
 %{_mandir}/man5/*.5*
-%{_mandir}/man8/*.8*
+%{_mandir}/man8/cman*
+%{_mandir}/man8/fence*
+%{_mandir}/man8/groupd.8*
 %{_datadir}/%{name}
 %{_datadir}/bash-completion
 %{_datadir}/fish
 %{_datadir}/zsh
+%exclude %{_datadir}/*/*/*dlm_tool
+%exclude %{_datadir}/fish/*/dlm_tool.fish
 %doc %{_datadir}/doc/%{name}
 
 %changelog

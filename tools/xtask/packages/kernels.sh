@@ -80,11 +80,12 @@ configure() {
 
 next=$series.900+test-amd64 later=$series.901+test-amd64 foreign=99.1.0+test-amd64
 for one in 6.12.1+test-amd64 "$release" "$next" "$later" "$foreign"; do kernel "$one"; done
-dpkg-deb --fsys-tarfile /mnt/out/conclave_*.deb |
+dpkg-deb --fsys-tarfile /mnt/out/conclave-base_*.deb |
 	tar -xO --wildcards '*/examples/cluster.toml' >/tmp/sample.toml
 
 echo "A machine without a configuration, and then the prebuilt module."
-silent install /mnt/out/conclave_*.deb ./linux-image-6.12.*.deb "./linux-image-$release.deb"
+silent install /mnt/out/conclave_*.deb /mnt/out/conclave-base_*.deb \
+	./linux-image-6.12.*.deb "./linux-image-$release.deb"
 configure none
 silent install "$module"
 warns "$release" "Install conclave-dlm-module-$release" remove "conclave-dlm-module-$release"

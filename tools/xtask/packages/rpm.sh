@@ -44,10 +44,14 @@ cman_tool --version
 rpm --reinstall --nodeps /build/RPMS/*/*.rpm
 test ! -e /build/systemctl.log
 rpm --erase conclave
+test ! -e /usr/sbin/dlm_tool
+cman_tool --version
+rpm --erase conclave-base
 diff - /build/systemctl.log <<'END'
 stop dlm_controld.service
+--no-reload disable dlm_controld.service
 stop fenced.service
 stop cmand.service
---no-reload disable cmand.service fenced.service dlm_controld.service
+--no-reload disable cmand.service fenced.service groupd.service
 END
 test ! -e /usr/sbin/cmand

@@ -11,8 +11,13 @@ files() {
 }
 
 files >/tmp/before
+dpkg -i /mnt/out/conclave-base_*.deb
+# Debian's dlm-controld has these files.
+test -z "$(dpkg -L conclave-base | grep -E '(sbin|man8)/dlm_')"
 dpkg -i /mnt/out/conclave_*.deb
-for program in cmand fenced dlm_controld fence_vm cman_tool dlm_tool fence_tool; do
+test -z "$(files | comm -13 /tmp/before - | grep -E '^/etc/(systemd|corosync)')"
+for program in cmand groupd fenced dlm_controld fence_conclave fence_vm cman_tool dlm_tool \
+	fence_tool; do
 	$program --version
 	man --warnings=all --where "$program"
 done
@@ -23,9 +28,10 @@ cp /usr/share/doc/conclave/examples/cluster.toml /etc/cluster
 chmod 0600 /etc/cluster/cluster.toml
 cman_tool config check --node n1 --json >/tmp/checked || grep -q fence_ipmilan /tmp/checked
 cman_tool keygen
-units="cmand.service fenced.service dlm_controld.service"
+units="cmand.service groupd.service fenced.service dlm_controld.service"
 (cd /usr/lib/systemd/system && systemd-analyze verify --man=no $units)
-systemd-analyze security --offline=true --threshold=40 --no-pager cmand.service dlm_controld.service
+systemd-analyze security --offline=true --threshold=40 --no-pager \
+	cmand.service groupd.service dlm_controld.service
 systemctl --root=/ enable $units
 systemctl --root=/ disable $units
 
@@ -33,9 +39,33 @@ release=$(echo /mnt/out/conclave-dlm-module-*.deb | sed 's/.*-module-//; s/_.*//
 dpkg -i --force-depends /mnt/out/conclave-dlm-module-*.deb
 modinfo -k "$release" dlm | grep -q 'license: *GPL'
 
-dpkg --purge "conclave-dlm-module-$release" conclave
+dpkg --purge "conclave-dlm-module-$release" conclave conclave-base
 # What depmod has written belongs to the kernel, which is not here.
 rm -rf "/usr/lib/modules/$release"
 rmdir --ignore-fail-on-non-empty /usr/lib/modules
 files >/tmp/after
 diff /tmp/before /tmp/after
+
+echo "An upgrade from the undivided package of release 0.1.0, here a stand-in with today's files."
+dpkg-deb -R /mnt/out/conclave-base_*.deb /tmp/old
+dpkg-deb -x /mnt/out/conclave_*.deb /tmp/old
+sed -Ei '/^(Breaks|Replaces):/d; s/^(Package:).*/\1 conclave/; s/^(Version:).*/\1 0.1.0/' \
+	/tmp/old/DEBIAN/control
+(cd /tmp/old && find etc -type f -printf '/%p\n' >DEBIAN/conffiles)
+dpkg-deb -Znone --build /tmp/old /tmp/old.deb
+dpkg -i /tmp/old.deb
+cman_tool keygen
+systemctl --root=/ enable cmand fenced dlm_controld
+apt-get install -y --no-install-recommends /mnt/out/conclave_*.deb /mnt/out/conclave-base_*.deb
+for daemon in cmand fenced dlm_controld; do
+	$daemon --version
+	test "$(systemctl --root=/ is-enabled $daemon)" = enabled
+done
+
+echo "Making room for Debian's dlm-controld keeps the rest of the node."
+dpkg --remove conclave
+test ! -L /etc/systemd/system/dlm.service
+dpkg --purge conclave
+test -s /etc/cluster/cluster.key
+test -s /etc/needrestart/conf.d/conclave.conf
+test "$(systemctl --root=/ is-enabled cmand)" = enabled

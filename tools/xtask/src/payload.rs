@@ -27,7 +27,7 @@ use crate::step::seconds;
 
 /// Our programs; each is a package of the workspace with a program of the same name. The last three
 /// are of tests and benches.
-const PROGRAMS: [&str; 10] = [
+const PROGRAMS: [&str; 12] = [
     "cmand",
     "fenced",
     "dlm_controld",
@@ -35,13 +35,18 @@ const PROGRAMS: [&str; 10] = [
     "cman_tool",
     "dlm_tool",
     "fence_tool",
+    "groupd",
+    "fence_conclave",
     "dlm-steer",
     "dlm-forge",
     "group-load",
 ];
 
 /// The programs that users get.
-pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(7).0;
+pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(9).0;
+
+/// The programs of the oldest supported release.
+pub(crate) const RELEASED: &[&str] = PROGRAMS.split_at(7).0;
 
 /// The only test client that the demo uses.
 const DEMO_CLIENT: &str = "dlmtest.c";
@@ -117,7 +122,7 @@ pub(crate) fn add_featured(layout: &Layout) -> Result<()> {
 
 /// Adds the programs of the oldest supported release for the next [`build`] to pack.
 pub(crate) fn add_released(layout: &Layout, programs: &Path) -> Result<()> {
-    add(layout, programs, "released", PRODUCT)
+    add(layout, programs, "released", RELEASED)
 }
 
 fn add(layout: &Layout, from: &Path, dir: &str, names: &[&str]) -> Result<()> {

@@ -15,8 +15,8 @@ use crate::kernel::copy;
 use crate::kmod;
 use crate::kmod::Kind;
 use crate::kmod::Request;
-use crate::manpages::PAGES;
 use crate::paths::Layout;
+use crate::payload::RELEASED;
 use crate::run::Log;
 use crate::setup::Prepared;
 use crate::step::Ledger;
@@ -71,12 +71,12 @@ fn programs(place: &Path, log: &Log) -> Result<()> {
     command.args(["build", "--locked", "--target-dir=target"]);
     command.arg("--config=profile.dev.debug=false");
     command.arg("--config=profile.dev.incremental=false");
-    for (name, _) in PAGES {
+    for name in RELEASED {
         command.args(["--package", name]);
     }
     log.run("building the programs", &mut command)?;
     fs::create_dir(place.join("bin")).context("creating the directory of the programs")?;
-    for (name, _) in PAGES {
+    for name in RELEASED {
         copy(
             &source.join("target/debug").join(name),
             &place.join("bin").join(name),

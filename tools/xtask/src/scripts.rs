@@ -12,7 +12,7 @@ use crate::rules;
 use crate::run;
 
 /// Scripts that are older than this check. Add no more.
-const EXEMPT: [&str; 17] = [
+const EXEMPT: [&str; 15] = [
     "qemu-test/src/bench/namespaces.sh",
     "qemu-test/src/evidence/processes.sh",
     "qemu-test/src/scenarios/agents/odd.sh",
@@ -21,8 +21,6 @@ const EXEMPT: [&str; 17] = [
     "tools/packaging/debian/conclave-dlm-dkms.postinst",
     "tools/packaging/debian/conclave-dlm-module.postinst",
     "tools/packaging/debian/conclave-dlm-module.postrm",
-    "tools/packaging/debian/conclave.postrm",
-    "tools/packaging/debian/conclave.prerm",
     "tools/xtask/kernel/tree.sh",
     "tools/xtask/packages/agents.py",
     "tools/xtask/packages/build.sh",

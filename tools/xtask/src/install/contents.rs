@@ -38,8 +38,13 @@ const SYSTEM: [(&str, &str); 3] = [
     ("modules-load.conf", "modules-load.d/conclave.conf"),
 ];
 
-/// The programs that have a systemd unit.
-const DAEMONS: [&str; 3] = ["cmand", "fenced", "dlm_controld"];
+/// The programs that have a systemd unit, and their directories.
+const DAEMONS: [(&str, &str); 4] = [
+    ("cmand", "cmand"),
+    ("groupd", "cmand/groupd"),
+    ("fenced", "fenced"),
+    ("dlm_controld", "dlm_controld"),
+];
 
 /// The programs that generate shell completions.
 const TOOLS: [&str; 3] = ["cman_tool", "dlm_tool", "fence_tool"];
@@ -61,8 +66,8 @@ pub(super) fn user_space(layout: &Layout, built: &Path, places: &Places) -> Resu
     }
     put_tree(&from.join("tools/schemas"), &share.join("conclave/schemas"))?;
     manual::install(from, &share.join("doc/conclave"))?;
-    for daemon in DAEMONS {
-        let unit = read(&from.join(format!("{daemon}/systemd/{daemon}.service")))?;
+    for (daemon, dir) in DAEMONS {
+        let unit = read(&from.join(format!("{dir}/systemd/{daemon}.service")))?;
         let place = lib.join(format!("systemd/system/{daemon}.service"));
         write(&place, &places.unit(&unit))?;
     }

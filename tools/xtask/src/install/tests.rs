@@ -45,9 +45,9 @@ impl Stage {
 
     /// Checks that each unit in `lib` starts an installed program of `sbin`.
     fn assert_units(&self, lib: &str, sbin: &str) {
-        for daemon in ["cmand", "fenced", "dlm_controld"] {
+        for daemon in ["cmand", "groupd", "fenced", "dlm_controld"] {
             let unit = read(&self.path(&format!("{lib}/systemd/system/{daemon}.service")));
-            let start = format!("\nExecStart=/{sbin}/{daemon}\n");
+            let start = format!("\nExecStart=/{sbin}/{daemon}");
             assert!(unit.unwrap().contains(&start), "{start}");
             assert!(self.path(sbin).join(daemon).is_file());
         }

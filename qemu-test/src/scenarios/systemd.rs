@@ -58,7 +58,8 @@ const UNIT_DIR: &str = "/usr/lib/systemd/system";
 /// Prunes the distribution's units that are pulled in and have nothing to do with us: an emulated
 /// machine takes minutes for them. The journal stays, by its sockets.
 pub(super) const PRUNE: &str = "cd /usr/lib/systemd/system
-    rm -rf /etc/systemd/system/*.wants sysinit.target.wants local-fs.target.wants
+    rm -rf /etc/systemd/system/*.wants /etc/systemd/system/*.requires
+    rm -rf sysinit.target.wants local-fs.target.wants
     rm -rf multi-user.target.wants timers.target.wants /etc/rc?.d
     for wanted in sockets.target.wants/*; do
         case $wanted in (*journald*) ;; (*) rm $wanted ;; esac
@@ -94,7 +95,7 @@ async fn sh(node: &Node, script: &str) -> Result<String> {
 }
 
 /// Puts our units on a node as a package would, enables them, and lets systemd be PID 1.
-async fn begin(node: &Node, stack: &Stack) -> Result<()> {
+pub(super) async fn begin(node: &Node, stack: &Stack) -> Result<()> {
     stack.prepare(node.id()).await?;
     for (name, text) in UNITS {
         let path = format!("{UNIT_DIR}/{name}.service");

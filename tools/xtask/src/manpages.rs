@@ -17,7 +17,10 @@ pub(crate) const PAGES: [(&str, &str); 9] = [
     ("cmand", "cmand/man/cmand.8"),
     ("groupd", "cmand/groupd/man/groupd.8"),
     ("fenced", "fenced/man/fenced.8"),
-    ("fence_conclave", "fenced/fence_conclave/man/fence_conclave.8"),
+    (
+        "fence_conclave",
+        "fenced/fence_conclave/man/fence_conclave.8",
+    ),
     ("fence_vm", "fenced/fence_vm/man/fence_vm.8"),
     ("dlm_controld", "dlm_controld/man/dlm_controld.8"),
     ("cman_tool", "tools/cman_tool/man/cman_tool.8"),

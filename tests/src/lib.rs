@@ -15,8 +15,11 @@
 //! outstanding operation must complete.
 //!
 //! A [`Mistake`] injects a known bug, to test that the checkers detect it.
+//!
+//! [`groupd`] is a separate simulation, of groupd on cmand.
 
 pub mod file;
+pub mod groupd;
 pub mod kernel;
 pub mod plan;
 pub mod plocks;

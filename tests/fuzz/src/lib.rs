@@ -11,6 +11,8 @@
 pub mod config;
 pub mod control;
 pub mod device;
+pub mod groupd_requests;
+pub mod groupd_wire;
 pub mod input;
 pub mod insider;
 pub mod lock_wire;
@@ -32,7 +34,17 @@ pub struct Target {
 }
 
 /// All targets, by which tests and tools find them.
-pub const TARGETS: [Target; 8] = [
+pub const TARGETS: [Target; 10] = [
+    Target {
+        name: "groupd_requests",
+        run: groupd_requests::run,
+        seeds: groupd_requests::seeds,
+    },
+    Target {
+        name: "groupd_wire",
+        run: groupd_wire::run,
+        seeds: groupd_wire::seeds,
+    },
     Target {
         name: "lock_wire",
         run: lock_wire::run,

@@ -90,10 +90,11 @@ impl Tier {
 
 /// Cores with a simulation among their tests: the package, the cargo arguments that select the
 /// simulation, and the variable that sets its number of seeds.
-const CORES: [(&str, &[&str], &str); 3] = [
+const CORES: [(&str, &[&str], &str); 4] = [
     ("cmand-core", &["--lib", "seeds"], "CORE_TEST_SEEDS"),
     ("dlm_controld-core", &["--test", "sim"], "SEEDS"),
     ("dlm_controld-core", &["--lib", "plock::node"], "SEEDS"),
+    ("sim", &["--test", "groupd", "seeds"], "SEEDS"),
 ];
 
 /// Threads per test program. The daemons' tests mostly wait, so this may exceed the processors.

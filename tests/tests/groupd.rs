@@ -1,0 +1,338 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! groupd's core: its simulation, and scripted input for ties, limits and cfg.
+
+#![cfg(test)]
+
+use cmand_core::{BootId, GroupView, Incarnation, Instant, Member, NodeId, View};
+use groupd_core::ipc::Fields;
+use groupd_core::wire::{Hello, Packet};
+use groupd_core::{ClientId, Cluster, Effect, Groupd, LocalFiles, Service, TIE_HOLD_MS};
+use sim::groupd::host::{self, DETECTION_MS, HOLD_MS, Recorder};
+
+const LOCAL: NodeId = NodeId(2);
+
+/// Node 2 of two.
+struct Rig {
+    core: Groupd,
+    host: Recorder,
+    now: Instant,
+}
+
+impl Rig {
+    fn new(has_fenced: bool, tie_is_quorate: bool) -> Self {
+        let mut host = Recorder::default();
+        let cluster = Cluster {
+            has_fenced,
+            tie_is_quorate,
+            ..host::cluster(2)
+        };
+        Self {
+            core: Groupd::new(LOCAL, cluster, &mut host),
+            host,
+            now: Instant(0),
+        }
+    }
+
+    fn in_tie(has_fenced: bool, tie_is_quorate: bool) -> Self {
+        let mut rig = Self::new(has_fenced, tie_is_quorate);
+        rig.form(1, &[1, 2], 0);
+        rig.core.handle_quorum(false);
+        assert_eq!(rig.after(0), (2, true));
+        rig
+    }
+
+    fn view(&mut self, number: u64, nodes: &[u32]) {
+        let member = |id: &u32| Member {
+            node: NodeId(*id),
+            incarnation: Incarnation(1),
+            boot: BootId([1; 16]),
+        };
+        let members = nodes.iter().map(member).collect();
+        self.core.handle_view(View {
+            number,
+            tag: 0,
+            members,
+            joined: vec![],
+            departed: vec![],
+            quorate: true,
+        });
+    }
+
+    /// Forms a ring, in which node 1 has `processes` members in the group "g".
+    fn form(&mut self, number: u64, nodes: &[u32], processes: u32) {
+        self.view(number, nodes);
+        self.after(0);
+        let members = nodes.iter().copied().map(NodeId).collect();
+        let (group, joined, departed, lost) = Default::default();
+        self.core.handle_group(GroupView {
+            group,
+            number,
+            view: number,
+            members,
+            joined,
+            departed,
+            lost,
+        });
+        self.after(0);
+        let own = self.host.messages.pop().unwrap();
+        let processes = (0..processes).map(|pid| (pid, b"g".to_vec())).collect();
+        let other = Packet::Hello(Hello {
+            ring: 1,
+            previous: None,
+            processes,
+        })
+        .encode(Packet::decode(&own).unwrap().0);
+        for node in nodes {
+            self.core.handle_message(
+                self.now,
+                NodeId(*node),
+                if *node == 1 { &other } else { &own },
+                &mut self.host,
+            );
+        }
+    }
+
+    /// The ring's size and quorum state after a time in which cmand answers.
+    fn after(&mut self, ms: u32) -> (usize, bool) {
+        self.core.handle_poll(
+            self.now.after(ms.into()),
+            Default::default(),
+            &mut self.host,
+        );
+        self.stall(ms)
+    }
+
+    fn stall(&mut self, ms: u32) -> (usize, bool) {
+        self.now = self.now.after(ms.into());
+        self.core.advance(self.now, &mut self.host);
+        (self.core.ring().members.len(), self.core.ring().is_quorate)
+    }
+
+    fn request(&mut self, client: u64, service: Service, request: &[u8]) {
+        self.core.connect(ClientId(client), service);
+        self.core
+            .handle_request(ClientId(client), service, request, &mut self.host)
+            .unwrap();
+        self.after(0);
+    }
+
+    /// Delivers this node's messages until it sends no more.
+    fn deliver(&mut self) {
+        while !self.host.messages.is_empty() {
+            let message = self.host.messages.remove(0);
+            self.core
+                .handle_message(self.now, LOCAL, &message, &mut self.host);
+            self.after(0);
+        }
+    }
+
+    fn cfg(&mut self, client: u64, id: u32, argument: u32) {
+        self.request(
+            client,
+            Service::Cfg,
+            &Fields::new().slot(argument).name(b"why", 256).request(id),
+        );
+    }
+
+    /// The status of a client's last response.
+    fn status(&self, client: u64) -> Option<u8> {
+        Some(
+            self.host
+                .responses
+                .iter()
+                .rfind(|(to, _)| to.0 == client)?
+                .1[16],
+        )
+    }
+
+    fn has_stopped(&self) -> bool {
+        self.host
+            .effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Stop(_)))
+    }
+}
+
+#[test]
+fn the_winner_of_a_tie_never_appears_inquorate() {
+    let mut rig = Rig::in_tie(true, false);
+    assert_eq!(rig.after(TIE_HOLD_MS - 1), (2, true));
+    rig.form(2, &[2], 0);
+    assert_eq!(rig.after(TIE_HOLD_MS), (1, true));
+    assert!(
+        rig.host
+            .effects
+            .iter()
+            .all(|effect| matches!(effect, Effect::Ring(ring) if ring.is_quorate))
+    );
+}
+
+#[test]
+fn an_undecided_tie_ends_without_quorum() {
+    assert_eq!(Rig::in_tie(true, false).after(TIE_HOLD_MS), (1, false));
+    assert_eq!(Rig::in_tie(false, false).after(HOLD_MS), (1, false));
+}
+
+#[test]
+fn a_quorate_tie_survives_a_stall_of_cmand_but_no_eviction() {
+    let mut rig = Rig::in_tie(true, true);
+    assert_eq!(rig.after(HOLD_MS), (1, true));
+    assert_eq!(rig.stall(DETECTION_MS), (1, false));
+    assert_eq!(rig.after(0), (1, true));
+    rig.core.handle_disconnect(rig.now, &mut rig.host);
+    assert_eq!(rig.after(0), (1, false));
+}
+
+#[test]
+fn a_node_that_starts_in_a_tie_is_inquorate() {
+    let mut rig = Rig::new(false, true);
+    rig.view(1, &[1, 2]);
+    assert_eq!(rig.after(0), (1, false));
+    rig.core.handle_quorum(false);
+    assert_eq!([rig.after(0), rig.after(TIE_HOLD_MS)], [(1, false); 2]);
+}
+
+#[test]
+fn a_suspected_split_brain_is_no_tie() {
+    let mut rig = Rig::in_tie(true, true);
+    rig.core.handle_blocked(true);
+    assert_eq!(rig.after(0), (1, false));
+}
+
+#[test]
+fn a_tie_allows_no_kill_and_a_hung_cmand_gives_sbd_no_sign_of_life() {
+    let mut rig = Rig::in_tie(true, false);
+    rig.cfg(1, 2, 1);
+    rig.stall(DETECTION_MS);
+    rig.request(2, Service::Votequorum, &Fields::new().count(0).request(0));
+    assert_eq!([rig.status(1), rig.status(2)], [Some(6); 2]);
+}
+
+#[test]
+fn senders_wait_for_the_slowest_node() {
+    let mut rig = Rig::new(true, false);
+    rig.form(1, &[1, 2], 0);
+    rig.request(1, Service::Cpg, &host::join(b"g", 1));
+    let epoch = Packet::decode(&rig.host.messages[0]).unwrap().0;
+    for count in 1..=5 {
+        rig.request(1, Service::Cpg, &host::mcast(&vec![0; 1_000_000]));
+        rig.deliver();
+        assert_eq!(rig.core.is_drained(), count < 5);
+    }
+    rig.core.handle_message(
+        rig.now,
+        NodeId(1),
+        &Packet::Receipt.encode(epoch),
+        &mut rig.host,
+    );
+    rig.after(0);
+    rig.deliver();
+    assert!(rig.core.is_drained());
+}
+
+#[test]
+fn a_fragmented_message_passes_its_lagging_sender_and_skips_new_members() {
+    let mut rig = Rig::new(true, false);
+    let fragment = |position| {
+        Fields::new()
+            .padded(&[], 16)
+            .count(2)
+            .count(1)
+            .count(position)
+            .bytes(b"x")
+            .request(12)
+    };
+    rig.request(1, Service::Cpg, &host::join(b"g", 1));
+    rig.request(1, Service::Cpg, &fragment(1));
+    rig.core.set_lagging(ClientId(1), true);
+    rig.after(0);
+    rig.form(1, &[2], 0);
+    rig.request(2, Service::Cpg, &host::join(b"g", 2));
+    rig.request(1, Service::Cpg, &fragment(3));
+    rig.deliver();
+    let fragments = rig.host.events.iter().filter(|(_, event)| event[0] == 17);
+    assert!(fragments.map(|(client, _)| client.0).eq([1, 1]));
+}
+
+#[test]
+fn a_group_never_outgrows_the_arrays_of_libcpg() {
+    let mut rig = Rig::new(true, false);
+    for pid in [1, 2] {
+        rig.request(pid.into(), Service::Cpg, &host::join(b"g", pid));
+    }
+    rig.form(1, &[1, 2], 127);
+    assert_eq!(rig.host.disconnected, [ClientId(2)]);
+    rig.request(3, Service::Cpg, &host::join(b"g", 3));
+    assert_eq!(rig.status(3), Some(18));
+}
+
+#[test]
+fn a_tracker_vetoes_a_shutdown_by_refusal_or_silence_unless_it_is_forced() {
+    for (flags, reply, stops) in [
+        (0, Some(1), true),
+        (0, Some(0), false),
+        (0, None, false),
+        (1, Some(0), true),
+    ] {
+        let mut rig = Rig::new(true, false);
+        rig.cfg(1, 10, 0);
+        rig.cfg(2, 3, flags);
+        assert_eq!(rig.status(2), None);
+        match reply {
+            Some(reply) => rig.cfg(1, 4, reply),
+            None => _ = rig.after(5000),
+        }
+        assert_eq!(
+            (rig.status(2), rig.has_stopped()),
+            (Some(if stops { 1 } else { 10 }), stops)
+        );
+    }
+}
+
+#[test]
+fn a_killed_node_is_fenced_or_else_its_groupd_stops() {
+    for has_fenced in [true, false] {
+        let mut rig = Rig::new(has_fenced, false);
+        rig.form(1, &[1, 2], 0);
+        rig.cfg(1, 2, LOCAL.0);
+        assert_eq!(
+            matches!(rig.host.effects.last(), Some(Effect::Fence { .. })),
+            has_fenced
+        );
+        rig.core.handle_fenced(false, &mut rig.host);
+        rig.deliver();
+        assert_eq!(
+            (rig.status(1), rig.has_stopped()),
+            (Some(if has_fenced { 21 } else { 1 }), !has_fenced)
+        );
+    }
+}
+
+#[test]
+fn files_and_keys_grant_access() {
+    let mut rig = Rig::new(true, false);
+    rig.core.load(
+        &LocalFiles {
+            uids: [5].into(),
+            ..LocalFiles::default()
+        },
+        &mut rig.host,
+    );
+    assert!(rig.core.admits(5, 7) && !rig.core.admits(7, 5));
+    rig.core.load(&LocalFiles::default(), &mut rig.host);
+    let set = Fields::new()
+        .name(b"uidgid.gid.5", 256)
+        .count(1)
+        .count(2)
+        .bytes(&[1]);
+    rig.request(1, Service::Cmap, &set.request(0));
+    assert!(!rig.core.admits(5, 7) && rig.core.admits(7, 5));
+}
+
+#[test]
+fn seeds_are_clean() {
+    let seeds = std::env::var("SEEDS").map_or(30, |seeds| seeds.parse().unwrap());
+    for seed in 1..=seeds {
+        sim::groupd::run(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+    }
+}

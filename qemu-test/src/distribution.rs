@@ -11,23 +11,17 @@ use std::time::Duration;
 
 use anyhow::Context;
 use anyhow::Result;
-use anyhow::bail;
 use nix::sys::signal::Signal;
 
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::node::Running;
 use crate::node::program_of;
+use crate::provider::Provider;
+use crate::provider::wait_beside;
 use crate::stack::BIN;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
-
-/// Name of the cluster, as [`crate::stack`] has it.
-const CLUSTER: &str = "conclave";
-
-/// After so long without the token corosync takes a node for dead, ms. Hosts under load let nodes
-/// wait.
-const TOKEN_MS: u32 = 3000;
 
 /// How long `dlm_controld` has to act on a signal before it gets the next.
 const SIGNAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,6 +41,7 @@ pub struct Distribution {
     cluster: Arc<Cluster>,
     /// The lock manager of each node.
     module: fn(u32) -> Module,
+    provider: Provider,
     dlm_conf: String,
     daemons: Mutex<BTreeMap<u32, Daemons>>,
 }
@@ -58,9 +53,17 @@ impl Distribution {
         Distribution {
             cluster: Arc::clone(cluster),
             module,
+            provider: Provider::corosync(cluster, false),
             dlm_conf: dlm_conf(cluster),
             daemons: Mutex::default(),
         }
+    }
+
+    /// The same with cmand and groupd in place of corosync.
+    #[must_use]
+    pub fn on_groupd(mut self) -> Self {
+        self.provider = Provider::unfenced(&self.cluster, "");
+        self
     }
 
     /// The same with a line more in `dlm.conf`.
@@ -89,25 +92,15 @@ impl Distribution {
     }
 
     async fn start_corosync(&self, node: &Node) -> Result<()> {
-        let configuration = corosync_conf(&self.cluster);
-        node.write_file(
-            "/etc/corosync/corosync.conf",
-            configuration.as_bytes(),
-            0o644,
-        )
-        .await?;
         node.write_file("/etc/dlm/dlm.conf", self.dlm_conf.as_bytes(), 0o644)
             .await?;
         node.sh(&(self.module)(node.id()).load(node.kind()))
             .await?
             .ok()?;
-        let prepare = "mkdir -p /var/log/corosync /var/log/dlm_controld /var/lib/corosync \
-                       /run/corosync /run/dlm_controld /dev/shm; \
-                       grep -q ' /dev/shm ' /proc/mounts || mount -t tmpfs none /dev/shm";
-        node.sh(prepare).await?.ok()?;
-        let corosync = node.spawn_argv("corosync", &["corosync", "-f"])?;
-        // Corosync answers once it has formed any membership.
-        wait_beside(node, &corosync, "corosync-quorumtool -s | grep -q Nodes:").await?;
+        node.sh("mkdir -p /var/log/dlm_controld /run/dlm_controld")
+            .await?
+            .ok()?;
+        let corosync = self.provider.start_on(node).await?;
         let mut all = self.daemons.lock().unwrap_or_else(PoisonError::into_inner);
         all.insert(
             node.id(),
@@ -175,32 +168,6 @@ async fn stop_dlm_controld(daemon: &Running) -> Result<()> {
             return end.map(drop);
         }
     }
-}
-
-/// Waits until a script succeeds; that the daemon ends before is an error.
-async fn wait_beside(node: &Node, daemon: &Running, script: &str) -> Result<()> {
-    tokio::select! {
-        ready = node.wait_for_sh(script, STEP_LIMIT) => ready.map(drop),
-        end = daemon.wait(STEP_LIMIT) => {
-            let lines = daemon.lines().join("\n");
-            bail!("{}: a daemon ended: {end:?}: {lines}", node.name())
-        }
-    }
-}
-
-fn corosync_conf(cluster: &Cluster) -> String {
-    let mut text = format!(
-        "totem {{\n version: 2\n cluster_name: {CLUSTER}\n transport: knet\n token: {TOKEN_MS}\n\
-         crypto_cipher: none\n crypto_hash: none\n}}\n\
-         quorum {{\n provider: corosync_votequorum\n}}\n\
-         logging {{\n to_stderr: yes\n to_syslog: no\n to_logfile: no\n}}\nnodelist {{\n"
-    );
-    for node in cluster.nodes() {
-        let (id, name, address) = (node.id(), node.name(), node.address());
-        text +=
-            &format!(" node {{\n  nodeid: {id}\n  name: {name}\n  ring0_addr: {address}\n }}\n");
-    }
-    text + "}\n"
 }
 
 fn dlm_conf(cluster: &Cluster) -> String {

@@ -36,7 +36,7 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The detection time of a cluster that tolerates a loaded host.
-const TOLERANT_DETECTION: &str = "detection_ms = 5000\n";
+pub(crate) const TOLERANT_DETECTION: &str = "detection_ms = 5000\n";
 
 /// Between two looks at a state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
@@ -78,6 +78,8 @@ pub struct Daemons {
     pub fenced: Running,
     /// The daemon that steers lockspaces and keeps POSIX locks.
     pub dlm_controld: Running,
+    /// The server for corosync's clients; see [`Stack::with_groupd`].
+    pub groupd: Option<Running>,
 }
 
 /// The stack on all nodes of a cluster.
@@ -86,6 +88,7 @@ pub struct Stack {
     cluster: Arc<Cluster>,
     modules: BTreeMap<u32, Module>,
     config: String,
+    has_groupd: bool,
     daemons: Mutex<BTreeMap<u32, Daemons>>,
 }
 
@@ -99,6 +102,7 @@ impl Stack {
             cluster: Arc::clone(cluster),
             config: config(cluster, &modules),
             modules,
+            has_groupd: false,
             daemons: Mutex::default(),
         }
     }
@@ -127,6 +131,13 @@ impl Stack {
     pub fn with_node(mut self, id: u32, line: &str) -> Self {
         let head = head(id);
         self.config = self.config.replacen(&head, &format!("{head}{line}\n"), 1);
+        self
+    }
+
+    /// The same with groupd on every node.
+    #[must_use]
+    pub fn with_groupd(mut self) -> Self {
+        self.has_groupd = true;
         self
     }
 
@@ -194,12 +205,7 @@ impl Stack {
     /// Puts the configuration on a node that has booted, and loads its module.
     pub async fn prepare(&self, id: u32) -> Result<()> {
         let node = self.cluster.node(id);
-        node.write_file("/etc/cluster/cluster.toml", self.config.as_bytes(), 0o600)
-            .await?;
-        // The same on every node and boot; a test cluster has no secrets.
-        let key = "c0nclave".repeat(8);
-        node.write_file("/etc/cluster/cluster.key", key.as_bytes(), 0o600)
-            .await?;
+        configure(node, &self.config).await?;
         let module = self.modules[&id];
         node.sh(&module.load(node.kind())).await?.ok()?;
         Ok(())
@@ -225,10 +231,15 @@ impl Stack {
         let cmand = daemon(node, "cmand").await?;
         let fenced = daemon(node, "fenced").await?;
         let dlm_controld = daemon(node, "dlm_controld").await?;
+        let groupd = match self.has_groupd {
+            true => Some(daemon_with(node, "groupd", &[]).await?),
+            false => None,
+        };
         let daemons = Daemons {
             cmand,
             fenced,
             dlm_controld,
+            groupd,
         };
         let mut all = self.daemons.lock().unwrap_or_else(PoisonError::into_inner);
         all.insert(id, daemons.clone());
@@ -294,7 +305,8 @@ impl Stack {
     /// The same on one node.
     pub async fn stop_on(&self, id: u32) -> Result<()> {
         let daemons = self.daemons(id)?;
-        for daemon in [&daemons.dlm_controld, &daemons.fenced, &daemons.cmand] {
+        let others = [&daemons.dlm_controld, &daemons.fenced, &daemons.cmand];
+        for daemon in daemons.groupd.iter().chain(others) {
             daemon.stop(STEP_LIMIT).await?;
         }
         self.cluster.node(id).sh(Module::UNLOAD).await?.ok()?;
@@ -410,16 +422,32 @@ pub async fn json(node: &Node, command: &str) -> Result<Value> {
     }
 }
 
+/// Writes `cluster.toml` and the key.
+pub(crate) async fn configure(node: &Node, config: &str) -> Result<()> {
+    node.write_file("/etc/cluster/cluster.toml", config.as_bytes(), 0o600)
+        .await?;
+    // The same on every node and boot; a test cluster has no secrets.
+    let key = "c0nclave".repeat(8);
+    node.write_file("/etc/cluster/cluster.key", key.as_bytes(), 0o600)
+        .await
+}
+
 async fn daemon(node: &Node, name: &str) -> Result<Running> {
+    daemon_with(node, name, &["--debug"]).await
+}
+
+/// Starts one of our daemons, and waits until it listens.
+pub(crate) async fn daemon_with(node: &Node, name: &str, options: &[&str]) -> Result<Running> {
     let path = format!("{BIN}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
     let program = Program {
         env: vec![("PATH".to_owned(), path)],
-        ..program_of(&[&format!("{BIN}/{name}"), "--debug"])
+        ..program_of(&[&[format!("{BIN}/{name}").as_str()], options].concat())
     };
     let running = node.spawn(name, program)?;
     let look = match name {
         // It has its socket before it has the module, and a join in between would fail.
         "dlm_controld" => format!("{BIN}/dlm_tool ls"),
+        "groupd" => "corosync-cmapctl -g totem.cluster_name".to_owned(),
         _ => format!("test -S /run/cluster/{name}.sock"),
     };
     let listens = node.wait_for_sh(&look, STEP_LIMIT);

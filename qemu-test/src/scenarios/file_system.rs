@@ -137,6 +137,29 @@ pub(super) const OCFS2: Scenario = scenario!(
     }
 );
 
+pub(super) const OCFS2_GROUPD: Scenario = scenario!(
+    "ocfs2-groupd",
+    "stock OCFS2 whose mkfs learns the cluster from groupd, and locks the disk",
+    Plan {
+        file_system: FileSystem {
+            make: "mkfs.ocfs2 -q -x -N 4 -J size=32M -U C0C1A7E0C0C1A7E0C0C1A7E0C0C1A7E0",
+            ..OCFS2_TOOLS
+        },
+        has_groupd: true,
+        ..PLAIN
+    }
+);
+
+pub(super) const GFS2_STOCK_CONTROL_GROUPD: Scenario = scenario!(
+    "gfs2-stock-control-groupd",
+    "Debian's dlm_controld runs on cmand and groupd under a stock GFS2",
+    Plan {
+        has_our_daemons: false,
+        has_groupd: true,
+        ..PLAIN
+    }
+);
+
 /// The parameters of a scenario.
 struct Plan {
     file_system: FileSystem,
@@ -144,6 +167,8 @@ struct Plan {
     module: fn(u32) -> Module,
     /// Whether our daemons rule, or the distribution's.
     has_our_daemons: bool,
+    /// Whether groupd runs, beside our daemons or in place of corosync.
+    has_groupd: bool,
     /// Whether all links are cut and healed under load first.
     is_cut: bool,
     /// Nodes that lose their power, one after the other.
@@ -160,6 +185,7 @@ const PLAIN: Plan = Plan {
     file_system: GFS2_TOOLS,
     module: |_| Module::Ours,
     has_our_daemons: true,
+    has_groupd: false,
     is_cut: false,
     victims: &[3],
     kills_daemon: false,
@@ -203,9 +229,13 @@ async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
         ..spec.with_shared_disk(DISK_MIB)
     };
     let cluster = ctx.boot(&spec).await?;
-    let control = match plan.has_our_daemons {
-        true => AnyStack::Ours(Stack::new(&cluster, plan.module).with_dlm(plan.dlm)),
-        false => AnyStack::Distribution(Distribution::new(&cluster, plan.module)),
+    let ours = Stack::new(&cluster, plan.module).with_dlm(plan.dlm);
+    let stock = Distribution::new(&cluster, plan.module);
+    let control = match (plan.has_our_daemons, plan.has_groupd) {
+        (true, false) => AnyStack::Ours(ours),
+        (true, true) => AnyStack::Ours(ours.with_groupd()),
+        (false, false) => AnyStack::Distribution(stock),
+        (false, true) => AnyStack::Distribution(stock.on_groupd().with_dlm("post_join_delay=0")),
     };
     let all = Mounted {
         ctx: ctx.clone(),

@@ -112,6 +112,12 @@ const IN_TREE: &[&str] = &[
     "docs/lvm.md",
 ];
 const GFS2: &[&str] = &["qemu-test/src/shared_fs", "kmod/capi", "kmod/plock"];
+const GROUPD: &[&str] = &[
+    "cmand/groupd/src",
+    "cmand/groupd/core/src",
+    "qemu-test/src/provider",
+];
+const PACEMAKER: &[&str] = &["qemu-test/src/pacemaker", "fenced/fence_conclave/src"];
 
 macro_rules! registry {
     ($($tier:ident $module:ident::$scenario:ident guards $($guards:expr),*;)*) => {
@@ -165,6 +171,11 @@ registry! {
     Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"];
     Full stable_kernel::LINUX_6_1 guards IN_TREE;
     Full stable_kernel::LINUX_6_12 guards IN_TREE;
+    Full corosync_tools::SCENARIO guards GROUPD, CMAND;
+    Full pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
+    Full pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
+    Full file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;
+    Full file_system::OCFS2_GROUPD guards &["qemu-test/src/shared_fs"];
 
     Long main_job::MIXED_INTREE guards WIRE, &["kmod/lockcore/recovery"];
     Long daemon_death::INTREE guards &["dlm_controld/src/kernel"];

@@ -25,16 +25,17 @@ for file in $2; do
 			-I/usr/include/i386-linux-gnu $lib32/crt1.o"
 		with="$libraries32 -Wl,-rpath,$on_nodes,-dynamic-linker,$on_nodes/ld-linux.so.2" ;;
 	# Neither headers nor library are in the root: they come out of their packages.
-	cpg*.c)
-		if [ ! -e corosync ]; then
+	cpg*.c | coro*.c)
+		if [ ! -e libcorosync ]; then
 			apt-get -qq update
-			(mkdir -p corosync.part; cd corosync.part
-			 apt-get -qq download libcpg4 libcpg-dev libcorosync-common-dev
+			(mkdir -p libcorosync.part; cd libcorosync.part
+			 apt-get -qq download libcorosync-common-dev libcpg4 libcpg-dev libcmap4 libcmap-dev \
+				libquorum5 libquorum-dev libvotequorum8 libvotequorum-dev libcfg7 libcfg-dev libqb-dev
 			 for package in *.deb; do dpkg-deb -x $package .; done)
-			mv corosync.part corosync
+			mv libcorosync.part libcorosync
 		fi
-		how=-Icorosync/usr/include
-		with="-Wl,--allow-shlib-undefined $(echo corosync/usr/lib/*/libcpg.so.4)" ;;
+		how='-isystem libcorosync/usr/include'
+		with="-Wl,--allow-shlib-undefined,--as-needed $(echo libcorosync/usr/lib/*/lib*.so.?)" ;;
 	*) how= with='-ldlm -lpthread' ;;
 	esac
 	gcc -O2 -g -Wall -Wextra -Werror $how -o program.part $file $with

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Pacemaker's configuration: an address, a web server, and a way to fence.
+
+use std::net::Ipv4Addr;
+
+use crate::node::Node;
+use crate::shared_fs::DISK;
+use crate::shared_fs::MOUNT;
+
+/// How Pacemaker fences a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fencing {
+    /// It asks fenced.
+    Conclave,
+    /// It operates the power switch, after this delay if the target is n1.
+    Switch { delay_s: u32 },
+}
+
+/// The CIB that every node boots with.
+pub(super) fn render(
+    nodes: &[Node],
+    address: Ipv4Addr,
+    fencing: Fencing,
+    has_gfs2: bool,
+) -> String {
+    // By default, the first election waits 20 s for an existing coordinator, and the load of a
+    // boot throttles actions.
+    let options = "dc-deadtime=5s load-threshold=1000%".to_owned();
+    let mut service = primitive(
+        "address",
+        "ocf:heartbeat:IPaddr2",
+        &format!("ip={address} cidr_netmask=24"),
+    );
+    service += &primitive("web", "ocf:test:web", &format!("root={MOUNT}"));
+    let mut resources = format!("<group id='service'>{service}</group>");
+    match fencing {
+        Fencing::Conclave => resources += &primitive("fence", "stonith:fence_conclave", ""),
+        Fencing::Switch { delay_s } => {
+            let delay = format!("pcmk_delay_base=n1:{delay_s}s");
+            resources += &primitive("fence", "stonith:fence_vm", &delay);
+        }
+    }
+    let mut constraints = "";
+    if has_gfs2 {
+        let parameters = format!("device={DISK} directory={MOUNT} fstype=gfs2");
+        let mount = primitive("mount", "ocf:heartbeat:Filesystem", &parameters);
+        resources += &format!("<clone id='mounts'>{mount}</clone>");
+        constraints = "<rsc_order id='after' first='mounts' then='service'/>\
+            <rsc_colocation id='with' rsc='service' with-rsc='mounts' score='INFINITY'/>";
+    }
+    let options = pairs("cluster_property_set", "cib-bootstrap-options", &options);
+    // The fencer registers no device on a node that the CIB does not list.
+    let entry = |node: &Node| format!("<node id='{}' uname='{}'/>", node.id(), node.name());
+    let nodes: String = nodes.iter().map(entry).collect();
+    let sticky = pairs("meta_attributes", "resources", "resource-stickiness=100");
+    let patient = pairs("meta_attributes", "operations", "timeout=90s");
+    format!(
+        "<cib validate-with='pacemaker-4.0' admin_epoch='0' epoch='1' num_updates='0'>\
+         <configuration><crm_config>{options}</crm_config><nodes>{nodes}</nodes>\
+         <resources>{resources}</resources><constraints>{constraints}</constraints>\
+         <rsc_defaults>{sticky}</rsc_defaults><op_defaults>{patient}</op_defaults>\
+         </configuration><status/></cib>"
+    )
+}
+
+/// `agent` is `CLASS:TYPE` or `CLASS:PROVIDER:TYPE`.
+fn primitive(id: &str, agent: &str, parameters: &str) -> String {
+    let (class, kind) = agent.rsplit_once(':').expect("an agent has a class");
+    let class = class.replace(':', "' provider='");
+    let parameters = pairs("instance_attributes", &format!("{id}-options"), parameters);
+    format!("<primitive id='{id}' class='{class}' type='{kind}'>{parameters}</primitive>")
+}
+
+/// An element with the words `NAME=VALUE` of `settings`.
+fn pairs(tag: &str, id: &str, settings: &str) -> String {
+    let mut text = String::new();
+    for (name, value) in settings.split(' ').filter_map(|word| word.split_once('=')) {
+        text += &format!("<nvpair id='{id}-{name}' name='{name}' value='{value}'/>");
+    }
+    format!("<{tag} id='{id}'>{text}</{tag}>")
+}

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Pacemaker on two nodes, of which n1 wins every fence race. It keeps its own service running,
+//! and takes over that of n2 only after the reset. A node that boots into a partition does nothing.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use anyhow::ensure;
+
+use crate::pacemaker::Fencing;
+use crate::pacemaker::Pacemaker;
+use crate::pacemaker::spec;
+use crate::pacemaker::wait_for_status;
+use crate::pacemaker::wait_until_idle;
+use crate::provider::Provider;
+use crate::scenario::Ctx;
+use crate::scenario::Expect;
+use crate::scenario::Scenario;
+use crate::spec::Kind;
+use crate::stack::Module;
+use crate::stack::Stack;
+
+pub(super) const FENCED: Scenario = Scenario {
+    name: "pacemaker-two-node",
+    about: "Pacemaker on two nodes with fenced: partitions, and a cold start during one",
+    rungs: &[Kind::Uml],
+    limit: Duration::from_secs(600),
+    expect: Expect::Success,
+    run: |ctx| Box::pin(run(ctx, Fencing::Conclave)),
+};
+
+pub(super) const UNFENCED: Scenario = Scenario {
+    name: "pacemaker-two-node-stonith",
+    about: "the same without fenced: a tie is quorate, and Pacemaker operates the power switch",
+    run: |ctx| Box::pin(run(ctx, Fencing::Switch { delay_s: 30 })),
+    ..FENCED
+};
+
+const TWO_NODE: &str = "[quorum]\ntwo_node = true\n";
+
+async fn run(ctx: Ctx, fencing: Fencing) -> Result<()> {
+    let cluster = ctx.boot(&spec(ctx.kind(), 2)).await?;
+    let provider = if fencing == Fencing::Conclave {
+        Provider::fenced(Stack::new(&cluster, |_| Module::Ours).with_sections(TWO_NODE))
+    } else {
+        Provider::unfenced(
+            &cluster,
+            &format!("{TWO_NODE}[groupd]\ntie_is_quorate = true"),
+        )
+    };
+    let mut pacemaker = Pacemaker::new(&ctx.host().assets, &cluster, fencing, false)?;
+    let (winner, loser) = (cluster.node(1), cluster.node(2));
+    provider.start(&cluster).await?;
+    ctx.timed("start", pacemaker.start()).await?;
+    pacemaker.move_to(winner).await?;
+    let server = async || anyhow::Ok(winner.sh("pgrep -o busybox").await?.ok()?.text());
+    let before = server().await?;
+
+    loser.isolate();
+    pacemaker.expect_reset(loser);
+    ctx.timed("partition", wait_for_status(winner, "OFFLINE: [ n2 ]"))
+        .await?;
+    pacemaker.check().await?;
+
+    loser.wait_until_up().await?;
+    provider.start_on(loser).await?;
+    pacemaker.start_on(loser).await?;
+    ctx.timed("cold", wait_for_status(loser, "partition WITHOUT quorum"))
+        .await?;
+    wait_until_idle(loser).await?;
+    pacemaker.check().await?;
+
+    loser.rejoin();
+    ctx.timed("merge", pacemaker.settle()).await?;
+    ensure!(server().await? == before, "the web server was restarted");
+
+    pacemaker.move_to(loser).await?;
+    loser.isolate();
+    pacemaker.expect_reset(loser);
+    ctx.timed("takeover", pacemaker.fails_over())
+        .await
+        .map(drop)
+}

@@ -26,6 +26,9 @@ use crate::import::source::Place;
 /// The longest time for which fenced verifies an agent's success.
 const VERIFICATION: Duration = Duration::from_secs(10);
 
+/// The shortest timeout. It leaves time for a method that the operator has yet to write.
+const TIMEOUT_S_MIN: u64 = 120;
+
 /// `body`: the imported cluster.toml.
 pub(in crate::import) fn commands(
     cib: &Item,
@@ -79,7 +82,7 @@ fn timeout_s(config: &Config, courses: &[Course]) -> u64 {
         false => Duration::ZERO,
     };
     let delay = ms(fence.post_join_delay_ms.max(fence.post_fail_delay_ms));
-    (delay + turn + pass).as_secs() + 1
+    TIMEOUT_S_MIN.max((delay + turn + pass).as_secs() + 1)
 }
 
 fn create(configuration: &Item, config: &Config, parameters: &[(&str, String)]) -> Vec<String> {

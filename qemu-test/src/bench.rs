@@ -11,6 +11,7 @@
 mod beside;
 mod cluster;
 pub mod command;
+mod cpg;
 pub mod drive;
 mod failover;
 pub mod figure;
@@ -21,6 +22,7 @@ mod memory;
 #[cfg(test)]
 mod mounted;
 mod namespaces;
+mod pacemaker;
 mod plock;
 mod profile;
 mod recovery;

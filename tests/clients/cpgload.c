@@ -2,11 +2,11 @@
 /*
  * Load on a process group of corosync, for benches; group-load does the same to cmand.
  *
- *   cpgload latency COUNT    sends, waits until the message is back, and again: prints the time
- *                            that half of them and nine in ten kept within, "P50 P90", in µs
- *   cpgload rate SECONDS     sends as fast as it may: prints how many came back in a second
+ *   cpgload latency COUNT [BYTES]   sends each message when the previous one is back, and prints
+ *                                   percentiles of the round trip in µs: "P50 P90 P99"
+ *   cpgload rate SECONDS [BYTES]    sends as fast as it may: prints how many came back in a second
  *
- * Messages have 64 bytes and go in agreed order. Exit status 0: the figures are printed.
+ * Messages have 64 bytes by default and go in agreed order. Exit status 0: the figures are printed.
  */
 #include <poll.h>
 #include <stdio.h>
@@ -20,7 +20,9 @@
 /* Messages sent before the ones that came are looked at: more does not make it faster. */
 #define BURST 100
 
-static char payload[64];
+static char payload[1 << 20];
+static size_t payload_length = 64;
+static int is_alone;
 static long delivered;
 
 static void deliver(cpg_handle_t handle, const struct cpg_name *group, uint32_t node, uint32_t pid,
@@ -35,8 +37,9 @@ static void change(cpg_handle_t handle, const struct cpg_name *group,
 		   const struct cpg_address *left, size_t left_count,
 		   const struct cpg_address *joined, size_t joined_count)
 {
-	(void)handle; (void)group; (void)members; (void)member_count;
+	(void)handle; (void)group; (void)members;
 	(void)left; (void)left_count; (void)joined; (void)joined_count;
+	is_alone = member_count == 1;
 }
 
 static void check(cs_error_t error, const char *what)
@@ -58,7 +61,7 @@ static double seconds(void)
 /* False: corosync asks to wait. */
 static int send_one(cpg_handle_t handle)
 {
-	struct iovec part = { payload, sizeof(payload) };
+	struct iovec part = { payload, payload_length };
 	cs_error_t error = cpg_mcast_joined(handle, CPG_TYPE_AGREED, &part, 1);
 
 	if (error == CS_ERR_TRY_AGAIN)
@@ -104,7 +107,8 @@ static int latency(cpg_handle_t handle, long count)
 		times[i] = seconds() - begin;
 	}
 	qsort(times, count, sizeof(*times), compare);
-	printf("%.1f %.1f\n", times[count / 2] * 1e6, times[count * 9 / 10] * 1e6);
+	printf("%.1f %.1f %.1f\n", times[count / 2] * 1e6, times[count * 9 / 10] * 1e6,
+	       times[count * 99 / 100] * 1e6);
 	free(times);
 	return 0;
 }
@@ -112,16 +116,17 @@ static int latency(cpg_handle_t handle, long count)
 static int rate(cpg_handle_t handle, double limit)
 {
 	double begin = seconds(), now;
+	int fitting = sizeof(payload) / payload_length;
 
 	delivered = 0;
 	do {
-		for (int i = 0; i < BURST && send_one(handle); i++)
+		for (int i = 0; i < BURST && i < fitting && send_one(handle); i++)
 			;
 		/* Without a wait, as corosync's own cpgbench does: that is faster. */
 		take(handle, 0);
 		now = seconds();
 	} while (now < begin + limit);
-	printf("%.0f\n", delivered / (now - begin));
+	printf("%.1f\n", delivered / (now - begin));
 	return 0;
 }
 
@@ -131,8 +136,11 @@ int main(int argc, char **argv)
 	struct cpg_name group = { .length = 4, .value = "load" };
 	cpg_handle_t handle;
 
-	if (argc != 3 || atol(argv[2]) <= 0) {
-		fprintf(stderr, "usage: cpgload latency COUNT | rate SECONDS\n");
+	if (argc == 4)
+		payload_length = atol(argv[3]);
+	if (argc < 3 || argc > 4 || atol(argv[2]) <= 0 || !payload_length ||
+	    payload_length > sizeof(payload)) {
+		fprintf(stderr, "usage: cpgload latency COUNT [BYTES] | rate SECONDS [BYTES]\n");
 		return 1;
 	}
 	memset(payload, 'x', sizeof(payload));
@@ -141,6 +149,9 @@ int main(int argc, char **argv)
 	while ((error = cpg_join(handle, &group)) == CS_ERR_TRY_AGAIN)
 		poll(NULL, 0, 10);
 	check(error, "joining a group");
+	/* An earlier run stays a member until the messages that it queued have been delivered. */
+	while (!is_alone)
+		take(handle, 1000);
 	if (!strcmp(argv[1], "latency"))
 		return latency(handle, atol(argv[2]));
 	return rate(handle, atol(argv[2]));

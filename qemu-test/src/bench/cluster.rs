@@ -58,16 +58,16 @@ pub(super) const FIGURES: &[Figure] = &[
 ];
 
 /// More than any step takes: 32 nodes of corosync need a minute to give up one.
-const LIMIT: Duration = Duration::from_secs(180);
+pub(super) const LIMIT: Duration = Duration::from_secs(180);
 
 /// Processes of normal priority that work while times of messages are taken.
 const BUSY: usize = 4;
 
 /// After its members are complete a cluster has this time to come to rest.
-const REST: Duration = Duration::from_secs(2);
+pub(super) const REST: Duration = Duration::from_secs(2);
 
 /// The daemons of one side on all nodes.
-struct Cluster<'a> {
+pub(super) struct Cluster<'a> {
     side: Module,
     nodes: &'a Namespaces,
     daemons: Vec<Daemon>,
@@ -100,7 +100,7 @@ pub(super) async fn measure(
 
 impl Cluster<'_> {
     /// Starts a daemon on each node; all are members of one view when this returns.
-    async fn start(side: Module, nodes: &Namespaces) -> Result<Cluster<'_>> {
+    pub(super) async fn start(side: Module, nodes: &Namespaces) -> Result<Cluster<'_>> {
         let mut cluster = Cluster {
             side,
             nodes,
@@ -223,7 +223,10 @@ impl Cluster<'_> {
     /// The median and the 90th percentile of message latency, µs.
     async fn latency(&self, count: u32) -> Result<[f64; 2]> {
         let numbers = self.load("latency", count).await?;
-        numbers.try_into().ok().context("two numbers are printed")
+        numbers
+            .first_chunk()
+            .copied()
+            .context("two numbers are printed")
     }
 
     async fn rate(&self, seconds: u32) -> Result<f64> {

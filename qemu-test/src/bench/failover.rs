@@ -51,6 +51,16 @@ pub(super) enum Timeout {
     Equal,
 }
 
+impl Timeout {
+    /// The line for our `[cluster]`, and the end of the figures' names.
+    pub(super) fn setting_and_suffix(self) -> (&'static str, &'static str) {
+        match self {
+            Timeout::Default => ("", ""),
+            Timeout::Equal => (COROSYNC_DETECTION, ", equal"),
+        }
+    }
+}
+
 /// The node that dies, and one that goes on.
 const VICTIM: u32 = 3;
 const SURVIVOR: u32 = 1;
@@ -65,10 +75,7 @@ const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
 
 /// Cuts the power of the victim and measures until a survivor has written to its file.
 pub(super) async fn measure(sample: &mut StackSample<'_>, timeout: Timeout) -> Result<()> {
-    let (detection, suffix) = match timeout {
-        Timeout::Default => ("", ""),
-        Timeout::Equal => (COROSYNC_DETECTION, ", equal"),
-    };
+    let (detection, suffix) = timeout.setting_and_suffix();
     let stack = sample.mount(detection, Some(["", NO_JOIN_DELAY])).await?;
     let cluster = std::sync::Arc::clone(&sample.cluster);
     for node in cluster.nodes() {

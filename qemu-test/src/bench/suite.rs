@@ -20,6 +20,7 @@ use anyhow::bail;
 use tokio::time::Instant;
 
 use super::cluster;
+use super::cpg;
 use super::drive::Driver;
 use super::drive::Wire;
 use super::failover;
@@ -31,6 +32,7 @@ use super::gfs2;
 use super::load;
 use super::local;
 use super::memory;
+use super::pacemaker;
 use super::plock;
 use super::recovery;
 use super::remote;
@@ -163,6 +165,21 @@ pub const ALL: &[Suite] = &[
             Part::Cluster(cluster::SIZES[3]),
         ],
     },
+    Suite {
+        name: "cpg",
+        about: "messages through the stock libcpg; the peer is Debian's corosync",
+        figures: cpg::FIGURES,
+        parts: &[Part::Cpg(3), Part::Cpg(8)],
+    },
+    Suite {
+        name: "pacemaker",
+        about: "a Pacemaker node loses its power; the peer is Debian's corosync",
+        figures: pacemaker::FIGURES,
+        parts: &[
+            Part::Pacemaker(Timeout::Default),
+            Part::Pacemaker(Timeout::Equal),
+        ],
+    },
 ];
 
 /// The bench of that name.
@@ -195,15 +212,20 @@ enum Part {
     Plock(plock::Case),
     Gfs2,
     Failover(Timeout),
+    Pacemaker(Timeout),
     /// Without machines: so many namespaces.
     Cluster(u32),
+    Cpg(u32),
 }
 
 impl Part {
     fn is_repetition(self) -> bool {
-        matches!(self, Part::Cluster(nodes) if nodes > cluster::SIZES[0])
+        matches!(self, Part::Cluster(nodes) | Part::Cpg(nodes) if nodes > cluster::SIZES[0])
             || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
-            || matches!(self, Part::Failover(Timeout::Equal))
+            || matches!(
+                self,
+                Part::Failover(Timeout::Equal) | Part::Pacemaker(Timeout::Equal)
+            )
     }
 
     fn name(self) -> String {
@@ -220,9 +242,13 @@ impl Part {
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
             Part::Gfs2 => "files".to_owned(),
-            Part::Failover(Timeout::Default) => "power cut".to_owned(),
-            Part::Failover(Timeout::Equal) => "power cut, equal timeouts".to_owned(),
-            Part::Cluster(nodes) => format!("{nodes} nodes"),
+            Part::Failover(Timeout::Default) | Part::Pacemaker(Timeout::Default) => {
+                "power cut".to_owned()
+            }
+            Part::Failover(Timeout::Equal) | Part::Pacemaker(Timeout::Equal) => {
+                "power cut, equal timeouts".to_owned()
+            }
+            Part::Cluster(nodes) | Part::Cpg(nodes) => format!("{nodes} nodes"),
         }
     }
 
@@ -243,7 +269,8 @@ impl Part {
             Part::Recovery(case) => (case.nodes, case.memory_mib),
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
             Part::Gfs2 | Part::Failover(_) => return Ok(stacks::spec(size, 3)),
-            Part::Cluster(_) => bail!("it has no machines"),
+            Part::Pacemaker(_) => return Ok(crate::pacemaker::spec(size.kind(), 3)),
+            Part::Cluster(_) | Part::Cpg(_) => bail!("it has no machines"),
         };
         let kind = size.kind();
         // One processor for each node, unless two are what is measured: a host with fewer
@@ -279,11 +306,16 @@ impl Part {
 
     /// Measures the parts that run under whole cluster stacks, ours or the distribution's, and not
     /// with lockspaces formed by hand.
-    async fn measure_stack(self, sample: &mut StackSample<'_>) -> Option<Result<()>> {
+    async fn measure_stack(
+        self,
+        assets: &Assets,
+        sample: &mut StackSample<'_>,
+    ) -> Option<Result<()>> {
         match self {
             Part::Plock(case) => Some(case.measure(sample).await),
             Part::Gfs2 => Some(gfs2::measure(sample).await),
             Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
+            Part::Pacemaker(timeout) => Some(pacemaker::measure(assets, sample, timeout).await),
             Part::Local
             | Part::TwoProcessors
             | Part::Instructions
@@ -295,13 +327,19 @@ impl Part {
             | Part::Hold
             | Part::Memory(_)
             | Part::Recovery(_)
-            | Part::Cluster(_) => None,
+            | Part::Cluster(_)
+            | Part::Cpg(_) => None,
         }
     }
 
     async fn measure(self, sample: &mut Sample<'_>) -> Result<()> {
         match self {
-            Part::Plock(_) | Part::Gfs2 | Part::Failover(_) | Part::Cluster(_) => Ok(()),
+            Part::Plock(_)
+            | Part::Gfs2
+            | Part::Failover(_)
+            | Part::Pacemaker(_)
+            | Part::Cluster(_)
+            | Part::Cpg(_) => Ok(()),
             Part::Local => local::times(sample).await,
             Part::TwoProcessors => local::two_processors(sample).await,
             Part::Instructions => local::instructions(sample).await,
@@ -401,6 +439,9 @@ async fn take(
         let measured = tokio::time::timeout(SAMPLE_LIMIT, measured).await;
         return measured.context("it took too long")?;
     }
+    if let Part::Cpg(nodes) = part {
+        return cpg::measure(&host.assets, module, nodes, size, sheet).await;
+    }
     let spec = part.spec(&host.assets, size)?;
     let name = format!("{}-{}", suite.name, whose(module));
     on_cluster(host, &name, &spec, async |cluster| {
@@ -410,7 +451,7 @@ async fn take(
             size,
             sheet,
         };
-        if let Some(measured) = part.measure_stack(&mut stack).await {
+        if let Some(measured) = part.measure_stack(&host.assets, &mut stack).await {
             return measured;
         }
         let (loaded, wire) = part.contender(module);
@@ -490,7 +531,7 @@ mod tests {
         assert_eq!(
             error,
             "no bench \"speed\"; there are local, remote, wire-auth, memory, recovery, million, \
-             plock, gfs2, failover, cluster"
+             plock, gfs2, failover, cluster, cpg, pacemaker"
         );
     }
 

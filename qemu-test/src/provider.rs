@@ -25,14 +25,15 @@ pub(crate) enum Provider {
 }
 
 impl Provider {
-    /// corosync with its default timeouts.
+    /// corosync with its default timeouts, unless the cluster must tolerate a loaded host.
     pub(crate) fn corosync(cluster: &Cluster, is_encrypted: bool) -> Self {
         let (cipher, hash) = match is_encrypted {
             true => ("aes256", "sha256"),
             false => ("none", "none"),
         };
+        let token = if cluster.is_tolerant() { 10_000 } else { 3000 };
         let mut text = format!(
-            "totem {{\n version: 2\n cluster_name: conclave\n transport: knet\n token: 3000\n\
+            "totem {{\n version: 2\n cluster_name: conclave\n transport: knet\n token: {token}\n\
              crypto_cipher: {cipher}\n crypto_hash: {hash}\n}}\n\
              quorum {{\n provider: corosync_votequorum\n}}\n\
              logging {{\n to_stderr: yes\n to_syslog: no\n to_logfile: no\n}}\nnodelist {{\n"

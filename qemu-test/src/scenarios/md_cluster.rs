@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Clustered RAID: two nodes have one mirror of two disks, on our lock manager. One of them dies
 //! while it resyncs, the other one goes on with that; later a disk is added, which each node has to
-//! know. mdadm learns the cluster's name from corosync, so the distribution's daemons rule.
+//! know. mdadm learns the cluster's name from corosync or groupd.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
+use crate::any_stack::AnyStack;
 use crate::cluster::Cluster;
 use crate::distribution::Distribution;
 use crate::node::Node;
@@ -22,6 +23,7 @@ use crate::spec::Kind;
 use crate::spec::SHARED_DISKS;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
+use crate::stack::Stack;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "md-cluster",
@@ -30,7 +32,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
     rungs: &[Kind::Qemu],
     limit: Duration::from_secs(900),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx)),
+    run: |ctx| Box::pin(run(ctx, false)),
+};
+
+pub(super) const GROUPD: Scenario = Scenario {
+    name: "md-cluster-groupd",
+    about: "stock clustered RAID1 on our daemons, with groupd in place of corosync",
+    run: |ctx| Box::pin(run(ctx, true)),
+    ..SCENARIO
 };
 
 const DISK_MIB: u64 = 128;
@@ -42,14 +51,17 @@ const THREE: &str = SHARED_DISKS[2];
 /// The checksum of what is written before the failure.
 const SUM: &str = "dd if=/dev/md0 bs=1M count=8 skip=100 iflag=direct status=none | sha256sum";
 
-async fn run(ctx: Ctx) -> Result<()> {
+async fn run(ctx: Ctx, has_groupd: bool) -> Result<()> {
     // The third one is there for a majority.
     let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
     let disks = [DISK_MIB; 3].into_iter();
     let spec = disks.fold(spec, ClusterSpec::with_shared_disk);
     let cluster = ctx.boot(&spec).await?;
-    let distribution = Distribution::new(&cluster, |_| Module::Ours);
-    ctx.timed("quorate", distribution.start()).await?;
+    let stack = match has_groupd {
+        true => AnyStack::Ours(Stack::new(&cluster, |_| Module::Ours).with_groupd()),
+        false => AnyStack::Distribution(Distribution::new(&cluster, |_| Module::Ours)),
+    };
+    ctx.timed("quorate", stack.start()).await?;
     let (first, second) = (cluster.node(1), cluster.node(2));
     for node in [first, second] {
         step(node, "modprobe -a raid1 md_cluster").await?;
@@ -65,7 +77,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     let sum = ctx.timed("death", dies_in_a_resync(&cluster)).await?;
     ctx.timed("check", matches(second)).await?;
     first.wait_until_up().await?;
-    distribution.start_on(1).await?;
+    stack.start_on(1).await?;
     step(
         first,
         &format!("modprobe -a raid1 md_cluster && {assemble}"),
@@ -81,7 +93,7 @@ async fn run(ctx: Ctx) -> Result<()> {
         step(node, "mdadm --stop /dev/md0").await?;
         step(node, "rmmod md_cluster").await?;
     }
-    distribution.stop().await
+    stack.stop().await
 }
 
 async fn step(node: &Node, script: &str) -> Result<()> {

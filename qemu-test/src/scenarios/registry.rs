@@ -171,11 +171,14 @@ registry! {
     Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"];
     Full stable_kernel::LINUX_6_1 guards IN_TREE;
     Full stable_kernel::LINUX_6_12 guards IN_TREE;
+    Full corosync_oracle::SCENARIO guards GROUPD, &["tests/clients/corotest.c"];
     Full corosync_tools::SCENARIO guards GROUPD, CMAND;
+    Full pacemaker::SCENARIO guards GROUPD, PACEMAKER, &["cmand/groupd/systemd"];
     Full pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
     Full pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
     Full file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;
     Full file_system::OCFS2_GROUPD guards &["qemu-test/src/shared_fs"];
+    Full md_cluster::GROUPD guards &["kmod/capi"];
 
     Long main_job::MIXED_INTREE guards WIRE, &["kmod/lockcore/recovery"];
     Long daemon_death::INTREE guards &["dlm_controld/src/kernel"];

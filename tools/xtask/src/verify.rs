@@ -50,7 +50,7 @@ pub(crate) struct Args {
     /// Also the scenarios, package checks and benches that guard what changed since commit BASE.
     #[arg(long, value_name = "BASE")]
     changed: Option<String>,
-    /// About 90 minutes: release programs, most scenarios, fuzzing, packages, benches.
+    /// About two hours: release programs, most scenarios, fuzzing, packages, benches.
     #[arg(long)]
     full: bool,
     /// Hours: more seeds and inputs, faults planted for the fuzzers, all scenarios on every kind

@@ -34,7 +34,9 @@ use crate::setup::Prepared;
 use crate::trial;
 
 /// Workspace tests that take a minute or more, and run only with `--full` and `--long`.
-const SLOW_TESTS: [&str; 3] = [
+const SLOW_TESTS: [&str; 5] = [
+    "two_parts_never_act_whoever_is_away",
+    "keys_change_whatever_fails_and_never_back",
     "every_planted_mistake_is_found",
     "a_cluster_that_begins_without_all_is_found",
     "half_an_hour_of_loss_and_pauses_costs_no_view",

@@ -39,7 +39,7 @@ pub struct Ring {
     pub number: u64,
     /// The nodes in ascending order, including this one.
     pub members: Vec<NodeId>,
-    /// Whether clients may act for the cluster.
+    /// The quorum state that clients see.
     pub is_quorate: bool,
 }
 

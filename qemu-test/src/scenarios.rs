@@ -44,6 +44,7 @@ mod power;
 mod quorum_lost;
 mod reconfigure;
 mod registry;
+mod sbd;
 mod short_memory;
 mod soak;
 mod stable_kernel;

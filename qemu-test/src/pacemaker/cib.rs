@@ -14,6 +14,8 @@ pub(crate) enum Fencing {
     Conclave,
     /// It operates the power switch, after this delay if the target is n1.
     Switch { delay_s: u32 },
+    /// It waits until diskless sbd must have reset the node.
+    Watchdog { timeout_s: u32 },
 }
 
 /// The CIB that every node boots with.
@@ -25,7 +27,7 @@ pub(super) fn render(
 ) -> String {
     // By default, the first election waits 20 s for an existing coordinator, and the load of a
     // boot throttles actions.
-    let options = "dc-deadtime=5s load-threshold=1000%".to_owned();
+    let mut options = "dc-deadtime=5s load-threshold=1000%".to_owned();
     let mut service = primitive(
         "address",
         "ocf:heartbeat:IPaddr2",
@@ -38,6 +40,9 @@ pub(super) fn render(
         Fencing::Switch { delay_s } => {
             let delay = format!("pcmk_delay_base=n1:{delay_s}s");
             resources += &primitive("fence", "stonith:fence_vm", &delay);
+        }
+        Fencing::Watchdog { timeout_s } => {
+            options += &format!(" stonith-watchdog-timeout={timeout_s}s")
         }
     }
     let mut constraints = "";

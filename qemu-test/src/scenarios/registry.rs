@@ -176,6 +176,7 @@ registry! {
     Full pacemaker::SCENARIO guards GROUPD, PACEMAKER, &["cmand/groupd/systemd"];
     Full pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
     Full pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
+    Full sbd::SCENARIO guards GROUPD, PACEMAKER;
     Full file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;
     Full file_system::OCFS2_GROUPD guards &["qemu-test/src/shared_fs"];
     Full md_cluster::GROUPD guards &["kmod/capi"];

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Diskless sbd in a cluster without fenced: a node is reset before the others take over its
+//! service. Stopping the service hangs there, so only the reset can take its address down.
+//!
+//! sbd and Pacemaker lack the capability to reboot, so the watchdog has to expire. softdog only
+//! reports that, and the scenario resets the machine.
+
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::node::Node;
+use crate::pacemaker::Fencing;
+use crate::pacemaker::Pacemaker;
+use crate::pacemaker::spec;
+use crate::provider::Provider;
+use crate::scenario::Ctx;
+use crate::scenario::Expect;
+use crate::scenario::Scenario;
+use crate::shared_fs::step;
+use crate::spec::Kind;
+use crate::stack::STEP_LIMIT;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "sbd",
+    about: "diskless sbd resets a node that is partitioned off, or whose cmand has stalled",
+    rungs: &[Kind::Uml],
+    limit: Duration::from_secs(600),
+    expect: Expect::Success,
+    run: |ctx| Box::pin(run(ctx)),
+};
+
+const DETECTION_S: u32 = 5;
+const HOLD_S: u32 = 2;
+const WATCHDOG_S: u32 = 10;
+
+/// After a stop that fails, Pacemaker would request the reset before sbd has noticed anything.
+const HANG_ON_STOP: &str = "sed -i '/^stop)/a sleep infinity' /usr/lib/ocf/resource.d/test/web";
+
+async fn run(ctx: Ctx) -> Result<()> {
+    let cluster = ctx.boot(&spec(ctx.kind(), 3)).await?;
+    let provider = Provider::unfenced(&cluster, &format!("detection_ms = {DETECTION_S}000"));
+    let fencing = Fencing::Watchdog {
+        timeout_s: 2 * WATCHDOG_S + DETECTION_S + HOLD_S,
+    };
+    let mut pacemaker = Pacemaker::new(&ctx.host().assets, &cluster, fencing, false)?;
+    provider.start(&cluster).await?;
+    for node in cluster.nodes() {
+        start_on(&pacemaker, node).await?;
+    }
+    for is_partition in [true, false] {
+        let victim = cluster.node(ctx.timed("start", pacemaker.settle()).await?);
+        let kernel = victim.spawn_argv("dmesg", &["dmesg", "--follow"])?;
+        step(victim, HANG_ON_STOP).await?;
+        match is_partition {
+            true => victim.isolate(),
+            false => step(victim, "kill -STOP $(pidof cmand)").await?,
+        }
+        let expiry = kernel.wait_for_line(STEP_LIMIT, |line| line.contains("softdog: Triggered"));
+        ctx.timed("watchdog", expiry).await?;
+        victim.reset().await?;
+        ctx.timed("takeover", pacemaker.fails_over()).await?;
+        if is_partition {
+            victim.wait_until_up().await?;
+            victim.rejoin();
+            provider.start_on(victim).await?;
+            start_on(&pacemaker, victim).await?;
+        }
+    }
+    for node in cluster.nodes() {
+        node.wait_until_up().await?;
+        step(node, "! dmesg | grep 'softdog: Triggered'").await?;
+    }
+    pacemaker.check().await.map(drop)
+}
+
+async fn start_on(pacemaker: &Pacemaker, node: &Node) -> Result<()> {
+    pacemaker.prepare(node).await?;
+    let script = format!(
+        "set -ae; . /etc/default/sbd; SBD_WATCHDOG_TIMEOUT={WATCHDOG_S}
+         modprobe softdog soft_noboot=1
+         setpriv --bounding-set -sys_boot sh -ec 'sbd -p /run/sbd.pid watch; exec pacemakerd'"
+    );
+    node.spawn_argv("sbd", &["sh", "-c", &script]).map(drop)
+}

@@ -27,24 +27,7 @@ pub(crate) enum Provider {
 impl Provider {
     /// corosync with its default timeouts, unless the cluster must tolerate a loaded host.
     pub(crate) fn corosync(cluster: &Cluster, is_encrypted: bool) -> Self {
-        let (cipher, hash) = match is_encrypted {
-            true => ("aes256", "sha256"),
-            false => ("none", "none"),
-        };
-        let token = if cluster.is_tolerant() { 10_000 } else { 3000 };
-        let mut text = format!(
-            "totem {{\n version: 2\n cluster_name: conclave\n transport: knet\n token: {token}\n\
-             crypto_cipher: {cipher}\n crypto_hash: {hash}\n}}\n\
-             quorum {{\n provider: corosync_votequorum\n}}\n\
-             logging {{\n to_stderr: yes\n to_syslog: no\n to_logfile: no\n}}\nnodelist {{\n"
-        );
-        for node in cluster.nodes() {
-            let (id, name, address) = (node.id(), node.name(), node.address());
-            text += &format!(
-                " node {{\n  nodeid: {id}\n  name: {name}\n  ring0_addr: {address}\n }}\n"
-            );
-        }
-        Provider::Corosync(text + "}\n")
+        Provider::Corosync(corosync_conf(cluster, is_encrypted))
     }
 
     /// groupd in a cluster without fenced. `more` continues the section `[cluster]`.
@@ -89,6 +72,27 @@ impl Provider {
             }
         }
     }
+}
+
+/// The `corosync.conf` of [`Provider::corosync`].
+pub(crate) fn corosync_conf(cluster: &Cluster, is_encrypted: bool) -> String {
+    let (cipher, hash) = match is_encrypted {
+        true => ("aes256", "sha256"),
+        false => ("none", "none"),
+    };
+    let token = if cluster.is_tolerant() { 10_000 } else { 3000 };
+    let mut text = format!(
+        "totem {{\n version: 2\n cluster_name: conclave\n transport: knet\n token: {token}\n\
+         crypto_cipher: {cipher}\n crypto_hash: {hash}\n}}\n\
+         quorum {{\n provider: corosync_votequorum\n}}\n\
+         logging {{\n to_stderr: yes\n to_syslog: no\n to_logfile: no\n}}\nnodelist {{\n"
+    );
+    for node in cluster.nodes() {
+        let (id, name, address) = (node.id(), node.name(), node.address());
+        text +=
+            &format!(" node {{\n  nodeid: {id}\n  name: {name}\n  ring0_addr: {address}\n }}\n");
+    }
+    text + "}\n"
 }
 
 /// Waits until every node reports a quorate ring of all nodes.

@@ -32,6 +32,7 @@ mod lock_client;
 mod lvmlockd;
 mod main_job;
 mod md_cluster;
+mod migration;
 mod module_load;
 mod mtu;
 mod network;

@@ -203,6 +203,11 @@ registry! {
     Long bpf::SCENARIO guards &["cmand/bpf", "tools/dlm_tool/src/trace"];
     Long guide::SCENARIO guards UNITS, &["docs/guide.md", "tools/packaging"];
     Long guide::OCFS2 guards &["docs/guide.md", "docs/ocfs2.md"];
+    Long migration::SCENARIO guards &[
+        "cmand/groupd/systemd",
+        "docs/pacemaker.md",
+        "tools/cman_tool/src/import/pacemaker",
+    ];
     Long soak::SCENARIO guards &["cmand/core/src/core/detector"];
 }
 

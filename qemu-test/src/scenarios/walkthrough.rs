@@ -31,7 +31,7 @@ const EARLY_BOOT: &str = "mkdir sysinit.target.wants multi-user.target.wants
 /// Packs the files that the pages and the package's scripts write.
 const SAVE: &str = "cd /; tar cf run/disk.tar --one-file-system etc/cluster etc/fstab etc/lvm \
     etc/systemd etc/modules-load.d etc/tmpfiles.d srv var/lib/cluster var/lib/dpkg/status \
-    $(find var/lib/dpkg/info -name 'conclave*')";
+    etc/corosync $(find var/lib/dpkg/info -name 'conclave*')";
 
 /// Unpacks the daemons and tools without running the packages' scripts.
 pub(super) const UNPACK: &str =

@@ -119,7 +119,7 @@ impl Needs {
         for kernel in &stable {
             setup::add_stable(layout, prepared, *kernel)?;
         }
-        if runs("guide") || !stable.is_empty() {
+        if runs("guide") || runs("migration") || !stable.is_empty() {
             deb::build(layout, prepared)?;
         }
         let profile = if self.is_tolerant {

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Follows `docs/pacemaker.md` from corosync to Conclave and back, with systemd and the packages.
+//! The service keeps running, and fencing works after each switch.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use anyhow::ensure;
+
+use super::walkthrough;
+use super::walkthrough::Step;
+use super::walkthrough::SystemDisk;
+use super::walkthrough::sh;
+use crate::cluster::Cluster;
+use crate::node::Node;
+use crate::pacemaker::Fencing;
+use crate::pacemaker::Pacemaker;
+use crate::pacemaker::poll;
+use crate::pacemaker::spec;
+use crate::pacemaker::wait_for_status;
+use crate::pacemaker::wait_until_idle;
+use crate::provider::corosync_conf;
+use crate::provider::wait_for_full_ring;
+use crate::scenario::Ctx;
+use crate::scenario::Expect;
+use crate::scenario::Scenario;
+use crate::spec::Kind;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "migration",
+    about: "docs/pacemaker.md: from corosync to groupd and back, under a running service",
+    rungs: &[Kind::Uml],
+    limit: Duration::from_secs(900),
+    expect: Expect::Success,
+    run: |ctx| Box::pin(run(ctx)),
+};
+
+const PAGE: &str = include_str!("../../../docs/pacemaker.md");
+
+async fn run(ctx: Ctx) -> Result<()> {
+    let mut spec = spec(ctx.kind(), 3);
+    spec.append = "node.init=systemd systemd.unit=multi-user.target".to_owned();
+    let cluster = ctx.boot(&spec).await?;
+    let [n1, n2, n3] = [1, 2, 3].map(|id| cluster.node(id));
+    let fencing = Fencing::Switch { delay_s: 0 };
+    let mut pacemaker = Pacemaker::new(&ctx.host().assets, &cluster, fencing, false)?;
+    let boot = async |node: &Node| {
+        pacemaker.prepare(node).await?;
+        walkthrough::copy_packages(&ctx, node).await?;
+        let config = corosync_conf(&cluster, false);
+        let script = format!("echo '{config}' >/etc/corosync/corosync.conf");
+        walkthrough::start_systemd(node, &script).await?;
+        follow_journal(node).await?;
+        let script = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload corosync pacemaker
+            systemctl start corosync";
+        sh(node, script).await
+    };
+    tokio::try_join!(boot(n1), boot(n2), boot(n3))?;
+    wait_for_full_ring(&cluster).await?;
+    walkthrough::run(&cluster, "all", "systemctl start pacemaker").await?;
+    ctx.timed("start", pacemaker.settle()).await?;
+    pacemaker.move_to(n1).await?;
+    let changes = n1.spawn_argv("ip", &["ip", "-4", "monitor", "address"])?;
+    let server = sh(n1, "pgrep -o busybox").await?;
+
+    let (there, back) = PAGE.split_once("## Going back").expect("a heading");
+    let disk = ctx.timed("there", follow(&cluster, &mut pacemaker, there));
+    let disk = disk.await?;
+    wait_for_status(n1, "OFFLINE: [ n3 ]").await?;
+    wait_until_idle(n1).await?;
+    sh(n1, "fence_tool history | grep n3").await?;
+    n3.wait_until_up().await?;
+    pacemaker.prepare(n3).await?;
+    disk.boot(&ctx, n3, "").await?;
+    follow_journal(n3).await?;
+    ctx.timed("rejoin", pacemaker.settle()).await?;
+    walkthrough::run(&cluster, "all", "pidof groupd && ! pidof corosync").await?;
+
+    ctx.timed("back", follow(&cluster, &mut pacemaker, back))
+        .await?;
+    sh(n1, "pidof corosync && ! pidof groupd cmand fenced").await?;
+    let is_same = sh(n1, "pgrep -o busybox").await? == server;
+    ensure!(is_same, "the web server was restarted");
+    let (end, lines) = (changes.end(), changes.lines());
+    ensure!(end.is_none() && lines.is_empty(), "ip monitor: {lines:?}");
+    Ok(())
+}
+
+async fn follow_journal(node: &Node) -> Result<()> {
+    walkthrough::wait_for_boot(node).await?;
+    node.spawn_argv("journal", &["journalctl", "-f", "-n", "all"])
+        .map(drop)
+}
+
+/// Runs the commands of a section, and does what its prose asks for between them. The section ends
+/// by fencing n3, whose disk is returned.
+async fn follow(cluster: &Cluster, pacemaker: &mut Pacemaker, text: &str) -> Result<SystemDisk> {
+    let (n1, n3) = (cluster.node(1), cluster.node(3));
+    let mut disk = None;
+    for (who, step) in walkthrough::steps(text) {
+        let Step::Command(command) = step else {
+            continue;
+        };
+        if command.ends_with("enable --now fenced") {
+            poll(n1, "test $(cman_tool nodes | grep -cw M) = 3").await?;
+        } else if command.ends_with("maintenance-mode --delete") {
+            sh(n1, "sed 1d /root/import.out | sh -ex").await?;
+        } else if command.starts_with("stonith_admin") {
+            pacemaker.settle().await?;
+            pacemaker.expect_reset(n3);
+            disk = Some(SystemDisk::save(n3).await?);
+        }
+        let script = command
+            .replace("apt install", "apt install -y -o DPkg::Inhibit-Shutdown=0")
+            .replace("cman_tool import", "cman_tool import >import.out");
+        walkthrough::run(cluster, who.trim(), &format!("cd /root; {script}")).await?;
+        if command == "cman_tool keygen" {
+            distribute(cluster).await?;
+        } else if command == "systemctl start pacemaker" {
+            pacemaker.settle().await?;
+        }
+    }
+    Ok(disk.expect("the section tests fencing"))
+}
+
+/// Step 2 of the page, for nodes that keep the in-tree module.
+async fn distribute(cluster: &Cluster) -> Result<()> {
+    let edit = r#"sed -i '/^\[\[node]]/a wire = "in-tree"' /etc/cluster/cluster.toml
+        cman_tool config check"#;
+    sh(cluster.node(1), edit).await?;
+    for path in ["/etc/cluster/cluster.toml", "/etc/cluster/cluster.key"] {
+        let content = cluster.node(1).read_file(path).await?;
+        for node in &cluster.nodes()[1..] {
+            node.write_file(path, &content, 0o600).await?;
+        }
+    }
+    Ok(())
+}

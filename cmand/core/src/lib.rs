@@ -5,8 +5,8 @@
 //! A [`Core`] is one incarnation of one node. Its inputs are datagrams ([`Core::handle_datagram`]),
 //! timeouts ([`Core::handle_timeout`], due at [`Core::next_timeout`]) and requests from local
 //! clients ([`Core::join_group`], [`Core::send`], [`Core::leave`], …). Its outputs are [`Effect`]s.
-//! The daemon and the simulator both run this crate. The code that drives configuration pushes
-//! ([`agreement`]) and key rotation ([`rotation`]) is in the daemon, and is not simulated.
+//! The daemon and the simulator both run this crate. They also run [`changes`], which drives
+//! configuration pushes and key rotation from outside the real-time thread.
 //!
 //! # View agreement
 //! ```text
@@ -58,6 +58,8 @@
 
 mod aead;
 pub mod agreement;
+#[cfg(feature = "serde")]
+mod call;
 mod clique;
 mod config;
 mod core;
@@ -71,6 +73,7 @@ mod peer;
 pub mod precedence;
 pub mod rotation;
 pub mod seal;
+mod services;
 mod sizes;
 pub mod wire;
 
@@ -112,6 +115,8 @@ pub use link::Endpoint;
 pub use link::HeardOn;
 pub use link::LinkId;
 pub use link::LinkSet;
+#[cfg(feature = "serde")]
+pub use services::changes;
 
 /// The identity of a view. Views of the same number with different tags are views of different
 /// clusters, grown after a majority lost its memory.

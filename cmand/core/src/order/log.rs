@@ -86,7 +86,7 @@ mod tests {
         assert_eq!(log.received(), 3);
         assert_eq!(places(&log, 2, 6), [2, 3, 6]);
         assert_eq!(places(&log, 7, u64::MAX), [7]);
-        assert_eq!(places(&log, 3, 2), []);
+        assert!(places(&log, 3, 2).is_empty());
         log.forget(6);
         assert_eq!(places(&log, 0, 9), [6, 7]);
         for entry in [5..=5, 4..=4].into_iter().flat_map(entries) {

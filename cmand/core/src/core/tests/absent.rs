@@ -6,9 +6,9 @@ use crate::NodeId;
 
 use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
-use super::push::counting;
-use super::push::file;
-use super::push::ties;
+use super::files::counting;
+use super::files::file;
+use super::files::ties;
 use super::recount::count;
 
 const WINDOW_MS: u64 = 5000;
@@ -26,9 +26,7 @@ fn start(seed: u64, present: &LiveConfig) -> Cluster {
     let mut cluster = Cluster::new(seed, present.nodes.len() as u32);
     cluster.history.has_ties = true;
     cluster.desk.offers = true;
-    for slot in cluster.nodes.values_mut() {
-        slot.given = Some(present.clone());
-    }
+    cluster.give(present);
     cluster.start_all();
     cluster.run_until(3000, Cluster::is_whole).unwrap();
     cluster

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use crate::NodeId;
 
 use super::cluster::Cluster;
-use super::push::file;
-use super::push::ties;
+use super::files::file;
+use super::files::ties;
 use super::recount_seeds::MACHINES;
 use super::recount_seeds::NOT_WHOLE;
 use super::recount_seeds::Run;
@@ -31,9 +31,7 @@ fn begin(seed: u64, waits_for_all: bool) -> Run {
     let mut present = file(&votes, ties(votes.iter().map(|(_, votes)| *votes)));
     present.wait_for_all = waits_for_all;
     present.absent.window_ms = Some(WINDOW_MS);
-    for slot in cluster.nodes.values_mut() {
-        slot.given = Some(present.clone());
-    }
+    cluster.give(&present);
     cluster.start_all();
     let agents = BTreeMap::new();
     Run { cluster, agents }
@@ -163,7 +161,7 @@ fn run(seed: u64, waits_for_all: bool) -> u32 {
     }
     run.recover();
     let taken = run.cluster.desk.in_force.iter();
-    let fewest = taken.map(|file| file.expected_votes).min();
+    let fewest = taken.map(|file| file.live.expected_votes).min();
     fewest.unwrap_or(MACHINES)
 }
 

@@ -7,13 +7,12 @@ use crate::LiveConfig;
 use crate::NodeId;
 use crate::Standing;
 use crate::Ties;
-use crate::agreement::Word;
 use crate::wire::TELL_LIMIT;
 
 use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
 use super::cluster::endpoint;
-use super::push::file;
+use super::files::file;
 
 fn whole(seed: u64, count: u32, links: u8) -> Cluster {
     let mut cluster = Cluster::new(seed, count);
@@ -230,13 +229,9 @@ fn a_new_link_is_a_trouble_only_if_it_does_not_work_after_a_detection_time() {
 
 #[test]
 fn the_longest_word_is_told_to_all_with_loss_and_across_a_view() {
-    let mut long: Vec<u8> = (0..TELL_LIMIT).map(|byte| (byte % 251) as u8).collect();
-    // The simulated daemons read the first bytes as the number of a word.
-    long[..8].fill(0);
+    let long: Vec<u8> = (0..TELL_LIMIT).map(|byte| (byte % 251) as u8).collect();
     for (count, sender) in [(1, 1), (3, 1), (5, 2)] {
         let mut cluster = whole(11, count, 1);
-        let text = String::new();
-        cluster.desk.words.push(Word::Present { text });
         cluster.faults.loss_percent = 2;
         let told = cluster.with(NodeId(sender), |core, now, fx| core.tell(now, &long, fx));
         told.unwrap();
@@ -335,10 +330,8 @@ fn a_node_does_not_join_at_its_old_address_while_members_take_its_move() {
 fn a_node_that_is_about_to_join_while_timers_change_is_offered_the_file() {
     let mut cluster = Cluster::new(1, 3);
     cluster.desk.offers = true;
-    let mut file = super::push::file(&[(1, 1), (2, 1), (3, 1)], crate::Ties::Nobody);
-    for slot in cluster.nodes.values_mut() {
-        slot.given = Some(file.clone());
-    }
+    let mut file = super::files::file(&[(1, 1), (2, 1), (3, 1)], crate::Ties::Nobody);
+    cluster.give(&file);
     cluster.start(NodeId(1));
     cluster.start(NodeId(2));
     cluster.run(3000);
@@ -347,6 +340,43 @@ fn a_node_that_is_about_to_join_while_timers_change_is_offered_the_file() {
     file.detection_ms *= 2;
     cluster.push(NodeId(1), file.clone());
     cluster.run(15_000);
-    assert_eq!(cluster.nodes[&NodeId(3)].given, Some(file));
+    assert_eq!(cluster.given(NodeId(3)).live, file);
     assert_eq!(cluster.history.last_view(1).members.len(), 3);
+}
+
+#[test]
+fn a_member_that_cannot_sync_its_state_file_votes_no() {
+    let mut cluster = Cluster::with_files(1, 3);
+    cluster.start_all();
+    cluster.run(3000);
+    cluster.nodes.get_mut(&NodeId(2)).unwrap().write_error = Some("read-only".to_owned());
+    cluster.push(NodeId(1), file(&[(1, 2), (2, 1), (3, 1)], Ties::Nobody));
+    cluster.run(500);
+    assert_eq!(cluster.desk.answers, [Err("n2: read-only".to_owned())]);
+    assert!(cluster.nodes.values().all(|it| it.daemon.staged.is_none()));
+}
+
+#[test]
+fn a_presented_file_neither_moves_a_victim_nor_reuses_an_address() {
+    for (host, victims, refusal) in [
+        (33, &[][..], None),
+        (33, &[NodeId(3)], Some("changes the address of n3")),
+        (1, &[], Some("previous address of another node")),
+    ] {
+        let mut cluster = Cluster::with_files(1, 3);
+        cluster.start(NodeId(1));
+        cluster.start(NodeId(2));
+        cluster.run(3000);
+        let mut live = moved(&mut cluster);
+        let there = endpoint(NodeId(host), LinkId(0));
+        live.nodes.get_mut(&NodeId(3)).unwrap().addresses = [(there.link, there.address)].into();
+        let text = &cluster.desk.write(2, live).text;
+        let payload = format!(r#"{{"present":{{"text":"{text}"}}}}"#).into_bytes();
+        cluster.drive(NodeId(2), |changes, _| changes.set_victims(victims));
+        let sent = cluster.with(NodeId(1), |core, now, fx| core.tell(now, &payload, fx));
+        sent.unwrap();
+        cluster.run(100);
+        assert_eq!(cluster.given(NodeId(2)).version == 2, refusal.is_none());
+        assert!(cluster.warnings(2).contains(refusal.unwrap_or_default()));
+    }
 }

@@ -16,20 +16,20 @@ use crate::Endpoint;
 use crate::Incarnation;
 use crate::Instant;
 use crate::LinkId;
-use crate::LiveConfig;
 use crate::NodeConfig;
 use crate::NodeId;
 use crate::RememberedConfig;
 use crate::Standing;
 use crate::Tie;
 use crate::Ties;
+use crate::changes::FileRef;
 use crate::seal::Keys;
 
 use super::check::History;
-use super::push::Clerk;
-use super::push::Desk;
-use super::push::Planted;
-use super::smith::Disk;
+use super::daemon::Daemon;
+use super::daemon::Desk;
+use super::daemon::Disk;
+use super::daemon::Planted;
 
 pub(super) const DETECTION_MS: u64 = 1000;
 pub(super) const ANSWER_MS: u64 = 10_000;
@@ -101,8 +101,8 @@ pub(super) struct Node {
     /// The tie it told of last.
     pub(super) tie: Option<Tie>,
     /// Its file since it was given another one.
-    pub(super) given: Option<LiveConfig>,
-    pub(super) clerk: Clerk,
+    pub(super) given: Option<FileRef<()>>,
+    pub(super) daemon: Daemon,
     pub(super) disk: Disk,
     /// How long a write of the view number takes. A crash meanwhile loses it.
     pub(super) sync_ms: u64,
@@ -171,7 +171,7 @@ impl Cluster {
                 boots: 0,
                 tie: None,
                 given: None,
-                clerk: Clerk::new(NodeId(id)),
+                daemon: Daemon::default(),
                 disk: Disk::default(),
                 sync_ms: 0,
                 writes: VecDeque::new(),
@@ -247,7 +247,7 @@ impl Cluster {
             seed: self.random.draw(),
         };
         match self.nodes[&node].given.clone() {
-            Some(given) => config.with(given),
+            Some(given) => config.with(given.live.clone()),
             None => config,
         }
     }
@@ -293,7 +293,7 @@ impl Cluster {
         slot.held.clear();
         let joins = slot.joins;
         self.with(node, |core, _, _| core.keep_listed(0, &[]));
-        self.doubt_key(node);
+        self.start_daemon(node);
         if joins {
             self.join(node);
         }
@@ -320,7 +320,7 @@ impl Cluster {
         let slot = self.nodes.get_mut(&node).unwrap();
         (slot.core, slot.tie) = (None, None);
         slot.writes.clear();
-        slot.clerk = Clerk::new(node);
+        slot.daemon = Daemon::default();
         self.history.end(node);
     }
 
@@ -384,7 +384,7 @@ impl Cluster {
                 let node = self.nodes.get_mut(&node).unwrap();
                 let done = self.now.after(node.sync_ms);
                 node.writes.push_back((done, view_floor));
-                if !(node.clerk.is_looking && planted == Some(Planted::Unremembered)) {
+                if !(node.daemon.staged.is_some() && planted == Some(Planted::Unremembered)) {
                     node.remembered = config;
                 }
             }
@@ -394,16 +394,16 @@ impl Cluster {
             Effect::Tie(tie) => self.nodes.get_mut(&node).unwrap().tie = tie,
             Effect::Left => {
                 let slot = self.nodes.get_mut(&node).unwrap();
-                (slot.core, slot.clerk) = (None, Clerk::new(node));
+                (slot.core, slot.daemon) = (None, Daemon::default());
                 self.history.end(node);
             }
             Effect::Rejoining { incarnation, .. } => {
                 self.history.begin(node, incarnation);
-                self.nodes.get_mut(&node).unwrap().clerk.smith.leave();
+                self.notify_daemon(node, effect);
             }
             other => {
                 self.history.note(self.now, node, other.clone());
-                self.tell_clerk(node, other);
+                self.notify_daemon(node, other);
             }
         }
     }
@@ -450,7 +450,7 @@ impl Cluster {
                 Some(until) => [Some(until), None, None],
                 None => [
                     core,
-                    self.clerk_at(*id),
+                    self.daemon_at(*id),
                     node.writes.front().map(|write| write.0),
                 ],
             }
@@ -506,7 +506,7 @@ impl Cluster {
             }
             if self.nodes[&id].paused_until.is_none() {
                 self.complete_writes(id);
-                self.wake_clerk(id);
+                self.wake_daemon(id);
             }
         }
         self.history.watch(self.now, &self.nodes);

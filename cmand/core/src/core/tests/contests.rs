@@ -76,7 +76,7 @@ fn a_single_failed_link_costs_its_higher_end_unless_it_recovers() {
     cluster.run(DETECTION_MS * 3 / 2);
     cluster.cut.clear();
     cluster.run(10 * DETECTION_MS);
-    assert_eq!(evicted(&cluster), []);
+    assert!(evicted(&cluster).is_empty());
     cut(&mut cluster, &[(1, 2), (2, 1)]);
     cluster.run(3 * DETECTION_MS);
     assert_eq!(evicted(&cluster), [2]);

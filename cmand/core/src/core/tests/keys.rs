@@ -10,11 +10,11 @@ use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
 use super::cluster::Faults;
 use super::cluster::GROUP;
-use super::smith::Flaw;
-use super::smith::secret;
+use super::daemon::Planted;
+use super::daemon::secret;
 
 fn whole(seed: u64, count: u32) -> Cluster {
-    let mut cluster = Cluster::new(seed, count);
+    let mut cluster = Cluster::with_files(seed, count);
     cluster.start_all();
     cluster.run_until(3000, Cluster::is_whole).unwrap();
     cluster
@@ -31,9 +31,9 @@ fn send(cluster: &mut Cluster, node: NodeId, number: u64) {
 
 /// Three keys one after the other, under load, with packets that are lost and doubled and daemons
 /// that are busy. Whether each was taken, and nobody was missed.
-fn load(seed: u64, flaw: Option<Flaw>) -> bool {
+fn load(seed: u64, flaw: Option<Planted>) -> bool {
     let mut cluster = whole(seed, 3 + (seed % 3) as u32);
-    cluster.desk.flaw = flaw;
+    cluster.desk.planted = flaw;
     cluster.desk.late_ms = [0, 5, 60][cluster.random.below(3) as usize];
     cluster.faults = Faults {
         loss_percent: [0, 3, 10][cluster.random.below(3) as usize],
@@ -70,7 +70,8 @@ fn members_change_the_key_under_load_and_lose_no_view_and_no_message() {
 
 #[test]
 fn a_node_that_goes_over_before_all_have_agreed_is_found() {
-    let found = |seed| !std::panic::catch_unwind(|| load(seed, Some(Flaw::Hasty))).unwrap_or(false);
+    let found =
+        |seed| !std::panic::catch_unwind(|| load(seed, Some(Planted::EarlyKey))).unwrap_or(false);
     let by = (0..30).find(|seed| found(*seed));
     println!("seed {by:?}");
     assert!(by.is_some());
@@ -97,7 +98,7 @@ fn one_that_cannot_write_it_keeps_it_from_all() {
     cluster.nodes.get_mut(&NodeId(3)).unwrap().disk.is_full = true;
     cluster.rotate(NodeId(1), 20);
     cluster.run(500);
-    assert_eq!(cluster.desk.rotated, [Err("no space".to_owned())]);
+    assert_eq!(cluster.desk.rotated, [Err("n3: no space".to_owned())]);
     assert!(cluster.has_one_key() && cluster.is_whole());
     assert_eq!(cluster.nodes[&NodeId(1)].disk.key, secret(7));
     // And the next one is looked at anew.
@@ -105,6 +106,23 @@ fn one_that_cannot_write_it_keeps_it_from_all() {
     cluster.rotate(NodeId(2), 21);
     cluster.run(500);
     assert_eq!(cluster.desk.rotated[1], Ok(21));
+}
+
+#[test]
+fn a_member_sends_with_the_old_key_until_it_can_write_its_key_file() {
+    let mut cluster = whole(1, 3);
+    cluster.rotate(NodeId(1), 20);
+    let is_staged = |cluster: &Cluster| cluster.nodes[&NodeId(3)].disk.next.is_some();
+    cluster.run_until(500, is_staged).unwrap();
+    cluster.nodes.get_mut(&NodeId(3)).unwrap().disk.is_full = true;
+    cluster.run(4000);
+    let refusal = cluster.desk.rotated[0].clone().unwrap_err();
+    assert!(refusal.starts_with("not all members use"), "{refusal}");
+    assert_eq!(cluster.warnings(3), "no space; retrying");
+    cluster.nodes.get_mut(&NodeId(3)).unwrap().disk.is_full = false;
+    cluster.run_until(2000, Cluster::has_one_key).unwrap();
+    assert_eq!(cluster.warnings(3), "");
+    assert_eq!(cluster.history.views(1).len(), 1);
 }
 
 #[test]

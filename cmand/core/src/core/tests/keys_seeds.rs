@@ -7,7 +7,7 @@ use crate::NodeId;
 
 use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
-use super::smith::secret;
+use super::daemon::secret;
 
 const STEPS: u32 = 60;
 
@@ -19,7 +19,7 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Self {
-        let mut cluster = Cluster::new(seed, 3 + (seed % 3) as u32);
+        let mut cluster = Cluster::with_files(seed, 3 + (seed % 3) as u32);
         cluster.desk.late_ms = [0, 10, 100][cluster.random.below(3) as usize];
         cluster.faults.loss_percent = [0, 2, 8][cluster.random.below(3) as usize];
         cluster.faults.double_percent = [0, 10][cluster.random.below(2) as usize];

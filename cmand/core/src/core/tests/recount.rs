@@ -8,8 +8,8 @@ use crate::Ties;
 
 use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
-use super::push::Planted;
-use super::push::file;
+use super::daemon::Planted;
+use super::files::file;
 
 /// Nodes and their votes.
 type Votes<'a> = &'a [(u32, u32)];
@@ -19,9 +19,7 @@ fn cluster(seed: u64, machines: u32, votes: Votes<'_>, ties: Ties) -> Cluster {
     let mut cluster = Cluster::new(seed, machines);
     cluster.history.has_ties = true;
     let present = file(votes, ties);
-    for node in present.nodes.keys() {
-        cluster.nodes.get_mut(node).unwrap().given = Some(present.clone());
-    }
+    cluster.give(&present);
     for node in present.nodes.keys() {
         cluster.start(*node);
     }
@@ -69,10 +67,8 @@ fn a_node_comes_and_another_one_goes_while_the_cluster_runs() {
     assert_eq!(count(&cluster, 4), (4, 3, 4));
     // One that is in use stays.
     let refused = push(&mut cluster, &without, Ties::Nobody).unwrap_err();
-    assert_eq!(
-        refused,
-        "cannot remove n2 while it is a member: stop cmand on n2 first"
-    );
+    let reason = ": cannot remove n2 while it is a member: stop cmand on n2 first";
+    assert!(refused.ends_with(reason), "{refused}");
     cluster
         .with(NodeId(2), |core, now, fx| core.leave(now, true, fx))
         .unwrap();
@@ -113,7 +109,7 @@ fn who_was_away_is_given_the_file_and_joins_with_it() {
     cluster.start(NodeId(3));
     let is_given = |cluster: &Cluster| {
         let given = cluster.nodes[&NodeId(3)].given.as_ref().unwrap();
-        given.expected_votes == 5
+        given.live.expected_votes == 5
     };
     cluster.run_until(6000, is_given).unwrap();
     cluster.isolate(3);
@@ -340,7 +336,7 @@ fn founds_with_the_old_file(planted: Option<Planted>) -> bool {
     cluster.run_until(3000, is_gone).unwrap();
     cluster.desk.late_ms = 200;
     cluster.push(NodeId(1), file(&[(1, 1), (2, 1)], Ties::Fencing));
-    let agreed = |cluster: &Cluster| cluster.desk.has_agreed(2);
+    let agreed = |cluster: &Cluster| cluster.desk.yes_votes == 2;
     cluster.run_until(3000, agreed).unwrap();
     for node in 1..=2 {
         cluster.reset(node);

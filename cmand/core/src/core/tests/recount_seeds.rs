@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 
 use crate::Fencing;
 use crate::Instant;
-use crate::LiveConfig;
 use crate::NodeId;
 use crate::Tie;
 
 use super::cluster::Cluster;
-use super::push::Planted;
-use super::push::file;
-use super::push::ties;
+use super::daemon::Planted;
+use super::files::file;
+use super::files::ties;
 
 /// Machines, of which some are in no file at first.
 pub(super) const MACHINES: u32 = 5;
@@ -42,8 +41,8 @@ impl Run {
         let count = 1 + cluster.random.below(4) as u32;
         let votes: Vec<(u32, u32)> = (1..=count).map(|node| (node, 1)).collect();
         let present = file(&votes, ties(votes.iter().map(|(_, votes)| *votes)));
+        cluster.give(&present);
         for node in present.nodes.keys() {
-            cluster.nodes.get_mut(node).unwrap().given = Some(present.clone());
             cluster.start(*node);
         }
         let agents = BTreeMap::new();
@@ -74,7 +73,7 @@ impl Run {
         let Some(node) = self.acting() else {
             return;
         };
-        let present = self.cluster.nodes[&node].given.clone().unwrap();
+        let present = self.cluster.given(node).live.clone();
         let mut votes: BTreeMap<u32, u32> = BTreeMap::new();
         votes.extend(present.nodes.iter().map(|(id, node)| (id.0, node.votes)));
         for _ in 0..=self.cluster.random.below(2) {
@@ -94,12 +93,12 @@ impl Run {
         let core = self.cluster.core(node.0);
         let is_taken = core.may_recount(&core.config.with(new.clone())).is_ok();
         let is_planted = self.cluster.desk.planted.is_some();
+        let new = self.cluster.push(node, new);
         for slot in self.cluster.nodes.values_mut() {
             if slot.given.is_none() && (is_taken || is_planted) {
                 slot.given = Some(new.clone());
             }
         }
-        self.cluster.push(node, new);
     }
 
     /// A machine starts with what it has; now and then an operator copies it the present file.
@@ -110,7 +109,7 @@ impl Run {
             self.cluster.nodes.get_mut(&node).unwrap().given = present;
         }
         let given = self.cluster.nodes[&node].given.as_ref();
-        if given.is_some_and(|given| given.nodes.contains_key(&node)) {
+        if given.is_some_and(|given| given.live.nodes.contains_key(&node)) {
             self.cluster.start(node);
         }
     }
@@ -195,7 +194,7 @@ impl Run {
         for _ in 0..40 {
             self.step();
         }
-        let files: Vec<LiveConfig> = match self.acting() {
+        let files: Vec<_> = match self.acting() {
             Some(acting) => self.cluster.nodes[&acting].given.iter().cloned().collect(),
             None => self
                 .cluster
@@ -214,7 +213,7 @@ impl Run {
             let slot = self.cluster.nodes.get_mut(&node).unwrap();
             let has_it = slot.given.as_ref() == Some(newest);
             slot.given = Some(newest.clone());
-            if !newest.nodes.contains_key(&node) {
+            if !newest.live.nodes.contains_key(&node) {
                 self.cluster.crash(node);
             } else if !has_it || !is_acting || !self.is_running(node) {
                 self.reset(node);
@@ -222,14 +221,14 @@ impl Run {
             }
         }
         if !is_acting {
-            for node in newest.nodes.keys() {
+            for node in newest.live.nodes.keys() {
                 self.cluster
                     .with(*node, |core, now, fx| core.accept_config(now, fx));
             }
         }
         let is_whole = (0..100).any(|_| {
             self.step();
-            for node in newest.nodes.keys() {
+            for node in newest.live.nodes.keys() {
                 if !self.is_running(*node) {
                     self.cluster.start(*node);
                 }

@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The quorum rule: which sets of nodes may decide a view, and which may act in one.
+//!
+//! The crate is pure arithmetic on votes. cmand's core enforces the rule; the configuration parser
+//! and the tools use it to predict what the core will do.
+//!
+//! # The rule
+//! The successor of a view V is one Paxos decision. A ballot decides when all its members have
+//! promised and accepted, and one of these holds ([`Rule::decide`]):
+//!
+//! a. **Majority**: the members have more than half of the expected votes.
+//! b. **Fencing** (two voters): they have exactly half, their voter is in V in the same
+//!    incarnation, and the other voter of V has left cleanly or is confirmed fenced, in the
+//!    incarnation and boot that V names.
+//! c. **Tie-breaker**: they have exactly half, their voters are in V in the same incarnations, and
+//!    one of them is the tie-breaker among the voters of V.
+//!
+//! Otherwise the members may only drop nodes that left cleanly, and the new view is inquorate.
+//! A ballot records what happened to each member of V, so every acceptor checks the same facts.
+//!
+//! The first view needs (a), so that nodes which start in different partitions do not form two
+//! clusters. The one exception: one of two voters starts alone if an operator fences the other, or
+//! confirms that it is off, after this incarnation began.
+//!
+//! A member of a quorate view may act while it reaches a majority or, in a view decided by (b) or
+//! (c), all voters of the view ([`Rule::votes_to_act`]).
+//!
+//! # Why V has only one quorate successor
+//! Paxos makes two ballots decide the same value if they share a node that remembers the first.
+//!
+//! - *a and a* intersect. A node that restarted in between has forgotten the value, but has stored
+//!   the number of the view, so the core knows that its promise is in doubt.
+//! - *a and b*. With two voters, (a) includes both. If (a) is first, the survivor of (b) took part
+//!   in the same incarnation, and remembers. If (b) is first, (a) includes the survivor, which
+//!   remembers or is in doubt.
+//! - *b and b*, one for each voter. Each accepted after the other's incarnation had ended, which is
+//!   impossible. A node that has asked to leave never requests fencing, even before it learns that
+//!   its leave was agreed.
+//! - *a and c* intersect, and *c and c* share the tie-breaker, which V determines. The voters of
+//!   (c) have not restarted since V, so they remember.
+//!
+//! An inquorate successor can coexist with a quorate one: a node learns that all others have left,
+//! while these need one more view to complete their leave. Its own successor needs (a).
+//!
+//! The votes of a fenced node are never credited to a partition. If one of three nodes were fenced,
+//! the other two could each count its vote, and both be quorate.
+//!
+//! # Changing nodes or votes
+//! A new rule takes effect with a view W that has the same members as its predecessor V. The old
+//! rule decides the successor of V, and the new rule that of W, so the argument above holds for
+//! each decision. [`Rule::check_change`] checks conditions 2 to 4, and the core the rest:
+//!
+//! 1. The new configuration has all members of V, and all nodes that still have to be fenced.
+//! 2. The members have a majority by the old rule, and each stores the new rule before it agrees.
+//!    The other nodes can therefore never form a cluster with the old one.
+//! 3. Every old majority intersects every set that can decide by the new rule ([`Rule::overlaps`]).
+//!    Members install W at different times: while some act in V, the others cannot decide the
+//!    successor of W. Nor can new nodes that got the configuration early form a cluster. With an
+//!    odd total, one vote can change at a time.
+//! 4. The members are quorate by the new rule, or the change would stop the cluster.
+//!
+//! If the new rule has two voters, one decides alone by (b). The other is fenced then, and the two
+//! together intersect every old majority, so the rest of V cannot act.
+//!
+//! # Absent nodes
+//! Removing the votes of an absent node is such a change. The node knows only an older rule, but
+//! cannot use it to form a second cluster:
+//!
+//! - Each rule was replaced by one of its own majorities, which stored the next rule (2). The nodes
+//!   that know no later rule are a minority by theirs, however many changes followed.
+//! - The cluster may return to an older rule, and then needs a majority by it to leave it again.
+//!   Members that stored it may lose power before W is decided, and meet absent nodes. They have no
+//!   majority by it while others can act by the current rule (3).
+//! - A node that reaches one with a later rule receives that configuration, and forms no cluster
+//!   with it before a view has admitted it. It has no votes in it while it is absent.
+//! - A machine that lost its disk may be given an absent node's configuration, and complete an old
+//!   majority. `wait_for_all` prevents this, so `last_man_standing` implies it. After a manual
+//!   removal of votes, a replaced machine must be given the current configuration.
+//!
+//! A lost node keeps its votes until it has left or is fenced, so that a majority still knows that
+//! it must be fenced. Between the last two voters (b) decides. The resulting view has no majority,
+//! so no votes change until the other voter returns.
+
+mod proposal;
+mod rule;
+mod ties;
+
+pub use cmand_view::NodeId;
+
+pub use proposal::Ground;
+pub use proposal::Proposal;
+pub use proposal::Role;
+pub use rule::ChangeError;
+pub use rule::Rule;
+pub use rule::majority;
+pub use ties::Breaker;
+pub use ties::Ties;

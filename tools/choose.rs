@@ -12,7 +12,7 @@ pub(crate) fn choose(nodes: &[(u32, &str)], meant: &str) -> anyhow::Result<usize
     // A mistyped id must not be taken for the first label of a name.
     if found.is_empty() && meant.parse::<u64>().is_err() {
         let names: Vec<&str> = nodes.iter().map(|(_, name)| *name).collect();
-        found = cluster_rt::host_name::best_matches(&names, meant);
+        found = cmand_config::host_name::best_matches(&names, meant);
     }
     let list = |places: &[usize]| {
         let nodes = places.iter().map(|at| nodes[*at]);

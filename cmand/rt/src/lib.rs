@@ -1,15 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The shared runtime of the daemons and tools: configuration parser, control sockets (framing,
-//! client and server), state files, logging, real-time scheduling and systemd notification.
+//! The shared runtime of the daemons and tools: control sockets (framing, client and server), state
+//! files, logging, real-time scheduling and systemd notification.
 //!
 //! Protocols between nodes and logic that is specific to one daemon belong elsewhere.
 
 pub mod client;
-pub mod config;
 pub mod exit;
 pub mod files;
 pub mod frame;
-pub mod host_name;
 pub mod keeper;
 pub mod key;
 pub mod local_time;
@@ -20,3 +18,5 @@ pub mod server;
 pub mod signals;
 mod stream;
 pub mod watch;
+
+pub use cmand_config as config;

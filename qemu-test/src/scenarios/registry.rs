@@ -62,6 +62,7 @@ const POWER: &[&str] = &["qemu-test/src/power", "fenced/fence_vm/src"];
 const CMAND: &[&str] = &[
     "cmand/src",
     "cmand/core/src",
+    "cmand/config/src",
     "cmand/quorum/src",
     "cmand/rt/src",
     "cmand/view",

@@ -7,9 +7,9 @@ mod guest;
 use std::io::Write;
 use std::path::Path;
 
-use cluster_rt::config;
-use cluster_rt::config::Config;
-use cluster_rt::config::LoadError;
+use cmand_config as config;
+use cmand_config::Config;
+use cmand_config::LoadError;
 use fence_agent::Plan;
 use fence_agent::Severity;
 use serde::Serialize;

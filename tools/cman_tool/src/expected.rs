@@ -10,12 +10,12 @@ use std::io::Write;
 
 use anyhow::Context;
 use anyhow::bail;
-use cluster_rt::config::Config;
-use cluster_rt::config::Edit;
 use cmand_client::Membership;
 use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
+use cmand_config::Config;
+use cmand_config::Edit;
 
 use crate::Options;
 use crate::ask;
@@ -215,7 +215,7 @@ fn steps(config: &Config, members: &BTreeSet<u32>, votes: u32) -> anyhow::Result
 
 #[cfg(test)]
 mod tests {
-    use cluster_rt::config;
+    use cmand_config as config;
 
     use super::*;
 

@@ -35,13 +35,13 @@ use anyhow::bail;
 use clap::Parser;
 use clap::Subcommand;
 use clap_complete::Shell;
-use cluster_rt::config;
 use cluster_rt::exit;
 use cluster_rt::local_time::local_time;
 use cmand_client::Node;
 use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
+use cmand_config as config;
 
 use crate::command_line::Output;
 use crate::command_line::json;

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::Context;
 use anyhow::bail;
-use cluster_rt::config;
-use cluster_rt::config::Config;
+use cmand_config as config;
+use cmand_config::Config;
 use serde::Serialize;
 
 use crate::check;

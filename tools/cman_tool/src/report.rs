@@ -24,7 +24,7 @@ use std::time::SystemTime;
 use std::time::UNIX_EPOCH;
 
 use anyhow::Context;
-use cluster_rt::config;
+use cmand_config as config;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 

@@ -6,9 +6,9 @@
 
 use std::io::Write;
 
-use cluster_rt::config::Config;
-use cluster_rt::config::TieBreaker;
 use cmand_client::Node;
+use cmand_config::Config;
+use cmand_config::TieBreaker;
 use serde::Serialize;
 
 /// The consequences of member failures.
@@ -138,7 +138,7 @@ pub(crate) fn render(out: &mut impl Write, what_if: &WhatIf) -> std::io::Result<
 
 #[cfg(test)]
 mod tests {
-    use cluster_rt::config;
+    use cmand_config as config;
 
     use super::*;
 

@@ -4,7 +4,7 @@
 use std::io::Write;
 
 use anyhow::Context;
-use cluster_rt::config::Action;
+use cmand_config::Action;
 use fence_agent::Kind;
 use fence_agent::Metadata;
 use serde::Serialize;

@@ -4,8 +4,8 @@
 //! A host pauses its guests for snapshots, migrations and maintenance, and the other nodes cannot
 //! tell such a pause from a failure.
 
-use cluster_rt::config::Config;
-use cluster_rt::config::DETECTION_MS;
+use cmand_config::Config;
+use cmand_config::DETECTION_MS;
 
 /// Words by which hypervisors identify themselves in the firmware's vendor and product names.
 const PLATFORMS: [&str; 7] = [
@@ -59,7 +59,7 @@ mod tests {
                 "[cluster]\nname = 'a'\n{keys}\n[[node]]\nid = 1\nname = 'n1'\n\
                  address = '192.0.2.1'\n[[node]]\nid = 2\nname = 'n2'\naddress = '192.0.2.2'\n"
             );
-            let config = cluster_rt::config::parse(&text).unwrap();
+            let config = cmand_config::parse(&text).unwrap();
             let read = |path: &str| if path.ends_with(file) { content } else { "" }.to_owned();
             warning_on(&config, read).is_some()
         };

@@ -7,7 +7,7 @@ mod syntax;
 
 use std::collections::BTreeSet;
 
-use cluster_rt::config;
+use cmand_config as config;
 
 pub(super) use self::syntax::parse;
 use super::document::Item;

@@ -6,7 +6,7 @@ mod syntax;
 
 use std::collections::BTreeMap;
 
-use cluster_rt::config;
+use cmand_config as config;
 
 pub(super) use self::syntax::parse;
 use super::document::Item;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use cluster_rt::config;
-use cluster_rt::config::Action;
+use cmand_config as config;
+use cmand_config::Action;
 use fence_agent::Kind;
 
 use super::source::Place;

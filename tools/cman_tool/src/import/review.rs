@@ -6,7 +6,7 @@ mod tie;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
-use cluster_rt::config;
+use cmand_config as config;
 use fence_agent::Kind;
 use fence_agent::Plan;
 

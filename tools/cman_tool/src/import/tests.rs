@@ -14,7 +14,7 @@ mod topologies;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use cluster_rt::config;
+use cmand_config as config;
 use fence_agent::Metadata;
 
 use super::*;

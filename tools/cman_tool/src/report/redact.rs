@@ -5,9 +5,9 @@
 //! it can be parsed or not; and every secret that the configuration names is taken out of all the
 //! rest, however it came there. Comments go, as old passwords live in them.
 
-use cluster_rt::config;
-use cluster_rt::config::Options;
-use cluster_rt::config::is_secret;
+use cmand_config as config;
+use cmand_config::Options;
+use cmand_config::is_secret;
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use cluster_rt::config;
+use cmand_config as config;
 
 use crate::import::document::Item;
 use crate::import::document::Settings;

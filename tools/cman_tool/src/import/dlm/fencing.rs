@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The fencing of dlm.conf: its options, and the devices that dlm_controld ran without Pacemaker.
 
-use cluster_rt::config;
+use cmand_config as config;
 
 use super::node_of;
 use crate::import::agent::Agent;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! How Pacemaker runs one device against one node: the action, timeout, attempts and delay.
 
-use cluster_rt::config::Action;
+use cmand_config::Action;
 
 use super::device::Device;
 use super::properties::Properties;

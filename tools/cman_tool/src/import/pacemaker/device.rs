@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use cluster_rt::config;
+use cmand_config as config;
 use fence_agent::Kind;
 
 use super::hosts::Hosts;

@@ -4,7 +4,7 @@
 //! fenced takes over wherever there is a device that it could run. A cluster with only SBD, or
 //! with fencing switched off and no devices, keeps that arrangement and runs no fenced.
 
-use cluster_rt::config;
+use cmand_config as config;
 
 use super::properties::switch;
 use super::sets::Pairs;

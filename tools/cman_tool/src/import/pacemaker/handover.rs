@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use cluster_rt::config;
-use cluster_rt::config::Config;
+use cmand_config as config;
+use cmand_config::Config;
 use fence_agent::Course;
 use fence_agent::End;
 use fence_agent::Plan;

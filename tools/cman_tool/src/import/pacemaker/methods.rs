@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
-use cluster_rt::config::Action;
+use cmand_config::Action;
 use fence_agent::Kind;
 
 use super::call::Call;
@@ -187,7 +187,7 @@ fn method(
     }
     // Pacemaker's attempts share one timeout.
     let timeout_s = sum(|call| call.timeout_s).min(TIMEOUT_S_MAX);
-    let most = cluster_rt::config::FENCE_DELAY_MS_MAX;
+    let most = cmand_config::FENCE_DELAY_MS_MAX;
     let delay_max_ms = sum(|call| call.delay_max_ms);
     if delay_max_ms > most {
         let message = format!(

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Pacemaker's cluster properties, under their current and their older names.
 
-use cluster_rt::config;
-use cluster_rt::config::Action;
+use cmand_config as config;
+use cmand_config::Action;
 
 use super::NOT_FENCING;
 use super::sets::Pairs;

@@ -5,7 +5,7 @@
 //! always waits for `tie_delay_ms`, by default for as long as fencing may take. The old delays
 //! therefore become a `fence_priority` and a `tie_delay_ms`, or the wrong node could survive.
 
-use cluster_rt::config;
+use cmand_config as config;
 
 use crate::import::draft::Device;
 use crate::import::draft::Draft;

@@ -57,7 +57,7 @@ pub(super) fn read(
 
 #[cfg(test)]
 mod tests {
-    use crate::config::parse;
+    use crate::parse;
 
     fn read(sections: &str) -> Result<(u32, bool), String> {
         let node = |id| format!("[[node]]\nid = {id}\nname = 'n{id}'\naddress = '10.0.0.{id}'\n");

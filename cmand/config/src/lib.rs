@@ -13,6 +13,7 @@ mod changes;
 mod edit;
 mod fence;
 mod groupd;
+pub mod host_name;
 mod hosts;
 mod options;
 mod quorum;

@@ -134,7 +134,7 @@ fn set(section: &mut dyn TableLike, key: &str, mut new: Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::parse;
+    use crate::parse;
 
     const TEXT: &str = r#"# Ours. Ask Ada before you touch it.
 [cluster]

@@ -161,7 +161,7 @@ impl Changes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::parse;
+    use crate::parse;
 
     const OLD: &str = "[cluster]\nname = \"a\"\n[[node]]\nid = 1\nname = \"n1\"\naddress = \"10.0.0.1\"\n\
                        [[node.fence]]\nname = \"power\"\ndevices = [ { device = \"d\" } ]\n\
@@ -174,7 +174,7 @@ mod tests {
             !differ_only_in_votes(&parse(old).unwrap(), &parse(new).unwrap())
         };
         let two = format!("{OLD}[quorum]\ntwo_node = true\n");
-        let mut edit = crate::config::Edit::of(&two).unwrap();
+        let mut edit = crate::Edit::of(&two).unwrap();
         edit.count(2, false);
         assert!(!differs(&two, &edit.to_string()));
         assert!(differs(OLD, &two));

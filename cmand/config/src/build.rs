@@ -193,11 +193,11 @@ fn expected_votes(
         mistakes.add(&expected.at, message);
         return sum;
     };
-    if counted / 2 + 1 > sum {
+    let quorum = cmand_quorum::majority(counted);
+    if quorum > sum {
         let message = format!(
-            "expected_votes is {value}, so {} votes are needed, but the nodes have only {sum}; the \
-             cluster could never be quorate",
-            counted / 2 + 1
+            "expected_votes is {value}, so {quorum} votes are needed, but the nodes have only \
+             {sum}; the cluster could never be quorate"
         );
         mistakes.add(&expected.at, message);
     }

@@ -28,6 +28,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 
+use cmand_quorum::NodeId;
+use cmand_quorum::Rule;
+
 pub use action::Action;
 pub use changes::Change;
 pub use changes::changes;
@@ -280,7 +283,19 @@ impl Config {
     /// Votes needed to act: more than half of the expected ones.
     #[must_use]
     pub fn quorum(&self) -> u32 {
-        self.cluster.expected_votes / 2 + 1
+        cmand_quorum::majority(self.cluster.expected_votes)
+    }
+
+    /// The quorum rule that cmand applies with this configuration.
+    #[must_use]
+    pub fn quorum_rule(&self) -> Rule {
+        let nodes = self.nodes.iter().map(|node| (NodeId(node.id), node.votes));
+        Rule {
+            nodes: nodes.collect(),
+            expected_votes: self.cluster.expected_votes,
+            ties: self.quorum.ties(),
+            wait_for_all: self.quorum.wait_for_all,
+        }
     }
 
     /// The node with this id.

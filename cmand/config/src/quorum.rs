@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Section `[quorum]`: what decides where no part of a cluster has more than half of the votes.
 //!
-//! The names are those that this field has for them (votequorum). How cmand keeps two parts from
-//! acting at once is in its core, `quorum.rs`.
+//! The keys have votequorum's names. `cmand-quorum` implements the rule that they select.
 
 use std::collections::BTreeMap;
+
+use cmand_quorum::Breaker;
+use cmand_quorum::NodeId;
+use cmand_quorum::Ties;
 
 use super::Node;
 use super::reader::At;
@@ -35,6 +38,22 @@ pub struct Quorum {
     pub last_man_standing_s: Option<u32>,
     /// Nodes whose votes are not counted until they are back: their votes by id.
     pub absent: BTreeMap<u32, u32>,
+}
+
+impl Quorum {
+    /// What resolves a tie.
+    #[must_use]
+    pub fn ties(&self) -> Ties {
+        match &self.tie_breaker {
+            None if self.two_node => Ties::Fencing,
+            None => Ties::Nobody,
+            Some(TieBreaker::Lowest) => Ties::Breaker(Breaker::Lowest),
+            Some(TieBreaker::Highest) => Ties::Breaker(Breaker::Highest),
+            Some(TieBreaker::FirstOf(ids)) => {
+                Ties::Breaker(Breaker::FirstOf(ids.iter().copied().map(NodeId).collect()))
+            }
+        }
+    }
 }
 
 /// The node that breaks a tie, chosen among the voting nodes of the last view.

@@ -198,10 +198,10 @@ fn steps(config: &Config, members: &BTreeSet<u32>, votes: u32) -> anyhow::Result
         check_breaker(config)?;
     }
     let to_come = votes - counted;
-    if votes / 2 + 1 > counted {
+    let quorum = cmand_quorum::majority(votes);
+    if quorum > counted {
         bail!(
-            "{votes} is too many: quorum would be {} votes, but the nodes have only {counted}",
-            votes / 2 + 1
+            "{votes} is too many: quorum would be {quorum} votes, but the nodes have only {counted}"
         );
     }
     let expect = Step::Expect(all + to_come);

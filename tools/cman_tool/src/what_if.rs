@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `cman_tool quorum what-if`: which member failures the cluster can survive.
-//!
-//! The tool does not link cmand's core. This file has its own copy of the quorum rules, which must
-//! be kept consistent with `cmand/core/src/core/quorum.rs`.
 
 use std::io::Write;
 
 use cmand_client::Node;
 use cmand_config::Config;
-use cmand_config::TieBreaker;
+use cmand_quorum::Ground;
+use cmand_quorum::Proposal;
+use cmand_quorum::Role;
+use cmand_quorum::Rule;
 use serde::Serialize;
 
 /// The consequences of member failures.
@@ -57,12 +57,13 @@ impl WhatIf {
             .filter(|node| node.member && node.heard)
             .collect();
         let votes: u32 = members.iter().map(|node| node.votes).sum();
-        let quorum = config.quorum();
+        let rule = config.quorum_rule();
+        let quorum = rule.quorum();
         let losses = members.iter().map(|node| Loss {
             node: node.node.0,
             name: node.name.clone(),
             votes: node.votes,
-            others: others(config, &members, node),
+            others: others(&rule, &members, node),
         });
         let mut largest: Vec<u32> = members.iter().map(|node| node.votes).collect();
         largest.sort_unstable_by_key(|votes| std::cmp::Reverse(*votes));
@@ -85,33 +86,18 @@ impl WhatIf {
     }
 }
 
-fn others(config: &Config, members: &[&Node], lost: &Node) -> Others {
-    let stay = || members.iter().filter(|node| node.node != lost.node);
-    let votes: u32 = stay().map(|node| node.votes).sum();
-    let expected = config.cluster.expected_votes;
-    if votes >= config.quorum() {
-        return Others::GoOn;
-    }
-    if votes == 0 || votes * 2 != expected {
-        return Others::Stop;
-    }
-    if config.quorum.two_node {
-        return Others::GoOnAfterFencing;
-    }
-    let voters = members.iter().filter(|node| node.votes > 0);
-    let voters = voters.map(|node| node.node.0);
-    let breaker = match &config.quorum.tie_breaker {
-        None => None,
-        Some(TieBreaker::Lowest) => voters.min(),
-        Some(TieBreaker::Highest) => voters.max(),
-        Some(TieBreaker::FirstOf(ids)) => {
-            let voters: Vec<u32> = voters.collect();
-            ids.iter().copied().find(|id| voters.contains(id))
-        }
+fn others(rule: &Rule, members: &[&Node], lost: &Node) -> Others {
+    let keep_quorum = |fate| {
+        let role = |node| if node == lost.node { fate } else { Role::Stays };
+        let proposal = Proposal::successor(members.iter().map(|m| (m.node, role(m.node))));
+        rule.decide(&proposal).is_some_and(Ground::is_quorate)
     };
-    match breaker {
-        Some(breaker) if breaker != lost.node.0 => Others::GoOn,
-        Some(_) | None => Others::Stop,
+    if keep_quorum(Role::Failed) {
+        Others::GoOn
+    } else if keep_quorum(Role::Fenced) {
+        Others::GoOnAfterFencing
+    } else {
+        Others::Stop
     }
 }
 

@@ -46,7 +46,7 @@ impl Status<'_> {
         let total = ring.members.iter().filter_map(votes).sum();
         let expected = cluster.expected_votes;
         // One of two nodes can continue, and pcs uses this number to decide whether one may stop.
-        let quorum = expected / 2 + u32::from(!cluster.two_node);
+        let quorum = cmand_quorum::majority(expected) - u32::from(cluster.two_node);
         let flags = u32::from(cluster.two_node)
             | u32::from(ring.is_quorate) << 1
             | u32::from(cluster.wait_for_all) << 2

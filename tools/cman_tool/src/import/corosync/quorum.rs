@@ -49,12 +49,11 @@ fn expected_votes(quorum: &Settings<'_>, draft: &mut Draft, remarks: &mut Remark
     let sum: u64 = draft.nodes.iter().map(|node| u64::from(node.votes)).sum();
     let Some(expected) = remarks
         .number(item)
-        .map(u64::from)
-        .filter(|votes| *votes != sum)
+        .filter(|votes| u64::from(*votes) != sum)
     else {
         return;
     };
-    if expected > sum && expected / 2 < sum {
+    if (cmand_quorum::majority(expected).into()..u64::from(expected)).contains(&sum) {
         draft.cluster.push(("expected_votes", expected.to_string()));
     } else {
         let message = format!(

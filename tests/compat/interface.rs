@@ -73,7 +73,15 @@ fn list(tree: &Path) -> BTreeSet<String> {
         add(&format!("json {command}"), schema::fields(&path));
     }
     for path in SOURCES {
-        let texts = files(tree.join(path)).into_iter().map(read);
+        let mut sources = files(tree.join(path));
+        let submodules = path.strip_suffix(".rs").map(|module| tree.join(module));
+        sources.extend(
+            submodules
+                .filter(|path| path.is_dir())
+                .into_iter()
+                .flat_map(files),
+        );
+        let texts = sources.into_iter().map(read);
         add(path, texts.flat_map(|text| rust::items(&text)).collect());
     }
     add("C", rust::exports(&file("kmod/capi.rs")));

@@ -449,6 +449,7 @@ pub struct Link {
 }
 
 /// The two halves of a subscriber's connection.
+#[cfg(feature = "tokio")]
 pub type Connection = (client::Sender, client::Receiver<Reply, Event>);
 
 /// Asks one thing and waits [`CALL_TIMEOUT`] for the answer.
@@ -471,6 +472,7 @@ pub fn call_within(path: &Path, limit: Duration, request: &Request) -> Result<Re
 ///
 /// # Errors
 /// See [`CallError`].
+#[cfg(feature = "tokio")]
 pub async fn connect(path: &Path) -> Result<Connection, CallError> {
     client::connect("cmand", path).await
 }

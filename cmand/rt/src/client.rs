@@ -2,9 +2,12 @@
 //! The client's side of a control socket: requests with an id, replies with the
 //! same id, and events without one in between.
 //!
-//! [`Blocking`] is for tools: one call at a time, with a time limit.
-//! [`Connection`] is for daemons: replies and events arrive in one ordered
+//! [`call`] is for tools: one call at a time, with a time limit.
+//! `connect` is for daemons: replies and events arrive in one ordered
 //! stream, because their order is what a group member relies on.
+
+#[cfg(feature = "daemon")]
+mod connection;
 
 use std::io;
 use std::io::Read;
@@ -24,14 +27,13 @@ use nix::sys::socket::socket;
 use serde::Deserialize;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::net::UnixStream;
 
 use crate::frame;
 use crate::frame::Decoder;
 use crate::frame::FrameError;
-use crate::stream;
-use crate::stream::Incoming;
-use crate::stream::Outgoing;
+
+#[cfg(feature = "daemon")]
+pub use connection::*;
 
 /// How long a tool waits for one reply before it says that the daemon hangs, unless it is told
 /// otherwise. Daemons that work answer in milliseconds; a person waits this long without wondering.
@@ -261,114 +263,4 @@ fn connect_in_time(path: &Path, limit: Duration) -> io::Result<std::os::unix::ne
     stream.set_write_timeout(Some(limit))?;
     connect_socket(stream.as_raw_fd(), &UnixAddr::new(path)?)?;
     Ok(stream)
-}
-
-/// The sending half of a daemon's connection to another daemon.
-#[derive(Debug)]
-pub struct Sender {
-    daemon: &'static str,
-    stream: Outgoing,
-    next_id: u64,
-    /// Requests that go with the next write.
-    queued: Vec<u8>,
-}
-
-/// The receiving half: replies and events in the order the daemon sent them.
-#[derive(Debug)]
-pub struct Receiver<R, E> {
-    daemon: &'static str,
-    stream: Incoming,
-    decoder: Decoder,
-    kind: std::marker::PhantomData<fn() -> (R, E)>,
-}
-
-/// Connects to a daemon's control socket.
-///
-/// # Errors
-/// [`CallError::NotRunning`] or [`CallError::Permission`].
-pub async fn connect<R, E>(
-    daemon: &'static str,
-    path: &Path,
-) -> Result<(Sender, Receiver<R, E>), CallError> {
-    let stream = UnixStream::connect(path)
-        .await
-        .map_err(|source| connect_error(daemon, path, source))?;
-    let (read, write) =
-        stream::split(stream).map_err(|source| CallError::Broken { daemon, source })?;
-    Ok((
-        Sender {
-            daemon,
-            stream: write,
-            next_id: 1,
-            queued: Vec::new(),
-        },
-        Receiver {
-            daemon,
-            stream: read,
-            decoder: Decoder::new(frame::REPLY_LIMIT),
-            kind: std::marker::PhantomData,
-        },
-    ))
-}
-
-impl Sender {
-    /// Sends a request and returns its id.
-    ///
-    /// # Errors
-    /// [`CallError::Broken`], or [`CallError::Frame`] for a request over the limit.
-    pub async fn send<Q: Serialize>(&mut self, request: &Q) -> Result<u64, CallError> {
-        let id = self.queue(request)?;
-        self.flush().await?;
-        Ok(id)
-    }
-
-    /// Keeps a request for the next [`Self::flush`] or [`Self::send`], and returns its id. A
-    /// real-time daemon takes the processor at each write, so a burst is best written at once.
-    ///
-    /// # Errors
-    /// [`CallError::Frame`] for a request over the limit.
-    pub fn queue<Q: Serialize>(&mut self, request: &Q) -> Result<u64, CallError> {
-        let daemon = self.daemon;
-        let id = self.next_id;
-        self.next_id += 1;
-        let bytes = frame::encode(&ClientFrame { id, request }, frame::REQUEST_LIMIT)
-            .map_err(|source| CallError::Frame { daemon, source })?;
-        self.queued.extend(bytes);
-        Ok(id)
-    }
-
-    /// Writes all requests that are kept.
-    ///
-    /// # Errors
-    /// [`CallError::Broken`].
-    pub async fn flush(&mut self) -> Result<(), CallError> {
-        let (daemon, bytes) = (self.daemon, std::mem::take(&mut self.queued));
-        let sent = self.stream.write_all(&bytes).await;
-        sent.map_err(|source| CallError::Broken { daemon, source })
-    }
-}
-
-impl<R: DeserializeOwned, E: DeserializeOwned> Receiver<R, E> {
-    /// The next reply or event. Safe to cancel: no bytes are lost.
-    ///
-    /// # Errors
-    /// [`CallError::Broken`] also when the daemon closed the connection.
-    pub async fn next(&mut self) -> Result<ServerFrame<R, E>, CallError> {
-        let daemon = self.daemon;
-        let mut buffer = [0; 16 * 1024];
-        loop {
-            let whole = self.decoder.take();
-            if let Some(answer) = whole.map_err(|source| CallError::Frame { daemon, source })? {
-                return Ok(answer);
-            }
-            let read = self.stream.read(&mut buffer).await;
-            match read.map_err(|source| CallError::Broken { daemon, source })? {
-                0 => {
-                    let source = std::io::ErrorKind::UnexpectedEof.into();
-                    return Err(CallError::Broken { daemon, source });
-                }
-                n => self.decoder.feed(&buffer[..n]),
-            }
-        }
-    }
 }

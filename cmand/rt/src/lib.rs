@@ -8,15 +8,23 @@ pub mod client;
 pub mod exit;
 pub mod files;
 pub mod frame;
+#[cfg(feature = "daemon")]
 pub mod keeper;
 pub mod key;
 pub mod local_time;
+#[cfg(feature = "daemon")]
 pub mod log;
+#[cfg(feature = "daemon")]
 pub mod notify;
+#[cfg(feature = "daemon")]
 pub mod realtime;
+#[cfg(feature = "daemon")]
 pub mod server;
+#[cfg(feature = "daemon")]
 pub mod signals;
+#[cfg(feature = "daemon")]
 mod stream;
+#[cfg(feature = "daemon")]
 pub mod watch;
 
 pub use cmand_config as config;

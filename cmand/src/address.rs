@@ -1,32 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The UDP sockets of this node, one for each link, and the wait for the addresses they are bound
-//! to.
+//! The UDP sockets of this node, one for each link.
 //!
 //! At boot an address may come seconds after cmand: from DHCP, on an interface that waits for its
 //! switch, or as an IPv6 address that is still tentative. All of these refuse the same way, so the
 //! membership thread tries again. With one address the core begins, and the other links are down
-//! until theirs are there; without any no core runs: a node that nobody can hear must not found a
-//! view, not even one of itself. Meanwhile the service's commands are held for the core, except
-//! those that can be answered without a core. Not here: an address that goes away later, which
-//! counts as a silent network.
+//! until theirs are there. An address that disappears later counts as a failed network.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::net::UdpSocket;
-use std::os::fd::AsFd;
 
 use cluster_rt::config::Node;
-use cmand_core::Config;
-use cmand_core::Core;
 use cmand_core::Endpoint;
 use cmand_core::Instant;
 use cmand_core::LinkId;
-use cmand_core::RequestError;
 use nix::errno::Errno;
-use nix::poll::PollFd;
-use nix::poll::PollFlags;
-use nix::poll::PollTimeout;
-use nix::poll::poll;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
 use rustix::net::sockopt::Ipv4PathMtuDiscovery;
@@ -34,23 +22,15 @@ use rustix::net::sockopt::Ipv6PathMtuDiscovery;
 use rustix::net::sockopt::set_ip_mtu_discover;
 use rustix::net::sockopt::set_ipv6_mtu_discover;
 
-use crate::Error;
 use crate::convert;
-use crate::engine::Command;
-use crate::engine::Notice;
-use crate::engine::clock;
-use crate::mailbox;
-use crate::notices::Notices;
+use crate::error::Error;
 
 /// Room for what comes while the thread is not scheduled: seconds of heartbeats
 /// and some bursts of messages of a full cluster.
 const RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
 
 /// Between two attempts. A failed one costs a system call or two, and a detection time is longer.
-const PAUSE_MS: u16 = 500;
-
-/// Commands held for the core at most: more than all clients of a node ask before the first view.
-const HELD_LIMIT: usize = 1024;
+pub(crate) const PAUSE_MS: u16 = 500;
 
 /// Where this node sends from and receives at, on all links whose addresses are there.
 #[derive(Debug)]
@@ -93,7 +73,7 @@ impl Sockets {
     ///
     /// # Errors
     /// The first of those that failed for another reason; the others are open or missing.
-    fn open_missing(&mut self) -> Result<(), Error> {
+    pub(crate) fn open_missing(&mut self) -> Result<(), Error> {
         let mut result = Ok(());
         for endpoint in std::mem::take(&mut self.missing) {
             match bind(endpoint.address) {
@@ -239,139 +219,6 @@ fn prepare(socket: &UdpSocket) -> std::io::Result<()> {
         setsockopt(socket, sockopt::RcvBuf, &RECEIVE_BUFFER)?;
     }
     Ok(())
-}
-
-/// Waits in the membership thread until one of the addresses is there; gives what was commanded
-/// meanwhile, in order. None: the daemon ends.
-pub(crate) fn wait(
-    sockets: &mut Sockets,
-    config: &Config,
-    commands: &mailbox::Receiver<Command>,
-    notices: &mut Notices,
-) -> Option<Vec<Command>> {
-    let missing = sockets.missing().unwrap_or_default();
-    tracing::warn!("{missing}");
-    notices.send(Notice::Waiting {
-        reason: missing.clone(),
-    });
-    let mut waiting = Waiting {
-        idle: Core::new(config.clone(), clock()),
-        missing,
-        held: Vec::new(),
-    };
-    loop {
-        let mut files = [PollFd::new(commands.as_fd(), PollFlags::POLLIN)];
-        match poll(&mut files, PollTimeout::from(PAUSE_MS)) {
-            Ok(_) | Err(Errno::EINTR) => {}
-            Err(errno) => panic!("cannot poll the command queue: {errno}"),
-        }
-        for command in commands.take()? {
-            waiting
-                .take(command)
-                .into_iter()
-                .for_each(|notice| notices.send(notice));
-        }
-        if let Err(error) = sockets.open_missing() {
-            notices.send(Notice::Failed(error));
-            return None;
-        }
-        if let Some(socket) = sockets.iter().next() {
-            let address = socket.local_addr().map(|address| address.ip().to_string());
-            tracing::info!(
-                address = address.unwrap_or_default(),
-                "local address is available"
-            );
-            return Some(waiting.held);
-        }
-    }
-}
-
-/// Takes commands while there is no core that runs.
-struct Waiting {
-    /// Tells what a core that has not begun would.
-    idle: Core,
-    missing: String,
-    held: Vec<Command>,
-}
-
-impl Waiting {
-    /// The answer to a command, if it is not held.
-    fn take(&mut self, command: Command) -> Vec<Notice> {
-        match command {
-            Command::Turn => vec![Notice::Turned],
-            Command::Status { caller, nodes } => {
-                let mut status = Box::new(self.idle.status(clock()));
-                status.reason.clone_from(&self.missing);
-                vec![Notice::Status {
-                    caller,
-                    nodes,
-                    status,
-                }]
-            }
-            // They are asked again when there is a core.
-            Command::ClientAsked { .. }
-            | Command::ClientAnswered { .. }
-            | Command::ClientGone { .. }
-            | Command::Stored(_)
-            | Command::Wires(_) => Vec::new(),
-            // Nobody knows of this node: there is nobody to tell.
-            Command::Leave { caller, .. } => {
-                let result = Ok(());
-                let answer = caller.map(|caller| Notice::Answer { caller, result });
-                answer.into_iter().chain([Notice::Left]).collect()
-            }
-            Command::FailGroup { group } => {
-                self.held.retain(|held| held.group() != Some(&group));
-                Vec::new()
-            }
-            // Only a core tells of ties, and of members.
-            Command::TieBroken { .. }
-            | Command::Tell { .. }
-            | Command::ExpectConfig { .. }
-            | Command::ForgetConfig
-            | Command::OfferConfig { .. }
-            | Command::AdoptConfig(_)
-            | Command::AwaitConfig(_)
-            | Command::TakeConfig { .. }
-            | Command::ExpectKey { .. }
-            | Command::ForgetKey
-            | Command::TakeKey(_) => Vec::new(),
-            Command::WatchEnded { .. }
-            | Command::KeepOut { .. }
-            | Command::KeepListed { .. }
-            | Command::DoubtKey(_)
-            | Command::Module { .. }
-            | Command::Unblock => {
-                // The last one of a kind says all.
-                let kind = std::mem::discriminant(&command);
-                self.held
-                    .retain(|held| std::mem::discriminant(held) != kind);
-                self.held.push(command);
-                Vec::new()
-            }
-            Command::Join { caller, .. }
-            | Command::Send { caller, .. }
-            | Command::LeaveGroup { caller, .. }
-            | Command::AcceptConfig { caller }
-                if self.held.len() >= HELD_LIMIT =>
-            {
-                let result = Err(RequestError::Full);
-                vec![Notice::Answer { caller, result }]
-            }
-            Command::Probe { token, .. } if self.held.len() >= HELD_LIMIT => {
-                let error = RequestError::Full;
-                vec![Notice::NotProbed { token, error }]
-            }
-            Command::Join { .. }
-            | Command::Send { .. }
-            | Command::LeaveGroup { .. }
-            | Command::AcceptConfig { .. }
-            | Command::Probe { .. } => {
-                self.held.push(command);
-                Vec::new()
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -62,6 +62,12 @@ pub(crate) fn endpoints(node: &config::Node, port: u16) -> Vec<core::Endpoint> {
     endpoints.collect()
 }
 
+/// The endpoints of the local node.
+pub(crate) fn own_endpoints(config: &Config, me: core::NodeId) -> Vec<core::Endpoint> {
+    let node = config.node(me.0).expect("a running node cannot be removed");
+    endpoints(node, config.cluster.port)
+}
+
 /// The part of the configuration that a core can take while it runs.
 pub(crate) fn live_config(config: &Config) -> core::LiveConfig {
     let nodes = config.nodes.iter().map(|node| {

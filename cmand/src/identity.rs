@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 use cmand_core::BootId;
 use cmand_core::Incarnation;
 
-use crate::Error;
+use crate::error::Error;
 
 /// Where the kernel tells which boot this is.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";

@@ -32,10 +32,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::mpsc::unbounded_channel;
 
-use crate::Error;
-use crate::KernelUse;
+use crate::args::KernelUse;
 use crate::companion::Companion;
-use crate::engine::Command;
+use crate::error::Error;
 use crate::known::Known;
 use crate::known::Update;
 use crate::known::configured;
@@ -96,9 +95,18 @@ fn left_over(directory: &Path) -> Vec<String> {
         .collect()
 }
 
+/// A report about the lock manager, for the core.
+#[derive(Debug)]
+pub(crate) enum Finding {
+    /// The DLM connections that make no progress.
+    DeadWires(Vec<DeadWire>),
+    /// Whether the in-tree module is loaded in place of Conclave's.
+    Module { is_lacking: bool },
+}
+
 /// The sender of updates, unless the system has no thread to give, and what that finds out about
 /// the lock manager.
-type Started = (Option<mpsc::Sender<Update>>, UnboundedReceiver<Command>);
+type Started = (Option<mpsc::Sender<Update>>, UnboundedReceiver<Finding>);
 
 /// Starts the thread. It ends when the sender is dropped, and with it what it finds.
 pub(crate) fn start(
@@ -154,7 +162,7 @@ struct Keeper {
     known: Known,
     usage: KernelUse,
     /// For dead lock wires, and a module that is not ours.
-    reports: UnboundedSender<Command>,
+    reports: UnboundedSender<Finding>,
     /// Whether the core was told last that our module is lacking.
     told_lacking: bool,
     /// Whether the last report had any dead wire.
@@ -295,7 +303,7 @@ impl Keeper {
         let is_lacking = is_in_tree && own.is_some_and(|own| own.wire == Wire::Authenticated);
         if std::mem::replace(&mut self.told_lacking, is_lacking) != is_lacking {
             // Without a service the daemon is ending.
-            let _ = self.reports.send(Command::Module { is_lacking });
+            let _ = self.reports.send(Finding::Module { is_lacking });
         }
     }
 
@@ -316,7 +324,7 @@ impl Keeper {
         let has_dead = !dead.is_empty();
         if has_dead || self.told_dead {
             // Without a service the daemon is ending.
-            let _ = self.reports.send(Command::Wires(dead));
+            let _ = self.reports.send(Finding::DeadWires(dead));
         }
         self.told_dead = has_dead;
     }

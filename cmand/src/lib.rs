@@ -8,11 +8,14 @@
 //!          service (tokio: control socket, signals) ◄──► clients
 //! ```
 //! The core makes all membership decisions, and `engine` executes its effects. `service` serves the
-//! clients and drives configuration pushes and key rotation. `kernel` passes membership and quorum
-//! to the module. The `last-words` process sends death notices to the peers when cmand exits.
+//! clients and runs [`cmand_core::changes`], whose file tasks `store` executes. `kernel` passes
+//! membership and quorum to the module. The `last-words` process sends death notices to the peers
+//! when cmand exits.
 
 mod address;
 mod args;
+mod clock;
+mod commands;
 mod companion;
 mod convert;
 mod datagrams;
@@ -27,12 +30,11 @@ mod memory;
 mod notices;
 mod observer;
 mod service;
+mod store;
 
 pub use args::Args;
 pub use args::KernelUse;
 pub use error::Error;
-
-use std::path::Path;
 
 use cluster_rt::config;
 use cluster_rt::config::Config;
@@ -40,8 +42,13 @@ use cluster_rt::key;
 use cluster_rt::log::Log;
 use cluster_rt::notify::Manager;
 use cluster_rt::signals::Blocked;
+use cmand_client::Request;
+use cmand_core::changes::Changes;
 use cmand_core::seal::Fingerprint;
 use cmand_core::seal::Secret;
+
+use store::config_file;
+use store::key_file;
 
 /// Runs the daemon until it has left the cluster or cannot go on, in the process's first thread.
 ///
@@ -51,7 +58,6 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     let (config, text) = config::load_text(&args.config)?;
     let node = config.local_node(args.node.as_deref())?.clone();
     let key = Secret(key::read(&config.cluster.key_file)?);
-    let next_key = doubted_key(&config.cluster.key_file, &key);
     if args.kernel == KernelUse::Auto {
         kernel::refuse_leftover_lockspaces()?;
     }
@@ -82,60 +88,26 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         kernel::start(args.kernel, &config, &node, &key, identity.incarnation.0);
     let setup = service::Setup {
         args,
-        config: config.clone(),
-        node: node.clone(),
-        text,
+        me: core.node,
         log,
         memory,
         manager,
         findings,
-        next_key: next_key.clone(),
-        key: key.clone(),
     };
     describe(&config, &node, &identity, &key);
-    runtime.block_on(service::run(setup, blocked, |notices| {
-        let engine = engine::start(core, sockets, notices, kernel)?;
-        if let Some(key) = next_key {
-            engine.command(engine::Command::DoubtKey(key))?;
-        }
+    let file = config_file::file(text, config.clone());
+    let staged_key = key_file::staged(&config.cluster.key_file);
+    let changes = Changes::new(core.node, file, config_file::compare, key, staged_key);
+    runtime.block_on(service::run(setup, changes, blocked, |notices| {
+        let commands = engine::start(core, sockets, notices, kernel)?;
         if config.fence.enabled && config.nodes.iter().any(|node| !node.fence.is_empty()) {
-            // Until fenced has spoken, nobody knows who has to be fenced.
-            engine.command(engine::Command::KeepListed {
-                view: 0,
-                nodes: Vec::new(),
-            })?;
+            // The victims are unknown until fenced has reported them.
+            let nodes = Vec::new();
+            let unknown = Request::KeepListed { view: 0, nodes };
+            commands.put(commands::Command::Request(None, unknown));
         }
-        Ok(engine)
+        Ok(commands)
     }))
-}
-
-/// The key that an earlier incarnation agreed to, if it did not live to hear whether all others
-/// did.
-fn doubted_key(path: &Path, present: &Secret) -> Option<Secret> {
-    let next = key::next(path);
-    if !next.exists() {
-        return None;
-    }
-    match key::read(&next) {
-        Ok(key) if key != present.0 => {
-            let key = Secret(key);
-            let name = Fingerprint::of(&key.0);
-            tracing::warn!(
-                key = %name,
-                "a key rotation was in progress when cmand last exited; this node will use the new \
-                 key if the other nodes do"
-            );
-            Some(key)
-        }
-        Ok(_) => {
-            let _ = std::fs::remove_file(next);
-            None
-        }
-        Err(error) => {
-            tracing::error!(%error, "cannot read the new key of an interrupted key rotation");
-            None
-        }
-    }
 }
 
 fn describe(config: &Config, node: &config::Node, identity: &identity::Identity, key: &Secret) {

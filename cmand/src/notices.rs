@@ -9,16 +9,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_rt::client::ServerFrame;
+use cluster_rt::config::Config;
 use cluster_rt::frame;
 use cluster_rt::server::Bypass;
 use cluster_rt::server::ClientId;
 use cluster_rt::server::Framing;
 use cmand_client::Event;
+use cmand_client::Reply;
+use cmand_client::Request;
 use cmand_client::binary;
+use cmand_core::Effect;
 use cmand_core::NodeId;
+use cmand_core::RequestError;
+use cmand_core::Status;
+use cmand_core::changes::Outcome;
 use tokio::sync::mpsc;
 
-use crate::engine::Notice;
+use crate::commands::Caller;
+use crate::error::Error;
 
 /// Bytes of payload that the membership thread encodes itself at a time. More goes to the service:
 /// heartbeats must not wait for it.
@@ -26,6 +34,26 @@ const JSON_BYTES: usize = 8 * 1024;
 
 /// The same for binary frames, which are only copied. A default socket buffer holds this much.
 const BINARY_BYTES: usize = 160 * 1024;
+
+/// An output of the membership thread. Notices arrive in order.
+#[derive(Debug)]
+pub(crate) enum Notice {
+    Effect(Effect),
+    /// A message that could not bypass the service.
+    Message(Message),
+    Outcome(Outcome<Config>),
+    Reply(Caller, Result<Reply, RequestError>),
+    /// The core's part of the reply to [`Request::Status`] or [`Request::Nodes`].
+    Status(Caller, Request, Box<Status>),
+    /// The leave that a signal asked for is not possible.
+    CannotLeave(RequestError),
+    /// The thread is responsive.
+    Turned,
+    /// No core runs yet, for this reason.
+    Waiting(String),
+    /// The thread has exited, and so must the daemon.
+    Failed(Error),
+}
 
 /// A group message for the local member.
 #[derive(Debug)]
@@ -152,7 +180,6 @@ mod tests {
     use cluster_rt::client::ServerFrame;
     use cluster_rt::server::Input;
     use cluster_rt::server::Server;
-    use cmand_client::Request;
 
     use super::*;
 

@@ -1,28 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The control socket and the signals: translates between clients and the core.
+//! The service thread: routes requests, signals and the core's notices to the parts in `service/`.
 //!
-//! The order of what a client gets is the order in which the core told it:
-//! answers and events come from one queue, which messages pass only while it is empty.
+//! A client receives everything in the core's order. Replies and events share one queue, which
+//! group messages bypass only while it is empty.
 
-mod answers;
-mod configuration;
-mod dispute;
-mod keys;
+mod executor;
+mod fencing;
+mod groups;
+mod ports;
+mod status;
+mod subscribers;
 mod validator;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
 
-use cluster_rt::config;
 use cluster_rt::config::Config;
 use cluster_rt::log::Log;
 use cluster_rt::notify::Manager;
 use cluster_rt::notify::State;
 use cluster_rt::realtime;
-use cluster_rt::server::ClientId;
 use cluster_rt::server::Framing;
 use cluster_rt::server::Input;
 use cluster_rt::server::Peer;
@@ -31,194 +27,125 @@ use cluster_rt::signals::Blocked;
 use cluster_rt::signals::Signals;
 use cmand_client::Event;
 use cmand_client::Refusal;
-use cmand_client::RefusalKind;
 use cmand_client::Reply;
 use cmand_client::Request;
-use cmand_core::BootId;
-use cmand_core::GroupView;
+use cmand_core::Effect;
 use cmand_core::NodeId;
 use cmand_core::RequestError;
 use cmand_core::Status;
-use cmand_core::Tie;
-use cmand_core::View;
-use cmand_core::agreement::Agreement;
-use cmand_core::agreement::Proposal;
-use cmand_core::precedence::Precedence;
+use cmand_core::changes;
+use cmand_core::changes::Action;
+use cmand_core::changes::Changes;
 use cmand_core::seal::Secret;
-use tokio::sync::mpsc;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::Instant;
 
-use crate::Args;
-use crate::Error;
+use crate::args::Args;
+use crate::clock::clock;
+use crate::commands::Caller;
+use crate::commands::Command;
+use crate::commands::Commands;
 use crate::convert;
-use crate::engine::Caller;
-use crate::engine::Command;
-use crate::engine::Engine;
-use crate::engine::Notice;
+use crate::error::Error;
+use crate::kernel::Finding;
 use crate::memory::Memory;
-use crate::notices;
+use crate::notices::Notice;
 use crate::notices::Notices;
 use crate::notices::Posted;
-use answers::Answers;
-use configuration::Motive;
-use keys::KeyChange;
-use validator::Validator;
+use executor::Executor;
+use fencing::Fencing;
+use groups::Groups;
+use ports::Ports;
+use status::JoinTimes;
+use subscribers::Subscribers;
 
 /// The others must agree to a leave within this many detection times.
 const LEAVE_DETECTIONS: u32 = 5;
 
-/// Notices and requests taken before signals and timers are looked at again.
+/// Notices and requests that are handled before signals and timers are polled again.
 const MORE: usize = 64;
 
-/// How long the end waits until the kernel has heard of a clean leave. It answers at once, and
-/// what it says otherwise changes nothing.
+/// How long an exit waits for the kernel thread to report a clean leave.
 const FAREWELL_LIMIT: Duration = Duration::from_secs(1);
 
 /// The resources that the service needs.
 pub(crate) struct Setup<'a> {
     pub(crate) args: &'a Args,
-    pub(crate) config: Config,
-    pub(crate) node: config::Node,
-    /// The file that `config` is.
-    pub(crate) text: String,
+    pub(crate) me: NodeId,
     pub(crate) log: &'a Log,
     pub(crate) memory: Memory,
     pub(crate) manager: Manager,
-    /// Findings of the kernel thread about the lock manager, for the core; ends with that thread.
-    pub(crate) findings: UnboundedReceiver<Command>,
-    /// The key in the key file.
-    pub(crate) key: Secret,
-    /// The key stored beside the key file, to which an earlier incarnation agreed.
-    pub(crate) next_key: Option<Secret>,
+    /// Closed when the kernel thread exits.
+    pub(crate) findings: UnboundedReceiver<Finding>,
 }
 
 struct Service<'a> {
     setup: Setup<'a>,
-    server: Server<Request>,
-    engine: Engine,
-    /// Subscribers and their names.
-    subscribers: BTreeMap<ClientId, String>,
-    /// The client that is this node's member of each group.
-    owners: BTreeMap<String, ClientId>,
-    /// Questions whether a node lives, until the core has answered.
-    probes: BTreeMap<u64, Caller>,
-    next_probe: u64,
-    /// The client that is notified when a fenced boot is heard.
-    watcher: Option<ClientId>,
-    /// The client that handles fencing in a tie.
-    tie_breaker: Option<ClientId>,
-    /// The tie that the core told last; none if there is none now.
-    tie: Option<Tie>,
-    /// The nodes that have to be fenced, as the fence daemon said last.
-    victims: Vec<NodeId>,
-    /// Joins that the core has not answered.
-    joins: BTreeMap<(ClientId, u64), String>,
-    view: Option<View>,
-    quorum: Option<(bool, String)>,
-    expelled: Option<String>,
-    /// When each member of the view joined: its incarnation, and seconds since the epoch.
-    joined_at: BTreeMap<u32, (u64, u64)>,
-    leaving: bool,
+    ports: Ports,
+    subscribers: Subscribers,
+    groups: Groups,
+    fencing: Fencing,
+    join_times: JoinTimes,
+    changes: Changes<Config>,
+    executor: Executor,
     /// The leave that a client asked for, until the core has answered.
     leave_asked: Option<Caller>,
-    /// The clients that answer pings to show that they work.
-    answers: Answers,
-    /// The membership thread was asked whether it turns, and has not answered.
+    /// Set while this node is leaving.
+    leave_deadline: Option<Instant>,
+    /// A [`Command::Turn`] is unanswered.
     is_turning: bool,
-    /// Whether members agree to another configuration.
-    agreement: Agreement,
-    /// The caller that pushed a configuration on this node, until the push is accepted or refused.
-    push: Option<Caller>,
-    /// Why this node has proposed a file by itself, until it hears what became of it.
-    motive: Option<Motive>,
-    /// Whether this node's file or another member's prevails.
-    precedence: Precedence,
-    validator: Validator,
-    /// The file that all agreed to until it is in force here, and who pushed it.
-    awaited: Option<(String, String)>,
-    /// Files that this node's memory has, or why not.
-    kept: (UnboundedSender<Kept>, UnboundedReceiver<Kept>),
-    /// A problem with this node's file that does not stop the node from working.
-    config_trouble: Option<String>,
-    /// Another key, while members agree on it.
-    keys: KeyChange,
-}
-
-/// A proposal, and whether this node remembers it.
-type Kept = (Proposal, Result<(), String>);
-
-/// Whether the service goes on or ends.
-enum Flow {
-    On,
-    End,
+    is_done: bool,
 }
 
 /// Serves until the node has left.
 pub(crate) async fn run(
     setup: Setup<'_>,
+    changes: Changes<Config>,
     blocked: Blocked,
-    start: impl FnOnce(Notices) -> Result<Engine, Error>,
+    start: impl FnOnce(Notices) -> Result<Commands, Error>,
 ) -> Result<(), Error> {
-    let system = |source| Error::System {
-        what: "cannot set up signal handling",
-        source,
-    };
     let server = Server::bind_with(&setup.args.socket, cmand_client::binary::decode_send)?;
     let (sender, mut notices) = Notices::new(server.bypass());
-    let engine = start(sender)?;
-    // After the last thread has begun. On a busy node messages would wait here for their turn.
+    let core = start(sender)?;
+    // After the last thread has started. On a busy node, messages would otherwise wait here.
     realtime::enter_below();
-    let mut signals = blocked.listen().map_err(system)?;
-    // Also without an address to wait for: clients are served, and a time limit of starts would end
-    // a daemon that has nothing to do but to wait.
+    let mut signals = blocked.listen().map_err(|source| Error::System {
+        what: "cannot set up signal handling",
+        source,
+    })?;
+    // Even without an address: clients are served, and a start timeout would kill the daemon.
     setup.manager.tell(State::Ready);
     let mut service = Service {
-        answers: Answers::new(setup.config.cluster.answer_ms),
-        agreement: Agreement::new(NodeId(setup.node.id)),
-        keys: KeyChange::new(&setup),
-        push: None,
-        motive: None,
-        precedence: Precedence::new(NodeId(setup.node.id)),
-        validator: Validator::new(&setup.args.socket),
-        awaited: None,
-        kept: mpsc::unbounded_channel(),
-        config_trouble: None,
+        executor: Executor::new(setup.args, setup.me),
         setup,
-        server,
-        engine,
-        subscribers: BTreeMap::new(),
-        owners: BTreeMap::new(),
-        probes: BTreeMap::new(),
-        next_probe: 0,
-        watcher: None,
-        tie_breaker: None,
-        tie: None,
-        victims: Vec::new(),
-        joins: BTreeMap::new(),
-        view: None,
-        quorum: None,
-        expelled: None,
-        joined_at: BTreeMap::new(),
-        leaving: false,
+        ports: Ports { server, core },
+        subscribers: Subscribers::default(),
+        groups: Groups::new(),
+        fencing: Fencing::default(),
+        join_times: JoinTimes::default(),
+        changes,
         leave_asked: None,
+        leave_deadline: None,
         is_turning: false,
+        is_done: false,
     };
     let result = service.serve(&mut notices, &mut signals).await;
-    service.setup.manager.tell(State::Stopping);
-    let Service {
-        engine,
-        server,
-        mut setup,
-        ..
-    } = service;
-    server.shutdown().await;
-    // Without it the membership thread ends, and then the kernel's, which has told by then that
-    // this node has left: its last words are not said.
-    drop(engine);
+    let (mut setup, ports) = (service.setup, service.ports);
+    setup.manager.tell(State::Stopping);
+    ports.server.shutdown().await;
+    // This stops the membership thread and then the kernel thread, which first withdraws the death
+    // notices if the node has left.
+    drop(ports.core);
     let ended = async { while setup.findings.recv().await.is_some() {} };
     let _ = tokio::time::timeout(FAREWELL_LIMIT, ended).await;
     result
+}
+
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
 }
 
 impl Service<'_> {
@@ -227,133 +154,118 @@ impl Service<'_> {
         notices: &mut UnboundedReceiver<Posted>,
         signals: &mut Signals,
     ) -> Result<(), Error> {
-        let mut deadline = None;
+        self.run_changes()?;
         let mut handled = 0;
-        loop {
-            if self.leaving && deadline.is_none() {
-                let detection_ms = u64::from(self.setup.config.cluster.detection_ms);
-                let limit = Duration::from_millis(detection_ms) * LEAVE_DETECTIONS;
-                deadline = Some(tokio::time::Instant::now() + limit);
-            }
-            let expired = async {
-                match deadline {
-                    Some(at) => tokio::time::sleep_until(at).await,
-                    None => std::future::pending().await,
-                }
-            };
-            let flow = tokio::select! {
-                // Notices from the core come before new requests from clients.
-                biased;
-                // Before all of it: with much to do the service manager must hear that it is done.
-                () = self.setup.manager.due(), if !self.is_turning => self.turn()?,
-                notice = notices.recv() => self.handle_notice(notice.ok_or(Error::EngineGone)?)?,
-                signal = signals.told_to_end() => self.handle_signal(signal)?,
-                () = expired => {
-                    let reason = self.quorum.as_ref().map(|(_, reason)| reason.clone());
-                    let reason = reason.filter(|reason| !reason.is_empty());
-                    let text = reason.unwrap_or_else(|| "the agreement timed out".to_owned());
-                    return Err(Error::NotLeft(text));
-                }
-                input = self.server.next() => self.handle_input(input)?,
-                Some(finding) = self.setup.findings.recv() => {
-                    self.engine.command(finding)?;
-                    Flow::On
-                }
-                Some((of, result)) = self.kept.1.recv() => {
-                    self.give_verdict(of, result)?;
-                    Flow::On
-                }
-                Some(validated) = self.validator.next() => {
-                    self.handle_validated(validated)?;
-                    Flow::On
-                }
-                () = self.keys.due() => {
-                    self.handle_key_timeout()?;
-                    Flow::On
-                }
-                () = self.answers.due() => {
-                    self.ask_clients()?;
-                    Flow::On
-                }
-            };
-            if matches!(flow, Flow::End)
-                || matches!(self.take_more(notices, &mut handled)?, Flow::End)
-            {
-                return Ok(());
-            }
-            self.engine.wake()?;
+        while !self.is_done {
+            self.ports.core.wake()?;
             // Queued output is written before more is added, or clients would fall too far behind.
             // After a single message the next wait does that, and a yield would poll once more.
             if handled >= MORE {
                 handled = 0;
                 tokio::task::yield_now().await;
             }
-        }
-    }
-
-    /// Takes what is there without waiting: messages of groups come in bursts, and each wait costs
-    /// more than a message. `handled` counts them, with the one before the call, up to [`MORE`].
-    fn take_more(
-        &mut self,
-        notices: &mut UnboundedReceiver<Posted>,
-        handled: &mut usize,
-    ) -> Result<Flow, Error> {
-        while *handled < MORE {
-            *handled += 1;
-            let flow = if let Ok(notice) = notices.try_recv() {
-                self.handle_notice(notice)?
-            } else if let Some(input) = self.server.try_next() {
-                self.handle_input(input)?
-            } else {
-                return Ok(Flow::On);
-            };
-            if matches!(flow, Flow::End) {
-                return Ok(flow);
+            self.handle_next(notices, signals).await?;
+            // Group messages come in bursts, and a wait costs more than a message.
+            while handled < MORE && !self.is_done {
+                handled += 1;
+                if let Ok(notice) = notices.try_recv() {
+                    self.handle_notice(notice)?;
+                } else if let Some(input) = self.ports.server.try_next() {
+                    self.handle_input(input)?;
+                } else {
+                    break;
+                }
             }
         }
-        Ok(Flow::On)
+        Ok(())
     }
 
-    /// Sends the membership thread a question that goes round with its work: a keep-alive says that
-    /// both loops turn.
-    fn turn(&mut self) -> Result<Flow, Error> {
-        self.is_turning = true;
-        self.engine.command(Command::Turn)?;
-        Ok(Flow::On)
+    /// Waits for one input, and handles it.
+    async fn handle_next(
+        &mut self,
+        notices: &mut UnboundedReceiver<Posted>,
+        signals: &mut Signals,
+    ) -> Result<(), Error> {
+        let timeout_ms = self.changes.next_timeout().map(|at| at.since(clock()));
+        let timeout = timeout_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
+        tokio::select! {
+            // The keep-alive must not starve under load, and notices precede new requests.
+            biased;
+            // A keep-alive makes a round trip, to show that both threads are responsive.
+            () = self.setup.manager.due(), if !self.is_turning => {
+                self.is_turning = true;
+                self.ports.core.put(Command::Turn);
+            }
+            notice = notices.recv() => self.handle_notice(notice.ok_or(Error::EngineGone)?)?,
+            signal = signals.told_to_end() => self.handle_signal(signal)?,
+            () = sleep_until(self.leave_deadline) => {
+                let reason = self.subscribers.why_inquorate().unwrap_or("the agreement timed out");
+                return Err(Error::NotLeft(reason.to_owned()));
+            }
+            input = self.ports.server.next() => self.handle_input(input)?,
+            Some(found) = self.setup.findings.recv() => self.ports.core.put(Command::Kernel(found)),
+            Some(outcome) = self.executor.next() => self.changes.handle_outcome(clock(), outcome),
+            () = sleep_until(timeout) => self.changes.handle_timeout(clock()),
+            () = sleep_until(Some(self.groups.ping_at())) => {
+                let answer_ms = self.config().cluster.answer_ms;
+                self.groups.ping(&self.ports, &self.subscribers, answer_ms);
+            }
+        }
+        self.run_changes()
     }
 
-    /// Leaves, unless a client is a member of a group here: it would fail in it, which for one that
-    /// uses lockspaces means that this node is reset.
-    fn handle_signal(&mut self, signal: &str) -> Result<Flow, Error> {
-        if self.leaving {
+    fn config(&self) -> &Config {
+        &self.changes.active().settings
+    }
+
+    /// Executes the actions of [`Changes`]. This must follow each of its inputs.
+    fn run_changes(&mut self) -> Result<(), Error> {
+        while let Some(action) = self.changes.next_action() {
+            let (ports, active, memory) = (&self.ports, self.changes.active(), &self.setup.memory);
+            // The action may block on the disk.
+            ports.core.wake()?;
+            if let Action::Report(changes::Event::ConfigActivated(_)) = action {
+                let version = active.version;
+                self.subscribers.publish(ports, &Event::Config { version });
+                self.groups.restart_pings();
+            }
+            if let Some(outcome) = self.executor.execute(action, active, ports, memory) {
+                self.changes.handle_outcome(clock(), outcome);
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves, unless a local client is in a group. That client would fail in its group, and a node
+    /// with lockspaces would be fenced.
+    fn handle_signal(&mut self, signal: &str) -> Result<(), Error> {
+        if self.leave_deadline.is_some() {
             return Err(Error::NotLeft("received a second stop signal".to_owned()));
         }
-        for (group, client) in &self.owners {
-            let client = self.name_of(*client);
+        for (group, client) in self.groups.owners() {
             tracing::warn!(
                 signal,
                 group,
-                client,
+                client = self.subscribers.name(*client),
                 "refusing to stop: a client is still in a group; stop that client first"
             );
         }
-        if !self.owners.is_empty() {
-            return Ok(Flow::On);
+        if self.groups.owners().is_empty() {
+            tracing::info!(signal, "leaving the cluster");
+            self.start_leave_timer();
+            let leave = Request::Leave { force: true };
+            self.ports.core.put(Command::Request(None, leave));
         }
-        tracing::info!(signal, "leaving the cluster");
-        self.leaving = true;
-        let (caller, force) = (None, true);
-        self.engine.command(Command::Leave { caller, force })?;
-        Ok(Flow::On)
+        Ok(())
     }
 
-    fn name_of(&self, client: ClientId) -> &str {
-        self.subscribers
-            .get(&client)
-            .map_or("unknown", String::as_str)
+    fn start_leave_timer(&mut self) {
+        let detection = Duration::from_millis(self.config().cluster.detection_ms.into());
+        let deadline = Instant::now() + detection * LEAVE_DETECTIONS;
+        self.leave_deadline.get_or_insert(deadline);
     }
 
-    fn handle_input(&mut self, input: Input<Request>) -> Result<Flow, Error> {
+    fn handle_input(&mut self, input: Input<Request>) -> Result<(), Error> {
         match input {
             Input::Request {
                 client,
@@ -362,537 +274,201 @@ impl Service<'_> {
                 request,
             } => {
                 let caller = Caller { client, id };
-                match self.handle_request(caller, peer, request) {
-                    Ok(Some(command)) => self.engine.command_soon(command),
-                    Ok(None) => {}
-                    Err(refusal) => self.reply(caller, Err(refusal)),
+                if let Err(refusal) = self.handle_request(caller, peer, request) {
+                    self.ports.reply(caller, Err(refusal));
                 }
             }
-            Input::Gone { client } => self.handle_gone(client)?,
+            Input::Gone { client } => {
+                let name = self.subscribers.name(client);
+                self.groups.handle_gone(&self.ports, client, name);
+                self.fencing.handle_gone(&self.ports, client);
+                self.subscribers.remove(client);
+            }
         }
-        Ok(Flow::On)
+        self.run_changes()
     }
 
-    fn reply(&self, caller: Caller, reply: Result<Reply, Refusal>) {
-        self.server.reply(caller.client, caller.id, reply);
-    }
-
-    /// Answers, or gives the command that will be answered.
     fn handle_request(
         &mut self,
         caller: Caller,
         peer: Peer,
         request: Request,
-    ) -> Result<Option<Command>, Refusal> {
+    ) -> Result<(), Refusal> {
         if !request.is_public() {
             peer.require_privileged()?;
         }
-        Ok(match request {
-            Request::Status => Some(Command::Status {
-                caller,
-                nodes: false,
-            }),
-            Request::Nodes => Some(Command::Status {
-                caller,
-                nodes: true,
-            }),
-            Request::Dump => {
-                self.reply(caller, Ok(Reply::Dump(self.setup.log.dump())));
-                None
+        let (ports, active) = (&self.ports, self.changes.active());
+        match request {
+            Request::Status | Request::Nodes | Request::AcceptConfig => {
+                ports.forward(caller, request);
             }
+            Request::KeepOut { .. } | Request::Unblock => ports.accept(caller, request),
+            Request::Dump => ports.reply(caller, Ok(Reply::Dump(self.setup.log.dump()))),
+            Request::Config => ports.reply(caller, Ok(Reply::Config(active.text.clone()))),
             Request::Subscribe { client, answers } => {
-                self.subscribe(caller, client);
+                ports.done(caller);
+                self.subscribers.add(ports, caller.client, client);
                 if answers {
-                    self.answers.promise(caller.client);
+                    self.groups.enable_pings(caller.client);
                 }
-                None
             }
             Request::Pong => {
-                self.reply(caller, Ok(Reply::Done));
-                let client = caller.client.0;
-                Some(Command::ClientAnswered { client })
+                ports.done(caller);
+                ports.core.put(Command::ClientAnswered(caller.client));
             }
-            Request::GroupJoin { group } => Some(self.join(caller, group, false)?),
-            Request::GroupJoinStateless { group } => Some(self.join(caller, group, true)?),
             Request::Binary => {
-                self.reply(caller, Ok(Reply::Done));
-                self.server.set_framing(caller.client, Framing::Binary);
-                None
+                ports.done(caller);
+                ports.server.set_framing(caller.client, Framing::Binary);
             }
-            Request::GroupLeave { group } => {
-                self.check_owner(caller, &group)?;
-                Some(Command::LeaveGroup { caller, group })
+            Request::GroupJoin { ref group } | Request::GroupJoinStateless { ref group } => {
+                self.groups.join(caller, group, &self.subscribers)?;
+                ports.forward(caller, request);
             }
-            Request::GroupSend { group, payload } => {
-                self.check_owner(caller, &group)?;
-                Some(Command::Send {
-                    caller,
-                    group,
-                    payload,
-                })
+            Request::GroupLeave { ref group } | Request::GroupSend { ref group, .. } => {
+                self.groups.check_owner(caller, group)?;
+                ports.forward(caller, request);
             }
-            Request::Probe { node, boot_id } => Some(self.probe(caller, node, boot_id)?),
-            Request::WatchEnded { ended } => {
-                self.watcher = Some(caller.client);
-                self.reply(caller, Ok(Reply::Done));
-                let ended = ended.iter().map(|ended| (ended.node, ended.boot_id));
-                Some(Command::WatchEnded {
-                    ended: ended.collect(),
-                })
+            Request::Probe { node, boot_id } => {
+                let token = self.fencing.probe(caller, node, &active.settings)?;
+                ports.core.put(Command::Probe(caller, token, node, boot_id));
             }
-            Request::KeepOut { nodes } => {
-                self.reply(caller, Ok(Reply::Done));
-                let nodes = nodes.iter().map(|kept| (kept.node, kept.boot_id));
-                Some(Command::KeepOut {
-                    nodes: nodes.collect(),
-                })
+            Request::WatchEnded { .. } => {
+                self.fencing.watch_boots(caller.client);
+                ports.accept(caller, request);
             }
-            Request::KeepListed { view, nodes } => {
-                self.reply(caller, Ok(Reply::Done));
-                self.victims.clone_from(&nodes);
-                Some(Command::KeepListed { view, nodes })
+            Request::KeepListed { ref nodes, .. } => {
+                self.changes.set_victims(nodes);
+                ports.accept(caller, request);
             }
             Request::WatchTies => {
-                self.tie_breaker = Some(caller.client);
-                self.reply(caller, Ok(Reply::Done));
-                self.server.event(caller.client, Event::Tie(self.tie));
-                None
+                ports.done(caller);
+                self.fencing.watch_ties(ports, caller.client);
             }
-            Request::TieBroken { tie, fencing } => {
-                if self.tie_breaker != Some(caller.client) {
-                    let message = "only the client that watches ties can report a tie as resolved";
-                    return Err(Refusal::new(RefusalKind::Invalid, message));
-                }
-                self.reply(caller, Ok(Reply::Done));
-                Some(Command::TieBroken { tie, fencing })
+            Request::TieBroken { .. } => {
+                self.fencing.check_tie_watcher(caller.client)?;
+                ports.accept(caller, request);
             }
-            Request::Unblock => {
-                self.reply(caller, Ok(Reply::Done));
-                Some(Command::Unblock)
+            Request::PushConfig { text } => self.executor.push(&mut self.changes, caller, text)?,
+            Request::RotateKey { key } => {
+                let key = Secret(key.0);
+                self.executor.rotate(&mut self.changes, caller, key)?;
             }
-            Request::AcceptConfig => Some(Command::AcceptConfig { caller }),
-            Request::Config => {
-                self.reply(caller, Ok(Reply::Config(self.setup.text.clone())));
-                None
-            }
-            Request::PushConfig { text } => Some(self.push_config(caller, text)?),
-            Request::RotateKey { key } => Some(self.rotate_key(caller, Secret(key.0))?),
-            Request::Leave { force } => {
+            Request::Leave { .. } => {
                 self.leave_asked = Some(caller);
-                let caller = Some(caller);
-                Some(Command::Leave { caller, force })
+                ports.forward(caller, request);
             }
-        })
-    }
-
-    /// Asks the members of groups whether they work.
-    fn ask_clients(&mut self) -> Result<(), Error> {
-        let owners: BTreeSet<ClientId> = self.owners.values().copied().collect();
-        for client in self.answers.ask(&owners) {
-            let name = self.name_of(client).to_owned();
-            self.server.event(client, &Event::Ping);
-            let client = client.0;
-            self.engine.command(Command::ClientAsked { client, name })?;
         }
         Ok(())
     }
 
-    /// The command for a question whether a node lives.
-    fn probe(
-        &mut self,
-        caller: Caller,
-        node: NodeId,
-        boot: Option<BootId>,
-    ) -> Result<Command, Refusal> {
-        if self.setup.config.node(node.0).is_none() {
-            let message = format!(
-                "no node has the id {node}; if it was removed from the configuration, add it again \
-                 until it is fenced"
-            );
-            return Err(Refusal::new(RefusalKind::NotFound, message));
-        }
-        let token = self.next_probe;
-        self.next_probe += 1;
-        self.probes.insert(token, caller);
-        Ok(Command::Probe { token, node, boot })
-    }
-
-    fn subscribe(&mut self, caller: Caller, name: String) {
-        tracing::debug!(client = %caller.client, name, "subscribed");
-        self.subscribers.insert(caller.client, name);
-        self.reply(caller, Ok(Reply::Done));
-        if let Some(reason) = &self.expelled {
-            let reason = reason.clone();
-            return self.server.event(caller.client, Event::Expelled { reason });
-        }
-        if let Some(view) = &self.view {
-            let view = Event::View(view.clone());
-            self.server.event(caller.client, view);
-        }
-        if let Some((quorate, reason)) = self.quorum.clone() {
-            self.server
-                .event(caller.client, Event::Quorum { quorate, reason });
-        }
-    }
-
-    /// A group has one member per node: the first client that asks.
-    fn join(
-        &mut self,
-        caller: Caller,
-        group: String,
-        is_stateless: bool,
-    ) -> Result<Command, Refusal> {
-        if !self.subscribers.contains_key(&caller.client) {
-            let message =
-                "subscribe before joining a group: group messages are delivered as events";
-            return Err(Refusal::new(RefusalKind::Invalid, message));
-        }
-        if let Some(owner) = self.owners.get(&group) {
-            let message = format!(
-                "client {} on this node is already a member of group {group:?}",
-                self.name_of(*owner)
-            );
-            return Err(Refusal::new(RefusalKind::Busy, message));
-        }
-        self.owners.insert(group.clone(), caller.client);
-        self.joins.insert((caller.client, caller.id), group.clone());
-        Ok(Command::Join {
-            caller,
-            group,
-            is_stateless,
-        })
-    }
-
-    fn check_owner(&self, caller: Caller, group: &str) -> Result<(), Refusal> {
-        if self.owners.get(group) == Some(&caller.client) {
-            return Ok(());
-        }
-        let message = format!("this client is not a member of group {group:?}");
-        Err(Refusal::new(RefusalKind::NotFound, message))
-    }
-
-    /// A client that is gone without leaving its groups has failed in them.
-    fn handle_gone(&mut self, client: ClientId) -> Result<(), Error> {
-        let name = self.subscribers.remove(&client);
-        // In the order of their names, and all before the client's successor can join any: whoever
-        // sees that one in the first group knows that the failure in the others was before.
-        let groups = self.owners.iter().filter(|(_, owner)| **owner == client);
-        let groups: Vec<String> = groups.map(|(group, _)| group.clone()).collect();
-        for group in groups {
-            tracing::warn!(
-                group,
-                client = name.as_deref(),
-                "client disconnected without leaving its group"
-            );
-            self.owners.remove(&group);
-            self.engine.command(Command::FailGroup { group })?;
-        }
-        self.answers.gone(&self.engine, client)?;
-        self.joins.retain(|(owner, _), _| *owner != client);
-        self.probes.retain(|_, caller| caller.client != client);
-        if self.tie_breaker == Some(client) {
-            self.tie_breaker = None;
-        }
-        if self.watcher == Some(client) {
-            self.watcher = None;
-            self.engine
-                .command(Command::WatchEnded { ended: Vec::new() })?;
-        }
-        Ok(())
-    }
-
-    fn handle_notice(&mut self, (notice, _token): Posted) -> Result<Flow, Error> {
+    fn handle_notice(&mut self, (notice, _token): Posted) -> Result<(), Error> {
         match notice {
+            Notice::Message(message) => self.groups.deliver(&self.ports, message),
+            Notice::Effect(effect) => {
+                self.changes.handle_effect(&effect);
+                self.handle_effect(effect)?;
+                self.run_changes()?;
+            }
+            Notice::Outcome(outcome) => {
+                self.changes.handle_outcome(clock(), outcome);
+                self.run_changes()?;
+            }
+            Notice::Reply(caller, result) => self.handle_reply(caller, result),
+            Notice::Status(caller, request, core) => {
+                self.ports.reply(caller, Ok(self.describe(&request, &core)));
+            }
             Notice::Turned => {
                 self.is_turning = false;
-                let detection_ms = self.setup.config.cluster.detection_ms;
+                let detection_ms = self.config().cluster.detection_ms;
                 self.setup.manager.follow_detection(detection_ms.into());
                 self.setup.manager.turned();
             }
-            Notice::Waiting { reason } => self.setup.manager.tell(State::Status(reason)),
+            Notice::Waiting(reason) => self.setup.manager.tell(State::Status(reason)),
             Notice::Failed(error) => return Err(error),
-            Notice::Answer { caller, result } => self.answer(caller, result)?,
             Notice::CannotLeave(error) => {
                 tracing::warn!(%error, "exiting without a clean leave");
-                return Ok(Flow::End);
+                self.is_done = true;
             }
-            Notice::Status {
-                caller,
-                nodes,
-                status,
-            } => self.answer_status(caller, nodes, &status),
-            Notice::View(view) => {
-                self.agree_on_view(&view)?;
-                self.agree_on_key_in(&view)?;
-                self.handle_view(view);
-                self.pursue_dispute()?;
+        }
+        Ok(())
+    }
+
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the engine and `Changes` handle the rest"
+    )]
+    fn handle_effect(&mut self, effect: Effect) -> Result<(), Error> {
+        let (ports, config) = (&self.ports, &self.changes.active().settings);
+        match effect {
+            Effect::View(view) => {
+                let line = format!("view {}, {} members", view.number, view.members.len());
+                self.setup.manager.tell(State::Status(line));
+                self.join_times.handle_view(&view);
+                self.subscribers.set_view(ports, view);
             }
-            Notice::Told { from, payload } => self.handle_told(from, &payload)?,
-            Notice::Quorum { quorate, reason } => {
-                self.quorum = Some((quorate, reason.clone()));
-                self.tell_all(&Event::Quorum { quorate, reason });
+            Effect::Quorum { quorate, reason } => {
+                self.subscribers.set_quorum(ports, quorate, reason);
             }
-            Notice::Group(view) => self.handle_group(view)?,
-            Notice::Message(message) => {
-                if let Some(member) = self.member_of(&message.group) {
-                    let encode = |framing| notices::encode(&[message], framing);
-                    self.server.frames(member, encode);
-                }
-            }
-            Notice::Expected { of, result } => self.expected(of, result)?,
-            Notice::KeyExpected { of, result } => self.judge_key(of, result)?,
-            Notice::Key(news) => self.handle_key_news(news)?,
-            Notice::Reconfigured => self.reconfigured()?,
-            Notice::Count { node, counts } => self.count_votes(node, counts)?,
-            Notice::Behind { node, at } => self.offer_file(node, at)?,
-            Notice::Offered {
-                from,
-                text,
-                is_active,
-            } => self.handle_offer(from, text, is_active)?,
-            Notice::Expelled { reason } => {
-                self.tell_all(&Event::Expelled {
-                    reason: reason.clone(),
-                });
+            Effect::Group(view) => self.groups.handle_view(ports, self.setup.me, view),
+            Effect::Expelled { reason } => {
                 let line = format!("expelled: {reason}");
                 self.setup.manager.tell(State::Status(line));
-                self.expelled = Some(reason);
-                self.end_agreement()?;
-                self.end_key_change()?;
+                self.subscribers.set_expelled(ports, reason);
             }
-            Notice::Rejoining { dropped } => {
-                self.disconnect_members(&dropped)?;
-                self.view = None;
-                self.end_agreement()?;
-                self.end_key_change()?;
+            Effect::Rejoining { dropped, .. } => {
+                self.groups.disconnect(ports, &dropped);
+                self.subscribers.clear_view();
             }
-            Notice::Refused { reason } => return Err(Error::Refused(reason)),
-            Notice::Left => {
+            Effect::Refused { reason } => return Err(Error::Refused(reason)),
+            Effect::Left => {
                 tracing::info!("left the cluster");
-                return Ok(Flow::End);
+                self.is_done = true;
             }
-            Notice::Remember { view_floor, config } => {
-                let done = self.engine.report_of_write(view_floor);
+            Effect::Remember { view_floor, config } => {
+                let done = ports.core.on_stored(view_floor);
                 self.setup.memory.keep(view_floor, config, done);
             }
-            Notice::Probed { token, alive } => {
-                if let Some(caller) = self.probes.remove(&token) {
-                    self.reply(caller, Ok(Reply::Alive(alive)));
-                }
-            }
-            Notice::Returned {
+            Effect::Probed { token, alive } => self.fencing.handle_probed(ports, token, alive),
+            Effect::Tie(tie) => self.fencing.handle_tie(ports, tie, config),
+            Effect::Returned {
                 node,
                 incarnation,
                 boot,
                 stale_view,
             } => {
-                if let Some(watcher) = self.watcher {
-                    let event = Event::Returned {
-                        node,
-                        incarnation,
-                        boot_id: boot,
-                        stale_view,
-                    };
-                    self.server.event(watcher, event);
-                }
+                let event = Event::Returned {
+                    node,
+                    incarnation,
+                    boot_id: boot,
+                    stale_view,
+                };
+                self.fencing.report_boot(ports, &event);
             }
-            Notice::Tie(tie) => {
-                self.tie = tie;
-                let has_fencing = self.setup.config.fence.enabled;
-                match (self.tie_breaker, tie) {
-                    (Some(client), _) => self.server.event(client, Event::Tie(tie)),
-                    (None, Some(tie)) if tie.view > 0 && has_fencing => tracing::warn!(
-                        node = %tie.node,
-                        "the other node is unreachable and cannot be fenced, because fenced is not \
-                         running here; start fenced"
-                    ),
-                    (None, _) => {}
-                }
-            }
-            Notice::NotProbed { token, error } => {
-                if let Some(caller) = self.probes.remove(&token) {
-                    self.reply(caller, Err(convert::refusal(&error)));
-                }
-            }
-            Notice::Accepted { caller, beside } => self.reply(caller, Ok(Reply::Accepted(beside))),
-        }
-        Ok(Flow::On)
-    }
-
-    fn tell_all(&self, event: &Event) {
-        for client in self.subscribers.keys() {
-            self.server.event(*client, event);
-        }
-    }
-
-    fn answer(&mut self, caller: Caller, result: Result<(), RequestError>) -> Result<(), Error> {
-        // Only a refusal is answered so.
-        if self.push == Some(caller) {
-            self.push = None;
-        }
-        self.keys.refused(caller);
-        if self.leave_asked == Some(caller) {
-            self.leave_asked = None;
-            self.leaving |= result.is_ok();
-        }
-        let joined = self.joins.remove(&(caller.client, caller.id));
-        if let (Some(group), Err(_)) = (&joined, &result) {
-            self.disown(group)?;
-        }
-        let result = result.map(|()| Reply::Done);
-        self.reply(caller, result.map_err(|error| convert::refusal(&error)));
-        Ok(())
-    }
-
-    /// A group has no local member any more. A client that is in no other group is not waited for.
-    fn disown(&mut self, group: &str) -> Result<(), Error> {
-        let Some(owner) = self.owners.remove(group) else {
-            return Ok(());
-        };
-        match self.owners.values().any(|other| *other == owner) {
-            true => Ok(()),
-            false => self.answers.released(&self.engine, owner),
-        }
-    }
-
-    /// Closes the connections of the local members that the core has dropped from these groups.
-    fn disconnect_members(&mut self, groups: &[String]) -> Result<(), Error> {
-        for group in groups {
-            if let Some(member) = self.member_of(group) {
-                self.server.close(member);
-                self.disown(group)?;
-            }
+            _ => {}
         }
         Ok(())
     }
 
-    fn handle_view(&mut self, view: View) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now = now.map_or(0, |since| since.as_secs());
-        let old = std::mem::take(&mut self.joined_at);
-        for member in &view.members {
-            let (node, incarnation) = (member.node.0, member.incarnation.0);
-            let since = old.get(&node).filter(|(known, _)| *known == incarnation);
-            let since = since.map_or(now, |(_, since)| *since);
-            self.joined_at.insert(node, (incarnation, since));
+    fn handle_reply(&mut self, caller: Caller, result: Result<Reply, RequestError>) {
+        let is_ok = result.is_ok();
+        if self.leave_asked.take_if(|it| *it == caller).is_some() && is_ok {
+            self.start_leave_timer();
         }
-        let members = view.members.len();
-        let line = format!("view {}, {members} members", view.number);
-        self.setup.manager.tell(State::Status(line));
-        self.tell_all(&Event::View(view.clone()));
-        self.view = Some(view);
-    }
-
-    /// The client that views and messages of a group are for. Until the core has answered its join,
-    /// they are of the membership before it, whose client is gone.
-    fn member_of(&self, group: &str) -> Option<ClientId> {
-        let is_unanswered = self.joins.values().any(|joined| joined == group);
-        self.owners.get(group).copied().filter(|_| !is_unanswered)
-    }
-
-    fn handle_group(&mut self, view: GroupView) -> Result<(), Error> {
-        let group = view.group.clone();
-        let me = cmand_core::NodeId(self.setup.node.id);
-        let ended = !view.members.contains(&me);
-        let Some(member) = self.member_of(&group) else {
-            return Ok(());
-        };
-        self.server.event(member, Event::Group(view));
-        if ended { self.disown(&group) } else { Ok(()) }
-    }
-
-    fn answer_status(&self, caller: Caller, nodes: bool, status: &Status) {
-        let reply = if nodes {
-            Reply::Nodes(self.nodes(status))
-        } else {
-            Reply::Status(Box::new(self.status(status)))
-        };
-        self.reply(caller, Ok(reply));
-    }
-
-    fn status(&self, status: &Status) -> cmand_client::Status {
-        let Setup { config, node, .. } = &self.setup;
-        let counters = status.counters.iter();
-        cmand_client::Status {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            protocol: status.protocol,
-            protocol_max: cmand_core::PROTOCOL,
-            config_version: config.cluster.config_version,
-            cluster: config.cluster.name.clone(),
-            key: status.key.to_string(),
-            node: cmand_client::NodeId(node.id),
-            name: node.name.clone(),
-            address: node.address.to_string(),
-            addresses: addresses(node),
-            membership: convert::membership(status.standing),
-            view: status.view,
-            members: status.members,
-            expected_votes: config.cluster.expected_votes,
-            total_votes: status.votes,
-            node_votes: node.votes,
-            quorum: status.quorum,
-            quorate: status.quorate,
-            reason: self.reason(status),
-            groups: self.owners.keys().cloned().collect(),
-            clients: self.subscribers.values().cloned().collect(),
-            foreign: status.foreign.clone(),
-            troubles: status
-                .troubles
-                .iter()
-                .chain(&self.config_trouble)
-                .chain(self.keys.trouble())
-                .cloned()
-                .collect(),
-            longest_pause_ms: status.longest_pause_ms,
-            counters: counters.map(|(name, n)| ((*name).to_owned(), *n)).collect(),
+        if !is_ok {
+            self.fencing.handle_refused(caller);
         }
+        self.groups.handle_reply(&self.ports, caller, is_ok);
+        let result = result.map_err(|error| convert::refusal(&error));
+        self.ports.reply(caller, result);
     }
 
-    /// Why this node may not act; empty if it may.
-    fn reason(&self, status: &Status) -> String {
-        if let Some(expelled) = &self.expelled {
-            return expelled.clone();
+    fn describe(&self, request: &Request, core: &Status) -> Reply {
+        let me = self.setup.me;
+        if matches!(request, Request::Nodes) {
+            return Reply::Nodes(status::nodes(me, core, self.config(), &self.join_times));
         }
-        let lacks_fenced = self.setup.config.fence.enabled && self.tie_breaker.is_none();
-        if self.tie.is_some() && lacks_fenced && !status.quorate {
-            return format!(
-                "{}; fenced is not running on this node: start it",
-                status.reason
-            );
-        }
-        status.reason.clone()
+        let (groups, fencing) = (&self.groups, &self.fencing);
+        let status = status::status(me, core, &self.changes, &self.subscribers, groups, fencing);
+        Reply::Status(Box::new(status))
     }
-
-    fn nodes(&self, status: &Status) -> Vec<cmand_client::Node> {
-        let nodes = self.setup.config.nodes.iter();
-        nodes
-            .filter_map(|node| {
-                let known = status.nodes.get(&cmand_core::NodeId(node.id))?;
-                let joined_at = self.joined_at.get(&node.id).filter(|_| known.member);
-                Some(cmand_client::Node {
-                    node: cmand_client::NodeId(node.id),
-                    name: node.name.clone(),
-                    address: node.address.to_string(),
-                    votes: node.votes,
-                    member: known.member,
-                    heard: known.heard,
-                    silent_ms: known.silent_ms,
-                    longest_silent_ms: known.longest_silent_ms,
-                    incarnation: known.incarnation,
-                    joined_view: known.joined_view,
-                    joined_at: joined_at.map(|(_, since)| *since),
-                    links: if node.id == self.setup.node.id {
-                        convert::own_links(node)
-                    } else {
-                        convert::links(&known.links)
-                    },
-                })
-            })
-            .collect()
-    }
-}
-
-fn addresses(node: &config::Node) -> Vec<String> {
-    let addresses = node.addresses();
-    addresses.map(|(_, address)| address.to_string()).collect()
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Has this node's fenced validate the fencing of a candidate configuration, in the background.
+//! Has this node's fenced validate the fencing of a candidate configuration.
 //!
 //! cmand runs no agent itself: it has real-time priority and a sandbox that agents are not made
 //! for. Without a fenced that knows the request, it checks only that the agents are installed and
@@ -11,14 +11,13 @@ use std::time::Duration;
 
 use cluster_rt::client::CallError;
 use cluster_rt::client::ServerFrame;
-use cluster_rt::config;
-use cmand_core::NodeId;
-use cmand_core::agreement::Proposal;
+use cluster_rt::config::Config;
+use cmand_core::changes::File;
+use cmand_core::changes::Validation;
 use fence_agent::Plan;
 use fenced_client::Finding;
 use fenced_client::Reply;
 use fenced_client::Request;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// How long fenced may take to answer. An agent has 15 seconds to print its metadata.
@@ -30,81 +29,28 @@ const START_LIMIT: Duration = Duration::from_secs(5);
 /// How often to look for its socket meanwhile.
 const START_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why a file is validated.
-#[derive(Debug)]
-pub(super) enum Purpose {
-    /// This node has to vote on it.
-    Vote(Proposal),
-    /// It is this node's file, and the cluster is starting with this older one on another node.
-    /// Errors that both files have do not count.
-    Start { older: String },
-    /// It is this node's file, and a quorate member has offered its older one.
-    Offer { from: NodeId, older: String },
+/// fenced's socket, which is in the same directory as cmand's.
+pub(super) fn socket_beside(cmand: &Path) -> PathBuf {
+    let name = Path::new(fenced_client::SOCKET).file_name();
+    cmand.with_file_name(name.unwrap_or_default())
 }
 
-/// The result of a validation.
-#[derive(Debug)]
-pub(super) struct Validated {
-    pub(super) purpose: Purpose,
-    /// The file that was validated.
-    pub(super) text: String,
-    /// The reason to refuse it.
-    pub(super) result: Result<(), String>,
-}
-
-/// The validations under way.
-#[derive(Debug)]
-pub(super) struct Validator {
-    fenced: PathBuf,
-    sender: mpsc::UnboundedSender<Validated>,
-    receiver: mpsc::UnboundedReceiver<Validated>,
-}
-
-impl Validator {
-    /// `socket`: cmand's control socket. That of fenced is in the same directory.
-    pub(super) fn new(socket: &Path) -> Self {
-        let name = Path::new(fenced_client::SOCKET).file_name();
-        let (sender, receiver) = mpsc::unbounded_channel();
-        Self {
-            fenced: socket.with_file_name(name.unwrap_or_default()),
-            sender,
-            receiver,
-        }
-    }
-
-    /// Starts a validation. [`Self::next`] gives its result.
-    pub(super) fn begin(&self, purpose: Purpose, text: String) {
-        let (fenced, sender) = (self.fenced.clone(), self.sender.clone());
-        tokio::spawn(async move {
-            let errors = match &purpose {
-                Purpose::Start { older } => new_errors(&fenced, &text, older).await,
-                Purpose::Vote(_) | Purpose::Offer { .. } => errors(&fenced, &text).await,
-            };
-            let result = summary(&errors).map_or(Ok(()), Err);
-            // Without a service the daemon is ending.
-            let _ = sender.send(Validated {
-                purpose,
-                text,
-                result,
-            });
-        });
-    }
-
-    /// Waits for the next result. Safe to cancel.
-    pub(super) async fn next(&mut self) -> Option<Validated> {
-        self.receiver.recv().await
-    }
+pub(super) async fn validate(fenced: &Path, validation: &Validation<Config>) -> Result<(), String> {
+    let errors = match validation.baseline() {
+        Some(older) => new_errors(fenced, &validation.file, older).await,
+        None => errors(fenced, &validation.file).await,
+    };
+    summary(&errors).map_or(Ok(()), Err)
 }
 
 /// The errors of a file that an older file does not have.
-async fn new_errors(fenced: &Path, text: &str, older: &str) -> Vec<Finding> {
-    let has_fenced = config::parse(text)
-        .is_ok_and(|config| config.fence.enabled && !config.fence_devices.is_empty());
+async fn new_errors(fenced: &Path, file: &File<Config>, older: &File<Config>) -> Vec<Finding> {
+    let has_fenced = file.settings.fence.enabled && !file.settings.fence_devices.is_empty();
     let deadline = Instant::now() + START_LIMIT;
     while has_fenced && Instant::now() < deadline && fenced_client::connect(fenced).await.is_err() {
         tokio::time::sleep(START_INTERVAL).await;
     }
-    let (mut new, old) = tokio::join!(errors(fenced, text), errors(fenced, older));
+    let (mut new, old) = tokio::join!(errors(fenced, file), errors(fenced, older));
     for old in old {
         if let Some(at) = new.iter().position(|new| new.message == old.message) {
             new.remove(at);
@@ -113,12 +59,12 @@ async fn new_errors(fenced: &Path, text: &str, older: &str) -> Vec<Finding> {
     new
 }
 
-async fn errors(fenced: &Path, text: &str) -> Vec<Finding> {
-    match tokio::time::timeout(ANSWER_LIMIT, ask(fenced, text)).await {
+async fn errors(fenced: &Path, file: &File<Config>) -> Vec<Finding> {
+    match tokio::time::timeout(ANSWER_LIMIT, ask(fenced, &file.text)).await {
         Ok(Ok(Reply::Validated(errors))) => errors,
         Ok(other) => {
             tracing::debug!(error = ?other.err(), "validating without fenced");
-            errors_without_fenced(text)
+            errors_without_fenced(&file.settings)
         }
         Err(_) => {
             let message = "fenced does not answer; see `systemctl status fenced`".to_owned();
@@ -138,24 +84,14 @@ async fn ask(fenced: &Path, text: &str) -> Result<Reply, CallError> {
     }
 }
 
-fn errors_without_fenced(text: &str) -> Vec<Finding> {
-    let finding = |line, message: &String| Finding {
-        line,
-        message: message.clone(),
-    };
-    match config::parse(text) {
-        Ok(config) => {
-            let mut plan = Plan::of_checker(&config);
-            plan.find_agents();
-            plan.errors()
-                .map(|it| finding(it.line, &it.message))
-                .collect()
-        }
-        Err(mistakes) => mistakes
-            .iter()
-            .map(|it| finding(it.line, &it.message))
-            .collect(),
-    }
+fn errors_without_fenced(config: &Config) -> Vec<Finding> {
+    let mut plan = Plan::of_checker(config);
+    plan.find_agents();
+    let findings = plan.errors().map(|error| Finding {
+        line: error.line,
+        message: error.message.clone(),
+    });
+    findings.collect()
 }
 
 /// The first error, and how many follow.

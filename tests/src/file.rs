@@ -18,7 +18,7 @@ pub const ANSWER_MS: u64 = 10_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
     /// Every change raises this number.
-    pub version: u64,
+    pub version: u32,
     /// The votes of each node while it is not absent.
     pub votes: BTreeMap<NodeId, u32>,
     /// Nodes whose votes are not counted until they are back.

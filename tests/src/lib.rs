@@ -60,6 +60,8 @@ pub enum Mistake {
     HangsIgnored,
     /// cmand sends on the first link only.
     OneLink,
+    /// cmand activates a key as soon as it has staged it.
+    KeyEarly,
     /// A message about POSIX locks counts before it is in the group's order.
     AnsweredEarly,
     /// The POSIX locks of a failed node are purged before the node is fenced.
@@ -86,6 +88,7 @@ impl Mistake {
             ("turns-too-short", Self::TurnsTooShort),
             ("hangs-ignored", Self::HangsIgnored),
             ("one-link", Self::OneLink),
+            ("key-early", Self::KeyEarly),
             ("answered-early", Self::AnsweredEarly),
             ("purged-early", Self::PurgedEarly),
             ("joined-blind", Self::JoinedBlind),

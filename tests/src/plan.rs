@@ -23,6 +23,8 @@ pub struct Plan {
     pub file: File,
     /// An operator pushes other files while things go wrong.
     pub pushes: bool,
+    /// An operator rotates the key while faults are injected.
+    pub rotates: bool,
     /// A machine that was fenced needs so much longer to boot, ms.
     pub off_ms: u64,
     /// In a tie of two nodes the one with the higher id gives the other one so much time, ms;
@@ -144,6 +146,7 @@ impl Plan {
             }
             _ => {}
         }
+        plan.rotates = matches!(seed % 10, 5 | 6);
         if plan.nodes > SMALL {
             plan.fit_to_size();
         }
@@ -230,6 +233,7 @@ impl Plan {
             nodes,
             file: File::plain(nodes, two_node),
             pushes: false,
+            rotates: false,
             off_ms: 0,
             quiet_ms: 3_000,
             tie_delay_ms: Some(if locks.is_multiple_of(2) { 0 } else { 5_000 }),
@@ -286,6 +290,12 @@ impl Plan {
             hang_ms: random.pick(&[2_000, 8_000, 30_000]).unwrap_or(2_000),
             hangs_for_good: random.percent(30),
         }
+    }
+
+    /// Whether the configuration or the key changes during the run.
+    #[must_use]
+    pub fn has_changes(&self) -> bool {
+        self.pushes || self.rotates
     }
 
     /// Whether no machine, daemon or network fails as a whole.

@@ -6,12 +6,15 @@
 //! a while, then everything is healed and must come to rest: every operation completed, every lock
 //! given up, nothing left behind.
 
+mod changes;
 mod client;
 mod daemon;
 mod deceit;
 mod disk;
 mod fencing;
+mod files;
 mod hanging;
+mod keys;
 mod machine;
 mod membership;
 mod network;
@@ -19,7 +22,6 @@ mod outage;
 mod plock;
 mod process;
 mod program;
-mod push;
 mod tcp;
 mod transport;
 mod wire;
@@ -27,7 +29,6 @@ mod wire;
 use std::collections::{BTreeMap, VecDeque};
 
 use cmand_core::LinkId;
-use cmand_core::agreement::Word;
 use dlm_core::lockcore::shard::dump::Format;
 use dlm_core::platform::{fail, planted};
 
@@ -151,6 +152,8 @@ enum Event {
     Correct { node: u32, boot: u32 },
     /// An operator pushes a configuration file.
     Push,
+    /// An operator rotates the key.
+    Rotate,
     /// An operator looks for files that only a person can mend.
     MendFiles,
     /// The parts of the network come together.
@@ -208,6 +211,8 @@ pub struct Summary {
     pub absences: u64,
     /// Files that a joining node took from another node.
     pub offers: u64,
+    /// Key rotations that were confirmed to the operator.
+    pub rotations: u64,
     /// Files that an operator had to copy or accept at the end.
     pub mended: u64,
     /// Views that one of two nodes made because its agent lied.
@@ -246,6 +251,7 @@ impl Summary {
             recounts: self.recounts + other.recounts,
             absences: self.absences + other.absences,
             offers: self.offers + other.offers,
+            rotations: self.rotations + other.rotations,
             mended: self.mended + other.mended,
             lies_believed: self.lies_believed + other.lies_believed,
             lies_heard: self.lies_heard + other.lies_heard,
@@ -272,8 +278,7 @@ pub struct World {
     views: Views,
     /// All configuration files that anybody has or proposed.
     files: Vec<File>,
-    /// All that members said about files; a payload is an index.
-    words: Vec<Word>,
+    keys: keys::KeyHistory,
     mistake: Option<Mistake>,
     summary: Summary,
     /// Nothing goes wrong any more.
@@ -361,7 +366,7 @@ impl World {
             truth: Truth::default(),
             views: Views::default(),
             files: vec![plan.file.clone()],
-            words: Vec::new(),
+            keys: keys::KeyHistory::default(),
             mistake,
             summary: Summary::default(),
             healed: false,
@@ -383,6 +388,9 @@ impl World {
         world.change_links();
         let first = world.random.below(world.plan.disturb_ms);
         world.after(world.plan.quiet_ms + first, Event::Disturb);
+        if world.plan.rotates {
+            world.after(3_000, Event::Rotate);
+        }
         if world.plan.pushes {
             world.after(3_000, Event::Push);
         }
@@ -432,7 +440,7 @@ impl World {
     fn run(&mut self) -> Result<(), Violation> {
         let chaos_end = self.now_ms + self.plan.chaos_ms;
         // An operator may have to copy a file first, and to accept it at the next look.
-        let rest_ms = REST_MS + u64::from(self.plan.pushes) * 2 * push::LOOK_MS;
+        let rest_ms = REST_MS + u64::from(self.plan.has_changes()) * 2 * files::LOOK_MS;
         while let Some(((at_ms, number), event)) = self.events.pop_first() {
             self.now_ms = at_ms;
             if !self.healed && at_ms >= chaos_end {
@@ -498,6 +506,7 @@ impl World {
             | Event::Correct { .. }
             | Event::Boot { .. }
             | Event::Push
+            | Event::Rotate
             | Event::MendFiles
             | Event::Mend
             | Event::Links
@@ -629,6 +638,7 @@ impl World {
                 Ok(())
             }
             Event::Push => self.push_file(),
+            Event::Rotate => self.rotate_key(),
             Event::MendFiles => self.mend_files(),
             Event::Disturb => self.disturb(),
             Event::Inspect => {
@@ -725,8 +735,8 @@ impl World {
         self.short_memory_until = 0;
         self.mend();
         self.network.heal();
-        if self.plan.pushes {
-            self.after(push::LOOK_MS, Event::MendFiles);
+        if self.plan.has_changes() {
+            self.after(files::LOOK_MS, Event::MendFiles);
         }
         for node in 1..=self.plan.nodes {
             self.after(4_000, Event::Boot { node });

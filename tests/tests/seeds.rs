@@ -38,6 +38,7 @@
 //! | hangs-ignored | a stopped daemon holds up the cluster for ever |
 //! | one-link | a network that fails costs a view although there is another one |
 //! | snapshot-short | the same, for who joins does not know whom to wait for |
+//! | key-early | a node sends with a key that another member does not have |
 //! | answered-early | members have other POSIX locks after the same messages, and give them twice |
 //! | purged-early | a program is given what one on a node that runs on still holds |
 //! | joined-blind | who joins has other POSIX locks than the others |
@@ -131,6 +132,7 @@ fn runs_are_worth_their_time() {
     assert!(total.plocks > 1_500 && total.deadlocks > 10, "{total:?}");
     assert!(total.ties_fenced > 5 && total.ties_broken > 2, "{total:?}");
     assert!(total.pushes > 30 && total.recounts > 20, "{total:?}");
+    assert!(total.rotations > 15, "{total:?}");
     assert!(total.absences > 0 && total.offers > 3, "{total:?}");
 }
 

@@ -13,7 +13,8 @@ use cmand_core::seal::Keys;
 use cmand_core::wire::{Assembly, Heartbeat, Message};
 use cmand_core::{BootId, LinkId, View};
 
-use super::membership::{CLUSTER, KEY, boot};
+use super::keys::{FIRST_KEY, secret};
+use super::membership::{CLUSTER, boot};
 use super::{World, trace};
 use crate::file::DETECTION_MS;
 use crate::truth::{Violation, broken};
@@ -39,7 +40,7 @@ struct Belief {
 
 /// The heartbeat in a datagram, if it has one.
 fn heartbeat_in(link: LinkId, datagram: &[u8]) -> Option<Heartbeat> {
-    let keys = Keys::new(CLUSTER, &KEY);
+    let keys = Keys::new(CLUSTER, &secret(FIRST_KEY).0);
     let header = keys.claim(link, datagram).ok()?;
     let key = keys.key(header.from, header.incarnation);
     let body = keys.open(&key, &header, datagram).ok()?;

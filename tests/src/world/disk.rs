@@ -9,8 +9,8 @@ use super::{Event, World, trace};
 use crate::truth::Violation;
 
 impl World {
-    /// cmand starts a write. The configuration digest is stored at once, because the simulated
-    /// service, unlike the real one, does not wait for it before it votes on a push.
+    /// cmand starts a write. The configuration digest is stored at once, because the simulator
+    /// completes `Action::SyncState` without waiting for this write.
     pub(super) fn begin_write(&mut self, node: u32, view_floor: u64, config: RememberedConfig) {
         self.machine(node).memory.1 = config;
         if let Some((_, process)) = self.running(node, Who::Cmand) {

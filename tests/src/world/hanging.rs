@@ -7,7 +7,8 @@ use cmand_core::seal::Keys;
 use cmand_core::{DeadWire, Incarnation, LinkId, NodeId};
 use dlm_core::lockcore::connection::Suspicion;
 
-use super::membership::{CLUSTER, KEY};
+use super::keys::secret;
+use super::membership::CLUSTER;
 use super::network::endpoint;
 use super::plock::Step;
 use super::process::{Line, News, Process, Who};
@@ -59,6 +60,7 @@ impl World {
             | Event::Boot { .. }
             | Event::Correct { .. }
             | Event::Push
+            | Event::Rotate
             | Event::MendFiles
             | Event::Mend
             | Event::Links
@@ -155,7 +157,7 @@ impl World {
         let incarnation = Incarnation(kernel.incarnation);
         let up = kernel.links.iter().filter(|(_, link)| link.up);
         let up: Vec<u32> = up.map(|(other, _)| *other).collect();
-        let keys = Keys::new(CLUSTER, &KEY);
+        let keys = Keys::new(CLUSTER, &secret(self.machine(node).kernel_key).0);
         for other in up {
             let word = keys.last_word(NodeId(node), incarnation, NodeId(other), LinkId(0));
             self.put_datagram(node, endpoint(other, LinkId(0)), &word);

@@ -16,6 +16,7 @@ use fenced_core::snapshot::Contents;
 
 use super::daemon::{Daemon, Report};
 use super::fencing::Fenced;
+use super::keys::FIRST_KEY;
 use super::membership::Cmand;
 use super::process::{Process, Who};
 use super::{Event, World, trace};
@@ -71,6 +72,11 @@ pub(super) struct Machine {
     pub(super) own_file: bool,
     /// The cluster's configuration file on its disk, as an index of all files.
     pub(super) file: usize,
+    /// The number of the key in its key file.
+    pub(super) key: u8,
+    pub(super) staged_key: Option<u8>,
+    /// The key from which its kernel's session keys and death notices are derived.
+    pub(super) kernel_key: u8,
     /// The state that cmand keeps on disk.
     pub(super) memory: (u64, RememberedConfig),
     /// The state that fenced keeps on disk.
@@ -108,6 +114,9 @@ impl Machine {
             side: 0,
             own_file: false,
             file: 0,
+            key: FIRST_KEY,
+            staged_key: None,
+            kernel_key: FIRST_KEY,
             memory: (0, RememberedConfig::Nothing),
             fence_memory: Contents::default(),
             paused_until: 0,
@@ -137,6 +146,8 @@ impl Machine {
             side: self.side,
             own_file: false,
             file: self.file,
+            key: self.key,
+            staged_key: self.staged_key,
             memory: self.memory,
             fence_memory: self.fence_memory.clone(),
             ..Self::off()
@@ -225,6 +236,9 @@ impl World {
         let boot = machine.boot + 1;
         *machine = machine.anew(true, boot);
         self.choose_file(node);
+        if self.plan.rotates && self.random.percent(70) {
+            self.copy_key(node);
+        }
         trace!(self, "node {node} boots, boot {boot}");
         for who in [Who::Cmand, Who::Fenced, Who::Controld] {
             self.begin_later(node, who, 300);

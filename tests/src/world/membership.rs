@@ -8,9 +8,10 @@ use cmand_core::{
     RememberedConfig, Tie,
 };
 
+use super::changes::Service;
 use super::hanging::ASK_MS;
-use super::process::{Ask, Line, News, Process, Who};
-use super::push::Clerk;
+use super::keys::secret;
+use super::process::{Ask, End, Line, News, Process, Who};
 use super::{Event, World, trace};
 use crate::Mistake;
 use crate::file::DETECTION_MS;
@@ -19,14 +20,11 @@ use crate::truth::{Violation, broken};
 /// Name of the cluster.
 pub(super) const CLUSTER: &str = "sim";
 
-/// The secret that all nodes of the cluster share.
-pub(super) const KEY: [u8; 32] = [7; 32];
-
 /// A running cmand: its core and who is connected with it.
 pub(super) struct Cmand {
     pub(super) process: u64,
     pub(super) core: Core,
-    pub(super) clerk: Clerk,
+    pub(super) service: Service,
     /// The incarnation of this cmand.
     pub(super) incarnation: u64,
     /// Clients that hear of views.
@@ -75,6 +73,8 @@ pub(super) enum Update {
     BestLink { other: u32, link: LinkId },
     /// Whether this node may act.
     Quorum(bool),
+    /// The number of the cluster's new key.
+    Key(u8),
 }
 
 pub(super) fn boot(node: u32, boot_number: u32) -> BootId {
@@ -103,7 +103,7 @@ impl World {
         }
         Config {
             cluster: CLUSTER.to_owned(),
-            key: KEY.to_vec(),
+            key: secret(self.machine(node).key).0,
             node: NodeId(node),
             incarnation: Incarnation(self.random.next_u64()),
             boot: boot(node, boot_number),
@@ -128,11 +128,12 @@ impl World {
         let mut core = Core::new(config, Instant(self.now_ms));
         // Until fenced has spoken, nobody knows who has to be fenced.
         core.keep_listed(0, &[]);
-        let clerk = Clerk::new(node, self.machine(node).file);
+        let service = self.new_service(node);
+        self.machine(node).kernel_key = self.machine(node).key;
         self.machine(node).cmand = Some(Cmand {
             process,
             core,
-            clerk,
+            service,
             incarnation,
             subscribers: Vec::new(),
             owners: BTreeMap::new(),
@@ -149,7 +150,7 @@ impl World {
         self.update(node, Update::Own(incarnation));
         self.set_beat(node);
         self.after(ASK_MS, Event::Ask { node, process });
-        Ok(())
+        self.run_changes(node, |_, _| ())
     }
 
     /// The clients of a cmand that are members of groups.
@@ -214,8 +215,12 @@ impl World {
     }
 
     fn do_membership(&mut self, node: u32, effect: Effect) -> Result<(), Violation> {
-        if let Effect::View(_) | Effect::Expelled { .. } | Effect::Rejoining { .. } = effect {
-            self.notify_clerk(node, effect.clone())?;
+        if let Effect::View(_)
+        | Effect::Quorum { .. }
+        | Effect::Expelled { .. }
+        | Effect::Rejoining { .. } = effect
+        {
+            self.notify_service(node, effect.clone())?;
         }
         match effect {
             Effect::Send { to, bytes } => self.put_datagram(node, to, &bytes),
@@ -229,7 +234,7 @@ impl World {
                     view.quorate
                 );
                 if let Some(cmand) = &self.machines[&node].cmand {
-                    let file = &self.files[cmand.clerk.counted];
+                    let file = &self.files[cmand.service.counted];
                     self.views.count_votes(file, cmand.view.as_ref(), &view)?;
                 }
                 let cmand = self.machine(node).cmand.as_mut();
@@ -289,17 +294,19 @@ impl World {
                 };
                 self.tell_owner(node, &name, message);
             }
-            Effect::Key(_) => return broken(format!("node {node} has another key")),
+            Effect::Key(_) if !self.plan.rotates => {
+                return broken(format!("node {node} has another key"));
+            }
             // A node with a file of its own is behind, too.
-            Effect::Behind { .. } => self.notify_clerk(node, effect)?,
+            Effect::Behind { .. } | Effect::Key(_) => self.notify_service(node, effect)?,
             Effect::Told { .. }
             | Effect::Count { .. }
             | Effect::Reconfigured
             | Effect::Offered { .. } => {
-                if !self.plan.pushes {
+                if !self.plan.has_changes() {
                     return broken(format!("node {node}: {effect:?}, and no file was pushed"));
                 }
-                self.notify_clerk(node, effect)?;
+                self.notify_service(node, effect)?;
             }
             Effect::Expelled { reason } => {
                 trace!(self, "node {node} is expelled: {reason}");
@@ -324,6 +331,11 @@ impl World {
             Effect::BestLink { node: other, link } => {
                 let other = other.0;
                 self.update(node, Update::BestLink { other, link });
+            }
+            Effect::Refused { reason } if self.plan.rotates && reason.contains("the key file") => {
+                trace!(self, "node {node} is refused: {reason}");
+                self.end(node, Who::Cmand, End::Failed);
+                self.copy_key(node);
             }
             Effect::Refused { reason } => {
                 return broken(format!("node {node} is refused: {reason}"));
@@ -529,9 +541,10 @@ impl World {
             }
             Line::Ask(Ask::KeepListed(view, victims)) => {
                 cmand.core.keep_listed(view, &victims);
+                cmand.service.changes.set_victims(&victims);
                 return Ok(());
             }
-            Line::Notice(effect) => return self.tell_clerk(node, effect),
+            Line::Notice(input) => return self.wake_service(node, input),
             Line::Ask(Ask::Pong) => return self.ponged(node, from),
             Line::Ask(Ask::KeepOut(nodes)) => return self.keep_out(node, &nodes),
             Line::Ask(Ask::Send(group, payload)) => {
@@ -585,7 +598,7 @@ impl World {
     }
 
     /// Tells the kernel something, behind what it was told before.
-    fn update(&mut self, node: u32, update: Update) {
+    pub(super) fn update(&mut self, node: u32, update: Update) {
         let delay = self.random.within(0, self.plan.daemon_ms);
         let Some(process) = self.running(node, Who::Cmand) else {
             return;
@@ -631,6 +644,10 @@ impl World {
                 up,
             } => self.configure(node, other, incarnation, up),
             Update::BestLink { other, link } => self.prefer(node, other, link),
+            Update::Key(key) => {
+                self.machine(node).kernel_key = key;
+                Ok(())
+            }
             Update::Quorum(quorate) => self.set_quorate(node, quorate),
         }
     }

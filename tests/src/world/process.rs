@@ -47,8 +47,8 @@ pub(super) enum Line {
     Plea(Plea),
     /// From fenced to a client: who must still be fenced.
     State(FenceState),
-    /// From the core of cmand to its thread that keeps the configuration file.
-    Notice(cmand_core::Effect),
+    /// To cmand's service thread.
+    Notice(super::changes::Input),
     /// The other end is no more.
     Gone,
 }

@@ -54,12 +54,12 @@ impl Cipher for Plain {
 }
 
 /// The key of two incarnations.
-fn key(one: NodeIncarnation, other: NodeIncarnation) -> Key {
+fn key(cluster_key: u8, one: NodeIncarnation, other: NodeIncarnation) -> Key {
     let (first, second) = match one.node < other.node {
         true => (one, other),
         false => (other, one),
     };
-    let mut bytes = [0; 32];
+    let mut bytes = [cluster_key; 32];
     for (place, identity) in bytes.chunks_mut(16).zip([first, second]) {
         place[..4].copy_from_slice(&identity.node.0.to_le_bytes());
         place[8..].copy_from_slice(&identity.incarnation.to_le_bytes());
@@ -98,7 +98,8 @@ impl World {
             0 => Extensions::NONE,
             _ => COMPRESSION,
         };
-        let session = Session::new(side, own, peer, key(own, peer), &nonce);
+        let key = key(self.machine(node).kernel_key, own, peer);
+        let session = Session::new(side, own, peer, key, &nonce);
         Incoming::greeting(session.announcing(extensions))
     }
 

@@ -367,10 +367,10 @@ impl Sink for Outputs {
                 from,
                 payload,
             } => self.notices.deliver(group, from, payload),
-            Effect::Log { level, text } => match level {
-                Level::Warn => tracing::warn!("{text}"),
-                Level::Info => tracing::info!("{text}"),
-                Level::Debug => tracing::debug!("{text}"),
+            Effect::Event(event) => match event.level() {
+                Level::Warn => tracing::warn!("{event}"),
+                Level::Info => tracing::info!("{event}"),
+                Level::Debug => tracing::debug!("{event}"),
             },
             Effect::Reconfigured => {
                 if let Some(file) = self.expected.take() {

@@ -5,6 +5,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use cmand_quorum::Breaker;
+use cmand_quorum::Rule;
+use cmand_quorum::Ties;
 use sha2::Digest;
 use sha2::Sha256;
 
@@ -12,6 +15,7 @@ use crate::BootId;
 use crate::Incarnation;
 use crate::LinkId;
 use crate::NodeId;
+use crate::endpoint::FIRST_LINK;
 use crate::wire::FileSummary;
 
 /// Heartbeats per detection time: a node is suspected when this many in a row
@@ -27,7 +31,7 @@ const CALM_BEATS: u64 = 3;
 const SHORT_INTERVAL_MS_MAX: u64 = 1250;
 const LONG_INTERVAL_MS_MAX: u64 = 2500;
 
-/// A cluster with more nodes sends fewer heartbeats while none is lost: see `core/step.rs`.
+/// A cluster with more nodes sends fewer heartbeats while none is lost: see `detector/schedule.rs`.
 const SMALL_CLUSTER: usize = 8;
 
 /// The initial configuration of a core.
@@ -70,50 +74,8 @@ pub struct Config {
     pub seed: u64,
 }
 
-/// The rule that decides when the nodes that hear each other have exactly half of the votes.
-/// `core/quorum.rs` explains why each rule is safe.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Ties {
-    /// Nothing: nobody acts.
-    #[default]
-    Nobody,
-    /// Fencing, where two nodes vote: one goes on when the other is fenced.
-    Fencing,
-    /// One node: its half goes on.
-    Breaker(Breaker),
-}
-
-impl std::fmt::Display for Ties {
-    /// In the words of the configuration file.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Nobody => f.write_str("neither two_node nor auto_tie_breaker"),
-            Self::Fencing => f.write_str("two_node"),
-            Self::Breaker(Breaker::Lowest) => f.write_str("auto_tie_breaker with the lowest node"),
-            Self::Breaker(Breaker::Highest) => {
-                f.write_str("auto_tie_breaker with the highest node")
-            }
-            Self::Breaker(Breaker::FirstOf(nodes)) => {
-                let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-                write!(f, "auto_tie_breaker with the first of {}", nodes.join(", "))
-            }
-        }
-    }
-}
-
-/// The node whose half goes on, of those with votes in the last view.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Breaker {
-    /// The one with the lowest id.
-    Lowest,
-    /// The one with the highest id.
-    Highest,
-    /// The first of these that is in it; never empty.
-    FirstOf(Vec<NodeId>),
-}
-
 /// Nodes whose votes are not counted until they are back: without them the others need fewer. How
-/// that is safe is in `core/quorum.rs`.
+/// that is safe is in [`cmand_quorum`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Absent {
     /// The votes that each of them has once it is back; [`NodeConfig::votes`] is 0 until then.
@@ -146,7 +108,95 @@ pub struct NodeConfig {
     pub locks_on_link_0: bool,
 }
 
+/// See [`Config::short_interval_ms`].
+pub(crate) fn short_interval_ms(detection_ms: u64) -> u64 {
+    (detection_ms / BEATS).clamp(1, SHORT_INTERVAL_MS_MAX)
+}
+
+/// The part of a configuration that can change while a core runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LiveConfig {
+    /// See [`Config::nodes`].
+    pub nodes: BTreeMap<NodeId, NodeConfig>,
+    /// See [`Config::expected_votes`].
+    pub expected_votes: u32,
+    /// See [`Config::ties`].
+    pub ties: Ties,
+    /// See [`Config::wait_for_all`].
+    pub wait_for_all: bool,
+    /// See [`Config::absent`].
+    pub absent: Absent,
+    /// See [`Config::priorities`].
+    pub priorities: BTreeMap<LinkId, u8>,
+    /// See [`Config::detection_ms`].
+    pub detection_ms: u64,
+    /// See [`Config::answer_ms`].
+    pub answer_ms: u64,
+}
+
+impl LiveConfig {
+    /// Whether both have the same quorum rule. If so, a change applies as soon as it is committed;
+    /// otherwise the next view activates it.
+    #[must_use]
+    pub fn counts_as(&self, other: &Self) -> bool {
+        let votes = |live: &Self| -> Vec<(NodeId, u32)> {
+            let nodes = live.nodes.iter();
+            nodes.map(|(id, node)| (*id, node.votes)).collect()
+        };
+        let rules = |live: &Self| (live.expected_votes, live.ties.clone(), live.wait_for_all);
+        votes(self) == votes(other) && rules(self) == rules(other)
+    }
+}
+
 impl Config {
+    /// This configuration after a change.
+    pub(crate) fn with(&self, live: LiveConfig) -> Self {
+        let LiveConfig {
+            nodes,
+            expected_votes,
+            ties,
+            wait_for_all,
+            absent,
+            priorities,
+            detection_ms,
+            answer_ms,
+        } = live;
+        Self {
+            nodes,
+            expected_votes,
+            ties,
+            wait_for_all,
+            absent,
+            priorities,
+            detection_ms,
+            answer_ms,
+            ..self.clone()
+        }
+    }
+
+    /// The nodes of both configurations whose address on link 0 differs.
+    pub(crate) fn moved(&self, new: &Self) -> Vec<NodeId> {
+        let address = |config: &Self, id| config.nodes[id].addresses.get(&FIRST_LINK).copied();
+        let kept = self.nodes.keys().filter(|id| new.nodes.contains_key(id));
+        let moved = kept.filter(|id| address(self, *id) != address(new, *id));
+        moved.copied().collect()
+    }
+
+    pub(crate) fn rule(&self) -> Rule {
+        Rule {
+            nodes: self.nodes.iter().map(|(id, it)| (*id, it.votes)).collect(),
+            expected_votes: self.expected_votes,
+            ties: self.ties.clone(),
+            wait_for_all: self.wait_for_all,
+        }
+    }
+
+    /// The votes of a majority.
+    #[must_use]
+    pub fn quorum(&self) -> u32 {
+        cmand_quorum::majority(self.expected_votes)
+    }
+
     fn is_large(&self) -> bool {
         self.nodes.len() > SMALL_CLUSTER
     }
@@ -164,7 +214,7 @@ impl Config {
     /// The time between two heartbeats while one is missing.
     #[must_use]
     pub fn short_interval_ms(&self) -> u64 {
-        (self.detection_ms / BEATS).clamp(1, SHORT_INTERVAL_MS_MAX)
+        short_interval_ms(self.detection_ms)
     }
 
     /// A lost message is sent again after this time: a few times per heartbeat, long against the

@@ -3,14 +3,15 @@
 
 use crate::BootId;
 use crate::Endpoint;
+use crate::Event;
 use crate::GroupView;
 use crate::Incarnation;
-use crate::KeyNews;
 use crate::LinkId;
 use crate::NodeId;
 use crate::RememberedConfig;
 use crate::Tie;
 use crate::View;
+use crate::seal::Fingerprint;
 
 /// Takes effects, in the order they must be carried out.
 pub trait Sink {
@@ -162,25 +163,23 @@ pub enum Effect {
         /// The file of the last quorate view.
         config: RememberedConfig,
     },
-    /// A line for the log.
-    Log {
-        /// Importance of the line; the daemon logs it under this level.
-        level: Level,
-        /// Text of the line, without time and level.
-        text: String,
-    },
+    /// Log this event.
+    Event(Event),
 }
 
-/// Importance of a log line.
+/// The progress of a key rotation, as seen in packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Level {
-    /// Odd but handled.
-    Warn,
-    /// Begin or end of something an operator knows.
-    Info,
-    /// A step of the protocol, for developers who follow a decision.
-    Debug,
+pub enum KeyNews {
+    /// Another node uses the prepared key, so it is committed. Call [`crate::Core::take_key`] once
+    /// it is in the key file.
+    InForce(Fingerprint),
+    /// All members use this key, and the former one is no longer accepted.
+    Settled(Fingerprint),
+    /// This key was in doubt, and the cluster did not activate it.
+    Dropped(Fingerprint),
 }
+
+pub(crate) type RequestResult = Result<(), RequestError>;
 
 /// A request was not accepted and changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,6 +14,9 @@ use crate::wire::FILE_LIMIT;
 use crate::wire::FilePart;
 use crate::wire::PART_LIMIT;
 
+/// The interval at which a file is offered to a node that does not adopt it.
+pub(crate) const OFFER_MS: u64 = 10_000;
+
 /// Files that are collected at once. Nodes that were stopped at different times offer different
 /// ones; the one that began first makes room.
 const FILES: usize = 4;

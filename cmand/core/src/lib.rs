@@ -36,7 +36,7 @@
 //!    quorate successor, and a node moves only from a view to its successor, or leaves. An
 //!    inquorate view (rule 2) can share its number with a view that other nodes bootstrapped; their
 //!    tags differ. While nodes are leaving, a view can have an inquorate successor as well as a
-//!    quorate one: see `core/quorum.rs`.
+//!    quorate one: see [`cmand_quorum`].
 //! 2. Every view is legal: its members have quorum, or it differs from its predecessor only by
 //!    members that left cleanly.
 //! 3. Virtual synchrony: members that move together from view V to view W have delivered the same
@@ -63,20 +63,29 @@ mod call;
 mod clique;
 mod config;
 mod core;
+mod detector;
 mod effect;
+mod endpoint;
+mod env;
+pub mod event;
 mod file_parts;
+#[cfg(test)]
+mod fixture;
 pub mod groups;
 pub mod handover;
 mod link;
+mod membership;
 mod order;
-mod peer;
 pub mod precedence;
 pub mod rotation;
 pub mod seal;
 mod services;
 mod sizes;
+mod transport;
 pub mod wire;
 
+pub use cmand_quorum::Breaker;
+pub use cmand_quorum::Ties;
 pub use cmand_view::BootId;
 pub use cmand_view::Departed;
 pub use cmand_view::Departure;
@@ -91,32 +100,31 @@ pub use cmand_view::PAYLOAD_LIMIT;
 pub use cmand_view::Tie;
 pub use cmand_view::View;
 pub use config::Absent;
-pub use config::Breaker;
 pub use config::Config;
+pub use config::LiveConfig;
 pub use config::NodeConfig;
 pub use config::RememberedConfig;
-pub use config::Ties;
 pub use core::Core;
-pub use core::DeadWire;
-pub use core::KeyNews;
-pub use core::LinkState;
-pub use core::LinkStatus;
-pub use core::LiveConfig;
-pub use core::PROTOCOL;
 pub use core::PeerStatus;
-pub use core::Standing;
 pub use core::Status;
-pub use core::member_cannot_move;
 pub use effect::Effect;
-pub use effect::Level;
+pub use effect::KeyNews;
 pub use effect::RequestError;
 pub use effect::Sink;
-pub use link::Endpoint;
-pub use link::HeardOn;
-pub use link::LinkId;
-pub use link::LinkSet;
+pub use endpoint::Endpoint;
+pub use endpoint::HeardOn;
+pub use endpoint::LinkId;
+pub use endpoint::LinkSet;
+pub use event::Event;
+pub use event::Level;
+pub use membership::DeadWire;
+pub use membership::Standing;
 #[cfg(feature = "serde")]
 pub use services::changes;
+pub use services::reconfig::member_cannot_move;
+pub use transport::LinkState;
+pub use transport::LinkStatus;
+pub use wire::PROTOCOL;
 
 /// The identity of a view. Views of the same number with different tags are views of different
 /// clusters, grown after a majority lost its memory.

@@ -15,8 +15,6 @@
 //!
 //! Not here: whether a node lives. It does as long as it is heard on any link.
 
-use std::net::SocketAddr;
-
 use crate::Instant;
 use crate::seal::Replay;
 use crate::sizes::Sizes;
@@ -28,53 +26,6 @@ const RELAPSE: u64 = 4;
 /// The longest pause, in detection times: a minute by default, which a link that comes and goes
 /// earns after six failures.
 const PAUSE_MAX: u64 = 64;
-
-/// The number of a link, 0 to 7: the same network has the same number on all nodes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LinkId(pub u8);
-
-impl std::fmt::Display for LinkId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-/// Where a node is on a link.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Endpoint {
-    /// The network on which the address is valid.
-    pub link: LinkId,
-    /// The node's address there.
-    pub address: SocketAddr,
-}
-
-/// Some links of a node, as bits.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LinkSet(pub u8);
-
-impl LinkSet {
-    /// Whether this one is among them.
-    #[must_use]
-    pub fn has(self, link: LinkId) -> bool {
-        u32::from(link.0) < u8::BITS && self.0 >> link.0 & 1 == 1
-    }
-}
-
-impl FromIterator<LinkId> for LinkSet {
-    fn from_iter<T: IntoIterator<Item = LinkId>>(links: T) -> Self {
-        let bit = |link: LinkId| 1_u8.checked_shl(u32::from(link.0)).unwrap_or(0);
-        Self(links.into_iter().fold(0, |set, link| set | bit(link)))
-    }
-}
-
-/// On which links a node hears another one, as it tells it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HeardOn {
-    /// Without a miss for long enough.
-    pub steady: LinkSet,
-    /// At all, within a detection time.
-    pub any: LinkSet,
-}
 
 /// How a link does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -265,14 +216,5 @@ mod tests {
             link.hear(Instant(round * 1500 + DETECTION_MS), 1, DETECTION_MS);
             assert!(link.is_steady() && !link.is_flapping(DETECTION_MS));
         }
-    }
-
-    #[test]
-    fn a_set_has_what_was_put_in_and_no_number_too_large() {
-        let set: LinkSet = [LinkId(0), LinkId(7), LinkId(8), LinkId(255)]
-            .into_iter()
-            .collect();
-        assert_eq!(set, LinkSet(0x81));
-        assert!(set.has(LinkId(7)) && !set.has(LinkId(1)) && !set.has(LinkId(8)));
     }
 }

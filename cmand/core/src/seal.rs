@@ -31,7 +31,9 @@ use sha2::Sha256;
 use crate::Incarnation;
 use crate::NodeId;
 use crate::aead;
-use crate::link::LinkId;
+use crate::endpoint::Endpoint;
+use crate::endpoint::LinkId;
+use crate::endpoint::Origin;
 
 /// Bytes before the sealed body.
 pub const HEADER: usize = 32;
@@ -127,6 +129,12 @@ impl Drop {
     }
 }
 
+impl std::fmt::Display for Drop {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
 /// The header of a packet, as it claims to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
@@ -143,6 +151,14 @@ pub struct Header {
 }
 
 impl Header {
+    pub(crate) fn origin(&self, at: Endpoint) -> Origin {
+        Origin {
+            at,
+            node: self.from,
+            incarnation: self.incarnation,
+        }
+    }
+
     /// Whether this is a last word.
     #[must_use]
     pub fn is_last_word(&self) -> bool {

@@ -1,5 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! State machines on top of views and ordered messages.
+//! The services: state machines on top of views and ordered messages.
 
+pub(crate) mod absence;
 #[cfg(feature = "serde")]
 pub mod changes;
+pub(crate) mod local_groups;
+pub(crate) mod offers;
+pub(crate) mod reconfig;
+#[cfg(test)]
+mod tests;
+pub(crate) mod victims;

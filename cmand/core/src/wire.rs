@@ -59,7 +59,7 @@
 //! Unknown types, trailing bytes and values over a limit, such as a number of a
 //! view, round or message above 2^48, are malformed: the packet is dropped and
 //! counted. The version of all this is the packet's. Later releases add to it as
-//! `core/versions.rs` says.
+//! [`PROTOCOL`] says.
 
 mod codec;
 mod decode;
@@ -92,7 +92,21 @@ use crate::Member;
 use crate::NodeId;
 use crate::Ties;
 use crate::ViewId;
-use crate::link::HeardOn;
+use crate::endpoint::HeardOn;
+
+/// The highest protocol that this build supports. Protocol 2 adds the message `Run`. Protocol 3
+/// adds the health report in heartbeats, contests, and the wait for the state file.
+///
+/// Heartbeats announce this number, and a view uses the lowest one among its members. Fields that
+/// need no agreement go at the end of the heartbeat, where a receiver ignores unknown ones.
+pub const PROTOCOL: u16 = 3 + cfg!(feature = "next-release") as u16;
+
+/// What this build adds to its heartbeats after the health report.
+pub(crate) const LATER_FIELDS: &[u8] = if cfg!(feature = "next-release") {
+    b"next"
+} else {
+    b""
+};
 
 /// Most nodes in any list.
 pub const NODE_LIMIT: usize = 64;
@@ -213,6 +227,14 @@ impl Fate {
 }
 
 impl Value {
+    pub(crate) fn incarnations(&self) -> impl Iterator<Item = Member> {
+        self.members.iter().map(|(member, _)| *member)
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.incarnations().map(|member| member.node)
+    }
+
     /// The member that is this node, in any incarnation.
     #[must_use]
     pub fn member(&self, node: NodeId) -> Option<&Member> {

@@ -374,10 +374,10 @@ impl World {
             Effect::Probed { .. } => {
                 return broken(format!("node {node}: a probe nobody asked for"));
             }
-            Effect::Log { text, .. } if text.contains("the group table of") => {
-                return broken(format!("node {node}: {text}"));
+            Effect::Event(event @ cmand_core::Event::GroupTableDiffers { .. }) => {
+                return broken(format!("node {node}: {event}"));
             }
-            Effect::Log { text, .. } => trace!(self, "node {node} cmand: {text}"),
+            Effect::Event(event) => trace!(self, "node {node} cmand: {event}"),
         }
         Ok(())
     }

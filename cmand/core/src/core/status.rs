@@ -1,17 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Quorum, and what a core tells about itself.
+//! Collects the status and the health warnings from all layers.
 
 use std::collections::BTreeMap;
+use std::mem::replace;
 
 use super::Core;
-use super::LinkStatus;
-use super::Standing;
+use crate::Event;
 use crate::Incarnation;
 use crate::Instant;
+use crate::LinkStatus;
 use crate::NodeId;
-use crate::peer::RemoteIncarnation;
+use crate::env::Output;
+use crate::event::Subject;
+use crate::event::Warning;
+use crate::membership::Standing;
+use crate::membership::explain;
+use crate::seal::Drop;
 use crate::seal::Fingerprint;
-use crate::wire::Fate;
+use crate::services::absence::Absence;
 
 /// Where a core stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,191 +75,106 @@ pub struct PeerStatus {
 }
 
 impl Core {
-    /// Where the core stands.
+    /// Whether this node is quorate.
+    #[must_use]
+    pub fn is_quorate(&self, now: Instant) -> bool {
+        self.state().is_quorate(self.peers(now))
+    }
+
+    /// A snapshot of the core's state.
     #[must_use]
     pub fn status(&self, now: Instant) -> Status {
-        let mut counters = self.counters.clone();
-        for reason in crate::seal::Drop::ALL {
-            counters.entry(reason.name()).or_default();
-        }
-        let value = self.view.as_ref().map(|view| &view.value);
+        let (state, peers) = (self.state(), self.peers(now));
+        let mut counters = BTreeMap::from(Drop::ALL.map(|reason| (reason.name(), 0)));
+        counters.extend(&self.counters);
+        let nodes = self.config.nodes.keys();
         Status {
-            standing: self.standing,
-            key: self.key_name(),
-            protocol: self.protocol(),
+            standing: state.standing(),
+            key: self.transport.keyring().active().name(),
+            protocol: state.protocol(peers),
             incarnation: self.config.incarnation,
-            view: value.map_or(0, |value| value.id.number),
-            members: value.map_or(0, |value| value.members.len()),
-            votes: self.votes_heard(now),
-            quorum: self.votes_needed(),
-            quorate: self.is_quorate(now),
-            reason: self.quorum_reason(now),
-            longest_pause_ms: self.longest_pause_ms,
+            view: state.view_id().map_or(0, |id| id.number),
+            members: state.members().count(),
+            votes: state.reachable_votes(peers),
+            quorum: state.needed_votes(&self.config),
+            quorate: state.is_quorate(peers),
+            reason: explain::inquorate(state, peers),
+            longest_pause_ms: self.detector.longest_pause_ms(),
             counters,
-            foreign: self.foreign_nodes(),
-            troubles: self
-                .troubles(now)
-                .into_iter()
-                .map(|(_, text)| text)
-                .collect(),
-            nodes: self
-                .config
-                .nodes
-                .keys()
-                .map(|node| (*node, self.peer_status(*node, now)))
-                .collect(),
+            foreign: state.mismatches().describe(peers),
+            troubles: self.warnings(now).iter().map(Warning::to_string).collect(),
+            nodes: nodes.map(|id| (*id, self.node_status(now, *id))).collect(),
         }
     }
 
-    fn peer_status(&self, node: NodeId, now: Instant) -> PeerStatus {
-        let installed = self.view.as_ref();
-        let member = installed.and_then(|view| view.value.member(node));
-        let peer = self.peers.get(&node);
-        let joined = installed.and_then(|view| view.joined_in.get(&node));
+    fn node_status(&self, now: Instant, node: NodeId) -> PeerStatus {
+        let (state, peers) = (self.state(), self.peers(now));
+        let (is_local, peer) = (node == self.config.node, self.transport.peer(node));
         PeerStatus {
-            member: member.is_some(),
-            heard: peer.is_none_or(|p| p.heard(now, self.config.detection_ms).is_some()),
-            silent_ms: peer.map_or(Some(0), |peer| peer.silent_ms(now)),
-            longest_silent_ms: peer
-                .and_then(|peer| peer.remote.as_ref())
-                .map_or(0, |remote| remote.longest_silent_ms),
-            incarnation: member.map(|member| member.incarnation),
-            joined_view: *joined.unwrap_or(&0),
-            links: peer.map_or_else(Vec::new, |peer| self.link_status(now, peer)),
+            member: state.member(node).is_some(),
+            heard: is_local || peers.is_reachable(node),
+            silent_ms: peers.silent_ms(node).or(is_local.then_some(0)),
+            longest_silent_ms: peers.record(node).map_or(0, |it| it.longest_silent_ms()),
+            incarnation: state.member(node).map(|member| member.incarnation),
+            joined_view: state.view().and_then(|it| it.joined_in(node)).unwrap_or(0),
+            links: peer.map_or_else(Vec::new, |it| it.status(peers.env(), peers.contact(node))),
         }
     }
 
-    /// Why this node may not act; empty if it may.
-    pub(super) fn quorum_reason(&self, now: Instant) -> String {
-        match self.standing {
-            Standing::Expelled => {
-                return "the cluster continued without this node; reset this node".to_owned();
-            }
-            Standing::Refused => return "the cluster rejected this node's join".to_owned(),
-            Standing::Left => return "this node has left the cluster".to_owned(),
-            Standing::Joining | Standing::Member | Standing::Leaving | Standing::Going { .. } => {}
+    /// The current health warnings. [`Status::troubles`] has their texts.
+    #[must_use]
+    pub fn warnings(&self, now: Instant) -> Vec<Warning> {
+        let (state, peers, env) = (self.state(), self.peers(now), self.config.at(now));
+        let mut all = explain::warnings(state, peers, self.constraints());
+        let own = self.lacks_module.then_some(self.config.node);
+        let others = peers.reachable().filter(|(_, beat)| beat.lacks_module);
+        for node in own.into_iter().chain(others.map(|(it, _)| it.node)) {
+            let node = self.config.named(node);
+            all.push(Warning::InTreeModule { node });
         }
-        if self.is_quorate(now) {
-            return String::new();
+        let mut mtus = Vec::new();
+        for (node, peer, contact) in peers.links().filter(|(.., it)| it.is_reachable) {
+            all.extend(peer.link_warnings(env, contact, &self.raised));
+            // MTU probes also fail when packets of every size are lost.
+            let is_lossless = |_: &Warning| peers.lossy().all(|lossy| lossy != node);
+            mtus.extend(peer.mtu_warnings(env).filter(is_lossless));
         }
-        if let Some(member) = self.falsely_fenced() {
-            let name = self.config.name(member.node);
-            let remedy = self.remedy();
-            return format!("{name} is still running although fencing reported success{remedy}");
-        }
-        if let Some(conflict) = self.conflict().filter(|_| self.acts(now)) {
-            return conflict;
-        }
-        let has_cluster = self.beats(now).any(|(_, beat)| beat.view.is_some());
-        if self.view.is_none()
-            && !has_cluster
-            && let Err(reason) = self.may_found(now)
-        {
-            return format!("joining: {reason}");
-        }
-        let (needed, heard) = (self.votes_needed(), self.votes_heard(now));
-        let mut missing = Vec::new();
-        for (node, config) in &self.config.nodes {
-            if !self.counts(*node, now) {
-                missing.push(format!("{} {}", config.name, self.absence(*node, now)));
+        all.extend(mtus);
+        let unreachable = self.config.others().filter(|it| !peers.is_reachable(*it));
+        all.extend(self.transport.key_warnings(env, state.value(), unreachable));
+        all.extend(Absence::warning(&self.config, state));
+        all
+    }
+
+    /// Reports the warnings that have appeared or cleared since the last call.
+    pub(super) fn report_warnings(&mut self, now: Instant, out: &mut Output) {
+        let warnings = self.warnings(now);
+        let current = warnings.iter().map(Warning::subject).collect();
+        let before = replace(&mut self.raised, current);
+        for warning in warnings {
+            if !before.contains(&warning.subject()) {
+                out.report(Event::WarningRaised { warning });
             }
         }
-        let missing = missing.join(", ");
-        let joining = self.standing == Standing::Joining;
-        let prefix = if joining { "joining: " } else { "" };
-        if joining && heard >= needed {
-            let waited_for = self.waited_for(now).filter(|_| !has_cluster);
-            let cause = waited_for.unwrap_or_else(|| self.admission_blocker(now));
-            return format!("joining: {cause}");
+        let named = |node| self.config.named(node);
+        for cleared in before.difference(&self.raised).cloned() {
+            out.report(match cleared {
+                Subject::Client(client) => Event::ClientRecovered { client },
+                Subject::Daemon(node) => Event::DaemonsRecovered { node: named(node) },
+                Subject::Dlm(node) => Event::DlmRecovered { node: named(node) },
+                Subject::Mtu(node, _) => Event::MtuRecovered { node: named(node) },
+                Subject::Link(node, link) => Event::LinkRecovered {
+                    node: named(node),
+                    link,
+                },
+                Subject::Storage => Event::StorageRecovered,
+                // Other events report the end of these.
+                Subject::Eviction(_)
+                | Subject::Key(_)
+                | Subject::Votes
+                | Subject::Module(_)
+                | Subject::Admission(_) => continue,
+            });
         }
-        let remedy = self.remedy();
-        format!(
-            "{prefix}{needed} of {} votes needed, {heard} reachable: {missing}{remedy}",
-            self.expected()
-        )
-    }
-
-    /// The remedy that restores quorum to one of two nodes, and is safe whatever the other node
-    /// does.
-    fn remedy(&self) -> String {
-        let Some(node) = self.waits_for_fencing_of() else {
-            return String::new();
-        };
-        let name = self.config.name(node);
-        if !self.config.has_fencing {
-            return format!("; fencing is disabled, so this node waits for {name}");
-        }
-        let now = format!("`fence_tool fence {node}`");
-        if self.view.is_some() {
-            format!("; this node regains quorum once {name} is fenced; to fence it now, run {now}")
-        } else {
-            format!("; start {name}, or fence it to form the cluster without it: {now}")
-        }
-    }
-
-    /// The nodes that a cluster waits for although it has enough votes to begin.
-    fn waited_for(&self, now: Instant) -> Option<String> {
-        if !self.config.wait_for_all || self.waives {
-            return None;
-        }
-        let missing = self.config.voters().filter(|node| !self.counts(*node, now));
-        let missing: Vec<&str> = missing.map(|node| self.config.name(node)).collect();
-        (!missing.is_empty()).then(|| {
-            format!(
-                "wait_for_all: waiting for {}; start them, or run `cman_tool quorum unblock` to \
-                 form the cluster without them",
-                missing.join(", ")
-            )
-        })
-    }
-
-    fn expected(&self) -> u32 {
-        self.config.expected_votes
-    }
-
-    /// Why a node's votes do not count, as the rest of a sentence about it.
-    pub(super) fn absence(&self, node: NodeId, now: Instant) -> String {
-        let Some(peer) = self.peers.get(&node) else {
-            return "here".to_owned();
-        };
-        if peer.other_config {
-            return "has a different configuration".to_owned();
-        }
-        if let Some((_, beat)) = peer.heard(now, self.config.detection_ms) {
-            let text = match beat.view {
-                None => "is joining",
-                Some(_) if self.has_left(node) => "has left",
-                Some(_) => "is in another view",
-            };
-            return text.to_owned();
-        }
-        if self.has_left(node) {
-            return "has left".to_owned();
-        }
-        if self.has_ended(node) {
-            return "is not running cmand".to_owned();
-        }
-        // Its heartbeats arrive, but echo none of this node's.
-        let arrives = |remote: &RemoteIncarnation| {
-            remote.time > 0 && now.since(remote.came_at) < self.config.late_ms()
-        };
-        if peer.remote.as_ref().is_some_and(arrives) {
-            return "does not receive this node's packets".to_owned();
-        }
-        match peer.silent_ms(now) {
-            None => "never seen".to_owned(),
-            Some(silent) => format!(
-                "unreachable for {}.{} s",
-                silent / 1000,
-                silent % 1000 / 100
-            ),
-        }
-    }
-
-    /// Whether a node left cleanly just before the present view.
-    fn has_left(&self, node: NodeId) -> bool {
-        let departed = self.view.iter().flat_map(|view| &view.value.departed);
-        let mut left = departed.filter(|(_, fate)| *fate == Fate::Left);
-        left.any(|(member, _)| member.node == node)
     }
 }

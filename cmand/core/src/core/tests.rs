@@ -9,7 +9,6 @@
 mod absent;
 mod absent_seeds;
 mod admission;
-mod ballots;
 mod change;
 mod check;
 mod cluster;
@@ -32,3 +31,30 @@ mod seeds;
 mod stateless;
 mod strangers;
 mod ties;
+
+use super::*;
+
+impl Core {
+    fn beats(&self) -> u64 {
+        self.detector.schedule().serial()
+    }
+
+    fn may_recount(&self, new: &Config) -> Result<ViewId, String> {
+        let (state, rule) = (self.state(), new.rule());
+        crate::services::reconfig::check_recount(&self.config, state, &self.victims, &rule)
+    }
+
+    /// A planted mistake: prepares a change of votes without checking it.
+    fn expect_unchecked(
+        &mut self,
+        live: &crate::LiveConfig,
+        fx: &mut dyn Sink,
+    ) -> Result<(), String> {
+        let view = self.state().view_id();
+        let base = view.ok_or("this node is not a cluster member")?;
+        let new = self.config.with(live.clone());
+        self.reconfig.expect(Some(new.digest()));
+        self.run(fx, |it, out| it.membership.prepare_recount(base, new, out));
+        Ok(())
+    }
+}

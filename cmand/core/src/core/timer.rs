@@ -6,22 +6,25 @@
 //! these timers fires, which is at least once for each heartbeat.
 
 use super::Core;
+use super::Review;
 use crate::Instant;
+use crate::NodeId;
 use crate::Sink;
-use crate::order::Order;
+use crate::env::Output;
+use crate::membership::Membership;
 
 /// A reason for the core to run without any input.
 #[derive(Debug, Clone, Copy)]
 enum Timer {
-    /// Group messages wait to be packed. It is due at once, but behind all input that is there.
+    /// Group messages wait to be packed. It is due at once, but after all available input.
     Outbox,
-    /// No more entries came with which members could have been told what is stable.
+    /// The stable sequence number could not travel with later entries, and is sent by itself.
     Stable,
     /// The next heartbeat goes to all nodes.
     Heartbeat,
-    /// Messages and ballots without an answer are sent again.
+    /// Unanswered messages and ballots are retransmitted.
     Resend,
-    /// A node that is heard has given no proof for the detection time.
+    /// A reachable node has given no proof for the detection time.
     Silence,
 }
 
@@ -36,63 +39,109 @@ impl Timer {
 }
 
 impl Core {
-    /// When [`Self::handle_timeout`] must be called next; never after the end.
+    /// When [`Self::handle_timeout`] must be called next; `None` once the core has stopped.
     ///
-    /// Messages of groups wait for it, due at once, so that many go in one packet: whoever has more
-    /// input gives it first.
+    /// Group messages wait for that call, so that many share a packet. The caller should therefore
+    /// pass all available input first.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Instant> {
-        if self.standing.is_end() {
+        if self.has_stopped() {
             return None;
         }
-        let deadlines = Timer::ALL
-            .into_iter()
-            .filter_map(|timer| self.deadline(timer));
+        let deadlines = Timer::ALL.into_iter().filter_map(|it| self.deadline(it));
         self.deadline(Timer::Outbox).or_else(|| deadlines.min())
     }
 
-    /// The time that [`Self::next_timeout`] named has come; harmless at any other.
+    /// Runs the timers that are due. A call at any other time is harmless.
     pub fn handle_timeout(&mut self, now: Instant, fx: &mut dyn Sink) {
-        if self.standing.is_end() {
-            return;
+        if !self.has_stopped() {
+            self.run(fx, |core, out| core.run_timers(now, out));
         }
-        self.notice_pause(now, fx);
-        if let Some(view) = self.view_id().filter(|_| self.is_due(Timer::Stable, now)) {
-            self.ordering(view, fx, Order::tell_stable);
+    }
+
+    fn run_timers(&mut self, now: Instant, out: &mut Output) {
+        self.note_input(now, out);
+        if self.is_due(Timer::Stable, now) {
+            self.step(now, out, |membership, cx| {
+                if let Some(order) = membership.order_mut() {
+                    order.tell_stable(&mut cx.messages);
+                }
+            });
         }
-        self.empty_outbox(fx);
+        self.transport.flush(out);
         if !Timer::ALL.into_iter().any(|timer| self.is_due(timer, now)) {
             return;
         }
         if self.is_due(Timer::Heartbeat, now) {
-            self.look_after_storage(now, fx);
-            self.look_after_change(now, fx);
-            self.look_after_absent(now, fx);
-            self.look_after_key(now, fx);
-            self.beaten_at = now;
-            self.beat_at = now.after(self.beat_ms() + self.patience_ms(now));
-            self.send_heartbeats(now, fx);
+            self.poll_layers(now, out);
+            self.rearm_heartbeat(now);
+            self.broadcast_heartbeat(now, out);
         }
         if self.is_due(Timer::Resend, now) {
-            self.look_at = None;
-            self.look(now, fx);
+            self.retransmit_at = None;
+            self.retransmit(now, out);
         }
-        self.look_after_probes(now, fx);
-        self.dropped.sum_up(now, fx);
-        self.look_at_evidence(now);
-        self.tell_troubles(now, fx);
-        self.changed = true;
-        self.settle(now, fx);
-        self.empty_outbox(fx);
+        self.detector.expire_probes(self.config.at(now), out);
+        self.transport.summarize_drops(now, out);
+        self.step(now, out, Membership::evaluate_evidence);
+        self.report_warnings(now, out);
+        self.settle(now, Review::Due, out);
+        self.transport.flush(out);
+    }
+
+    fn poll_layers(&mut self, now: Instant, out: &mut Output) {
+        self.membership.retry_storage(now, out);
+        let state = self.membership.state();
+        let peers = self.detector.peers(self.config.at(now), &self.transport);
+        if let Some(detection_ms) = self.reconfig.finish(peers, state, out) {
+            self.config.set_detection_ms(detection_ms);
+        }
+        let env = self.config.at(now);
+        if !self.reconfig.is_recounting() {
+            let peers = self.detector.peers(env, &self.transport);
+            self.absence.poll(peers, state, &self.victims, out);
+        }
+        self.transport.expire_keys(env, state.value(), out);
+    }
+
+    fn rearm_heartbeat(&mut self, now: Instant) {
+        let interval_ms = match self.reconfig.interval_ms() {
+            Some(interval_ms) => interval_ms,
+            // A loss on one of several links shows in no echo, and two would look like a dead link.
+            None if self.transport.has_redundant_links() => self.config.short_interval_ms(),
+            None => self.config.interval_ms(),
+        };
+        let follows = self.peers(now).pacesetter().is_some();
+        self.detector
+            .schedule_mut()
+            .rearm(now, interval_ms, follows);
+    }
+
+    fn retransmit(&mut self, now: Instant, out: &mut Output) {
+        let mut messages = Vec::new();
+        let lossy = self.membership.order_mut().map(|it| it.look(&mut messages));
+        for node in lossy.unwrap_or_default() {
+            self.note_loss(now, node, out);
+        }
+        self.transport.retransmit(messages, out);
+        self.drive(now, out, Membership::retry_ballot);
+    }
+
+    pub(super) fn note_loss(&mut self, now: Instant, node: NodeId, out: &mut Output) {
+        let (env, contact) = (self.config.at(now), self.peers(now).contact(node));
+        if self.transport.note_loss(env, node, contact, out) {
+            self.send_heartbeat(now, node, self.heartbeat(now), None, out);
+        }
     }
 
     fn deadline(&self, timer: Timer) -> Option<Instant> {
+        let (detector, sender) = (&self.detector, self.transport.sender());
         match timer {
-            Timer::Outbox => (!self.outbox.is_empty()).then_some(self.input_at),
-            Timer::Stable => self.view.as_ref()?.order.tell_at(),
-            Timer::Heartbeat => Some(self.heartbeat_at()),
-            Timer::Resend => self.look_at,
-            Timer::Silence => Some(self.oldest_proof()?.after(self.config.detection_ms)),
+            Timer::Outbox => sender.needs_flush().then_some(detector.input_at()),
+            Timer::Stable => self.state().order()?.tell_at(),
+            Timer::Heartbeat => Some(detector.heartbeat_at(&self.config)),
+            Timer::Resend => self.retransmit_at,
+            Timer::Silence => Some(detector.oldest_proof()?.after(self.config.detection_ms)),
         }
     }
 

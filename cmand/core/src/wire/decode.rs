@@ -31,8 +31,8 @@ use crate::Member;
 use crate::NodeId;
 use crate::Ties;
 use crate::ViewId;
-use crate::link::HeardOn;
-use crate::link::LinkSet;
+use crate::endpoint::HeardOn;
+use crate::endpoint::LinkSet;
 
 impl Message {
     /// The message in these bytes.

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::link::LinkSet;
+use crate::endpoint::LinkSet;
 
 fn member(node: u32) -> Member {
     Member {

@@ -88,7 +88,7 @@ fn the_last_of_five_goes_on_and_all_count_again_when_they_are_back() {
     // The other of the last two may still begin alone with the count that it knows.
     cluster.run(WINDOW_MS * 2);
     assert_eq!(count(&cluster, 1), (1, 1, 4));
-    let told = cluster.core(1).uncounted().unwrap();
+    let told = cluster.core(1).status(cluster.now).troubles.concat();
     assert!(
         told.contains("n3, n4, n5 do not count until n2 rejoins"),
         "{told}"
@@ -99,7 +99,7 @@ fn the_last_of_five_goes_on_and_all_count_again_when_they_are_back() {
     cluster.run(DETECTION_MS);
     assert!(cluster.is_whole());
     assert_eq!(count(&cluster, 4), (5, 3, 5));
-    assert_eq!(cluster.core(1).uncounted(), None);
+    assert_eq!(cluster.core(1).warnings(cluster.now), []);
 }
 
 #[test]

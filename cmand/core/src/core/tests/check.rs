@@ -226,7 +226,7 @@ impl History {
                 None => self.returned.push((node, other)),
                 Some(view) => self.stale.push((other, view)),
             },
-            Effect::Log { text, .. } => self.log.entry(node).or_default().push(text),
+            Effect::Event(event) => self.log.entry(node).or_default().push(event.to_string()),
         }
         let up = self.up.get(&node).filter(|_| self.over.contains(&node));
         assert!(
@@ -305,7 +305,7 @@ impl History {
         let acting = acting.filter_map(|node| node.core.as_ref());
         let views: BTreeSet<u64> = acting
             .filter(|core| core.is_quorate(now))
-            .filter_map(|core| core.view_id())
+            .filter_map(|core| core.state().view_id())
             .map(|view| view.number)
             .collect();
         if views.len() < 2 {
@@ -325,7 +325,7 @@ impl History {
     fn watch_unknown(&mut self, now: Instant, nodes: &BTreeMap<NodeId, Node>) {
         let cores = nodes.values().filter_map(|node| node.core.as_ref());
         let cores = || cores.clone().filter(|core| core.next_timeout().is_some());
-        let in_view = cores().filter(|core| core.view_id().is_some());
+        let in_view = cores().filter(|core| core.state().view_id().is_some());
         let in_view: Vec<NodeId> = in_view.map(|core| core.config.node).collect();
         let mut acting = cores().filter(|core| core.is_quorate(now));
         let knows_all = acting.all(|core| {

@@ -286,7 +286,7 @@ impl Cluster {
         self.history.begin(node, config.incarnation);
         let mut core = Core::new(config, self.now);
         let slot = self.nodes.get_mut(&node).unwrap();
-        core.own_protocol = slot.protocol;
+        core.membership.set_protocol(slot.protocol);
         slot.writes.clear();
         slot.core = Some(core);
         slot.paused_until = None;
@@ -388,8 +388,8 @@ impl Cluster {
                     node.remembered = config;
                 }
             }
-            Effect::Log { text, .. } if text.contains("the group table of view") => {
-                panic!("n{node}: {text}")
+            Effect::Event(event @ crate::Event::GroupTableDiffers { .. }) => {
+                panic!("n{node}: {event}")
             }
             Effect::Tie(tie) => self.nodes.get_mut(&node).unwrap().tie = tie,
             Effect::Left => {

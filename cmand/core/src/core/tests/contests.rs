@@ -28,9 +28,9 @@ fn cut(cluster: &mut Cluster, directions: &[(u32, u32)]) {
 /// The nodes that are missing from the latest view of any node.
 fn evicted(cluster: &Cluster) -> Vec<u32> {
     let nodes = || cluster.nodes.keys().map(|node| node.0);
-    let views = nodes().filter_map(|node| cluster.core(node).view.as_ref());
-    let view = views.max_by_key(|view| view.value.id.number).unwrap();
-    let missing = nodes().filter(|node| view.value.member(NodeId(*node)).is_none());
+    let views = nodes().filter_map(|node| cluster.core(node).state().value());
+    let view = views.max_by_key(|view| view.id.number).unwrap();
+    let missing = nodes().filter(|node| view.member(NodeId(*node)).is_none());
     missing.collect()
 }
 

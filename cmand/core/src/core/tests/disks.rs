@@ -14,7 +14,7 @@ fn node(cluster: &mut Cluster, id: u32) -> &mut Node {
 }
 
 fn members(cluster: &Cluster, id: u32) -> Vec<u32> {
-    let members = &cluster.core(id).view.as_ref().unwrap().value.members;
+    let members = &cluster.core(id).state().value().unwrap().members;
     members.iter().map(|(member, _)| member.node.0).collect()
 }
 

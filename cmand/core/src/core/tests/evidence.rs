@@ -196,14 +196,18 @@ fn a_witness_that_was_late_itself_does_not_count() {
     let mut ward = Ward::new(3);
     for node in [1, 2] {
         ward.cluster.with(NodeId(node), |core, now, _| {
-            core.note_late(now, ANSWER_MS / 4)
+            core.membership
+                .evidence_mut()
+                .note_idle(core.config.at(now), ANSWER_MS / 4)
         });
     }
     ward.silent.insert(3);
     ward.run(ANSWER_MS - 2 * ASK_MS);
     for node in [1, 2] {
         ward.cluster.with(NodeId(node), |core, now, _| {
-            core.note_late(now, ANSWER_MS / 4)
+            core.membership
+                .evidence_mut()
+                .note_idle(core.config.at(now), ANSWER_MS / 4)
         });
     }
     ward.run(ANSWER_MS - 2 * ASK_MS);

@@ -102,7 +102,7 @@ fn a_boot_that_goes_on_is_told_of_once_in_a_while() {
     let mut cluster = whole(3);
     cluster.nodes.get_mut(&NodeId(3)).unwrap().joins = false;
     fenced(&mut cluster, 3);
-    cluster.run(super::super::returned::TELL_MS - 1000);
+    cluster.run(crate::detector::REPEAT_MS - 1000);
     // It was fenced again, and that was no better.
     cluster.with(NodeId(1), |core, now, _| core.watch_ended(now, &[]));
     fenced(&mut cluster, 3);
@@ -115,7 +115,7 @@ fn a_boot_that_goes_on_is_told_of_once_in_a_while() {
     assert_eq!(told(&cluster), 2);
     // And this time it was.
     cluster.crash(NodeId(3));
-    cluster.run(super::super::returned::TELL_MS * 2);
+    cluster.run(crate::detector::REPEAT_MS * 2);
     assert_eq!(told(&cluster), 2);
 }
 

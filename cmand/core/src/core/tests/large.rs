@@ -15,9 +15,9 @@ const NODES: u32 = 9;
 /// Rounds of heartbeats that the last node sends in ten detection times.
 fn rounds(cluster: &mut Cluster) -> u64 {
     let last = u32::try_from(cluster.nodes.len()).unwrap();
-    let before = cluster.core(last).beats;
+    let before = cluster.core(last).beats();
     cluster.run(10 * DETECTION_MS);
-    cluster.core(last).beats - before
+    cluster.core(last).beats() - before
 }
 
 fn at_rest(count: u32) -> Cluster {
@@ -46,11 +46,11 @@ fn a_large_cluster_at_rest_sends_three_heartbeats_in_a_detection_time_also_with_
 #[test]
 fn a_member_with_protocol_1_gets_every_second_heartbeat_padded_and_others_every_eighth() {
     let mut cluster = at_rest(NODES);
-    cluster.with(NodeId(2), |core, _, _| core.own_protocol = 1);
+    cluster.with(NodeId(2), |core, _, _| core.membership.set_protocol(1));
     cluster.run(DETECTION_MS);
     cluster.record = true;
-    let before = cluster.core(1).beats;
-    let has_beaten = |cluster: &Cluster| cluster.core(1).beats == before + 16;
+    let before = cluster.core(1).beats();
+    let has_beaten = |cluster: &Cluster| cluster.core(1).beats() == before + 16;
     cluster.run_until(8 * DETECTION_MS, has_beaten).unwrap();
     cluster.run(5);
     let padded = |node| {
@@ -75,9 +75,9 @@ fn a_node_whose_heartbeats_are_lost_sends_more() {
     let mut cluster = at_rest(NODES);
     cluster.cut.insert((NodeId(NODES), NodeId(5)));
     cluster.run(DETECTION_MS / 2);
-    let before = [5, NODES].map(|node| cluster.core(node).beats);
+    let before = [5, NODES].map(|node| cluster.core(node).beats());
     cluster.run(DETECTION_MS / 4);
-    let after = [5, NODES].map(|node| cluster.core(node).beats);
+    let after = [5, NODES].map(|node| cluster.core(node).beats());
     assert_eq!([after[0] - before[0], after[1] - before[1]], [2, 2]);
 }
 

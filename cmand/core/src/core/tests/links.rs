@@ -145,8 +145,8 @@ fn messages_go_on_one_link_while_all_is_well() {
     delivered_ms(&mut cluster, 2, 7, 100).unwrap();
     for node in 1..=3 {
         let core = cluster.core(node);
-        for (other, peer) in &core.peers {
-            assert!(!core.is_in_doubt(peer), "node {node} of {other}: {peer:?}");
+        for other in core.config.others() {
+            assert!(!core.transport.is_in_doubt(other), "{node} to {other}");
         }
     }
 }
@@ -514,7 +514,7 @@ fn the_best_link_to_each_node_is_told() {
     // A late message takes others from a link, and is no reason to move.
     for (node, other) in [(1, 2), (2, 3), (3, 1)] {
         cluster.with(NodeId(node), |core, now, fx| {
-            core.doubt_links(now, &[NodeId(other)], fx);
+            core.run(fx, |core, out| core.note_loss(now, NodeId(other), out));
         });
     }
     assert_eq!(used(&cluster, 1, 2), [1]);

@@ -274,8 +274,8 @@ fn a_change_that_one_node_accepted_before_the_others_lost_their_power_is_brought
     cluster.desk.offers = true;
     cluster.push(NodeId(1), file(&[(1, 2), (2, 1), (3, 1)], Ties::Nobody));
     let has_accepted = |cluster: &Cluster| {
-        let pending = cluster.core(1).acceptor.pending.as_ref();
-        pending.is_some_and(|(_, value)| value.takes.is_some())
+        let pending = cluster.core(1).membership.pending();
+        pending.is_some_and(|value| value.takes.is_some())
     };
     cluster.run_until(3000, has_accepted).unwrap();
     for node in 2..=3 {

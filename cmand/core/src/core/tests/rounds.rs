@@ -19,8 +19,8 @@ fn quiet() -> Cluster {
     let mut cluster = whole(NODES);
     cluster.faults.delay_ms_max = 0;
     cluster.run(DETECTION_MS);
-    let beats = cluster.core(1).beats;
-    let has_beaten = |cluster: &Cluster| cluster.core(1).beats > beats;
+    let beats = cluster.core(1).beats();
+    let has_beaten = |cluster: &Cluster| cluster.core(1).beats() > beats;
     cluster.run_until(DETECTION_MS, has_beaten).unwrap();
     cluster.run(10);
     cluster.record = true;
@@ -85,8 +85,8 @@ fn a_member_that_does_not_answer_keeps_no_message_from_its_place() {
         send(&mut cluster, NODES, number, 20);
         cluster.run(10);
     }
-    let view = cluster.core(BYSTANDER).view.as_ref().unwrap();
-    assert_eq!(view.order.received() - view.order.stable(), 10);
+    let order = cluster.core(BYSTANDER).state().order().unwrap();
+    assert_eq!(order.received() - order.stable(), 10);
 }
 
 #[test]
@@ -142,7 +142,9 @@ fn while_one_member_has_protocol_1_nobody_sends_the_shorter_messages_of_protocol
     let mut cluster = quiet();
     let mut bytes = Vec::new();
     for (protocol, first) in [(1, 0), (2, 40)] {
-        cluster.with(NodeId(2), |core, _, _| core.own_protocol = protocol);
+        cluster.with(NodeId(2), |core, _, _| {
+            core.membership.set_protocol(protocol)
+        });
         cluster.run(DETECTION_MS);
         let agreed = |node| cluster.core(node).status(cluster.now).protocol;
         assert!((1..=NODES).all(|node| agreed(node) == protocol));

@@ -442,7 +442,7 @@ fn numbers_that_somebody_makes_up_stop_no_view() {
     assert!(cluster.run_until(8000, Cluster::is_whole).is_some());
     assert!(cluster.history.last_view(1).number < 100);
     for round in [crate::wire::NUMBER_LIMIT, u64::MAX] {
-        let believed = cluster.with(NodeId(1), |core, _, _| core.take_round(round));
+        let believed = cluster.with(NodeId(1), |core, _, _| core.membership.observe_round(round));
         assert!(!believed, "{round}");
     }
     cluster.crash(NodeId(2));
@@ -697,13 +697,13 @@ fn a_forged_refusal_or_one_for_another_incarnation_is_ignored() {
 fn messages_of_a_view_do_not_make_nodes_think_about_views() {
     let mut cluster = whole(3);
     cluster.run(1000);
-    let before = cluster.core(1).plans;
+    let before = cluster.core(1).reviews;
     for number in 1..=500 {
         send(&mut cluster, 2, number, 20);
     }
     let took = cluster.run_until(2000, |cluster| cluster.history.messages(1).len() == 500);
     let beats = took.unwrap() / (DETECTION_MS / 8) + 1;
-    let plans = cluster.core(1).plans - before;
+    let plans = cluster.core(1).reviews - before;
     // A timer at each heartbeat, and those that look after what may be lost.
     assert!(plans <= beats * 6, "{plans} times in {beats} heartbeats");
 }
@@ -757,7 +757,9 @@ fn drops_are_logged_for_each_sender_and_summed_up() {
             core.handle_datagram(cluster.now, first(from), &[0; 100], &mut fx);
         }
         lines.extend(fx.into_iter().filter_map(|effect| match effect {
-            crate::Effect::Log { text, .. } if text.contains("dropped") => Some(text),
+            crate::Effect::Event(event) => {
+                Some(event.to_string()).filter(|it| it.contains("dropped"))
+            }
             _ => None,
         }));
         lines.len()

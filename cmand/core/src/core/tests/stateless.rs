@@ -47,10 +47,10 @@ fn isolate(cluster: &mut Cluster, node: u32) {
 #[test]
 fn an_evicted_node_rejoins_without_its_waiting_messages() {
     let mut cluster = formed(3, false);
-    let before = cluster.core(3).me().incarnation;
+    let before = cluster.core(3).config.me().incarnation;
     isolate(&mut cluster, 3);
     assert_recovers(&mut cluster);
-    assert_ne!(cluster.core(3).me().incarnation, before);
+    assert_ne!(cluster.core(3).config.me().incarnation, before);
     for node in 1..=3 {
         assert_eq!(cluster.history.messages(node), []);
     }
@@ -73,7 +73,7 @@ fn fencing_or_one_stateful_group_still_means_expulsion() {
 fn a_tie_ends_when_the_peer_has_rebooted() {
     for (survivor, peer) in [(1, 2), (2, 1)] {
         let mut cluster = formed(2, false);
-        let before = cluster.core(survivor).me();
+        let before = cluster.core(survivor).config.me();
         cluster.reset(peer);
         isolate(&mut cluster, survivor);
         assert!(cluster.nodes[&NodeId(survivor)].tie.is_some());
@@ -85,7 +85,7 @@ fn a_tie_ends_when_the_peer_has_rebooted() {
             assert!(reason.contains("fencing is disabled"), "{reason}");
         }
         assert_recovers(&mut cluster);
-        assert_eq!(cluster.core(survivor).me(), before);
+        assert_eq!(cluster.core(survivor).config.me(), before);
         assert_eq!(cluster.nodes[&NodeId(survivor)].tie, None);
     }
 }

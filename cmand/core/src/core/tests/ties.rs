@@ -362,7 +362,10 @@ fn the_half_that_lost_is_expelled_also_when_the_other_one_has_lost_its_quorum_si
     cluster.heal();
     cluster.run(4 * DETECTION_MS);
     for node in [3, 4] {
-        assert_eq!(cluster.core(node).standing, crate::Standing::Expelled);
+        assert_eq!(
+            cluster.core(node).state().standing(),
+            crate::Standing::Expelled
+        );
         cluster.reset(node);
         cluster.start(NodeId(node));
     }

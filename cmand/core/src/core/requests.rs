@@ -1,0 +1,387 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Routes the calls of the daemon and its clients to the layers.
+
+use super::Core;
+use super::Review;
+use crate::BootId;
+use crate::Endpoint;
+use crate::Event;
+use crate::Fencing;
+use crate::Instant;
+use crate::LiveConfig;
+use crate::NodeId;
+use crate::RequestError;
+use crate::Sink;
+use crate::Tie;
+use crate::effect::RequestResult;
+use crate::env::ActiveConfig;
+use crate::env::Output;
+use crate::groups::Operation;
+use crate::membership::DeadWire;
+use crate::membership::Standing;
+use crate::membership::State;
+use crate::seal::Keys;
+use crate::seal::Secret;
+use crate::services::local_groups::LocalGroups;
+use crate::services::offers::Offers;
+use crate::services::reconfig::Reconfig;
+
+/// Groups and the local membership.
+impl Core {
+    /// Joins a group for a local client, at most one per node. [`Effect::Group`] follows.
+    ///
+    /// # Errors
+    /// [`RequestError`]; nothing changed.
+    pub fn join_group(&mut self, now: Instant, group: &str, fx: &mut dyn Sink) -> RequestResult {
+        self.request(now, fx, |groups, state| groups.join(state, group, false))
+    }
+
+    /// Like [`Self::join_group`], for a client that holds nothing. In a cluster without fencing,
+    /// an evicted node with only such members drops them and rejoins ([`Effect::Rejoining`]).
+    ///
+    /// # Errors
+    /// [`RequestError`]; nothing changed.
+    pub fn join_group_stateless(
+        &mut self,
+        now: Instant,
+        group: &str,
+        fx: &mut dyn Sink,
+    ) -> RequestResult {
+        self.request(now, fx, |groups, state| groups.join(state, group, true))
+    }
+
+    /// Leaves a group. A last group view without this node follows.
+    ///
+    /// # Errors
+    /// [`RequestError`]; nothing changed.
+    pub fn leave_group(&mut self, now: Instant, group: &str, fx: &mut dyn Sink) -> RequestResult {
+        self.request(now, fx, |it, _| it.depart(group, Operation::Leave(group)))
+    }
+
+    /// Reports that a local client has exited without leaving a group.
+    ///
+    /// # Errors
+    /// [`RequestError`]; nothing changed.
+    pub fn fail_group(&mut self, now: Instant, group: &str, fx: &mut dyn Sink) -> RequestResult {
+        self.request(now, fx, |it, _| it.depart(group, Operation::Fail(group)))
+    }
+
+    /// Sends to all members of a joined group, this node included.
+    ///
+    /// # Errors
+    /// [`RequestError`]; nothing changed.
+    pub fn send(
+        &mut self,
+        now: Instant,
+        group: &str,
+        payload: &[u8],
+        fx: &mut dyn Sink,
+    ) -> RequestResult {
+        self.request(now, fx, |groups, state| groups.send(state, group, payload))
+    }
+
+    /// Sends to all cluster members, this node included, in total order with views and group
+    /// messages ([`Effect::Told`]). Only the daemon uses this, so there is no back-pressure.
+    ///
+    /// # Errors
+    /// [`RequestError`]; nothing changed.
+    pub fn tell(&mut self, now: Instant, payload: &[u8], fx: &mut dyn Sink) -> RequestResult {
+        self.request(now, fx, |groups, _| groups.broadcast(payload))
+    }
+
+    /// Leaves the cluster cleanly; [`Effect::Left`] follows. With `force`, local group members
+    /// fail first, so what they hold is not released.
+    ///
+    /// # Errors
+    /// [`RequestError::GroupsJoined`] unless forced; nothing changed.
+    pub fn leave(&mut self, now: Instant, force: bool, fx: &mut dyn Sink) -> RequestResult {
+        self.check_open()?;
+        if !force && !self.groups.is_empty() {
+            return Err(RequestError::GroupsJoined);
+        }
+        if self.state().standing() == Standing::Joining {
+            self.run(fx, |core, out| core.membership.finish_leave(out));
+            return Ok(());
+        }
+        for group in self.groups() {
+            // Members that are already leaving their group continue to leave.
+            let _ = self.fail_group(now, &group, fx);
+        }
+        self.membership.begin_leave();
+        self.groups.enqueue(Operation::LeaveCluster);
+        self.update(now, fx, Self::submit);
+        Ok(())
+    }
+
+    /// The groups that this node has joined or is joining.
+    #[must_use]
+    pub fn groups(&self) -> Vec<String> {
+        self.groups.names()
+    }
+
+    /// Lets the first view form without nodes that were never seen, despite `wait_for_all`.
+    pub fn waive(&mut self, now: Instant, fx: &mut dyn Sink) {
+        self.update(now, fx, |core, _| core.membership.waive_wait_for_all());
+    }
+
+    /// The result of an [`Effect::Remember`]: its `view_floor`, which is now on disk, or why it
+    /// could not be written.
+    pub fn stored(&mut self, now: Instant, result: Result<u64, String>, fx: &mut dyn Sink) {
+        if !self.has_stopped() {
+            self.update(now, fx, |core, out| {
+                core.note_input(now, out);
+                core.step(now, out, |membership, cx| membership.stored(cx, result));
+            });
+        }
+    }
+
+    fn check_open(&self) -> RequestResult {
+        let is_open = [Standing::Joining, Standing::Member].contains(&self.state().standing());
+        is_open.then_some(()).ok_or(RequestError::Ended)
+    }
+
+    /// Runs a request that queues an operation for the total order.
+    fn request(
+        &mut self,
+        now: Instant,
+        fx: &mut dyn Sink,
+        enqueue: impl FnOnce(&mut LocalGroups, &State) -> RequestResult,
+    ) -> RequestResult {
+        self.check_open()?;
+        enqueue(&mut self.groups, self.membership.state())?;
+        self.run(fx, |core, out| {
+            core.submit(out);
+            core.settle(now, Review::Skip, out);
+        });
+        Ok(())
+    }
+
+    /// Runs a change that can affect the membership.
+    fn update(&mut self, now: Instant, fx: &mut dyn Sink, f: impl FnOnce(&mut Self, &mut Output)) {
+        self.run(fx, |core, out| {
+            f(core, out);
+            core.settle(now, Review::Due, out);
+        });
+    }
+}
+
+/// Failure detection and fencing.
+impl Core {
+    /// Whether input at this time would end a pause of this node.
+    #[must_use]
+    pub fn has_paused(&self, now: Instant) -> bool {
+        !self.has_stopped() && self.detector.has_paused(self.config.at(now))
+    }
+
+    /// Records when the kernel last saw a packet of each node. Call it before the first input
+    /// after a pause.
+    pub fn note_arrivals(&mut self, arrival: impl Fn(NodeId) -> Option<Instant>) {
+        let nodes = self.config.others();
+        let arrivals = nodes.filter_map(|node| Some((node, arrival(node)?)));
+        self.detector.set_arrivals(arrivals.collect());
+    }
+
+    /// Probes whether a node is running, in one boot or in any. [`Effect::Probed`] with the same
+    /// token follows within two heartbeats.
+    ///
+    /// # Errors
+    /// [`RequestError`]; nothing follows.
+    pub fn probe(
+        &mut self,
+        now: Instant,
+        token: u64,
+        node: NodeId,
+        boot: Option<BootId>,
+        fx: &mut dyn Sink,
+    ) -> RequestResult {
+        if self.has_stopped() {
+            return Err(RequestError::Ended);
+        }
+        let (env, out) = (
+            self.config.at(now),
+            &mut Output::new(fx, &mut self.counters),
+        );
+        self.detector.probe(env, token, (node, boot), out)
+    }
+
+    /// Replaces the list of fenced boots; [`Effect::Returned`] reports any that is still running.
+    /// Listing a boot again changes nothing, and unconfigured nodes are ignored.
+    pub fn watch_ended(&mut self, now: Instant, ended: &[(NodeId, BootId)]) {
+        self.detector.fenced_mut().set(self.config.at(now), ended);
+    }
+
+    /// Replaces the list of nodes that are barred from views, in one boot or in any. A barred
+    /// member is evicted.
+    pub fn keep_out(
+        &mut self,
+        now: Instant,
+        nodes: &[(NodeId, Option<BootId>)],
+        fx: &mut dyn Sink,
+    ) {
+        self.update(now, fx, |core, _| core.membership.bar(nodes));
+    }
+
+    /// Replaces the list of nodes that must be fenced, as of the view with this number. This node
+    /// votes against any configuration that lacks one of them. A call for an earlier view than the
+    /// last changes nothing. A call for view 0 at startup announces that fenced will report.
+    pub fn keep_listed(&mut self, view: u64, nodes: &[NodeId]) {
+        self.victims.set(view, nodes);
+    }
+
+    /// Reports that the other node of a tie was fenced and has been silent since. Nothing happens
+    /// if that tie is over.
+    pub fn confirm_fenced(&mut self, now: Instant, tie: &Tie, how: Fencing, fx: &mut dyn Sink) {
+        self.run(fx, |core, out| {
+            if core.step(now, out, |it, cx| it.confirm_fenced(cx, tie, how)) {
+                core.settle(now, Review::Due, out);
+            }
+        });
+    }
+
+    /// Records a health check of a local client, which is monitored until [`Self::client_gone`].
+    pub fn client_asked(&mut self, now: Instant, client: u64, name: &str) {
+        self.membership
+            .evidence_mut()
+            .client_asked(now, client, name);
+    }
+
+    /// Records that a client has answered.
+    pub fn client_answered(&mut self, now: Instant, client: u64) {
+        self.membership.evidence_mut().client_answered(now, client);
+    }
+
+    /// Stops monitoring a client that has exited or is no longer in any group.
+    pub fn client_gone(&mut self, client: u64) {
+        self.membership.evidence_mut().client_gone(client);
+    }
+
+    /// Replaces the list of dead DLM connections. After a network outage, a connection counts only
+    /// once it has had time to recover.
+    pub fn report_wires(&mut self, now: Instant, dead: &[DeadWire]) {
+        let evidence = self.membership.evidence_mut();
+        evidence.set_dead_connections(self.config.at(now), dead);
+    }
+
+    /// Reports whether the in-tree DLM is loaded although the configuration expects Conclave's, for
+    /// example after a kernel update. Every node shows that in its status.
+    pub fn report_module(&mut self, is_lacking: bool) {
+        self.lacks_module = is_lacking;
+    }
+}
+
+/// Configuration changes.
+impl Core {
+    /// Prepares a change that other members may apply first. A change of nodes or votes must be
+    /// stored ([`Effect::Remember`]) before this node votes yes.
+    ///
+    /// # Errors
+    /// The reason for a no vote; nothing changed.
+    pub fn expect_config(&mut self, live: &LiveConfig, fx: &mut dyn Sink) -> Result<(), String> {
+        // The time of the next heartbeat is exact enough for a limit of seconds.
+        let env = self.config.at(self.detector.schedule().due_at());
+        let new = self.config.with(live.clone());
+        let out = &mut Output::new(fx, &mut self.counters);
+        self.reconfig
+            .prepare(env, &mut self.membership, &self.victims, new, out)
+    }
+
+    /// Aborts the prepared change, after a no vote or a view change.
+    pub fn forget_config(&mut self, fx: &mut dyn Sink) {
+        let out = &mut Output::new(fx, &mut self.counters);
+        self.reconfig.abort(&self.config, &mut self.membership, out);
+    }
+
+    /// Applies a committed change that keeps the nodes and votes.
+    pub fn take_config(&mut self, now: Instant, live: LiveConfig, fx: &mut dyn Sink) {
+        let new = self.config.with(live);
+        self.update(now, fx, |core, out| {
+            if new.majorities() == core.config.majorities() {
+                core.activate_config(now, new, out);
+            } else {
+                out.report(Event::ConfigNeedsView);
+            }
+        });
+    }
+
+    /// Commits a change of nodes or votes. [`Effect::Reconfigured`] reports its activation,
+    /// possibly before this call. The change is aborted if a different view is decided first.
+    pub fn await_config(&mut self, now: Instant, live: &LiveConfig, fx: &mut dyn Sink) {
+        let new = self.config.with(live.clone());
+        self.update(now, fx, |core, _| core.membership.commit_recount(&new));
+    }
+
+    /// Sends the configuration file to a node that [`Effect::Behind`] reported.
+    pub fn offer_config(&mut self, node: NodeId, at: Endpoint, text: String, fx: &mut dyn Sink) {
+        let out = &mut Output::new(fx, &mut self.counters);
+        for message in Offers::messages(&text, self.transport.sender().packets()) {
+            self.transport.send_to(node, at, &message, out);
+        }
+    }
+
+    /// Joins with an offered configuration, as a new incarnation. Pending requests of clients stay
+    /// valid. Nothing happens if this node is already in a view.
+    pub fn adopt_config(&mut self, now: Instant, live: LiveConfig, fx: &mut dyn Sink) {
+        if self.state().standing() == Standing::Joining {
+            self.update(now, fx, |core, out| {
+                let reason = "adopted the cluster's configuration".to_owned();
+                core.restart(now, reason, Vec::new(), out);
+                core.reconfig = Reconfig::default();
+                core.config = ActiveConfig::new(core.config.with(live));
+                core.reconfigure_layers(now);
+            });
+        }
+    }
+
+    /// Declares the local configuration authoritative: this node may form a cluster with it, and
+    /// ignores the mismatched nodes that it knows now. Returns a description of each.
+    pub fn accept_config(&mut self, now: Instant, fx: &mut dyn Sink) -> Vec<String> {
+        let ignored = self.state().mismatches().describe(self.peers(now));
+        self.update(now, fx, |core, out| {
+            core.membership.accept_config(&core.config, out)
+        });
+        ignored
+    }
+}
+
+/// Key rotation.
+impl Core {
+    /// Adds a key for which an earlier incarnation voted without learning the outcome.
+    pub fn doubt_key(&mut self, secret: &Secret) {
+        let keys = Keys::new(&self.config.cluster, &secret.0);
+        self.transport.keyring_mut().add_in_doubt(keys);
+    }
+
+    /// Prepares a key that other members may activate first.
+    ///
+    /// # Errors
+    /// The reason for a no vote; nothing changed.
+    pub fn expect_key(&mut self, now: Instant, secret: &Secret) -> Result<(), String> {
+        let keys = Keys::new(&self.config.cluster, &secret.0);
+        self.transport.keyring_mut().prepare(now, keys)
+    }
+
+    /// Discards the prepared key, after a no vote or a view change.
+    pub fn forget_key(&mut self) {
+        self.transport.keyring_mut().abort();
+        // This call has no sink, so the next input admits the nodes that were held up.
+        self.reviewed = None;
+    }
+
+    /// Activates the prepared key, which must be committed and in this node's key file.
+    pub fn take_key(&mut self, now: Instant, fx: &mut dyn Sink) {
+        let out = &mut Output::new(fx, &mut self.counters);
+        if !self.transport.activate_key(now, out) {
+            return;
+        }
+        // A non-member with the old key could not answer a proposal.
+        let (transport, state) = (&self.transport, self.membership.state());
+        self.detector
+            .suspend(|node, it| !transport.uses_active_key(node, it) && !state.is_member(node, it));
+        self.update(now, fx, |core, out| {
+            // The other members wait for a packet with the new key.
+            core.broadcast_heartbeat(now, out);
+            let view = core.membership.state().value();
+            core.transport.expire_keys(core.config.at(now), view, out);
+        });
+    }
+}

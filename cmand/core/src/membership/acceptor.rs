@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The Paxos acceptor. A promise also freezes the total order, so that the flush is final.
+
+use super::context::Context;
+use super::state::State;
+use crate::Instant;
+use crate::Member;
+use crate::NodeId;
+use crate::ViewId;
+use crate::detector::Peers;
+use crate::order::Order;
+use crate::wire::Ballot;
+use crate::wire::Entry;
+use crate::wire::HEALTH_PROTOCOL;
+use crate::wire::Message;
+use crate::wire::Value;
+
+#[derive(Debug, Default)]
+pub(super) struct Acceptor {
+    promised: Ballot,
+    /// When the promised ballot last made progress.
+    progress_at: Instant,
+    /// The order is frozen for a successor that is not installed yet.
+    is_blocked: bool,
+    /// Accepted, and not known to be decided.
+    pending: Option<(Ballot, Value)>,
+    /// The acknowledgement that waits for the disk: proposer, ballot and view number.
+    owed: Option<(NodeId, Ballot, u64)>,
+}
+
+impl Acceptor {
+    pub(super) fn promised(&self) -> Ballot {
+        self.promised
+    }
+
+    pub(super) fn pending(&self) -> Option<&Value> {
+        self.pending.as_ref().map(|(_, value)| value)
+    }
+
+    /// Keeps a value that is known to be decided, or discards one that cannot be installed.
+    pub(super) fn set_pending(&mut self, value: Option<Value>) {
+        self.pending = value.map(|value| (self.promised, value));
+    }
+
+    /// The last progress of the ballot that blocks this node.
+    pub(super) fn blocked_since(&self) -> Option<Instant> {
+        self.is_blocked.then_some(self.progress_at)
+    }
+
+    pub(super) fn note_progress(&mut self, now: Instant) {
+        self.progress_at = now;
+    }
+
+    pub(super) fn note_installed(&mut self) {
+        (self.is_blocked, self.pending) = (false, None);
+    }
+
+    pub(super) fn handle_propose(
+        &mut self,
+        state: &mut State,
+        cx: &mut Context,
+        from: NodeId,
+        ballot: Ballot,
+        base: Option<ViewId>,
+        members: &[Member],
+    ) {
+        let (own, promised) = (state.view_id(), self.promised);
+        if own.is_some() && own < base {
+            // This node is behind, and has requested the missing view.
+            return;
+        }
+        if own > base || ballot < promised || state.without_joiners(cx, members).is_some() {
+            return cx.send(from, Message::Reject { ballot, promised });
+        }
+        self.promised = ballot;
+        if let Some(order) = state.order_mut() {
+            order.freeze();
+            self.is_blocked = true;
+        }
+        self.promise(state, cx, from);
+    }
+
+    fn promise(&mut self, state: &State, cx: &mut Context, to: NodeId) {
+        assert!(
+            state.order().is_none_or(Order::is_frozen),
+            "a node freezes its order before it promises"
+        );
+        self.progress_at = cx.peers.now;
+        let promise = Message::Promise {
+            ballot: self.promised,
+            base: state.view_id(),
+            received: state.order().map_or(0, Order::received),
+            floor: state.storage.floor(),
+            pending: self.pending.clone(),
+        };
+        cx.send(to, promise);
+    }
+
+    /// Takes an entry of the flush, and reports any progress to the proposer.
+    pub(super) fn handle_fill(
+        &mut self,
+        state: &mut State,
+        cx: &mut Context,
+        from: NodeId,
+        view: ViewId,
+        entry: Entry,
+    ) {
+        if state.view_id() == Some(view)
+            && let Some(order) = state.order_mut()
+        {
+            let before = order.received();
+            order.take_fill(entry);
+            if order.received() != before && self.is_blocked && from != cx.peers.config.node {
+                self.promise(state, cx, NodeId(self.promised.proposer.0));
+            }
+        }
+    }
+
+    pub(super) fn handle_accept(
+        &mut self,
+        state: &mut State,
+        cx: &mut Context,
+        from: NodeId,
+        ballot: Ballot,
+        value: Value,
+    ) {
+        let (Peers { now, config, .. }, promised) = (cx.peers, self.promised);
+        if state.view_id() == Some(value.id) {
+            return cx.send(from, Message::Accepted { ballot });
+        }
+        if ballot != promised {
+            return cx.send(from, Message::Reject { ballot, promised });
+        }
+        let is_next = state.view_id().is_none_or(|own| value.base == Some(own));
+        let lacks_flush = value.has(config.node, config.incarnation)
+            && state.order().is_some_and(|it| it.received() < value.flush);
+        if !is_next || lacks_flush || !state.is_legal(config, &value) {
+            return;
+        }
+        self.progress_at = now;
+        state.storage.raise_floor(now, value.id.number, cx.out);
+        // A proposer of an earlier release would evict a node whose disk is slow.
+        if state.protocol_of(cx.peers, value.incarnations()) < HEALTH_PROTOCOL {
+            cx.send(from, Message::Accepted { ballot });
+        } else {
+            self.owed = Some((from, ballot, value.id.number));
+        }
+        self.pending = Some((ballot, value));
+        self.acknowledge(state, cx);
+    }
+
+    /// Acknowledges the accepted value once its view number is on disk.
+    pub(super) fn acknowledge(&mut self, state: &State, cx: &mut Context) {
+        if let Some((to, ballot, _)) = self.owed.take_if(|(.., view)| state.storage.holds(*view)) {
+            cx.send(to, Message::Accepted { ballot });
+        }
+    }
+}

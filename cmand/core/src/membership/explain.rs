@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Diagnoses for the operator: why this node is inquorate, and why a node is not admitted.
+
+use super::context::Constraints;
+use super::state::Standing;
+use super::state::State;
+use crate::Config;
+use crate::Member;
+use crate::NodeId;
+use crate::detector::Peers;
+use crate::env::ActiveConfig;
+use crate::event::JoinObstacle;
+use crate::event::Warning;
+use crate::wire::Disk;
+use crate::wire::Fate;
+use crate::wire::Heartbeat;
+
+/// The most causes in one explanation.
+const CAUSES_MAX: usize = 4;
+
+/// Detection times after which members report a node that is still waiting to join.
+const JOIN_PATIENCE: u64 = 3;
+
+/// Why this node is inquorate; empty if it is quorate.
+pub(crate) fn inquorate(state: &State, peers: Peers) -> String {
+    let text = match state.standing {
+        Standing::Expelled => "the cluster continued without this node; reset this node",
+        Standing::Refused => "the cluster rejected this node's join",
+        Standing::Left => "this node has left the cluster",
+        Standing::Joining => return format!("joining: {}", joining(state, peers)),
+        Standing::Member | Standing::Leaving | Standing::Going { .. } => {
+            return member(state, peers);
+        }
+    };
+    text.to_owned()
+}
+
+fn member(state: &State, peers: Peers) -> String {
+    if let Some(member) = state.tie.falsely_fenced() {
+        let (name, remedy) = (peers.config.name(member.node), remedy(state, peers.config));
+        format!("{name} is still running although fencing reported success{remedy}")
+    } else if state.has_votes(peers) {
+        state.mismatches.explain_conflict(peers).unwrap_or_default()
+    } else {
+        missing_votes(state, peers)
+    }
+}
+
+fn joining(state: &State, peers: Peers) -> String {
+    let (config, is_first) = (peers.config, !peers.has_cluster());
+    if is_first && let Err(blocker) = state.may_bootstrap(peers) {
+        return blocker.to_string();
+    }
+    if state.reachable_votes(peers) < state.needed_votes(config) {
+        return missing_votes(state, peers);
+    }
+    let voters = config.rule().voters();
+    let missing = config.names(voters.filter(|node| !state.counts(peers, *node)));
+    if is_first && config.wait_for_all && !state.skips_wait && !missing.is_empty() {
+        return format!(
+            "wait_for_all: waiting for {missing}; start them, or run `cman_tool quorum unblock` to \
+             form the cluster without them"
+        );
+    }
+    admission(state, peers)
+}
+
+fn missing_votes(state: &State, peers: Peers) -> String {
+    let config = peers.config;
+    let missing = config.others().filter(|node| !state.counts(peers, *node));
+    format!(
+        "{} of {} votes needed, {} reachable: {}{}",
+        state.needed_votes(config),
+        config.expected_votes,
+        state.reachable_votes(peers),
+        Vec::from_iter(missing.map(|node| absence(state, peers, node))).join(", "),
+        remedy(state, config)
+    )
+}
+
+/// The remedy that restores quorum to one of two nodes, and is safe whatever the other node does.
+fn remedy(state: &State, config: &Config) -> String {
+    let Some(node) = state.tie.awaited() else {
+        return String::new();
+    };
+    let (name, fence) = (config.name(node), format!("`fence_tool fence {node}`"));
+    if !config.has_fencing {
+        format!("; fencing is disabled, so this node waits for {name}")
+    } else if state.view.is_some() {
+        format!("; this node regains quorum once {name} is fenced; to fence it now, run {fence}")
+    } else {
+        format!("; start {name}, or fence it to form the cluster without it: {fence}")
+    }
+}
+
+/// Why a peer's votes do not count.
+fn absence(state: &State, peers: Peers, node: NodeId) -> String {
+    let is_mismatched = peers.record(node).is_some_and(|it| it.is_mismatched());
+    let mut departed = state.value().into_iter().flat_map(|view| &view.departed);
+    let has_left = departed.any(|(member, fate)| member.node == node && *fate == Fate::Left);
+    let age_ms = peers.heartbeat_age_ms(node).unwrap_or(u64::MAX);
+    let cause = match (peers.beat(node), peers.silent_ms(node)) {
+        _ if is_mismatched => "has a different configuration",
+        (Some(beat), _) if beat.view.is_none() => "is joining",
+        _ if has_left => "has left",
+        (Some(_), _) => "is in another view",
+        _ if peers.has_exited(node) => "is not running cmand",
+        // Its heartbeats arrive, but echo none of this node's.
+        _ if age_ms < peers.config.late_ms() => "does not receive this node's packets",
+        (None, None) => "never seen",
+        (None, Some(ms)) => &format!("unreachable for {}.{} s", ms / 1000, ms % 1000 / 100),
+    };
+    format!("{} {cause}", peers.config.name(node))
+}
+
+/// What a joining node that reaches enough votes is waiting for.
+fn admission(state: &State, peers: Peers) -> String {
+    let (config, has_cluster) = (peers.config, peers.has_cluster());
+    let mut deciders = Vec::from_iter(peers.reachable().map(|(member, beat)| (member.node, beat)));
+    deciders.retain(|(_, beat)| beat.view.is_some() == has_cluster);
+    let mut causes = Vec::from_iter(state.storage.warning(peers.env()).map(|it| it.to_string()));
+    for node in config.others().filter(|node| !peers.is_reachable(*node)) {
+        if let Some((other, _)) = deciders.iter().find(|(_, beat)| beat.heard.contains(&node)) {
+            causes.push(format!(
+                "{}, although {} reaches it: check the network and firewall between them",
+                absence(state, peers, node),
+                config.name(*other)
+            ));
+        }
+    }
+    for (node, beat) in &deciders {
+        let others = deciders.iter().map(|it| it.0).filter(|other| other != node);
+        let cause = objection(config, beat, others);
+        causes.extend(cause.map(|cause| format!("{} {cause}", config.name(*node))));
+    }
+    causes.truncate(CAUSES_MAX);
+    match deciders.first() {
+        _ if !causes.is_empty() => causes.join("; "),
+        Some((node, _)) if *node < config.node || has_cluster => {
+            format!("waiting for {} to propose a view", config.name(*node))
+        }
+        Some(_) | None => "this node is about to propose the first view".to_owned(),
+    }
+}
+
+/// Why the sender of a heartbeat does not form a view with this node and `others`.
+fn objection(
+    config: &ActiveConfig,
+    beat: &Heartbeat,
+    others: impl Iterator<Item = NodeId>,
+) -> Option<String> {
+    Some(if !beat.heard.contains(&config.node) {
+        let command = if config.has_fencing {
+            &format!("fence_tool why {}", config.name(config.node))
+        } else {
+            "cman_tool status"
+        };
+        format!("does not admit this node; if this persists, run `{command}` there")
+    } else if let Some(obstacle) = obstacle(config, beat, others) {
+        obstacle.to_string()
+    } else if beat.view.is_none() && !beat.founds {
+        "cannot form a new cluster; run `cman_tool status` there".to_owned()
+    } else if beat.view.is_some() && (!beat.quorate || beat.stopped) {
+        "is in a view without quorum; run `cman_tool status` there".to_owned()
+    } else {
+        return None;
+    })
+}
+
+fn obstacle(
+    config: &ActiveConfig,
+    beat: &Heartbeat,
+    mut others: impl Iterator<Item = NodeId>,
+) -> Option<JoinObstacle> {
+    let unreachable = others.find(|other| !beat.heard.contains(other));
+    match unreachable.map(|node| config.named(node)) {
+        Some(with) => Some(JoinObstacle::NoContact { with }),
+        None => (beat.health().disk == Disk::Failing).then_some(JoinObstacle::FailingDisk),
+    }
+}
+
+/// The health warnings of the membership layer.
+pub(crate) fn warnings(state: &State, peers: Peers, limits: Constraints) -> Vec<Warning> {
+    let config = peers.config;
+    let mut all = state.evidence.warnings(peers, state.value(), limits);
+    all.extend(state.storage.warning(peers.env()));
+    let is_overdue = |met_at| peers.now.since(met_at) >= JOIN_PATIENCE * config.detection_ms;
+    for (Member { node, .. }, beat) in peers.reachable().filter(|(_, beat)| beat.joining) {
+        let is_other_member = |other: &NodeId| *other != node && state.counts(peers, *other);
+        if state.view.is_some()
+            && peers.contact(node).met_at.is_some_and(is_overdue)
+            && let Some(cause) = obstacle(config, beat, config.others().filter(is_other_member))
+        {
+            let node = config.named(node);
+            all.push(Warning::NotAdmitted { node, cause });
+        }
+    }
+    all
+}

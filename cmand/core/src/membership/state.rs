@@ -1,0 +1,450 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! What this node knows about its membership, and what follows from that for quorum.
+//!
+//! [`cmand_quorum`] has the rule and its safety argument. This module applies the rule to views.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+
+use cmand_quorum::Ground;
+use cmand_quorum::Proposal;
+use cmand_quorum::Role;
+
+use super::announced::Announced;
+use super::barred::Barred;
+use super::context::Context;
+use super::evidence::Evidence;
+use super::mismatch::Mismatches;
+use super::recount::Recount;
+use super::storage::Storage;
+use super::tie::TieState;
+use super::view::Installed;
+use crate::Config;
+use crate::Incarnation;
+use crate::Instant;
+use crate::Member;
+use crate::NodeId;
+use crate::PROTOCOL;
+use crate::RememberedConfig;
+use crate::Tie;
+use crate::Ties;
+use crate::ViewId;
+use crate::detector::Peers;
+use crate::env::ActiveConfig;
+use crate::env::Env;
+use crate::event::BootstrapBlocker;
+use crate::order::Order;
+use crate::wire::Disk;
+use crate::wire::Fate;
+use crate::wire::Heartbeat;
+use crate::wire::NUMBER_JUMP;
+use crate::wire::Value;
+
+/// How long a vote can hold up joins. It is longer than an operator waits for the vote, and finite
+/// because a member may never learn the outcome.
+const JOIN_HOLD_MS: u64 = 5000;
+
+/// This node's progress in joining or leaving the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// In no view yet.
+    Joining,
+    /// In a view.
+    Member,
+    /// In a view, with a leave request that has not been delivered yet.
+    Leaving,
+    /// Its leave was delivered, and it waits for the others to form the next view.
+    Going {
+        /// The time of delivery. The core stops at most a detection time later.
+        since: Instant,
+    },
+    /// Stopped after a clean leave.
+    Left,
+    /// Stopped because the cluster continued without it.
+    Expelled,
+    /// Stopped because the cluster rejected its join.
+    Refused,
+}
+
+impl Standing {
+    /// Whether this incarnation has stopped.
+    #[must_use]
+    pub fn is_end(self) -> bool {
+        match self {
+            Self::Joining | Self::Member | Self::Leaving | Self::Going { .. } => false,
+            Self::Left | Self::Expelled | Self::Refused => true,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct State {
+    pub(super) standing: Standing,
+    pub(super) view: Option<Installed>,
+    pub(super) recount: Option<Recount>,
+    /// An operator has waived `wait_for_all`.
+    pub(super) skips_wait: bool,
+    pub(super) announced: Announced,
+    pub(super) tie: TieState,
+    pub(super) storage: Storage,
+    pub(super) mismatches: Mismatches,
+    pub(super) barred: Barred,
+    pub(super) evidence: Evidence,
+    /// [`PROTOCOL`], or an earlier one in tests.
+    pub(super) own_protocol: u16,
+    /// When the process began to listen.
+    started_at: Instant,
+}
+
+impl State {
+    pub(super) fn new(env: Env) -> Self {
+        Self {
+            standing: Standing::Joining,
+            view: None,
+            recount: None,
+            skips_wait: false,
+            announced: Announced::default(),
+            tie: TieState::default(),
+            storage: Storage::new(env.config),
+            mismatches: Mismatches::default(),
+            barred: Barred::default(),
+            evidence: Evidence::new(env.now),
+            own_protocol: PROTOCOL,
+            started_at: env.now,
+        }
+    }
+
+    /// The state of the next incarnation. Only the listed fields survive. The stored digest of a
+    /// prepared recount is among them, because the other members may have activated it.
+    pub(super) fn successor(&mut self, env: Env) -> Self {
+        Self {
+            announced: self.announced.successor(),
+            tie: self.tie.successor(),
+            storage: self.storage.clone(),
+            mismatches: take(&mut self.mismatches),
+            barred: take(&mut self.barred),
+            evidence: take(&mut self.evidence),
+            own_protocol: self.own_protocol,
+            started_at: self.started_at,
+            ..Self::new(env)
+        }
+    }
+
+    pub(crate) fn standing(&self) -> Standing {
+        self.standing
+    }
+
+    pub(crate) fn view(&self) -> Option<&Installed> {
+        self.view.as_ref()
+    }
+
+    pub(crate) fn value(&self) -> Option<&Value> {
+        self.view().map(Installed::value)
+    }
+
+    pub(crate) fn view_id(&self) -> Option<ViewId> {
+        Some(self.value()?.id)
+    }
+
+    pub(crate) fn order(&self) -> Option<&Order> {
+        self.view().map(Installed::order)
+    }
+
+    pub(super) fn order_mut(&mut self) -> Option<&mut Order> {
+        self.view.as_mut().map(Installed::order_mut)
+    }
+
+    pub(crate) fn mismatches(&self) -> &Mismatches {
+        &self.mismatches
+    }
+
+    pub(crate) fn has_recount(&self) -> bool {
+        self.recount.is_some()
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = Member> {
+        self.value().into_iter().flat_map(Value::incarnations)
+    }
+
+    /// The incarnation of a node that is in the view.
+    pub(crate) fn member(&self, node: NodeId) -> Option<&Member> {
+        self.value()?.member(node)
+    }
+
+    pub(crate) fn is_member(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.value().is_some_and(|view| view.has(node, incarnation))
+    }
+
+    /// The members whose clean leave has been delivered.
+    pub(crate) fn leaving(&self) -> &BTreeSet<NodeId> {
+        static NONE: BTreeSet<NodeId> = BTreeSet::new();
+        self.view().map_or(&NONE, Installed::leaving)
+    }
+
+    /// Whether this node's leave was delivered, and it need not wait for the others any longer.
+    pub(crate) fn is_leave_complete(&self, env: Env) -> bool {
+        let is_over = |since| self.members().count() <= 1 || !env.is_recent(since);
+        matches!(self.standing, Standing::Going { since } if is_over(since))
+    }
+
+    /// Whether a member is known to have left, exited or been fenced.
+    pub(super) fn is_gone(&self, peers: Peers, member: &Member) -> bool {
+        self.leaving().contains(&member.node)
+            || peers.has_exited(member.node)
+            || self.tie.fencing_of(member).is_some()
+    }
+
+    /// The reachable peers that are not barred.
+    pub(super) fn eligible<'a>(
+        &self,
+        peers: Peers<'a>,
+    ) -> impl Iterator<Item = (Member, &'a Heartbeat)> {
+        peers
+            .reachable()
+            .filter(|(it, _)| !self.barred.contains(it.node, it.boot))
+    }
+
+    /// The sender's view number, if that view is superseded and its boot is no longer a member.
+    pub(crate) fn stale_view(&self, node: NodeId, beat: &Heartbeat) -> Option<u64> {
+        let is_member = self.member(node).is_some_and(|it| it.boot == beat.boot);
+        let number = beat.view?.number;
+        (!is_member && number < self.view_id()?.number).then_some(number)
+    }
+
+    /// The highest protocol that all members are known to support.
+    pub(crate) fn protocol(&self, peers: Peers) -> u16 {
+        self.protocol_of(peers, self.members())
+    }
+
+    pub(super) fn protocol_of(&self, peers: Peers, members: impl Iterator<Item = Member>) -> u16 {
+        let others = members.filter(|member| peers.config.is_peer(member.node));
+        let protocols = others.map(|member| {
+            let newest = peers.record(member.node).and_then(|record| record.newest());
+            let newest = newest.filter(|(incarnation, _)| *incarnation == member.incarnation);
+            newest.map_or(1, |(_, beat)| beat.protocol)
+        });
+        protocols.fold(self.own_protocol, u16::min)
+    }
+
+    pub(super) fn disk_of(&self, peers: Peers, node: NodeId) -> Disk {
+        if node == peers.config.node {
+            return self.storage.disk(peers.env());
+        }
+        peers
+            .beat(node)
+            .map_or(Disk::Current, |it| it.health().disk)
+    }
+
+    /// Whether the active configuration is that of this node's last quorate view.
+    pub(crate) fn is_config_confirmed(&self, config: &ActiveConfig) -> bool {
+        // Older state files hold the full digest.
+        let own = [config.majorities(), config.digest()].map(RememberedConfig::Digest);
+        own.contains(&self.storage.config())
+    }
+
+    /// Whether this node may help to form the first view of a cluster.
+    pub(super) fn may_bootstrap(&self, peers: Peers) -> Result<(), BootstrapBlocker> {
+        match self.storage.config() {
+            RememberedConfig::Unreadable => Err(BootstrapBlocker::StateUnreadable),
+            RememberedConfig::Digest(_) if !self.is_config_confirmed(peers.config) => {
+                Err(BootstrapBlocker::ConfigChanged)
+            }
+            RememberedConfig::Digest(_) | RememberedConfig::Nothing => {
+                self.mismatches.may_bootstrap(peers, self.started_at)
+            }
+        }
+    }
+
+    /// The tie that fencing could resolve. A leaving node has none: its leave may already be
+    /// delivered, and the other node may have continued.
+    pub(super) fn current_tie(&self, peers: Peers) -> Option<Tie> {
+        let node = super::tie::opponent(peers.config)?;
+        let survivor = self.tie.falsely_fenced();
+        if survivor.is_none() && self.eligible(peers).any(|(it, _)| it.node == node) {
+            return None;
+        }
+        let has_listened = !peers.env().is_recent(self.started_at);
+        let (id, member) = match (self.standing, self.view_id()) {
+            (Standing::Joining, None) if has_listened && self.may_bootstrap(peers).is_ok() => {
+                (ViewId::default(), None)
+            }
+            (Standing::Member, Some(id)) if !self.leaving().contains(&node) => {
+                (id, Some(self.member(node).or(survivor)?))
+            }
+            _ => return None,
+        };
+        Some(Tie {
+            view: id.number,
+            tag: id.tag,
+            node,
+            incarnation: member.map(|member| member.incarnation),
+            boot_id: member.map(|member| member.boot),
+        })
+    }
+
+    /// Why a next view of these members is legal, given the members that will have left cleanly.
+    pub(super) fn ground(
+        &self,
+        config: &ActiveConfig,
+        next: &[Member],
+        leaving: &BTreeSet<NodeId>,
+    ) -> Option<Ground> {
+        let (members, departed) = (self.arrivals(next), self.departures(next, leaving));
+        let proposal = self.proposal(self.view.is_none(), &members, &departed);
+        config.rule().decide(&proposal)
+    }
+
+    /// The members of the next view, and whether each joins in it.
+    pub(super) fn arrivals(&self, next: &[Member]) -> Vec<(Member, bool)> {
+        let joins = |member: &Member| !self.is_member(member.node, member.incarnation);
+        next.iter().map(|it| (*it, joins(it))).collect()
+    }
+
+    /// The members that are not in the next view. A first view lists a node that was fenced so that
+    /// the cluster could form without it.
+    pub(super) fn departures(
+        &self,
+        next: &[Member],
+        leaving: &BTreeSet<NodeId>,
+    ) -> Vec<(Member, Fate)> {
+        if self.view.is_none() {
+            let is_absent = |(gone, _): &(Member, Fate)| next.iter().all(|it| it.node != gone.node);
+            return Vec::from_iter(self.tie.fenced_at_bootstrap().filter(is_absent));
+        }
+        let fate = |member: &Member| match self.tie.fencing_of(member) {
+            _ if leaving.contains(&member.node) => Fate::Left,
+            Some(how) => Fate::Fenced(how),
+            None => Fate::Failed,
+        };
+        let gone = self.members().filter(|member| !next.contains(member));
+        gone.map(|member| (member, fate(&member))).collect()
+    }
+
+    fn proposal(
+        &self,
+        is_first: bool,
+        members: &[(Member, bool)],
+        departed: &[(Member, Fate)],
+    ) -> Proposal {
+        let role = |joins| if joins { Role::Joins } else { Role::Stays };
+        let members = members.iter().map(|(it, joins)| (it.node, role(*joins)));
+        let departed = departed.iter().map(|(member, fate)| match fate {
+            Fate::Left => (member.node, Role::Left),
+            Fate::Fenced(_) => (member.node, Role::Fenced),
+            Fate::Failed => (member.node, Role::Failed),
+        });
+        Proposal {
+            is_first,
+            skips_wait: self.skips_wait,
+            nodes: members.chain(departed).collect(),
+        }
+    }
+
+    /// Checks rule 2 of the crate on a value, and against its base if that is this node's view.
+    pub(super) fn is_legal(&self, config: &ActiveConfig, value: &Value) -> bool {
+        let proposal = self.proposal(value.base.is_none(), &value.members, &value.departed);
+        let mut ground = config.rule().decide(&proposal);
+        if value.takes.is_some() {
+            let prepared = self.recount.as_ref().zip(self.value());
+            let rule = prepared.and_then(|(recount, view)| recount.rule_for(view, value));
+            let by_new = rule.and_then(|rule| rule.decide(&proposal));
+            // A later incarnation does not know the new rule. The first acceptor of the value has
+            // checked it, and no other successor can be decided any more.
+            let is_later = self.view.is_none() && !value.has(config.node, config.incarnation);
+            let is_safe = is_later || by_new.is_some_and(Ground::is_quorate);
+            ground = ground.filter(|old| *old == Ground::Majority && is_safe);
+        }
+        let is_listed = |member: Member| {
+            value.has(member.node, member.incarnation)
+                || value.departed.iter().any(|(gone, _)| *gone == member)
+        };
+        ground.is_some_and(|ground| ground.is_quorate() == value.quorate)
+            && value.id.number <= self.storage.floor().saturating_add(NUMBER_JUMP)
+            && (value.base != self.view_id() || self.members().all(is_listed))
+    }
+
+    /// The digest of the recount that a next view of these members must activate.
+    pub(super) fn due_recount(&self, next: &[Member]) -> Option<u64> {
+        self.recount.as_ref()?.due(self.value()?, next)
+    }
+
+    /// `next` without its joining nodes, if a vote holds up joins and the rest is quorate.
+    pub(super) fn without_joiners(&self, cx: &Context, next: &[Member]) -> Option<Vec<Member>> {
+        if cx.peers.now.since(cx.limits.joins_held_at?) >= JOIN_HOLD_MS || self.view.is_none() {
+            return None;
+        }
+        let mut rest = next.to_vec();
+        rest.retain(|member| self.is_member(member.node, member.incarnation));
+        let ground = self.ground(cx.peers.config, &rest, self.leaving())?;
+        (rest.len() < next.len() && ground.is_quorate()).then_some(rest)
+    }
+
+    /// Whether a configured node's votes count: it is this node, or a reachable member that has not
+    /// moved to a later view. Without a view, every reachable node counts.
+    pub(super) fn counts(&self, peers: Peers, node: NodeId) -> bool {
+        let Some((incarnation, beat)) = peers.get(node) else {
+            return node == peers.config.node;
+        };
+        let number = beat.view.map_or(0, |theirs| theirs.number);
+        self.value()
+            .is_none_or(|view| view.has(node, incarnation) && number <= view.id.number)
+    }
+
+    pub(crate) fn reachable_votes(&self, peers: Peers) -> u32 {
+        let rule = peers.config.rule();
+        rule.votes(rule.voters().filter(|node| self.counts(peers, *node)))
+    }
+
+    pub(crate) fn needed_votes(&self, config: &ActiveConfig) -> u32 {
+        match self.value().filter(|view| view.quorate) {
+            Some(view) => config.rule().votes_to_act(view.nodes()),
+            None => config.rule().quorum(),
+        }
+    }
+
+    /// Whether this node is a member and reaches enough votes by its own configuration.
+    pub(super) fn has_votes(&self, peers: Peers) -> bool {
+        !self.standing.is_end()
+            && self.view.is_some()
+            && self.reachable_votes(peers) >= self.needed_votes(peers.config)
+    }
+
+    pub(crate) fn is_quorate(&self, peers: Peers) -> bool {
+        self.has_votes(peers)
+            && !self.mismatches.has_conflict()
+            && self.tie.falsely_fenced().is_none()
+    }
+
+    /// An independent check before clients learn that this node is quorate.
+    pub(super) fn assert_may_act(&self, peers: Peers) {
+        assert!(
+            self.value().is_some_and(|view| view.quorate),
+            "a node acts only in a quorate view"
+        );
+        assert!(
+            u64::from(self.reachable_votes(peers)) * 2 >= u64::from(peers.config.expected_votes),
+            "a quorate node reaches at least half of the votes"
+        );
+    }
+}
+
+/// Asserts rule 2 of the crate before a view is proposed or installed. This deliberately restates
+/// the rule, and must not call [`cmand_quorum`].
+pub(super) fn assert_legal(config: &Config, value: &Value) {
+    let nodes = value.nodes().filter_map(|node| config.nodes.get(&node));
+    let twice: u64 = nodes.map(|node| u64::from(node.votes) * 2).sum();
+    let expected = u64::from(config.expected_votes);
+    if value.quorate {
+        let is_tie = twice == expected && config.ties != Ties::Nobody;
+        assert!(
+            twice > expected || is_tie,
+            "a quorate view has a majority, or half and a rule for ties: {value:?}"
+        );
+    } else {
+        let only_left = value.departed.iter().all(|(_, fate)| *fate == Fate::Left);
+        assert!(
+            twice <= expected && value.base.is_some() && only_left,
+            "a view without quorum is its predecessor after clean leaves: {value:?}"
+        );
+    }
+}

@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Single steps of the membership layer, including those that seeded runs rarely reach.
+
+use super::*;
+use crate::detector::Detector;
+use crate::fixture::*;
+use crate::groups::Groups;
+use crate::transport::Transport;
+use crate::wire::NodeIdOrNone;
+
+/// For the tests of whole clusters.
+impl Membership {
+    pub(crate) fn set_protocol(&mut self, protocol: u16) {
+        self.state.own_protocol = protocol;
+    }
+
+    pub(crate) fn pending(&self) -> Option<&Value> {
+        self.acceptor.pending()
+    }
+
+    pub(crate) fn observe_round(&mut self, round: u64) -> bool {
+        capture(|out| self.proposer.observe_round(round, out)).0
+    }
+}
+
+const BASE: Option<ViewId> = Some(ViewId { number: 1, tag: 0 });
+
+fn ballot(round: u64, proposer: u32) -> Ballot {
+    let proposer = NodeIdOrNone(proposer);
+    Ballot { round, proposer }
+}
+
+/// View 1 of five nodes, or a successor of it.
+fn value(number: u64) -> Value {
+    Value {
+        id: ViewId { number, tag: 0 },
+        base: BASE.filter(|_| number > 1),
+        flush: 0,
+        quorate: true,
+        takes: None,
+        members: (1..=5).map(|id| (member(id), number == 1)).collect(),
+        departed: Vec::new(),
+        groups: Groups::default().encode(),
+    }
+}
+
+/// Runs a step on node 1, including its messages to itself.
+fn step<T>(node: &mut Membership, action: impl FnOnce(&mut Membership, &mut Context) -> T) -> T {
+    let (config, detector) = (config(1), Detector::new(START));
+    let transport = Transport::new(config.at(START));
+    let (result, _) = capture(|out| {
+        let mut cx = Context {
+            peers: detector.peers(config.at(START), &transport),
+            limits: Constraints::default(),
+            out,
+            messages: Vec::new(),
+        };
+        let result = action(node, &mut cx);
+        while let Some((to, message)) = cx.messages.pop() {
+            assert!(to != config.node || node.handle_message(&mut cx, to, message).is_none());
+        }
+        result
+    });
+    result
+}
+
+fn receive(node: &mut Membership, from: u32, message: Message) -> Option<Transition> {
+    step(node, |it, cx| it.handle_message(cx, NodeId(from), message))
+}
+
+fn in_first_view() -> Membership {
+    let mut node = Membership::new(config(1).at(START));
+    let message = Message::Install { value: value(1) };
+    let Some(Transition::Install(decided)) = receive(&mut node, 2, message) else {
+        panic!("view 1 is legal");
+    };
+    step(&mut node, |node, cx| node.install(cx, decided));
+    node
+}
+
+/// Node 1 after all nodes have promised its ballot of round 10, with these pending values.
+fn promised(pending: impl Fn(u32) -> Option<(Ballot, Value)>) -> Membership {
+    let (mut node, all) = (in_first_view(), value(1).incarnations().collect());
+    node.observe_round(9);
+    step(&mut node, |it, cx| {
+        it.proposer.begin(&it.state, &it.acceptor, cx, all)
+    });
+    for from in 2..=5 {
+        let promise = Message::Promise {
+            ballot: ballot(10, 1),
+            base: BASE,
+            received: 0,
+            floor: 0,
+            pending: pending(from),
+        };
+        receive(&mut node, from, promise);
+    }
+    node
+}
+
+#[test]
+fn a_promise_is_never_taken_back() {
+    let (mut node, high, higher) = (in_first_view(), ballot(70, 3), ballot(70, 4));
+    for ballot in [high, ballot(69, 5), ballot(70, 2), higher] {
+        let propose = Message::Propose {
+            ballot,
+            base: BASE,
+            members: value(1).incarnations().collect(),
+        };
+        receive(&mut node, ballot.proposer.0, propose);
+        assert_eq!(node.acceptor.promised(), ballot.max(high));
+    }
+    for ballot in [high, ballot(71, 4), higher] {
+        let (from, value) = (ballot.proposer.0, value(2));
+        receive(&mut node, from, Message::Accept { ballot, value });
+        assert_eq!(node.pending().is_some(), ballot == higher, "{ballot:?}");
+    }
+}
+
+#[test]
+fn a_view_is_decided_when_all_targets_have_accepted() {
+    let (mut node, ballot) = (promised(|_| None), ballot(10, 1));
+    for from in 2..=4 {
+        assert!(receive(&mut node, from, Message::Accepted { ballot }).is_none());
+    }
+    let result = receive(&mut node, 5, Message::Accepted { ballot });
+    assert!(matches!(result, Some(Transition::Install(it)) if it.value.id.number == 2));
+}
+
+#[test]
+fn the_value_of_the_latest_earlier_ballot_is_proposed_again() {
+    let node = promised(|from| match from {
+        3 => Some((ballot(1, 3), value(50))),
+        4 => Some((ballot(1, 4), value(40))),
+        _ => None,
+    });
+    assert_eq!(node.pending(), Some(&value(40)));
+}
+
+#[test]
+fn a_view_with_a_wrong_group_table_evicts_and_trips_no_assertion() {
+    let mut value = value(2);
+    value.groups.push(0);
+    let result = receive(&mut in_first_view(), 2, Message::Install { value });
+    let expected = crate::event::Eviction::Diverged { view: 2 };
+    assert!(matches!(result, Some(Transition::Evicted(why)) if why == expected));
+}
+
+#[test]
+fn a_new_incarnation_forgets_its_ballots_but_not_the_view_floor_or_barred_nodes() {
+    let mut node = promised(|_| None);
+    node.waive_wait_for_all();
+    node.bar(&[(NodeId(3), None)]);
+    step(&mut node, |it, cx| it.restart(cx.peers.env(), cx.out));
+    assert_eq!((node.state.view_id(), node.pending()), (None, None));
+    assert!(!node.is_busy() && !node.state.skips_wait);
+    assert_eq!(node.state.storage.floor(), 2);
+    assert!(node.state.barred.contains(NodeId(3), member(3).boot));
+}

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The group memberships of local clients: turns requests into operations for the total order, and
+//! delivered operations into effects.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use crate::Effect;
+use crate::Event;
+use crate::GROUP_NAME_LIMIT;
+use crate::GroupView;
+use crate::NodeId;
+use crate::PAYLOAD_LIMIT;
+use crate::RequestError;
+use crate::effect::RequestResult;
+use crate::env::Output;
+use crate::groups::Change;
+use crate::groups::GROUP_LIMIT;
+use crate::groups::Operation;
+use crate::membership::Delivery;
+use crate::membership::State;
+use crate::order::Order;
+use crate::wire::Chunk;
+use crate::wire::TELL_LIMIT;
+
+/// The most bytes that may wait for delivery: a thousand messages of 4 KiB. A client that sends
+/// faster than the cluster delivers gets back-pressure.
+const WAITING_LIMIT: usize = 4 * 1024 * 1024;
+
+/// Additional room for stateless members. groupd limits itself to less, and loses its clients'
+/// membership if a send is refused because another client has filled the queue.
+const STATELESS_RESERVE: usize = 1024 * 1024;
+
+/// A group from the request to join until the delivery of the leave.
+#[derive(Debug)]
+struct Joined {
+    is_leaving: bool,
+    /// The client holds nothing that would require a reset after an eviction.
+    is_stateless: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct LocalGroups {
+    joined: BTreeMap<String, Joined>,
+    /// Operations that the total order has not taken yet. They accumulate before the first view.
+    queue: Vec<Chunk>,
+}
+
+impl LocalGroups {
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.joined.keys().cloned().collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.joined.is_empty()
+    }
+
+    pub(crate) fn are_stateless(&self) -> bool {
+        self.joined.values().all(|group| group.is_stateless)
+    }
+
+    pub(crate) fn take_queue(&mut self) -> Vec<Chunk> {
+        take(&mut self.queue)
+    }
+
+    pub(crate) fn enqueue(&mut self, operation: Operation) {
+        self.queue.extend(operation.chunks());
+    }
+
+    pub(crate) fn join(&mut self, state: &State, group: &str, is_stateless: bool) -> RequestResult {
+        if group.is_empty() || group.len() > GROUP_NAME_LIMIT {
+            return Err(RequestError::GroupName);
+        }
+        if self.joined.contains_key(group) {
+            return Err(RequestError::AlreadyMember);
+        }
+        let in_cluster = state.view().map_or(0, |view| view.group_count());
+        if self.joined.len().max(in_cluster) >= GROUP_LIMIT {
+            return Err(RequestError::TooManyGroups);
+        }
+        let joined = Joined {
+            is_leaving: false,
+            is_stateless,
+        };
+        self.joined.insert(group.to_owned(), joined);
+        self.enqueue(Operation::Join(group));
+        Ok(())
+    }
+
+    fn active(&mut self, group: &str) -> Result<&mut Joined, RequestError> {
+        let joined = self.joined.get_mut(group).filter(|it| !it.is_leaving);
+        joined.ok_or(RequestError::NotMember)
+    }
+
+    /// Ends a membership with a `Leave` or `Fail` operation.
+    pub(crate) fn depart(&mut self, group: &str, operation: Operation) -> RequestResult {
+        self.active(group)?.is_leaving = true;
+        self.enqueue(operation);
+        Ok(())
+    }
+
+    pub(crate) fn send(&mut self, state: &State, group: &str, payload: &[u8]) -> RequestResult {
+        let reserve = usize::from(self.active(group)?.is_stateless) * STATELESS_RESERVE;
+        if payload.len() > PAYLOAD_LIMIT {
+            return Err(RequestError::PayloadLength);
+        }
+        let queued: usize = self.queue.iter().map(|chunk| chunk.bytes.len()).sum();
+        let waiting = queued + state.order().map_or(0, Order::waiting);
+        if waiting + payload.len() > WAITING_LIMIT + reserve {
+            return Err(RequestError::Full);
+        }
+        self.enqueue(Operation::Send(group, payload));
+        Ok(())
+    }
+
+    pub(crate) fn broadcast(&mut self, payload: &[u8]) -> RequestResult {
+        if payload.len() > TELL_LIMIT {
+            return Err(RequestError::PayloadLength);
+        }
+        self.enqueue(Operation::Tell(payload));
+        Ok(())
+    }
+
+    /// Handles an operation that was delivered in the view with this number.
+    pub(crate) fn deliver(
+        &mut self,
+        me: NodeId,
+        view: u64,
+        (from, delivery): (NodeId, Delivery),
+        out: &mut Output,
+    ) {
+        match delivery {
+            Delivery::GroupChanged(change) => {
+                if from == me && change.joined.is_empty() {
+                    self.joined.remove(&change.group);
+                }
+                Self::announce(me, view, change, out);
+            }
+            Delivery::GroupRefused(group) if from == me => {
+                self.joined.remove(&group);
+                out.report(Event::TooManyGroups { group });
+            }
+            Delivery::GroupMessage(group, payload) => out.push(Effect::Message {
+                group,
+                from,
+                payload,
+            }),
+            Delivery::Broadcast(payload) => out.push(Effect::Told { from, payload }),
+            Delivery::GroupRefused(_) | Delivery::Leave | Delivery::Nothing => {}
+        }
+    }
+
+    /// Reports a group's new view, if this node is a member or was one until now.
+    pub(crate) fn announce(me: NodeId, view: u64, change: Change, out: &mut Output) {
+        if change.concerns(me) {
+            out.push(Effect::Group(GroupView {
+                group: change.group,
+                number: change.number,
+                view,
+                members: change.members,
+                joined: change.joined,
+                departed: change.departed,
+                lost: change.lost,
+            }));
+        }
+    }
+}

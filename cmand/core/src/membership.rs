@@ -10,6 +10,7 @@ mod acceptor;
 mod announced;
 mod ballot;
 mod barred;
+mod clique;
 mod context;
 mod eviction;
 mod evidence;

@@ -47,6 +47,10 @@ pub const WIRE_KEY: usize = 32;
 /// Longest datagram: fits an Ethernet frame with IPv6 and some tunnel around it.
 pub const DATAGRAM_LIMIT: usize = 1400;
 
+/// Every heartbeat fits it, with 64 nodes and without padding, and it fits every link: IPv4 asks
+/// for packets of 576 bytes.
+pub(crate) const SMALLEST: usize = 512;
+
 /// Longest body of one packet.
 pub const BODY_LIMIT: usize = DATAGRAM_LIMIT - HEADER - TAG;
 

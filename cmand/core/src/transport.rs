@@ -7,10 +7,12 @@
 
 mod drop_log;
 mod keyring;
+mod link;
 mod peer;
 mod rejection;
 mod sender;
 mod session;
+mod sizes;
 #[cfg(test)]
 mod tests;
 mod unlisted;
@@ -39,7 +41,7 @@ use crate::event::Warning;
 use crate::seal::Drop;
 use crate::seal::Header;
 use crate::seal::Keys;
-use crate::sizes::SMALLEST;
+use crate::seal::SMALLEST;
 use crate::wire::Heartbeat;
 use crate::wire::Message;
 use crate::wire::Value;

@@ -187,9 +187,9 @@ registry! {
     Long daemon_death::INTREE guards &["dlm_controld/src/kernel"];
     Long agents::SCENARIO guards AGENTS;
     Long fence_virt::SCENARIO guards &["fenced/agent"];
-    Long fence_race::LONG guards &["cmand/core/src/core/tie", "fenced/core/src/domain/tie"];
+    Long fence_race::LONG guards &["cmand/core/src/membership/tie", "fenced/core/src/domain/tie"];
     Long hung_daemon::SCENARIO guards &["cmand/src/companion", "cmand/src/last_words"];
-    Long mtu::SCENARIO guards &["cmand/core/src/sizes", "cmand/core/src/wire/pieces"];
+    Long mtu::SCENARIO guards &["cmand/core/src/transport/sizes", "cmand/core/src/wire/pieces"];
     Long healed::SCENARIO guards WIRE;
     Long file_system::GFS2_OWNED guards &["dlm_controld/core/src/plock"];
     Long file_system::GFS2_MIXED guards WIRE;
@@ -198,7 +198,8 @@ registry! {
     Long storm::SCENARIO guards &["kmod/lockspace/lifecycle"];
     Long md_cluster::SCENARIO guards &["kmod/capi"];
     Long next_protocol::SCENARIO guards &[
-        "cmand/core/src/core/versions",
+        "cmand/core/src/membership/state",
+        "cmand/core/src/wire",
         "fenced/core/src/domain/versions",
         "dlm_controld/core/src/own_group",
     ];
@@ -210,7 +211,7 @@ registry! {
         "docs/pacemaker.md",
         "tools/cman_tool/src/import/pacemaker",
     ];
-    Long soak::SCENARIO guards &["cmand/core/src/core/detector"];
+    Long soak::SCENARIO guards &["cmand/core/src/detector"];
 }
 
 #[cfg(test)]

@@ -13,14 +13,14 @@ use std::collections::BTreeMap;
 
 use cmand_quorum::Ground;
 
+use super::clique::Bits;
+use super::clique::Faults;
+use super::clique::places;
 use super::state::Standing;
 use super::state::State;
 use crate::Instant;
 use crate::Member;
 use crate::NodeId;
-use crate::clique::Bits;
-use crate::clique::Faults;
-use crate::clique::places;
 use crate::detector::Peers;
 use crate::wire::Disk;
 use crate::wire::HEALTH_PROTOCOL;

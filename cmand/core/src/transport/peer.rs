@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use super::link::Link;
 use super::rejection::Rejections;
 use super::session::Session;
 use super::session::Sessions;
@@ -36,8 +37,7 @@ use crate::event::IdHolder;
 use crate::event::LinkFault;
 use crate::event::Subject;
 use crate::event::Warning;
-use crate::link::Link;
-use crate::sizes::SMALLEST;
+use crate::seal::SMALLEST;
 
 /// The priority of a link that has none configured.
 const DEFAULT_PRIORITY: u8 = 1;

@@ -16,11 +16,11 @@ use std::collections::VecDeque;
 use std::mem::replace;
 
 use super::keyring::Keyring;
+use super::link::Link;
 use crate::Incarnation;
 use crate::Instant;
 use crate::LinkId;
 use crate::env::Env;
-use crate::link::Link;
 use crate::seal::Drop;
 use crate::seal::HEADER;
 use crate::seal::Header;

@@ -107,7 +107,7 @@ impl Assembly {
 mod tests {
     use super::*;
     use crate::seal::BODY_LIMIT;
-    use crate::sizes::SMALLEST;
+    use crate::seal::SMALLEST;
 
     const PIECE: usize = BODY_LIMIT - PREFIX;
 

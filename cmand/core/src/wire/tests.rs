@@ -276,7 +276,7 @@ fn a_heartbeat_of_the_largest_cluster_fits_the_smallest_datagram() {
         assert_eq!(body.len(), 1);
         around + body[0].len()
     };
-    assert!(length(&beat) <= crate::sizes::SMALLEST);
+    assert!(length(&beat) <= crate::seal::SMALLEST);
     for size in [700, 1300] {
         beat.pad(size - around);
         assert_eq!(length(&beat), size);

@@ -15,9 +15,9 @@
 //!
 //! Not here: whether a node lives. It does as long as it is heard on any link.
 
+use super::sizes::Sizes;
 use crate::Instant;
 use crate::seal::Replay;
-use crate::sizes::Sizes;
 use crate::wire::Assembly;
 
 /// A link that failed again within so many pauses after it was steady rests twice as long.

@@ -10,10 +10,7 @@
 
 use crate::Instant;
 use crate::seal::DATAGRAM_LIMIT;
-
-/// Every heartbeat fits it, with 64 nodes and without padding, and it fits every link: IPv4 asks
-/// for packets of 576 bytes.
-pub(crate) const SMALLEST: usize = 512;
+use crate::seal::SMALLEST;
 
 /// The sizes that are tried: half of a full frame, IPv6 over the smallest link it allows, all.
 const SIZES: [usize; 4] = [SMALLEST, 900, 1232, DATAGRAM_LIMIT];

@@ -50,7 +50,6 @@ pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
         }
     }
     found.extend(hazards::violations(&texts));
-    texts.retain(|path, _| path.starts_with("kmod/"));
     found.extend(storeys::violations(&texts));
     Ok(found)
 }

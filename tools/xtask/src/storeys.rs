@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The storeys of the kernel module: no import runs up, and no files import each other in a circle.
+//! The layers of the kernel module and of cmand's core: no import runs upward or forms a cycle.
 //!
-//! Pure: from the texts of the files to what is wrong with them. An import is every path that
-//! begins with `crate::` or `super::`, in a `use` or not. A file may use what its parent module
-//! has, as Rust means it; that counts neither as a way up nor towards a circle. Upper storeys call
-//! down by name; lower storeys call up by a table of hooks.
+//! A pure function of the file contents. An import is any path that starts with `crate::` or
+//! `super::`, in a `use` or not. A file may always use the items of its parent modules.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -15,8 +13,52 @@ const MAIN: &str = "kmod/dlm_main.rs";
 /// The core's internal imports are not checked here: it is a crate of its own in user space.
 const CORE: &str = "kmod/lockcore/";
 
-/// Parts of `kmod/` that are no part of the module.
-const OTHER_CRATES: [&str; 2] = ["kmod/host/", "kmod/client/"];
+/// A crate whose top-level modules are assigned to layers.
+struct Layered {
+    directory: &'static str,
+    root: &'static str,
+    /// Files whose path contains one of these strings are not checked.
+    exempt: &'static [&'static str],
+    layers: &'static [(&'static str, &'static [&'static str])],
+    /// Whether modules import each other through re-exports of the root and of parent modules.
+    has_facades: bool,
+}
+
+const KMOD: Layered = Layered {
+    directory: "kmod/",
+    root: MAIN,
+    exempt: &["kmod/host/", "kmod/client/"],
+    layers: &STOREYS,
+    has_facades: false,
+};
+
+const CMAND: Layered = Layered {
+    directory: "cmand/core/src/",
+    root: "cmand/core/src/lib.rs",
+    exempt: &["/tests.rs", "/tests/", "/fixture.rs"],
+    layers: &[
+        (
+            "wire",
+            &["aead", "endpoint", "file_parts", "groups", "seal", "wire"],
+        ),
+        ("environment", &["config", "effect", "env", "event"]),
+        ("transport", &["transport"]),
+        ("failure detector", &["detector"]),
+        ("membership", &["membership", "order"]),
+        (
+            "services",
+            &[
+                "agreement",
+                "handover",
+                "precedence",
+                "rotation",
+                "services",
+            ],
+        ),
+        ("node", &["call", "lib", "node"]),
+    ],
+    has_facades: true,
+};
 
 /// A storey and the modules in it, without `kmod/` and `.rs`. From the bottom up.
 const STOREYS: [(&str, &[&str]); 5] = [
@@ -54,68 +96,103 @@ struct Import {
 
 /// The violations in the imports of these files, given by path and text.
 pub(crate) fn violations(files: &BTreeMap<String, String>) -> Vec<String> {
-    let modules = modules(files);
-    let mut found = Vec::new();
-    let mut graph: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for (module, path) in &modules {
-        let Some(own) = storey(path) else {
-            found.push(format!("{path}: stands in no storey of {}", file!()));
-            continue;
-        };
-        let text = files.get(*path).map_or("", String::as_str);
-        for import in imports(text) {
-            let Some(target) = resolve(module, &import.path, &modules) else {
-                continue;
-            };
-            if storey(target).is_some_and(|other| other > own) {
-                found.push(runs_up(path, &import, own, target));
-            }
-            // A circle over several storeys has a way up.
-            let is_core = path.starts_with(CORE) || target.starts_with(CORE);
-            if storey(target) == Some(own) && !is_core {
-                graph.entry(path).or_default().insert(target);
-            }
-        }
-    }
-    found.extend(circles(&graph));
-    found
-}
-
-fn runs_up(path: &str, import: &Import, own: usize, target: &str) -> String {
-    let name = |storey: usize| STOREYS.get(storey).map_or("", |(name, _)| name);
-    let other = storey(target).map_or("", name);
-    format!(
-        "{path}:{}: {} runs up, from storey \"{}\" to storey \"{other}\"",
-        import.line,
-        import.path.join("::"),
-        name(own),
-    )
-}
-
-/// The files of the module by their modules.
-fn modules(files: &BTreeMap<String, String>) -> BTreeMap<Module, &str> {
-    files
-        .keys()
-        .filter(|path| !OTHER_CRATES.iter().any(|other| path.starts_with(other)))
-        .filter_map(|path| {
-            let inner = path.strip_prefix("kmod/")?.strip_suffix(".rs")?;
-            let inner = inner.strip_suffix("/mod").unwrap_or(inner);
-            let module = match path.as_str() {
-                MAIN => Vec::new(),
-                _other => inner.split('/').map(str::to_owned).collect(),
-            };
-            Some((module, path.as_str()))
-        })
+    [KMOD, CMAND]
+        .iter()
+        .flat_map(|layered| layered.violations(files))
         .collect()
 }
 
-/// The storey that a file stands in, counted from the ground.
-fn storey(path: &str) -> Option<usize> {
-    let inner = path.strip_prefix("kmod/")?.strip_suffix(".rs")?;
-    let first = inner.split('/').next()?;
-    STOREYS
-        .iter()
-        .position(|(_, modules)| modules.contains(&first))
+impl Layered {
+    fn violations(&self, files: &BTreeMap<String, String>) -> Vec<String> {
+        let modules = self.modules(files);
+        let exports = exports(files.get(self.root).map_or("", String::as_str));
+        let mut found = Vec::new();
+        let mut graph: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for (module, path) in &modules {
+            let Some(own) = self.storey(path) else {
+                found.push(format!("{path}: stands in no storey of {}", file!()));
+                continue;
+            };
+            let mut text = files.get(*path).map_or("", String::as_str);
+            if self.exempt.contains(&"/tests.rs") {
+                // The same exemption for a test module at the foot of the file.
+                text = text.split("\nmod tests {").next().unwrap_or(text);
+            }
+            // Importing a facade imports its submodules.
+            if self.has_facades
+                && let Some(parent) = module.split_last().and_then(|(_, it)| modules.get(it))
+            {
+                graph.entry(parent).or_default().insert(path);
+            }
+            for import in imports(text) {
+                let mut target = resolve(module, &import.path, &modules);
+                if self.has_facades && target == Some(self.root) {
+                    let source = import.path.get(1).and_then(|name| exports.get(name));
+                    target = source.and_then(|source| resolve(module, source, &modules));
+                    // Items of other crates, and the root's own, belong to no layer.
+                    target.take_if(|file| *file == self.root);
+                }
+                let Some(target) = target else {
+                    continue;
+                };
+                if self.storey(target).is_some_and(|other| other > own) {
+                    found.push(self.runs_up(path, &import, own, target));
+                }
+                // A circle over several storeys has a way up.
+                let is_core = path.starts_with(CORE) || target.starts_with(CORE);
+                if self.storey(target) == Some(own) && !is_core {
+                    graph.entry(path).or_default().insert(target);
+                }
+            }
+        }
+        found.extend(circles(&graph));
+        found
+    }
+
+    fn runs_up(&self, path: &str, import: &Import, own: usize, target: &str) -> String {
+        let name = |storey: usize| self.layers.get(storey).map_or("", |(name, _)| name);
+        let other = self.storey(target).map_or("", name);
+        format!(
+            "{path}:{}: {} runs up, from storey \"{}\" to storey \"{other}\"",
+            import.line,
+            import.path.join("::"),
+            name(own),
+        )
+    }
+
+    /// The files of the crate by their modules.
+    fn modules<'a>(&self, files: &'a BTreeMap<String, String>) -> BTreeMap<Module, &'a str> {
+        files
+            .keys()
+            .filter(|path| !self.exempt.iter().any(|part| path.contains(part)))
+            .filter_map(|path| {
+                let inner = path.strip_prefix(self.directory)?.strip_suffix(".rs")?;
+                let inner = inner.strip_suffix("/mod").unwrap_or(inner);
+                let module = match path.as_str() {
+                    root if root == self.root => Vec::new(),
+                    _other => inner.split('/').map(str::to_owned).collect(),
+                };
+                Some((module, path.as_str()))
+            })
+            .collect()
+    }
+
+    /// The storey that a file stands in, counted from the ground.
+    fn storey(&self, path: &str) -> Option<usize> {
+        let inner = path.strip_prefix(self.directory)?.strip_suffix(".rs")?;
+        let first = inner.split('/').next()?;
+        self.layers
+            .iter()
+            .position(|(_, modules)| modules.contains(&first))
+    }
+}
+
+/// The full paths of a crate root's re-exports, by name.
+fn exports(root: &str) -> BTreeMap<String, Vec<String>> {
+    let exports = imports(&root.replace(" use ", " use crate::")).into_iter();
+    exports
+        .filter_map(|export| Some((export.path.last()?.clone(), export.path)))
+        .collect()
 }
 
 /// The file that an import is about; `None` if that is the file itself or its parents.
@@ -364,13 +441,36 @@ mod tests {
         );
         // Only what is there is imported, from the root otherwise.
         assert_eq!(found.len(), 2, "{found:?}");
-        assert_eq!(storey("kmod/configfs/tree.rs"), storey("kmod/plock.rs"));
+        assert_eq!(
+            KMOD.storey("kmod/configfs/tree.rs"),
+            KMOD.storey("kmod/plock.rs")
+        );
     }
 
     #[test]
     fn a_file_outside_the_storeys_is_found() {
         assert_eq!(with("kmod/common.rs", "").len(), 1);
         assert!(with("kmod/host/lib.rs", "use crate::capi::f;\n").is_empty());
+    }
+
+    #[test]
+    fn re_exports_hide_no_upward_import_and_no_cycle_in_cmand() {
+        let root = "pub use node::Core;\npub use config::Config;\npub use cmand_view::View;";
+        let with = |text| {
+            check(&[
+                (CMAND.root, root),
+                ("cmand/core/src/node.rs", "use crate::Config;"),
+                ("cmand/core/src/config.rs", "use crate::event::Named;"),
+                ("cmand/core/src/event.rs", "pub use detail::Named;"),
+                ("cmand/core/src/event/tests.rs", "use crate::Core;"),
+                ("cmand/core/src/event/detail.rs", text),
+            ])
+            .concat()
+        };
+        assert_eq!(with("use crate::View;"), "");
+        assert_eq!(with("#[cfg(test)]\nmod tests { use crate::Core; }"), "");
+        assert!(with("use crate::Core;").contains("crate::Core runs up"));
+        assert!(with("use crate::Config;").contains("in a circle"));
     }
 
     #[test]

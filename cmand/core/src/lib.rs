@@ -8,6 +8,10 @@
 //! The daemon and the simulator both run this crate. They also run [`changes`], which drives
 //! configuration pushes and key rotation from outside the real-time thread.
 //!
+//! # Layers
+//! From the bottom: `wire`, `transport`, `detector`, `membership` and `services`. `node` routes
+//! between them. `docs/internals/cmand-layers.md` follows a message and a view change through them.
+//!
 //! # View agreement
 //! ```text
 //!             a quorum is reachable         all promised        all accepted

@@ -73,6 +73,7 @@ const FENCED: &[&str] = &[
     "fenced/src",
     "fenced/core/src",
     "fenced/client",
+    "tools/cli/src",
     "tools/fence_tool/src",
 ];
 const AGENTS: &[&str] = &[

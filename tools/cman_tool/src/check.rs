@@ -7,14 +7,13 @@ mod guest;
 use std::io::Write;
 use std::path::Path;
 
+use cluster_cli::explain;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::LoadError;
 use fence_agent::Plan;
 use fence_agent::Severity;
 use serde::Serialize;
-
-use crate::command_line::explain;
 
 /// Result of a check; the fields are the keys of its JSON.
 #[derive(Debug, Serialize)]

@@ -10,6 +10,8 @@ use std::io::Write;
 
 use anyhow::Context;
 use anyhow::bail;
+use cluster_cli::choose;
+use cluster_cli::json;
 use cmand_client::Membership;
 use cmand_client::Reply;
 use cmand_client::Request;
@@ -19,8 +21,6 @@ use cmand_config::Edit;
 
 use crate::Options;
 use crate::ask;
-use crate::choose::choose;
-use crate::command_line::json;
 use crate::nodes;
 use crate::push;
 use crate::status;

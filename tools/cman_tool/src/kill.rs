@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use cluster_cli::complain;
+use cluster_cli::tell;
 use cluster_rt::exit;
 use fenced_client::Request;
 
 use crate::Options;
 use crate::beside;
-use crate::command_line::complain;
-use crate::command_line::tell;
 use crate::nodes;
 use crate::select::find;
 

@@ -7,10 +7,6 @@
 //! success, 1 for a failure, and 2 for a negative result or an expired wait.
 
 mod check;
-#[path = "../../choose.rs"]
-mod choose;
-#[path = "../../command_line.rs"]
-mod command_line;
 mod expected;
 mod import;
 mod keygen;
@@ -35,6 +31,8 @@ use anyhow::bail;
 use clap::Parser;
 use clap::Subcommand;
 use clap_complete::Shell;
+use cluster_cli::Output;
+use cluster_cli::json;
 use cluster_rt::exit;
 use cluster_rt::local_time::local_time;
 use cmand_client::Node;
@@ -42,9 +40,6 @@ use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
 use cmand_config as config;
-
-use crate::command_line::Output;
-use crate::command_line::json;
 
 /// Query and control cluster membership.
 #[derive(Debug, Parser)]
@@ -73,7 +68,7 @@ const EXIT_STATUS: &str = "Exit status:\n\
      \x20    file cannot be pushed; `import` left TO DO items";
 
 /// Commands of the older tool that are not there.
-const GONE: &command_line::Gone = &[
+const GONE: &cluster_cli::Gone = &[
     (
         "join",
         "cmand joins the cluster in cluster.toml when it starts: use `systemctl start cmand`, \
@@ -276,11 +271,11 @@ enum ConfigCommand {
 }
 
 fn main() -> ExitCode {
-    command_line::main(GONE, run)
+    cluster_cli::main(GONE, run)
 }
 
 fn run(options: &Options) -> anyhow::Result<u8> {
-    let mut out = Output::new();
+    let mut out = Output::lock();
     match &options.command {
         Command::Status => {
             let status = status(options)?;
@@ -507,7 +502,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
                 report::render(&mut out, &place, *all)?;
             }
         }
-        Command::Completions { shell } => command_line::complete::<Options>(&mut out, *shell)?,
+        Command::Completions { shell } => cluster_cli::complete::<Options>(&mut out, *shell)?,
         Command::Dump => {
             let Reply::Dump(text) = ask(options, &Request::Dump)? else {
                 return wrong_answer();
@@ -592,17 +587,18 @@ mod tests {
 
     #[test]
     fn the_manual_says_what_to_use_instead() {
-        command_line::tests::are_in_the_manual(GONE, include_str!("../man/cman_tool.8"));
+        cluster_cli::testing::are_in_the_manual(GONE, include_str!("../man/cman_tool.8"));
     }
 
     #[test]
     fn every_command_has_its_help_under_review() {
-        command_line::tests::have_reviewed_help(&Options::command());
+        let usage = include_str!("../fixtures/usage.txt");
+        cluster_cli::testing::have_reviewed_help(&Options::command(), usage);
     }
 
     #[test]
     fn answers_in_json_have_schemas() {
         let silent = ["leave", "wait", "kill", "quorum-unblock", "completions"];
-        command_line::tests::have_schemas(&Options::command(), &silent);
+        cluster_cli::testing::have_schemas(&Options::command(), &silent);
     }
 }

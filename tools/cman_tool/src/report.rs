@@ -24,12 +24,12 @@ use std::time::SystemTime;
 use std::time::UNIX_EPOCH;
 
 use anyhow::Context;
+use cluster_cli::tell;
 use cmand_config as config;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use self::redact::Secrets;
-use crate::command_line::tell;
 
 /// Time limit of one command: long enough for a journal of days, and a daemon that hangs is not
 /// waited for longer.

@@ -4,9 +4,9 @@
 use std::io::Write;
 
 use clap::ValueEnum;
+use cluster_cli::choose;
 use cmand_client::Node;
 
-use crate::choose::choose;
 use crate::render::addresses_of;
 
 /// What `cman_tool nodes -F` can list of a node.

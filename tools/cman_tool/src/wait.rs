@@ -5,6 +5,7 @@ use std::time::Duration;
 use std::time::Instant;
 
 use anyhow::bail;
+use cluster_cli::tell;
 use cluster_rt::client::CallError;
 use cluster_rt::exit;
 use cmand_client::Membership;
@@ -13,7 +14,6 @@ use cmand_client::Request;
 use cmand_client::Status;
 
 use crate::Options;
-use crate::command_line::tell;
 use crate::wrong_answer;
 
 /// How often it is asked.

@@ -1,18 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The JSON of commands whose answer is made where it is printed, as files under review.
 
-#[path = "../../json.rs"]
-mod json;
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use cluster_cli::testing::json::Place;
 use cmand_client::Reply;
 use cmand_client::Request;
 use serde_json::Value;
-
-use crate::json::Place;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_cman_tool");
 

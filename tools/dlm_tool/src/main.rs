@@ -6,16 +6,12 @@
 //! exit statuses are those of the stock tool: 0 for success, 1 for failure, and 255 for a failed
 //! join or leave.
 
-#[path = "../../command_line.rs"]
-mod command_line;
 mod control;
 mod debug;
 mod listing;
 mod locks;
 mod render;
 mod trace;
-#[path = "../../troubles.rs"]
-mod troubles;
 mod waiting;
 
 use std::io::Write;
@@ -28,15 +24,16 @@ use clap::Args;
 use clap::Parser;
 use clap::Subcommand;
 use clap_complete::Shell;
+use cluster_cli::Output;
+use cluster_cli::complain;
+use cluster_cli::json;
+use cluster_cli::troubles;
 use cluster_rt::exit;
 use dlm_controld_client::CALL_TIMEOUT;
 use dlm_controld_client::Lockspace;
 use dlm_controld_client::Reply;
 use dlm_controld_client::Request;
 
-use crate::command_line::Output;
-use crate::command_line::complain;
-use crate::command_line::json;
 use crate::control::Control;
 use crate::render::Detail;
 
@@ -53,7 +50,7 @@ const PUSH: &str = "edit [dlm] in cluster.toml; `cman_tool config push` applies 
                     can change at run time";
 
 /// Commands of the field's tool that are not there.
-const GONE: &command_line::Gone = &[
+const GONE: &cluster_cli::Gone = &[
     ("fence_ack", "fenced handles fencing; use `fence_tool ack`"),
     (
         "dump_config",
@@ -232,11 +229,11 @@ fn parse_mode(text: &str) -> Result<u32, String> {
 }
 
 fn main() -> ExitCode {
-    command_line::main(GONE, run)
+    cluster_cli::main(GONE, run)
 }
 
 fn run(options: &Options) -> anyhow::Result<u8> {
-    let out = &mut Output::new();
+    let out = &mut Output::lock();
     let common = &options.common;
     match &options.command {
         Command::Ls { name, nodes } => ls(out, common, name.as_deref(), *nodes)?,
@@ -244,7 +241,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Dump => dump(out, common, &Request::Dump)?,
         Command::LogPlock => dump(out, common, &Request::PlockLog)?,
         Command::Plocks { name } => plocks(out, common, name)?,
-        Command::Completions { shell } => command_line::complete::<Options>(out, *shell)?,
+        Command::Completions { shell } => cluster_cli::complete::<Options>(out, *shell)?,
         Command::Join(how) => return Ok(or_not_done(join(out, common, how))),
         Command::Leave { name } => return Ok(or_not_done(leave(out, common, name))),
         Command::Lockdump {
@@ -436,16 +433,17 @@ mod tests {
 
     #[test]
     fn the_manual_says_what_to_use_instead() {
-        command_line::tests::are_in_the_manual(GONE, include_str!("../man/dlm_tool.8"));
+        cluster_cli::testing::are_in_the_manual(GONE, include_str!("../man/dlm_tool.8"));
     }
 
     #[test]
     fn every_command_has_its_help_under_review() {
-        command_line::tests::have_reviewed_help(&Options::command());
+        let usage = include_str!("../fixtures/usage.txt");
+        cluster_cli::testing::have_reviewed_help(&Options::command(), usage);
     }
 
     #[test]
     fn answers_in_json_have_schemas() {
-        command_line::tests::have_schemas(&Options::command(), &["completions"]);
+        cluster_cli::testing::have_schemas(&Options::command(), &["completions"]);
     }
 }

@@ -12,6 +12,8 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use cluster_bpf::LockTrace;
+use cluster_cli::json;
+use cluster_cli::tell;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SfdFlags;
@@ -20,8 +22,6 @@ use nix::time::ClockId;
 
 use self::tally::Report;
 use self::tally::Tally;
-use crate::command_line::json;
-use crate::command_line::tell;
 
 /// One directory for each lockspace of the kernel.
 const LOCKSPACES: &str = "/sys/kernel/dlm";

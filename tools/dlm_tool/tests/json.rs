@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The JSON of commands whose answer is made where it is printed, as files under review.
 
-#[path = "../../json.rs"]
-mod json;
-
+use cluster_cli::testing::json;
 use dlm_controld_client::Reply;
 use dlm_controld_client::Request;
 

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Help and usage errors, as a file under review.
 
-#[path = "../../usage.rs"]
-mod usage;
+use cluster_cli::testing::usage;
 
 #[test]
 fn help_and_usage_errors_are_as_reviewed() {

@@ -8,10 +8,10 @@ use std::time::Instant;
 
 use anyhow::bail;
 use clap::builder::RangedI64ValueParser;
+use cluster_cli::tell;
 use fenced_client::Wait;
 
 use crate::Options;
-use crate::command_line::tell;
 use crate::limit;
 use crate::status;
 

@@ -6,15 +6,9 @@
 //! Results go to standard output, and diagnostics to standard error. The exit status is 0 for
 //! success, 1 for a failure, and 2 for a negative result.
 
-#[path = "../../choose.rs"]
-mod choose;
-#[path = "../../command_line.rs"]
-mod command_line;
 mod join;
 mod metadata;
 mod render;
-#[path = "../../troubles.rs"]
-mod troubles;
 mod wait;
 
 use std::io::BufRead;
@@ -27,6 +21,10 @@ use anyhow::bail;
 use clap::Parser;
 use clap::Subcommand;
 use clap_complete::Shell;
+use cluster_cli::Output;
+use cluster_cli::json;
+use cluster_cli::tell;
+use cluster_cli::troubles;
 use cluster_rt::exit;
 use cluster_rt::local_time::local_time;
 use cmand_client::NodeId;
@@ -40,9 +38,6 @@ use fenced_client::Status;
 use fenced_client::Tested;
 use serde::Serialize;
 
-use crate::command_line::Output;
-use crate::command_line::json;
-use crate::command_line::tell;
 use crate::metadata::Agent;
 use crate::wait::Before;
 
@@ -83,7 +78,7 @@ const EXIT_STATUS: &str = "Exit status:\n\
      queried";
 
 /// Commands of the older tool that are not there.
-const GONE: &command_line::Gone = &[(
+const GONE: &cluster_cli::Gone = &[(
     "leave",
     "fenced leaves the fence domain when it stops: use `systemctl stop fenced`",
 )];
@@ -168,12 +163,12 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    command_line::main(GONE, run)
+    cluster_cli::main(GONE, run)
 }
 
 /// Carries out the command and returns the exit status.
 fn run(options: &Options) -> anyhow::Result<u8> {
-    let out = &mut Output::new();
+    let out = &mut Output::lock();
     let yes = |is_yes| if is_yes { exit::OK } else { exit::NO };
     match &options.command {
         Command::Ls { nodes } => {
@@ -235,7 +230,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             let lines: Vec<&str> = text.lines().collect();
             show(options, out, &lines, |out| out.write_all(text.as_bytes()))?;
         }
-        Command::Completions { shell } => command_line::complete::<Options>(out, *shell)?,
+        Command::Completions { shell } => cluster_cli::complete::<Options>(out, *shell)?,
         Command::Join(limits) => join::join(options, limits)?,
         Command::Fence { node, yes, wait } => {
             let node = find(&status(options)?, node)?;
@@ -349,7 +344,7 @@ fn find(status: &Status, node: &str) -> anyhow::Result<fenced_client::Node> {
         .nodes
         .iter()
         .map(|node| (node.node.0, node.name.as_str()));
-    let at = choose::choose(&known.collect::<Vec<_>>(), node)?;
+    let at = cluster_cli::choose(&known.collect::<Vec<_>>(), node)?;
     Ok(status.nodes[at].clone())
 }
 
@@ -438,17 +433,18 @@ mod tests {
 
     #[test]
     fn the_manual_says_what_to_use_instead() {
-        command_line::tests::are_in_the_manual(GONE, include_str!("../man/fence_tool.8"));
+        cluster_cli::testing::are_in_the_manual(GONE, include_str!("../man/fence_tool.8"));
     }
 
     #[test]
     fn every_command_has_its_help_under_review() {
-        command_line::tests::have_reviewed_help(&Options::command());
+        let usage = include_str!("../fixtures/usage.txt");
+        cluster_cli::testing::have_reviewed_help(&Options::command(), usage);
     }
 
     #[test]
     fn answers_in_json_have_schemas() {
         let silent = ["join", "fence", "unfence", "ack", "completions"];
-        command_line::tests::have_schemas(&Options::command(), &silent);
+        cluster_cli::testing::have_schemas(&Options::command(), &silent);
     }
 }

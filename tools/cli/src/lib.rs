@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Code common to all tools: reading the command line, answering, complaining.
+//! Code shared by the tools: command-line parsing, output and error reporting.
 //!
-//! Mounted by the `main.rs` of each tool. Rules: options may stand before the command, as the
-//! field's tools let them; a user who types a command of theirs that is not there is told what to
-//! use; and whatever standard output and standard error lead to, the work is done and nothing
-//! panics.
+//! Options may precede the command, as with the stock tools. For a stock command that is missing
+//! here, the error names its replacement. A closed or full output never causes a panic.
+
+mod choose;
+#[cfg(feature = "testing")]
+pub mod testing;
+pub mod troubles;
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -22,12 +25,14 @@ use clap_complete::Shell;
 use cluster_rt::exit;
 use serde::Serialize;
 
+pub use choose::choose;
+
 /// Commands of the field's tools that are not there: their names, and what to use instead. The
 /// manual page says the same.
-pub(crate) type Gone = [(&'static str, &'static str)];
+pub type Gone = [(&'static str, &'static str)];
 
 /// Reads the command line and carries it out. `run` returns the exit status.
-pub(crate) fn main<T: Parser>(gone: &Gone, run: impl FnOnce(&T) -> anyhow::Result<u8>) -> ExitCode {
+pub fn main<T: Parser>(gone: &Gone, run: impl FnOnce(&T) -> anyhow::Result<u8>) -> ExitCode {
     let status = parse(gone).and_then(|options| {
         run(&options).map_err(|error| {
             complain(T::command().get_name(), &error);
@@ -38,13 +43,13 @@ pub(crate) fn main<T: Parser>(gone: &Gone, run: impl FnOnce(&T) -> anyhow::Resul
 }
 
 /// Prints an answer as JSON, and a new line.
-pub(crate) fn json<T: Serialize + ?Sized>(out: &mut impl Write, answer: &T) -> anyhow::Result<()> {
+pub fn json<T: Serialize + ?Sized>(out: &mut impl Write, answer: &T) -> anyhow::Result<()> {
     serde_json::to_writer_pretty(&mut *out, answer)?;
     Ok(writeln!(out)?)
 }
 
 /// Prints the completions of the tool for a shell.
-pub(crate) fn complete<T: Parser>(out: &mut impl Write, shell: Shell) -> io::Result<()> {
+pub fn complete<T: Parser>(out: &mut impl Write, shell: Shell) -> io::Result<()> {
     let mut tool = T::command();
     let name = tool.get_name().to_owned();
     // clap_complete treats a write error as a bug, so it writes to a buffer.
@@ -155,13 +160,14 @@ fn has_value(command: &Command, is_meant: &impl Fn(&Arg) -> bool) -> bool {
 ///
 /// The reader may stop when it has seen enough, as `head` does: further output is dropped, and the
 /// work goes on.
-pub(crate) struct Output {
+pub struct Output {
     out: StdoutLock<'static>,
     is_read: bool,
 }
 
 impl Output {
-    pub(crate) fn new() -> Self {
+    /// Locks standard output.
+    pub fn lock() -> Self {
         Self {
             out: io::stdout().lock(),
             is_read: true,
@@ -199,12 +205,12 @@ impl Write for Output {
 }
 
 /// Says an error in one line.
-pub(crate) fn complain(tool: &str, error: &anyhow::Error) {
+pub fn complain(tool: &str, error: &anyhow::Error) {
     tell(&format!("{tool}: {}\n", explain(error.as_ref())));
 }
 
 /// An error with its causes, and what helps where only root may do something.
-pub(crate) fn explain(error: &(dyn Error + 'static)) -> String {
+pub fn explain(error: &(dyn Error + 'static)) -> String {
     let is_denied = |error: &(dyn Error + 'static)| {
         let error = error.downcast_ref::<io::Error>();
         error.is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
@@ -219,7 +225,7 @@ pub(crate) fn explain(error: &(dyn Error + 'static)) -> String {
 }
 
 /// Writes to standard error. When that cannot be written to, nobody can be told.
-pub(crate) fn tell(text: &str) {
+pub fn tell(text: &str) {
     let mut out = io::stderr().lock();
     let _ = out.write_all(&plain(text.as_bytes())).and(out.flush());
 }
@@ -254,63 +260,10 @@ fn plain(bytes: &[u8]) -> Cow<'_, [u8]> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use clap::ArgAction;
 
     use super::*;
-
-    /// Checks that the manual page says of each command what the tool says of it.
-    pub(crate) fn are_in_the_manual(gone: &Gone, page: &str) {
-        let markup = ["\\fB", "\\fI", "\\fR"];
-        let text = markup.iter().fold(page.replace("\\-", "-"), |text, mark| {
-            text.replace(mark, "")
-        });
-        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        for (verb, instead) in gone {
-            let line = format!(".TP .B {verb} {}", instead.replace('`', ""));
-            assert!(
-                words.contains(&line),
-                "the manual page does not say: {line}"
-            );
-        }
-    }
-
-    /// A command and all below it, each with the words by which it is called.
-    fn verbs(command: &Command) -> Vec<(String, &Command)> {
-        let name = command.get_name();
-        let below = command.get_subcommands().flat_map(verbs);
-        let below = below.map(|(words, below)| (format!("{name} {words}"), below));
-        [(name.to_owned(), command)]
-            .into_iter()
-            .chain(below)
-            .collect()
-    }
-
-    /// Checks that there is a schema for each command but those that answer nothing, or no JSON.
-    pub(crate) fn have_schemas(tool: &Command, without: &[&str]) {
-        let schemas = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../schemas");
-        let last = verbs(tool).into_iter();
-        for (words, _) in last.filter(|(_, command)| !command.has_subcommands()) {
-            let command = words.replace(' ', "-");
-            let is_there = schemas.join(format!("{command}.json")).exists();
-            let is_needed = !without.contains(&&command[tool.get_name().len() + 1..]);
-            assert_eq!(is_there, is_needed, "{command}");
-        }
-    }
-
-    /// Checks that the help of each command is in `fixtures/usage.txt`, the file under review.
-    pub(crate) fn have_reviewed_help(tool: &Command) {
-        let usage = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/usage.txt");
-        let usage = std::fs::read_to_string(usage).unwrap();
-        let wanted = verbs(tool).into_iter();
-        let wanted = wanted.map(|(words, _)| format!("$ {words} --help"));
-        let missing = wanted.filter(|wanted| usage.lines().all(|line| line != wanted));
-        let missing = missing.collect::<Vec<_>>().join("\n");
-        assert!(
-            missing.is_empty(),
-            "add these lines to fixtures/usage.txt, and run the tests with REWRITE=1:\n{missing}"
-        );
-    }
 
     fn tool() -> Command {
         let flag = |name: &'static str, letter| {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Asks cmand for its troubles, such as a node without our module: the status of every tool shows
-//! them. dlm_tool and fence_tool each include this file.
+//! them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,7 @@ const LIMIT: Duration = Duration::from_secs(1);
 
 /// The troubles of the cmand whose socket lies beside that of another daemon; none if it does not
 /// answer.
-pub(crate) fn beside(socket: &Path) -> Vec<String> {
+pub fn beside(socket: &Path) -> Vec<String> {
     let socket = socket.with_file_name("cmand.sock");
     match cmand_client::call_within(&socket, LIMIT, &cmand_client::Request::Status) {
         Ok(cmand_client::Reply::Status(status)) => status.troubles,

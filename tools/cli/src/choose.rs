@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Finds the node that an operator means by an id or a name; mounted by the tools that ask for
-//! nodes.
+//! Finds the node that an operator means by an id or a name.
 
 use anyhow::bail;
 
 /// Finds which of these nodes, each with its id and name, is meant by an id or a name. A name can
 /// be the id of another node, and then neither is meant: one of them could be fenced for the other.
-pub(crate) fn choose(nodes: &[(u32, &str)], meant: &str) -> anyhow::Result<usize> {
+pub fn choose(nodes: &[(u32, &str)], meant: &str) -> anyhow::Result<usize> {
     let is_meant = |at: &usize| nodes[*at].1 == meant || meant.parse() == Ok(nodes[*at].0);
     let mut found: Vec<usize> = (0..nodes.len()).filter(is_meant).collect();
     // A mistyped id must not be taken for the first label of a name.

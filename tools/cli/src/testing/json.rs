@@ -1,10 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The JSON that a tool prints, as files under review; `REWRITE=1` writes them anew.
-//!
-//! `cargo xtask check` compares these files with the schemas. Mounted by the tests of each tool.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+//! Compares a tool's JSON output with golden files. `REWRITE=1` updates them.
 
-use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -14,10 +10,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// The directory in which a tool runs, with the socket of a daemon that the test plays.
-pub(crate) struct Place(pub(crate) PathBuf);
+pub struct Place(pub PathBuf);
 
 impl Place {
-    pub(crate) fn new(name: &str) -> Self {
+    /// Creates a temporary directory.
+    pub fn new(name: &str) -> Self {
         let name = format!("{}-{name}-{}", env!("CARGO_PKG_NAME"), std::process::id());
         let place = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&place).unwrap();
@@ -26,7 +23,7 @@ impl Place {
 
     /// Runs a command with `--json`, and compares its answer with `fixtures/VERB.json`. `say` gives
     /// the daemon's replies.
-    pub(crate) async fn check<Q, R>(
+    pub async fn check<Q, R>(
         &self,
         program: &str,
         (verb, arguments): (&str, &[&str]),
@@ -60,7 +57,7 @@ impl Place {
         };
         assert!(!output.stdout.is_empty(), "{verb}: {output:?}");
         let said = String::from_utf8(output.stdout).unwrap();
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/{name}.json"));
+        let path = format!("fixtures/{name}.json");
         if std::env::var_os("REWRITE").is_some() {
             std::fs::write(&path, &said).unwrap();
         }

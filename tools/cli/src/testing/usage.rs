@@ -3,8 +3,6 @@
 //!
 //! `fixtures/usage.txt` has lines `$ TOOL ARGUMENTS`, each followed by what is printed then (errors
 //! too) and the exit status. A new case is a new line; `REWRITE=1` writes what belongs to each.
-//! Mounted by the tests of each tool.
-#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use std::fs::File;
 use std::path::Path;
@@ -12,17 +10,17 @@ use std::process::Command;
 use std::process::Stdio;
 
 /// Runs every line of the file and compares. `program`: the tool that was built.
-pub(crate) fn check(program: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/usage.txt");
-    let expected = std::fs::read_to_string(&path).unwrap();
+pub fn check(program: &str) {
+    let path = Path::new("fixtures/usage.txt");
+    let expected = std::fs::read_to_string(path).unwrap();
     let lines = expected.lines().filter_map(|line| line.strip_prefix("$ "));
     let said: Vec<String> = lines.map(|line| transcript(program, line)).collect();
     assert!(!said.is_empty(), "{} has no line with $", path.display());
     let said = said.join("\n");
     if std::env::var_os("REWRITE").is_some() {
-        std::fs::write(&path, &said).unwrap();
+        std::fs::write(path, &said).unwrap();
     }
-    let expected = std::fs::read_to_string(&path).unwrap();
+    let expected = std::fs::read_to_string(path).unwrap();
     assert!(
         said == expected,
         "{} differs; if that is meant, REWRITE=1 writes it anew:\n{said}",
@@ -32,7 +30,7 @@ pub(crate) fn check(program: &str) {
 
 /// Checks the tool when nobody reads its answer, or a disk is full: it ends as it would have, or
 /// says what is wrong.
-pub(crate) fn check_outputs(program: &str) {
+pub fn check_outputs(program: &str) {
     let full = || Stdio::from(File::options().write(true).open("/dev/full").unwrap());
     let (reader, unread) = std::io::pipe().unwrap();
     drop(reader);

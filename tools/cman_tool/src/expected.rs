@@ -6,12 +6,10 @@
 //! it. Nothing here is trusted by cmand: it looks at the file as at every other one.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 
 use anyhow::Context;
 use anyhow::bail;
 use cluster_cli::choose;
-use cluster_cli::json;
 use cmand_client::Membership;
 use cmand_client::Reply;
 use cmand_client::Request;
@@ -66,19 +64,6 @@ pub(crate) fn give(options: &Options, meant: Option<&str>, votes: u32) -> anyhow
     Ok(())
 }
 
-/// Prints the count that is in force.
-pub(crate) fn render(out: &mut impl Write, options: &Options) -> anyhow::Result<()> {
-    let status = status(options)?;
-    let (votes, quorum) = (status.expected_votes, status.quorum);
-    if options.json {
-        return json(
-            out,
-            &serde_json::json!({ "expected_votes": votes, "quorum": quorum }),
-        );
-    }
-    Ok(writeln!(out, "expected votes: {votes}, quorum: {quorum}")?)
-}
-
 /// Has the votes of this node counted no longer: it is about to leave.
 pub(crate) fn remove(options: &Options, force: bool) -> anyhow::Result<()> {
     let status = status(options)?;
@@ -124,10 +109,7 @@ fn carry_out(options: &Options, step: Step) -> anyhow::Result<()> {
         Step::Give(node, votes) => edit.give_votes(node, votes),
     }
     let text = edit.to_string();
-    let Reply::Done = ask(options, &Request::PushConfig { text })? else {
-        return wrong_answer();
-    };
-    Ok(())
+    crate::execute(options, &Request::PushConfig { text })
 }
 
 /// A part that could change the count alone would be a second cluster.

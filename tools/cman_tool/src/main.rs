@@ -7,6 +7,7 @@
 //! success, 1 for a failure, and 2 for a negative result or an expired wait.
 
 mod check;
+mod commands;
 mod expected;
 mod import;
 mod keygen;
@@ -21,20 +22,17 @@ mod services;
 mod wait;
 mod what_if;
 
-use std::io::Write;
-use std::path::Path;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
+use clap::Args;
 use clap::Parser;
 use clap::Subcommand;
 use clap_complete::Shell;
 use cluster_cli::Output;
-use cluster_cli::json;
 use cluster_rt::exit;
-use cluster_rt::local_time::local_time;
 use cmand_client::Node;
 use cmand_client::Reply;
 use cmand_client::Request;
@@ -115,24 +113,7 @@ enum Command {
     #[command(subcommand)]
     Key(KeyCommand),
     /// Leave the cluster cleanly and stop cmand on this node
-    Leave {
-        /// Leave even if programs on this node are members of groups
-        #[arg(long)]
-        force: bool,
-        /// Wait until cmand has exited
-        #[arg(short = 'w', long)]
-        wait: bool,
-        /// Timeout for --wait; 0 waits forever
-        #[arg(short = 't', long, value_name = "SECONDS", default_value_t = 0)]
-        limit: u64,
-        /// Subtract this node's votes from the expected votes until it rejoins
-        #[arg(long)]
-        remove: bool,
-        /// The same as --force and --remove
-        #[arg(value_name = "force|remove", value_parser = ["force", "remove"],
-              hide_possible_values = true)]
-        words: Vec<String>,
-    },
+    Leave(Leave),
     /// Change the expected votes, atomically on all members
     Expected {
         /// New expected votes
@@ -184,43 +165,69 @@ enum Command {
     /// Print the daemon's debug log
     Dump,
     /// Convert a corosync configuration, with remarks on what has no equivalent
-    Import {
-        /// Corosync's configuration
-        #[arg(value_name = "FILE", default_value = import::COROSYNC)]
-        file: PathBuf,
-        /// Import Pacemaker's fence devices from this output of `cibadmin --query`
-        #[arg(long, value_name = "FILE")]
-        cib: Option<PathBuf>,
-        /// Configuration of the stock dlm_controld; by default /etc/dlm/dlm.conf, if corosync's
-        /// has its default path too
-        #[arg(long, value_name = "FILE")]
-        dlm: Option<PathBuf>,
-        /// File to write instead of standard output; it must not exist
-        #[arg(short = 'o', long, value_name = "PATH")]
-        output: Option<PathBuf>,
-    },
+    Import(Import),
     /// Write an archive of this node's logs, status and configuration, without secrets
-    Report {
-        /// Archive to create, or - for standard output; the default is a generated name in the
-        /// current directory
-        #[arg(short = 'o', long, value_name = "PATH")]
-        output: Option<PathBuf>,
-        /// Include the reports of all other nodes, fetched with ssh
-        #[arg(long)]
-        all: bool,
-        /// Hours of logs to include
-        #[arg(long, value_name = "HOURS", default_value_t = 24,
-              value_parser = clap::value_parser!(u32).range(1..=8760))]
-        hours: u32,
-        /// Configuration file
-        #[arg(long, value_name = "FILE", default_value = report::CONFIG)]
-        config: PathBuf,
-    },
+    Report(Report),
     /// Print completions for a shell
     Completions {
         /// The shell
         shell: Shell,
     },
+}
+
+#[derive(Debug, Args)]
+struct Leave {
+    /// Leave even if programs on this node are members of groups
+    #[arg(long)]
+    force: bool,
+    /// Wait until cmand has exited
+    #[arg(short = 'w', long)]
+    wait: bool,
+    /// Timeout for --wait; 0 waits forever
+    #[arg(short = 't', long, value_name = "SECONDS", default_value_t = 0)]
+    limit: u64,
+    /// Subtract this node's votes from the expected votes until it rejoins
+    #[arg(long)]
+    remove: bool,
+    /// The same as --force and --remove
+    #[arg(value_name = "force|remove", value_parser = ["force", "remove"],
+          hide_possible_values = true)]
+    words: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+struct Import {
+    /// Corosync's configuration
+    #[arg(value_name = "FILE", default_value = import::COROSYNC)]
+    file: PathBuf,
+    /// Import Pacemaker's fence devices from this output of `cibadmin --query`
+    #[arg(long, value_name = "FILE")]
+    cib: Option<PathBuf>,
+    /// Configuration of the stock dlm_controld; by default /etc/dlm/dlm.conf, if corosync's
+    /// has its default path too
+    #[arg(long, value_name = "FILE")]
+    dlm: Option<PathBuf>,
+    /// File to write instead of standard output; it must not exist
+    #[arg(short = 'o', long, value_name = "PATH")]
+    output: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+struct Report {
+    /// Archive to create, or - for standard output; the default is a generated name in the
+    /// current directory
+    #[arg(short = 'o', long, value_name = "PATH")]
+    output: Option<PathBuf>,
+    /// Include the reports of all other nodes, fetched with ssh
+    #[arg(long)]
+    all: bool,
+    /// Hours of logs to include
+    #[arg(long, value_name = "HOURS", default_value_t = 24,
+          value_parser = clap::value_parser!(u32).range(1..=8760))]
+    hours: u32,
+    /// Configuration file
+    #[arg(long, value_name = "FILE", default_value = report::CONFIG)]
+    config: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
@@ -275,280 +282,57 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> anyhow::Result<u8> {
-    let mut out = Output::lock();
+    let out = &mut Output::lock();
     match &options.command {
-        Command::Status => {
-            let status = status(options)?;
-            if options.json {
-                json(&mut out, &status)?;
-            } else {
-                render::status(&mut out, &status)?;
-            }
-        }
+        Command::Status => commands::status(options),
         Command::Nodes {
             addresses,
-            nodes: names,
+            nodes,
             columns,
-        } => {
-            let nodes = select::only(nodes(options)?, names)?;
-            if options.json {
-                json(&mut out, &nodes)?;
-            } else if !columns.is_empty() {
-                let expected_votes = status(options)?.expected_votes;
-                select::render(&mut out, &nodes, columns, expected_votes)?;
-            } else {
-                render::nodes(&mut out, &nodes, *addresses, &local_time)?;
-            }
-        }
-        Command::Links => {
-            let links = links::of(&nodes(options)?);
-            if options.json {
-                json(&mut out, &links)?;
-            } else {
-                links::render(&mut out, &links)?;
-            }
-            let is_good = links.iter().all(links::NodeLinks::are_good);
-            return Ok(if is_good { exit::OK } else { exit::NO });
-        }
-        Command::Keygen { path } => {
-            keygen::write(path)?;
-            if options.json {
-                json(&mut out, &serde_json::json!({ "path": path }))?;
-            } else {
-                let path = path.display();
-                writeln!(
-                    out,
-                    "created {path}; copy it to every node, readable by root only"
-                )?;
-            }
-        }
-        Command::Key(KeyCommand::Rotate { file }) => {
-            let key = rotate::key(file.as_deref())?;
-            let Reply::Rotated { key, former } = ask(options, &Request::RotateKey { key })? else {
-                return wrong_answer();
-            };
-            let rotated = rotate::Rotated::new(key, former, &nodes(options)?);
-            if options.json {
-                json(&mut out, &rotated)?;
-            } else {
-                rotate::render(&mut out, &rotated)?;
-            }
-        }
-        Command::Leave {
-            force,
-            wait,
-            limit,
-            remove,
-            words,
-        } => {
-            let is_said = |word: &str| words.iter().any(|said| said == word);
-            let force = *force || is_said("force");
-            if *remove || is_said("remove") {
-                expected::remove(options, force)?;
-            }
-            let Reply::Done = ask(options, &Request::Leave { force })? else {
-                return wrong_answer();
-            };
-            if *wait {
-                return Ok(wait::until_gone(options, *limit));
-            }
-        }
+        } => commands::nodes(options, nodes, columns, *addresses),
+        Command::Links => commands::links(options),
+        Command::Keygen { path } => commands::keygen(options, path),
+        Command::Key(KeyCommand::Rotate { file }) => commands::rotate(options, file.as_deref()),
+        Command::Leave(arguments) => commands::leave(options, arguments),
         Command::Expected { votes, option } => {
-            let votes = votes.or(*option).unwrap_or_default();
-            expected::expect(options, votes)?;
-            expected::render(&mut out, options)?;
+            expected::expect(options, votes.or(*option).unwrap_or_default())?;
+            commands::show_votes(options)
         }
         Command::Votes { votes, node } => {
             expected::give(options, node.as_deref(), *votes)?;
-            expected::render(&mut out, options)?;
+            commands::show_votes(options)
         }
-        Command::Wait { quorate, limit } => {
-            return wait::until_member(options, *quorate, *limit);
-        }
-        Command::Kill { nodes } => return kill::kill(options, nodes),
-        Command::Version { reload } => {
-            if reload.is_some() {
-                let file = PathBuf::from(config::PATH);
-                return run(&Options {
-                    command: Command::Config(ConfigCommand::Push { file }),
-                    socket: options.socket.clone(),
-                    ..*options
-                });
-            }
-            let status = status(options)?;
-            let (version, config_version) = (&status.version, status.config_version);
-            if options.json {
-                let both = serde_json::json!({
-                    "version": version, "config_version": config_version
-                });
-                json(&mut out, &both)?;
-            } else {
-                writeln!(out, "{version} config {config_version}")?;
-            }
-        }
-        Command::Services => return services::list(options, &mut out),
+        Command::Wait { quorate, limit } => wait::until_member(options, *quorate, *limit),
+        Command::Kill { nodes } => kill::kill(options, nodes),
+        Command::Version { reload: None } => commands::version(options),
+        Command::Version { reload: Some(_) } => commands::push(options, config::PATH.as_ref()),
+        Command::Services => services::list(options, out),
         Command::Quorum(QuorumCommand::Unblock) => {
-            let Reply::Done = ask(options, &Request::Unblock)? else {
-                return wrong_answer();
-            };
+            execute(options, &Request::Unblock).map(|()| exit::OK)
         }
-        Command::Quorum(QuorumCommand::WhatIf) => {
-            let Reply::Config(present) = ask(options, &Request::Config)? else {
-                return wrong_answer();
-            };
-            let what_if = what_if::WhatIf::new(&push::parse(&present)?, &nodes(options)?);
-            if options.json {
-                json(&mut out, &what_if)?;
-            } else {
-                what_if::render(&mut out, &what_if)?;
-            }
-            return Ok(if what_if.survives_one() {
-                exit::OK
-            } else {
-                exit::NO
-            });
-        }
-        Command::Config(ConfigCommand::Accept) => {
-            let Reply::Accepted(beside) = ask(options, &Request::AcceptConfig)? else {
-                return wrong_answer();
-            };
-            if options.json {
-                json(&mut out, &beside)?;
-            } else {
-                render::accepted(&mut out, &beside)?;
-            }
-        }
+        Command::Quorum(QuorumCommand::WhatIf) => commands::what_if(options),
+        Command::Config(ConfigCommand::Accept) => commands::accept(options),
         Command::Config(ConfigCommand::Check { file, node }) => {
-            let active = || expected::present(options).ok();
-            let checked = check::check(file, node.as_deref(), active)?;
-            if options.json {
-                json(&mut out, &checked)?;
-            } else {
-                check::render(&mut out, &checked)?;
-            }
-            return Ok(if checked.is_good() {
-                exit::OK
-            } else {
-                exit::FAILED
-            });
+            commands::check(options, file, node.as_deref())
         }
-        Command::Config(ConfigCommand::Diff { file }) => {
-            let Reply::Config(present) = ask(options, &Request::Config)? else {
-                return wrong_answer();
-            };
-            let differences = push::diff(&present, file)?;
-            if options.json {
-                json(&mut out, &differences)?;
-            } else {
-                push::render(&mut out, &differences)?;
-            }
-            return Ok(if differences.can_be_pushed() {
-                exit::OK
-            } else {
-                exit::NO
-            });
-        }
-        Command::Config(ConfigCommand::Push { file }) => {
-            let text = push::checked(file, &status(options)?.name)?;
-            let Reply::Done = ask(options, &Request::PushConfig { text })? else {
-                return wrong_answer();
-            };
-            let version = status(options)?.config_version;
-            if options.json {
-                json(&mut out, &serde_json::json!({ "config_version": version }))?;
-            } else {
-                writeln!(
-                    out,
-                    "configuration version {version} is active on this node; all members voted \
-                     for it"
-                )?;
-            }
-        }
-        Command::Import {
-            file,
-            cib,
-            dlm,
-            output,
-        } => {
-            let paths = import::Inputs {
-                corosync: file.as_path(),
-                cib: cib.as_deref(),
-                dlm: dlm.as_deref(),
-            };
-            return import(&mut out, options.json, paths, output.as_deref());
-        }
-        Command::Report {
-            output,
-            all,
-            hours,
-            config,
-        } => {
-            let request = report::Request {
-                output: output.as_deref(),
-                others: &if *all {
-                    report::other_nodes(config)?
-                } else {
-                    Vec::new()
-                },
-                hours: *hours,
-                config,
-            };
-            let Some(place) = report::write(&request)? else {
-                return Ok(exit::OK);
-            };
-            if options.json {
-                json(&mut out, &serde_json::json!({ "path": place }))?;
-            } else {
-                report::render(&mut out, &place, *all)?;
-            }
-        }
-        Command::Completions { shell } => cluster_cli::complete::<Options>(&mut out, *shell)?,
-        Command::Dump => {
-            let Reply::Dump(text) = ask(options, &Request::Dump)? else {
-                return wrong_answer();
-            };
-            if options.json {
-                json(&mut out, &text.lines().collect::<Vec<&str>>())?;
-            } else {
-                out.write_all(text.as_bytes())?;
-            }
+        Command::Config(ConfigCommand::Diff { file }) => commands::diff(options, file),
+        Command::Config(ConfigCommand::Push { file }) => commands::push(options, file),
+        Command::Import(arguments) => commands::import(options, arguments),
+        Command::Report(arguments) => commands::report(options, arguments),
+        Command::Dump => commands::dump(options),
+        Command::Completions { shell } => {
+            cluster_cli::complete::<Options>(out, *shell)?;
+            Ok(exit::OK)
         }
     }
-    Ok(exit::OK)
 }
 
-/// Exit status 2 says that the result needs a hand before it can be used.
-fn import(
-    out: &mut impl Write,
-    is_json: bool,
-    paths: import::Inputs<&Path>,
-    output: Option<&Path>,
-) -> anyhow::Result<u8> {
-    let imported = import::run(paths)?;
-    if let Some(output) = output {
-        import::save(output, &imported.toml)?;
-    }
-    if is_json {
-        json(out, &imported)?;
-    } else if let Some(output) = output {
-        let advice = if imported.is_complete() {
-            "read its remarks"
-        } else {
-            "resolve its TO DO items before you use it"
-        };
-        writeln!(out, "created {}; {advice}", output.display())?;
-        if !imported.cib_commands.is_empty() {
-            let commands = imported.cib_commands.join("\n");
-            writeln!(out, "# {}\n{commands}", import::CIB_ADVICE)?;
-        }
-    } else {
-        out.write_all(imported.toml.as_bytes())?;
-    }
-    Ok(if imported.is_complete() {
-        exit::OK
-    } else {
-        exit::NO
-    })
+/// Sends a request whose reply has no data.
+fn execute(options: &Options, request: &Request) -> anyhow::Result<()> {
+    let Reply::Done = ask(options, request)? else {
+        return wrong_answer();
+    };
+    Ok(())
 }
 
 fn ask(options: &Options, request: &Request) -> anyhow::Result<Reply> {

@@ -46,7 +46,7 @@ pub(crate) fn list(options: &Options, out: &mut impl Write) -> anyhow::Result<u8
         }
     }
     if options.json {
-        crate::json(out, &all)?;
+        cluster_cli::json(out, &all)?;
     }
     Ok(status)
 }

@@ -1,0 +1,248 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! One function for each command. Each prints its result and returns the exit status.
+
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::Result;
+use cluster_cli::Output;
+use cluster_rt::exit;
+use cluster_rt::local_time::local_time;
+use cmand_client::Reply;
+use cmand_client::Request;
+use serde::Serialize;
+
+use crate::Options;
+use crate::ask;
+use crate::check;
+use crate::execute;
+use crate::expected;
+use crate::import;
+use crate::links;
+use crate::push;
+use crate::render;
+use crate::report;
+use crate::rotate;
+use crate::select;
+use crate::what_if;
+use crate::wrong_answer;
+
+/// A file that was created.
+#[derive(Serialize)]
+pub(crate) struct Created<'a> {
+    /// Path of the file.
+    path: &'a Path,
+}
+
+/// The votes after a change.
+#[derive(Serialize)]
+pub(crate) struct Votes {
+    /// The expected votes.
+    expected_votes: u32,
+    /// Votes needed for quorum.
+    quorum: u32,
+}
+
+/// The versions that are active on this node.
+#[derive(Serialize)]
+pub(crate) struct Versions {
+    /// Version of the configuration.
+    config_version: u32,
+    /// Version of cmand.
+    version: String,
+}
+
+/// The result of a push.
+#[derive(Serialize)]
+pub(crate) struct Pushed {
+    /// Version of the active configuration.
+    config_version: u32,
+}
+
+/// Prints a result as JSON or with `render`.
+fn show<T: Serialize>(
+    options: &Options,
+    result: &T,
+    render: impl FnOnce(&mut Output, &T) -> std::io::Result<()>,
+) -> Result<u8> {
+    let out = &mut Output::lock();
+    if options.json {
+        cluster_cli::json(out, result)?;
+    } else {
+        render(out, result)?;
+    }
+    Ok(exit::OK)
+}
+
+fn ok_or(is_ok: bool, status: u8) -> u8 {
+    if is_ok { exit::OK } else { status }
+}
+
+pub(crate) fn status(options: &Options) -> Result<u8> {
+    show(options, &crate::status(options)?, render::status)
+}
+
+pub(crate) fn nodes(
+    options: &Options,
+    names: &[String],
+    columns: &[select::Column],
+    addresses: bool,
+) -> Result<u8> {
+    let nodes = select::only(crate::nodes(options)?, names)?;
+    if options.json || columns.is_empty() {
+        return show(options, &nodes, |out, nodes| {
+            render::nodes(out, nodes, addresses, &local_time)
+        });
+    }
+    let expected_votes = crate::status(options)?.expected_votes;
+    select::render(&mut Output::lock(), &nodes, columns, expected_votes)?;
+    Ok(exit::OK)
+}
+
+pub(crate) fn links(options: &Options) -> Result<u8> {
+    let all = links::of(&crate::nodes(options)?);
+    show(options, &all, |out, all| links::render(out, all))?;
+    Ok(ok_or(all.iter().all(links::NodeLinks::are_good), exit::NO))
+}
+
+pub(crate) fn keygen(options: &Options, path: &Path) -> Result<u8> {
+    crate::keygen::write(path)?;
+    show(options, &Created { path }, |out, _| {
+        let advice = "copy it to every node, readable by root only";
+        writeln!(out, "created {}; {advice}", path.display())
+    })
+}
+
+pub(crate) fn rotate(options: &Options, file: Option<&Path>) -> Result<u8> {
+    let key = rotate::key(file)?;
+    let Reply::Rotated { key, former } = ask(options, &Request::RotateKey { key })? else {
+        return wrong_answer();
+    };
+    let rotated = rotate::Rotated::new(key, former, &crate::nodes(options)?);
+    show(options, &rotated, rotate::render)
+}
+
+pub(crate) fn leave(options: &Options, arguments: &crate::Leave) -> Result<u8> {
+    let has_word = |word: &str| arguments.words.iter().any(|given| given == word);
+    let force = arguments.force || has_word("force");
+    if arguments.remove || has_word("remove") {
+        expected::remove(options, force)?;
+    }
+    execute(options, &Request::Leave { force })?;
+    if arguments.wait {
+        return Ok(crate::wait::until_gone(options, arguments.limit));
+    }
+    Ok(exit::OK)
+}
+
+pub(crate) fn show_votes(options: &Options) -> Result<u8> {
+    let status = crate::status(options)?;
+    let (expected_votes, quorum) = (status.expected_votes, status.quorum);
+    let votes = Votes {
+        expected_votes,
+        quorum,
+    };
+    show(options, &votes, |out, _| {
+        writeln!(out, "expected votes: {expected_votes}, quorum: {quorum}")
+    })
+}
+
+pub(crate) fn version(options: &Options) -> Result<u8> {
+    let status = crate::status(options)?;
+    let versions = Versions {
+        config_version: status.config_version,
+        version: status.version,
+    };
+    show(options, &versions, |out, both| {
+        writeln!(out, "{} config {}", both.version, both.config_version)
+    })
+}
+
+pub(crate) fn what_if(options: &Options) -> Result<u8> {
+    let config = push::parse(&expected::present(options)?)?;
+    let what_if = what_if::WhatIf::new(&config, &crate::nodes(options)?);
+    show(options, &what_if, what_if::render)?;
+    Ok(ok_or(what_if.survives_one(), exit::NO))
+}
+
+pub(crate) fn accept(options: &Options) -> Result<u8> {
+    let Reply::Accepted(ignored) = ask(options, &Request::AcceptConfig)? else {
+        return wrong_answer();
+    };
+    show(options, &ignored, |out, nodes| render::accepted(out, nodes))
+}
+
+pub(crate) fn check(options: &Options, file: &Path, node: Option<&str>) -> Result<u8> {
+    let checked = check::check(file, node, || expected::present(options).ok())?;
+    show(options, &checked, check::render)?;
+    Ok(ok_or(checked.is_good(), exit::FAILED))
+}
+
+pub(crate) fn diff(options: &Options, file: &Path) -> Result<u8> {
+    let differences = push::diff(&expected::present(options)?, file)?;
+    show(options, &differences, push::render)?;
+    Ok(ok_or(differences.can_be_pushed(), exit::NO))
+}
+
+pub(crate) fn push(options: &Options, file: &Path) -> Result<u8> {
+    let text = push::checked(file, &crate::status(options)?.name)?;
+    execute(options, &Request::PushConfig { text })?;
+    let config_version = crate::status(options)?.config_version;
+    show(options, &Pushed { config_version }, |out, _| {
+        let state = "is active on this node; all members voted for it";
+        writeln!(out, "configuration version {config_version} {state}")
+    })
+}
+
+pub(crate) fn import(options: &Options, arguments: &crate::Import) -> Result<u8> {
+    let imported = import::run(import::Inputs {
+        corosync: arguments.file.as_path(),
+        cib: arguments.cib.as_deref(),
+        dlm: arguments.dlm.as_deref(),
+    })?;
+    if let Some(output) = &arguments.output {
+        import::save(output, &imported.toml)?;
+    }
+    show(options, &imported, |out, _| {
+        let Some(output) = &arguments.output else {
+            return out.write_all(imported.toml.as_bytes());
+        };
+        let advice = if imported.is_complete() {
+            "read its remarks"
+        } else {
+            "resolve its TO DO items before you use it"
+        };
+        writeln!(out, "created {}; {advice}", output.display())?;
+        if !imported.cib_commands.is_empty() {
+            let commands = imported.cib_commands.join("\n");
+            writeln!(out, "# {}\n{commands}", import::CIB_ADVICE)?;
+        }
+        Ok(())
+    })?;
+    Ok(ok_or(imported.is_complete(), exit::NO))
+}
+
+pub(crate) fn report(options: &Options, arguments: &crate::Report) -> Result<u8> {
+    let config = &arguments.config;
+    let others = arguments.all.then(|| report::other_nodes(config));
+    let request = report::Request {
+        output: arguments.output.as_deref(),
+        others: &others.transpose()?.unwrap_or_default(),
+        hours: arguments.hours,
+        config,
+    };
+    let Some(path) = &report::write(&request)? else {
+        return Ok(exit::OK);
+    };
+    show(options, &Created { path }, |out, _| {
+        report::render(out, path, arguments.all)
+    })
+}
+
+pub(crate) fn dump(options: &Options) -> Result<u8> {
+    let Reply::Dump(text) = ask(options, &Request::Dump)? else {
+        return wrong_answer();
+    };
+    let lines: Vec<&str> = text.lines().collect();
+    show(options, &lines, |out, _| out.write_all(text.as_bytes()))
+}

@@ -35,7 +35,7 @@ pub(crate) struct Difference {
     /// The key, and the item that it belongs to.
     what: String,
     /// Why a cluster that runs cannot take it; none if it can.
-    obstacle: Option<&'static str>,
+    obstacle: Option<String>,
 }
 
 impl Differences {
@@ -59,23 +59,28 @@ pub(crate) fn parse(present: &str) -> anyhow::Result<Config> {
 pub(crate) fn diff(present: &str, file: &Path) -> anyhow::Result<Differences> {
     let old = parse(present)?;
     let (new, text) = config::load_text(file)?;
-    let changes = config::changes(&old, &new).into_iter();
+    let changes = config::changes(&old, &new);
     let (mut findings, _) = Findings::of(&new, &text, || false)?;
-    if changes.len() == 0 && new.cluster.config_version <= old.cluster.config_version {
+    if changes.is_empty() && new.cluster.config_version <= old.cluster.config_version {
         // The file is the active configuration, not a candidate.
         findings.tolerate();
     }
+    let changes = changes.into_iter().map(|change| Difference {
+        what: change.what,
+        obstacle: change.obstacle.map(str::to_owned),
+    });
+    // The other conditions for a change of votes depend on the members at the time of the push.
+    let overlap = old.quorum_rule().overlaps(&new.quorum_rule());
+    let votes = overlap.err().map(|error| Difference {
+        what: "quorum".to_owned(),
+        obstacle: Some(error.to_string()),
+    });
     Ok(Differences {
         file: file.display().to_string(),
         findings,
         version: old.cluster.config_version,
         new_version: new.cluster.config_version,
-        changes: changes
-            .map(|change| Difference {
-                what: change.what,
-                obstacle: change.obstacle,
-            })
-            .collect(),
+        changes: changes.chain(votes).collect(),
     })
 }
 
@@ -115,7 +120,7 @@ pub(crate) fn render(out: &mut impl Write, differences: &Differences) -> std::io
     if !stopped.is_empty() {
         writeln!(out, "Cannot be changed while the cluster runs:")?;
         for change in stopped {
-            let obstacle = change.obstacle.unwrap_or_default();
+            let obstacle = change.obstacle.as_deref().unwrap_or_default();
             writeln!(out, "  {}: {obstacle}", change.what)?;
         }
     }
@@ -157,7 +162,7 @@ mod tests {
                 change("ring1_addr of n1", None),
                 change(
                     "name of n2",
-                    Some("the nodes use it to identify each other"),
+                    Some("the nodes use it to identify each other".to_owned()),
                 ),
             ],
         }

@@ -99,6 +99,12 @@ async fn what_one_command_refuses_none_accepts() {
         assert_eq!(statuses, [1, 2, 1], "{diff}");
         assert!(diff.contains(reason), "{diff}");
     }
+    for (votes, status) in [(2, 0), (4, 2)] {
+        let file = good.replace("id = 2\n", &format!("id = 2\nvotes = {votes}\n"));
+        let (statuses, diff) = judge(&dir, &active, &file).await;
+        assert_eq!(statuses[1], status, "{diff}");
+        assert_eq!(diff.contains("too many votes"), status == 2, "{diff}");
+    }
     // The active configuration is no candidate. Only `config check` must still say if it is broken.
     for (second, check) in [(", plug = 1", 0), ("", 1)] {
         let active = config(&dir, 1, second);

@@ -2,7 +2,7 @@
 //! The kernel module's user-space ABI as a crate, built from the same source files as the module.
 //!
 //! Each constant, name and id therefore has one type in the kernel and in all programs. The crate
-//! adds only serde implementations, with the cargo feature `serde`.
+//! adds only the trait implementations of the cargo features `serde` and `schemars`.
 
 #[path = "mod.rs"]
 mod interface;

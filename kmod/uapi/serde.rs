@@ -42,3 +42,21 @@ macro_rules! by_name {
 }
 
 by_name!(Role LsState PeerState Suspicion Wire);
+
+macro_rules! schema_of {
+    ($json:ty: $($name:ident)+) => {$(
+        #[cfg(feature = "schemars")]
+        impl schemars::JsonSchema for $name {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                <$json>::json_schema(generator)
+            }
+        }
+    )+};
+}
+
+schema_of!(u32: NodeId);
+schema_of!(String: PeerState Suspicion Wire);

@@ -64,13 +64,12 @@ fn list(tree: &Path) -> BTreeSet<String> {
     for tool in ["cman_tool", "dlm_tool", "fence_tool"] {
         let usage = file(&format!("tools/{tool}/fixtures/usage.txt"));
         add("command", text::commands(&usage));
+        for (command, fields) in schema::of_tool(tool) {
+            add(&format!("json {tool}-{command}"), fields);
+        }
     }
     for path in MANUALS {
         add(path.rsplit('/').next().unwrap(), text::manual(&file(path)));
-    }
-    for path in files(tree.join("tools/schemas")) {
-        let command = path.file_stem().unwrap().to_str().unwrap();
-        add(&format!("json {command}"), schema::fields(&path));
     }
     for path in SOURCES {
         let mut sources = files(tree.join(path));
@@ -92,7 +91,8 @@ fn list(tree: &Path) -> BTreeSet<String> {
     all
 }
 
-/// Also writes the list to `target/tmp/interface.txt`. `COMPAT_TREE` selects another source tree.
+/// Also writes the list to `target/tmp/interface.txt`. `COMPAT_TREE` selects another source tree,
+/// with its tools in `target/debug`.
 #[test]
 fn the_interface_of_every_release_is_still_there() {
     let own = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");

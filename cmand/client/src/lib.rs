@@ -307,77 +307,78 @@ pub enum Event {
     },
 }
 
-/// Where this node stands.
+/// The membership state of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Membership {
-    /// Looking for enough nodes to form a view, or for a view to join.
+    /// Waiting for enough nodes to form a view, or for a view to join.
     Joining,
-    /// In a view.
+    /// A member of a view.
     Member,
     /// Asked to leave cleanly; the daemon ends when the other members know.
     Leaving,
-    /// The others went on without it.
+    /// Expelled: the cluster continued without this node, which must be reset.
     Expelled,
 }
 
 /// The state of the daemon, for `cman_tool status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Status {
     /// Version of the daemon.
     pub version: String,
-    /// The highest protocol that all members know, which is the one in use.
+    /// The protocol in use: the highest that all members support.
     #[serde(default)]
     pub protocol: u16,
-    /// The highest protocol that this daemon knows.
+    /// The highest protocol that this daemon supports.
     #[serde(default)]
     pub protocol_max: u16,
-    /// Version of the configuration that is in force.
+    /// Version of the active configuration.
     #[serde(default)]
     pub config_version: u32,
     /// Name of the cluster.
     pub cluster: String,
-    /// Public name of the key that this node uses: eight hexadecimal digits, which tell nothing
-    /// else about it. All nodes have the same.
+    /// Fingerprint of this node's cluster key: eight hexadecimal digits.
     #[serde(default)]
     pub key: String,
     /// Id of this node in the configuration.
     pub node: NodeId,
     /// Name of the node in the configuration.
     pub name: String,
-    /// Its address on link 0.
+    /// The node's address on link 0.
     pub address: String,
-    /// Its addresses on all links.
+    /// This node's addresses on all links.
     #[serde(default)]
     pub addresses: Vec<String>,
-    /// Whether this node is in a view, joins one or leaves.
+    /// The membership state of this node.
     pub membership: Membership,
     /// Number of the view, 0 before the first.
     pub view: u64,
     /// Number of members of the view; 0 before the first.
     pub members: usize,
-    /// Votes of all configured nodes, or as configured.
+    /// The expected votes: as configured, or else the sum over all configured nodes.
     pub expected_votes: u32,
-    /// Votes of the members that can be heard now.
+    /// Votes of the reachable members.
     pub total_votes: u32,
     /// Votes of this node.
     pub node_votes: u32,
-    /// Fewest votes that `total_votes` must reach for this node to act.
+    /// Votes needed for quorum.
     pub quorum: u32,
-    /// Whether this node may act for the cluster.
+    /// Whether this node is quorate.
     pub quorate: bool,
-    /// Why not; empty when quorate.
+    /// Why this node is inquorate; empty when it is quorate.
     pub reason: String,
     /// Groups with local members.
     pub groups: Vec<String>,
     /// Names of connected subscribers.
     pub clients: Vec<String>,
-    /// A sentence about each node of this cluster that goes by another configuration.
+    /// One sentence for each node of this cluster with a mismatched configuration.
     pub foreign: Vec<String>,
-    /// A sentence about each thing that is wrong although the cluster works.
+    /// Health warnings, one sentence each.
     #[serde(default)]
     pub troubles: Vec<String>,
-    /// The longest this node was late with a heartbeat, because it was not scheduled.
+    /// The longest scheduling delay of one of this node's heartbeats, in milliseconds.
     pub longest_pause_ms: u64,
     /// Counters by name: packets in, out, and dropped by reason.
     pub counters: std::collections::BTreeMap<String, u64>,
@@ -385,25 +386,26 @@ pub struct Status {
 
 /// A configured node, for `cman_tool nodes`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Node {
     /// Id of the node in the configuration.
     pub node: NodeId,
     /// Name of the node in the configuration.
     pub name: String,
-    /// Its address on link 0.
+    /// The node's address on link 0.
     pub address: String,
     /// Votes the configuration gives it; 0 if it does not count towards quorum.
     pub votes: u32,
-    /// Whether it is in the view.
+    /// Whether the node is a member of the view.
     pub member: bool,
-    /// Whether it can be heard now.
+    /// Whether the node is reachable.
     pub heard: bool,
-    /// Milliseconds since it was last heard; none if never.
+    /// Milliseconds since a packet from the node last arrived; null if none ever has.
     pub silent_ms: Option<u64>,
-    /// The longest silence of this incarnation after which it was heard again in time. Compared
-    /// with the detection time it shows how much is to spare.
+    /// The longest gap between packets of this incarnation that ended before the detection timeout,
+    /// in milliseconds. Compare it with detection_ms to see the margin.
     pub longest_silent_ms: u64,
-    /// Incarnation of the node while it is a member.
+    /// The node's incarnation, while it is a member.
     pub incarnation: Option<Incarnation>,
     /// Number of the view it joined in; 0 if not a member.
     pub joined_view: u64,
@@ -414,37 +416,39 @@ pub struct Node {
     pub links: Vec<Link>,
 }
 
-/// State of a link between two nodes.
+/// The state of a link between two nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum LinkState {
     /// An address of this node itself.
     Own,
-    /// Both nodes hear each other.
+    /// The link works in both directions.
     Up,
-    /// Both hear each other, and heartbeats were lost lately.
+    /// The link works in both directions, but heartbeats were lost recently.
     Unsteady,
-    /// The other node hears this one, and nothing comes from it.
+    /// One-way: the other node receives this node's packets, but nothing arrives from it.
     Mute,
-    /// The other node is heard, and does not hear this one.
+    /// One-way: packets arrive from the other node, but it receives none from this node.
     Deaf,
-    /// Neither hears the other one.
+    /// The link works in neither direction.
     Down,
 }
 
 /// A link between a node and this one, for `cman_tool links`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Link {
     /// Number of the link in the configuration, from 0. DLM traffic can use any link, except with
     /// a node whose `wire` is `in-tree`, where it uses link 0.
     pub link: u8,
-    /// The node's address on it.
+    /// The node's address on the link.
     pub address: String,
     /// The directions in which the link works.
     pub state: LinkState,
-    /// Whether group messages to the node go on it; heartbeats go on all.
+    /// Whether the link carries group messages to the node. Heartbeats use all links.
     pub used: bool,
-    /// Milliseconds since the node was last heard on it; none if never.
+    /// Milliseconds since a packet from the node last arrived on the link; null if none ever has.
     pub silent_ms: Option<u64>,
 }
 

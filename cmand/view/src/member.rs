@@ -13,6 +13,7 @@ use crate::NodeId;
 
 /// One incarnation of cmand on a node; never the same for two incarnations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "serde", derive(Serialize, Deserialize), serde(transparent))]
 pub struct Incarnation(pub u64);
 
@@ -28,6 +29,11 @@ impl fmt::Display for Incarnation {
     feature = "serde",
     derive(Serialize, Deserialize),
     serde(into = "String", try_from = "String")
+)]
+#[cfg_attr(
+    feature = "schemars",
+    derive(schemars::JsonSchema),
+    schemars(with = "String")
 )]
 pub struct BootId(pub [u8; 16]);
 

@@ -64,18 +64,19 @@ pub struct Departed {
 
 /// Why a member is no longer in a view or group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[cfg_attr(
     feature = "serde",
     derive(Serialize, Deserialize),
     serde(rename_all = "snake_case")
 )]
 pub enum Departure {
-    /// Left cleanly; holds nothing.
+    /// The node left cleanly and holds no locks.
     Left,
-    /// The node failed: it may hold what it held until it is fenced.
+    /// The node failed, and may still use its locks until it is fenced.
     NodeFailed,
-    /// The node is a member still, but its daemon ended without leaving: what it
-    /// had begun in the kernel goes on without it. Only in group views.
+    /// The node is still a member, but its daemon exited without leaving, so its kernel state is
+    /// uncontrolled. Only in group views.
     ProcessFailed,
 }
 

@@ -79,27 +79,29 @@ pub struct Plocks {
     pub more: usize,
 }
 
-/// A POSIX lock, or a cached file of which this node knows no lock.
+/// A POSIX lock, or a cached file on which this node knows of no lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Plock {
-    /// The file's number, as its file system names it.
+    /// The file's number in its file system.
     pub number: u64,
-    /// The node that keeps the file's locks alone; none: all nodes keep them.
+    /// The node that owns the file's lock state; null if the state is replicated on all nodes.
     pub keeper: Option<NodeId>,
     /// A lock in the file that this node knows of; none: the file is cached and has no such lock.
     pub lock: Option<PlockLock>,
 }
 
-/// A locked range and its owner.
+/// The range and the owner of a POSIX lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct PlockLock {
-    /// Node on which its owner runs.
+    /// The owner's node.
     pub node: NodeId,
-    /// Process that asked for it.
+    /// Id of the requesting process.
     pub pid: u32,
-    /// Its owner, as the kernel of that node names it.
+    /// The owner, as identified by the kernel of its node.
     pub owner: u64,
-    /// Whether it excludes all others; otherwise they may share it.
+    /// True for a write lock, false for a read lock.
     pub exclusive: bool,
     /// First byte of the range.
     pub start: u64,
@@ -109,15 +111,16 @@ pub struct PlockLock {
     pub state: PlockState,
 }
 
-/// Where a POSIX lock stands.
+/// The state of a POSIX lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum PlockState {
-    /// Its owner has it.
+    /// Granted.
     Held,
-    /// Its owner waits for it.
+    /// Blocked by another lock.
     Waiting,
-    /// It is decided when the node that keeps the file's locks has sent them.
+    /// Pending until the node that owns the file's lock state has sent it.
     Pending,
 }
 
@@ -147,11 +150,12 @@ impl fmt::Display for Plock {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Event {}
 
-/// The condition that the next step of a lockspace waits for.
+/// What the next step of a lockspace waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case", tag = "for")]
 pub enum Wait {
-    /// Nothing: no change is pending.
+    /// Not waiting.
     None,
     /// The daemons have not agreed on a protocol.
     Protocol,
@@ -159,28 +163,29 @@ pub enum Wait {
     Group,
     /// The kernel has not stopped yet.
     Stop,
-    /// Not everybody knows yet that this node will hold locks.
+    /// Not all members know yet that this node will hold locks.
     Announcement,
     /// This node's cluster view is older than the change.
     View,
-    /// This node cannot act for the cluster.
+    /// This node is inquorate.
     Quorum,
     /// Nodes must be fenced.
     Fencing {
-        /// Nodes that are not known to be fenced; empty while fenced has not processed the view.
+        /// The nodes to be fenced; empty until fenced has processed the view.
         nodes: Vec<NodeId>,
     },
-    /// Members have not said that they have stopped.
+    /// Some members have not confirmed that they stopped.
     Messages {
         /// Members whose message is missing, by ascending id.
         nodes: Vec<NodeId>,
     },
-    /// This node lost cmand or fenced and starts nothing any more.
+    /// This node lost its connection to cmand or fenced, and restarts no lockspace.
     Halted,
 }
 
 /// A change of a lockspace's membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Change {
     /// Number of the first group view merged into it.
     pub first: u64,
@@ -192,12 +197,13 @@ pub struct Change {
     pub joined: usize,
     /// How many of the earlier members departed since then.
     pub removed: usize,
-    /// How many of those failed.
+    /// Number of the removed nodes that failed.
     pub failed: usize,
 }
 
 /// A node in a lockspace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct LockspaceNode {
     /// Id of the node in the configuration.
     pub node: NodeId,
@@ -205,13 +211,13 @@ pub struct LockspaceNode {
     pub member: bool,
     /// Why it departed last; none if it never did.
     pub departure: Option<Departure>,
-    /// Whether it said that it has stopped for the newest change.
+    /// Whether the node has confirmed that it stopped for the newest change.
     pub start: bool,
     /// Number of the group view in which it joined.
     pub added: u64,
     /// Number of the group view in which it departed; 0 if never.
     pub removed: u64,
-    /// Whether it must be fenced before the lockspace goes on.
+    /// Whether the node must be fenced before the lockspace restarts.
     pub check_fence: bool,
     /// When it failed, seconds on the monotonic clock; 0 if it did not.
     pub failed_at: u64,
@@ -219,20 +225,21 @@ pub struct LockspaceNode {
 
 /// A lockspace of this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Lockspace {
     /// Name that its users gave the lockspace.
     pub name: String,
     /// Number that lock messages carry instead of the name; a checksum of it.
     pub id: u32,
-    /// Flags it was created with, as far as the kernel told.
+    /// The creation flags, as far as the kernel has reported them.
     pub flags: u32,
-    /// The task that creates the lockspace still waits for this node to join.
+    /// Whether the join is in progress.
     pub joining: bool,
-    /// Its last user has released it, and waits until this node has left.
+    /// Whether the lockspace is being released.
     pub leaving: bool,
-    /// The kernel is stopped, or told to stop.
+    /// Whether the lockspace is stopped in the kernel, or has been asked to stop.
     pub stopped: bool,
-    /// Recovery is under way, as far as the kernel tells.
+    /// Whether recovery is in progress, as far as the kernel reports it.
     pub recovering: bool,
     /// The last change that was started.
     pub change: Option<Change>,
@@ -240,31 +247,33 @@ pub struct Lockspace {
     pub new_change: Option<Change>,
     /// The condition that the pending change waits for.
     pub wait: Wait,
-    /// Nodes that are or were in it.
+    /// Current and former members.
     pub nodes: Vec<LockspaceNode>,
 }
 
 /// Why a node must be fenced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum FenceReason {
-    /// The node was not seen since this daemon began.
+    /// The node has not been seen since this daemon started.
     Startup,
     /// The node failed as a member of the cluster.
     NodeFailed,
-    /// Its dlm_controld failed with lockspaces in the kernel.
+    /// The node's dlm_controld failed while the node had lockspaces.
     ProcessFailed,
 }
 
-/// A node as this daemon saw it. Times are seconds; monotonic ones on this
-/// node's clock, wall-clock ones since the epoch; 0 means never.
+/// This daemon's record of a node. Times are in seconds: monotonic times on this node's clock,
+/// wall-clock times since the epoch. 0 means never.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Node {
     /// Id of the node in the configuration.
     pub node: NodeId,
     /// Whether it is in the cluster view now.
     pub member: bool,
-    /// Whether it was in a view since this daemon began.
+    /// Whether the node has been a member since this daemon started.
     pub seen: bool,
     /// When it joined, monotonic.
     pub added: u64,
@@ -280,18 +289,19 @@ pub struct Node {
     pub fenced_wall: u64,
     /// Id of the node that fenced it; 0 if that is not known.
     pub fenced_by: u32,
-    /// Why it must be fenced; none if it need not.
+    /// Why the node must be fenced; null if it need not be.
     pub must_be_fenced: Option<FenceReason>,
 }
 
 /// The state of the daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Status {
     /// Version of the daemon.
     pub version: String,
     /// Id of this node in the configuration.
     pub node: NodeId,
-    /// How it steers the kernel: `netlink` or `configfs`.
+    /// The interface that controls the module: `netlink` or `configfs`.
     pub kernel: String,
     /// Version of the protocol that the daemons agreed on; none before they did.
     pub protocol: Option<u16>,
@@ -299,7 +309,7 @@ pub struct Status {
     pub daemons: Vec<NodeId>,
     /// Number of the cluster view; 0 before the first.
     pub view: u64,
-    /// Whether this node may act for the cluster.
+    /// Whether this node is quorate.
     pub quorate: bool,
     /// Number of the last view whose failures fenced has processed.
     pub fence_view: u64,

@@ -10,37 +10,39 @@ use crate::How;
 use crate::TieWait;
 use crate::Wait;
 
-/// The methods that fence a node, tried in this order until one succeeds.
+/// The fencing plan of a node. The methods are tried in order until one succeeds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Plan {
     /// Id of the node in the configuration.
     pub node: NodeId,
     /// Name of the node in the configuration.
     pub name: String,
-    /// Its methods; none: nobody can fence it but an operator.
+    /// The node's fence methods; if there are none, recovery needs an operator.
     pub methods: Vec<PlannedMethod>,
-    /// Wait after a failure before anything is done, milliseconds.
+    /// Minimum delay between a failure and fencing, in milliseconds.
     pub delay_ms: u64,
-    /// The same where it is left to chance, at most.
+    /// Maximum of that delay, which can be random, in milliseconds.
     pub delay_max_ms: u64,
-    /// Longest time from the failure until the node is fenced or every method has failed,
-    /// milliseconds; the first is tried again then.
+    /// Longest time from the failure until the node is fenced or every method has failed, in
+    /// milliseconds. The methods are then retried.
     pub limit_ms: u64,
 }
 
 /// A method of a [`Plan`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct PlannedMethod {
     /// Its name in the configuration.
     pub name: String,
-    /// How often it is tried before the next one is.
+    /// Number of attempts before the next method is tried.
     pub attempts: u32,
     /// Longest time all attempts take until the node is fenced, milliseconds.
     pub limit_ms: u64,
-    /// The boot of the node has ended afterwards. Otherwise the node is cut off, may run on, and is
-    /// kept out of the cluster; and such a method does not decide between two nodes.
+    /// Whether the method ends the node's boot. If not, it is fabric fencing: the node may still
+    /// run and is barred from rejoining, and the method cannot resolve a tie.
     pub ends_boot: bool,
-    /// Why it is left out; empty if it is not.
+    /// Why the method is skipped; empty if it is not.
     pub refused: String,
     /// Runs of agents in each attempt.
     pub steps: Vec<PlannedStep>,
@@ -48,21 +50,23 @@ pub struct PlannedMethod {
 
 /// A run of an agent in a [`PlannedMethod`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct PlannedStep {
     /// Name of the fence device in the configuration.
     pub device: String,
-    /// The program that works it: a name on `PATH`, or a path.
+    /// The device's fence agent.
     pub agent: String,
     /// The agent's action, such as `off` or `reboot`.
     pub action: String,
-    /// The agent is ended after so long, milliseconds.
+    /// The agent's timeout, in milliseconds.
     pub limit_ms: u64,
-    /// The node is fenced by then, whatever comes of this step.
+    /// Whether the step follows the fencing, so that its result does not matter.
     pub after: bool,
 }
 
-/// Why a node is a victim, or none, and what is done about it.
+/// Whether and why a node is a victim, and the progress of its fencing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Why {
     /// Id of the node in the configuration.
     pub node: NodeId,
@@ -70,39 +74,41 @@ pub struct Why {
     pub name: String,
     /// Whether it must be fenced: as a victim, or as the other node of a tie.
     pub victim: bool,
-    /// Why; empty if it is none.
+    /// Why the node is a victim; empty if it is not.
     pub reason: String,
-    /// Since when, milliseconds ago; 0 if it is none or that is not known.
+    /// How long the node has been a victim, in milliseconds; 0 if it is not one or the time is
+    /// unknown.
     pub since_ms: u64,
     /// Whether it is in the cluster view.
     pub member: bool,
-    /// The node was cut off from storage, and is kept out of the cluster until it is unfenced.
+    /// Whether the node is fabric-fenced, and barred from rejoining until it is unfenced.
     pub cut_off: bool,
-    /// The condition that the node's fencing waits for.
+    /// What its fencing waits for.
     pub wait: Wait,
-    /// The longest that the current delay or agent can still take, in milliseconds. None if the
-    /// wait has no timeout, or this node does not know it.
+    /// Maximum remaining time of the current delay or agent, in milliseconds; null if the wait has
+    /// no timeout, or this node does not know it.
     #[serde(default)]
     pub wait_ms: Option<u64>,
-    /// The same where two nodes vote, and it is the silent one.
+    /// What fencing waits for, if the node is the unreachable one of a tie.
     pub tie: Option<TieWait>,
-    /// Name of the node whose daemon sees to it; empty if not known.
+    /// Name of the node that handles the fencing; empty if unknown.
     pub by: String,
-    /// The current step of an agent; empty if none runs.
+    /// The current step of an agent; empty if none is running.
     pub doing: String,
-    /// Each method's error in the last run that failed; empty if none has.
+    /// Each method's error in the last failed operation; empty if none has failed.
     pub failure: String,
-    /// When this node tries the next time, in milliseconds; none: another one does, or it is being
-    /// tried.
+    /// Milliseconds until this node's next attempt; null if another node handles it, or an attempt
+    /// is in progress.
     pub next_ms: Option<u64>,
     /// Names of the methods in the order in which the next run tries them.
     pub methods: Vec<String>,
-    /// How it ceased to be a victim the last time, if that is kept.
+    /// How the node was last cleared as a victim, if the history still has it.
     pub last: Option<Past>,
 }
 
-/// A victim that ceased to be one, as all fence daemons agreed.
+/// A cleared victim, as agreed by all fence daemons.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Past {
     /// Id of the node in the configuration.
     pub node: NodeId,
@@ -110,58 +116,60 @@ pub struct Past {
     pub name: String,
     /// Why it was a victim.
     pub reason: String,
-    /// How it ceased to be a victim.
+    /// How the victim was cleared.
     pub how: How,
-    /// Name of the node that fenced it, or where an operator said that it is off.
+    /// Name of the node that fenced it, or on which an operator acknowledged it.
     pub by: String,
-    /// Name of the method that has this place in the node's configuration now; empty if there is
-    /// none, or it was no agent's.
+    /// Name of the fence method; empty if no agent fenced the node, or the configuration has
+    /// changed since.
     pub method: String,
     /// When, seconds since the epoch on the clock of that node; 0: not known.
     pub at: u64,
-    /// How long it had been a victim, milliseconds; none if it was no agent's.
+    /// How long the node was a victim, in milliseconds; null if no agent fenced it.
     pub took_ms: Option<u64>,
     /// Number of the cluster view at that time.
     pub view: u64,
-    /// The node was cut off from storage, and its power was not touched.
+    /// Whether the node was fabric-fenced rather than power-fenced.
     pub cut_off: bool,
-    /// The node was heard later in the boot that counted as ended: the agent, the plug or the
-    /// operator was wrong.
+    /// A false fencing success: the node was later reachable in the same boot. The agent, the plug
+    /// or the operator was wrong.
     pub refuted: bool,
 }
 
 /// The result of testing one fence device of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Tested {
     /// The method that uses it.
     pub method: String,
     /// Name of the fence device in the configuration.
     pub device: String,
-    /// The program that works it: a name on `PATH`, or a path.
+    /// The device's fence agent.
     pub agent: String,
     /// The action used, `status` or `monitor`; empty if the device was not asked.
     pub action: String,
-    /// State of the node by this device, or why it is not known.
+    /// The result of the query.
     pub answer: Answer,
-    /// The agent's error, or why the device was not asked; empty if it answered.
+    /// The agent's error, or why the device was not queried; empty if it responded.
     pub failure: String,
-    /// How long the answer took, milliseconds.
+    /// Response time in milliseconds.
     pub took_ms: u64,
 }
 
 /// See [`Tested`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
     /// The node is on.
     On,
     /// The node is off.
     Off,
-    /// The device answers; the agent cannot tell the state of the node.
+    /// The device responds, but the agent cannot report the state of the node.
     Answers,
-    /// It does not answer, or cannot tell.
+    /// The query failed.
     Failed,
-    /// The device was not asked: its agent lists no action that changes nothing.
+    /// The device was not queried, because its agent supports neither status nor monitor.
     NotAsked,
 }
 

@@ -193,18 +193,19 @@ pub enum Event {
 
 /// A fence device as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Device {
     /// Name of the device in the configuration.
     pub name: String,
-    /// The program that works it: a name on `PATH`, or a path.
+    /// The device's fence agent.
     pub agent: String,
-    /// The interval at which the device is checked, seconds; 0: never.
+    /// Monitoring interval in seconds; 0 if the device is not monitored.
     pub monitor_s: u64,
-    /// When it was asked last, seconds since the epoch; 0: not yet.
+    /// Time of the last check, in seconds since the epoch; 0 before the first.
     pub at: u64,
-    /// Whether it answered then.
+    /// Whether the device responded to the last check.
     pub answers: bool,
-    /// The agent's error if the device did not answer; empty if it did.
+    /// The agent's error if the check failed; otherwise empty.
     pub failure: String,
 }
 
@@ -222,15 +223,16 @@ pub struct State {
     pub awaits_unfencing: bool,
 }
 
-/// How a victim ceased to be one.
+/// How a victim was cleared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum How {
-    /// A fence agent said so.
+    /// A fence agent reported success.
     Agent,
-    /// The node came back after a reboot of its own.
+    /// The node rejoined after a reboot.
     Member,
-    /// An operator said so.
+    /// An operator acknowledged it with fence_tool ack.
     Override,
 }
 
@@ -244,19 +246,20 @@ impl std::fmt::Display for How {
     }
 }
 
-/// The condition that keeps the next victim from being fenced.
+/// What keeps the next victim from being fenced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Wait {
     /// Nothing: there is no victim.
     None,
-    /// This node cannot reach a majority.
+    /// This node is inquorate.
     Quorum,
     /// The domain's state has not arrived yet.
     Messages,
     /// The configured delay has not passed.
     Delay,
-    /// An agent runs, here or on the master.
+    /// An agent is running, on this node or on the fence master.
     Fencing,
 }
 
@@ -272,26 +275,28 @@ impl std::fmt::Display for Wait {
     }
 }
 
-/// Two nodes vote and the other one is silent: nothing goes on before it is fenced.
+/// A tie: there are two voters, and they cannot reach each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Tie {
-    /// The silent node.
+    /// The unreachable node.
     pub node: NodeId,
-    /// The condition that the node's fencing waits for.
+    /// What its fencing waits for.
     pub wait: TieWait,
 }
 
-/// The condition that the fencing of the other node of a tie waits for.
+/// What the fencing of the other node of a tie waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TieWait {
-    /// An operator: this node was in no view since it booted.
+    /// An operator, because this node has not been a member since it booted.
     Operator,
-    /// The delay that spares one of two nodes, or the pause after a failed attempt.
+    /// The delay that decides the fence race, or the pause after a failed attempt.
     Delay,
-    /// An agent runs.
+    /// A running agent.
     Fencing,
-    /// The fencing is done, and cmand makes the view without that node.
+    /// The new view: the node is fenced, and cmand is removing it.
     View,
 }
 
@@ -306,8 +311,9 @@ impl std::fmt::Display for TieWait {
     }
 }
 
-/// One node's part in the domain.
+/// A node's state in the fence domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Node {
     /// Id of the node in the configuration.
     pub node: NodeId,
@@ -318,21 +324,22 @@ pub struct Node {
     pub member: bool,
     /// Whether it is a victim.
     pub victim: bool,
-    /// Why it is one; empty otherwise.
+    /// Why the node is a victim; empty if it is not.
     pub reason: String,
     /// How it was last fenced, if ever.
     pub how: Option<How>,
-    /// The node that fenced it; 0 if never.
+    /// The node that fenced it; 0 if it was never fenced.
     pub by: u32,
     /// When, seconds since the epoch on that node's clock; 0 if never.
     pub at: u64,
-    /// The node was cut off from storage, and is kept out of the cluster until it is unfenced.
+    /// Whether the node is fabric-fenced, and barred from rejoining until it is unfenced.
     #[serde(default)]
     pub cut_off: bool,
 }
 
 /// The state of the domain, for `fence_tool ls`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Status {
     /// Nodes that run fenced, by ascending id.
     pub members: Vec<NodeId>,
@@ -342,28 +349,28 @@ pub struct Status {
     pub victim_now: u32,
     /// Id of the node that runs the agents; 0 if it is not known.
     pub master: u32,
-    /// The condition that the next victim waits for.
+    /// What the next victim waits for.
     pub wait: Wait,
     /// Number of the last cluster view taken into account.
     pub view: u64,
-    /// The highest protocol that all members know; 0 from a daemon that does not say.
+    /// The highest protocol that all members support; 0 if the daemon does not report it.
     #[serde(default)]
     pub protocol: u32,
     /// All configured nodes.
     pub nodes: Vec<Node>,
-    /// The error of the last attempt, one line; empty if it succeeded.
+    /// The error of the last attempt, in one line; empty if it succeeded.
     pub last_failure: String,
-    /// Two nodes vote and the other one is silent.
+    /// Set during a tie: there are two voters, and the other one is unreachable.
     #[serde(default)]
     pub tie: Option<Tie>,
-    /// The current step of this node's agents against a victim: node, method, device and action;
-    /// empty if nothing.
+    /// The current step of this node's agents: node, method, device and action; empty if none is
+    /// running.
     #[serde(default)]
     pub doing: String,
     /// All configured fence devices.
     #[serde(default)]
     pub devices: Vec<Device>,
-    /// The problems with agents and their options on this node, one line each.
+    /// Errors in the fencing configuration on this node, one line each.
     #[serde(default)]
     pub complaints: Vec<String>,
 }

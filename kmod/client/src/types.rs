@@ -132,20 +132,21 @@ pub struct Lockspace {
 
 /// A node as the module knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Node {
     /// Id of the node in the configuration.
     pub node: u32,
-    /// Incarnation of the node, as cmand told it.
+    /// The node's incarnation.
     pub incarnation: u64,
-    /// Where it listens; of a peer with several addresses the one that is used now, or tried next.
+    /// The node's DLM address; if it has several, the one in use or the next to be tried.
     pub address: Option<IpAddr>,
     /// Whether it is a member of the view and heard, as cmand said last.
     pub up: bool,
     /// Whether it is this node.
     pub local: bool,
-    /// State of the connection; none for this node.
+    /// State of the connection; null for this node.
     pub state: Option<PeerState>,
-    /// Why the module doubts it, if it does.
+    /// Why the module suspects the node.
     pub suspicion: Suspicion,
     /// Packets sent to it, without those that were sent again.
     pub sent: u64,
@@ -155,17 +156,17 @@ pub struct Node {
     pub resent: u64,
     /// Packets of it that were refused: malformed, received before, or out of order.
     pub dropped: u64,
-    /// Packets kept until acknowledged.
+    /// Packets that await acknowledgement.
     pub unacked: u64,
-    /// How packets travel to it and from it; none for this node.
+    /// The kind of DLM connection to the node; null for this node.
     pub wire: Option<Wire>,
-    /// Packets refused that had come before.
+    /// Packets rejected as duplicates.
     pub duplicates: u64,
-    /// Connections in use that broke.
+    /// Established connections that were lost.
     pub resets: u64,
-    /// Connections refused before they counted.
+    /// Connections rejected before they were established.
     pub refusals: u64,
-    /// Connections ended because what came was not authentic.
+    /// Connections closed because authentication failed.
     pub auth_failures: u64,
     /// Milliseconds since it last acknowledged a packet; none: never.
     pub acked_ms: Option<u64>,
@@ -205,6 +206,7 @@ impl Node {
 
 /// The module as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Status {
     /// Version of the family.
     pub abi_version: u32,

@@ -3,18 +3,72 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::Value;
 
 use crate::json;
 use crate::read;
 
-/// Every field of a schema: its possible types, its constants, and whether it is required.
-pub(super) fn fields(path: &Path) -> Vec<String> {
-    let root = json::parse(&read(path));
-    let mut facts = Vec::new();
-    walk(&root, &root, "$", &mut facts);
-    facts
+/// For each command of a tool, the fields of its schema: their possible types, their constants, and
+/// whether they are required.
+pub(super) fn of_tool(tool: &str) -> Vec<(String, Vec<String>)> {
+    let test = std::env::current_exe().unwrap();
+    let program = match std::env::var_os("COMPAT_TREE") {
+        Some(tree) => Path::new(&tree).join("target/debug").join(tool),
+        None => test.ancestors().nth(2).unwrap().join(tool),
+    };
+    let schema = |command: Option<&str>| {
+        let output = Command::new(&program).arg("schema").args(command).output();
+        let output = output.expect("run `cargo build --workspace` first");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let fields = |command: &str| {
+        let root = json::parse(&schema(Some(command)));
+        let mut facts = Vec::new();
+        walk(&root, &root, "$", &mut facts);
+        (command.replace(' ', "-"), facts)
+    };
+    schema(None).lines().map(fields).collect()
+}
+
+/// Detects a command that prints another type than the one its schema is generated from.
+#[test]
+fn schemas_describe_every_field_of_the_golden_outputs() {
+    let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tools");
+    for tool in ["cman_tool", "dlm_tool", "fence_tool"] {
+        for (command, facts) in of_tool(tool) {
+            let name = match (tool, command.as_str()) {
+                // It embeds the outputs of the other two tools.
+                ("cman_tool", "services") => continue,
+                ("cman_tool", "status") => "status-alone",
+                (_, name) => name.trim_start_matches("quorum-"),
+            };
+            let output = json::parse(&read(tools.join(format!("{tool}/fixtures/{name}.json"))));
+            assert!(describes(&facts, "$", &output), "{tool} {command}");
+        }
+    }
+}
+
+fn describes(facts: &[String], at: &str, value: &Value) -> bool {
+    let prefix = format!("{at} is ");
+    let is = |kind| {
+        facts
+            .iter()
+            .filter_map(|fact| fact.strip_prefix(&prefix))
+            .any(|kinds| kinds.contains(kind))
+    };
+    let item = |value| describes(facts, &format!("{at}[]"), value);
+    let field = |(name, value)| describes(facts, &format!("{at}.{name}"), value) || item(value);
+    match value {
+        Value::Null => is("null"),
+        Value::Bool(_) => is("boolean"),
+        Value::Number(_) => is("integer"),
+        Value::String(_) => is("string") || facts.contains(&format!("{at} may be {value}")),
+        Value::Array(items) => is("array") && items.iter().all(item),
+        Value::Object(fields) => is("object") && fields.iter().all(field),
+    }
 }
 
 fn list(value: &Value) -> &[Value] {
@@ -37,7 +91,10 @@ fn walk(root: &Value, schema: &Value, at: &str, facts: &mut Vec<String>) {
     for schema in alternatives(root, schema) {
         let kinds = list(&schema["type"]).iter();
         let kinds = kinds.chain([&schema["type"], &schema["$ref"]]);
-        types.extend(kinds.filter_map(Value::as_str));
+        // A constant implies its type, whether or not the schema states it.
+        if schema.get("const").is_none() {
+            types.extend(kinds.filter_map(Value::as_str));
+        }
         let constants = list(&schema["enum"]).iter().chain(schema.get("const"));
         facts.extend(constants.map(|constant| format!("{at} may be {constant}")));
         for (name, field) in schema["properties"].as_object().into_iter().flatten() {

@@ -8,6 +8,7 @@ pub mod usage;
 use clap::Command;
 
 use crate::Gone;
+use crate::schema::Schemas;
 
 /// Checks that the manual page says of each command what the tool says of it.
 pub fn are_in_the_manual(gone: &Gone, page: &str) {
@@ -37,14 +38,12 @@ fn verbs(command: &Command) -> Vec<(String, &Command)> {
 }
 
 /// Checks that there is a schema for each command but those that answer nothing, or no JSON.
-pub fn have_schemas(tool: &Command, without: &[&str]) {
-    let schemas = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../schemas");
-    let last = verbs(tool).into_iter();
-    for (words, _) in last.filter(|(_, command)| !command.has_subcommands()) {
-        let command = words.replace(' ', "-");
-        let is_there = schemas.join(format!("{command}.json")).exists();
-        let is_needed = !without.contains(&&command[tool.get_name().len() + 1..]);
-        assert_eq!(is_there, is_needed, "{command}");
+pub fn have_schemas(tool: &Command, schemas: &Schemas, without: &[&str]) {
+    let all = tool.get_subcommands().flat_map(verbs);
+    for (words, _) in all.filter(|(_, command)| !command.has_subcommands()) {
+        let has_schema = schemas.iter().any(|(command, _)| *command == words);
+        let mut exempt = without.iter().chain(&["completions", "schema"]);
+        assert_ne!(has_schema, exempt.any(|name| *name == words), "{words}");
     }
 }
 

@@ -13,34 +13,36 @@ use cmand_config::Config;
 use cmand_config::LoadError;
 use fence_agent::Plan;
 use fence_agent::Severity;
+use schemars::JsonSchema;
 use serde::Serialize;
 
-/// Result of a check; the fields are the keys of its JSON.
-#[derive(Debug, Serialize)]
+/// The result of checking a configuration file.
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Checked {
     /// Path of the file that was checked.
     file: String,
     #[serde(flatten)]
     findings: Findings,
-    /// How many nodes and fence devices the file has.
+    /// Number of nodes in the file.
     nodes: usize,
     devices: usize,
-    /// Agents that were asked and answered.
+    /// Agents whose metadata was read.
     agents: Vec<String>,
 }
 
 /// The problems of a file, by line.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct Findings {
     /// The reasons to refuse the file.
     errors: Vec<Mistake>,
+    /// Problems that do not keep the file from being used, by line.
     warnings: Vec<Mistake>,
 }
 
-/// Something wrong, and what to do about it.
-#[derive(Debug, Serialize)]
+/// A problem and its remedy.
+#[derive(Debug, Serialize, JsonSchema)]
 struct Mistake {
-    /// From 1; 0 if it is about no line.
+    /// Line number, from 1; 0 if no line applies.
     line: usize,
     message: String,
 }

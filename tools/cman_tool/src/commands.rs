@@ -10,6 +10,7 @@ use cluster_rt::exit;
 use cluster_rt::local_time::local_time;
 use cmand_client::Reply;
 use cmand_client::Request;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::Options;
@@ -28,14 +29,14 @@ use crate::what_if;
 use crate::wrong_answer;
 
 /// A file that was created.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(crate) struct Created<'a> {
     /// Path of the file.
     path: &'a Path,
 }
 
 /// The votes after a change.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(crate) struct Votes {
     /// The expected votes.
     expected_votes: u32,
@@ -44,7 +45,7 @@ pub(crate) struct Votes {
 }
 
 /// The versions that are active on this node.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(crate) struct Versions {
     /// Version of the configuration.
     config_version: u32,
@@ -53,7 +54,7 @@ pub(crate) struct Versions {
 }
 
 /// The result of a push.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(crate) struct Pushed {
     /// Version of the active configuration.
     config_version: u32,

@@ -24,6 +24,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::Context;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use self::draft::Draft;
@@ -53,8 +54,8 @@ pub(crate) struct Inputs<T> {
     pub(crate) dlm: Option<T>,
 }
 
-/// The result of the import, with remarks for the operator.
-#[derive(Debug, Serialize)]
+/// The result of the import.
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Imported {
     /// The configuration, remarks included.
     pub(crate) toml: String,

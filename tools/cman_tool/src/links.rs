@@ -8,16 +8,17 @@ use cmand_client::Link;
 use cmand_client::LinkState;
 use cmand_client::Node;
 use cmand_client::NodeId;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// A node and the links to it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct NodeLinks {
     /// Id of the node in the configuration.
     node: NodeId,
     /// Name of the node in the configuration.
     name: String,
-    /// Whether it is heard on any link.
+    /// Whether the node is reachable on any link.
     heard: bool,
     /// The links between it and this node; for this node its own addresses.
     links: Vec<Link>,

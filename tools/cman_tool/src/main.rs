@@ -32,6 +32,7 @@ use clap::Parser;
 use clap::Subcommand;
 use clap_complete::Shell;
 use cluster_cli::Output;
+use cluster_cli::schema;
 use cluster_rt::exit;
 use cmand_client::Node;
 use cmand_client::Reply;
@@ -168,6 +169,11 @@ enum Command {
     Import(Import),
     /// Write an archive of this node's logs, status and configuration, without secrets
     Report(Report),
+    /// Print the JSON schema of a command's output
+    Schema {
+        /// The command; without one, list the commands that have a schema
+        command: Vec<String>,
+    },
     /// Print completions for a shell
     Completions {
         /// The shell
@@ -277,6 +283,26 @@ enum ConfigCommand {
     },
 }
 
+const SCHEMAS: &schema::Schemas = &[
+    ("config accept", schema::of::<Vec<String>>),
+    ("config check", schema::of::<check::Checked>),
+    ("config diff", schema::of::<push::Differences>),
+    ("config push", schema::of::<commands::Pushed>),
+    ("dump", schema::of::<Vec<String>>),
+    ("expected", schema::of::<commands::Votes>),
+    ("import", schema::of::<import::Imported>),
+    ("key rotate", schema::of::<rotate::Rotated>),
+    ("keygen", schema::of::<commands::Created>),
+    ("links", schema::of::<Vec<links::NodeLinks>>),
+    ("nodes", schema::of::<Vec<Node>>),
+    ("quorum what-if", schema::of::<what_if::WhatIf>),
+    ("report", schema::of::<commands::Created>),
+    ("services", services::schema),
+    ("status", schema::of::<Status>),
+    ("version", schema::of::<commands::Versions>),
+    ("votes", schema::of::<commands::Votes>),
+];
+
 fn main() -> ExitCode {
     cluster_cli::main(GONE, run)
 }
@@ -320,6 +346,9 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Import(arguments) => commands::import(options, arguments),
         Command::Report(arguments) => commands::report(options, arguments),
         Command::Dump => commands::dump(options),
+        Command::Schema { command } => {
+            schema::print(out, "cman_tool", SCHEMAS, command).map(|()| exit::OK)
+        }
         Command::Completions { shell } => {
             cluster_cli::complete::<Options>(out, *shell)?;
             Ok(exit::OK)
@@ -382,7 +411,7 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        let silent = ["leave", "wait", "kill", "quorum-unblock", "completions"];
-        cluster_cli::testing::have_schemas(&Options::command(), &silent);
+        let silent = ["leave", "wait", "kill", "quorum unblock"];
+        cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &silent);
     }
 }

@@ -8,19 +8,20 @@ use anyhow::Context;
 use anyhow::bail;
 use cmand_config as config;
 use cmand_config::Config;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::check;
 use crate::check::Findings;
 
-/// The changes that a new file would make to the configuration in force.
-#[derive(Debug, Serialize)]
+/// The differences between a file and the active configuration.
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Differences {
-    /// Version of the configuration that is in force.
+    /// Version of the active configuration.
     version: u32,
     /// `config_version` of the new file.
     new_version: u32,
-    /// One for each thing that is different.
+    /// One entry for each changed setting.
     changes: Vec<Difference>,
     /// Path of the new file.
     #[serde(skip)]
@@ -29,12 +30,12 @@ pub(crate) struct Differences {
     findings: Findings,
 }
 
-/// One thing that is different.
-#[derive(Debug, Serialize)]
+/// A changed setting.
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Difference {
     /// The key, and the item that it belongs to.
     what: String,
-    /// Why a cluster that runs cannot take it; none if it can.
+    /// Why the change cannot be pushed to a running cluster; null if it can.
     obstacle: Option<String>,
 }
 

@@ -7,18 +7,19 @@ use std::path::Path;
 use cluster_rt::key;
 use cmand_client::NewKey;
 use cmand_client::Node;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::keygen;
 
-/// The result of a key rotation, and the remaining work.
-#[derive(Debug, Serialize)]
+/// The result of a key rotation.
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Rotated {
-    /// Name of the key that all members use now.
+    /// Fingerprint of the new key: eight hexadecimal digits.
     key: String,
-    /// Name of the key of before.
+    /// Fingerprint of the retired key.
     former: String,
-    /// Nodes that are not members, and do not have the key.
+    /// Names of the nodes that are not members: they need the key file before cmand starts there.
     missing: Vec<String>,
 }
 

@@ -11,6 +11,7 @@ use std::process::Stdio;
 use anyhow::Context;
 use cluster_rt::exit;
 use serde_json::Value;
+use serde_json::json;
 
 use crate::Options;
 use crate::beside;
@@ -20,6 +21,21 @@ const TOOLS: [(&str, &str, &str); 2] = [
     ("fence_tool", "fenced", "fence_domain"),
     ("dlm_tool", "dlm_controld", "lockspaces"),
 ];
+
+/// The schema of the JSON output. It refers to the installed schemas of the other tools.
+pub(crate) fn schema() -> schemars::Schema {
+    let properties = TOOLS.map(|(tool, _, name)| {
+        let listing = json!({ "$ref": format!("{tool}-ls.json") });
+        (name, json!({ "anyOf": [listing, { "type": "null" }] }))
+    });
+    schemars::json_schema!({
+        "$schema": schemars::consts::meta_schemas::DRAFT2020_12,
+        "description": "The output of fence_tool ls and dlm_tool ls; null for a tool that failed.",
+        "type": "object",
+        "properties": Value::from_iter(properties),
+        "required": TOOLS.map(|(_, _, name)| name),
+    })
+}
 
 /// Writes both listings. The exit status is 1 when one of them could not be had; its tool has said
 /// why.

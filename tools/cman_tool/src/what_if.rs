@@ -9,23 +9,24 @@ use cmand_quorum::Ground;
 use cmand_quorum::Proposal;
 use cmand_quorum::Role;
 use cmand_quorum::Rule;
+use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The consequences of member failures.
-#[derive(Debug, Serialize)]
+/// The effect of member failures on quorum.
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct WhatIf {
-    /// Votes of the members that are heard.
+    /// Votes of the reachable members.
     votes: u32,
-    /// Votes that are needed to act.
+    /// Votes needed for quorum.
     quorum: u32,
-    /// So many members can fail at once, whichever they are, and the others go on.
+    /// The number of simultaneous member failures that quorum survives in the worst case.
     any: usize,
-    /// The consequence of each single failure.
+    /// The effect of each single failure.
     nodes: Vec<Loss>,
 }
 
 /// The loss of one member.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 struct Loss {
     /// Id of the member in the configuration.
     node: u32,
@@ -33,19 +34,19 @@ struct Loss {
     name: String,
     /// Votes that are lost with the member.
     votes: u32,
-    /// The reaction of the other members.
+    /// The effect on the remaining members.
     others: Others,
 }
 
-/// The reaction of the remaining members when a member fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+/// The effect of a member's failure on the remaining members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum Others {
-    /// They go on.
+    /// They keep quorum.
     GoOn,
-    /// The other one of two goes on as soon as the failed one is fenced.
+    /// The other node of two regains quorum when the failed one is fenced.
     GoOnAfterFencing,
-    /// Nobody can act until others are back.
+    /// Quorum is lost until nodes rejoin.
     Stop,
 }
 

@@ -19,6 +19,7 @@ use std::str::FromStr;
 
 use anyhow::Context;
 use anyhow::bail;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::locks::Mode;
@@ -30,65 +31,65 @@ const HEAD: usize = 9;
 const LOCK: usize = 17;
 
 /// A lockspace as this node knows it.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Lockspace {
     /// Resources in use.
     pub(crate) resources: Vec<Resource>,
-    /// Resources that nobody uses at the moment.
+    /// Resources without locks.
     pub(crate) idle: Vec<Idle>,
-    /// Operations that wait for an answer of another node.
+    /// Operations that wait for a reply from another node.
     pub(crate) waiters: Vec<Waiter>,
-    /// Operations that waited for the end of a stop although nobody else had a lock on their
-    /// resource; none where another module than ours is loaded.
+    /// Operations that waited for the stopped lockspace to restart although no other node had a
+    /// lock on their resource; null with the in-tree module.
     pub(crate) waits: Option<u64>,
 }
 
 /// Name of a resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Name {
-    /// Its length in bytes.
+    /// Length of the resource name in bytes.
     pub(crate) length: usize,
-    /// The name; other bytes than text are replaced.
+    /// Name of the resource; bytes that are not text are replaced.
     pub(crate) name: String,
-    /// The same in hex, unless it is plain text.
+    /// The name in hex, unless it is plain text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) name_hex: Option<String>,
 }
 
 /// A resource in use.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Resource {
     #[serde(flatten)]
     pub(crate) name: Name,
-    /// Its master: 0 for this node, -1 while that is looked up.
+    /// The master node: 0 for this node, -1 during the directory lookup.
     pub(crate) master: i32,
-    /// The lock whose request finds out the master; 0: none.
+    /// The lock whose request is looking up the master; 0 if there is none.
     pub(crate) first_lock: u32,
-    /// The lock manager's flags for the resource.
+    /// Internal flags.
     pub(crate) flags: u32,
-    /// Whether it is in the list of masters that a recovery works on.
+    /// 1 while the resource is on recovery's list of mastered resources.
     pub(crate) root: u32,
-    /// Whether a recovery is working on it.
+    /// 1 while the resource is being recovered.
     pub(crate) recover: u32,
-    /// How many locks a recovery has still to tell its master.
+    /// Number of locks that recovery has yet to send to the master.
     pub(crate) recover_locks: u32,
-    /// Its value block, if it has one.
+    /// The lock value block, if the resource has one.
     pub(crate) lvb: Option<Lvb>,
-    /// Its locks, queue by queue.
+    /// The resource's locks, ordered by queue.
     pub(crate) locks: Vec<Lock>,
 }
 
-/// A value block.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+/// A lock value block.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Lvb {
-    /// How often it was written.
+    /// Sequence number: how often the block was written.
     pub(crate) seq: u32,
-    /// Its bytes in hex.
+    /// The contents in hex.
     pub(crate) hex: String,
 }
 
 /// Where a lock is queued.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Queue {
     /// It has its mode.
@@ -102,59 +103,60 @@ pub(crate) enum Queue {
 }
 
 /// A lock that the queried node owns or masters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Lock {
     /// Id of the lock on this node.
     pub(crate) id: u32,
-    /// Node of the other half: the owner of a master copy, the master of ours; 0 if there is none.
+    /// The remote node: the owner for a master copy, the master for a local lock; 0 if there is
+    /// none.
     pub(crate) node: i32,
-    /// Id that the lock has on that node.
+    /// Id of the lock on the remote node.
     pub(crate) remote_id: u32,
-    /// Process that asked for it.
+    /// Id of the requesting process.
     pub(crate) pid: u32,
     /// Flags of the last request.
     pub(crate) exflags: u32,
-    /// The lock manager's flags for the lock.
+    /// Internal flags.
     pub(crate) flags: u32,
-    /// Where it is queued.
+    /// The queue that the lock is on; null while its request is in flight.
     pub(crate) queue: Queue,
-    /// The mode it has.
+    /// The granted mode; IV if there is none.
     pub(crate) granted: Mode,
-    /// The mode it was asked for last.
+    /// The most recently requested mode.
     pub(crate) requested: Mode,
-    /// The highest mode whose request it was told to be in the way of.
+    /// The highest mode for which the lock received a blocking callback.
     pub(crate) blocking: Mode,
-    /// Whether it waits until the master is known.
+    /// Whether the lock waits for the master lookup.
     pub(crate) lookup: bool,
-    /// Number of the message whose answer it waits for; 0: none.
+    /// Type of the message whose reply the lock waits for; 0 if there is none.
     pub(crate) waits_for: u32,
     /// When it was queued, nanoseconds of the monotonic clock.
     pub(crate) time_ns: u64,
-    /// When it was last told to be in the way, likewise.
+    /// Time of the last blocking callback, in nanoseconds of the monotonic clock.
     pub(crate) blocked_ns: u64,
 }
 
 /// A resource without locks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Idle {
     #[serde(flatten)]
     pub(crate) name: Name,
-    /// Node that masters it.
+    /// The master node.
     pub(crate) master: i32,
-    /// The directory node, which records the resource's master.
+    /// The directory node.
     pub(crate) directory: i32,
-    /// Id of the node that was queried.
+    /// Id of this node.
     pub(crate) this_node: i32,
 }
 
-/// An operation that waits for an answer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+/// An operation that waits for a reply.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Waiter {
     /// Id of the lock on this node.
     pub(crate) lock: u32,
-    /// Number of the message whose answer it waits for.
+    /// Type of the message whose reply the operation waits for.
     pub(crate) waits_for: u32,
-    /// Node that is to answer.
+    /// The node that must reply.
     pub(crate) node: i32,
     /// Name of the resource.
     pub(crate) name: String,

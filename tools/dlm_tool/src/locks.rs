@@ -11,6 +11,7 @@
 
 use anyhow::Context;
 use anyhow::bail;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Fields before the name.
@@ -20,25 +21,25 @@ const FIELDS: usize = 13;
 const GRANTED: i32 = 2;
 
 /// A lock as one line of that list describes it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Lock {
-    /// Its id on this node.
+    /// Id of the lock on this node.
     pub(crate) id: u32,
-    /// Node of the other half: the owner of a master copy, the master of ours.
+    /// The remote node: the owner for a master copy, the master for a local lock.
     pub(crate) node: i32,
-    /// Id that the lock has on that node.
+    /// Id of the lock on the remote node.
     pub(crate) remote_id: u32,
-    /// Process that asked for it.
+    /// Id of the requesting process.
     pub(crate) pid: u32,
-    /// The mode it has; -1 for none.
+    /// The granted mode; IV if there is none.
     pub(crate) granted: Mode,
-    /// The mode it waits for; -1 for none.
+    /// The requested mode; IV if there is none.
     pub(crate) requested: Mode,
     /// Master of its resource; 0 for this node.
     pub(crate) master: i32,
-    /// Name of its resource; other bytes than text are replaced.
+    /// Name of the resource; bytes that are not text are replaced.
     pub(crate) name: String,
-    /// The same in hex, unless it is plain text.
+    /// The name in hex, unless it is plain text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) name_hex: Option<String>,
     /// As the kernel wrote it.
@@ -47,7 +48,8 @@ pub(crate) struct Lock {
 }
 
 /// A lock mode, shown by its name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String")]
 pub(crate) struct Mode(pub(crate) i32);
 
 impl Mode {

@@ -11,6 +11,7 @@ mod debug;
 mod listing;
 mod locks;
 mod render;
+mod results;
 mod trace;
 mod waiting;
 
@@ -27,6 +28,7 @@ use clap_complete::Shell;
 use cluster_cli::Output;
 use cluster_cli::complain;
 use cluster_cli::json;
+use cluster_cli::schema;
 use cluster_cli::troubles;
 use cluster_rt::exit;
 use dlm_controld_client::CALL_TIMEOUT;
@@ -164,6 +166,11 @@ enum Command {
     Status,
     /// Print the daemon's debug log
     Dump,
+    /// Print the JSON schema of a command's output
+    Schema {
+        /// The command; without one, list the commands that have a schema
+        command: Vec<String>,
+    },
     /// Print completions for a shell
     Completions {
         /// The shell
@@ -228,6 +235,19 @@ fn parse_mode(text: &str) -> Result<u32, String> {
     }
 }
 
+const SCHEMAS: &schema::Schemas = &[
+    ("dump", schema::of::<Vec<String>>),
+    ("join", schema::of::<results::Joined>),
+    ("leave", schema::of::<results::Left>),
+    ("lockdebug", schema::of::<debug::Lockspace>),
+    ("lockdump", schema::of::<Vec<locks::Lock>>),
+    ("log_plock", schema::of::<Vec<String>>),
+    ("ls", schema::of::<Vec<Lockspace>>),
+    ("plocks", schema::of::<Vec<dlm_controld_client::Plock>>),
+    ("status", schema::of::<results::NodeStatus>),
+    ("trace", schema::of::<trace::tally::Report>),
+];
+
 fn main() -> ExitCode {
     cluster_cli::main(GONE, run)
 }
@@ -241,6 +261,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Dump => dump(out, common, &Request::Dump)?,
         Command::LogPlock => dump(out, common, &Request::PlockLog)?,
         Command::Plocks { name } => plocks(out, common, name)?,
+        Command::Schema { command } => schema::print(out, "dlm_tool", SCHEMAS, command)?,
         Command::Completions { shell } => cluster_cli::complete::<Options>(out, *shell)?,
         Command::Join(how) => return Ok(or_not_done(join(out, common, how))),
         Command::Leave { name } => return Ok(or_not_done(leave(out, common, name))),
@@ -350,12 +371,12 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
     };
     let troubles = troubles::beside(&common.socket);
     if common.json {
-        let mut value = serde_json::to_value(&status)?;
-        if let Some(fields) = value.as_object_mut() {
-            fields.insert("wire".to_owned(), serde_json::to_value(&peers)?);
-            fields.insert("troubles".to_owned(), troubles.into());
-        }
-        return json(out, &value);
+        let result = results::NodeStatus::Daemon {
+            status: &status,
+            wire: &peers,
+            troubles: &troubles,
+        };
+        return json(out, &result);
     }
     render::status(out, &status)?;
     render::wire(out, &peers)?;
@@ -377,13 +398,13 @@ fn status_of_module(
     out: &mut impl Write,
     common: &Common,
     module: &dlm_client::Status,
-    peers: &[dlm_client::Node],
+    wire: &[dlm_client::Node],
 ) -> anyhow::Result<()> {
     if common.json {
-        return json(out, &serde_json::json!({ "module": module, "wire": peers }));
+        return json(out, &results::NodeStatus::Module { module, wire });
     }
     render::module(out, module)?;
-    Ok(render::wire(out, peers)?)
+    Ok(render::wire(out, wire)?)
 }
 
 /// The other nodes as our module knows them; none where another module is loaded, which tells
@@ -406,7 +427,8 @@ fn join(out: &mut impl Write, common: &Common, how: &Join) -> anyhow::Result<()>
     let minor = common.through_the_daemon(name, "joining", create)?;
     control::set_mode(name, *mode)?;
     if common.json {
-        return json(out, &render::joined(name, minor));
+        let lockspace = name;
+        return json(out, &results::Joined { lockspace, minor });
     }
     Ok(writeln!(out, "done")?)
 }
@@ -420,7 +442,7 @@ fn leave(out: &mut impl Write, common: &Common, name: &str) -> anyhow::Result<()
     let remove = move || Control::open()?.remove(&asked);
     common.through_the_daemon(name, "leaving", remove)?;
     if common.json {
-        return json(out, &render::left(name));
+        return json(out, &results::Left { lockspace: name });
     }
     Ok(writeln!(out, "done")?)
 }
@@ -444,6 +466,6 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        cluster_cli::testing::have_schemas(&Options::command(), &["completions"]);
+        cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &[]);
     }
 }

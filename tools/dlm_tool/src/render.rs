@@ -277,16 +277,6 @@ pub(crate) fn joining(out: &mut impl Write, name: &str, mode: u32, flags: u32) -
     writeln!(out)
 }
 
-/// The answer of `dlm_tool join --json`.
-pub(crate) fn joined(name: &str, minor: usize) -> serde_json::Value {
-    serde_json::json!({ "lockspace": name, "minor": minor })
-}
-
-/// The answer of `dlm_tool leave --json`.
-pub(crate) fn left(name: &str) -> serde_json::Value {
-    serde_json::json!({ "lockspace": name })
-}
-
 /// The listing of `dlm_tool plocks`.
 pub(crate) fn plocks(out: &mut impl Write, locks: &[Plock]) -> Result<()> {
     locks

@@ -3,7 +3,7 @@
 //!
 //! The events come from the tracepoints that both lock managers have; `tally` adds them up.
 
-mod tally;
+pub(crate) mod tally;
 
 use std::io::Write;
 use std::path::Path;

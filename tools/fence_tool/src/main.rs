@@ -23,6 +23,7 @@ use clap::Subcommand;
 use clap_complete::Shell;
 use cluster_cli::Output;
 use cluster_cli::json;
+use cluster_cli::schema;
 use cluster_cli::tell;
 use cluster_cli::troubles;
 use cluster_rt::exit;
@@ -121,6 +122,11 @@ enum Command {
     Join(join::Limits),
     /// Print the daemon's debug log
     Dump,
+    /// Print the JSON schema of a command's output
+    Schema {
+        /// The command; without one, list the commands that have a schema
+        command: Vec<String>,
+    },
     /// Print completions for a shell
     Completions {
         /// The shell
@@ -161,6 +167,16 @@ enum Command {
         yes: bool,
     },
 }
+
+const SCHEMAS: &schema::Schemas = &[
+    ("dump", schema::of::<Vec<String>>),
+    ("history", schema::of::<Vec<fenced_client::Past>>),
+    ("ls", schema::of::<render::Listed>),
+    ("metadata", schema::of::<Agent>),
+    ("plan", schema::of::<Plan>),
+    ("test", schema::of::<Vec<Tested>>),
+    ("why", schema::of::<fenced_client::Why>),
+];
 
 fn main() -> ExitCode {
     cluster_cli::main(GONE, run)
@@ -230,6 +246,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             let lines: Vec<&str> = text.lines().collect();
             show(options, out, &lines, |out| out.write_all(text.as_bytes()))?;
         }
+        Command::Schema { command } => schema::print(out, "fence_tool", SCHEMAS, command)?,
         Command::Completions { shell } => cluster_cli::complete::<Options>(out, *shell)?,
         Command::Join(limits) => join::join(options, limits)?,
         Command::Fence { node, yes, wait } => {
@@ -444,7 +461,7 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        let silent = ["join", "fence", "unfence", "ack", "completions"];
-        cluster_cli::testing::have_schemas(&Options::command(), &silent);
+        let silent = ["join", "fence", "unfence", "ack"];
+        cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &silent);
     }
 }

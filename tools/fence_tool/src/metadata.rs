@@ -7,38 +7,39 @@ use anyhow::Context;
 use cmand_config::Action;
 use fence_agent::Kind;
 use fence_agent::Metadata;
+use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The data that `fence_tool metadata` shows of an agent; the fields are the keys of its JSON.
-#[derive(Debug, Serialize)]
+/// The metadata of a fence agent.
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Agent {
-    /// Name or path of the agent, as it was asked for.
+    /// Name or path of the agent.
     agent: String,
-    /// The agent's description of itself.
+    /// The description from the metadata.
     about: String,
-    /// Actions it knows.
+    /// Supported actions.
     actions: Vec<String>,
-    /// The action used unless the configuration names one.
+    /// The action used unless the configuration sets one.
     default_action: &'static str,
-    /// The meaning of the agent's success: power (the boot of the node has ended), fabric (the node
-    /// is cut off and may run on), crash (the node has said so itself) or companion (nothing).
+    /// What the agent's success proves: power (the node's boot has ended), fabric (the node is cut
+    /// off and may still run), crash (the node reported its own crash) or companion (nothing).
     kind: &'static str,
-    /// Such a node is switched on again in its next boot, without an operator.
+    /// Whether a fabric-fenced node is unfenced automatically in its next boot.
     unfences_at_start: bool,
-    /// The action that `fence_tool test` uses; empty: none.
+    /// The action that fence_tool test uses; empty if there is none.
     question: &'static str,
     options: Vec<AgentOption>,
 }
 
 /// An option of an agent.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 struct AgentOption {
     name: String,
-    /// An older name of it; empty if there is none.
+    /// The option's deprecated name; empty if there is none.
     old_name: String,
-    /// Whether it must be given.
+    /// Whether the option is required.
     required: bool,
-    /// Value that the agent takes where none is given.
+    /// The default value.
     default: Option<String>,
     about: String,
 }

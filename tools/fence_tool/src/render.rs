@@ -8,6 +8,7 @@ use std::io::Write;
 
 use fenced_client::Device;
 use fenced_client::Status;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 pub(crate) use self::past::history;
@@ -15,12 +16,12 @@ pub(crate) use self::past::why;
 pub(crate) use self::plan::plan;
 pub(crate) use self::plan::tested;
 
-/// The answer of `fence_tool ls`; the fields are the keys of its JSON.
-#[derive(Debug, Serialize)]
+/// The state of the domain, for `fence_tool ls`.
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Listed {
     #[serde(flatten)]
     pub(crate) status: Status,
-    /// A sentence about each thing that cmand finds wrong although the cluster works.
+    /// cmand's health warnings, one sentence each.
     pub(crate) troubles: Vec<String>,
 }
 

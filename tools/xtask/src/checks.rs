@@ -19,7 +19,6 @@ use crate::paths::Layout;
 use crate::report::Report;
 use crate::rules;
 use crate::run;
-use crate::schemas;
 use crate::scripts;
 use crate::setup;
 use crate::setup::Prepared;
@@ -55,7 +54,6 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
 pub(crate) fn form(layout: &Layout, report: &mut Report) {
     report.part("formatting", |_| formatting(layout));
     report.part("rules", |_| none_of(rules::violations(layout)?));
-    report.part("schemas", |_| none_of(schemas::violations(layout)?));
 }
 
 /// Prints the violations, and fails if there are any.

@@ -40,7 +40,6 @@ mod root;
 mod rpm;
 mod rules;
 mod run;
-mod schemas;
 mod scripts;
 mod series;
 mod setup;

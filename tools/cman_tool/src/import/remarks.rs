@@ -3,6 +3,7 @@
 
 use std::ops::RangeInclusive;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::document::Fate;
@@ -12,13 +13,13 @@ use super::source::Place;
 use super::toml::is_invisible;
 
 /// Something an operator should know.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(super) struct Remark {
     #[serde(flatten)]
     pub(super) place: Place,
     /// One line of printable text.
     pub(super) message: String,
-    /// Whether it is a TO DO: the result cannot be used before it is settled.
+    /// Whether the remark must be resolved before the configuration can be used.
     pub(super) open: bool,
 }
 

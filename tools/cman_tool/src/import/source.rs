@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The input files: their encodings, places in them, and the error for one that cannot be parsed.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// One of the input files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Origin {
     Corosync,
@@ -29,8 +30,9 @@ impl Origin {
 }
 
 /// A line of an input file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 pub(super) struct Place {
+    /// The input that the line is in. Absent if there is no line.
     #[serde(rename = "source", skip_serializing_if = "Option::is_none")]
     pub(super) origin: Option<Origin>,
     /// Counted from 1; 0 if there is none.

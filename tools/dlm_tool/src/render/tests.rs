@@ -213,12 +213,11 @@ fn json_is_as_under_review() {
         "status.json",
         &serde_json::to_vec_pretty(&daemon()).unwrap(),
     );
-    for (fixture, answer) in [
-        ("join.json", joined("web", 57)),
-        ("leave.json", left("web")),
-    ] {
-        check(fixture, &serde_json::to_vec_pretty(&answer).unwrap());
-    }
+    let (lockspace, minor) = ("web", 57);
+    let joined = crate::results::Joined { lockspace, minor };
+    check("join.json", &serde_json::to_vec_pretty(&joined).unwrap());
+    let left = crate::results::Left { lockspace };
+    check("leave.json", &serde_json::to_vec_pretty(&left).unwrap());
 }
 
 #[test]

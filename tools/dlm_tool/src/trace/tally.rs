@@ -13,6 +13,7 @@ use std::time::Duration;
 use cluster_bpf::LockEvent;
 use cluster_bpf::LockStep;
 use nix::errno::Errno;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Status of a completed unlock: -DLM_EUNLOCK.
@@ -25,38 +26,45 @@ const ACCEPTED: [Errno; 3] = [Errno::EINPROGRESS, Errno::EAGAIN, Errno::EDEADLK]
 const RESOURCES_MAX: usize = 250_000;
 
 /// The result of a trace.
-#[derive(Debug, Serialize)]
-pub(super) struct Report {
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Report {
+    /// Resources, with the longest waits first.
     pub(super) resources: Vec<Row>,
     /// Resources that are not shown.
     pub(super) more: usize,
-    /// Events that are in no sum.
+    /// Events that were lost, and are missing from the totals.
     pub(super) lost: u64,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Row {
-    /// With escapes for bytes that are not printable.
+    /// Name of the resource, with escapes for bytes that are not printable.
     pub(super) name: String,
     #[serde(flatten)]
     pub(super) sums: Sums,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub(super) struct Sums {
+    /// Requests and conversions of this node.
     pub(super) requests: u64,
-    /// Requests that ended without a grant.
+    /// Requests that completed without a grant.
     pub(super) refused: u64,
-    /// Requests that were not completed when the trace ended.
+    /// Requests that were pending when the trace ended.
     pub(super) waiting: u64,
+    /// Times from a request to its completion.
     pub(super) wait: Times,
+    /// Times for which a mode above NL was held.
     pub(super) hold: Times,
+    /// Blocking callbacks to locks of this node.
     pub(super) basts: u64,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub(super) struct Times {
+    /// The sum, in microseconds.
     pub(super) total_us: u64,
+    /// The maximum, in microseconds.
     pub(super) max_us: u64,
 }
 

@@ -9,7 +9,6 @@ use anyhow::Context;
 use anyhow::Result;
 
 use super::files::put;
-use super::files::put_tree;
 use super::files::read;
 use super::files::write;
 use super::manual;
@@ -46,7 +45,7 @@ const DAEMONS: [(&str, &str); 4] = [
     ("dlm_controld", "dlm_controld"),
 ];
 
-/// The programs that generate shell completions.
+/// The programs that generate shell completions and JSON schemas.
 const TOOLS: [&str; 3] = ["cman_tool", "dlm_tool", "fence_tool"];
 
 /// The script that DKMS builds the module with, beside its sources.
@@ -64,7 +63,7 @@ pub(super) fn user_space(layout: &Layout, built: &Path, places: &Places) -> Resu
     for (source, place) in SHARED {
         put(&from.join(source), &share.join(place), 0o644)?;
     }
-    put_tree(&from.join("tools/schemas"), &share.join("conclave/schemas"))?;
+    schemas(built, &share.join("conclave/schemas"))?;
     manual::install(from, &share.join("doc/conclave"))?;
     for (daemon, dir) in DAEMONS {
         let unit = read(&from.join(format!("{dir}/systemd/{daemon}.service")))?;
@@ -83,6 +82,20 @@ pub(super) fn user_space(layout: &Layout, built: &Path, places: &Places) -> Resu
         put(&etc.join("needrestart.conf"), &place, 0o644)?;
     }
     completions(built, &share, places.is_debian)
+}
+
+fn schemas(built: &Path, directory: &Path) -> Result<()> {
+    for tool in TOOLS {
+        let schema = |name: Option<&str>| {
+            let mut command = Command::new(built.join(tool));
+            run::output("generating schemas", command.arg("schema").args(name))
+        };
+        for name in schema(None)?.lines() {
+            let file = format!("{tool}-{}.json", name.replace(' ', "-"));
+            write(&directory.join(file), &schema(Some(name))?)?;
+        }
+    }
+    Ok(())
 }
 
 fn completions(built: &Path, share: &Path, is_debian: bool) -> Result<()> {

@@ -25,20 +25,6 @@ pub(crate) fn put(from: &Path, place: &Path, mode: u32) -> Result<()> {
     replace(place, &bytes, mode)
 }
 
-/// Copies a directory of data files, with its subdirectories.
-pub(super) fn put_tree(from: &Path, place: &Path) -> Result<()> {
-    for entry in fs::read_dir(from).with_context(|| format!("reading {}", from.display()))? {
-        let entry = entry?;
-        let place = place.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            put_tree(&entry.path(), &place)?;
-        } else {
-            put(&entry.path(), &place, 0o644)?;
-        }
-    }
-    Ok(())
-}
-
 fn replace(place: &Path, bytes: &[u8], mode: u32) -> Result<()> {
     let parent = place.parent().context("a file without a directory")?;
     fs::create_dir_all(parent).with_context(|| format!("creating {}", parent.display()))?;

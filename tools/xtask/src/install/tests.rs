@@ -22,7 +22,7 @@ impl Stage {
         let dir = std::env::temp_dir().join(format!("install-{name}-{}", std::process::id()));
         fs::create_dir_all(dir.join("built")).unwrap();
         for name in names() {
-            std::os::unix::fs::symlink("/bin/true", dir.join("built").join(name)).unwrap();
+            std::os::unix::fs::symlink("/bin/echo", dir.join("built").join(name)).unwrap();
         }
         Stage(dir)
     }
@@ -85,6 +85,9 @@ fn a_prefix_gets_no_debian_files() {
         assert!(!stage.path(file).exists(), "{file}");
     }
     assert!(stage.path("usr/share/doc/conclave/internals").is_dir());
+    // The stand-in echoes its arguments, so it lists one command, "schema".
+    let schema = read(&stage.path("usr/share/conclave/schemas/dlm_tool-schema.json"));
+    assert_eq!(schema.unwrap().trim(), "schema schema");
 }
 
 #[test]

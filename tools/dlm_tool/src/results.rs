@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The JSON results of `status`, `join` and `leave`.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The state of the DLM on this node.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub(crate) enum NodeStatus<'a> {
+    /// Conclave's dlm_controld is running.
+    Daemon {
+        #[serde(flatten)]
+        status: &'a dlm_controld_client::Status,
+        /// DLM connections to the other nodes; empty with the in-tree module.
+        wire: &'a [dlm_client::Node],
+        /// Health warnings from cmand.
+        troubles: &'a [String],
+    },
+    /// The stock dlm_controld controls Conclave's module.
+    Module {
+        /// The state of the module.
+        module: &'a dlm_client::Status,
+        /// DLM connections to the other nodes.
+        wire: &'a [dlm_client::Node],
+    },
+}
+
+/// A lockspace that this node has joined.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Joined<'a> {
+    /// Name of the lockspace.
+    pub(crate) lockspace: &'a str,
+    /// Minor number of its device.
+    pub(crate) minor: usize,
+}
+
+/// A lockspace that this node has left.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Left<'a> {
+    /// Name of the lockspace.
+    pub(crate) lockspace: &'a str,
+}

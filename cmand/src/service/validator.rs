@@ -14,7 +14,6 @@ use cluster_rt::client::ServerFrame;
 use cluster_rt::config::Config;
 use cmand_core::changes::File;
 use cmand_core::changes::Validation;
-use fence_agent::Plan;
 use fenced_client::Finding;
 use fenced_client::Reply;
 use fenced_client::Request;
@@ -85,11 +84,11 @@ async fn ask(fenced: &Path, text: &str) -> Result<Reply, CallError> {
 }
 
 fn errors_without_fenced(config: &Config) -> Vec<Finding> {
-    let mut plan = Plan::of_checker(config);
-    plan.find_agents();
-    let findings = plan.errors().map(|error| Finding {
+    let secrets = fence_device::unreadable_secrets(config);
+    let errors = secrets.chain(fence_device::missing_agents(config));
+    let findings = errors.map(|error| Finding {
         line: error.line,
-        message: error.message.clone(),
+        message: error.message,
     });
     findings.collect()
 }

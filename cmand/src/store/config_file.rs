@@ -16,7 +16,6 @@ use cmand_core::changes::Difference;
 use cmand_core::changes::FileRef;
 use cmand_core::changes::Outcome;
 use cmand_core::changes::ParseError;
-use fence_agent::Plan;
 
 use crate::address;
 use crate::convert;
@@ -118,7 +117,7 @@ impl ConfigFile {
         address::check(&own(new), &own(active))?;
         // With such an error, fenced would keep its old devices.
         if compare(active, new).needs_validation()
-            && let Some(error) = Plan::of_checker(&new.settings).errors().next()
+            && let Some(error) = fence_device::unreadable_secrets(&new.settings).next()
         {
             return Err(error.to_string());
         }

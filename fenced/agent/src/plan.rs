@@ -4,11 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
-use std::fs;
-use std::io::Read;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_rt::config::Action;
@@ -17,12 +13,14 @@ use cluster_rt::config::FenceDevice;
 use cluster_rt::config::FenceUse;
 use cluster_rt::config::Node;
 use cluster_rt::config::Options;
-use cluster_rt::config::OptionsError;
 use cluster_rt::config::Quorum;
 use cmand_view::NodeId;
+use fence_device::Complaint;
+use fence_device::Credentials;
+use fence_device::SecretsError as PlanError;
+use fence_device::add_secrets;
 
 use crate::Call;
-use crate::Complaint;
 use crate::Course;
 use crate::Delay;
 use crate::Metadata;
@@ -30,12 +28,6 @@ use crate::Method;
 use crate::Purpose;
 use crate::input::Input;
 use crate::validation::Validation;
-
-/// Permission bits that let anybody but the owner read a file of secrets.
-const FOR_OTHERS: u32 = 0o077;
-
-/// Largest file of options, bytes.
-const OPTIONS_LIMIT: u64 = 64 * 1024;
 
 /// The fence methods of each node.
 #[derive(Debug, Default)]
@@ -63,15 +55,6 @@ struct Sources {
     is_enabled: bool,
 }
 
-/// Where credentials are that the service manager hands over.
-#[derive(Debug, Clone, Copy)]
-enum Credentials<'a> {
-    /// In this directory, if it hands any over.
-    Here(Option<&'a Path>),
-    /// They are the daemon's, and this is another program.
-    Elsewhere,
-}
-
 /// A device and how it is watched.
 #[derive(Debug, Clone)]
 pub struct Device {
@@ -92,56 +75,6 @@ pub struct Question {
     pub call: Call,
     /// An action that changes nothing; none if the agent's metadata lists no such action.
     pub action: Option<Action>,
-}
-
-/// Secret options of a device could not be had.
-#[derive(Debug, thiserror::Error)]
-pub enum PlanError {
-    /// A file cannot be read.
-    #[error("fence device {device}: reading {path}: {source}")]
-    Read {
-        /// Name of the fence device.
-        device: String,
-        /// Path of the file with the secret options.
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// Others may read a file.
-    #[error(
-        "fence device {device}: {path} has mode {mode:04o}, so other users may be able to read \
-         its secrets; run `chmod 0600 {path}`"
-    )]
-    Open {
-        /// Name of the fence device.
-        device: String,
-        /// Path of the file with the secret options.
-        path: PathBuf,
-        /// Its permission bits.
-        mode: u32,
-    },
-    /// A file does not hold options.
-    #[error("fence device {device}: {path}: {source}")]
-    Form {
-        /// Name of the fence device.
-        device: String,
-        /// Path of the file with the secret options.
-        path: PathBuf,
-        /// The error in the options.
-        source: OptionsError,
-    },
-    /// The daemon was started without the directory in which credentials are handed over.
-    #[error(
-        "fence device {device}: credential {name:?} is not available, because the service \
-         manager passed no credentials; add LoadCredential={name}:PATH to the service, or use \
-         options_file"
-    )]
-    NoCredentials {
-        /// Name of the fence device.
-        device: String,
-        /// Name of the credential, as the configuration has it.
-        name: String,
-    },
 }
 
 impl Plan {
@@ -335,22 +268,11 @@ impl Plan {
         self.apply_metadata();
     }
 
-    /// Checks only that the agents are installed, for a caller that must not run them.
-    pub fn find_agents(&mut self) {
-        let agents = self.devices.iter().map(|device| device.call.agent.clone());
-        for agent in agents.collect::<BTreeSet<_>>() {
-            if crate::find(&agent).is_none() {
-                self.complain_of(&agent, "program not found");
-            }
-        }
-    }
-
     fn complain_of(&mut self, agent: &str, error: &str) {
         let first = self.devices.iter().find(|it| it.call.agent == agent);
         let line = first.map_or(0, |device| device.line);
-        let message =
-            format!("agent {agent}: {error}; install it, or correct the device's agent setting");
-        self.complaints.push(Complaint::error(line, message));
+        self.complaints
+            .push(Complaint::unusable_agent(line, agent, error));
     }
 
     /// Adapts the calls to the metadata in `known`, and validates them.
@@ -375,69 +297,6 @@ impl Plan {
     }
 }
 
-/// Adds the options of a device that are in its file and its credential.
-fn add_secrets(
-    device: &FenceDevice,
-    credentials: Credentials<'_>,
-    options: &mut Options,
-) -> Result<(), PlanError> {
-    if let Some(path) = &device.options_file {
-        add_file(device, path, true, options)?;
-    }
-    match (&device.credential, credentials) {
-        (None, _) => Ok(()),
-        (Some(_), Credentials::Elsewhere) => {
-            options.set_partial();
-            Ok(())
-        }
-        (Some(name), Credentials::Here(directory)) => {
-            let none = || PlanError::NoCredentials {
-                device: device.name.clone(),
-                name: name.clone(),
-            };
-            let path = directory.ok_or_else(none)?.join(name);
-            // The service manager sees to who may read it.
-            add_file(device, &path, false, options)
-        }
-    }
-}
-
-fn add_file(
-    device: &FenceDevice,
-    path: &Path,
-    is_checked: bool,
-    options: &mut Options,
-) -> Result<(), PlanError> {
-    let device = || device.name.clone();
-    let read = || {
-        let file = fs::File::open(path)?;
-        let mode = file.metadata()?.mode() & 0o7777;
-        let mut text = String::new();
-        file.take(OPTIONS_LIMIT).read_to_string(&mut text)?;
-        Ok((text, mode))
-    };
-    let path = path.to_owned();
-    match read() {
-        Err(source) => Err(PlanError::Read {
-            device: device(),
-            path,
-            source,
-        }),
-        Ok((_, mode)) if is_checked && mode & FOR_OTHERS != 0 => Err(PlanError::Open {
-            device: device(),
-            path,
-            mode,
-        }),
-        Ok((text, _)) => options
-            .add_secret_lines(&text)
-            .map_err(|source| PlanError::Form {
-                device: device(),
-                path,
-                source,
-            }),
-    }
-}
-
 fn device_call(device: &FenceDevice, options: Options) -> Call {
     Call {
         device: device.name.clone(),
@@ -449,7 +308,9 @@ fn device_call(device: &FenceDevice, options: Options) -> Call {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
+    use std::path::PathBuf;
 
     use super::*;
 

@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One run of an agent, from its start to its end or its time limit.
 
-use std::ffi::OsString;
 use std::path::Path;
-use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -11,6 +9,8 @@ use std::sync::Mutex;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use fence_device::find;
+use fence_device::search_path;
 use nix::unistd::Pid;
 use tokio::io::AsyncRead;
 use tokio::io::AsyncReadExt;
@@ -39,10 +39,6 @@ const DRAIN_LIMIT: Duration = Duration::from_millis(500);
 /// How long an agent may take to print its metadata: it asks no device for that. A stock agent
 /// takes half a second, and several of them start with the cluster on a busy machine.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Where agents that are named without a directory are looked for when the daemon itself was
-/// started without `PATH`.
-const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Exit status of `status` for a node that is off.
 const EXIT_OFF: i32 = 2;
@@ -85,21 +81,6 @@ pub enum Outcome {
     Off,
     /// Anything else, in words without secrets.
     Failure(String),
-}
-
-/// The program of an agent. `None`: there is none that could be started.
-#[must_use]
-pub fn find(agent: &str) -> Option<PathBuf> {
-    let is_program = |path: &PathBuf| {
-        let is_executable = nix::unistd::access(path, nix::unistd::AccessFlags::X_OK).is_ok();
-        path.is_file() && is_executable
-    };
-    if agent.contains('/') {
-        return Some(PathBuf::from(agent)).filter(is_program);
-    }
-    std::env::split_paths(&search_path())
-        .map(|dir| dir.join(agent))
-        .find(is_program)
 }
 
 /// Runs one agent to its end or its time limit. Dropping the future ends the run: its processes
@@ -169,10 +150,6 @@ fn in_one_line(said: &str) -> String {
     let lines = said.lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !is_expected(line));
     lines.collect::<Vec<_>>().join(" / ")
-}
-
-fn search_path() -> OsString {
-    std::env::var_os("PATH").unwrap_or_else(|| SEARCH_PATH.into())
 }
 
 /// The agent as a command, in the environment that this service has, less what is its own.

@@ -14,6 +14,8 @@ use cluster_rt::config::FENCE_TIMEOUT_S;
 use cluster_rt::config::Node;
 use cluster_rt::config::Quorum;
 use cmand_view::NodeId;
+use fence_device::Complaint;
+use fence_device::Severity;
 
 use crate::Call;
 use crate::Kind;
@@ -21,62 +23,6 @@ use crate::Method;
 use crate::Plan;
 use crate::stock;
 use crate::target::Target;
-
-/// A problem with how nodes are fenced, and its remedy.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Complaint {
-    /// Line of the configuration file, from 1; 0 if it is about no line.
-    pub line: usize,
-    /// The problem and its remedy, without secrets.
-    pub message: String,
-    /// What follows from it.
-    pub severity: Severity,
-}
-
-/// The consequence of a [`Complaint`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
-    /// A method cannot work.
-    Error,
-    /// Two nodes have the same call. The agent works, but on the wrong machine or on both.
-    SharedCall,
-    /// Fencing works with a restriction that the operator may have accepted.
-    Warning,
-}
-
-impl Complaint {
-    pub(crate) fn error(line: usize, message: String) -> Self {
-        Self {
-            line,
-            message,
-            severity: Severity::Error,
-        }
-    }
-
-    fn warning(line: usize, message: String) -> Self {
-        Self {
-            line,
-            message,
-            severity: Severity::Warning,
-        }
-    }
-
-    /// Whether a candidate configuration is refused for it.
-    #[must_use]
-    pub fn refuses(&self) -> bool {
-        self.severity != Severity::Warning
-    }
-}
-
-impl std::fmt::Display for Complaint {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { line, message, .. } = self;
-        match line {
-            0 => write!(f, "{message}"),
-            line => write!(f, "line {line}: {message}"),
-        }
-    }
-}
 
 /// One validation of a plan whose agents have been asked for their metadata.
 pub(crate) struct Validation<'a> {

@@ -78,6 +78,7 @@ const FENCED: &[&str] = &[
 ];
 const AGENTS: &[&str] = &[
     "fenced/agent",
+    "fenced/device",
     "fenced/src/agent",
     "qemu-test/src/scenarios/lab",
     "qemu-test/src/scenarios/agents",

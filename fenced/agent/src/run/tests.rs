@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Runs of agents that are shell scripts, well-behaved and not.
 
+use std::path::PathBuf;
 use std::time::Instant;
 
 use super::*;

@@ -9,9 +9,11 @@ use std::time::Instant;
 use cluster_rt::config::Action;
 
 use crate::metadata::Metadata;
+use crate::method::Delay;
+use crate::method::End;
 use crate::method::Method;
 use crate::method::NOTHING;
-use crate::run::Call;
+use crate::method::Step;
 use crate::run::Outcome;
 use crate::run::run;
 
@@ -40,26 +42,6 @@ pub struct Course {
     pub levels: Vec<Level>,
 }
 
-/// How long to wait, a time between these.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Delay {
-    /// Shortest delay that chance may give.
-    pub least: Duration,
-    /// Longest delay; equal to `least` where nothing is left to chance.
-    pub most: Duration,
-}
-
-impl Delay {
-    /// The delay that falls to a random number.
-    #[must_use]
-    pub fn at(self, random: u64) -> Duration {
-        let span = self.most.saturating_sub(self.least).as_millis();
-        let more = u128::from(random) % (span + 1);
-        let more = u64::try_from(more).map_or(Duration::ZERO, Duration::from_millis);
-        self.least + more
-    }
-}
-
 /// A method in the course of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Level {
@@ -76,29 +58,6 @@ pub struct Level {
     pub timeout: Option<Duration>,
     /// The guaranteed state of the node afterwards, or why the method is left out.
     pub end: Result<End, &'static str>,
-}
-
-/// One run of an agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
-    /// The agent and its options.
-    pub call: Call,
-    /// The action requested of the agent.
-    pub action: Action,
-    /// Whether the node is fenced by then: a failure from here on is only worth a line in the log.
-    pub is_after: bool,
-}
-
-/// The state of a node after a method has succeeded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
-    /// The boot it was in has ended.
-    Boot,
-    /// The node is cut off from storage or network, and may run on.
-    CutOff {
-        /// It is switched on again when it joins the cluster in another boot, without an operator.
-        unfences_at_start: bool,
-    },
 }
 
 /// The current step of a method, for display.
@@ -288,6 +247,7 @@ mod tests {
     use cluster_rt::config::Options;
 
     use super::*;
+    use crate::run::Call;
 
     const FABRIC: &str = "<resource-agent><actions><action name=\"off\"/><action name=\"on\"/>\
         </actions></resource-agent>";

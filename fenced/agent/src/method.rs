@@ -12,9 +12,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::course::Delay;
-use crate::course::End;
-use crate::course::Step;
 use crate::kind::Kind;
 use crate::metadata::Metadata;
 use crate::run::Call;
@@ -24,6 +21,49 @@ use cluster_rt::config::Action;
 
 /// Why a method is no use.
 pub(crate) const NOTHING: &str = "its agents do not fence a node by themselves";
+
+/// The bounds of a random delay.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Delay {
+    /// Shortest delay.
+    pub least: Duration,
+    /// Longest delay; equal to `least` for a fixed delay.
+    pub most: Duration,
+}
+
+impl Delay {
+    /// The delay that a random number selects.
+    #[must_use]
+    pub fn at(self, random: u64) -> Duration {
+        let span = self.most.saturating_sub(self.least).as_millis();
+        let more = u128::from(random) % (span + 1);
+        let more = u64::try_from(more).map_or(Duration::ZERO, Duration::from_millis);
+        self.least + more
+    }
+}
+
+/// One run of an agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    /// The agent and its options.
+    pub call: Call,
+    /// The action requested of the agent.
+    pub action: Action,
+    /// Whether the node is fenced by then: a failure from here on is only logged.
+    pub is_after: bool,
+}
+
+/// The state of a node after a method has succeeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// The boot it was in has ended.
+    Boot,
+    /// The node is cut off from storage or network, and may run on.
+    CutOff {
+        /// It is unfenced when it joins the cluster in another boot, without an operator.
+        unfences_at_start: bool,
+    },
+}
 
 /// A way to fence a node: calls of agents, each with what the configuration asks of it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -279,7 +279,9 @@ impl Plan {
     pub(crate) fn apply_metadata(&mut self) {
         self.build_calls();
         let validation = Validation {
-            plan: self,
+            methods: &self.methods,
+            devices: self.sources.devices.iter().map(|(it, _)| it).collect(),
+            known: &self.known,
             is_enabled: self.sources.is_enabled,
             nodes: &self.sources.nodes,
             quorum: &self.sources.quorum,

@@ -2,7 +2,7 @@
 //! The validation of a configuration's fencing. It judges the calls that agents would be sent,
 //! against their metadata, against each other, and against the quorum mode.
 //!
-//! The tools, fenced and (through fenced) cmand all use it, by way of [`Plan::ask_agents`]. Whether
+//! The tools, fenced and (through fenced) cmand all use it, by way of `Plan::ask_agents`. Whether
 //! an error stops anything is the caller's decision: a candidate configuration is refused, and the
 //! active one keeps running.
 
@@ -11,6 +11,7 @@ use std::net::IpAddr;
 
 use cluster_rt::config::Action;
 use cluster_rt::config::FENCE_TIMEOUT_S;
+use cluster_rt::config::FenceDevice;
 use cluster_rt::config::Node;
 use cluster_rt::config::Quorum;
 use cmand_view::NodeId;
@@ -19,14 +20,17 @@ use fence_device::Severity;
 
 use crate::Call;
 use crate::Kind;
+use crate::Metadata;
 use crate::Method;
-use crate::Plan;
 use crate::stock;
 use crate::target::Target;
 
 /// One validation of a plan whose agents have been asked for their metadata.
 pub(crate) struct Validation<'a> {
-    pub(crate) plan: &'a Plan,
+    pub(crate) methods: &'a BTreeMap<NodeId, Vec<Method>>,
+    pub(crate) devices: Vec<&'a FenceDevice>,
+    /// The agents' metadata, by name.
+    pub(crate) known: &'a BTreeMap<String, Metadata>,
     pub(crate) nodes: &'a [Node],
     pub(crate) quorum: &'a Quorum,
     /// Whether the cluster runs fenced.
@@ -40,7 +44,7 @@ impl Validation<'_> {
         for node in self.nodes {
             found.extend(self.coverage(node));
             for (line, method) in self.methods(node) {
-                let errors = method.complaints(&self.plan.known).into_iter();
+                let errors = method.complaints(self.known).into_iter();
                 found.extend(errors.map(|message| Complaint::error(line, message)));
                 for (call, _) in &method.calls {
                     let of_call = [
@@ -66,7 +70,7 @@ impl Validation<'_> {
 
     /// A node's methods, each with its line.
     fn methods<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = (usize, &'a Method)> {
-        let methods = self.plan.methods.get(&NodeId(node.id));
+        let methods = self.methods.get(&NodeId(node.id));
         let lines = node.fence.iter().map(|method| method.line);
         lines.zip(methods.into_iter().flatten())
     }
@@ -75,17 +79,17 @@ impl Validation<'_> {
     fn fencing<'a>(&self, method: &'a Method) -> impl Iterator<Item = (&'a Call, Kind)> {
         let calls = method.calls.iter();
         let calls = calls.filter(|(_, action)| *action != Some(Action::On));
-        calls.map(|(call, _)| (call, Kind::of_call(call, self.plan.known.get(&call.agent))))
+        calls.map(|(call, _)| (call, Kind::of_call(call, self.known.get(&call.agent))))
     }
 
     fn circular_devices(&self) -> impl Iterator<Item = Complaint> {
-        let devices = self.plan.devices.iter();
-        let circular = devices.filter(|it| stock::program(&it.call.agent) == stock::CONCLAVE);
+        let devices = self.devices.iter();
+        let circular = devices.filter(|it| stock::program(&it.agent) == stock::CONCLAVE);
         circular.map(|device| {
             let message = format!(
                 "device {}: fence_conclave only asks fenced, which would wait for itself; use it \
                  in Pacemaker, and the agent of the real device here",
-                device.call.device
+                device.name
             );
             Complaint::error(device.line, message)
         })
@@ -98,7 +102,7 @@ impl Validation<'_> {
             for (line, method) in self.methods(node) {
                 let calls = self.fencing(method);
                 for (call, _) in calls.filter(|(_, kind)| *kind != Kind::Companion) {
-                    let target = Target::of(call, self.plan.known.get(&call.agent));
+                    let target = Target::of(call, self.known.get(&call.agent));
                     let owner = *owners.entry(target).or_insert(node);
                     let is_cabled =
                         self.nodes.len() == 2 && stock::program(&call.agent) == stock::SERIAL;
@@ -207,7 +211,7 @@ impl Validation<'_> {
 
     /// Checks that `fence_pve` does not look for a guest on a host with the guest's own name.
     fn proxmox_host(&self, node: &Node, call: &Call) -> Option<Complaint> {
-        let (agent, options) = (self.plan.known.get(&call.agent)?, &call.options);
+        let (agent, options) = (self.known.get(&call.agent)?, &call.options);
         let has = |name| agent.name_in(options, name).is_some();
         let lacks_host = stock::program(&call.agent) == stock::PVE
             && agent.accepts("pve_node_auto")
@@ -233,11 +237,7 @@ impl Validation<'_> {
             return Some(Complaint::error(0, message));
         }
         // Agents for slow devices, such as clouds, have a long default.
-        let own = self
-            .plan
-            .known
-            .get(&call.agent)?
-            .parameter("power_timeout")?;
+        let own = self.known.get(&call.agent)?.parameter("power_timeout")?;
         let own_s = seconds(own.default.as_deref()?)?;
         (own_s > timeout_s.max(FENCE_TIMEOUT_S.into())).then(|| {
             let message = format!(

@@ -35,13 +35,14 @@ use tokio::sync::oneshot;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use crate::daemon::Settings;
-use crate::storage::Calls;
-use crate::storage::switch_on;
+use crate::settings::Settings;
 use crate::witness::Witness;
 
 /// Reports that may wait for the daemon's loop. Agents wait when it is full.
 const REPORTS: usize = 64;
+
+/// A digest of the agents to call and their options, since some options are secret.
+pub(crate) type Calls = [u8; 32];
 
 /// A report from the agents to the daemon's loop.
 #[derive(Debug)]
@@ -425,6 +426,20 @@ impl Drop for Agents {
         self.stop_all();
         self.watches.iter().for_each(AbortHandle::abort);
     }
+}
+
+/// Runs the action `on` of each call, in order.
+///
+/// # Errors
+/// The error of the first device that failed.
+pub(crate) async fn switch_on(calls: &[Call]) -> Result<(), String> {
+    for call in calls {
+        if let Outcome::Failure(why) = fence_agent::run(call, Action::On).await {
+            let (device, agent) = (&call.device, &call.agent);
+            return Err(format!("device {device}: agent {agent}: on: {why}"));
+        }
+    }
+    Ok(())
 }
 
 /// Asks devices; only with actions that their agents say they know, and that change nothing.

@@ -5,11 +5,8 @@
 
 mod ensure;
 mod questions;
-mod reload;
 mod requests;
 mod runs;
-mod settings;
-mod successor;
 mod tie;
 mod waits;
 
@@ -35,25 +32,25 @@ use fenced_client::Request;
 use fenced_core::Domain;
 use fenced_core::Effect;
 use fenced_core::NodeId;
+use fenced_core::domain::ensure::Ensure;
 use fenced_core::wire::Message;
 use fenced_core::wire::WireError;
 use nix::time::ClockId;
 
-pub(crate) use self::settings::Settings;
 use crate::agent::Agents;
 use crate::agent::Leave;
 use crate::memory::Memory;
 use crate::readiness::Readiness;
+use crate::reload::Reload;
 use crate::report;
+use crate::settings::Settings;
 use crate::storage::Storage;
+use crate::successor;
+use crate::successor::LEAVE_LIMIT;
 use crate::tie_mark::TieMark;
-use reload::Reload;
 
 /// The group all fence daemons of a cluster join.
 const GROUP: &str = "fence:default";
-
-/// How long the end waits for the others to agree that this node has left.
-const LEAVE_LIMIT: Duration = Duration::from_secs(5);
 
 /// Paths the daemon works with.
 #[derive(Debug)]
@@ -109,6 +106,14 @@ impl DaemonError {
     }
 }
 
+/// An `EnsureFenced` request, and where its answer goes.
+#[derive(Debug)]
+struct Pending {
+    client: ClientId,
+    id: u64,
+    request: Ensure,
+}
+
 /// fenced at work.
 pub(crate) struct Daemon {
     settings: Settings,
@@ -136,7 +141,7 @@ pub(crate) struct Daemon {
     /// Clients' requests that wait for the domain, by the number in the message.
     waiting: BTreeMap<u64, (ClientId, u64)>,
     /// Requests that wait until a node is fenced, by the same numbers.
-    ensures: BTreeMap<u64, ensure::Pending>,
+    ensures: BTreeMap<u64, Pending>,
     next_request: u64,
     last_failure: String,
     /// Victims whose attempts are not worth lines in the log any more.
@@ -202,7 +207,7 @@ impl Daemon {
             memory,
             tie_mark,
             storage,
-            reload: Reload::new(places),
+            reload: Reload::new(places.config.clone(), places.node.clone()),
             asks: BTreeMap::new(),
             devices,
             doing: BTreeMap::new(),
@@ -284,6 +289,29 @@ impl Daemon {
         }
         self.server.shutdown().await;
         end
+    }
+
+    /// Applies a new configuration, if one is ready.
+    async fn reconfigure(&mut self) -> Result<(), DaemonError> {
+        let Some((version, settings)) = self.reload.take(&self.domain, &self.settings) else {
+            return Ok(());
+        };
+        tracing::info!(version, "new configuration applied");
+        settings.complain();
+        let own = settings.plan.unfencing_at_start(settings.domain.node);
+        self.storage.reconfigure(own);
+        self.agents.watch(&settings.plan);
+        self.devices = report::devices(&settings.plan);
+        if settings.two_node && !self.settings.two_node {
+            self.cmand.0.send(&cmand_client::Request::WatchTies).await?;
+        }
+        self.settings = *settings;
+        // A newer file may have conflicted only with the previous settings, such as by reusing
+        // a node id.
+        self.reload.look(&self.settings, self.agents.sender());
+        let (now, config) = (self.now(), self.settings.domain.clone());
+        self.domain_step(|domain, fx| domain.reconfigure(now, config, fx))
+            .await
     }
 
     /// Leaves the domain and waits until the others know: a connection that ends before that looks

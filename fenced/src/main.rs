@@ -5,7 +5,8 @@
 //! This crate is the shell around the state machine in `fenced-core`, which makes the decisions.
 //! It runs agents through `fence-agent` and serves the protocol of `fenced-client`.
 //!
-//! - `daemon`: the event loop, client requests and configuration reloads. Start reading here.
+//! - `daemon`: the event loop and client requests. Start reading here.
+//! - `settings`, `reload`: the active configuration and its replacement.
 //! - `agent`: fencing operations and device monitors, as cancellable tasks.
 //! - `witness`: the liveness probe, which checks that a node no longer answers heartbeats.
 //! - `storage`: unfencing of this node, which `readiness` waits for before it notifies systemd.
@@ -18,8 +19,11 @@ mod agent;
 mod daemon;
 mod memory;
 mod readiness;
+mod reload;
 mod report;
+mod settings;
 mod storage;
+mod successor;
 mod tie_mark;
 mod witness;
 
@@ -37,7 +41,7 @@ use tracing::Level;
 use crate::daemon::Daemon;
 use crate::daemon::DaemonError;
 use crate::daemon::Places;
-use crate::daemon::Settings;
+use crate::settings::Settings;
 
 /// Fence failed cluster nodes, so that their locks can be recovered.
 #[derive(Debug, Parser)]

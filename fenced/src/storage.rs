@@ -16,23 +16,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::time::Instant;
 
-use cluster_rt::config::Action;
 use cluster_rt::files;
 use fence_agent::Call;
-use fence_agent::Outcome;
 use sha2::Digest;
 use sha2::Sha256;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
+use crate::agent::Calls;
 use crate::agent::Leave;
 use crate::agent::Report;
+use crate::agent::switch_on;
 
 /// Pause after a failure, before the next attempt.
 const PAUSE: Duration = Duration::from_secs(3);
-
-/// A digest of the agents to call and their options, since some options are secret.
-pub(crate) type Calls = [u8; 32];
 
 /// The devices to be asked, and how far that is.
 #[derive(Debug)]
@@ -187,18 +184,4 @@ async fn open((calls, digest): (Vec<Call>, Calls), sender: mpsc::Sender<Report>)
         }
         tokio::time::sleep(PAUSE).await;
     }
-}
-
-/// Has all these devices switch on, in their order.
-///
-/// # Errors
-/// The error of the first device that failed.
-pub(crate) async fn switch_on(calls: &[Call]) -> Result<(), String> {
-    for call in calls {
-        if let Outcome::Failure(why) = fence_agent::run(call, Action::On).await {
-            let (device, agent) = (&call.device, &call.agent);
-            return Err(format!("device {device}: agent {agent}: on: {why}"));
-        }
-    }
-    Ok(())
 }

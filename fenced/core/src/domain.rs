@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub use crate::turns::RETRY_DELAY_MS;
 pub use effect::Effect;
 pub use effort::Effort;
 pub use group_transfer::Limits;
@@ -57,10 +58,6 @@ use crate::victim::Place;
 use crate::victim::Record;
 use crate::victim::Victim;
 use crate::wire::Message;
-
-/// Pause after a failed attempt before the next, milliseconds. Long enough for
-/// an operator to read the log line, short beside an agent's own time limit.
-pub const RETRY_DELAY_MS: u64 = 3000;
 
 /// Times a failure is logged in full; after that once in [`LOG_EVERY`].
 pub const LOG_FULL: u32 = 3;

@@ -25,7 +25,10 @@ use serde::Serialize;
 use crate::Instant;
 use crate::NodeId;
 use crate::Tie;
-use crate::domain::RETRY_DELAY_MS;
+
+/// Pause after a failed attempt before the next, milliseconds. Long enough for
+/// an operator to read the log line, short beside an agent's own time limit.
+pub const RETRY_DELAY_MS: u64 = 3000;
 
 /// The smallest margin between the attempts of two nodes, milliseconds. A short detection time
 /// alone would leave no room for a late timer, or for a device that is still switching when its

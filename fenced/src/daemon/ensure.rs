@@ -12,15 +12,8 @@ use fenced_core::domain::ensure::Step;
 
 use super::Daemon;
 use super::DaemonError;
+use super::Pending;
 use crate::report;
-
-/// A request, and where its answer goes.
-#[derive(Debug)]
-pub(super) struct Pending {
-    pub(super) client: ClientId,
-    id: u64,
-    pub(super) request: Ensure,
-}
 
 impl Daemon {
     pub(super) fn begin_ensure(

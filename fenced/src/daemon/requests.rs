@@ -7,6 +7,8 @@ use cluster_rt::server::ClientId;
 use cluster_rt::server::Input;
 use cluster_rt::server::Peer;
 use fence_agent::Call;
+use fenced_client::Refusal;
+use fenced_client::RefusalKind;
 use fenced_client::Reply;
 use fenced_client::Request;
 use fenced_core::BootId;
@@ -18,6 +20,18 @@ use super::DaemonError;
 use crate::report;
 
 impl Daemon {
+    /// A new daemon asks to take over.
+    fn give_way(&mut self) -> Result<(), Refusal> {
+        if !self.is_unwanted {
+            let message =
+                "the running fenced was not asked to stop; run `systemctl stop fenced` first";
+            return Err(Refusal::new(RefusalKind::Busy, message.to_owned()));
+        }
+        tracing::info!("a new fenced is taking over; exiting");
+        self.gives_way = true;
+        Ok(())
+    }
+
     pub(super) async fn handle_client(&mut self, input: Input<Request>) -> Result<(), DaemonError> {
         match input {
             Input::Request {

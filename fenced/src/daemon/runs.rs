@@ -179,7 +179,7 @@ impl Daemon {
             }
             Report::Settings { version, settings } => {
                 self.reload.prepared(version, settings);
-                if let Some(obstacle) = self.obstacle() {
+                if let Some(obstacle) = self.reload.obstacle(&self.domain, &self.settings) {
                     tracing::warn!(
                         version,
                         "the new configuration is deferred until {obstacle}"

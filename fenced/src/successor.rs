@@ -13,25 +13,23 @@ use cluster_rt::client::CallError;
 use cluster_rt::client::ServerFrame;
 use cluster_rt::server::BindError;
 use cluster_rt::server::Server;
-use fenced_client::Refusal;
-use fenced_client::RefusalKind;
 use fenced_client::Request;
 use tokio::time::Instant;
 
-use super::Daemon;
-use super::LEAVE_LIMIT;
+/// How long a stopping daemon waits for the group view without it.
+pub(crate) const LEAVE_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long the earlier daemon may take until it is gone: its leave, and as much again.
 const END_LIMIT: Duration = LEAVE_LIMIT.saturating_mul(2);
 
-/// How often it is looked whether it is gone.
+/// The interval between attempts to bind the socket.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Opens the control socket, which an earlier daemon that stayed may have to leave before.
 ///
 /// # Errors
-/// Also [`BindError::Running`], when the earlier daemon has business here.
-pub(super) async fn bind(path: &Path) -> Result<Server<Request>, BindError> {
+/// Also [`BindError::Running`], when the earlier daemon refuses to exit.
+pub(crate) async fn bind(path: &Path) -> Result<Server<Request>, BindError> {
     let running = match Server::bind(path) {
         Err(error @ BindError::Running { .. }) => error,
         other => return other,
@@ -60,19 +58,5 @@ async fn ask(path: &Path) -> Result<bool, CallError> {
         if let ServerFrame::Reply { reply, .. } = earlier.1.next().await? {
             return Ok(reply.is_ok());
         }
-    }
-}
-
-impl Daemon {
-    /// Another daemon wants this one's place.
-    pub(super) fn give_way(&mut self) -> Result<(), Refusal> {
-        if !self.is_unwanted {
-            let message =
-                "the running fenced was not asked to stop; run `systemctl stop fenced` first";
-            return Err(Refusal::new(RefusalKind::Busy, message.to_owned()));
-        }
-        tracing::info!("a new fenced is taking over; exiting");
-        self.gives_way = true;
-        Ok(())
     }
 }

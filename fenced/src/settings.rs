@@ -4,27 +4,34 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+use std::hash::Hasher;
+use std::hash::RandomState;
 use std::path::Path;
+use std::time::Duration;
 
 use cluster_rt::config::Config;
 use cluster_rt::config::IdentityError;
 use cluster_rt::config::Node;
 use fence_agent::Plan;
 use fence_agent::PlanError;
+use fence_agent::Purpose;
 use fenced_core::NodeId;
+use fenced_core::turns::Attempt;
+use fenced_core::turns::TieTimes;
 
 /// The daemon's settings from the configuration.
 #[derive(Debug)]
 pub(crate) struct Settings {
     /// Name of the cluster.
-    pub(super) cluster: String,
+    pub(crate) cluster: String,
     /// The `config_version` of the file.
-    pub(super) version: u32,
-    pub(super) domain: fenced_core::Config,
-    pub(super) names: BTreeMap<NodeId, String>,
-    pub(super) plan: Plan,
+    pub(crate) version: u32,
+    pub(crate) domain: fenced_core::Config,
+    pub(crate) names: BTreeMap<NodeId, String>,
+    pub(crate) plan: Plan,
     /// Two nodes vote, and cmand tells of ties.
-    pub(super) two_node: bool,
+    pub(crate) two_node: bool,
 }
 
 impl Settings {
@@ -66,7 +73,7 @@ impl Settings {
                 devices: devices(&plan),
                 yields_to: those(&goes_first),
                 detection_ms: config.cluster.detection_ms.into(),
-                tie: super::tie::times(config),
+                tie: tie_times(config),
                 // After so long cmand has a silent daemon's node put out, if the others can do
                 // without.
                 deputy_ms: config.cluster.answer_ms.into(),
@@ -83,13 +90,29 @@ impl Settings {
     }
 
     /// Fetches the agents' metadata, and derives the settings that depend on it.
-    pub(super) async fn prepare(&mut self) {
+    pub(crate) async fn prepare(&mut self) {
         self.plan.ask_agents().await;
         self.time_attempts();
     }
 
-    /// Says in the log what is wrong.
-    pub(super) fn complain(&self) {
+    /// Notes how long an attempt against each node may take in a tie.
+    fn time_attempts(&mut self) {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        for node in &self.domain.nodes {
+            let mut course = self.plan.course(Purpose::Tie, *node, 0);
+            let delay = std::mem::take(&mut course.delay);
+            let attempt = Attempt {
+                delay_ms_min: ms(delay.least),
+                delay_ms_max: ms(delay.most),
+                // The node of a tie is silent already, so the proof of that takes no time.
+                limit_ms: ms(course.limit(Duration::ZERO)),
+            };
+            self.domain.tie.attempts.insert(*node, attempt);
+        }
+    }
+
+    /// Logs the errors and warnings of the fencing plan.
+    pub(crate) fn complain(&self) {
         for complaint in &self.plan.complaints {
             if complaint.refuses() {
                 let text = "fencing may fail; correct cluster.toml or install the agent";
@@ -100,22 +123,31 @@ impl Settings {
         }
     }
 
-    /// Whether a daemon that runs can go by these instead: what the domain has agreed on is about
-    /// nodes of the same cluster, each under its name.
-    pub(super) fn is_of_same_cluster(&self, other: &Self) -> bool {
+    /// Whether a running daemon can switch between the two: the replicated state is valid only
+    /// for the same cluster and node names.
+    pub(crate) fn is_of_same_cluster(&self, other: &Self) -> bool {
         self.cluster == other.cluster
             && self.domain.node == other.domain.node
             && self.renamed(other).is_empty()
     }
 
-    /// Ids that are other nodes' in another file.
-    pub(super) fn renamed(&self, other: &Self) -> BTreeSet<NodeId> {
+    /// The ids that have a different node name in `other`.
+    pub(crate) fn renamed(&self, other: &Self) -> BTreeSet<NodeId> {
         let is_other = |(node, name): &(&NodeId, &String)| {
             let known = other.names.get(node);
             known.is_some_and(|known| known != *name)
         };
         let names = self.names.iter().filter(is_other);
         names.map(|(node, _)| *node).collect()
+    }
+}
+
+/// The times of a tie, without those that depend on the agents' metadata.
+fn tie_times(config: &Config) -> TieTimes {
+    TieTimes {
+        head_start_ms: config.fence.tie_delay_ms.map(u64::from),
+        attempts: BTreeMap::new(),
+        chance: RandomState::new().build_hasher().finish(),
     }
 }
 
@@ -135,7 +167,7 @@ fn devices(plan: &Plan) -> BTreeMap<NodeId, BTreeSet<u32>> {
     of.iter().map(numbered).collect()
 }
 
-/// The configuration does not do for this machine.
+/// The configuration cannot be used on this machine.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
     #[error(

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Reloads the configuration without leaving the fence domain. If all daemons restarted instead,
+//! they would forget which nodes left cleanly, and fence them as unseen.
+//!
+//! Pending victims do not defer a reload, because the new file may fix their fencing. A running
+//! operation keeps its old settings. A reload does wait for:
+//!
+//! - a tie, because the two nodes' turns must not change during it;
+//! - a victim whose unfencing changes, because an agent would not find the new key on the disks
+//!   and would report the node as fenced;
+//! - a victim that the file removes, because the file has no methods for it.
+//!
+//! A later file may reuse an id for a different node. Nobody is fenced under that id until that
+//! file is active, because the old methods would act on the previous machine.
+//!
+//! A file that fenced could not start with is ignored.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use cluster_rt::config;
+use fenced_core::Domain;
+use fenced_core::NodeId;
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+
+use crate::agent::Report;
+use crate::settings::Settings;
+
+/// The configuration file, and a reload in progress.
+#[derive(Debug)]
+pub(crate) struct Reload {
+    file: PathBuf,
+    node: Option<String>,
+    /// The task that fetches the agents' metadata for the last valid file.
+    task: Option<(u32, AbortHandle)>,
+    /// The result of that task.
+    next: Option<(u32, Box<Settings>)>,
+    /// Ids that belong to different nodes in the file that was read last.
+    pub(crate) renamed: BTreeSet<NodeId>,
+}
+
+impl Reload {
+    pub(crate) fn new(file: PathBuf, node: Option<String>) -> Self {
+        Self {
+            file,
+            node,
+            task: None,
+            next: None,
+            renamed: BTreeSet::new(),
+        }
+    }
+
+    fn read(&mut self, now: &Settings) -> Result<Settings, String> {
+        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+        let config = config::load(&self.file).map_err(|error| error.to_string())?;
+        let settings = Settings::new(&config, self.node.as_deref(), credentials.as_deref())
+            .map_err(|error| error.to_string())?;
+        self.renamed = settings.renamed(now);
+        if settings.is_of_same_cluster(now) {
+            return Ok(settings);
+        }
+        let file = self.file.display();
+        Err(format!(
+            "{file} changes the cluster name or the name of a node; restart fenced when all \
+             nodes have that file"
+        ))
+    }
+
+    /// Reloads if the file changed before cmand could notify this daemon.
+    pub(crate) fn look(&mut self, now: &Settings, sender: &mpsc::Sender<Report>) {
+        let config = config::load(&self.file);
+        let version = config.map_or(now.version, |config| config.cluster.config_version);
+        if version != now.version {
+            self.begin(version, now, sender);
+        }
+    }
+
+    /// Reads the changed file and starts to prepare its settings.
+    pub(crate) fn begin(&mut self, version: u32, now: &Settings, sender: &mpsc::Sender<Report>) {
+        let mut settings = match self.read(now) {
+            Ok(settings) => settings,
+            Err(error) => {
+                let text = "cannot apply the new configuration; keeping the previous one";
+                return tracing::error!(version, error, "{text}");
+            }
+        };
+        let sender = sender.clone();
+        let task = tokio::spawn(async move {
+            settings.prepare().await;
+            let settings = Box::new(settings);
+            // The daemon is gone when nobody receives this.
+            let _ = sender.send(Report::Settings { version, settings }).await;
+        });
+        if let Some((_, earlier)) = self.task.replace((version, task.abort_handle())) {
+            earlier.abort();
+        }
+        self.next = None;
+    }
+
+    /// Takes settings whose agents have given their metadata, unless a newer file has followed.
+    pub(crate) fn prepared(&mut self, version: u32, settings: Box<Settings>) {
+        if self.task.take_if(|(last, _)| *last == version).is_some() {
+            self.next = Some((version, settings));
+        }
+    }
+
+    /// The condition that a new configuration has to wait for.
+    pub(crate) fn obstacle(&self, domain: &Domain, active: &Settings) -> Option<&'static str> {
+        if domain.tie().is_some() {
+            return Some("the tie is resolved");
+        }
+        let (_, next) = self.next.as_ref()?;
+        let opens = |settings: &Settings, node| settings.plan.unfencing_at_start(node);
+        let mut victims = domain.victims();
+        let is_changed = victims.any(|(node, _)| {
+            // Only a newer file says how a new node is fenced.
+            let is_new = self.renamed.contains(&node);
+            let is_known = active.names.contains_key(&node) && !is_new;
+            let is_gone = !next.names.contains_key(&node);
+            is_known && (is_gone || opens(active, node) != opens(next, node))
+        });
+        is_changed.then_some(
+            "fencing has finished for victims that it removes, or whose unfencing devices or \
+             keys it changes",
+        )
+    }
+
+    /// Takes the prepared settings and their version, unless they have to wait.
+    pub(crate) fn take(
+        &mut self,
+        domain: &Domain,
+        active: &Settings,
+    ) -> Option<(u32, Box<Settings>)> {
+        let is_deferred = self.obstacle(domain, active).is_some();
+        self.next.take_if(|_| !is_deferred)
+    }
+}

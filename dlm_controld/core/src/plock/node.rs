@@ -26,12 +26,12 @@ use super::report::Listed;
 use super::report::Standing;
 use super::state;
 use super::state::Cache;
-use super::state::Event;
 use super::state::Outcome;
 use super::state::State;
 use super::table::Table;
 use super::wire;
 use super::wire::Entry;
+use super::wire::Event;
 use super::wire::Message;
 
 /// How one node takes part in the POSIX locks of a lockspace.

@@ -7,46 +7,13 @@ use cmand_view::NodeId;
 
 use super::Answer;
 use super::Operation;
-use super::Request;
 use super::file::Asked;
 use super::ranges::Held;
 use super::table::Decided;
 use super::table::Table;
 use super::table::decide;
 use super::wire::Entry;
-
-/// Something in the group's order.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Event {
-    /// The members of the group have changed.
-    View {
-        number: u64,
-        joined: Vec<NodeId>,
-        left: Vec<NodeId>,
-        failed: Vec<NodeId>,
-    },
-    /// Requests of a node's kernel.
-    Requests {
-        from: NodeId,
-        /// Whether the node becomes the owner of files that nobody uses.
-        caches: bool,
-        requests: Vec<Request>,
-    },
-    /// The lockspace was started with the group view of this number: all nodes that failed until
-    /// then are fenced.
-    Started { change: u64 },
-    /// An owner recalls a file from itself.
-    Recall { from: NodeId, number: u64 },
-    /// Locks of a file that its owner gives up; with the last of them it is shared.
-    Release {
-        from: NodeId,
-        number: u64,
-        is_last: bool,
-        entries: Vec<Entry>,
-    },
-    /// Nobody has used these files for a while.
-    Drop { from: NodeId, numbers: Vec<u64> },
-}
+use super::wire::Event;
 
 /// The outcome of an event, for the nodes that it concerns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -36,7 +36,6 @@ use super::Range;
 use super::Request;
 use super::file::Asked;
 use super::ranges::Held;
-use super::state::Event;
 
 /// Version of these messages.
 pub const VERSION: u8 = 1;
@@ -62,6 +61,39 @@ const WAITING: u8 = 4;
 pub fn is_plock_message(payload: &[u8]) -> bool {
     // All that is not JSON: one of another version is to be dropped here.
     payload.first().is_some_and(|first| *first != b'{')
+}
+
+/// A view or a message, in the group's total order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// The members of the group have changed.
+    View {
+        number: u64,
+        joined: Vec<NodeId>,
+        left: Vec<NodeId>,
+        failed: Vec<NodeId>,
+    },
+    /// Requests of a node's kernel.
+    Requests {
+        from: NodeId,
+        /// Whether the node becomes the owner of files that nobody uses.
+        caches: bool,
+        requests: Vec<Request>,
+    },
+    /// The lockspace was started with the group view of this number: all nodes that failed until
+    /// then are fenced.
+    Started { change: u64 },
+    /// An owner recalls a file from itself.
+    Recall { from: NodeId, number: u64 },
+    /// Locks of a file that its owner gives up; with the last of them it is shared.
+    Release {
+        from: NodeId,
+        number: u64,
+        is_last: bool,
+        entries: Vec<Entry>,
+    },
+    /// Nobody has used these files for a while.
+    Drop { from: NodeId, numbers: Vec<u64> },
 }
 
 /// A piece of the state.

@@ -39,6 +39,7 @@ use nix::time::ClockId;
 
 use crate::agent::Agents;
 use crate::agent::Leave;
+use crate::journal::Journal;
 use crate::memory::Memory;
 use crate::readiness::Readiness;
 use crate::reload::Reload;
@@ -143,9 +144,7 @@ pub(crate) struct Daemon {
     /// Requests that wait until a node is fenced, by the same numbers.
     ensures: BTreeMap<u64, Pending>,
     next_request: u64,
-    last_failure: String,
-    /// Victims whose attempts are not worth lines in the log any more.
-    quiet: BTreeSet<NodeId>,
+    journal: Journal,
     /// The state last sent to subscribers.
     told: fenced_client::State,
     /// The ended boots and the excluded nodes last sent to cmand.
@@ -217,8 +216,7 @@ impl Daemon {
             waiting: BTreeMap::new(),
             ensures: BTreeMap::new(),
             next_request: 1,
-            last_failure: String::new(),
-            quiet: BTreeSet::new(),
+            journal: Journal::default(),
             told: fenced_client::State::default(),
             told_cmand: None,
             told_victims: fenced_client::State::default(),
@@ -363,7 +361,7 @@ impl Daemon {
     }
 
     fn name(&self, node: NodeId) -> &str {
-        self.settings.names.get(&node).map_or("?", String::as_str)
+        self.settings.name(node)
     }
 
     /// Lets the domain take one step and carries out its effects.
@@ -374,6 +372,7 @@ impl Daemon {
         let mut effects = Vec::new();
         step(&mut self.domain, &mut effects);
         for effect in effects {
+            self.journal.record(&effect, &self.domain, &self.settings);
             self.carry_out(effect).await?;
         }
         if let Some(state) = self.domain.memory() {
@@ -428,15 +427,9 @@ impl Daemon {
                 run,
                 attempt,
                 first,
-                verbose,
                 is_tie,
+                ..
             } => {
-                if verbose {
-                    tracing::info!(%node, name = self.name(node), attempt, is_tie, "fencing");
-                    self.quiet.remove(&node);
-                } else {
-                    self.quiet.insert(node);
-                }
                 let purpose = if is_tie {
                     Purpose::Tie
                 } else {
@@ -479,36 +472,20 @@ impl Daemon {
                     self.server.reply(client, id, Ok(Reply::Done));
                 }
             }
-            Effect::Accused { node, reason } => {
-                tracing::info!(%node, name = self.name(node), %reason, "must be fenced");
-            }
-            Effect::Returned { node, record } => self.log_lie(node, &record),
-            Effect::Cleared { node, record } => {
-                let how = report::how(record.how);
-                let by = record.by;
-                tracing::info!(%node, name = self.name(node), %how, %by, "fenced");
-                self.last_failure.clear();
+            Effect::Cleared { node, .. } => {
                 if self.agents.spare(Purpose::Victim, node) {
                     self.doing.remove(&node);
                     tracing::info!(%node, name = self.name(node), "fencing operation cancelled");
                 }
             }
-            Effect::Known => {
-                let members = self.domain.members().len();
-                tracing::info!(members, "fence domain state synchronized");
-                self.reload.look(&self.settings, self.agents.sender());
-            }
-            Effect::GaveUp { heard, bytes } => {
-                let why = "too many messages were buffered during the state transfer";
-                tracing::warn!(heard, bytes, why, "requesting the fence domain state again");
-            }
-            Effect::Unsent(large) => {
-                let remedy = "run `fence_tool ack` for victims that you have verified to be off";
-                tracing::error!(
-                    %large, remedy,
-                    "cannot send the fence domain state to joining nodes: it is too large"
-                );
-            }
+            Effect::Known => self.reload.look(&self.settings, self.agents.sender()),
+            Effect::Accused { .. }
+            | Effect::Announced { .. }
+            | Effect::Failed { .. }
+            | Effect::TieOpened { .. }
+            | Effect::Returned { .. }
+            | Effect::GaveUp { .. }
+            | Effect::Unsent(_) => {}
         }
         Ok(())
     }
@@ -591,7 +568,10 @@ impl Daemon {
                 };
                 self.domain_step(step).await
             }
-            cmand_client::Event::Tie(tie) => self.handle_tie(tie).await,
+            cmand_client::Event::Tie(tie) => {
+                self.domain_step(|domain, fx| domain.handle_tie(now, tie, fx))
+                    .await
+            }
             cmand_client::Event::Config { version } => {
                 let sender = self.agents.sender();
                 self.reload.begin(version, &self.settings, sender);

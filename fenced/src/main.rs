@@ -11,12 +11,14 @@
 //! - `witness`: the liveness probe, which checks that a node no longer answers heartbeats.
 //! - `storage`: unfencing of this node, which `readiness` waits for before it notifies systemd.
 //! - `memory`, `tie_mark`: the state that survives a restart.
+//! - `journal`: the log lines and the last failure, derived from the core's effects.
 //! - `report`: conversions from the core's types to those of the control socket.
 //!
 //! `docs/internals/fencing.md` describes the design.
 
 mod agent;
 mod daemon;
+mod journal;
 mod memory;
 mod readiness;
 mod reload;

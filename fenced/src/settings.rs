@@ -89,6 +89,10 @@ impl Settings {
         })
     }
 
+    pub(crate) fn name(&self, node: NodeId) -> &str {
+        self.names.get(&node).map_or("?", String::as_str)
+    }
+
     /// Fetches the agents' metadata, and derives the settings that depend on it.
     pub(crate) async fn prepare(&mut self) {
         self.plan.ask_agents().await;

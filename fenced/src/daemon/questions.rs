@@ -107,7 +107,7 @@ impl Daemon {
         if tie.is_some() {
             // Nobody else hears of it, and it is all that this daemon does.
             doing = self.doing.get(&node).cloned().unwrap_or_default();
-            failure.clone_from(&self.last_failure);
+            failure = self.journal.last_failure().to_owned();
         }
         let (wait, wait_ms) = self.wait_of(node);
         Why {

@@ -94,7 +94,7 @@ impl Daemon {
         let message = match request {
             Request::Status => {
                 let names = &self.settings.names;
-                let mut status = report::status(&self.domain, names, &self.last_failure);
+                let mut status = report::status(&self.domain, names, self.journal.last_failure());
                 let doing: Vec<&str> = self.doing.values().map(String::as_str).collect();
                 status.doing = doing.join("; ");
                 status.devices = self.devices.values().cloned().collect();

@@ -17,7 +17,6 @@ use fenced_core::Domain;
 use fenced_core::Effect;
 use fenced_core::NodeId;
 use fenced_core::Wait;
-use fenced_core::victim::Record;
 use fenced_core::wire::Message;
 
 use super::Daemon;
@@ -76,21 +75,6 @@ impl Daemon {
         leave.give(heard);
     }
 
-    /// Logs that a node was wrongly reported as fenced, and whatever it held was given to others.
-    pub(super) fn log_lie(&self, node: NodeId, record: &Record) {
-        let methods = self.settings.plan.methods.get(&node);
-        let index = record.method.and_then(|index| usize::try_from(index).ok());
-        let method = methods.and_then(|methods| methods.get(index?));
-        let method = method.map_or("", |method| method.name.as_str());
-        let (how, by) = (report::how(record.how), record.by);
-        let remedy =
-            "check that the plug belongs to the node, and check shared storage for corruption";
-        tracing::error!(
-            %node, name = self.name(node), method, %how, %by, remedy,
-            "false fencing success: the node is reachable in a boot that should have ended"
-        );
-    }
-
     pub(super) async fn handle_report(&mut self, report: Report) -> Result<(), DaemonError> {
         match report {
             Report::Ended { node, run, result } => {
@@ -130,11 +114,7 @@ impl Daemon {
                         self.storage.opened();
                         tracing::info!("this node is unfenced");
                     }
-                    Err(why) => {
-                        let text = "cannot unfence this node; retrying";
-                        tracing::error!(%why, "{text}");
-                        self.last_failure = why;
-                    }
+                    Err(why) => self.journal.record_unfencing_error(why),
                 }
                 Ok(())
             }
@@ -224,23 +204,7 @@ impl Daemon {
         run: u64,
         result: Result<Done, String>,
     ) -> Result<(), DaemonError> {
-        let name = self.name(node).to_owned();
-        match &result {
-            Ok(done) => {
-                let method = &done.name;
-                tracing::info!(%node, name, method, "agent reports success");
-                for why in &done.failures {
-                    let text = "an earlier fence method failed; fix it before it is needed again";
-                    tracing::warn!(%node, name, %why, "{text}");
-                }
-            }
-            Err(why) => {
-                if !self.quiet.contains(&node) {
-                    tracing::error!(%node, name, %why, "fencing failed; retrying");
-                }
-                self.last_failure = format!("{name}: {why}");
-            }
-        }
+        self.journal.record_result(node, &result, &self.settings);
         let now = self.now();
         let at = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let at = at.map_or(0, |since| since.as_secs());

@@ -8,27 +8,12 @@ use fenced_client::Reply;
 use fenced_core::Domain;
 use fenced_core::Effect;
 use fenced_core::NodeId;
-use fenced_core::Tie;
 
 use super::Daemon;
 use super::DaemonError;
 use crate::report;
 
 impl Daemon {
-    pub(super) async fn handle_tie(&mut self, tie: Option<Tie>) -> Result<(), DaemonError> {
-        let now = self.now();
-        self.domain_step(|domain, fx| domain.handle_tie(now, tie, fx))
-            .await?;
-        if let Some(Tie { node, .. }) = tie.filter(|tie| tie.view > 0) {
-            let delay_ms = self.domain.tie_timeout().map_or(0, |due| due.since(now));
-            tracing::warn!(
-                %node, name = self.name(node), delay_ms,
-                "tie: the other node must be fenced before this node regains quorum"
-            );
-        }
-        Ok(())
-    }
-
     /// An operator has the other node fenced: at once, and also where no view ever was.
     pub(super) async fn fence_in_tie(
         &mut self,

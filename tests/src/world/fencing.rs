@@ -185,6 +185,9 @@ impl World {
                 }
                 effect @ (Effect::Accused { .. }
                 | Effect::Abandon { .. }
+                | Effect::Announced { .. }
+                | Effect::Failed { .. }
+                | Effect::TieOpened { .. }
                 | Effect::GaveUp { .. }) => {
                     trace!(self, "node {node} fenced: {effect:?}");
                 }

@@ -143,7 +143,7 @@ impl Domain {
                 instead_of,
                 doing,
             } => self.apply_begin(now, node, run, (instead_of, doing), fx),
-            Change::End { node, run, why } => self.apply_end(node, run, why),
+            Change::End { node, run, why } => self.apply_end(node, run, why, fx),
             Change::Recall {
                 from,
                 content,

@@ -6,11 +6,12 @@ use group_transfer::TooLarge;
 use crate::Fencing;
 use crate::NodeId;
 use crate::Tie;
+use crate::run::RunId;
 use crate::victim::Reason;
 use crate::victim::Record;
 use crate::wire::Message;
 
-/// An action that the domain asks its caller to carry out.
+/// An action that the domain asks its caller to carry out, or a fact that it reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send this to the group.
@@ -78,6 +79,32 @@ pub enum Effect {
         node: NodeId,
         /// Why it must be fenced, for the log.
         reason: Reason,
+    },
+    /// A daemon may start an agent against a victim. Every member reports this, in total order.
+    Announced {
+        /// The victim.
+        node: NodeId,
+        /// The fencing operation, and the node that runs it.
+        run: RunId,
+        /// The method, device and action, as that node describes them.
+        step: String,
+    },
+    /// An operation against a victim failed. Every member reports this, in total order. One that
+    /// started no agent is reported only if its error differs from the previous one.
+    Failed {
+        /// The victim.
+        node: NodeId,
+        /// The fencing operation, and the node that ran it.
+        run: RunId,
+        /// The agents' errors, truncated.
+        error: String,
+    },
+    /// A fence race began: this node is inquorate until the other one is fenced.
+    TieOpened {
+        /// The other node.
+        node: NodeId,
+        /// The time until this node's first turn, milliseconds.
+        delay_ms: u64,
     },
     /// A node is a victim no longer.
     Cleared {

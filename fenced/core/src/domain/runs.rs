@@ -137,6 +137,8 @@ impl Domain {
         self.claims.insert(node, Claim::new(now, run));
         if let Some(effort) = self.efforts.get_mut(&node) {
             (effort.by, effort.doing) = (Some(id.by), effort::cut(doing));
+            let (run, step) = (id, effort.doing.clone());
+            fx.push(Effect::Announced { node, run, step });
         }
         match held {
             Some(held) if held != id && held.by == own && self.is_running(node, held.number) => {
@@ -157,11 +159,19 @@ impl Domain {
         }
     }
 
-    pub(super) fn apply_end(&mut self, node: NodeId, run: RunId, why: String) {
+    pub(super) fn apply_end(
+        &mut self,
+        node: NodeId,
+        run: RunId,
+        why: String,
+        fx: &mut Vec<Effect>,
+    ) {
         if let Some(effort) = self.efforts.get_mut(&node)
             && !why.is_empty()
         {
             (effort.by, effort.failure) = (Some(run.by), effort::cut(why));
+            let error = effort.failure.clone();
+            fx.push(Effect::Failed { node, run, error });
         }
         if self
             .claims

@@ -78,6 +78,8 @@ struct Bus {
     broken: Vec<(NodeId, Tie, Fencing)>,
     /// Each node that may open its way to storage, by which attempt.
     opened: Vec<(NodeId, u64)>,
+    /// The progress of fencing, as each node reported it.
+    progress: BTreeMap<NodeId, Vec<Effect>>,
 }
 
 impl Bus {
@@ -112,6 +114,7 @@ impl Bus {
             spared: Vec::new(),
             broken: Vec::new(),
             opened: Vec::new(),
+            progress: BTreeMap::new(),
         }
     }
 
@@ -177,6 +180,9 @@ impl Bus {
                 }
                 Effect::Begin { node: victim, .. } => self.begun.push((node, victim)),
                 Effect::Abandon { node: victim, .. } => self.abandoned.push((node, victim)),
+                Effect::Announced { .. } | Effect::Failed { .. } | Effect::TieOpened { .. } => {
+                    self.progress.entry(node).or_default().push(effect);
+                }
                 Effect::GaveUp { .. } => self.gave_up.push(node),
                 Effect::Unsent(large) => panic!("{large}"),
                 Effect::Changed

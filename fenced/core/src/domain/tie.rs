@@ -102,6 +102,13 @@ impl Domain {
         self.spare_in_tie(fx);
         self.tie = self.tie_start.map(|start| self.open_tie(now, start));
         fx.push(Effect::Changed);
+        if let Some(Tie {
+            node, view: 1.., ..
+        }) = tie
+        {
+            let delay_ms = self.tie_timeout().map_or(0, |due| due.since(now));
+            fx.push(Effect::TieOpened { node, delay_ms });
+        }
         if let Some(tie) = tie
             && let Some(fencing) = self.ended_just_now(now, &tie)
         {

@@ -242,3 +242,20 @@ fn a_node_opens_its_way_to_storage_when_all_hear_that_it_is_about_to() {
     bus.run();
     assert_eq!(bus.opened.len(), 1);
 }
+
+#[test]
+fn all_members_report_the_same_steps_and_failures() {
+    let mut bus = Bus::master_changes();
+    bus.agent(N2, N3, false);
+    bus.run();
+    let (node, step) = (N3, "off".to_owned());
+    let run = bus.domains[&N2].run_id(bus.runs[&(N2, N3)]);
+    let error = bus.domains[&N2].effort(N3).unwrap().failure.clone();
+    let expected = [
+        Effect::Announced { node, run, step },
+        Effect::Failed { node, run, error },
+    ];
+    assert_eq!(bus.progress[&N2], expected);
+    assert_eq!(bus.progress[&N4], expected);
+    assert_eq!(bus.progress[&N1], expected[1..], "joined during the step");
+}

@@ -447,3 +447,14 @@ fn a_daemon_that_restarts_in_a_tie_keeps_its_role_and_its_turns() {
     tell(&mut bus, N1, Some(tie));
     assert_eq!(bus.fenced, [(N1, N2)]);
 }
+
+#[test]
+fn a_tie_is_reported_once_with_the_delay_until_the_first_turn() {
+    for (own, node, delay_ms) in [(N1, N2, 0), (N2, N1, 5000)] {
+        let mut bus = two();
+        let tie = Some(tie_with(&bus, node));
+        tell(&mut bus, own, tie);
+        tell(&mut bus, own, tie);
+        assert_eq!(bus.progress[&own], [Effect::TieOpened { node, delay_ms }]);
+    }
+}

@@ -475,7 +475,7 @@ impl Daemon {
                     .send(&fenced_client::Request::Fence {
                         node,
                         boot_id,
-                        reason,
+                        reason: reason.to_string(),
                     })
                     .await;
             }

@@ -19,8 +19,10 @@ use crate::GroupView;
 use crate::Instant;
 use crate::NodeId;
 use crate::View;
+use crate::effect::DropReason;
 use crate::effect::Effect;
 use crate::effect::Notice;
+use crate::effect::OddRequest;
 use crate::effect::Start;
 use crate::fencing::ACCUSE_AGAIN_MS;
 use crate::fencing::FenceState;
@@ -180,7 +182,7 @@ impl Controld {
     ) {
         match Message::decode(payload) {
             Ok(message) => self.take_message(now, group, from, message, fx),
-            Err(error) => dropped(group, from, &error, fx),
+            Err(error) => dropped(group, from, error.into(), fx),
         }
         self.advance(now, fx);
     }
@@ -189,9 +191,7 @@ impl Controld {
     pub fn handle_join(&mut self, now: Instant, name: &str, flags: u32, fx: &mut Vec<Effect>) {
         if let Some(lockspace) = self.lockspaces.get_mut(name) {
             if lockspace.join == Join::Open && !lockspace.is_unwanted() {
-                let lockspace = name.to_owned();
-                let what = "second join of a lockspace that is being joined";
-                return fx.push(Effect::Notice(Notice::Odd { lockspace, what }));
+                return odd(name, OddRequest::SecondJoin, fx);
             }
             // The task that left the lockspace, or waited to join it, was killed, and the kernel
             // has released the lockspace. The new task must not wait for the answer to the killed
@@ -201,9 +201,7 @@ impl Controld {
             lockspace.again = Some(flags);
             lockspace.abandoned = true;
             lockspace.join = Join::Closed;
-            let lockspace = name.to_owned();
-            let what = "join of a lockspace that is still being left";
-            fx.push(Effect::Notice(Notice::Odd { lockspace, what }));
+            odd(name, OddRequest::JoinWhileLeaving, fx);
             return self.advance(now, fx);
         }
         self.joins += 1;
@@ -227,19 +225,12 @@ impl Controld {
             }
             Some(lockspace) if lockspace.leave.is_none() => lockspace.leave = Some(recover),
             Some(_) => {
-                let lockspace = name.to_owned();
-                let what = "second leave of a lockspace";
-                return fx.push(Effect::Notice(Notice::Odd { lockspace, what }));
+                return odd(name, OddRequest::SecondLeave, fx);
             }
             None => {
-                let lockspace = name.to_owned();
-                let what = "leave of a lockspace it never joined";
-                fx.push(Effect::Notice(Notice::Odd {
-                    lockspace: lockspace.clone(),
-                    what,
-                }));
+                odd(name, OddRequest::LeaveWithoutJoin, fx);
                 return fx.push(Effect::Answer {
-                    lockspace,
+                    lockspace: name.to_owned(),
                     incarnation: 0,
                     result: 0,
                 });
@@ -564,7 +555,7 @@ impl Controld {
             | Message::Ran { .. }
             | Message::Holds { .. }
             | Message::Start { .. }
-            | Message::Leaving => dropped(group, from, &"sent to the wrong group", fx),
+            | Message::Leaving => dropped(group, from, DropReason::WrongGroup, fx),
         }
     }
 
@@ -639,7 +630,7 @@ impl Controld {
             return;
         }
         for (node, boot_id) in self.fencing.take_due(now) {
-            let reason = self.fencing.reason(node).to_owned();
+            let reason = self.fencing.reason(node);
             fx.push(Effect::Fence {
                 node,
                 boot_id,
@@ -831,8 +822,12 @@ fn start(name: &str, lockspace: &mut Lockspace) -> Option<Effect> {
     Some(Effect::Start(start))
 }
 
-fn dropped(group: &str, from: NodeId, reason: &dyn std::fmt::Display, fx: &mut Vec<Effect>) {
-    let reason = reason.to_string();
+fn odd(name: &str, what: OddRequest, fx: &mut Vec<Effect>) {
+    let lockspace = name.to_owned();
+    fx.push(Effect::Notice(Notice::Odd { lockspace, what }));
+}
+
+fn dropped(group: &str, from: NodeId, reason: DropReason, fx: &mut Vec<Effect>) {
     fx.push(Effect::Notice(Notice::Dropped {
         group: group.to_owned(),
         from,

@@ -8,7 +8,9 @@ use crate::Member;
 use crate::NodeId;
 use crate::report::Wait;
 use crate::runs::Command;
+use crate::runs::CommandError;
 use crate::wire::Message;
+use crate::wire::WireError;
 
 /// The parameters that the kernel needs to start a lockspace, or to start it again after a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,8 +102,8 @@ pub enum Effect {
         node: NodeId,
         /// The boot of it whose daemon failed, if it was a member.
         boot_id: Option<BootId>,
-        /// Why it must be fenced, one line for logs.
-        reason: String,
+        /// Why it must be fenced.
+        reason: Accusation,
     },
     /// Run `lvm`; answered by [`crate::Controld::handle_ran`].
     Run {
@@ -116,7 +118,7 @@ pub enum Effect {
     Notice(Notice),
 }
 
-/// Something worth a line in the log.
+/// A fact for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
     /// The daemons agreed on a protocol.
@@ -137,15 +139,15 @@ pub enum Notice {
         group: String,
         /// Node whose daemon sent it.
         from: NodeId,
-        /// Why it could not be used, one line.
-        reason: String,
+        /// Why it could not be used.
+        reason: DropReason,
     },
     /// A request of the kernel makes no sense.
     Odd {
         /// Name of the lockspace it was about.
         lockspace: String,
-        /// The kernel's request, in plain words.
-        what: &'static str,
+        /// The kernel's request.
+        what: OddRequest,
     },
     /// The membership of a lockspace changes.
     Changing {
@@ -170,4 +172,62 @@ pub enum Notice {
         /// The kernel's errno, negative.
         result: i32,
     },
+}
+
+/// Why a member of the cluster must be fenced. fenced keeps the text in its history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Accusation {
+    /// Its kernel has lockspaces that no daemon controls.
+    #[error("dlm_controld failed with lockspaces in the kernel")]
+    DaemonFailed,
+    /// It needs recovery, which this node's kernel does only for failed nodes.
+    #[error("it withdrew from a file system, and the in-tree module cannot recover it otherwise")]
+    Withdrew,
+}
+
+/// Why a group message was dropped.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DropReason {
+    /// It does not parse; the parser's error.
+    #[error("malformed message: {0}")]
+    Malformed(String),
+    /// It has this unsupported format version.
+    #[error("{}", WireError::Version(*.0))]
+    Version(u32),
+    /// It has this many bytes, which is too long.
+    #[error("{}", WireError::Length(*.0))]
+    Length(usize),
+    /// Its type does not belong in this group.
+    #[error("sent to the wrong group")]
+    WrongGroup,
+    /// It asks for a command that must not run.
+    #[error(transparent)]
+    Command(CommandError),
+}
+
+impl From<WireError> for DropReason {
+    fn from(error: WireError) -> Self {
+        match error {
+            WireError::Json(error) => Self::Malformed(error.to_string()),
+            WireError::Version(version) => Self::Version(version),
+            WireError::Length(length) => Self::Length(length),
+        }
+    }
+}
+
+/// A request of the kernel that does not fit the state of its lockspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum OddRequest {
+    /// Ignored: the first join continues.
+    #[error("second join of a lockspace that is being joined")]
+    SecondJoin,
+    /// Deferred until the leave is complete.
+    #[error("join of a lockspace that is still being left")]
+    JoinWhileLeaving,
+    /// Ignored: the first leave continues.
+    #[error("second leave of a lockspace")]
+    SecondLeave,
+    /// Answered with success.
+    #[error("leave of a lockspace it never joined")]
+    LeaveWithoutJoin,
 }

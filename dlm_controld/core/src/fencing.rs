@@ -17,6 +17,7 @@ use crate::BootId;
 use crate::Instant;
 use crate::NodeId;
 use crate::View;
+use crate::effect::Accusation;
 
 /// Pause before a node is accused again that is no victim yet, milliseconds:
 /// longer than an agreement of the fence domain takes.
@@ -149,12 +150,12 @@ impl Fencing {
         }
     }
 
-    /// Why an accused node must be fenced, one line for logs.
-    pub(crate) fn reason(&self, node: NodeId) -> &'static str {
+    /// Why an accused node must be fenced.
+    pub(crate) fn reason(&self, node: NodeId) -> Accusation {
         if self.accused.get(&node).is_some_and(|one| one.withdrew) {
-            "it withdrew from a file system, and the in-tree module cannot recover it otherwise"
+            Accusation::Withdrew
         } else {
-            "dlm_controld failed with lockspaces in the kernel"
+            Accusation::DaemonFailed
         }
     }
 

@@ -12,6 +12,7 @@ use dlm_controld_core::BootId;
 use dlm_controld_core::Config;
 use dlm_controld_core::Controld;
 use dlm_controld_core::Departure;
+use dlm_controld_core::DropReason;
 use dlm_controld_core::Effect;
 use dlm_controld_core::FenceState;
 use dlm_controld_core::GroupView;
@@ -21,6 +22,7 @@ use dlm_controld_core::Member;
 use dlm_controld_core::Module;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::Notice;
+use dlm_controld_core::OWN_GROUP;
 use dlm_controld_core::Start;
 use dlm_controld_core::View;
 use dlm_controld_core::wire::Directory;
@@ -348,5 +350,24 @@ fn every_transcript_is_played_as_written() {
             continue;
         }
         assert_eq!(played, written, "{}", path.display());
+    }
+}
+
+#[test]
+fn a_dropped_message_is_reported_with_its_cause() {
+    for (payload, reason) in [
+        (br#"{"version":9}"#.to_vec(), DropReason::Version(9)),
+        (vec![b' '; 20_000], DropReason::Length(20_000)),
+        (Message::Leaving.encode(), DropReason::WrongGroup),
+    ] {
+        let (group, from) = (OWN_GROUP.to_owned(), NodeId(2));
+        let (mut core, mut fx) = (Player::new().core, Vec::new());
+        core.handle_message(Instant(0), &group, from, &payload, &mut fx);
+        let notice = Notice::Dropped {
+            group,
+            from,
+            reason,
+        };
+        assert_eq!(fx, [Effect::Notice(notice)]);
     }
 }

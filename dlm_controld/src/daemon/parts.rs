@@ -95,9 +95,10 @@ pub(super) fn notice_to_log(notice: Notice) -> Result<(), DaemonError> {
             from,
             reason,
         } => {
-            tracing::warn!(group, %from, reason, "message dropped");
+            tracing::warn!(group, %from, reason = reason.to_string(), "message dropped");
         }
         Notice::Odd { lockspace, what } => {
+            let what = what.to_string();
             tracing::warn!(lockspace, what, "unexpected request from the kernel");
         }
         Notice::Changing {

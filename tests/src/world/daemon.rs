@@ -178,7 +178,7 @@ impl World {
                 let fence = Plea::Fence {
                     node: victim.0,
                     boot_id,
-                    reason,
+                    reason: reason.to_string(),
                 };
                 self.say_to(node, own, fenced, Line::Plea(fence));
             }

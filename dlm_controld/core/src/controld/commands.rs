@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::NodeId;
 use crate::OWN_GROUP;
+use crate::effect::DropReason;
 use crate::effect::Effect;
 use crate::runs::Command;
 use crate::runs::Progress;
@@ -77,7 +78,7 @@ impl Controld {
         match Command::parse(line) {
             Ok(command) => fx.push(Effect::Run { id, from, command }),
             Err(error) => {
-                dropped(OWN_GROUP, from, &error, fx);
+                dropped(OWN_GROUP, from, DropReason::Command(error), fx);
                 self.handle_ran(id, false, fx);
             }
         }

@@ -28,10 +28,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use cluster_rt::config;
 use cluster_rt::exit;
-use cluster_rt::log;
-use cluster_rt::notify::Manager;
-use cluster_rt::signals;
-use tracing::Level;
+use cluster_rt::signals::Signals;
 
 use crate::daemon::Daemon;
 use crate::settings::DaemonError;
@@ -74,64 +71,33 @@ reset, because it was expelled or the kernel has lockspaces that cannot be recov
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let blocked = match signals::block() {
-        Ok(blocked) => blocked,
-        Err(error) => return exit::report("dlm_controld", &error, exit::FAILED),
-    };
-    let log = log::init(if options.debug {
-        Level::DEBUG
-    } else {
-        Level::INFO
-    });
-    let config = match config::load(&options.config) {
-        Ok(config) => config,
-        Err(error) => return exit::report("dlm_controld", &error, exit::CONFIG),
-    };
-    let settings = match Settings::new(
-        &config,
-        &options.config,
-        options.node.as_deref(),
-        !options.no_load,
-    ) {
-        Ok(settings) => settings,
-        Err(error) => return exit::report("dlm_controld", &error, exit::CONFIG),
-    };
-    let sockets = Sockets {
-        own: options.socket,
-        cmand: options.cmand,
-        fenced: options.fenced,
-    };
-    let manager = match Manager::of_this_process() {
-        Ok(manager) => manager,
-        Err(error) => return exit::report("dlm_controld", &error, exit::FAILED),
-    };
-    let runtime = match tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-    {
-        Ok(runtime) => runtime,
-        Err(error) => return exit::report("dlm_controld", &error, exit::FAILED),
-    };
-    let end = runtime.block_on(async {
-        let mut signals = blocked.listen()?;
+    let serve = async |log, mut signals: Signals, manager| {
+        let config = config::load(&options.config).map_err(|error| (exit::CONFIG, error.into()))?;
+        let settings = Settings::new(
+            &config,
+            &options.config,
+            options.node.as_deref(),
+            !options.no_load,
+        )
+        .map_err(|error| (exit::CONFIG, error.into()))?;
+        let sockets = Sockets {
+            own: options.socket,
+            cmand: options.cmand,
+            fenced: options.fenced,
+        };
+        let failure = |error: DaemonError| (error.status(), error.into());
         let started = async {
-            let daemon = Daemon::start(settings, &sockets, log.clone()).await?;
+            let daemon = Daemon::start(settings, &sockets, log).await?;
             Ok::<Daemon, DaemonError>(daemon.be_found(&sockets.own).await)
         };
         let daemon = tokio::select! {
-            daemon = started => daemon?,
+            daemon = started => daemon.map_err(failure)?,
             signal = signals.told_to_end() => {
                 tracing::info!(signal, "exiting on a signal during startup");
                 return Ok(());
             }
         };
-        daemon.run(signals, manager).await
-    });
-    // Nothing that is left there is worth waiting for.
-    runtime.shutdown_background();
-    log.flush();
-    match end {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::report("dlm_controld", &error, error.status()),
-    }
+        daemon.run(signals, manager).await.map_err(failure)
+    };
+    cluster_rt::daemon::run("dlm_controld", options.debug, serve)
 }

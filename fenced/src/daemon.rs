@@ -85,8 +85,6 @@ pub(crate) enum DaemonError {
          the same release on both nodes"
     )]
     Unreadable { from: NodeId, why: WireError },
-    #[error("setting up signals: {0}")]
-    Signals(std::io::Error),
     #[error("starting a thread: {0}")]
     Thread(std::io::Error),
 }
@@ -100,7 +98,6 @@ impl DaemonError {
             | Self::Cmand(_)
             | Self::Refused(_)
             | Self::Unreadable { .. }
-            | Self::Signals(_)
             | Self::Thread(_) => exit::FAILED,
             Self::Expelled(_) => exit::RESET,
         }

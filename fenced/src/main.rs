@@ -35,10 +35,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use cluster_rt::config;
 use cluster_rt::exit;
-use cluster_rt::log;
-use cluster_rt::notify::Manager;
-use cluster_rt::signals;
-use tracing::Level;
+use cluster_rt::signals::Signals;
 
 use crate::daemon::Daemon;
 use crate::daemon::DaemonError;
@@ -80,41 +77,16 @@ const EXIT_STATUS: &str = "Exit status:\n\
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let blocked = match signals::block() {
-        Ok(blocked) => blocked,
-        Err(error) => return exit::report("fenced", &error, exit::FAILED),
-    };
-    let log = log::init(if options.debug {
-        Level::DEBUG
-    } else {
-        Level::INFO
-    });
-    let config = match config::load(&options.config) {
-        Ok(config) => config,
-        Err(error) => return exit::report("fenced", &error, exit::CONFIG),
-    };
-    // The agents' options must not end in a core file or a debugger's hands.
-    if let Err(error) = nix::sys::prctl::set_dumpable(false) {
-        tracing::warn!(%error, "cannot disable core dumps; they may contain fence device secrets");
-    }
-    let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-    let settings = match Settings::new(&config, options.node.as_deref(), credentials.as_deref()) {
-        Ok(settings) => settings,
-        Err(error) => return exit::report("fenced", &error, exit::CONFIG),
-    };
-    let manager = match Manager::of_this_process() {
-        Ok(manager) => manager,
-        Err(error) => return exit::report("fenced", &error, exit::FAILED),
-    };
-    let runtime = match tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-    {
-        Ok(runtime) => runtime,
-        Err(error) => return exit::report("fenced", &error, exit::FAILED),
-    };
-    let end = runtime.block_on(async {
-        let mut signals = blocked.listen().map_err(DaemonError::Signals)?;
+    let serve = async |log, mut signals: Signals, manager| {
+        let config = config::load(&options.config).map_err(|error| (exit::CONFIG, error.into()))?;
+        // The agents' options must not end in a core file or a debugger's hands.
+        if let Err(error) = nix::sys::prctl::set_dumpable(false) {
+            tracing::warn!(%error, "cannot disable core dumps; they may contain fence device secrets");
+        }
+        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+        let settings = Settings::new(&config, options.node.as_deref(), credentials.as_deref())
+            .map_err(|error| (exit::CONFIG, error.into()))?;
+        let failure = |error: DaemonError| (error.status(), error.into());
         let places = Places {
             socket: options.socket,
             cmand: options.cmand,
@@ -122,21 +94,15 @@ fn main() -> ExitCode {
             config: options.config,
             node: options.node,
         };
-        let start = Daemon::start(settings, &places, log.clone());
+        let start = Daemon::start(settings, &places, log);
         let daemon = tokio::select! {
-            daemon = start => daemon?,
+            daemon = start => daemon.map_err(failure)?,
             signal = signals.told_to_end() => {
                 tracing::info!(signal, "stopping during startup");
                 return Ok(());
             }
         };
-        daemon.run(signals, manager).await
-    });
-    // Nothing that is left there is worth waiting for.
-    runtime.shutdown_background();
-    log.flush();
-    match end {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::report("fenced", &error, error.status()),
-    }
+        daemon.run(signals, manager).await.map_err(failure)
+    };
+    cluster_rt::daemon::run("fenced", options.debug, serve)
 }

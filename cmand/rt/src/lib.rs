@@ -5,6 +5,8 @@
 //! Protocols between nodes and logic that is specific to one daemon belong elsewhere.
 
 pub mod client;
+#[cfg(feature = "daemon")]
+pub mod daemon;
 pub mod exit;
 pub mod files;
 pub mod frame;

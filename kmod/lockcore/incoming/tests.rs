@@ -141,7 +141,7 @@ fn what_is_refused_is_over() {
     assert_eq!(two.hear(&clear, 80), Err(Ended::Refused(Refusal::Clear)));
     assert!(two.incoming.space().is_empty());
     assert_eq!(two.incoming.next_packet(), Ok(None));
-    assert_eq!(two.says(), []);
+    assert_eq!(two.says(), [0_u8; 0]);
     let mut stranger = End::new(Side::Connector, 6);
     let mut two = End::new(Side::Acceptor, 5);
     two.hear(&stranger.says(), 100).unwrap();

@@ -133,7 +133,7 @@ fn a_guest_that_proves_nothing_goes_after_a_while() {
         ..KEYED
     });
     let id = side.accept();
-    assert_eq!(side.read(), [], "it waits unread");
+    assert_eq!(side.read(), [0_u64; 0], "it waits unread");
     side.now_ms += GUEST_MS;
     assert_eq!(side.due(), side.now_ms);
     side.step();
@@ -199,7 +199,7 @@ fn what_a_peer_must_prove_is_not_changed_on_a_living_connection() {
     let wanted = side.configure(UP);
     let given_up = [1, guest].map(|id| Wanted::GiveUp(id, Ending::Reset));
     assert_eq!(wanted, given_up);
-    assert_eq!(side.read(), []);
+    assert_eq!(side.read(), [0_u64; 0]);
 }
 
 #[test]

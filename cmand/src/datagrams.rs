@@ -19,12 +19,17 @@ use nix::sys::socket::MultiHeaders;
 use nix::sys::socket::SockaddrStorage;
 use nix::sys::socket::recvmmsg;
 use nix::sys::socket::sendmmsg;
+use nix::sys::socket::sendmsg;
 
 /// Datagrams of one system call.
 pub(crate) const MANY: usize = 32;
 
 /// Longer than any packet; what is cut here is dropped by its length.
 const DATAGRAM: usize = 2048;
+
+/// The shortest datagram that uses segmentation offload. Retransmissions are shorter, so they get
+/// through even if a driver drops offloaded packets.
+const SEGMENT_MIN: usize = 1200;
 
 /// Where it goes, and its bytes.
 pub(crate) type Datagram = (SocketAddr, Vec<u8>);
@@ -103,6 +108,34 @@ pub(crate) fn send(
     datagrams: &[Datagram],
     mut failed: impl FnMut(SocketAddr, io::Error),
 ) {
+    let runs = datagrams.chunk_by(|a, b| a.0 == b.0 && a.1.len() == b.1.len());
+    let (mut sent, mut at) = (0, 0);
+    for run in runs.flat_map(|run| run.chunks(MANY)) {
+        if run.len() > 1 && run[0].1.len() >= SEGMENT_MIN {
+            send_each(socket, &datagrams[sent..at], &mut failed);
+            // Some routes refuse offload. The run then goes with the datagrams after it.
+            sent = at + send_segments(socket, run).map_or(0, |()| run.len());
+        }
+        at += run.len();
+    }
+    send_each(socket, &datagrams[sent..], &mut failed);
+}
+
+/// Sends datagrams of one length and destination with UDP segmentation offload (GSO), so that they
+/// pass the network stack as one packet.
+fn send_segments(socket: &UdpSocket, run: &[Datagram]) -> nix::Result<()> {
+    let (to, length) = (SockaddrStorage::from(run[0].0), run[0].1.len() as u16);
+    let slices: Vec<IoSlice<'_>> = run.iter().map(|(_, bytes)| IoSlice::new(bytes)).collect();
+    let control = [ControlMessage::UdpGsoSegments(&length)];
+    let flags = MsgFlags::MSG_DONTWAIT;
+    sendmsg(socket.as_raw_fd(), &slices, &control, flags, Some(&to)).map(drop)
+}
+
+fn send_each(
+    socket: &UdpSocket,
+    datagrams: &[Datagram],
+    failed: &mut impl FnMut(SocketAddr, io::Error),
+) {
     let mut rest = datagrams;
     while let Some((to, _)) = rest.first() {
         let now = &rest[..rest.len().min(MANY)];
@@ -163,6 +196,32 @@ mod tests {
             inbox.fill(&two, to.is_ipv6()).unwrap();
             assert_eq!(inbox.iter().count(), 0);
         }
+    }
+
+    /// Sends datagrams of these lengths, and checks that each arrives once, whole and in order.
+    fn check_delivery(lengths: &[usize]) {
+        let [one, two] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+        let to = two.local_addr().unwrap();
+        let numbered = lengths.iter().zip(0..);
+        let sent: Vec<Datagram> = numbered.map(|(length, n)| (to, vec![n; *length])).collect();
+        send(&one, &sent, |to, error| panic!("{to}: {error}"));
+        two.set_read_timeout(Some(std::time::Duration::from_secs(10)))
+            .unwrap();
+        let mut buffer = vec![0; 1 << 16];
+        for (_, bytes) in sent {
+            let length = two.recv(&mut buffer).unwrap();
+            assert!(buffer[..length] == bytes, "datagram {}", bytes[0]);
+        }
+    }
+
+    #[test]
+    fn offloaded_runs_keep_their_boundaries_and_order() {
+        check_delivery(&[&[9, 9][..], &[1300; MANY + 3], &[1250, 1250, 1300, 7]].concat());
+    }
+
+    #[test]
+    fn a_run_that_the_kernel_refuses_to_offload_is_sent_singly() {
+        check_delivery(&[9, 33_000, 33_000, 1300, 1300, 7]);
     }
 
     #[test]

@@ -39,6 +39,10 @@ const POLLS: u64 = 8;
 /// The longest time between two polls, or between two attempts to connect.
 const POLL_MS_MAX: u16 = 250;
 
+/// While a client streams, groupd waits for cmand alone for up to this long. Otherwise this
+/// real-time thread would preempt the client at every message.
+const BATCH_MS: u16 = 1;
+
 /// How long a stopping groupd waits until its clients' last messages are delivered.
 const STOP_MS: u64 = 2000;
 
@@ -147,12 +151,25 @@ impl Daemon {
             if is_stopped {
                 return Ok(());
             }
-            self.server.wait(if has_made_room {
+            self.wait(if has_made_room {
                 0
             } else {
                 deadline.since(now)
             })?;
         }
+    }
+
+    fn wait(&mut self, mut timeout_ms: u64) -> nix::Result<()> {
+        if timeout_ms > 0
+            && self.core.is_batching()
+            && let Some(cmand) = &self.cmand
+        {
+            let mut socket = [PollFd::new(cmand.socket().as_fd(), PollFlags::POLLIN)];
+            // An error only shortens the pause.
+            let _ = nix::poll::poll(&mut socket, BATCH_MS);
+            timeout_ms = timeout_ms.saturating_sub(BATCH_MS.into());
+        }
+        self.server.wait(timeout_ms)
     }
 
     fn receive(&mut self, now: Instant) {

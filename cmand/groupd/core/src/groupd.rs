@@ -258,6 +258,12 @@ impl Groupd {
         loops_back
     }
 
+    /// Whether messages are queued behind a packet in flight, so that further ones are not urgent.
+    #[must_use]
+    pub fn is_batching(&self) -> bool {
+        self.outbox.is_batching()
+    }
+
     /// When [`Self::advance`] is due at the latest.
     #[must_use]
     pub fn next_timeout(&self, now: Instant) -> Option<Instant> {

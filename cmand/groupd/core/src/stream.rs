@@ -17,8 +17,9 @@ use crate::wire::Record;
 /// Bytes that cmand holds for groupd. Messages of fenced and dlm_controld queue behind them.
 const WINDOW: usize = 8 * DATA_LIMIT;
 
-/// A client with this many undelivered bytes is throttled.
-const CLIENT_LIMIT: usize = 2 * WINDOW;
+/// A client with this many undelivered bytes is throttled. It exceeds the largest record, so that
+/// the window stays full between two of them.
+const CLIENT_LIMIT: usize = MESSAGE_LIMIT + WINDOW;
 
 /// All clients are throttled at this total, which includes clients that are gone.
 const TOTAL_LIMIT: usize = 16 << 20;
@@ -38,6 +39,10 @@ pub(crate) struct Outbox {
 impl Outbox {
     pub(crate) fn is_empty(&self) -> bool {
         self.records.is_empty()
+    }
+
+    pub(crate) fn is_batching(&self) -> bool {
+        self.in_flight > 0 && self.unsent > 0
     }
 
     pub(crate) fn check_room(&self, client: ClientId) -> Result<(), Rejected> {

@@ -175,6 +175,8 @@ impl Cluster {
     pub(super) fn notify_daemon(&mut self, node: NodeId, effect: Effect) {
         match effect {
             Effect::Behind { .. } if !self.desk.offers => {}
+            // Queueing draws a random delay, and a new log line must not change a seed's run.
+            Effect::Event(_) => {}
             Effect::Message { .. } | Effect::Group(_) | Effect::Peer { .. } => {}
             effect => self.enqueue(node, Input::Effect(effect)),
         }

@@ -83,7 +83,7 @@ pub(crate) fn live_config(config: &Config) -> core::LiveConfig {
     core::LiveConfig {
         nodes: nodes.collect(),
         expected_votes: config.cluster.expected_votes,
-        ties: ties(&config.quorum),
+        ties: config.quorum.ties(),
         wait_for_all: config.quorum.wait_for_all,
         absent: absent(&config.quorum),
         priorities: priorities(config),
@@ -108,19 +108,6 @@ fn priorities(config: &Config) -> BTreeMap<core::LinkId, u8> {
     links
         .map(|(link, priority)| (core::LinkId(*link), *priority))
         .collect()
-}
-
-fn ties(quorum: &config::Quorum) -> core::Ties {
-    let breaker = match &quorum.tie_breaker {
-        None if quorum.two_node => return core::Ties::Fencing,
-        None => return core::Ties::Nobody,
-        Some(config::TieBreaker::Lowest) => core::Breaker::Lowest,
-        Some(config::TieBreaker::Highest) => core::Breaker::Highest,
-        Some(config::TieBreaker::FirstOf(ids)) => {
-            core::Breaker::FirstOf(ids.iter().copied().map(core::NodeId).collect())
-        }
-    };
-    core::Ties::Breaker(breaker)
 }
 
 pub(crate) fn membership(standing: core::Standing) -> client::Membership {

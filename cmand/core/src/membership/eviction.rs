@@ -101,7 +101,7 @@ mod tests {
     fn case(count: u32, silent: &[u32], wires: &[(u32, u32)]) -> Case {
         Case {
             votes: (1..=count).map(|id| (NodeId(id), 1)).collect(),
-            quorum: count / 2 + 1,
+            quorum: cmand_quorum::majority(count),
             silent: silent.iter().copied().map(NodeId).collect(),
             wires: wires
                 .iter()

@@ -15,7 +15,7 @@
 //! 3. All power supplies of a node are switched off, and verified to be off where the agent
 //!    supports `status`, before any of them is switched on again.
 //!
-//! `fenced-core` decides which nodes are fenced and when. `cluster-rt` parses the configuration.
+//! `fenced-core` decides which nodes are fenced and when. `cmand-config` parses the configuration.
 
 mod course;
 mod group;

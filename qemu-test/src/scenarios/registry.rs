@@ -105,6 +105,7 @@ const UNITS: &[&str] = &[
     "cmand/systemd",
     "fenced/systemd",
     "dlm_controld/systemd",
+    "cmand/rt/src/daemon",
     "cmand/rt/src/notify",
 ];
 const IN_TREE: &[&str] = &[
@@ -188,7 +189,7 @@ registry! {
     Long main_job::MIXED_INTREE guards WIRE, &["kmod/lockcore/recovery"];
     Long daemon_death::INTREE guards &["dlm_controld/src/kernel"];
     Long agents::SCENARIO guards AGENTS;
-    Long fence_virt::SCENARIO guards &["fenced/agent"];
+    Long fence_virt::SCENARIO guards &["fenced/agent", "fenced/device"];
     Long fence_race::LONG guards &["cmand/core/src/membership/tie", "fenced/core/src/domain/tie"];
     Long hung_daemon::SCENARIO guards &["cmand/src/companion", "cmand/src/last_words"];
     Long mtu::SCENARIO guards &["cmand/core/src/transport/sizes", "cmand/core/src/wire/pieces"];

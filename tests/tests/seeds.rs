@@ -62,12 +62,12 @@ const LIARS: [u64; 5] = [59, 131, 169, 319, 439];
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
 const FINDERS: [(&str, u64); 8] = [
-    ("goes-on-before-repair", 56),
+    ("goes-on-before-repair", 43),
     ("kept-in", 231),
     ("not-repeated", 32),
     ("not-resent", 24),
     ("one-address", 402),
-    ("return-ignored", 1_257),
+    ("return-ignored", 1_298),
     ("turns-too-short", 213),
     ("writer-loss-ignored", 63),
 ];

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The quorum rule: which sets of nodes may decide a view, and which may act in one.
+//! The quorum rule: which sets of nodes may decide a view, and which are quorate in one.
 //!
 //! The crate is pure arithmetic on votes. cmand's core enforces the rule; the configuration parser
 //! and the tools use it to predict what the core will do.
@@ -22,8 +22,8 @@
 //! clusters. The one exception: one of two voters starts alone if an operator fences the other, or
 //! confirms that it is off, after this incarnation began.
 //!
-//! A member of a quorate view may act while it reaches a majority or, in a view decided by (b) or
-//! (c), all voters of the view ([`Rule::votes_to_act`]).
+//! A member of a quorate view has quorum while it reaches a majority or, in a view decided by (b)
+//! or (c), all voters of the view ([`Rule::votes_to_act`]).
 //!
 //! # Why V has only one quorate successor
 //! Paxos makes two ballots decide the same value if they share a node that remembers the first.

@@ -2,7 +2,7 @@
 //! The client's side of a control socket: requests with an id, replies with the
 //! same id, and events without one in between.
 //!
-//! [`call`] is for tools: one call at a time, with a time limit.
+//! [`call`] is for tools: one call at a time, with a timeout.
 //! `connect` is for daemons: replies and events arrive in one ordered
 //! stream, because their order is what a group member relies on.
 

@@ -27,7 +27,7 @@ use crate::NodeId;
 use crate::Tie;
 
 /// Pause after a failed attempt before the next, milliseconds. Long enough for
-/// an operator to read the log line, short beside an agent's own time limit.
+/// an operator to read the log line, short beside an agent's own timeout.
 pub const RETRY_DELAY_MS: u64 = 3000;
 
 /// The smallest margin between the attempts of two nodes, milliseconds. A short detection time

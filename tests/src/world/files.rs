@@ -13,7 +13,7 @@ use crate::truth::Violation;
 /// The longest pause between two pushes, ms.
 const PUSH_MS: u64 = 6_000;
 
-/// When all is healed, an operator looks this often for files that only a person can mend, ms.
+/// When all is healed, an operator looks this often for files that need a manual fix, ms.
 pub(super) const LOOK_MS: u64 = 40_000;
 
 impl World {
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// The nodes that may act for the cluster.
+    /// The quorate nodes.
     pub(super) fn acting(&self) -> Vec<u32> {
         let acts = |machine: &Machine| machine.cmand.as_ref().is_some_and(Cmand::is_quorate);
         let acting = self.machines.iter().filter(|(_, machine)| acts(machine));

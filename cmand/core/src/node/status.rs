@@ -38,7 +38,7 @@ pub struct Status {
     pub votes: u32,
     /// Votes that must be heard for this node to act.
     pub quorum: u32,
-    /// Whether this node may act.
+    /// Whether this node is quorate.
     pub quorate: bool,
     /// Why not; empty when it may.
     pub reason: String,

@@ -153,7 +153,9 @@ fn log(event: Event, active: &File<Config>) {
         Event::Undecodable(from, error) => {
             warn!(%from, %error, "cannot decode a message from a member");
         }
-        Event::Warning(warning @ Warning::KeyNotSaved(_)) => error!("{warning}"),
+        Event::Warning(it @ (Warning::KeyNotSaved(_) | Warning::ConfigNotSaved(_))) => {
+            error!("{it}");
+        }
         Event::Warning(warning) => warn!("{warning}"),
     }
 }

@@ -95,14 +95,8 @@ impl ConfigFile {
                 Outcome::Replaced(self.replace(active, &file, preserve))
             }
             ConfigTask::Commit => {
-                let error = files::rename(&staged, &self.path).err()?;
-                tracing::error!(
-                    %error,
-                    path = %self.path.display(),
-                    "the new configuration is active, but may not have been saved: check the file \
-                     with `cman_tool config diff`"
-                );
-                return None;
+                let describe = |error| format!("cannot replace {}: {error}", self.path.display());
+                Outcome::Committed(files::rename(&staged, &self.path).map_err(describe))
             }
             ConfigTask::Discard => {
                 // Nothing is staged if this node voted no.

@@ -209,7 +209,7 @@ impl World {
             ConfigTask::Commit => {
                 let staged = self.service(node)?.staged.take();
                 self.commit_file(node, staged.expect("a committed file was staged"));
-                return None;
+                Outcome::Committed(Ok(()))
             }
             ConfigTask::Discard => {
                 self.service(node)?.staged = None;

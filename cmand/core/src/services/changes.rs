@@ -179,6 +179,7 @@ impl<S> Changes<S> {
         match outcome {
             Outcome::Parsed(result) => self.push.handle_parsed(result),
             Outcome::Checked(result) => self.push.handle_checked(result),
+            Outcome::Committed(result) => self.push.handle_committed(result),
             Outcome::Replaced(result) => self.push.handle_replaced(result),
             Outcome::Validated(validation, result) => {
                 self.push.handle_validated(validation, result)

@@ -380,3 +380,18 @@ fn a_presented_file_neither_moves_a_victim_nor_reuses_an_address() {
         assert!(cluster.warnings(2).contains(refusal.unwrap_or_default()));
     }
 }
+
+#[test]
+fn a_member_that_cannot_save_a_committed_file_warns() {
+    let mut cluster = Cluster::with_files(1, 3);
+    cluster.start_all();
+    cluster.run_until(2000, Cluster::is_whole).unwrap();
+    for is_full in [true, false] {
+        cluster.nodes.get_mut(&NodeId(3)).unwrap().disk.is_full = is_full;
+        cluster.push(NodeId(1), live(3, 1, DETECTION_MS));
+        cluster.run(2 * DETECTION_MS);
+        assert_eq!(cluster.desk.answers.pop(), Some(Ok(())));
+        assert_eq!(cluster.warnings(3).contains("saved: no space"), is_full);
+        assert_eq!(cluster.warnings(1), "");
+    }
+}

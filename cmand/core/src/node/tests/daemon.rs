@@ -299,10 +299,11 @@ impl Cluster {
                 slot.given = Some(file);
                 Outcome::Replaced(Ok(None))
             }
+            ConfigTask::Commit if slot.disk.is_full => Outcome::Committed(Err("no space".into())),
             ConfigTask::Commit => {
                 slot.given = slot.daemon.staged.take();
                 self.desk.in_force.push(self.given(node));
-                return None;
+                Outcome::Committed(Ok(()))
             }
             ConfigTask::Discard => {
                 slot.daemon.staged = None;

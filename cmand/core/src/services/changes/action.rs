@@ -82,7 +82,7 @@ pub enum ConfigTask<S> {
     Check(FileRef<S>),
     /// Check the file, and write it durably beside the active one: [`Outcome::Checked`].
     Stage(FileRef<S>),
-    /// Rename the staged file into place.
+    /// Rename the staged file into place: [`Outcome::Committed`].
     Commit,
     /// Remove the staged file, if there is one.
     Discard,
@@ -149,6 +149,8 @@ pub enum Outcome<S> {
     Parsed(Result<FileRef<S>, ParseError>),
     /// Of [`ConfigTask::Check`] and [`ConfigTask::Stage`].
     Checked(Result<(), String>),
+    /// Of [`ConfigTask::Commit`].
+    Committed(Result<(), String>),
     /// Of [`ConfigTask::Replace`], with the path of the preserved copy.
     Replaced(Result<Option<String>, String>),
     /// Of [`Action::Validate`].

@@ -65,6 +65,8 @@ pub enum Warning {
         /// Where the refused file is preserved, or why it could not be replaced.
         copy: Result<String, String>,
     },
+    /// Why the committed configuration may not be in the local file.
+    ConfigNotSaved(String),
     /// Why the committed key is not in the key file yet.
     KeyNotSaved(String),
 }
@@ -113,6 +115,11 @@ impl fmt::Display for Warning {
                     ),
                 }
             }
+            Self::ConfigNotSaved(reason) => write!(
+                f,
+                "the new configuration is active, but may not have been saved: {reason}. Copy the \
+                 file from another member; the next push clears this warning"
+            ),
             Self::KeyNotSaved(reason) => write!(f, "{reason}; retrying"),
         }
     }

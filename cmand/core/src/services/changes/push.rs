@@ -429,6 +429,13 @@ impl<S> Push<S> {
         }
     }
 
+    /// The other members use the file, so a failure here cannot undo the push.
+    pub(super) fn handle_committed(&mut self, result: Result<(), String>) {
+        if let Err(reason) = result {
+            self.warn(Warning::ConfigNotSaved(reason));
+        }
+    }
+
     fn confirm_commit(&mut self) {
         self.precedence.confirm();
         let answer = self.agreement.handle_taken();

@@ -160,6 +160,6 @@ messages! {
         Overtaken { node: Named, theirs: u64, own: u64 } =>
             "{node} is in view {theirs} without this node, which is in view {own}";
         Outdated { node: Named, theirs: u64, own: u64 } =>
-            "{node} was in view {theirs} before it restarted, but this node is still in view {own}";
+            "{node} voted on view {theirs} before it restarted, but this node is in view {own}";
     }
 }

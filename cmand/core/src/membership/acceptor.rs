@@ -13,6 +13,7 @@ use crate::wire::Ballot;
 use crate::wire::Entry;
 use crate::wire::HEALTH_PROTOCOL;
 use crate::wire::Message;
+use crate::wire::NUMBER_JUMP;
 use crate::wire::Value;
 
 #[derive(Debug, Default)]
@@ -24,6 +25,8 @@ pub(super) struct Acceptor {
     is_blocked: bool,
     /// Accepted, and not known to be decided.
     pending: Option<(Ballot, Value)>,
+    /// The promise that waits for the disk: proposer and view number.
+    withheld: Option<(NodeId, u64)>,
     /// The acknowledgement that waits for the disk: proposer, ballot and view number.
     owed: Option<(NodeId, Ballot, u64)>,
 }
@@ -52,7 +55,7 @@ impl Acceptor {
     }
 
     pub(super) fn note_installed(&mut self) {
-        (self.is_blocked, self.pending) = (false, None);
+        (self.is_blocked, self.pending, self.withheld) = (false, None, None);
     }
 
     pub(super) fn handle_propose(
@@ -72,15 +75,25 @@ impl Acceptor {
         if own > base || ballot < promised || state.without_joiners(cx, members).is_some() {
             return cx.send(from, Message::Reject { ballot, promised });
         }
-        self.promised = ballot;
+        let next = base.map_or(0, |base| base.number.saturating_add(1));
+        if next > state.storage.floor().saturating_add(NUMBER_JUMP) {
+            return;
+        }
+        (self.promised, self.progress_at) = (ballot, cx.peers.now);
         if let Some(order) = state.order_mut() {
             order.freeze();
             self.is_blocked = true;
         }
+        state.storage.reserve(cx.peers.now, next, cx.out);
+        let waits = waits_for_disk(state, cx.peers, members.iter().copied());
+        self.withheld = (waits && !state.storage.holds(next)).then_some((from, next));
         self.promise(state, cx, from);
     }
 
     fn promise(&mut self, state: &State, cx: &mut Context, to: NodeId) {
+        if self.withheld.is_some() {
+            return;
+        }
         assert!(
             state.order().is_none_or(Order::is_frozen),
             "a node freezes its order before it promises"
@@ -139,20 +152,30 @@ impl Acceptor {
         }
         self.progress_at = now;
         state.storage.raise_floor(now, value.id.number, cx.out);
-        // A proposer of an earlier release would evict a node whose disk is slow.
-        if state.protocol_of(cx.peers, value.incarnations()) < HEALTH_PROTOCOL {
-            cx.send(from, Message::Accepted { ballot });
-        } else {
+        if waits_for_disk(state, cx.peers, value.incarnations()) {
             self.owed = Some((from, ballot, value.id.number));
+        } else {
+            cx.send(from, Message::Accepted { ballot });
         }
         self.pending = Some((ballot, value));
         self.acknowledge(state, cx);
     }
 
-    /// Acknowledges the accepted value once its view number is on disk.
+    /// Sends the answers whose view number is on disk.
     pub(super) fn acknowledge(&mut self, state: &State, cx: &mut Context) {
+        if let Some((to, _)) = self
+            .withheld
+            .take_if(|(_, view)| state.storage.holds(*view))
+        {
+            self.promise(state, cx, to);
+        }
         if let Some((to, ballot, _)) = self.owed.take_if(|(.., view)| state.storage.holds(*view)) {
             cx.send(to, Message::Accepted { ballot });
         }
     }
+}
+
+/// A proposer of an earlier release would evict a node whose disk is slow.
+fn waits_for_disk(state: &State, peers: Peers, members: impl Iterator<Item = Member>) -> bool {
+    state.protocol_of(peers, members) >= HEALTH_PROTOCOL
 }

@@ -67,7 +67,7 @@ impl Attempt {
         }
     }
 
-    pub(super) fn is_accepting(&self) -> bool {
+    fn is_accepting(&self) -> bool {
         self.accepting.is_some()
     }
 

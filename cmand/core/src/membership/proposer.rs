@@ -143,7 +143,7 @@ impl Proposer {
         let attempt = self.attempt.as_mut()?;
         let mut awaited = attempt.awaited();
         let is_writing = |node: &NodeId| state.disk_of(peers, *node) == Disk::Writing;
-        if attempt.is_accepting() && awaited.iter().any(is_writing) {
+        if awaited.iter().any(is_writing) {
             attempt.progress_at = now;
         }
         let mut others = attempt.targets.iter().filter(|it| config.is_peer(it.node));

@@ -120,7 +120,7 @@ impl State {
         Self {
             announced: self.announced.successor(),
             tie: self.tie.successor(),
-            storage: self.storage.clone(),
+            storage: self.storage.successor(),
             mismatches: take(&mut self.mismatches),
             barred: take(&mut self.barred),
             evidence: take(&mut self.evidence),

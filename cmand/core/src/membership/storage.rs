@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The persistent state: the highest accepted view number, and the digest of the quorum rule.
+//! The persistent state: a view number, and the digest of the quorum rule.
 //!
-//! An acceptor acknowledges a view only when its number is on disk. A node that restarts has lost
-//! the rest of its acceptor state, and the number is what stops it from helping a stale member to
-//! decide a second successor of the same view (`Attempt::outdated`).
+//! An acceptor promises only when a number above the base is on disk, and acknowledges a view only
+//! when its number is. Usually that is one write. A node that restarts has lost both its promise
+//! and its accepted value, and the number is what stops it from helping to decide a second
+//! successor of the same view (`Attempt::outdated`).
 //!
 //! A proposer waits for a slow disk. A node whose write fails, or takes longer than `answer_ms`, is
 //! left out of new views until a write succeeds. The first write is made at startup, so such a node
@@ -23,8 +24,10 @@ const RETRY_MS: u64 = 5000;
 
 #[derive(Debug, Clone)]
 pub(super) struct Storage {
-    /// The highest view number that any incarnation of this node has accepted.
+    /// The highest view number that this incarnation has accepted, or an earlier one has reserved.
     floor: u64,
+    /// The number to store: the floor, or one more than the base of a promised ballot.
+    reserved: u64,
     /// The only configuration with which this node may form a new cluster.
     config: RememberedConfig,
     /// The highest view number that this process has written.
@@ -39,10 +42,19 @@ impl Storage {
     pub(super) fn new(config: &Config) -> Self {
         Self {
             floor: config.view_floor,
+            reserved: config.view_floor,
             config: config.remembered,
             durable: None,
             requested: None,
             error: None,
+        }
+    }
+
+    /// The state of the next incarnation, as if it had read the file.
+    pub(super) fn successor(&self) -> Self {
+        Self {
+            floor: self.reserved,
+            ..self.clone()
         }
     }
 
@@ -59,8 +71,14 @@ impl Storage {
     }
 
     pub(super) fn raise_floor(&mut self, now: Instant, number: u64, out: &mut Output) {
-        if number > self.floor {
-            self.floor = number;
+        self.floor = self.floor.max(number);
+        self.reserve(now, number, out);
+    }
+
+    /// Raises the floor of later incarnations only.
+    pub(super) fn reserve(&mut self, now: Instant, number: u64, out: &mut Output) {
+        if number > self.reserved {
+            self.reserved = number;
             self.request(now, out);
         }
     }
@@ -73,7 +91,7 @@ impl Storage {
     /// Requests the first write, and repeats one that has not succeeded.
     pub(super) fn retry(&mut self, now: Instant, out: &mut Output) {
         let is_due = |(_, last)| now.since(last) >= RETRY_MS;
-        if self.requested.is_none_or(is_due) && !self.holds(self.floor) {
+        if self.requested.is_none_or(is_due) && !self.holds(self.reserved) {
             self.request(now, out);
         }
     }
@@ -84,14 +102,14 @@ impl Storage {
     }
 
     fn write(&self, out: &mut Output) {
-        let (view_floor, config) = (self.floor, self.config);
+        let (view_floor, config) = (self.reserved, self.config);
         out.push(Effect::Remember { view_floor, config });
     }
 
     pub(super) fn note_result(&mut self, result: Result<u64, String>) {
         self.durable = self.durable.max(result.as_ref().ok().copied());
         self.error = result.err();
-        if self.holds(self.floor) {
+        if self.holds(self.reserved) {
             self.requested = None;
         }
     }
@@ -102,7 +120,7 @@ impl Storage {
 
     pub(super) fn disk(&self, env: Env) -> Disk {
         let is_overdue = self.waited_ms(env.now) >= env.config.answer_ms;
-        if self.holds(self.floor) {
+        if self.holds(self.reserved) {
             Disk::Current
         } else if self.durable.is_none() || self.error.is_some() || is_overdue {
             Disk::Failing
@@ -115,7 +133,7 @@ impl Storage {
         let is_slow = self.waited_ms(env.now) >= env.config.answer_ms / 3;
         let waited_s = self.waited_ms(env.now) / 1000;
         match self.error.clone() {
-            _ if self.holds(self.floor) => None,
+            _ if self.holds(self.reserved) => None,
             Some(error) => Some(Warning::StorageFailed { error }),
             None => is_slow.then_some(Warning::StorageSlow { waited_s }),
         }

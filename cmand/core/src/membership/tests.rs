@@ -44,24 +44,28 @@ fn value(number: u64) -> Value {
     }
 }
 
-/// Runs a step on node 1, including its messages to itself.
-fn step<T>(node: &mut Membership, action: impl FnOnce(&mut Membership, &mut Context) -> T) -> T {
-    let (config, detector) = (config(1), Detector::new(START));
-    let transport = Transport::new(config.at(START));
+fn with_context<T>(config: &ActiveConfig, action: impl FnOnce(&mut Context) -> T) -> T {
+    let (detector, transport) = (Detector::new(START), Transport::new(config.at(START)));
     let (result, _) = capture(|out| {
-        let mut cx = Context {
+        action(&mut Context {
             peers: detector.peers(config.at(START), &transport),
             limits: Constraints::default(),
             out,
             messages: Vec::new(),
-        };
-        let result = action(node, &mut cx);
-        while let Some((to, message)) = cx.messages.pop() {
-            assert!(to != config.node || node.handle_message(&mut cx, to, message).is_none());
-        }
-        result
+        })
     });
     result
+}
+
+/// Runs a step on node 1, including its messages to itself.
+fn step<T>(node: &mut Membership, action: impl FnOnce(&mut Membership, &mut Context) -> T) -> T {
+    with_context(&config(1), |cx| {
+        let result = action(node, cx);
+        while let Some((to, message)) = cx.messages.pop() {
+            assert!(to != NodeId(1) || node.handle_message(cx, to, message).is_none());
+        }
+        result
+    })
 }
 
 fn receive(node: &mut Membership, from: u32, message: Message) -> Option<Transition> {
@@ -156,4 +160,76 @@ fn a_new_incarnation_forgets_its_ballots_but_not_the_view_floor_or_barred_nodes(
     assert!(!node.is_busy() && !node.state.skips_wait);
     assert_eq!(node.state.storage.floor(), 2);
     assert!(node.state.barred.contains(NodeId(3), member(3).boot));
+}
+
+/// Five nodes in view 1, whose messages the test delivers. All commits are lost.
+struct Five {
+    nodes: BTreeMap<NodeId, (ActiveConfig, Membership)>,
+    decided: Vec<Value>,
+}
+
+impl Five {
+    fn new() -> Self {
+        let node = |id| (config(id), Membership::new(config(id).at(START)));
+        let mut five = Self {
+            nodes: (1..=5).map(|id| (member(id).node, node(id))).collect(),
+            decided: Vec::new(),
+        };
+        for id in (1..=5).map(NodeId) {
+            let message = Message::Install { value: value(1) };
+            five.step(id, |it, cx| it.handle_message(cx, id, message));
+        }
+        five.decided.clear();
+        five
+    }
+
+    /// Returns the messages that the node sends, with sender and receiver.
+    fn step(
+        &mut self,
+        id: NodeId,
+        action: impl FnOnce(&mut Membership, &mut Context) -> Option<Transition>,
+    ) -> Vec<(NodeId, (NodeId, Message))> {
+        let (config, node) = self.nodes.get_mut(&id).unwrap();
+        with_context(config, |cx| {
+            if let Some(Transition::Install(decided)) = action(node, cx) {
+                self.decided.push(decided.value.clone());
+                node.install(cx, decided);
+            }
+            cx.messages.drain(..).map(|sent| (id, sent)).collect()
+        })
+    }
+
+    /// Runs a ballot of the first member. Only `accepting` receive the second phase.
+    fn ballot(&mut self, members: [u32; 3], accepting: &[u32]) {
+        let mut targets = members.map(|id| self.nodes[&NodeId(id)].0.me()).to_vec();
+        targets.sort_by_key(|it| it.node);
+        let mut queue = self.step(NodeId(members[0]), |it, cx| {
+            it.proposer.begin(&it.state, &it.acceptor, cx, targets);
+            None
+        });
+        while let Some((from, (to, message))) = queue.pop() {
+            let is_lost = matches!(message, Message::Commit { .. })
+                || matches!(message, Message::Accept { .. }) && !accepting.contains(&to.0);
+            if !is_lost {
+                queue.extend(self.step(to, |it, cx| it.handle_message(cx, from, message)));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_promise_that_is_lost_in_a_restart_does_not_give_a_view_two_successors() {
+    let mut five = Five::new();
+    five.ballot([4, 5, 3], &[4]);
+    let (config, node) = five.nodes.get_mut(&NodeId(3)).unwrap();
+    config.advance_incarnation();
+    capture(|out| node.restart(config.at(START), out));
+    // This ballot is lower than the one that node 3 has promised.
+    five.ballot([1, 2, 3], &[1, 2, 3]);
+    five.ballot([4, 5, 2], &[4, 5, 2]);
+    let members = |view: &Value| Vec::from_iter(view.nodes().map(|it| it.0));
+    assert_eq!(
+        Vec::from_iter(five.decided.iter().map(members)),
+        [[3, 4, 5]]
+    );
 }

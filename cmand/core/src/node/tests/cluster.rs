@@ -89,7 +89,7 @@ pub(super) struct Node {
     pub(super) core: Option<Core>,
     pub(super) paused_until: Option<Instant>,
     pub(super) held: Vec<(Endpoint, Vec<u8>)>,
-    floor: u64,
+    pub(super) floor: u64,
     remembered: RememberedConfig,
     /// The nodes in its file; all, unless it has one of its own.
     pub(super) file: BTreeSet<NodeId>,

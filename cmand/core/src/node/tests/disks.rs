@@ -42,6 +42,7 @@ fn a_slow_disk_delays_a_view_and_evicts_nobody() {
         cluster.crash(NodeId(5));
         cluster.run(ANSWER_MS - DETECTION_MS);
         assert_eq!(members(&cluster, 2), [1, 2, 3, 4, 5]);
+        assert_eq!(cluster.core(2).membership.pending(), None, "promised early");
         let troubles = cluster.core(slow).status(cluster.now).troubles;
         assert!(
             troubles[0].contains("has not finished after"),

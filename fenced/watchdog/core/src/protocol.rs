@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The control protocol of fenced-watchdog, in the framing of `cluster_rt::client`.
+//!
+//! Every request is answered with a [`Status`] or a refusal. Closing a connection changes nothing.
+//! The daemon reads no configuration: [`Arm`] carries all settings.
+
+use std::path::PathBuf;
+
+use cmand_view::Incarnation;
+use serde::Deserialize;
+use serde::Serialize;
+
+use crate::holder::Phase;
+use crate::terms::Terms;
+
+/// The name of the daemon and of its unit.
+pub const DAEMON: &str = "fenced-watchdog";
+
+/// The default path of the control socket.
+pub const SOCKET: &str = "/run/cluster/fenced-watchdog.sock";
+
+/// A request. Only root can connect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    /// Checks the disks, starts the device and calls [`crate::Holder::arm`].
+    Arm(Arm),
+    /// Calls [`crate::Holder::renew`].
+    Renew {
+        /// The incarnation that armed.
+        incarnation: Incarnation,
+        /// The start of the lease, in milliseconds of `CLOCK_BOOTTIME`.
+        granted_ms: u64,
+    },
+    /// Calls [`crate::Holder::disarm`], and stops the device.
+    Disarm {
+        /// The incarnation that armed.
+        incarnation: Incarnation,
+    },
+    /// Changes nothing.
+    Status,
+}
+
+/// The settings of one incarnation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arm {
+    /// The incarnation of cmand.
+    pub incarnation: Incarnation,
+    /// The node's name, which selects its slot on the disks.
+    pub node: String,
+    /// The watchdog device.
+    pub device: PathBuf,
+    /// The terms. A device that cannot keep to the timeout is refused.
+    pub terms: Terms,
+    /// The operator guarantees that this node, if it is a virtual machine, is never paused.
+    pub allow_guest: bool,
+    /// Up to three poison-pill disks.
+    pub disks: Vec<Disk>,
+}
+
+/// A poison-pill disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disk {
+    /// The block device.
+    pub path: PathBuf,
+    /// The UUID that its header must have, with hyphens.
+    pub uuid: String,
+}
+
+/// The state of the daemon after a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Status {
+    /// Whether the device is fed, and why.
+    pub phase: Phase,
+    /// The armed terms.
+    pub terms: Option<Terms>,
+    /// The remaining time of the lease.
+    pub lease_left_ms: Option<u64>,
+    /// One message for each disk that gives no lease.
+    pub warnings: Vec<String>,
+}

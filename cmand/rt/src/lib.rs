@@ -10,6 +10,7 @@ pub mod daemon;
 pub mod exit;
 pub mod files;
 pub mod frame;
+pub mod guest;
 #[cfg(feature = "daemon")]
 pub mod keeper;
 pub mod key;

@@ -4,19 +4,9 @@
 //! A host pauses its guests for snapshots, migrations and maintenance, and the other nodes cannot
 //! tell such a pause from a failure.
 
+use cluster_rt::guest::is_guest;
 use cmand_config::Config;
 use cmand_config::DETECTION_MS;
-
-/// Words by which hypervisors identify themselves in the firmware's vendor and product names.
-const PLATFORMS: [&str; 7] = [
-    "Amazon EC2",
-    "Google Compute Engine",
-    "KVM",
-    "OpenStack",
-    "QEMU",
-    "VMware",
-    "Virtual",
-];
 
 /// The warning for this machine, if any.
 pub(super) fn warning(config: &Config) -> Option<String> {
@@ -34,18 +24,6 @@ fn warning_on(config: &Config, read: impl Fn(&str) -> String) -> Option<String> 
              fenced; set detection_ms in [cluster] to 5000 or more, and to 30000 in a public cloud"
         )
     })
-}
-
-fn is_guest(read: impl Fn(&str) -> String) -> bool {
-    let cpus = read("/proc/cpuinfo");
-    // On x86 the processor's flags are conclusive, also for a cloud's bare-metal instances.
-    if let Some(flags) = cpus.lines().find(|line| line.starts_with("flags")) {
-        return flags.split_whitespace().any(|flag| flag == "hypervisor");
-    }
-    let firmware = read("/sys/class/dmi/id/sys_vendor") + &read("/sys/class/dmi/id/product_name");
-    PLATFORMS.iter().any(|name| firmware.contains(name))
-        || !read("/sys/hypervisor/type").is_empty()
-        || !read("/proc/device-tree/hypervisor/compatible").is_empty()
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ pub mod lock_wire;
 pub mod metadata;
 pub mod netlink;
 pub mod packets;
+pub mod pill_disk;
 
 use std::sync::OnceLock;
 
@@ -34,7 +35,7 @@ pub struct Target {
 }
 
 /// All targets, by which tests and tools find them.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 11] = [
     Target {
         name: "groupd_requests",
         run: groupd_requests::run,
@@ -74,6 +75,11 @@ pub const TARGETS: [Target; 10] = [
         name: "control",
         run: control::run,
         seeds: control::seeds,
+    },
+    Target {
+        name: "pill_disk",
+        run: pill_disk::run,
+        seeds: pill_disk::seeds,
     },
     Target {
         name: "config",

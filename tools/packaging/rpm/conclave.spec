@@ -75,7 +75,7 @@ fi
 %preun base
 if [ "$1" -eq 0 ]; then
     %{_libexecdir}/%{name}/deactivate || exit 1
-    systemctl --no-reload disable cmand.service fenced.service groupd.service || :
+    systemctl --no-reload disable cmand.service fenced.service fenced-watchdog.service groupd.service || :
 fi
 
 %files
@@ -97,6 +97,7 @@ fi
 %{_libexecdir}/%{name}
 %{_unitdir}/cmand.service
 %{_unitdir}/fenced.service
+%{_unitdir}/fenced-watchdog.service
 %{_unitdir}/groupd.service
 %{_mandir}/man5/*.5*
 %{_mandir}/man8/cman*

@@ -52,6 +52,7 @@ stop dlm_controld.service
 --no-reload disable dlm_controld.service
 stop fenced.service
 stop cmand.service
---no-reload disable cmand.service fenced.service groupd.service
+stop fenced-watchdog.service
+--no-reload disable cmand.service fenced.service fenced-watchdog.service groupd.service
 END
 test ! -e /usr/sbin/cmand

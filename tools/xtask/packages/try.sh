@@ -17,7 +17,7 @@ test -z "$(dpkg -L conclave-base | grep -E '(sbin|man8)/dlm_')"
 dpkg -i /mnt/out/conclave_*.deb
 test -z "$(files | comm -13 /tmp/before - | grep -E '^/etc/(systemd|corosync)')"
 for program in cmand groupd fenced dlm_controld fence_conclave fence_vm cman_tool dlm_tool \
-	fence_tool; do
+	fence_tool fenced-watchdog; do
 	$program --version
 	man --warnings=all --where "$program"
 done
@@ -28,7 +28,7 @@ cp /usr/share/doc/conclave/examples/cluster.toml /etc/cluster
 chmod 0600 /etc/cluster/cluster.toml
 cman_tool config check --node n1 --json >/tmp/checked || grep -q fence_ipmilan /tmp/checked
 cman_tool keygen
-units="cmand.service groupd.service fenced.service dlm_controld.service"
+units="cmand.service groupd.service fenced.service fenced-watchdog.service dlm_controld.service"
 (cd /usr/lib/systemd/system && systemd-analyze verify --man=no $units)
 systemd-analyze security --offline=true --threshold=40 --no-pager \
 	cmand.service groupd.service dlm_controld.service

@@ -13,11 +13,12 @@ use crate::paths::Layout;
 use crate::run;
 
 /// Prefixes of the paths that the package checks guard.
-const PACKAGES: [&str; 12] = [
+const PACKAGES: [&str; 13] = [
     "cmand/systemd/",
     "dlm_controld/systemd/",
     "docs/guide.md",
     "fenced/systemd/",
+    "fenced/watchdog/systemd/",
     "tools/packaging/",
     "tools/xtask/kernel/tree.sh",
     "tools/xtask/packages/",

@@ -13,10 +13,11 @@ use anyhow::ensure;
 use crate::paths::Layout;
 
 /// Programs, and where their pages are.
-pub(crate) const PAGES: [(&str, &str); 9] = [
+pub(crate) const PAGES: [(&str, &str); 10] = [
     ("cmand", "cmand/man/cmand.8"),
     ("groupd", "cmand/groupd/man/groupd.8"),
     ("fenced", "fenced/man/fenced.8"),
+    ("fenced-watchdog", "fenced/watchdog/man/fenced-watchdog.8"),
     (
         "fence_conclave",
         "fenced/fence_conclave/man/fence_conclave.8",

@@ -27,7 +27,7 @@ use crate::step::seconds;
 
 /// Our programs; each is a package of the workspace with a program of the same name. The last three
 /// are of tests and benches.
-const PROGRAMS: [&str; 12] = [
+const PROGRAMS: [&str; 13] = [
     "cmand",
     "fenced",
     "dlm_controld",
@@ -36,6 +36,7 @@ const PROGRAMS: [&str; 12] = [
     "dlm_tool",
     "fence_tool",
     "groupd",
+    "fenced-watchdog",
     "fence_conclave",
     "dlm-steer",
     "dlm-forge",
@@ -43,7 +44,7 @@ const PROGRAMS: [&str; 12] = [
 ];
 
 /// The programs that users get.
-pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(9).0;
+pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(10).0;
 
 /// The programs of the oldest supported release.
 pub(crate) const RELEASED: &[&str] = PROGRAMS.split_at(7).0;

@@ -38,10 +38,11 @@ const SYSTEM: [(&str, &str); 3] = [
 ];
 
 /// The programs that have a systemd unit, and their directories.
-const DAEMONS: [(&str, &str); 4] = [
+const DAEMONS: [(&str, &str); 5] = [
     ("cmand", "cmand"),
     ("groupd", "cmand/groupd"),
     ("fenced", "fenced"),
+    ("fenced-watchdog", "fenced/watchdog"),
     ("dlm_controld", "dlm_controld"),
 ];
 

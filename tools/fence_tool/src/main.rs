@@ -6,10 +6,12 @@
 //! Results go to standard output, and diagnostics to standard error. The exit status is 0 for
 //! success, 1 for a failure, and 2 for a negative result.
 
+mod disk;
 mod join;
 mod metadata;
 mod render;
 mod wait;
+mod watchdog;
 
 use std::io::BufRead;
 use std::io::Write;
@@ -120,6 +122,12 @@ enum Command {
     },
     /// Wait until this node is in the fence domain, which fenced joins when it starts
     Join(join::Limits),
+    /// Show or test this node's watchdog
+    #[command(subcommand)]
+    Watchdog(watchdog::Command),
+    /// Create or list a poison-pill disk
+    #[command(subcommand)]
+    Disk(disk::Command),
     /// Print the daemon's debug log
     Dump,
     /// Print the JSON schema of a command's output
@@ -169,12 +177,19 @@ enum Command {
 }
 
 const SCHEMAS: &schema::Schemas = &[
+    ("disk add", schema::of::<disk::Listing>),
+    ("disk create", schema::of::<disk::Listing>),
+    ("disk list", schema::of::<disk::Listing>),
     ("dump", schema::of::<Vec<String>>),
     ("history", schema::of::<Vec<fenced_client::Past>>),
     ("ls", schema::of::<render::Listed>),
     ("metadata", schema::of::<Agent>),
     ("plan", schema::of::<Plan>),
     ("test", schema::of::<Vec<Tested>>),
+    (
+        "watchdog status",
+        schema::of::<watchdog_core::protocol::Status>,
+    ),
     ("why", schema::of::<fenced_client::Why>),
 ];
 
@@ -238,6 +253,20 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Metadata { agent } => {
             let agent = Agent::ask(agent)?;
             show(options, out, &agent, |out| agent.render(out))?;
+        }
+        Command::Watchdog(command) => {
+            let holder = watchdog::Holder::beside(&options.socket, limit(options));
+            match command {
+                watchdog::Command::Status => {
+                    let status = holder.status()?;
+                    show(options, out, &status, |out| watchdog::render(out, &status))?;
+                }
+                watchdog::Command::Test(test) => holder.test(test, out, reset_confirmed)?,
+            }
+        }
+        Command::Disk(command) => {
+            let listing = command.run()?;
+            show(options, out, &listing, |out| listing.render(out))?;
         }
         Command::Dump => {
             let Reply::Dump(text) = ask(options, &Request::Dump)? else {
@@ -412,6 +441,16 @@ fn unfenced(node: &fenced_client::Node) -> anyhow::Result<bool> {
     said()
 }
 
+/// Asks the operator to type the word, for a test of the watchdog.
+fn reset_confirmed() -> anyhow::Result<bool> {
+    tell(&format!(
+        "THIS NODE WILL BE RESET by its watchdog, without a shutdown.\n\
+         Unsaved data will be lost, and interrupting this command does not prevent the reset.\n\
+         To reset it, type \"{CONFIRMATION}\": "
+    ));
+    said()
+}
+
 /// Whether the operator types the word.
 fn said() -> anyhow::Result<bool> {
     let Some(word) = typed()? else {
@@ -461,7 +500,7 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        let silent = ["join", "fence", "unfence", "ack"];
+        let silent = ["join", "fence", "unfence", "ack", "watchdog test"];
         cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &silent);
     }
 }

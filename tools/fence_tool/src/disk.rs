@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `fence_tool disk`: formats and lists poison-pill disks, without a daemon.
+
+use std::io;
+use std::io::Write;
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use pill_disk::format::Table;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Format a blank disk in sbd's format, with a slot for each node
+    Create {
+        /// Block device of at least 4 MiB
+        device: PathBuf,
+        /// Names of the nodes
+        #[arg(value_name = "NAME", required = true)]
+        nodes: Vec<String>,
+        /// Longest fencing wait that the disk allows; `sbd message` waits this long
+        #[arg(long, value_name = "SECONDS", default_value_t = 30,
+              value_parser = clap::value_parser!(u32).range(5..=3600))]
+        msgwait: u32,
+    },
+    /// Add slots for more nodes
+    Add {
+        /// Block device
+        device: PathBuf,
+        /// Names of the nodes
+        #[arg(value_name = "NAME", required = true)]
+        nodes: Vec<String>,
+    },
+    /// Show the UUID, the slots and their messages
+    List {
+        /// Block device
+        device: PathBuf,
+    },
+}
+
+impl Command {
+    pub(crate) fn run(&self) -> Result<Listing, pill_disk::Error> {
+        let table = match self {
+            Self::Create {
+                device,
+                nodes,
+                msgwait,
+            } => pill_disk::create(device, *msgwait, nodes),
+            Self::Add { device, nodes } => pill_disk::add(device, nodes),
+            Self::List { device } => pill_disk::read(device),
+        };
+        table.map(|table| Listing::new(&table))
+    }
+}
+
+/// The content of a poison-pill disk.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Listing {
+    /// The UUID by which the configuration identifies the disk.
+    uuid: String,
+    /// The longest fencing wait that the disk allows, in seconds.
+    msgwait_s: u32,
+    /// The slots in use.
+    slots: Vec<Slot>,
+}
+
+/// A node's slot and mailbox.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Slot {
+    /// The position, from 0.
+    index: usize,
+    /// The node's name.
+    node: String,
+    /// The message, by sbd's name for it; `clear` if there is none.
+    message: String,
+    /// The name of the message's sender, or empty.
+    sender: String,
+    /// Another slot has the same name, so the disk is refused for this node.
+    duplicate: bool,
+}
+
+impl Listing {
+    fn new(table: &Table) -> Self {
+        let slots = table.slots.iter().map(|slot| Slot {
+            index: slot.index,
+            node: slot.node.clone(),
+            message: slot.message.command.to_string(),
+            sender: slot.message.sender.clone(),
+            duplicate: table.slot(&slot.node).is_err(),
+        });
+        Self {
+            uuid: table.header.uuid.to_string(),
+            msgwait_s: table.header.msgwait_s,
+            slots: slots.collect(),
+        }
+    }
+
+    pub(crate) fn render(&self, out: &mut impl Write) -> io::Result<()> {
+        writeln!(out, "uuid      {}", self.uuid)?;
+        writeln!(out, "msgwait   {} s", self.msgwait_s)?;
+        for slot in &self.slots {
+            write!(out, "slot {:<4} {} {}", slot.index, slot.node, slot.message)?;
+            if !slot.sender.is_empty() {
+                write!(out, " from {}", slot.sender)?;
+            }
+            if slot.duplicate {
+                write!(out, " (unusable: the node has two slots)")?;
+            }
+            writeln!(out)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pill_disk::format;
+
+    use super::*;
+
+    #[test]
+    fn a_listing_shows_pills_and_duplicate_names() {
+        let header = format::Header {
+            slots: 255,
+            sector_size: 512,
+            watchdog_s: 5,
+            msgwait_s: 10,
+            uuid: Default::default(),
+        };
+        let [n1, n2] = ["n1", "n2"].map(|node| format::Slot::encode(node, None));
+        let (clear, mut pill) = ([0; _], n2);
+        pill[0] = 2;
+        let table = Table::decode(header, &[n1, pill, n2, clear, clear, clear, n2, clear]);
+        let mut text = Vec::new();
+        Listing::new(&table).render(&mut text).unwrap();
+        assert_eq!(
+            String::from_utf8(text).unwrap(),
+            "uuid      00000000-0000-0000-0000-000000000000\n\
+             msgwait   10 s\n\
+             slot 0    n1 reset from n2\n\
+             slot 1    n2 clear (unusable: the node has two slots)\n\
+             slot 3    n2 clear (unusable: the node has two slots)\n"
+        );
+    }
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `fence_tool watchdog`: shows and tests this node's watchdog, through fenced-watchdog.
+
+use std::io;
+use std::io::Write;
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use anyhow::bail;
+use anyhow::ensure;
+use clap::Args;
+use clap::Subcommand;
+use cmand_client::Incarnation;
+use nix::time::ClockId;
+use watchdog_core::Phase;
+use watchdog_core::Terms;
+use watchdog_core::protocol;
+use watchdog_core::protocol::Arm;
+use watchdog_core::protocol::Request;
+use watchdog_core::protocol::Status;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Show whether the watchdog is armed, its lease and any failed disks
+    Status,
+    /// Let the watchdog expire. THIS RESETS THE NODE
+    Test(Test),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Test {
+    /// Watchdog device
+    #[arg(long, value_name = "PATH", default_value = "/dev/watchdog")]
+    device: PathBuf,
+    /// Timeout of the device
+    #[arg(long, value_name = "SECONDS", default_value_t = Terms::DEFAULT.timeout_ms / 1000,
+          value_parser = clap::value_parser!(u32).range(1..=600))]
+    seconds: u32,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+/// The control socket of fenced-watchdog.
+pub(crate) struct Holder {
+    socket: PathBuf,
+    limit: Duration,
+}
+
+impl Holder {
+    /// The socket in the directory of fenced's.
+    pub(crate) fn beside(fenced: &Path, limit: Duration) -> Self {
+        let socket = fenced.with_file_name(format!("{}.sock", protocol::DAEMON));
+        Self { socket, limit }
+    }
+
+    pub(crate) fn status(&self) -> Result<Status> {
+        self.call(&Request::Status)
+    }
+
+    fn call(&self, request: &Request) -> Result<Status> {
+        let call = cluster_rt::client::call::<_, _, ()>;
+        Ok(call(protocol::DAEMON, &self.socket, self.limit, request)?)
+    }
+
+    /// Arms the watchdog as cmand does, and lets one lease expire. Returns only with an error.
+    pub(crate) fn test(
+        &self,
+        test: &Test,
+        out: &mut impl Write,
+        confirm: impl FnOnce() -> Result<bool>,
+    ) -> Result<()> {
+        ensure!(
+            self.status()?.phase == Phase::Disarmed,
+            "the watchdog is in use; stop cmand on this node first"
+        );
+        ensure!(test.yes || confirm()?, "not confirmed; nothing was done");
+        nix::unistd::sync();
+        let incarnation = Incarnation(std::process::id().into());
+        let terms = Terms {
+            lease_ms: 1000,
+            timeout_ms: test.seconds * 1000,
+            ..Terms::DEFAULT
+        };
+        self.call(&Request::Arm(Arm {
+            incarnation,
+            node: String::new(),
+            device: std::path::absolute(&test.device)?,
+            terms,
+            allow_guest: true,
+            disks: Vec::new(),
+        }))?;
+        let survived = self.expire(incarnation, terms, out);
+        self.call(&Request::Disarm { incarnation })?;
+        bail!(
+            "the watchdog did not reset this node within {} ms, and was disarmed; do not use it \
+             for fencing",
+            survived?
+        )
+    }
+
+    /// Counts aloud, and returns the time without feeding that the node should not have survived.
+    fn expire(&self, incarnation: Incarnation, terms: Terms, out: &mut impl Write) -> Result<u64> {
+        let granted_ms = now_ms()?;
+        self.call(&Request::Renew {
+            incarnation,
+            granted_ms,
+        })?;
+        let nominal_ms = u64::from(terms.timeout_ms + terms.reset_ms);
+        let limit_ms = nominal_ms * (100 + u64::from(terms.drift_percent)) / 100;
+        loop {
+            match now_ms()?.checked_sub(granted_ms + u64::from(terms.lease_ms)) {
+                Some(unfed_ms) if unfed_ms >= limit_ms => return Ok(limit_ms),
+                Some(unfed_ms) => writeln!(out, "running {unfed_ms} ms after the lease ended")?,
+                None => {}
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+}
+
+fn now_ms() -> Result<u64> {
+    Ok(Duration::from(ClockId::CLOCK_BOOTTIME.now()?).as_millis() as u64)
+}
+
+pub(crate) fn render(out: &mut impl Write, status: &Status) -> io::Result<()> {
+    writeln!(out, "watchdog  {}", status.phase)?;
+    if let Some(left_ms) = status.lease_left_ms {
+        writeln!(out, "lease     {left_ms} ms left")?;
+    }
+    if let Some(terms) = status.terms {
+        writeln!(out, "wait      {terms}")?;
+    }
+    let mut warnings = status.warnings.iter();
+    warnings.try_for_each(|warning| writeln!(out, "warning   {warning}"))
+}

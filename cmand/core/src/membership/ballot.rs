@@ -14,6 +14,7 @@ use crate::Member;
 use crate::NodeId;
 use crate::ViewId;
 use crate::env::ActiveConfig;
+use crate::env::Env;
 use crate::event::Eviction;
 use crate::order::last_fetched;
 use crate::wire::Ballot;
@@ -107,15 +108,31 @@ impl Attempt {
     }
 
     /// Records a promise, and returns whether it was expected.
-    pub(super) fn note_promise(&mut self, now: Instant, from: NodeId, mut new: Promise) -> bool {
-        if self.is_accepting() || self.targets.iter().all(|target| target.node != from) {
+    pub(super) fn note_promise(
+        &mut self,
+        state: &State,
+        env: Env,
+        from: NodeId,
+        mut new: Promise,
+    ) -> bool {
+        let Some(target) = self.targets.iter().find(|target| target.node == from) else {
+            return false;
+        };
+        // A member that installs the base after it has accepted a successor would forget that
+        // value. It learns the base from heartbeats, and promises again.
+        let lacks_base = new.base.is_none() && state.is_member(from, target.incarnation);
+        if self.is_accepting() || lacks_base {
             return false;
         }
-        new.pending.take_if(|(_, value)| value.base != self.base);
+        // A ballot without quorum must not complete one that needed it.
+        let ground = || state.ground(env.config, &self.targets, state.leaving());
+        new.pending.take_if(|(_, value)| {
+            value.base != self.base || value.quorate && ground() == Some(Ground::Leaves)
+        });
         let old = self.promises.get(&from);
         if old.is_some_and(|old| old.received < new.received) {
             // Catching up can take long on a lossy network.
-            self.progress_at = now;
+            self.progress_at = env.now;
         }
         self.promises.insert(from, new);
         true

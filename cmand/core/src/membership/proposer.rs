@@ -179,7 +179,7 @@ impl Proposer {
         promise: Promise,
     ) -> Option<Transition> {
         let attempt = self.attempt(ballot)?;
-        let is_expected = attempt.note_promise(cx.peers.now, from, promise);
+        let is_expected = attempt.note_promise(state, cx.peers.env(), from, promise);
         is_expected.then(|| self.advance(state, cx))?
     }
 

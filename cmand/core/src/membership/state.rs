@@ -291,7 +291,8 @@ impl State {
     ) -> Option<Ground> {
         let (members, departed) = (self.arrivals(next), self.departures(next, leaving));
         let proposal = self.proposal(self.view.is_none(), &members, &departed);
-        config.rule().decide(&proposal)
+        let ground = config.rule().decide(&proposal);
+        ground.filter(|it| !it.is_half() || self.value().is_none_or(|view| view.quorate))
     }
 
     /// The members of the next view, and whether each joins in it.

@@ -73,10 +73,22 @@ fn receive(node: &mut Membership, from: u32, message: Message) -> Option<Transit
 }
 
 fn in_first_view() -> Membership {
+    in_view(value(1))
+}
+
+/// Nodes 1 and 2, after the others have left.
+fn in_inquorate_view() -> Membership {
+    let mut view = value(2);
+    view.members.truncate(2);
+    view.quorate = false;
+    in_view(view)
+}
+
+fn in_view(value: Value) -> Membership {
     let mut node = Membership::new(config(1).at(START));
-    let message = Message::Install { value: value(1) };
+    let message = Message::Install { value };
     let Some(Transition::Install(decided)) = receive(&mut node, 2, message) else {
-        panic!("view 1 is legal");
+        panic!("the view is legal");
     };
     step(&mut node, |node, cx| node.install(cx, decided));
     node
@@ -160,6 +172,50 @@ fn a_new_incarnation_forgets_its_ballots_but_not_the_view_floor_or_barred_nodes(
     assert!(!node.is_busy() && !node.state.skips_wait);
     assert_eq!(node.state.storage.floor(), 2);
     assert!(node.state.barred.contains(NodeId(3), member(3).boot));
+}
+
+/// Node 1 proposes a view with node 2, which promises. Returns the value of the second phase.
+fn proposed_to_two(base: Option<ViewId>, pending: Option<Value>) -> Option<Value> {
+    let mut node = in_inquorate_view();
+    step(&mut node, |it, cx| {
+        it.proposer
+            .begin(&it.state, &it.acceptor, cx, vec![member(1), member(2)])
+    });
+    let promise = Message::Promise {
+        ballot: ballot(1, 1),
+        base,
+        received: 0,
+        floor: 0,
+        pending: pending.map(|value| (ballot(0, 2), value)),
+    };
+    receive(&mut node, 2, promise);
+    node.pending().cloned()
+}
+
+#[test]
+fn the_promise_of_a_member_counts_only_once_it_has_installed_the_base() {
+    assert_eq!(proposed_to_two(None, None), None);
+    assert!(proposed_to_two(Some(value(2).id), None).is_some());
+}
+
+#[test]
+fn a_ballot_without_quorum_adopts_no_quorate_value() {
+    let base = Some(value(2).id);
+    let proposed = proposed_to_two(base, Some(Value { base, ..value(3) }));
+    assert!(!proposed.unwrap().quorate);
+}
+
+#[test]
+fn the_tie_breaker_does_not_restore_the_quorum_of_an_inquorate_view() {
+    let config = ActiveConfig::new(crate::Config {
+        expected_votes: 4,
+        ties: crate::Ties::Breaker(cmand_quorum::Breaker::Lowest),
+        ..config(1).clone()
+    });
+    let half = [member(1), member(2)];
+    let ground = |node: Membership| node.state.ground(&config, &half, node.state.leaving());
+    assert!(ground(in_first_view()).is_some());
+    assert_eq!(ground(in_inquorate_view()), None);
 }
 
 /// Five nodes in view 1, whose messages the test delivers. All commits are lost.

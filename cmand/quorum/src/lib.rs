@@ -14,6 +14,12 @@
 //!    incarnation and boot that V names.
 //! c. **Tie-breaker**: they have exactly half, their voters are in V in the same incarnations, and
 //!    one of them is the tie-breaker among the voters of V.
+//! d. **Witness**: they have exactly half, their voters are in V in the same incarnations, V is
+//!    quorate, and the witness has granted V to these voters. It grants a view to one set, durably.
+//! e. **Unopposed**: like (d), but without a grant, because a voter of the other half is not in V
+//!    or has left cleanly.
+//!
+//! A rule allows (b), or (c), or (d) and (e), and never a mixture.
 //!
 //! Otherwise the members may only drop nodes that left cleanly, and the new view is inquorate.
 //! A ballot records what happened to each member of V, so every acceptor checks the same facts.
@@ -22,8 +28,8 @@
 //! clusters. The one exception: one of two voters starts alone if an operator fences the other, or
 //! confirms that it is off, after this incarnation began.
 //!
-//! A member of a quorate view has quorum while it reaches a majority or, in a view decided by (b)
-//! or (c), all voters of the view ([`Rule::votes_to_act`]).
+//! A member of a quorate view has quorum while it reaches a majority or, in a view decided by a
+//! half, all voters of the view ([`Rule::votes_to_act`]).
 //!
 //! # Why V has only one quorate successor
 //! Paxos makes two ballots decide the same value if they share a node that remembers the first.
@@ -38,6 +44,14 @@
 //!   its leave was agreed.
 //! - *a and c* intersect, and *c and c* share the tie-breaker, which V determines. The voters of
 //!   (c) have not restarted since V, so they remember.
+//! - *a and d or e* intersect in a voter that has not restarted before its half decided. So do two
+//!   halves, unless they are complements and V has all voters. That leaves the next two cases.
+//! - *Complements, and V's total order has no leave of a voter*. Both need (d), and only one has
+//!   the grant. A grant never expires, so it does not matter when it arrives.
+//! - *Complements, and it has one*. The voter with the first such leave promises to neither half.
+//!   It asked to leave before any promise, because a promise freezes its order. Until it delivers
+//!   its leave it has delivered no other, so it sees a ballot that needs (d), and a node that has
+//!   asked to leave ignores those. Afterwards it ignores all ballots.
 //!
 //! An inquorate successor can coexist with a quorate one: a node learns that all others have left,
 //! while these need one more view to complete their leave. Only (a) restores its quorum
@@ -63,6 +77,9 @@
 //!
 //! If the new rule has two voters, one decides alone by (b). The other is fenced then, and the two
 //! together intersect every old majority, so the rest of V cannot act.
+//!
+//! The identity of the witness is part of the rule, so only one witness is ever asked about a view.
+//! Adding, replacing or removing it needs a majority, but no answer from either witness.
 //!
 //! # Absent nodes
 //! Removing the votes of an absent node is such a change. The node knows only an older rule, but

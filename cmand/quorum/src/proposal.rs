@@ -8,6 +8,8 @@ use crate::NodeId;
 pub struct Proposal {
     /// The view has no predecessor.
     pub is_first: bool,
+    /// The view has a predecessor, which is quorate.
+    pub follows_quorate: bool,
     /// An operator has waived `wait_for_all`.
     pub skips_wait: bool,
     /// The members of the view and of its predecessor. A restarted node is listed twice: its old
@@ -16,10 +18,11 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// A view that has a predecessor.
+    /// A view that has a quorate predecessor.
     pub fn successor(nodes: impl IntoIterator<Item = (NodeId, Role)>) -> Self {
         Self {
             is_first: false,
+            follows_quorate: true,
             skips_wait: false,
             nodes: nodes.into_iter().collect(),
         }
@@ -56,6 +59,11 @@ pub enum Ground {
     Fencing,
     /// They have half of the votes, and the tie-breaker.
     Breaker,
+    /// They have half of the votes, and the other half may be running. The caller must not start
+    /// the ballot before the witness has granted the previous view to their voters.
+    Witness,
+    /// They have half of the votes, and no other half exists that could ask the witness.
+    Unopposed,
     /// They remain after clean leaves, and are inquorate.
     Leaves,
 }
@@ -71,7 +79,9 @@ impl Ground {
     #[must_use]
     pub fn is_quorate(self) -> bool {
         match self {
-            Self::Majority | Self::Fencing | Self::Breaker => true,
+            Self::Majority | Self::Fencing | Self::Breaker | Self::Witness | Self::Unopposed => {
+                true
+            }
             Self::Leaves => false,
         }
     }

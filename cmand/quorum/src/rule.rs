@@ -100,7 +100,8 @@ impl Rule {
         let no_voter = |roles| voters(roles).next().is_none();
         match (&self.ties, proposal.is_first) {
             (Ties::Nobody, _) | (Ties::Breaker(_), true) => None,
-            (Ties::Fencing, true) => self
+            (Ties::Witness(_), true) if self.voters().count() != 2 => None,
+            (Ties::Fencing | Ties::Witness(_), true) => self
                 .all_voters(proposal, &[Stays, Joins, Fenced])
                 .then_some(Ground::Fencing),
             (Ties::Fencing, false) => no_voter(&[Joins, Failed]).then_some(Ground::Fencing),
@@ -108,6 +109,15 @@ impl Rule {
                 let breaker = breaker.choose(voters(&[Stays, Left, Fenced, Failed]))?;
                 let stays = proposal.nodes.contains(&(breaker, Stays));
                 (stays && no_voter(&[Joins])).then_some(Ground::Breaker)
+            }
+            (Ties::Witness(_), false) => {
+                // A fenced voter may have asked the witness before it was fenced.
+                let ground = if self.has_half(voters(&[Fenced, Failed])) {
+                    Ground::Witness
+                } else {
+                    Ground::Unopposed
+                };
+                (proposal.follows_quorate && no_voter(&[Joins])).then_some(ground)
             }
         }
     }
@@ -122,23 +132,25 @@ impl Rule {
     /// The check is conservative: it may reject a safe change of weighted votes.
     ///
     /// # Errors
-    /// [`ChangeError::TooManyVotes`] or [`ChangeError::TieBreaker`].
+    /// [`ChangeError::TooManyVotes`], [`ChangeError::TieBreaker`] or [`ChangeError::Witness`].
     pub fn overlaps(&self, new: &Self) -> Result<(), ChangeError> {
         // Two disjoint sets together have at most the larger of each node's two vote counts.
         let gains = new.nodes.iter();
         let gains = gains.map(|(node, votes)| votes.saturating_sub(self.votes([*node])));
         let total = self.nodes.values().copied().chain(gains).sum();
         let to_decide = match new.ties {
-            Ties::Breaker(_) => new.half(),
+            Ties::Breaker(_) | Ties::Witness(_) => new.half(),
             // A fenced voter cannot be part of an old majority either.
             Ties::Fencing | Ties::Nobody => new.quorum(),
         };
         if self.quorum() + to_decide > total {
             Ok(())
-        } else if self.quorum() + new.quorum() > total {
-            Err(ChangeError::TieBreaker)
-        } else {
+        } else if self.quorum() + new.quorum() <= total {
             Err(ChangeError::TooManyVotes)
+        } else if matches!(new.ties, Ties::Witness(_)) {
+            Err(ChangeError::Witness)
+        } else {
+            Err(ChangeError::TieBreaker)
         }
     }
 
@@ -180,6 +192,8 @@ pub enum ChangeError {
     TooManyVotes,
     /// An old majority and a new half with the tie-breaker could be disjoint.
     TieBreaker,
+    /// An old majority and a new half with the witness could be disjoint.
+    Witness,
     /// The members would be inquorate by the new rule.
     LosesQuorum {
         /// Their votes by the new rule.
@@ -211,6 +225,10 @@ impl std::fmt::Display for ChangeError {
                 "with auto_tie_breaker, two partitions could both be quorate during this change: \
                  push it without auto_tie_breaker first, then enable auto_tie_breaker in a second \
                  push",
+            ),
+            Self::Witness => f.write_str(
+                "with a witness, two partitions could both be quorate during this change: push it \
+                 without the witness first, then add the witness in a second push",
             ),
             Self::LosesQuorum { votes, quorum } => write!(
                 f,

@@ -13,6 +13,8 @@ pub enum Ties {
     Fencing,
     /// The half with the tie-breaker node continues.
     Breaker(Breaker),
+    /// The half that the witness with this identity names continues.
+    Witness(u128),
 }
 
 impl std::fmt::Display for Ties {
@@ -21,6 +23,7 @@ impl std::fmt::Display for Ties {
         match self {
             Self::Nobody => f.write_str("neither two_node nor auto_tie_breaker"),
             Self::Fencing => f.write_str("two_node"),
+            Self::Witness(id) => write!(f, "the witness {id:032x}"),
             Self::Breaker(Breaker::Lowest) => f.write_str("auto_tie_breaker with the lowest node"),
             Self::Breaker(Breaker::Highest) => {
                 f.write_str("auto_tie_breaker with the highest node")

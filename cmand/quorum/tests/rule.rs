@@ -7,6 +7,7 @@ use cmand_quorum::*;
 const NODES: u32 = 5;
 const LOWEST: Ties = Ties::Breaker(Breaker::Lowest);
 const HIGHEST: Ties = Ties::Breaker(Breaker::Highest);
+const WITNESS: Ties = Ties::Witness(7);
 
 /// A set of nodes: bit 0 is node 1.
 type Set = u32;
@@ -37,7 +38,7 @@ fn rules() -> Vec<Rule> {
     let mut rules = Vec::new();
     for code in 1..3_u32.pow(NODES) {
         let votes: Vec<u32> = (0..NODES).map(|at| code / 3_u32.pow(at) % 3).collect();
-        for ties in [Ties::Nobody, LOWEST, HIGHEST, first_of(&[4, 2])] {
+        for ties in [Ties::Nobody, LOWEST, HIGHEST, first_of(&[4, 2]), WITNESS] {
             let mut rule = rule(&votes, ties);
             rules.push(rule.clone());
             rule.expected_votes += 1;
@@ -49,13 +50,13 @@ fn rules() -> Vec<Rule> {
 }
 
 /// The sets that can decide a quorate successor of `view`, or a first view if it is empty, while
-/// the other nodes keep running.
-fn deciders(rule: &Rule, view: Set) -> Vec<Set> {
-    // Only `two_node` may depend on what a partition believes about the other nodes.
-    let fates = if rule.ties == Ties::Fencing {
-        &[Failed][..]
-    } else {
-        &[Failed, Fenced, Left]
+/// the other nodes keep running. `is_granted` is the answer of the witness.
+fn deciders(rule: &Rule, view: Set, is_granted: bool) -> Vec<Set> {
+    // The false beliefs about the other nodes that the rule must tolerate.
+    let fates = match rule.ties {
+        Ties::Fencing => &[Failed][..],
+        Ties::Witness(_) => &[Failed, Fenced],
+        Ties::Nobody | Ties::Breaker(_) => &[Failed, Fenced, Left],
     };
     let decides = |set: Set, fate: Role| {
         let roles = [
@@ -66,7 +67,8 @@ fn deciders(rule: &Rule, view: Set) -> Vec<Set> {
         let roles = roles.map(|(set, role)| nodes(set).map(move |node| (node, role)));
         let mut proposal = Proposal::successor(roles.into_iter().flatten());
         proposal.is_first = view == 0;
-        rule.decide(&proposal).is_some_and(Ground::is_quorate)
+        let holds = |it: Ground| it.is_quorate() && (it != Ground::Witness || is_granted);
+        rule.decide(&proposal).is_some_and(holds)
     };
     (0..=ALL)
         .filter(|set| fates.iter().any(|fate| decides(*set, *fate)))
@@ -84,8 +86,9 @@ fn no_two_disjoint_sets_decide() {
         let views = (0..=ALL).map(|view| (view, false));
         for (view, wait_for_all) in views.chain([(0, true), (ALL, true)]) {
             rule.wait_for_all = wait_for_all;
-            let sets = deciders(&rule, view);
-            assert!(intersect(&sets, &sets), "{rule:?} after {view:05b}");
+            // The witness grants to at most one of two disjoint sets.
+            let [sets, refused] = [true, false].map(|it| deciders(&rule, view, it));
+            assert!(intersect(&sets, &refused), "{rule:?} after {view:05b}");
             if sets.contains(&view) {
                 let acts =
                     |set: &Set| rule.votes(nodes(set & view)) >= rule.votes_to_act(nodes(view));
@@ -98,7 +101,7 @@ fn no_two_disjoint_sets_decide() {
 
 #[test]
 fn no_set_decides_by_a_new_rule_beside_an_old_majority() {
-    let with_deciders = |rule| (deciders(&rule, ALL), rule);
+    let with_deciders = |rule| (deciders(&rule, ALL, true), rule);
     let rules: Vec<_> = rules().into_iter().map(with_deciders).collect();
     for (majorities, old) in rules.iter().filter(|(_, old)| old.ties == Ties::Nobody) {
         assert_eq!(old.overlaps(old), Ok(()));
@@ -125,6 +128,15 @@ fn a_successor_needs_a_majority_a_resolved_tie_or_clean_leaves() {
         (LOWEST, &[Stays, Failed], Some(Ground::Breaker)),
         (LOWEST, &[Stays, Joins, Failed, Failed], None),
         (HIGHEST, &[Failed, Stays], Some(Ground::Breaker)),
+        (WITNESS, &[Stays, Failed], Some(Ground::Witness)),
+        (WITNESS, &[Stays, Left], Some(Ground::Unopposed)),
+        (
+            WITNESS,
+            &[Stays, Stays, Left, Failed],
+            Some(Ground::Unopposed),
+        ),
+        (WITNESS, &[Stays, Joins, Failed, Failed], None),
+        (WITNESS, &[Stays, Failed, Failed], None),
         (
             first_of(&[5, 2, 1]),
             &[Failed, Stays],
@@ -138,12 +150,22 @@ fn a_successor_needs_a_majority_a_resolved_tie_or_clean_leaves() {
 }
 
 #[test]
+fn a_half_that_gathers_in_an_inquorate_view_stays_inquorate() {
+    let mut proposal = Proposal::successor(nodes(0b11).map(|node| (node, Stays)));
+    let rule = rule(&[1; 4], WITNESS);
+    assert_eq!(rule.decide(&proposal), Some(Ground::Unopposed));
+    proposal.follows_quorate = false;
+    assert_eq!(rule.decide(&proposal), Some(Ground::Leaves));
+}
+
+#[test]
 fn the_first_view_waits_for_all_unless_an_operator_intervenes() {
     let decide = |mut rule: Rule, roles: &[Role], skips_wait| {
         rule.wait_for_all = true;
         let nodes = nodes(ALL).zip(roles.iter().copied()).collect();
         rule.decide(&Proposal {
             is_first: true,
+            follows_quorate: false,
             skips_wait,
             nodes,
         })
@@ -153,10 +175,32 @@ fn the_first_view_waits_for_all_unless_an_operator_intervenes() {
     assert_eq!(decide(three(), &[Joins; 2], false), None);
     assert_eq!(decide(three(), &[Joins; 2], true), Some(Ground::Majority));
     assert_eq!(decide(two(), &[Joins], true), None);
+    let witnessed = |count, roles| decide(rule(&vec![1; count], WITNESS), roles, true);
+    assert_eq!(witnessed(2, &[Joins]), None);
+    assert_eq!(witnessed(2, &[Joins, Fenced]), Some(Ground::Fencing));
+    assert_eq!(witnessed(4, &[Joins, Joins, Fenced, Fenced]), None);
     assert_eq!(
         decide(two(), &[Joins, Fenced], false),
         Some(Ground::Fencing)
     );
+}
+
+#[test]
+fn two_members_can_add_replace_and_remove_a_witness_but_one_cannot() {
+    let all = [
+        Ties::Nobody,
+        Ties::Fencing,
+        LOWEST,
+        WITNESS,
+        Ties::Witness(8),
+    ];
+    let rules = all.map(|ties| rule(&[1; 2], ties));
+    for old in &rules {
+        for new in &rules {
+            assert_eq!(old.check_change(new, &[NodeId(1), NodeId(2)]), Ok(()));
+            assert!(old.check_change(new, &[NodeId(1)]).is_err());
+        }
+    }
 }
 
 #[test]
@@ -169,6 +213,7 @@ fn a_refused_change_names_its_condition() {
     assert_eq!(three_to(4, Ties::Nobody, 0b111), Ok(()));
     assert_eq!(three_to(5, Ties::Nobody, 0b111), Err(TooManyVotes));
     assert_eq!(three_to(4, LOWEST, 0b111), Err(TieBreaker));
+    assert_eq!(three_to(4, WITNESS, 0b111), Err(Witness));
     let refused = |members| three_to(4, Ties::Nobody, members);
     assert!(matches!(refused(0b1), Err(NoMajority { votes: 1, .. })));
     assert!(matches!(refused(0b11), Err(LosesQuorum { quorum: 3, .. })));

@@ -414,6 +414,7 @@ impl Sink for Outputs {
             | Effect::Probed { .. }
             | Effect::Returned { .. }
             | Effect::Tie(_)
+            | Effect::Petition(_)
             | Effect::Remember { .. } => self.notice(Notice::Effect(effect)),
         }
     }

@@ -58,7 +58,7 @@ impl Views {
                 let founds = view.joined.len() == view.members.len() && view.departed.is_empty();
                 !(founds && file.wait_for_all) || file.voters().all(is_in)
             }
-            Ties::Nobody => false,
+            Ties::Nobody | Ties::Witness(_) => false,
             Ties::Fencing => {
                 self.ties_fenced += is_new;
                 let unfenced = view.departed.iter().filter(|gone| gone.fenced.is_none());

@@ -95,6 +95,23 @@ pub enum RememberedConfig {
     Unreadable,
 }
 
+/// Which half of a tie asks the witness first. Safety does not depend on it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Priorities {
+    /// The fence priority of each node; 0 if it is not listed.
+    pub nodes: BTreeMap<NodeId, i64>,
+    /// How long a half waits if a voter of the other half has a higher priority than all its own.
+    pub delay_ms: u64,
+}
+
+impl Priorities {
+    pub(crate) fn delay_of(&self, half: &[NodeId], rule: &Rule) -> u64 {
+        let of = |node| self.nodes.get(&node).copied().unwrap_or(0);
+        let yields = half.iter().copied().map(of).max() < rule.voters().map(of).max();
+        if yields { self.delay_ms } else { 0 }
+    }
+}
+
 /// A configured node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeConfig {
@@ -325,6 +342,10 @@ impl Config {
         match &self.ties {
             Ties::Nobody => {}
             Ties::Fencing => hash.update(b"two_node"),
+            Ties::Witness(id) => {
+                hash.update(b"witness");
+                hash.update(id.to_le_bytes());
+            }
             Ties::Breaker(Breaker::Lowest) => hash.update(b"lowest"),
             Ties::Breaker(Breaker::Highest) => hash.update(b"highest"),
             Ties::Breaker(Breaker::FirstOf(nodes)) => {

@@ -11,6 +11,7 @@ use crate::NodeId;
 use crate::RememberedConfig;
 use crate::Tie;
 use crate::View;
+use crate::ViewId;
 use crate::seal::Fingerprint;
 
 /// Takes effects, in the order they must be carried out.
@@ -155,6 +156,9 @@ pub enum Effect {
     /// The other of two voting nodes is silent, and this node may go on alone once the other is
     /// fenced: [`crate::Core::confirm_fenced`]. None: the tie is over.
     Tie(Option<Tie>),
+    /// Send this to the witness until it grants or refuses: [`crate::Core::witness_answered`].
+    /// `None` withdraws an unanswered petition, and so does the end of the core.
+    Petition(Option<Petition>),
     /// Keep this for the next incarnation ([`crate::Config::view_floor`],
     /// [`crate::Config::remembered`]), and report the result with [`crate::Core::stored`].
     Remember {
@@ -165,6 +169,17 @@ pub enum Effect {
     },
     /// Log this event.
     Event(Event),
+}
+
+/// A question to the quorum witness: may this half decide the successor of this view?
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Petition {
+    /// The identity of the only witness that may answer.
+    pub witness: u128,
+    /// The view in which the tie occurred.
+    pub view: ViewId,
+    /// The voters of the half, in ascending order.
+    pub nodes: Vec<NodeId>,
 }
 
 /// The progress of a key rotation, as seen in packets.

@@ -58,6 +58,7 @@ pub use warning::JoinObstacle;
 pub use warning::LinkFault;
 pub(crate) use warning::Subject;
 pub use warning::Warning;
+pub use warning::WitnessWait;
 
 use std::net::SocketAddr;
 
@@ -150,6 +151,13 @@ messages! {
             "ignoring a fencing result for a tie that has ended: node={node}";
         TieReopened { node: NodeId } => WARN,
             "fenced node is still running; inquorate until it is fenced again: node={node}";
+        WitnessAsked { view: u64, nodes: NodeList } => INFO,
+            "tie: asking the witness: view={view} nodes={nodes}";
+        WitnessGranted { view: u64 } => INFO, "the witness chose this half: view={view}";
+        WitnessRefused { view: u64 } => WARN, "the witness refused this half: view={view}";
+        WitnessAhead { view: u64, recorded: u64 } => WARN,
+            "the witness has recorded a later view, so view numbers skip ahead; this is expected \
+             only after all nodes lost their state files: view={view} recorded={recorded}";
         MismatchFound { mismatch: Mismatch } => WARN, "{mismatch}; it is not admitted";
         MismatchExplained { mismatch: Mismatch } => WARN, "{mismatch}";
         QuorumConflict { mismatch: Mismatch } => WARN,

@@ -26,6 +26,7 @@ mod storage;
 mod tests;
 mod tie;
 mod view;
+mod witness;
 
 pub(crate) use context::Constraints;
 pub(crate) use context::Context;
@@ -49,6 +50,7 @@ use crate::Member;
 use crate::NodeId;
 use crate::RememberedConfig;
 use crate::Tie;
+use crate::Ties;
 use crate::View;
 use crate::ViewId;
 use crate::detector::Peers;
@@ -63,6 +65,7 @@ use crate::wire::Ballot;
 use crate::wire::Heartbeat;
 use crate::wire::LATER_FIELDS;
 use crate::wire::Message;
+use crate::wire::NUMBER_JUMP;
 use crate::wire::Value;
 
 use acceptor::Acceptor;
@@ -74,6 +77,7 @@ use mismatch::Mismatches;
 use proposer::Proposer;
 use recount::Recount;
 use view::Installed;
+use witness::Petitioner;
 
 #[derive(Debug)]
 pub(crate) struct Membership {
@@ -96,6 +100,7 @@ impl Membership {
     /// Starts a new local incarnation.
     pub(crate) fn restart(&mut self, env: Env, out: &mut Output) {
         self.state.announced.set_peers(BTreeMap::new(), out);
+        self.state.petitioner.retain(None, out);
         *self = Self {
             state: self.state.successor(env),
             proposer: self.proposer.successor(),
@@ -113,6 +118,10 @@ impl Membership {
 
     pub(crate) fn mismatches_mut(&mut self) -> &mut Mismatches {
         &mut self.state.mismatches
+    }
+
+    pub(crate) fn petitioner_mut(&mut self) -> &mut Petitioner {
+        &mut self.state.petitioner
     }
 
     /// Whether the retransmission timer is needed.
@@ -151,6 +160,7 @@ impl Membership {
     ) -> Option<Transition> {
         let (state, acceptor) = (&mut self.state, &mut self.acceptor);
         match message {
+            Message::Propose { members, .. } if state.abstains(cx.peers.config, &members) => {}
             Message::Propose {
                 ballot,
                 base,
@@ -277,7 +287,7 @@ impl Membership {
             founds: state.may_bootstrap(peers).is_ok(),
             waives: state.skips_wait,
             member: false,
-            blocked: self.acceptor.blocked_since().is_some(),
+            blocked: self.acceptor.blocked_since().is_some() || state.petitioner.is_view_spent(),
             joining: state.standing == Standing::Joining,
             round: self.proposer.round(),
             heard,
@@ -297,7 +307,7 @@ impl Membership {
 
     /// Starts a ballot if a new view is due and this node should propose it.
     pub(crate) fn consider(&mut self, cx: &mut Context) {
-        self.proposer.consider(&self.state, &self.acceptor, cx);
+        self.proposer.consider(&mut self.state, &self.acceptor, cx);
     }
 
     /// Repeats or abandons the current ballot.
@@ -340,6 +350,8 @@ impl Membership {
         state.announced.forget_quorum();
         state.evidence.reset(env.now);
         state.tie.note_view(env, &view);
+        state.petitioner.retain(None, cx.out);
+        state.petitioner = state.petitioner.successor();
         self.acceptor.note_installed();
         self.proposer = self.proposer.successor();
         self.learner = Learner::default();
@@ -425,6 +437,23 @@ impl Membership {
     pub(crate) fn confirm_fenced(&mut self, cx: &mut Context, tie: &Tie, how: Fencing) -> bool {
         self.announce_tie(cx);
         self.state.tie.confirm(cx.peers.now, tie, how, cx.out)
+    }
+
+    /// See [`crate::Core::witness_recorded`].
+    pub(crate) fn note_recorded(&mut self, cx: &mut Context, witness: u128, recorded: u64) {
+        let state = &mut self.state;
+        // The upper limit keeps a faulty witness from exhausting the view numbers.
+        if let Some(ViewId { number: view, .. }) = state.view_id()
+            && (view..NUMBER_JUMP / 2).contains(&recorded)
+            && cx.peers.config.ties == Ties::Witness(witness)
+            && state.is_quorate(cx.peers)
+        {
+            if recorded > state.storage.floor() {
+                cx.out.report(Event::WitnessAhead { view, recorded });
+                state.storage.raise_floor(cx.peers.now, recorded, cx.out);
+            }
+            state.petitioner.spend_view();
+        }
     }
 
     /// Handles a proof from any incarnation, and returns whether it refutes a fencing result.

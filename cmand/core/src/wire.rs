@@ -42,7 +42,8 @@
 //! 16 Refuse     incarnation u64, text bytes
 //! 17 File       expected_votes u32, detection_ms u64, list (node u32, votes u32)
 //! 18 File       the same, ties u8 (0 nobody, 1 fencing, 2 lowest, 3 highest, 4 first of), list
-//!               node u32 (of 4), wait_for_all bool; where any of them is not the default
+//!               node u32 (of 4), wait_for_all bool; where any of them is not the default.
+//!               Ties 5 is a witness, whose identity u128 follows the list
 //! 19 Offer      digest u64, count u16, index u16, bytes
 //! 20 Run        view id, sequence u64, sender u32, number u64, list chunk, stable u64; from
 //!               protocol 2 on
@@ -297,7 +298,8 @@ pub struct Heartbeat {
     pub waives: bool,
     /// Whether the receiver's incarnation is a member of the sender's view.
     pub member: bool,
-    /// Whether the sender promised a successor of its view that it has not seen.
+    /// Whether the sender needs a new view: it has promised a successor that it has not seen, or
+    /// the witness may have granted the current one.
     pub blocked: bool,
     /// Whether the sender wants to be a member.
     pub joining: bool,

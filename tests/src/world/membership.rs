@@ -348,6 +348,7 @@ impl World {
                 }
                 self.tell_tie(node);
             }
+            Effect::Petition(_) => return broken(format!("node {node} has no witness to ask")),
             Effect::Remember { view_floor, config } => self.begin_write(node, view_floor, config),
             Effect::Returned {
                 node: other,

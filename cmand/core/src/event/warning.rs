@@ -91,6 +91,16 @@ messages! {
 }
 
 messages! {
+    /// Why a half has no grant from the witness.
+    pub enum WitnessWait {
+        Delayed => "the other half has a higher fence priority, and may ask the witness first";
+        Unanswered => "waiting for the witness; restore the connection to it or to the other nodes";
+        Refused => "the witness chose other nodes, which will fence this one; if they are down, \
+                    start them";
+    }
+}
+
+messages! {
     /// The fault of one of several links to a node.
     pub enum LinkFault {
         Down => "is down";

@@ -80,6 +80,9 @@ fn missing_votes(state: &State, peers: Peers) -> String {
 
 /// The remedy that restores quorum to one of two nodes, and is safe whatever the other node does.
 fn remedy(state: &State, config: &Config) -> String {
+    if let Some(wait) = state.petitioner.obstacle() {
+        return format!("; {wait}");
+    }
     let Some(node) = state.tie.awaited() else {
         return String::new();
     };

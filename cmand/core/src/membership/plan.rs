@@ -63,10 +63,16 @@ impl Plan {
             let founders = graph.joiners.keys().filter(|_| state.view.is_none());
             let mut nodes = graph.stayers.keys().chain(founders);
             let (proposer, members) = nodes.find_map(|node| graph.legal_set(*node, Bits::MAX))?;
-            (proposer == peers.config.node).then_some(Self {
-                members,
-                wait_ms: 0,
-            })
+            let config = peers.config;
+            let wait_ms = if proposer == config.node {
+                0
+            } else if members.contains(&config.me()) && state.petition(config, &members).is_some() {
+                // The proposer may be unable to reach the witness.
+                DEPUTY_WAIT * config.detection_ms
+            } else {
+                return None;
+            };
+            Some(Self { members, wait_ms })
         })
     }
 }
@@ -184,19 +190,26 @@ impl<'a> Graph<'a> {
     }
 
     /// The proposer and the members of the legal set around `first`, with only the stayers in
-    /// `stay`. Returners wait for a view without their old incarnations, unless none is possible.
+    /// `stay`. Returners wait for a view without their old incarnations, unless none is possible
+    /// or it would depend on the witness.
     fn legal_set(&self, first: NodeId, stay: Bits) -> Option<(NodeId, Vec<Member>)> {
         let config = self.peers.config;
-        [false, true].into_iter().find_map(|with_returners| {
+        let mut half = None;
+        let unaided = [false, true].into_iter().find_map(|with_returners| {
             let members = self.clique(first, stay, with_returners);
             let mut nodes = members.iter().map(|member| member.node);
             let proposer = match self.state.ground(config, &members, self.state.leaving())? {
-                Ground::Majority | Ground::Breaker | Ground::Leaves => first,
+                Ground::Majority | Ground::Breaker | Ground::Unopposed | Ground::Leaves => first,
+                Ground::Witness => {
+                    half.get_or_insert((first, members));
+                    return None;
+                }
                 // Only the voter knows that the other voter was fenced.
                 Ground::Fencing => nodes.find(|node| config.rule().is_voter(*node))?,
             };
             Some((proposer, members))
-        })
+        });
+        unaided.or(half)
     }
 
     /// Grows a fully connected set greedily, taking lower ids first.

@@ -79,20 +79,27 @@ impl Proposer {
         self.attempt.iter_mut().for_each(|it| it.progress_at = now);
     }
 
-    /// Starts a ballot once the plan has been stable for long enough.
-    pub(super) fn consider(&mut self, state: &State, acceptor: &Acceptor, cx: &mut Context) {
+    /// Starts a ballot once the plan has been stable for long enough, and has any grant it needs.
+    pub(super) fn consider(&mut self, state: &mut State, acceptor: &Acceptor, cx: &mut Context) {
         if self.attempt.is_some() {
             return;
         }
         let now = cx.peers.now;
         let Some(Plan { members, wait_ms }) = self.wanted(state, acceptor, cx) else {
             self.settling = None;
-            return;
+            return state.petitioner.retain(None, cx.out);
         };
+        let petition = state.petition(cx.peers.config, &members);
+        let petitioner = &mut state.petitioner;
+        petitioner.retain(petition.as_ref(), cx.out);
         self.settling
             .take_if(|(old, _)| wait_ms > 0 && *old != members);
         let (_, since) = self.settling.get_or_insert_with(|| (members.clone(), now));
-        if now.since(*since) >= wait_ms && now >= self.not_before {
+        // The loss of quorum lengthens the wait, which must not hold up a petition under way.
+        if (now.since(*since) >= wait_ms || petitioner.is_open())
+            && petition.is_none_or(|it| petitioner.pursue(cx.peers.env(), &it, cx.out))
+            && now >= self.not_before
+        {
             self.begin(state, acceptor, cx, members);
         }
     }
@@ -109,7 +116,10 @@ impl Proposer {
         if let Some(rest) = state.without_joiners(cx, &plan.members) {
             plan.members = rest;
         }
-        if plan.members == current && !is_recount && !is_stuck(state, acceptor, cx.peers) {
+        let is_due = is_recount || state.petitioner.is_view_spent();
+        if plan.members == current && !is_due && !is_stuck(state, acceptor, cx.peers)
+            || state.abstains(cx.peers.config, &plan.members)
+        {
             return None;
         }
         plan.wait_ms = plan.wait_ms.max(settle_ms(state, cx.peers, &plan.members));

@@ -19,12 +19,14 @@ use super::recount::Recount;
 use super::storage::Storage;
 use super::tie::TieState;
 use super::view::Installed;
+use super::witness::Petitioner;
 use crate::Config;
 use crate::Incarnation;
 use crate::Instant;
 use crate::Member;
 use crate::NodeId;
 use crate::PROTOCOL;
+use crate::Petition;
 use crate::RememberedConfig;
 use crate::Tie;
 use crate::Ties;
@@ -86,6 +88,7 @@ pub(crate) struct State {
     pub(super) skips_wait: bool,
     pub(super) announced: Announced,
     pub(super) tie: TieState,
+    pub(super) petitioner: Petitioner,
     pub(super) storage: Storage,
     pub(super) mismatches: Mismatches,
     pub(super) barred: Barred,
@@ -105,6 +108,7 @@ impl State {
             skips_wait: false,
             announced: Announced::default(),
             tie: TieState::default(),
+            petitioner: Petitioner::default(),
             storage: Storage::new(env.config),
             mismatches: Mismatches::default(),
             barred: Barred::default(),
@@ -121,6 +125,7 @@ impl State {
             announced: self.announced.successor(),
             tie: self.tie.successor(),
             storage: self.storage.successor(),
+            petitioner: self.petitioner.successor(),
             mismatches: take(&mut self.mismatches),
             barred: take(&mut self.barred),
             evidence: take(&mut self.evidence),
@@ -268,6 +273,8 @@ impl State {
             (Standing::Joining, None) if has_listened && self.may_bootstrap(peers).is_ok() => {
                 (ViewId::default(), None)
             }
+            // The other node may have continued by the witness before it was fenced.
+            _ if peers.config.ties != Ties::Fencing => return None,
             (Standing::Member, Some(id)) if !self.leaving().contains(&node) => {
                 (id, Some(self.member(node).or(survivor)?))
             }
@@ -293,6 +300,31 @@ impl State {
         let proposal = self.proposal(self.view.is_none(), &members, &departed);
         let ground = config.rule().decide(&proposal);
         ground.filter(|it| !it.is_half() || self.value().is_none_or(|view| view.quorate))
+    }
+
+    /// What the witness must grant before a ballot of these members starts.
+    pub(super) fn petition(&self, config: &ActiveConfig, next: &[Member]) -> Option<Petition> {
+        let (&Ties::Witness(witness), Some(view)) = (&config.ties, self.view_id()) else {
+            return None;
+        };
+        let nodes = next.iter().map(|member| member.node);
+        (self.ground(config, next, self.leaving())? == Ground::Witness).then(|| Petition {
+            witness,
+            view,
+            nodes: nodes.filter(|node| config.rule().is_voter(*node)).collect(),
+        })
+    }
+
+    /// Whether this node must stay out of a ballot of one half. The other half may have delivered
+    /// this node's leave, and then continues without asking the witness.
+    pub(super) fn abstains(&self, config: &ActiveConfig, next: &[Member]) -> bool {
+        let is_going = matches!(self.standing, Standing::Going { .. });
+        let is_unsafe = |it| it == Ground::Witness || is_going && it == Ground::Unopposed;
+        (is_going || self.standing == Standing::Leaving)
+            && config.rule().is_voter(config.node)
+            && self
+                .ground(config, next, self.leaving())
+                .is_some_and(is_unsafe)
     }
 
     /// The members of the next view, and whether each joins in it.
@@ -336,6 +368,7 @@ impl State {
         });
         Proposal {
             is_first,
+            follows_quorate: self.value().is_some_and(|view| view.quorate),
             skips_wait: self.skips_wait,
             nodes: members.chain(departed).collect(),
         }
@@ -343,7 +376,9 @@ impl State {
 
     /// Checks rule 2 of the crate on a value, and against its base if that is this node's view.
     pub(super) fn is_legal(&self, config: &ActiveConfig, value: &Value) -> bool {
-        let proposal = self.proposal(value.base.is_none(), &value.members, &value.departed);
+        let mut proposal = self.proposal(value.base.is_none(), &value.members, &value.departed);
+        // A joining node does not know the base. The continuing members check it.
+        proposal.follows_quorate |= self.view.is_none() && value.base.is_some() && value.quorate;
         let mut ground = config.rule().decide(&proposal);
         if value.takes.is_some() {
             let prepared = self.recount.as_ref().zip(self.value());
@@ -377,7 +412,8 @@ impl State {
         let mut rest = next.to_vec();
         rest.retain(|member| self.is_member(member.node, member.incarnation));
         let ground = self.ground(cx.peers.config, &rest, self.leaving())?;
-        (rest.len() < next.len() && ground.is_quorate()).then_some(rest)
+        let is_enough = ground.is_quorate() && ground != Ground::Witness;
+        (rest.len() < next.len() && is_enough).then_some(rest)
     }
 
     /// Whether a configured node's votes count: it is this node, or a reachable member that has not

@@ -30,10 +30,17 @@ use crate::env::Output;
 use crate::wire::Fate;
 use crate::wire::Heartbeat;
 
-/// The other voter, if this node resolves ties by fencing.
+/// The other voter, if this node resolves ties by fencing. With a witness it does so only to form
+/// the first view.
 pub(super) fn opponent(config: &ActiveConfig) -> Option<NodeId> {
     let (rule, me) = (config.rule(), config.node);
-    let takes_part = rule.ties == Ties::Fencing && rule.is_voter(me);
+    let takes_part = match rule.ties {
+        Ties::Fencing => rule.is_voter(me),
+        Ties::Witness(_) => {
+            rule.voters().count() == 2 && rule.votes([me]) * 2 == rule.expected_votes
+        }
+        Ties::Nobody | Ties::Breaker(_) => false,
+    };
     rule.voters()
         .find(|node| *node != me)
         .filter(|_| takes_part)

@@ -197,7 +197,7 @@ impl Core {
         // Without an answer, one of two nodes would see a tie, fence this node and continue with
         // its stale state. The answer expels it. Other nodes cannot get quorum, and are left to
         // repeat their proof.
-        if self.config.ties == Ties::Fencing && stale_view.is_some() {
+        if matches!(self.config.ties, Ties::Fencing | Ties::Witness(_)) && stale_view.is_some() {
             self.transport
                 .answer(from, beat.time, self.heartbeat(now), out);
         }

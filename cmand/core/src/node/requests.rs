@@ -10,6 +10,8 @@ use crate::Fencing;
 use crate::Instant;
 use crate::LiveConfig;
 use crate::NodeId;
+use crate::Petition;
+use crate::Priorities;
 use crate::RequestError;
 use crate::Sink;
 use crate::Tie;
@@ -266,6 +268,39 @@ impl Core {
     /// example after a kernel update. Every node shows that in its status.
     pub fn report_module(&mut self, is_lacking: bool) {
         self.lacks_module = is_lacking;
+    }
+}
+
+/// The quorum witness.
+impl Core {
+    /// Sets which half of a tie asks the witness first. By default neither waits.
+    pub fn set_priorities(&mut self, priorities: Priorities) {
+        self.membership.petitioner_mut().set_priorities(priorities);
+    }
+
+    /// Reports the authenticated answer to an [`Effect::Petition`]. It may be late or repeated.
+    pub fn witness_answered(
+        &mut self,
+        now: Instant,
+        petition: &Petition,
+        is_granted: bool,
+        fx: &mut dyn Sink,
+    ) {
+        if !self.has_stopped() {
+            self.update(now, fx, |core, out| {
+                core.note_input(now, out);
+                let petitioner = core.membership.petitioner_mut();
+                petitioner.note_answer(petition, is_granted, out);
+            });
+        }
+    }
+
+    /// Reports the number of the last view that a witness has granted. It would refuse a tie in a
+    /// view without a higher number, so a quorate cluster replaces such a view.
+    pub fn witness_recorded(&mut self, now: Instant, witness: u128, view: u64, fx: &mut dyn Sink) {
+        self.run(fx, |core, out| {
+            core.step(now, out, |it, cx| it.note_recorded(cx, witness, view));
+        });
     }
 }
 

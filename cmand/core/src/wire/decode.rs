@@ -159,6 +159,7 @@ fn summary_with_rules(from: &mut Reader<'_>) -> Result<FileSummary, Malformed> {
         (2, true) => Ties::Breaker(Breaker::Lowest),
         (3, true) => Ties::Breaker(Breaker::Highest),
         (4, false) => Ties::Breaker(Breaker::FirstOf(nodes)),
+        (5, true) => Ties::Witness(u128::from(from.u64()?) | u128::from(from.u64()?) << 64),
         _ => return Err(Malformed),
     };
     let flags @ 0..4 = from.u8()? else {

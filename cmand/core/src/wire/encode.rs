@@ -259,9 +259,13 @@ fn rules(out: &mut Writer, summary: &FileSummary) {
         Ties::Breaker(Breaker::Lowest) => (2, &[][..]),
         Ties::Breaker(Breaker::Highest) => (3, &[][..]),
         Ties::Breaker(Breaker::FirstOf(nodes)) => (4, nodes.as_slice()),
+        Ties::Witness(_) => (5, &[][..]),
     };
     out.u8(kind);
     out.list(nodes, |out, node| out.u32(node.0));
+    if let Ties::Witness(id) = summary.ties {
+        out.raw(&id.to_le_bytes());
+    }
     // Release 0.1.0 drops a summary with bit 1. It still sees from the digest that files differ.
     out.u8(u8::from(summary.wait_for_all) | u8::from(!summary.has_fencing) << 1);
 }

@@ -208,6 +208,7 @@ impl History {
             | Effect::Quorum { .. }
             | Effect::Rejoining { .. }
             | Effect::Tie(_)
+            | Effect::Petition(_)
             | Effect::Reconfigured
             | Effect::Count { .. }
             | Effect::Key(_)

@@ -313,7 +313,8 @@ impl Core {
                 let dropped = take(&mut self.groups).names();
                 self.restart(now, reason, dropped, out);
             }
-            Standing::Member | Standing::Leaving | Standing::Joining => {
+            Standing::Joining => self.restart(now, reason, Vec::new(), out),
+            Standing::Member | Standing::Leaving => {
                 // A node that believes this one fenced must learn that it is running.
                 self.broadcast_heartbeat(now, out);
                 self.membership.expel(reason, out);

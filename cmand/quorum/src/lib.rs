@@ -54,9 +54,8 @@
 //!   asked to leave ignores those. Afterwards it ignores all ballots.
 //!
 //! An inquorate successor can coexist with a quorate one: a node learns that all others have left,
-//! while these need one more view to complete their leave. Only (a) restores its quorum
-//! ([`Ground::is_half`]). Its ballot need not intersect any other, so it never adopts a quorate
-//! value from an earlier ballot.
+//! while these need one more view to complete their leave. Only (a) restores its quorum. Its
+//! ballot need not intersect any other, so it never adopts a quorate value from an earlier ballot.
 //!
 //! The votes of a fenced node are never credited to a partition. If one of three nodes were fenced,
 //! the other two could each count its vote, and both be quorate.

@@ -69,12 +69,6 @@ pub enum Ground {
 }
 
 impl Ground {
-    /// Whether half of the votes make the view quorate. Its predecessor must then be quorate too.
-    #[must_use]
-    pub fn is_half(self) -> bool {
-        self.is_quorate() && self != Self::Majority
-    }
-
     /// Whether the view is quorate.
     #[must_use]
     pub fn is_quorate(self) -> bool {

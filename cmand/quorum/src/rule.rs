@@ -88,7 +88,10 @@ impl Rule {
             return is_complete.then_some(Ground::Majority);
         }
         let is_tie = votes > 0 && votes == self.half();
-        if is_tie && let Some(ground) = self.resolve_tie(proposal) {
+        if is_tie
+            && (proposal.is_first || proposal.follows_quorate)
+            && let Some(ground) = self.resolve_tie(proposal)
+        {
             return Some(ground);
         }
         let only_leaves = proposal.with(&[Fenced, Failed]).next().is_none();
@@ -117,7 +120,7 @@ impl Rule {
                 } else {
                     Ground::Unopposed
                 };
-                (proposal.follows_quorate && no_voter(&[Joins])).then_some(ground)
+                no_voter(&[Joins]).then_some(ground)
             }
         }
     }

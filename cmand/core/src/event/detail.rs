@@ -156,6 +156,7 @@ messages! {
     /// How this node learned that the cluster continued without it.
     pub(crate) enum Eviction {
         Omitted { view: u64 } => "view {view} was decided without this node";
+        Superseded { view: u64 } => "view {view} admits this node, which has accepted a later one";
         Diverged { view: u64 } => "the group table of view {view} differs from this node's";
         Overtaken { node: Named, theirs: u64, own: u64 } =>
             "{node} is in view {theirs} without this node, which is in view {own}";

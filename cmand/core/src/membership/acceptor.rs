@@ -25,6 +25,8 @@ pub(super) struct Acceptor {
     is_blocked: bool,
     /// Accepted, and not known to be decided.
     pending: Option<(Ballot, Value)>,
+    /// The accepted view with the highest number; the latest of several.
+    highest: Option<ViewId>,
     /// The promise that waits for the disk: proposer and view number.
     withheld: Option<(NodeId, u64)>,
     /// The acknowledgement that waits for the disk: proposer, ballot and view number.
@@ -38,6 +40,12 @@ impl Acceptor {
 
     pub(super) fn pending(&self) -> Option<&Value> {
         self.pending.as_ref().map(|(_, value)| value)
+    }
+
+    /// Whether this incarnation has accepted another view with at least this number.
+    pub(super) fn has_passed(&self, view: ViewId) -> bool {
+        self.highest
+            .is_some_and(|it| it != view && it.number >= view.number)
     }
 
     /// Keeps a value that is known to be decided, or discards one that cannot be installed.
@@ -156,6 +164,9 @@ impl Acceptor {
             self.owed = Some((from, ballot, value.id.number));
         } else {
             cx.send(from, Message::Accepted { ballot });
+        }
+        if self.highest.is_none_or(|it| it.number <= value.id.number) {
+            self.highest = Some(value.id);
         }
         self.pending = Some((ballot, value));
         self.acknowledge(state, cx);

@@ -82,6 +82,10 @@ fn check_pending(
         let evicted = Transition::Evicted(Eviction::Omitted { view });
         return state.view.is_some().then_some(evicted);
     }
+    // Two clusters may have admitted this incarnation, and a half of each could win its own tie.
+    if state.view.is_none() && acceptor.has_passed(value.id) {
+        return Some(Transition::Evicted(Eviction::Superseded { view }));
+    }
     let groups = if let Some(own) = state.view() {
         let (first, last) = (own.order().received() + 1, value.flush);
         if first <= last {

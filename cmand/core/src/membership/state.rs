@@ -298,8 +298,7 @@ impl State {
     ) -> Option<Ground> {
         let (members, departed) = (self.arrivals(next), self.departures(next, leaving));
         let proposal = self.proposal(self.view.is_none(), &members, &departed);
-        let ground = config.rule().decide(&proposal);
-        ground.filter(|it| !it.is_half() || self.value().is_none_or(|view| view.quorate))
+        config.rule().decide(&proposal)
     }
 
     /// What the witness must grant before a ballot of these members starts.

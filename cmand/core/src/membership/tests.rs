@@ -214,8 +214,23 @@ fn the_tie_breaker_does_not_restore_the_quorum_of_an_inquorate_view() {
     });
     let half = [member(1), member(2)];
     let ground = |node: Membership| node.state.ground(&config, &half, node.state.leaving());
-    assert!(ground(in_first_view()).is_some());
-    assert_eq!(ground(in_inquorate_view()), None);
+    assert!(ground(in_first_view()).unwrap().is_quorate());
+    assert!(!ground(in_inquorate_view()).unwrap().is_quorate());
+}
+
+#[test]
+fn a_joining_node_installs_no_view_older_than_one_that_it_has_accepted() {
+    for (decided, is_installed) in [(2, false), (3, true), (4, true)] {
+        let mut node = Membership::new(config(1).at(START));
+        let accept = Message::Accept {
+            ballot: Ballot::default(),
+            value: value(3),
+        };
+        receive(&mut node, 2, accept);
+        let value = value(decided);
+        let result = receive(&mut node, 2, Message::Install { value }).unwrap();
+        assert_eq!(matches!(result, Transition::Install(_)), is_installed);
+    }
 }
 
 /// Five nodes in view 1, whose messages the test delivers. All commits are lost.

@@ -117,6 +117,8 @@ impl Drive {
 
     /// At the first contact in a boot, clears the previous boot's pill and records this boot.
     fn attach(&self, owner: &Owner) -> Result<Attached, Fault> {
+        // A wrong disk is tried at every poll, and udev rescans a disk after each writable open.
+        self.slot(&owner.node, owner.wait_ms)?;
         let (volume, table) = self.open(Access::Write, owner.wait_ms)?;
         let slot = table.slot(&owner.node)?;
         if slot.boot != Some(owner.boot) {

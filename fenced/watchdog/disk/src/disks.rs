@@ -32,16 +32,6 @@ pub struct Delivery {
     receipts: Vec<Option<Receipt>>,
 }
 
-impl Delivery {
-    /// An upper bound on the fencing wait of any node that has armed with these disks.
-    #[must_use]
-    pub fn msgwait_ms(&self) -> u64 {
-        let receipts = self.receipts.iter().flatten();
-        let longest = receipts.map(|receipt| receipt.msgwait_s).max();
-        u64::from(longest.unwrap_or(u32::MAX)) * 1000
-    }
-}
-
 /// The disks, each with a thread. Keep one instance: the thread of a hung disk cannot be ended.
 #[derive(Debug)]
 pub struct Disks(Vec<(PathBuf, Worker<Drive>)>);
@@ -80,7 +70,7 @@ impl Disks {
     /// Writes a pill. The wait begins when this returns, and [`Self::verify`] follows it.
     ///
     /// # Errors
-    /// No majority of the disks took the pill, or the sender has received one.
+    /// No majority of the disks took the pill. A disk that holds one for the sender takes none.
     pub fn deliver(&self, victim: &str, sender: &str, command: Command) -> Result<Delivery, Error> {
         let pill = Message {
             command,
@@ -88,14 +78,10 @@ impl Disks {
             id: Uuid::new_v4(),
         };
         let victim = victim.to_owned();
-        let (receipts, mut errors) = self.on_each({
+        let (receipts, errors) = self.on_each({
             let (victim, pill) = (victim.clone(), pill.clone());
             move |drive, deadline| drive.deliver(&victim, &pill, deadline)
         });
-        let is_poisoned = |error: &Error| matches!(error, Error::Disk(_, Fault::Poisoned));
-        if let Some(index) = errors.iter().position(is_poisoned) {
-            return Err(errors.swap_remove(index));
-        }
         self.require(pill::majority(self.0.len()), errors)?;
         Ok(Delivery {
             victim,

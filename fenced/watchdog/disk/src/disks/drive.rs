@@ -32,7 +32,6 @@ pub struct Owner {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Receipt {
     pub(super) boot: Option<BootId>,
-    pub(super) msgwait_s: u32,
 }
 
 /// The place of the owner's mailbox, kept between polls until an error.
@@ -83,10 +82,7 @@ impl Drive {
             return Err(Fault::Hung);
         }
         volume.write(format::mailbox_sector(slot.index), &pill.encode())?;
-        Ok(Receipt {
-            boot: slot.boot,
-            msgwait_s: table.header.msgwait_s,
-        })
+        Ok(Receipt { boot: slot.boot })
     }
 
     /// Makes the next poll check the whole disk.

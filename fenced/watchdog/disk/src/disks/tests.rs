@@ -104,8 +104,17 @@ fn a_poisoned_node_sends_no_pill() {
     let (_directory, list, disks) = disks(1);
     disks.deliver("n2", "n1", Command::Reset).unwrap();
     let result = disks.deliver("n1", "n2", Command::Reset);
-    assert!(matches!(result, Err(Error::Disk(_, Fault::Poisoned))));
+    assert!(result.unwrap_err().to_string().contains("own mailbox"));
     assert_eq!(command(&list[0], "n1"), Command::Clear);
+}
+
+#[test]
+fn a_stale_pill_for_the_sender_on_one_disk_does_not_prevent_fencing() {
+    let (_directory, list, disks) = disks(3);
+    let first = Disks::new(&list[..1]).unwrap();
+    first.deliver("n1", "n2", Command::Reset).unwrap();
+    let delivery = disks.deliver("n2", "n1", Command::Reset).unwrap();
+    assert_eq!(disks.verify(&delivery, BOOT), Outcome::Held);
 }
 
 #[test]

@@ -125,6 +125,9 @@ impl Daemon {
         let terms = self.holder.terms();
         let interval = Duration::from_millis(terms.map_or(IDLE_INTERVAL_MS, Terms::interval_ms));
         self.next_tick = time::Instant::now() + interval;
+        if !self.simulate && self.holder.is_overdue(now()) {
+            reset(Command::Reset);
+        }
         if let Some(device) = &mut self.device
             && self.holder.feeds(now())
             && let Err(error) = device.feed()
@@ -162,11 +165,7 @@ impl Daemon {
         if self.simulate {
             return Err((exit::RESET, Refused::Poisoned.into()));
         }
-        // reboot(2) and a power-off stop many watchdogs and can then hang in a driver's shutdown.
-        let is_dump = command == Command::Crashdump;
-        if let Err(error) = fs::write("/proc/sysrq-trigger", if is_dump { "c" } else { "b" }) {
-            tracing::error!(%error, "cannot reset at once; waiting for the watchdog");
-        }
+        reset(command);
         Ok(())
     }
 
@@ -290,6 +289,14 @@ impl Daemon {
                 .flat_map(Mailboxes::warnings)
                 .collect(),
         }
+    }
+}
+
+/// Resets through SysRq. reboot(2) and a power-off stop many watchdogs, and can then hang.
+fn reset(command: Command) {
+    let is_dump = command == Command::Crashdump;
+    if let Err(error) = fs::write("/proc/sysrq-trigger", if is_dump { "c" } else { "b" }) {
+        tracing::error!(%error, "cannot reset through SysRq; waiting for the watchdog");
     }
 }
 

@@ -102,19 +102,23 @@ fn open_kernel(path: &Path) -> Result<Driver> {
     let suffix = path
         .to_str()
         .and_then(|it| it.strip_prefix("/dev/watchdog"));
-    let (opened, id) = match suffix.map(|suffix| (suffix, suffix.parse())) {
-        Some(("", _)) => (Watchdog::new(), 0),
-        Some((_, Ok(id))) => (Watchdog::new_by_id(id), id),
+    let id = match suffix.map(|suffix| (suffix, suffix.parse())) {
+        Some(("", _)) => 0,
+        Some((_, Ok(id))) => id,
         _ => bail!("not a watchdog device; use /dev/watchdog or /dev/watchdogN"),
     };
-    let watchdog = match opened {
+    // Without this knowledge, closing a device that is refused or disarmed could reset the node.
+    let attribute = format!("/sys/class/watchdog/watchdog{id}/nowayout");
+    let nowayout = fs::read_to_string(&attribute).with_context(|| {
+        format!("a driver with sysfs support is needed: cannot read {attribute}")
+    })?;
+    let nowayout = nowayout.trim() == "1";
+    let watchdog = match Watchdog::new_by_id(id) {
         Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
             bail!("in use; stop sbd or watchdog, or unset RuntimeWatchdogSec= of systemd")
         }
         opened => opened?,
     };
-    let nowayout = fs::read_to_string(format!("/sys/class/watchdog/watchdog{id}/nowayout"));
-    let nowayout = nowayout.is_ok_and(|text| text.trim() == "1");
     Ok(Driver::Kernel { watchdog, nowayout })
 }
 

@@ -193,6 +193,14 @@ impl Holder {
         !matches!(self.phase(now), Phase::Lapsed | Phase::Poisoned)
     }
 
+    /// Whether the device is a whole timeout late, so that the node must reset itself. Many drivers
+    /// stop at the start of a reboot, which can then hang.
+    #[must_use]
+    pub fn is_overdue(&self, now: Instant) -> bool {
+        let lease = self.deadline().zip(self.terms());
+        lease.is_some_and(|(end, terms)| now >= end.after(2 * u64::from(terms.timeout_ms)))
+    }
+
     /// The state at this time.
     #[must_use]
     pub fn phase(&self, now: Instant) -> Phase {
@@ -263,6 +271,7 @@ mod tests {
         let mut holder = leased(0);
         assert!(holder.feeds(Instant(2999)));
         assert!(!holder.feeds(Instant(3000)));
+        assert!(!holder.is_overdue(Instant(6999)) && holder.is_overdue(Instant(7000)));
         holder.renew(Instant(3500), FIRST, Instant(3400)).unwrap();
         holder.renew(Instant(3500), FIRST, Instant(10)).unwrap();
         assert_eq!(holder.deadline(), Some(Instant(6400)));

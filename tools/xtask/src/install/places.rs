@@ -103,6 +103,7 @@ impl Places {
             start.insert_str(0, &format!("Environment=PATH={sbin}:{SERVICE_PATH}\n"));
         }
         text.replace("ExecStart=/usr/sbin/", &start)
+            .replace("ExecStart=@/usr/sbin/", &format!("ExecStart=@{sbin}/"))
     }
 }
 

@@ -51,6 +51,8 @@ impl Stage {
             assert!(unit.unwrap().contains(&start), "{start}");
             assert!(self.path(sbin).join(daemon).is_file());
         }
+        let unit = read(&self.path(&format!("{lib}/systemd/system/fenced-watchdog.service")));
+        assert!(unit.unwrap().contains(&format!("\nExecStart=@/{sbin}/")));
     }
 }
 

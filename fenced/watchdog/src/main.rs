@@ -40,6 +40,8 @@ fn main() -> ExitCode {
     let options = Options::parse();
     cluster_rt::daemon::run(protocol::DAEMON, false, async |log, signals, manager| {
         cluster_rt::log::abort_on_panic(&log);
+        // The watchdog-device crate logs every open and close as a warning.
+        log::set_max_level(log::LevelFilter::Off);
         let daemon = Daemon::start(&options.socket, options.simulate)?;
         daemon.run(signals, manager).await
     })

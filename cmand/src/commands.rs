@@ -8,6 +8,8 @@ use cluster_rt::server::ClientId;
 use cmand_client::Request;
 use cmand_core::BootId;
 use cmand_core::NodeId;
+use cmand_core::Petition;
+use cmand_core::Priorities;
 use cmand_core::changes::Call;
 
 use crate::error::Error;
@@ -30,6 +32,11 @@ pub(crate) enum Command {
     Probe(Caller, u64, NodeId, Option<BootId>),
     Change(Call<Config>),
     Kernel(Finding),
+    Priorities(Priorities),
+    /// Whether the witness has granted this petition.
+    WitnessAnswered(Petition, bool),
+    /// The witness's id, and the number of the latest view that it has granted.
+    WitnessRecorded(u128, u64),
     /// The local member of this group has disconnected.
     FailGroup(String),
     /// The client with this name was pinged.

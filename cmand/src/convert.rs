@@ -110,6 +110,26 @@ fn priorities(config: &Config) -> BTreeMap<core::LinkId, u8> {
         .collect()
 }
 
+/// The half with the lower fence priority waits one detection time before it asks the witness,
+/// because the other half may notice a partition that much later.
+pub(crate) fn fence_priorities(config: &Config) -> core::Priorities {
+    let nodes = config.nodes.iter();
+    core::Priorities {
+        nodes: nodes
+            .map(|node| (core::NodeId(node.id), node.fence_priority.into()))
+            .collect(),
+        delay_ms: config.cluster.detection_ms.into(),
+    }
+}
+
+pub(crate) fn witness_request(petition: &core::Petition) -> witness_core::Request {
+    witness_core::Request {
+        number: petition.view.number,
+        tag: petition.view.tag,
+        nodes: petition.nodes.clone(),
+    }
+}
+
 pub(crate) fn membership(standing: core::Standing) -> client::Membership {
     match standing {
         core::Standing::Joining | core::Standing::Refused => client::Membership::Joining,

@@ -252,6 +252,11 @@ impl Thread {
             Command::Change(call) => self.change(core, now, call),
             Command::Kernel(Finding::DeadWires(dead)) => core.report_wires(now, &dead),
             Command::Kernel(Finding::Module { is_lacking }) => core.report_module(is_lacking),
+            Command::Priorities(priorities) => core.set_priorities(priorities),
+            Command::WitnessAnswered(petition, is_granted) => {
+                core.witness_answered(now, &petition, is_granted, outputs);
+            }
+            Command::WitnessRecorded(id, view) => core.witness_recorded(now, id, view, outputs),
             Command::ClientAsked(client, name) => core.client_asked(now, client.0, &name),
             Command::ClientAnswered(client) => core.client_answered(now, client.0),
             Command::ClientGone(client) => core.client_gone(client.0),

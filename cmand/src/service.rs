@@ -7,10 +7,12 @@
 mod executor;
 mod fencing;
 mod groups;
+mod heuristics;
 mod ports;
 mod status;
 mod subscribers;
 mod validator;
+mod witness;
 
 use std::time::Duration;
 
@@ -58,6 +60,7 @@ use groups::Groups;
 use ports::Ports;
 use status::JoinTimes;
 use subscribers::Subscribers;
+use witness::Witness;
 
 /// The others must agree to a leave within this many detection times.
 const LEAVE_DETECTIONS: u32 = 5;
@@ -86,6 +89,7 @@ struct Service<'a> {
     groups: Groups,
     fencing: Fencing,
     join_times: JoinTimes,
+    witness: Witness,
     changes: Changes<Config>,
     executor: Executor,
     /// The leave that a client asked for, until the core has answered.
@@ -123,6 +127,7 @@ pub(crate) async fn run(
         groups: Groups::new(),
         fencing: Fencing::default(),
         join_times: JoinTimes::default(),
+        witness: Witness::default(),
         changes,
         leave_asked: None,
         leave_deadline: None,
@@ -154,6 +159,7 @@ impl Service<'_> {
         notices: &mut UnboundedReceiver<Posted>,
         signals: &mut Signals,
     ) -> Result<(), Error> {
+        self.follow_config();
         self.run_changes()?;
         let mut handled = 0;
         while !self.is_done {
@@ -202,6 +208,7 @@ impl Service<'_> {
                 let reason = self.subscribers.why_inquorate().unwrap_or("the agreement timed out");
                 return Err(Error::NotLeft(reason.to_owned()));
             }
+            command = self.witness.next() => self.ports.core.put(command),
             input = self.ports.server.next() => self.handle_input(input)?,
             Some(found) = self.setup.findings.recv() => self.ports.core.put(Command::Kernel(found)),
             Some(outcome) = self.executor.next() => self.changes.handle_outcome(clock(), outcome),
@@ -218,17 +225,29 @@ impl Service<'_> {
         &self.changes.active().settings
     }
 
+    /// Applies the settings that decide how this node asks the witness.
+    fn follow_config(&mut self) {
+        let config = &self.changes.active().settings;
+        self.witness.follow(config, self.changes.key());
+        let priorities = convert::fence_priorities(config);
+        self.ports.core.put(Command::Priorities(priorities));
+    }
+
     /// Executes the actions of [`Changes`]. This must follow each of its inputs.
     fn run_changes(&mut self) -> Result<(), Error> {
         while let Some(action) = self.changes.next_action() {
-            let (ports, active, memory) = (&self.ports, self.changes.active(), &self.setup.memory);
             // The action may block on the disk.
-            ports.core.wake()?;
+            self.ports.core.wake()?;
             if let Action::Report(changes::Event::ConfigActivated(_)) = action {
-                let version = active.version;
-                self.subscribers.publish(ports, &Event::Config { version });
+                let version = self.changes.active().version;
+                self.subscribers
+                    .publish(&self.ports, &Event::Config { version });
                 self.groups.restart_pings();
+                self.follow_config();
+            } else if let Action::Call(changes::Call::TakeKey(_)) = action {
+                self.follow_config();
             }
+            let (ports, active, memory) = (&self.ports, self.changes.active(), &self.setup.memory);
             if let Some(outcome) = self.executor.execute(action, active, ports, memory) {
                 self.changes.handle_outcome(clock(), outcome);
             }
@@ -404,6 +423,7 @@ impl Service<'_> {
                 let line = format!("view {}, {} members", view.number, view.members.len());
                 self.setup.manager.tell(State::Status(line));
                 self.join_times.handle_view(&view);
+                self.witness.handle_view();
                 self.subscribers.set_view(ports, view);
             }
             Effect::Quorum { quorate, reason } => {
@@ -414,6 +434,7 @@ impl Service<'_> {
                 let line = format!("expelled: {reason}");
                 self.setup.manager.tell(State::Status(line));
                 self.subscribers.set_expelled(ports, reason);
+                self.witness.set_petition(None, config);
             }
             Effect::Rejoining { dropped, .. } => {
                 self.groups.disconnect(ports, &dropped);
@@ -430,6 +451,7 @@ impl Service<'_> {
             }
             Effect::Probed { token, alive } => self.fencing.handle_probed(ports, token, alive),
             Effect::Tie(tie) => self.fencing.handle_tie(ports, tie, config),
+            Effect::Petition(petition) => self.witness.set_petition(petition, config),
             Effect::Returned {
                 node,
                 incarnation,
@@ -468,7 +490,10 @@ impl Service<'_> {
             return Reply::Nodes(status::nodes(me, core, self.config(), &self.join_times));
         }
         let (groups, fencing) = (&self.groups, &self.fencing);
-        let status = status::status(me, core, &self.changes, &self.subscribers, groups, fencing);
+        let mut status =
+            status::status(me, core, &self.changes, &self.subscribers, groups, fencing);
+        status.witness = self.witness.status();
+        status.troubles.extend(self.witness.warning());
         Reply::Status(Box::new(status))
     }
 }

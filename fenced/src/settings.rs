@@ -30,7 +30,7 @@ pub(crate) struct Settings {
     pub(crate) domain: fenced_core::Config,
     pub(crate) names: BTreeMap<NodeId, String>,
     pub(crate) plan: Plan,
-    /// Two nodes vote, and cmand tells of ties.
+    /// cmand reports ties between two voters. With a witness it does so only at bootstrap.
     pub(crate) two_node: bool,
 }
 
@@ -85,7 +85,7 @@ impl Settings {
                 .map(|n| (NodeId(n.id), n.name.clone()))
                 .collect(),
             plan,
-            two_node: config.quorum.two_node,
+            two_node: config.quorum.two_node || config.quorum.witness.is_some(),
         })
     }
 

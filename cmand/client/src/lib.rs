@@ -382,6 +382,36 @@ pub struct Status {
     pub longest_pause_ms: u64,
     /// Counters by name: packets in, out, and dropped by reason.
     pub counters: std::collections::BTreeMap<String, u64>,
+    /// The quorum witness, if one is configured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<Witness>,
+}
+
+/// The quorum witness, as this node sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Witness {
+    /// Its IP address and port.
+    pub address: String,
+    /// The id of the enrolment.
+    pub id: String,
+    /// Whether it could resolve a tie.
+    pub state: WitnessState,
+}
+
+/// Whether the witness could resolve a tie.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum WitnessState {
+    /// The first ping is outstanding.
+    Unknown,
+    /// It replies.
+    Ready,
+    /// It does not respond.
+    Unreachable,
+    /// The enrolment cannot be used; a health warning says why.
+    Unusable,
 }
 
 /// A configured node, for `cman_tool nodes`.

@@ -53,6 +53,7 @@ use super::reader::At;
 use super::reader::Mistakes;
 use super::reader::Section;
 use super::reader::within;
+use super::witness;
 
 /// Keys with a node's address on each link, called as in corosync.conf; `address` is another name
 /// of the first.
@@ -103,6 +104,7 @@ fn read(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Confi
     let dlm = dlm(root, mistakes);
     let groupd = root.table("groupd", "[groupd]", mistakes);
     let mut quorum = root.table("quorum", "[quorum]", mistakes);
+    let witness = root.table("witness", "[witness]", mistakes);
     let absent = quorum
         .as_mut()
         .map(|section| quorum::take_absent(section, &mut nodes, mistakes));
@@ -115,7 +117,8 @@ fn read(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Confi
     let expected_votes = cluster.as_ref().map(|cluster| cluster.expected_votes);
     let quorum =
         quorum.map(|section| quorum::read(section, &nodes, absent, expected_votes, mistakes));
-    let quorum = quorum.unwrap_or_default();
+    let mut quorum = quorum.unwrap_or_default();
+    quorum.witness = witness.and_then(|section| witness::read(section, &quorum, mistakes));
     let groupd = groupd.map(|section| groupd::read(section, &nodes, &quorum, mistakes));
     Some(Config {
         cluster: cluster?,

@@ -44,7 +44,10 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
     let detection = ours.detection_ms != theirs.detection_ms;
     all.note("detection_ms", detection, None);
     all.note("answer_ms", ours.answer_ms != theirs.answer_ms, None);
-    all.note("[quorum]", old.quorum != new.quorum, None);
+    let [mut ours, mut theirs] = [old, new].map(|config| config.quorum.clone());
+    let witness = ours.witness.take() != theirs.witness.take();
+    all.note("[quorum]", ours != theirs, None);
+    all.note("[witness]", witness, None);
     let links: BTreeSet<u8> = old.links.keys().chain(new.links.keys()).copied().collect();
     for link in links {
         let is_other = old.links.get(&link) != new.links.get(&link);

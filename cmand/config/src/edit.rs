@@ -68,6 +68,39 @@ impl Edit {
         }
     }
 
+    /// Adds or replaces the witness. Removes the keys that it supersedes, and returns their names.
+    pub fn set_witness(
+        &mut self,
+        host: &str,
+        port: u16,
+        id: u128,
+        sealed_key: &[u8; 48],
+    ) -> Vec<&'static str> {
+        if let Some(witness) = self.section("witness") {
+            let sealed_key = sealed_key.map(|byte| format!("{byte:02x}")).concat();
+            set(witness, "address", host.into());
+            set(witness, "port", i64::from(port).into());
+            set(witness, "id", format!("{id:032x}").into());
+            set(witness, "sealed_key", sealed_key.into());
+        }
+        let superseded = [
+            ("quorum", "two_node"),
+            ("quorum", "auto_tie_breaker"),
+            ("quorum", "auto_tie_breaker_node"),
+            ("groupd", "tie_is_quorate"),
+        ];
+        let remove = |(section, key): (&str, &'static str)| {
+            let section = self.document.get_mut(section)?.as_table_like_mut()?;
+            section.remove(key).map(|_| key)
+        };
+        superseded.into_iter().filter_map(remove).collect()
+    }
+
+    /// Removes the witness, and returns whether there was one.
+    pub fn remove_witness(&mut self) -> bool {
+        self.document.remove("witness").is_some()
+    }
+
     /// Has the votes of a node counted, or not: takes it out of the list `absent`, or puts it in.
     pub fn count(&mut self, node: u32, counts: bool) {
         let Some(quorum) = self.section("quorum") else {

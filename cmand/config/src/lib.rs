@@ -18,6 +18,7 @@ mod hosts;
 mod options;
 mod quorum;
 mod reader;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -46,6 +47,7 @@ pub use options::OptionsError;
 pub use options::is_secret;
 pub use quorum::Quorum;
 pub use quorum::TieBreaker;
+pub use witness::Witness;
 
 /// Where the configuration is read from unless a daemon is told otherwise.
 pub const PATH: &str = "/etc/cluster/cluster.toml";
@@ -61,6 +63,9 @@ pub const LINK_PRIORITY: u8 = 1;
 
 /// UDP port unless configured; the one this field has always used.
 pub const PORT: u16 = 5405;
+
+/// The default UDP port of a quorum witness.
+pub const WITNESS_PORT: u16 = 5406;
 
 /// Time after which a silent node is suspected unless configured: long enough
 /// for a busy host, short enough that a view without it comes within 2 s.

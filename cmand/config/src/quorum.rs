@@ -10,6 +10,7 @@ use cmand_quorum::NodeId;
 use cmand_quorum::Ties;
 
 use super::Node;
+use super::Witness;
 use super::reader::At;
 use super::reader::Mistakes;
 use super::reader::Section;
@@ -38,12 +39,17 @@ pub struct Quorum {
     pub last_man_standing_s: Option<u32>,
     /// Nodes whose votes are not counted until they are back: their votes by id.
     pub absent: BTreeMap<u32, u32>,
+    /// Section `[witness]`. It excludes the other ways to resolve a tie.
+    pub witness: Option<Witness>,
 }
 
 impl Quorum {
     /// What resolves a tie.
     #[must_use]
     pub fn ties(&self) -> Ties {
+        if let Some(witness) = &self.witness {
+            return Ties::Witness(witness.id);
+        }
         match &self.tie_breaker {
             None if self.two_node => Ties::Fencing,
             None => Ties::Nobody,
@@ -162,6 +168,7 @@ pub(super) fn read(
         wait_for_all: is_set(&wait_for_all) || last_man_standing_s.is_some(),
         last_man_standing_s,
         absent,
+        witness: None,
     }
 }
 

@@ -59,6 +59,18 @@ fn hint(source: &std::io::Error) -> &'static str {
     }
 }
 
+/// Random bytes for a key or a nonce.
+///
+/// # Errors
+/// `/dev/urandom` cannot be read; the message says so.
+pub fn random<const N: usize>() -> std::io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    File::open("/dev/urandom")
+        .and_then(|mut file| file.read_exact(&mut bytes))
+        .map_err(|error| std::io::Error::other(format!("cannot read /dev/urandom: {error}")))?;
+    Ok(bytes)
+}
+
 /// Whether so many bytes can be a key.
 #[must_use]
 pub fn has_right_length(key: &[u8]) -> bool {

@@ -27,6 +27,7 @@ pub mod server;
 pub mod signals;
 #[cfg(feature = "daemon")]
 mod stream;
+pub mod udp;
 #[cfg(feature = "daemon")]
 pub mod watch;
 

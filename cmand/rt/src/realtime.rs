@@ -9,6 +9,7 @@ use nix::sys::mman::mlockall;
 use nix::sys::resource::RLIM_INFINITY;
 use nix::sys::resource::Resource;
 use nix::sys::resource::setrlimit;
+use thread_priority::NormalThreadSchedulePolicy;
 use thread_priority::RealtimeThreadSchedulePolicy;
 use thread_priority::ThreadPriority;
 use thread_priority::ThreadPriorityValue;
@@ -42,6 +43,17 @@ pub fn enter() -> Vec<String> {
 /// on what that one says. Where it is not possible [`enter`] has said so.
 pub fn enter_below() {
     let _ = schedule(PRIORITY - 1);
+}
+
+/// Returns the calling thread, and so the programs that it starts, to normal scheduling.
+pub fn leave() {
+    let nice_0 = ThreadPriorityValue::try_from(48_u8).expect("the scale is 0 to 99");
+    // The policy is set first, and needs no privilege. A niceness that is refused does no harm.
+    let _ = thread_priority::set_thread_priority_and_policy(
+        thread_priority::thread_native_id(),
+        ThreadPriority::Crossplatform(nice_0),
+        ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Other),
+    );
 }
 
 /// Without an unlimited allowance nothing is locked: a later allocation over the

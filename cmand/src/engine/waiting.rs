@@ -95,10 +95,15 @@ impl Waiting {
             | Command::ClientAnswered(_)
             | Command::ClientGone(_)
             | Command::Stored(_)
+            | Command::WitnessAnswered(..)
+            | Command::WitnessRecorded(..)
             | Command::Kernel(Finding::DeadWires(_))
             | Command::Request(_, Request::TieBroken { .. }) => {}
             // The last command of each kind supersedes the others.
-            Command::Request(None, _) | Command::Kernel(_) | Command::Change(_) => {
+            Command::Request(None, _)
+            | Command::Kernel(_)
+            | Command::Change(_)
+            | Command::Priorities(_) => {
                 self.held.retain(|held| !is_same_kind(held, &command));
                 self.held.push(command);
             }

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use cluster_rt::config::Config;
+use cluster_rt::config::Witness;
 use cmand_client::Refusal;
 use cmand_client::RefusalKind;
 use cmand_client::Reply;
@@ -11,8 +12,10 @@ use cmand_core::NodeId;
 use cmand_core::changes;
 use cmand_core::changes::Action;
 use cmand_core::changes::Changes;
+use cmand_core::changes::ConfigTask;
 use cmand_core::changes::Event;
 use cmand_core::changes::File;
+use cmand_core::changes::KeyTask;
 use cmand_core::changes::Outcome;
 use cmand_core::changes::Warning;
 use cmand_core::seal::Secret;
@@ -33,6 +36,8 @@ pub(super) struct Executor {
     fenced: PathBuf,
     pusher: Option<Caller>,
     rotator: Option<Caller>,
+    /// The witness of the latest staged configuration.
+    staged_witness: Option<Witness>,
     /// For the outcomes of background work. Sending fails only while the daemon exits.
     sender: mpsc::UnboundedSender<Outcome<Config>>,
     receiver: mpsc::UnboundedReceiver<Outcome<Config>>,
@@ -46,6 +51,7 @@ impl Executor {
             fenced: validator::socket_beside(&args.socket),
             pusher: None,
             rotator: None,
+            staged_witness: None,
             sender,
             receiver,
         }
@@ -66,9 +72,13 @@ impl Executor {
         &mut self,
         changes: &mut Changes<Config>,
         caller: Caller,
-        key: Secret,
+        mut key: Secret,
     ) -> Result<(), Refusal> {
-        key_file::check_length(&key).map_err(|text| Refusal::new(RefusalKind::Invalid, text))?;
+        let invalid = |text| Refusal::new(RefusalKind::Invalid, text);
+        key_file::check_length(&key).map_err(invalid)?;
+        if let Some(witness) = &changes.active().settings.quorum.witness {
+            key_file::keep_witness(changes.key(), witness, &mut key).map_err(invalid)?;
+        }
         changes.rotate(clock(), key).map_err(refusal)?;
         self.rotator = Some(caller);
         Ok(())
@@ -79,6 +89,28 @@ impl Executor {
         self.receiver.recv().await
     }
 
+    /// Refuses to stage a key that would lose the active or the staged witness.
+    fn protect_witness(
+        &mut self,
+        action: &Action<Config>,
+        active: &File<Config>,
+    ) -> Result<(), String> {
+        if let Action::Config(ConfigTask::Stage(file)) = action {
+            self.staged_witness = file.settings.quorum.witness.clone();
+        } else if let Action::Config(ConfigTask::Discard | ConfigTask::Replace { .. }) = action {
+            self.staged_witness = None;
+        } else if let Action::Key(KeyTask::Stage { new, active: old }) = action {
+            for witness in self
+                .staged_witness
+                .iter()
+                .chain(&active.settings.quorum.witness)
+            {
+                key_file::check_kept(&old.0, &new.0, witness)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the action's outcome, if it has one at once.
     pub(super) fn execute(
         &mut self,
@@ -87,6 +119,9 @@ impl Executor {
         ports: &Ports,
         memory: &Memory,
     ) -> Option<Outcome<Config>> {
+        if let Err(reason) = self.protect_witness(&action, active) {
+            return Some(Outcome::KeyWritten(Err(reason)));
+        }
         let sender = self.sender.clone();
         match action {
             Action::Config(task) => return self.config_file.execute(active, task),

@@ -82,6 +82,7 @@ pub(super) fn status(
         troubles: troubles.chain(warnings).collect(),
         longest_pause_ms: core.longest_pause_ms,
         counters: counters.map(|(name, n)| (name.to_string(), *n)).collect(),
+        witness: None,
     }
 }
 

@@ -17,6 +17,7 @@ use cmand_core::changes::FileRef;
 use cmand_core::changes::Outcome;
 use cmand_core::changes::ParseError;
 
+use super::key_file;
 use crate::address;
 use crate::convert;
 
@@ -67,6 +68,25 @@ fn count_votes(active: &File, node: NodeId, counts: bool) -> Result<FileRef<Conf
     parse(edit.to_string())
 }
 
+/// Checks that this node can use changed witness settings.
+fn check_witness(active: &File, new: &File) -> Result<(), String> {
+    let [old, new] = [active, new].map(|file| file.settings.quorum.witness.as_ref());
+    let Some(witness) = new.filter(|_| new != old) else {
+        return Ok(());
+    };
+    if let Some(program) = witness.heuristics.first()
+        && fence_device::find(program).is_none()
+    {
+        return Err(format!(
+            "the heuristics program {program:?} is not an executable file"
+        ));
+    }
+    let path = &active.settings.cluster.key_file;
+    let key = cluster_rt::key::read(path).map_err(|error| error.to_string())?;
+    key_file::witness_key(&key, witness)?;
+    key_file::staged(path).map_or(Ok(()), |new| key_file::check_kept(&key, &new.0, witness))
+}
+
 pub(crate) struct ConfigFile {
     path: PathBuf,
     me: NodeId,
@@ -88,7 +108,7 @@ impl ConfigFile {
             ConfigTask::CountVotes(id, counts) => Outcome::Parsed(count_votes(active, id, counts)),
             ConfigTask::Check(new) => Outcome::Checked(self.check(active, &new)),
             ConfigTask::Stage(new) => {
-                let checked = self.check(active, &new);
+                let checked = check_witness(active, &new).and_then(|()| self.check(active, &new));
                 Outcome::Checked(checked.and_then(|()| self.write(&staged, &new)))
             }
             ConfigTask::Replace { file, preserve } => {

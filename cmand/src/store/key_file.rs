@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The key file, and the key that is staged beside it.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
+use cluster_rt::config::Witness;
 use cluster_rt::key;
 use cmand_core::changes::KeyTask;
 use cmand_core::changes::Outcome;
 use cmand_core::seal::Fingerprint;
 use cmand_core::seal::Secret;
+use witness_core::EnrolmentId;
+use witness_core::escrow;
 
 /// The key of an interrupted rotation.
 pub(crate) fn staged(path: &Path) -> Option<Secret> {
@@ -27,6 +28,35 @@ pub(crate) fn check_length(key: &Secret) -> Result<(), String> {
     Err("a key must have 32 to 4096 bytes; create one with `cman_tool keygen`".to_owned())
 }
 
+pub(crate) fn witness_key(
+    cluster_key: &[u8],
+    witness: &Witness,
+) -> Result<witness_core::Key, String> {
+    escrow::open(cluster_key, EnrolmentId(witness.id), &witness.sealed_key).ok_or_else(|| {
+        "the cluster key does not decrypt sealed_key in [witness]; enrol the cluster again, with \
+         `cman_tool witness add`"
+            .to_owned()
+    })
+}
+
+/// Extends a new cluster key so that the witness's enrolment survives the rotation.
+pub(crate) fn keep_witness(
+    old: &Secret,
+    witness: &Witness,
+    new: &mut Secret,
+) -> Result<(), String> {
+    escrow::carry_over(&old.0, EnrolmentId(witness.id), &mut new.0);
+    check_length(new).map_err(|_| "with a witness, a key can have at most 4032 bytes".to_owned())
+}
+
+/// Fails if a rotation would lose an enrolment, because that was pushed at the same time.
+pub(crate) fn check_kept(old: &[u8], new: &[u8], witness: &Witness) -> Result<(), String> {
+    if witness_key(old, witness).is_ok() && witness_key(new, witness).is_err() {
+        return Err("the key and the witness cannot change at the same time; try again".to_owned());
+    }
+    Ok(())
+}
+
 pub(crate) fn execute<S>(path: &Path, task: KeyTask) -> Option<Outcome<S>> {
     Some(match task {
         KeyTask::Random => Outcome::Random(random()),
@@ -41,11 +71,8 @@ pub(crate) fn execute<S>(path: &Path, task: KeyTask) -> Option<Outcome<S>> {
 }
 
 fn random() -> Result<[[u8; 32]; 2], String> {
-    let mut bytes = [[0; 32]; 2];
-    File::open("/dev/urandom")
-        .and_then(|mut file| file.read_exact(bytes.as_flattened_mut()))
-        .map_err(|error| format!("cannot read /dev/urandom: {error}"))?;
-    Ok(bytes)
+    let draw = || key::random().map_err(|error| error.to_string());
+    Ok([draw()?, draw()?])
 }
 
 fn stage(path: &Path, new: &Secret, active: &Secret) -> Result<(), String> {

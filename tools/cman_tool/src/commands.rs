@@ -26,6 +26,7 @@ use crate::report;
 use crate::rotate;
 use crate::select;
 use crate::what_if;
+use crate::witness;
 use crate::wrong_answer;
 
 /// A file that was created.
@@ -161,9 +162,14 @@ pub(crate) fn version(options: &Options) -> Result<u8> {
 
 pub(crate) fn what_if(options: &Options) -> Result<u8> {
     let config = push::parse(&expected::present(options)?)?;
-    let what_if = what_if::WhatIf::new(&config, &crate::nodes(options)?);
+    let witness = crate::status(options)?.witness;
+    let what_if = what_if::WhatIf::new(&config, &crate::nodes(options)?, witness);
     show(options, &what_if, what_if::render)?;
     Ok(ok_or(what_if.survives_one(), exit::NO))
+}
+
+pub(crate) fn witness(options: &Options, command: &witness::Command) -> Result<u8> {
+    show(options, &witness::run(options, command)?, witness::render)
 }
 
 pub(crate) fn accept(options: &Options) -> Result<u8> {

@@ -127,6 +127,13 @@ fn check_quorate(status: &Status, what: &str) -> anyhow::Result<()> {
 }
 
 fn check_breaker(config: &Config) -> anyhow::Result<()> {
+    if config.quorum.witness.is_some() {
+        bail!(
+            "cannot remove votes while a witness is configured; half of the votes keep quorum \
+             without that. To go below half, run `cman_tool witness remove` while the cluster \
+             has a majority"
+        );
+    }
     if config.quorum.tie_breaker.is_some() {
         bail!(
             "cannot remove votes while auto_tie_breaker is set, because it counts the votes of \

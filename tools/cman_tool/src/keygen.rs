@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Makes the key that all nodes of a cluster share.
 
-use std::fs::File;
 use std::fs::OpenOptions;
 use std::io::ErrorKind;
-use std::io::Read;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -19,10 +17,7 @@ const KEY_LEN: usize = 64;
 
 /// A new key.
 pub(crate) fn draw() -> anyhow::Result<[u8; KEY_LEN]> {
-    let mut key = [0; KEY_LEN];
-    let random = File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut key));
-    random.context("reading /dev/urandom")?;
-    Ok(key)
+    Ok(cluster_rt::key::random()?)
 }
 
 /// Writes a new key into a file that does not exist yet.

@@ -21,6 +21,7 @@ mod select;
 mod services;
 mod wait;
 mod what_if;
+mod witness;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -160,6 +161,9 @@ enum Command {
     /// Show which failures quorum survives, or override wait_for_all
     #[command(subcommand)]
     Quorum(QuorumCommand),
+    /// Add, replace or remove the quorum witness
+    #[command(subcommand)]
+    Witness(witness::Command),
     /// Check, compare, push or accept a configuration
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -301,6 +305,8 @@ const SCHEMAS: &schema::Schemas = &[
     ("status", schema::of::<Status>),
     ("version", schema::of::<commands::Versions>),
     ("votes", schema::of::<commands::Votes>),
+    ("witness add", schema::of::<witness::Edited>),
+    ("witness remove", schema::of::<witness::Edited>),
 ];
 
 fn main() -> ExitCode {
@@ -337,6 +343,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             execute(options, &Request::Unblock).map(|()| exit::OK)
         }
         Command::Quorum(QuorumCommand::WhatIf) => commands::what_if(options),
+        Command::Witness(command) => commands::witness(options, command),
         Command::Config(ConfigCommand::Accept) => commands::accept(options),
         Command::Config(ConfigCommand::Check { file, node }) => {
             commands::check(options, file, node.as_deref())

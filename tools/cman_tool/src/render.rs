@@ -6,6 +6,8 @@ use std::io::Write;
 use cmand_client::Membership;
 use cmand_client::Node;
 use cmand_client::Status;
+use cmand_client::Witness;
+use cmand_client::WitnessState;
 
 /// Width of a time in the listing of nodes, `YYYY-MM-DD HH:MM:SS`.
 const TIME_WIDTH: usize = 19;
@@ -49,6 +51,7 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> std::io::Result<(
     writeln!(out, "Total votes: {}", status.total_votes)?;
     writeln!(out, "Node votes: {}", status.node_votes)?;
     writeln!(out, "Quorum: {}{blocked}", status.quorum)?;
+    witness(out, status.witness.as_ref())?;
     if !status.reason.is_empty() {
         writeln!(out, "Blocked because: {}", status.reason)?;
     }
@@ -67,6 +70,20 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> std::io::Result<(
         addresses => addresses.join(" "),
     };
     writeln!(out, "Node addresses: {addresses}")
+}
+
+/// The line about the witness, if there is one.
+pub(crate) fn witness(out: &mut impl Write, witness: Option<&Witness>) -> std::io::Result<()> {
+    let Some(Witness { address, state, .. }) = witness else {
+        return Ok(());
+    };
+    let state = match state {
+        WitnessState::Unknown => "unknown",
+        WitnessState::Ready => "ready",
+        WitnessState::Unreachable => "unreachable",
+        WitnessState::Unusable => "unusable",
+    };
+    writeln!(out, "Witness: {address} {state}")
 }
 
 /// Explains the consequences of an accepted configuration.
@@ -150,6 +167,7 @@ mod tests {
             foreign: Vec::new(),
             troubles: Vec::new(),
             longest_pause_ms: 3,
+            witness: None,
             counters: [("sent".to_owned(), 7)].into(),
         }
     }

@@ -4,6 +4,8 @@
 use std::io::Write;
 
 use cmand_client::Node;
+use cmand_client::Witness;
+use cmand_client::WitnessState;
 use cmand_config::Config;
 use cmand_quorum::Ground;
 use cmand_quorum::Proposal;
@@ -23,6 +25,9 @@ pub(crate) struct WhatIf {
     any: usize,
     /// The effect of each single failure.
     nodes: Vec<Loss>,
+    /// The quorum witness, if one is configured. It counts only while it is ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    witness: Option<Witness>,
 }
 
 /// The loss of one member.
@@ -46,13 +51,18 @@ enum Others {
     GoOn,
     /// The other node of two regains quorum when the failed one is fenced.
     GoOnAfterFencing,
+    /// They regain quorum when the witness has answered.
+    GoOnWithWitness,
     /// Quorum is lost until nodes rejoin.
     Stop,
 }
 
 impl WhatIf {
     /// Derives the consequences from a configuration and the nodes as cmand shows them.
-    pub(crate) fn new(config: &Config, nodes: &[Node]) -> Self {
+    pub(crate) fn new(config: &Config, nodes: &[Node], witness: Option<Witness>) -> Self {
+        let has_witness = witness
+            .as_ref()
+            .is_some_and(|it| it.state == WitnessState::Ready);
         let members: Vec<&Node> = nodes
             .iter()
             .filter(|node| node.member && node.heard)
@@ -64,19 +74,24 @@ impl WhatIf {
             node: node.node.0,
             name: node.name.clone(),
             votes: node.votes,
-            others: others(&rule, &members, node),
+            others: others(&rule, &members, &[node], has_witness),
         });
-        let mut largest: Vec<u32> = members.iter().map(|node| node.votes).collect();
-        largest.sort_unstable_by_key(|votes| std::cmp::Reverse(*votes));
-        let left = largest.iter().scan(votes, |left, votes| {
-            *left -= votes;
-            Some(*left)
-        });
+        let mut largest = members.clone();
+        largest.sort_by_key(|node| std::cmp::Reverse(node.votes));
+        let survives = |count: &usize| {
+            let (lost, left) = largest.split_at(*count);
+            // Unlike a tie-breaker, a witness serves whichever half is left.
+            match witness {
+                Some(_) => others(&rule, &members, lost, has_witness) != Others::Stop,
+                None => left.iter().map(|node| node.votes).sum::<u32>() >= quorum,
+            }
+        };
         Self {
             votes,
             quorum,
-            any: left.take_while(|left| *left >= quorum).count(),
+            any: (1..members.len()).take_while(survives).count(),
             nodes: losses.collect(),
+            witness,
         }
     }
 
@@ -87,13 +102,22 @@ impl WhatIf {
     }
 }
 
-fn others(rule: &Rule, members: &[&Node], lost: &Node) -> Others {
-    let keep_quorum = |fate| {
-        let role = |node| if node == lost.node { fate } else { Role::Stays };
-        let proposal = Proposal::successor(members.iter().map(|m| (m.node, role(m.node))));
-        rule.decide(&proposal).is_some_and(Ground::is_quorate)
+fn others(rule: &Rule, members: &[&Node], lost: &[&Node], has_witness: bool) -> Others {
+    let ground = |fate| {
+        let is_lost = |node| lost.iter().any(|lost| lost.node == node);
+        let role = |node| if is_lost(node) { fate } else { Role::Stays };
+        rule.decide(&Proposal::successor(
+            members.iter().map(|m| (m.node, role(m.node))),
+        ))
     };
-    if keep_quorum(Role::Failed) {
+    let keep_quorum = |fate| ground(fate).is_some_and(Ground::is_quorate);
+    if ground(Role::Failed) == Some(Ground::Witness) {
+        if has_witness {
+            Others::GoOnWithWitness
+        } else {
+            Others::Stop
+        }
+    } else if keep_quorum(Role::Failed) {
         Others::GoOn
     } else if keep_quorum(Role::Fenced) {
         Others::GoOnAfterFencing
@@ -109,13 +133,16 @@ pub(crate) fn render(out: &mut impl Write, what_if: &WhatIf) -> std::io::Result<
         quorum,
         any,
         nodes,
+        witness,
     } = what_if;
     writeln!(out, "Votes: {votes} reachable, {quorum} needed for quorum")?;
+    crate::render::witness(out, witness.as_ref())?;
     writeln!(out, "Member failures tolerated in the worst case: {any}")?;
     for loss in nodes {
         let others = match loss.others {
             Others::GoOn => "the others keep quorum",
             Others::GoOnAfterFencing => "the other node regains quorum after fencing it",
+            Others::GoOnWithWitness => "the others regain quorum through the witness",
             Others::Stop => "quorum is lost until nodes rejoin",
         };
         writeln!(out, "Without {}: {others}", loss.name)?;
@@ -139,7 +166,7 @@ mod tests {
             );
             nodes.push(node(id, *votes, id as usize + away <= votes_count));
         }
-        WhatIf::new(&config::parse(&text).unwrap(), &nodes)
+        WhatIf::new(&config::parse(&text).unwrap(), &nodes, None)
     }
 
     /// Votes of the nodes, how many of them are away, the rule for ties; what follows.

@@ -78,6 +78,12 @@ impl<S> Changes<S> {
         self.push.active()
     }
 
+    /// The key in the key file.
+    #[must_use]
+    pub fn key(&self) -> &Secret {
+        self.keys.active()
+    }
+
     /// The current health warnings.
     pub fn warnings(&self) -> impl Iterator<Item = &Warning> {
         self.push.warning().into_iter().chain(self.keys.warning())

@@ -105,6 +105,10 @@ impl<S> KeyChange<S> {
         this
     }
 
+    pub(super) fn active(&self) -> &Secret {
+        &self.active
+    }
+
     pub(super) fn warning(&self) -> Option<&Warning> {
         self.warning.as_ref()
     }

@@ -34,12 +34,38 @@ pub(super) fn translate(root: &Item, draft: &mut Draft, remarks: &mut Remarks) {
     );
     quorum.dismiss("votes", "each node has its own votes");
     for device in sections.iter().flat_map(|section| section.named("device")) {
-        remarks.todo(
-            device.cover(),
-            "the quorum device has no equivalent, so half of the nodes can no longer continue \
-             alone. Add a small voting node without storage, or set two_node or auto_tie_breaker",
-        );
+        quorum_device(device, remarks);
     }
+}
+
+/// Enrolment needs the witness's own machine, so the result is a list of steps.
+fn quorum_device(device: &Item, remarks: &mut Remarks) {
+    let setting = |section, name: &str| {
+        let all = device.named(section).flat_map(Item::settings);
+        all.filter(|item| item.name == name).last().map(Item::peek)
+    };
+    // The operator will paste the host into a shell.
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || ".:-_".contains(c);
+    let is_host =
+        |host: &&str| !host.is_empty() && !host.starts_with('-') && host.chars().all(is_plain);
+    let host = setting("net", "host").filter(is_host).unwrap_or("HOST");
+    let mut steps = format!(
+        "replace the quorum device with a witness, or half of the nodes cannot continue alone. \
+         Install conclave-witness on {host}, start witnessd there and open UDP port {}. Create the \
+         cluster key, and run `ssh {host} witnessd enrol CLUSTER | cman_tool witness add {host} \
+         --file FILE` with the names of this cluster and this file",
+        cmand_config::WITNESS_PORT
+    );
+    if setting("net", "algorithm") == Some("lms") {
+        steps += ". Unlike lms, a witness never lets less than half of the votes continue";
+    }
+    if setting("net", "tie_breaker").is_some() {
+        steps += ". For tie_breaker, give the preferred node the highest fence_priority";
+    }
+    if setting("heuristics", "mode").is_some_and(|mode| mode != "off") {
+        steps += ". Put the exec_ commands in one script, and name it as heuristics in [witness]";
+    }
+    remarks.todo(device.cover(), steps);
 }
 
 fn expected_votes(quorum: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {

@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Section `[witness]`: the quorum witness that resolves ties.
+
+use std::net::IpAddr;
+use std::net::SocketAddr;
+
+use super::Config;
+use super::DELAY_MS_MAX;
+use super::Quorum;
+use super::WITNESS_PORT;
+use super::hosts;
+use super::reader::Mistakes;
+use super::reader::Section;
+use super::reader::within;
+
+/// The settings of section `[witness]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Witness {
+    /// Where witnessd listens.
+    pub address: SocketAddr,
+    /// The id of the enrolment. It is part of the quorum rule.
+    pub id: u128,
+    /// The key of the enrolment, encrypted under the cluster key.
+    pub sealed_key: [u8; 48],
+    /// The program that delays a request until it succeeds, and its arguments. Empty if none.
+    pub heuristics: Vec<String>,
+    /// The longest such delay, if it is not the default.
+    pub heuristics_timeout_ms: Option<u32>,
+}
+
+impl Config {
+    /// How long the heuristics can delay a request to the witness; 0 if there are none.
+    #[must_use]
+    pub fn heuristics_timeout_ms(&self) -> u32 {
+        // By default, failed heuristics outweigh a higher fence priority.
+        let default = 2 * self.cluster.detection_ms;
+        let witness = self
+            .quorum
+            .witness
+            .as_ref()
+            .filter(|it| !it.heuristics.is_empty());
+        witness.map_or(0, |it| it.heuristics_timeout_ms.unwrap_or(default))
+    }
+
+    /// The longest time from the detection of a tie to the request to the witness; 0 without one.
+    #[must_use]
+    pub fn witness_delay_ms(&self) -> u32 {
+        if self.quorum.witness.is_none() {
+            return 0;
+        }
+        let voters = self.nodes.iter().filter(|node| node.votes > 0);
+        let priorities = voters.map(|node| node.fence_priority);
+        let priority = u32::from(priorities.clone().min() != priorities.max());
+        // In a half of several nodes, another one asks if the proposer makes no progress.
+        let deputy = if self.nodes.len() > 2 { 2 } else { 0 };
+        (priority + deputy) * self.cluster.detection_ms + self.heuristics_timeout_ms()
+    }
+}
+
+pub(super) fn read(
+    mut section: Section<'_, '_>,
+    quorum: &Quorum,
+    mistakes: &mut Mistakes<'_>,
+) -> Option<Witness> {
+    if quorum.fences_ties || quorum.tie_breaker.is_some() || !quorum.absent.is_empty() {
+        let message = "a witness must be the only way to resolve a tie, and needs all votes to \
+                       count; remove two_node, auto_tie_breaker, last_man_standing and absent \
+                       from [quorum]";
+        mistakes.add(&section.at, message);
+    }
+    let host = host(&mut section, mistakes);
+    let port = section.number("port", 1..=u16::MAX.into(), WITNESS_PORT.into(), mistakes);
+    let id = hex("id", &mut section, mistakes);
+    let sealed_key = hex("sealed_key", &mut section, mistakes);
+    let (heuristics, heuristics_timeout_ms) = heuristics(&mut section, mistakes);
+    section.finish(mistakes);
+    Some(Witness {
+        address: SocketAddr::new(host?, port.try_into().ok()?),
+        id: u128::from_be_bytes(id?),
+        sealed_key: sealed_key?,
+        heuristics,
+        heuristics_timeout_ms,
+    })
+}
+
+fn host(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<IpAddr> {
+    let text = section.required::<String>("address", mistakes)?;
+    let found = text
+        .value
+        .parse()
+        .or_else(|_| hosts::resolve(&text.value))
+        .ok();
+    let found = found.map(|address| address.to_canonical());
+    let found = found.filter(|address| !address.is_unspecified() && !address.is_multicast());
+    if found.is_none() {
+        let message = format!(
+            "address {:?} must be the witness's IP address, or a name with one non-loopback \
+             address in /etc/hosts",
+            text.value
+        );
+        mistakes.add(&text.at, message);
+    }
+    found
+}
+
+fn hex<const N: usize>(
+    key: &'static str,
+    section: &mut Section<'_, '_>,
+    mistakes: &mut Mistakes<'_>,
+) -> Option<[u8; N]> {
+    let text = section.required::<String>(key, mistakes)?;
+    let digits: Option<Vec<u32>> = text.value.chars().map(|c| c.to_digit(16)).collect();
+    let Some(digits) = digits.filter(|digits| digits.len() == 2 * N) else {
+        let remedy = "`cman_tool witness add` writes it";
+        let message = format!("{key} must have {} hexadecimal digits; {remedy}", 2 * N);
+        mistakes.add(&text.at, message);
+        return None;
+    };
+    Some(std::array::from_fn(|at| {
+        (digits[2 * at] << 4 | digits[2 * at + 1]) as u8
+    }))
+}
+
+fn heuristics(
+    section: &mut Section<'_, '_>,
+    mistakes: &mut Mistakes<'_>,
+) -> (Vec<String>, Option<u32>) {
+    const TIMEOUT: &str = "heuristics_timeout_ms";
+    let words = section.texts(
+        "heuristics",
+        "strings: a program and its arguments",
+        mistakes,
+    );
+    if let Some(program) = words.first().filter(|word| !word.value.starts_with('/')) {
+        mistakes.add(&program.at, "heuristics must begin with an absolute path");
+    }
+    let timeout = section.optional::<i64>(TIMEOUT, mistakes);
+    if let Some(timeout) = timeout.as_ref().filter(|_| words.is_empty()) {
+        mistakes.add(&timeout.at, format!("{TIMEOUT} requires heuristics"));
+    }
+    let timeout = timeout.and_then(|ms| within(TIMEOUT, &ms, 100..=DELAY_MS_MAX, mistakes));
+    (words.into_iter().map(|word| word.value).collect(), timeout)
+}
+
+#[cfg(test)]
+mod tests {
+    use cmand_quorum::Ties;
+
+    use crate::Edit;
+    use crate::changes;
+    use crate::parse;
+
+    const NODES: &str = "[cluster]\nname = 'a'\n\
+                         [[node]]\nid = 1\nname = 'n1'\naddress = '192.0.2.1'\n\
+                         [[node]]\nid = 2\nname = 'n2'\naddress = '192.0.2.2'\n";
+
+    fn with_witness(text: &str, id: u128) -> String {
+        let mut edit = Edit::of(text).unwrap();
+        edit.set_witness("192.0.2.9", 5406, id, &[0xa5; 48]);
+        edit.to_string()
+    }
+
+    #[test]
+    fn a_witness_replaces_the_previous_tie_rule_and_keeps_the_heuristics() {
+        for rule in [
+            "two_node = true\n[groupd]\ntie_is_quorate = true",
+            "auto_tie_breaker = true\nauto_tie_breaker_node = [2]",
+        ] {
+            let first = with_witness(&format!("{NODES}[quorum]\n{rule}\n"), 1);
+            let first = first + "heuristics = ['/bin/true']\n";
+            let [old, new] = [&first, &with_witness(&first, 2)].map(|text| parse(text).unwrap());
+            assert_eq!(new.quorum.ties(), Ties::Witness(2));
+            let changed = changes(&old, &new)
+                .into_iter()
+                .map(|it| (it.what, it.obstacle));
+            assert_eq!(Vec::from_iter(changed), [("[witness]".to_owned(), None)]);
+            let witness = new.quorum.witness.unwrap();
+            assert_eq!(witness.sealed_key, [0xa5; 48]);
+            assert_eq!(witness.heuristics, ["/bin/true"]);
+        }
+    }
+
+    #[test]
+    fn the_delays_before_a_request_add_up() {
+        let preferred = with_witness(&format!("{NODES}fence_priority = 1\n"), 1);
+        let checked = format!("{preferred}heuristics = ['/bin/true']\n");
+        let short = format!("{checked}heuristics_timeout_ms = 100\n");
+        let larger = format!("{short}[[node]]\nid = 3\nname = 'n3'\naddress = '192.0.2.3'\n");
+        let texts = [with_witness(NODES, 1), preferred, checked, short, larger];
+        let delays = texts.map(|text| parse(&text).unwrap().witness_delay_ms());
+        assert_eq!(delays, [0, 1000, 3000, 1100, 3100]);
+    }
+
+    #[test]
+    fn other_tie_rules_and_malformed_values_are_refused() {
+        let good = with_witness(NODES, 1);
+        let plus = |lines| format!("{good}{lines}");
+        for (text, expected) in [
+            (plus("[quorum]\ntwo_node = true"), "the only way"),
+            (plus("[quorum]\nauto_tie_breaker = true"), "the only way"),
+            (plus("[quorum]\nlast_man_standing = true"), "the only way"),
+            (plus("[quorum]\nabsent = [2]"), "the only way"),
+            (plus("[groupd]\ntie_is_quorate = true"), "requires two_node"),
+            (plus("heuristics = ['ping']"), "absolute path"),
+            (plus("heuristics = '/bin/true'"), "must be a list"),
+            (plus("heuristics_timeout_ms = 500"), "requires heuristics"),
+            (good.replace("192.0.2.9", "0.0.0.0"), "witness's IP address"),
+            (good.replace("0001", "001"), "32 hexadecimal digits"),
+            (good.replacen("a5", "é5", 1), "96 hexadecimal digits"),
+        ] {
+            let errors = parse(&text).unwrap_err();
+            assert!(errors[0].message.contains(expected), "{errors:?}");
+        }
+    }
+}

@@ -1,0 +1,186 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `cman_tool witness add|remove`: edits `[witness]` in the active configuration or in a file.
+
+use std::io::BufRead;
+use std::io::IsTerminal;
+use std::io::Read;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::net::ToSocketAddrs;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::anyhow;
+use anyhow::bail;
+use anyhow::ensure;
+use cluster_rt::files;
+use cluster_rt::key;
+use cmand_client::Request;
+use cmand_config as config;
+use cmand_config::Config;
+use cmand_config::Edit;
+use schemars::JsonSchema;
+use serde::Serialize;
+use witness_core::Client;
+use witness_core::Enrolment;
+use witness_core::Health;
+use witness_core::Instant;
+use witness_core::escrow;
+use witness_core::wire::DATAGRAM_LIMIT;
+use witness_core::wire::Nonces;
+
+use crate::Options;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Add or replace the witness; reads the token of `witnessd enrol` from standard input
+    Add {
+        /// IP address or host name of the witness
+        address: String,
+        /// UDP port of the witness
+        #[arg(long, default_value_t = config::WITNESS_PORT)]
+        port: u16,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Remove the witness
+    Remove(Target),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Target {
+    /// Edit this file instead of the configuration of the running cluster
+    #[arg(long)]
+    file: Option<PathBuf>,
+}
+
+/// The result of adding or removing a witness.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Edited {
+    /// Version of the new configuration.
+    config_version: u32,
+    /// Whether it was pushed, instead of written to a file.
+    pushed: bool,
+    /// The keys that were removed because the witness supersedes them.
+    superseded: Vec<&'static str>,
+}
+
+pub(crate) fn run(options: &Options, command: &Command) -> Result<Edited> {
+    let (Command::Add { target, .. } | Command::Remove(target)) = command;
+    let text = match &target.file {
+        Some(file) => config::load_text(file)?.1,
+        None => crate::expected::present(options)?,
+    };
+    let mut edit = Edit::of(&text).map_err(anyhow::Error::msg)?;
+    let mut superseded = Vec::new();
+    if let Command::Add { address, port, .. } = command {
+        let cluster = crate::push::parse(&text)?.cluster;
+        let enrolment = read_token(&cluster.name)?;
+        let sealed = escrow::seal(&key::read(&cluster.key_file)?, enrolment.id, &enrolment.key);
+        // The daemons never use a name server, so the file gets the IP address.
+        let found = (address.as_str(), *port)
+            .to_socket_addrs()
+            .ok()
+            .and_then(|mut all| all.next());
+        let address = found.with_context(|| format!("cannot resolve {address:?}"))?;
+        superseded = edit.set_witness(&address.ip().to_string(), *port, enrolment.id.0, &sealed);
+        parse(&edit)?;
+        ping(address, enrolment, options.timeout)?;
+    } else {
+        ensure!(edit.remove_witness(), "no witness is configured");
+    }
+    let (config_version, text) = (parse(&edit)?.cluster.config_version, edit.to_string());
+    match &target.file {
+        Some(file) => file
+            .canonicalize()
+            .and_then(|file| {
+                files::replace(&file, text.as_bytes(), file.metadata()?.mode() & 0o777)
+            })
+            .with_context(|| format!("cannot write {}", file.display()))?,
+        None => crate::execute(options, &Request::PushConfig { text })?,
+    }
+    let pushed = target.file.is_none();
+    Ok(Edited {
+        config_version,
+        pushed,
+        superseded,
+    })
+}
+
+fn parse(edit: &Edit) -> Result<Config> {
+    config::parse(&edit.to_string()).map_err(|errors| {
+        let messages: Vec<String> = errors.into_iter().map(|error| error.message).collect();
+        anyhow!(
+            "the configuration would be invalid: {}",
+            messages.join("; ")
+        )
+    })
+}
+
+/// The token is secret, so it is neither an argument nor quoted in an error.
+fn read_token(cluster: &str) -> Result<Enrolment> {
+    let (input, mut line) = (std::io::stdin().lock(), String::new());
+    if input.is_terminal() {
+        write!(std::io::stderr(), "Token from `witnessd enrol {cluster}`: ")?;
+    }
+    input
+        .take(1024)
+        .read_line(&mut line)
+        .context("cannot read the token")?;
+    let remedy = format!("run `witnessd enrol {cluster}` on the witness");
+    let enrolment = Enrolment::from_token(line.trim());
+    let enrolment = enrolment.with_context(|| format!("standard input has no token; {remedy}"))?;
+    let named = enrolment.cluster();
+    ensure!(
+        named == cluster,
+        "the token is for cluster {named}; {remedy}"
+    );
+    Ok(enrolment)
+}
+
+/// A wrong address or token must not replace a tie rule that works.
+fn ping(address: SocketAddr, enrolment: Enrolment, timeout_s: u64) -> Result<()> {
+    let socket = cluster_rt::udp::connect(address);
+    let socket = socket.with_context(|| format!("cannot reach the witness at {address}"))?;
+    socket.set_read_timeout(Some(Duration::from_millis(100)))?;
+    let mut client = Client::new(enrolment.id, enrolment.key, Nonces::new(key::random()?));
+    let (began, mut buffer) = (std::time::Instant::now(), [0; DATAGRAM_LIMIT]);
+    while began.elapsed().as_secs() < timeout_s {
+        let now = Instant(began.elapsed().as_millis().try_into()?);
+        if let Some(datagram) = client.handle_timeout(now) {
+            // An error is a lost datagram.
+            let _ = socket.send(datagram);
+        }
+        if let Ok(length) = socket.recv(&mut buffer)
+            && client.handle_datagram(now, &buffer[..length]).is_some()
+        {
+            return Ok(());
+        }
+    }
+    let health = Some(client.health()).filter(|health| *health != Health::Unknown);
+    bail!(
+        "the witness at {address} {}",
+        health.unwrap_or(Health::Unreachable)
+    )
+}
+
+pub(crate) fn render(out: &mut impl Write, edited: &Edited) -> std::io::Result<()> {
+    for key in &edited.superseded {
+        writeln!(out, "removed {key}: the witness resolves ties instead")?;
+    }
+    let state = match edited.pushed {
+        true => "is active; `cman_tool quorum what-if` shows its effect",
+        false => {
+            "is saved; push the file, or copy it to every node. A stopped cluster that has run \
+             before then needs `cman_tool config accept`"
+        }
+    };
+    writeln!(
+        out,
+        "configuration version {} {state}",
+        edited.config_version
+    )
+}

@@ -25,3 +25,4 @@ mod starts;
 mod stateless;
 mod ties;
 mod watchdog;
+mod witness;

@@ -39,6 +39,13 @@ Conflicts:      %{name} < %{version}
 cmand provides membership and quorum, and fenced fences failed nodes. groupd
 serves the corosync client libraries, so that Pacemaker can run on cmand.
 
+%package witness
+Summary:        Quorum witness for two-node and two-site clusters
+
+%description witness
+When a Conclave cluster splits into two equal halves, this daemon decides which
+half keeps quorum. It runs without privileges on a machine outside the cluster.
+
 %prep
 %autosetup
 
@@ -78,6 +85,11 @@ if [ "$1" -eq 0 ]; then
     systemctl --no-reload disable cmand.service fenced.service fenced-watchdog.service groupd.service || :
 fi
 
+%preun witness
+if [ "$1" -eq 0 ]; then
+    systemctl --no-reload disable --now witnessd.service || :
+fi
+
 %files
 %{_sbindir}/dlm_*
 %{_unitdir}/dlm_controld.service
@@ -110,6 +122,12 @@ fi
 %exclude %{_datadir}/*/*/*dlm_tool
 %exclude %{_datadir}/fish/*/dlm_tool.fish
 %doc %{_datadir}/doc/%{name}
+
+%files witness
+%license LICENSE
+%{_sbindir}/witnessd
+%{_unitdir}/witnessd.service
+%{_mandir}/man8/witnessd.8*
 
 %changelog
 * Sat Dec 26 2026 Conclave packagers <packagers@conclave.invalid> - 0.2.0-1

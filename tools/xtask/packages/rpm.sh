@@ -43,11 +43,13 @@ rpm --install --nodeps /build/RPMS/*/*.rpm
 cman_tool --version
 rpm --reinstall --nodeps /build/RPMS/*/*.rpm
 test ! -e /build/systemctl.log
+rpm --erase conclave-witness
 rpm --erase conclave
 test ! -e /usr/sbin/dlm_tool
 cman_tool --version
 rpm --erase conclave-base
 diff - /build/systemctl.log <<'END'
+--no-reload disable --now witnessd.service
 stop dlm_controld.service
 --no-reload disable dlm_controld.service
 stop fenced.service

@@ -11,6 +11,16 @@ files() {
 }
 
 files >/tmp/before
+# The witness needs no other package.
+dpkg -i /mnt/out/conclave-witness_*.deb
+man --warnings=all --where witnessd
+witnessd enrol alpha >/dev/null
+(cd /usr/lib/systemd/system && systemd-analyze verify --man=no witnessd.service)
+systemd-analyze security --offline=true --threshold=20 --no-pager witnessd.service
+dpkg --remove conclave-witness
+test -n "$(ls /var/lib/conclave-witness)"
+dpkg --purge conclave-witness
+
 dpkg -i /mnt/out/conclave-base_*.deb
 # Debian's dlm-controld has these files.
 test -z "$(dpkg -L conclave-base | grep -E '(sbin|man8)/dlm_')"

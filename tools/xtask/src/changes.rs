@@ -13,8 +13,9 @@ use crate::paths::Layout;
 use crate::run;
 
 /// Prefixes of the paths that the package checks guard.
-const PACKAGES: [&str; 13] = [
+const PACKAGES: [&str; 14] = [
     "cmand/systemd/",
+    "cmand/witness/systemd/",
     "dlm_controld/systemd/",
     "docs/guide.md",
     "fenced/systemd/",

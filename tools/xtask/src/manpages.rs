@@ -13,9 +13,10 @@ use anyhow::ensure;
 use crate::paths::Layout;
 
 /// Programs, and where their pages are.
-pub(crate) const PAGES: [(&str, &str); 10] = [
+pub(crate) const PAGES: [(&str, &str); 11] = [
     ("cmand", "cmand/man/cmand.8"),
     ("groupd", "cmand/groupd/man/groupd.8"),
+    ("witnessd", "cmand/witness/man/witnessd.8"),
     ("fenced", "fenced/man/fenced.8"),
     ("fenced-watchdog", "fenced/watchdog/man/fenced-watchdog.8"),
     (

@@ -27,7 +27,7 @@ use crate::step::seconds;
 
 /// Our programs; each is a package of the workspace with a program of the same name. The last three
 /// are of tests and benches.
-const PROGRAMS: [&str; 13] = [
+const PROGRAMS: [&str; 14] = [
     "cmand",
     "fenced",
     "dlm_controld",
@@ -37,6 +37,7 @@ const PROGRAMS: [&str; 13] = [
     "fence_tool",
     "groupd",
     "fenced-watchdog",
+    "witnessd",
     "fence_conclave",
     "dlm-steer",
     "dlm-forge",
@@ -44,7 +45,7 @@ const PROGRAMS: [&str; 13] = [
 ];
 
 /// The programs that users get.
-pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(10).0;
+pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(11).0;
 
 /// The programs of the oldest supported release.
 pub(crate) const RELEASED: &[&str] = PROGRAMS.split_at(7).0;

@@ -87,6 +87,12 @@ impl Record {
         self.latest.as_ref()
     }
 
+    /// Whether the disk takes writes. Rewrites the record unless the last write succeeded.
+    pub fn probe(&mut self, store: impl FnOnce(Option<&Request>) -> bool) -> bool {
+        self.synced = self.synced || store(self.latest());
+        self.synced
+    }
+
     /// Answers a request. `store` replaces the stored request, and returns whether that is
     /// durable. After a failure the disk may hold either one.
     pub fn decide(&mut self, request: &Request, store: impl FnOnce(&Request) -> bool) -> Answer {

@@ -38,9 +38,10 @@ const SYSTEM: [(&str, &str); 3] = [
 ];
 
 /// The programs that have a systemd unit, and their directories.
-const DAEMONS: [(&str, &str); 5] = [
+const DAEMONS: [(&str, &str); 6] = [
     ("cmand", "cmand"),
     ("groupd", "cmand/groupd"),
+    ("witnessd", "cmand/witness"),
     ("fenced", "fenced"),
     ("fenced-watchdog", "fenced/watchdog"),
     ("dlm_controld", "dlm_controld"),

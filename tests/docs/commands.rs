@@ -7,13 +7,14 @@ use std::process::Command;
 use crate::page::Page;
 
 /// The words that start a command, and the built program with its first arguments.
-const PROGRAMS: [(&str, &str); 11] = [
+const PROGRAMS: [(&str, &str); 12] = [
     ("cargo xtask vm", "qemu-test vm"),
     ("cargo xtask bench", "qemu-test bench"),
     ("cargo xtask oracle", "qemu-test oracle"),
     ("cargo xtask sim", "sim"),
     ("cargo xtask", "xtask"),
     ("cman_tool", "cman_tool"),
+    ("witnessd", "witnessd"),
     ("fence_tool", "fence_tool"),
     ("dlm_tool", "dlm_tool"),
     ("cmand -", "cmand"),

@@ -20,6 +20,7 @@ pub mod metadata;
 pub mod netlink;
 pub mod packets;
 pub mod pill_disk;
+pub mod witness;
 
 use std::sync::OnceLock;
 
@@ -35,7 +36,7 @@ pub struct Target {
 }
 
 /// All targets, by which tests and tools find them.
-pub const TARGETS: [Target; 11] = [
+pub const TARGETS: [Target; 12] = [
     Target {
         name: "groupd_requests",
         run: groupd_requests::run,
@@ -65,6 +66,11 @@ pub const TARGETS: [Target; 11] = [
         name: "packets",
         run: packets::run,
         seeds: packets::seeds,
+    },
+    Target {
+        name: "witness",
+        run: witness::run,
+        seeds: witness::seeds,
     },
     Target {
         name: "insider",

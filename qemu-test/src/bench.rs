@@ -31,3 +31,4 @@ mod sample;
 mod stacks;
 pub mod suite;
 pub mod table;
+mod witness;

@@ -5,8 +5,11 @@
 //! group-load latency COUNT    sends one message at a time and waits for its delivery; prints the
 //!                             median and the 90th percentile in µs, as "P50 P90"
 //! group-load rate SECONDS     sends as fast as possible; prints the messages delivered per second
+//! group-load witness SECONDS  pings witnessd for the tokens on standard input; prints the count
 //! ```
 //! Messages are 64 bytes long. The exit status is 0 if the results were printed.
+
+mod witness;
 
 use std::io::Write;
 use std::path::Path;
@@ -49,9 +52,12 @@ async fn main() -> ExitCode {
 
 async fn run(args: &[String]) -> Result<String> {
     let [what, count] = args else {
-        bail!("usage: group-load latency COUNT | rate SECONDS");
+        bail!("usage: group-load latency COUNT | rate SECONDS | witness SECONDS");
     };
     let count: u32 = count.parse().context("a number is needed")?;
+    if what == "witness" {
+        return witness::idle(count);
+    }
     let mut member = Member::join().await?;
     match what.as_str() {
         "latency" if count > 0 => member.latency(count).await,

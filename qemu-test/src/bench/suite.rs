@@ -41,6 +41,7 @@ use super::sample::Size;
 use super::stacks;
 use super::stacks::StackSample;
 use super::table::Conditions;
+use super::witness;
 use crate::assets::Assets;
 use crate::cluster::Cluster;
 use crate::cluster::Host;
@@ -166,6 +167,12 @@ pub const ALL: &[Suite] = &[
         ],
     },
     Suite {
+        name: "witness",
+        about: "a quorum witness with 500 idle clusters",
+        figures: witness::FIGURES,
+        parts: &[Part::Witness],
+    },
+    Suite {
         name: "cpg",
         about: "messages through the stock libcpg; the peer is Debian's corosync",
         figures: cpg::FIGURES,
@@ -216,6 +223,7 @@ enum Part {
     /// Without machines: so many namespaces.
     Cluster(u32),
     Cpg(u32),
+    Witness,
 }
 
 impl Part {
@@ -242,6 +250,7 @@ impl Part {
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
             Part::Gfs2 => "files".to_owned(),
+            Part::Witness => "idle clusters".to_owned(),
             Part::Failover(Timeout::Default) | Part::Pacemaker(Timeout::Default) => {
                 "power cut".to_owned()
             }
@@ -270,7 +279,7 @@ impl Part {
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
             Part::Gfs2 | Part::Failover(_) => return Ok(stacks::spec(size, 3)),
             Part::Pacemaker(_) => return Ok(crate::pacemaker::spec(size.kind(), 3)),
-            Part::Cluster(_) | Part::Cpg(_) => bail!("it has no machines"),
+            Part::Cluster(_) | Part::Cpg(_) | Part::Witness => bail!("it has no machines"),
         };
         let kind = size.kind();
         // One processor for each node, unless two are what is measured: a host with fewer
@@ -328,7 +337,8 @@ impl Part {
             | Part::Memory(_)
             | Part::Recovery(_)
             | Part::Cluster(_)
-            | Part::Cpg(_) => None,
+            | Part::Cpg(_)
+            | Part::Witness => None,
         }
     }
 
@@ -339,7 +349,8 @@ impl Part {
             | Part::Failover(_)
             | Part::Pacemaker(_)
             | Part::Cluster(_)
-            | Part::Cpg(_) => Ok(()),
+            | Part::Cpg(_)
+            | Part::Witness => Ok(()),
             Part::Local => local::times(sample).await,
             Part::TwoProcessors => local::two_processors(sample).await,
             Part::Instructions => local::instructions(sample).await,
@@ -383,7 +394,7 @@ pub async fn run(host: &Host, suite: &Suite, options: Options) -> Result<(Condit
     for number in 0..options.samples {
         for part in suite.parts {
             for module in order(number) {
-                if matches!((part, module), (Part::Hold, Module::InTree)) {
+                if matches!((part, module), (Part::Hold | Part::Witness, Module::InTree)) {
                     continue;
                 }
                 let begin = Instant::now();
@@ -441,6 +452,9 @@ async fn take(
     }
     if let Part::Cpg(nodes) = part {
         return cpg::measure(&host.assets, module, nodes, size, sheet).await;
+    }
+    if let Part::Witness = part {
+        return witness::measure(&host.assets, size, sheet).await;
     }
     let spec = part.spec(&host.assets, size)?;
     let name = format!("{}-{}", suite.name, whose(module));

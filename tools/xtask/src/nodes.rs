@@ -211,7 +211,7 @@ pub(crate) fn oracle(layout: &Layout, args: &[OsString]) -> Result<()> {
 fn needs_no_machines(args: &[OsString]) -> bool {
     let is_name = |arg: &&str| arg.starts_with(|first: char| first.is_ascii_alphabetic());
     let mut names = args.iter().filter_map(|arg| arg.to_str()).filter(is_name);
-    let is_on_host = |name| matches!(name, "cluster" | "cpg");
+    let is_on_host = |name| matches!(name, "cluster" | "cpg" | "witness");
     names.next().is_some_and(is_on_host) && names.all(is_on_host)
 }
 

@@ -29,6 +29,8 @@ pub struct File {
     pub two_node: bool,
     /// The node that `auto_tie_breaker` names.
     pub breaker: Option<Breaker>,
+    /// The identity of the quorum witness.
+    pub witness: Option<u128>,
     /// A cluster begins only with all nodes that vote.
     pub wait_for_all: bool,
     /// The window of `last_man_standing`, ms.
@@ -50,6 +52,7 @@ impl File {
             spare_votes: 0,
             two_node,
             breaker: None,
+            witness: None,
             wait_for_all: false,
             window_ms: None,
             detection_ms: DETECTION_MS,
@@ -108,6 +111,20 @@ impl File {
         }
     }
 
+    /// The next version, in which the witness is added, replaced or removed.
+    #[must_use]
+    pub fn edited_ties(&self, random: &mut Random) -> Self {
+        loop {
+            let mut file = self.next();
+            file.witness = random.percent(75).then(|| random.below(3).into());
+            file.two_node = file.witness.is_none() && file.has_two_equal_voters();
+            file.breaker = None;
+            if file.is_valid() && file != self.next() {
+                return file;
+            }
+        }
+    }
+
     /// The next version, with the votes of a node counted again or no longer.
     #[must_use]
     pub fn counting(&self, node: NodeId, counts: bool) -> Self {
@@ -153,6 +170,7 @@ impl File {
         };
         let may_lower = self.wait_for_all && self.breaker.is_none();
         names_voters
+            && (self.witness.is_none() || self.breaker.is_none())
             && self.absent.iter().all(has_votes)
             && (self.window_ms.is_none() || may_lower)
             && self.is_majority(self.voters())
@@ -199,7 +217,7 @@ impl File {
         match &self.breaker {
             Some(breaker) => Ties::Breaker(breaker.clone()),
             None if fences && self.has_two_equal_voters() => Ties::Fencing,
-            None => Ties::Nobody,
+            None => self.witness.map_or(Ties::Nobody, Ties::Witness),
         }
     }
 }

@@ -56,6 +56,12 @@ pub enum Mistake {
     TieUnfenced,
     /// The turns of two nodes in a tie leave no time for an attempt.
     TurnsTooShort,
+    /// The witness answers before its record is on disk.
+    WitnessUnsynced,
+    /// The witness records the view, but not the half that it granted.
+    WitnessIgnoresHalf,
+    /// cmand takes a late answer of the witness for the answer to its current petition.
+    GrantReplayed,
     /// cmand does not ask whether its clients work.
     HangsIgnored,
     /// cmand sends on the first link only.
@@ -86,6 +92,9 @@ impl Mistake {
             ("kept-in", Self::KeptIn),
             ("tie-unfenced", Self::TieUnfenced),
             ("turns-too-short", Self::TurnsTooShort),
+            ("witness-unsynced", Self::WitnessUnsynced),
+            ("witness-ignores-half", Self::WitnessIgnoresHalf),
+            ("grant-replayed", Self::GrantReplayed),
             ("hangs-ignored", Self::HangsIgnored),
             ("one-link", Self::OneLink),
             ("key-early", Self::KeyEarly),

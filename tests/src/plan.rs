@@ -14,6 +14,9 @@ use crate::world::OUTAGE_MS;
 /// A cluster with more nodes gets a short plan: see [`Plan::fit_to_size`].
 const SMALL: u32 = 8;
 
+/// The first of a million seeds whose clusters have a quorum witness.
+pub const WITNESS_SEEDS: u64 = 1_000_000;
+
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -136,6 +139,12 @@ impl Plan {
         // A separate generator and some seeds only, so that the other seeds stay what they are.
         let mut random = Random::new(seed.rotate_left(32));
         match seed % 10 {
+            digit if matches!(seed / WITNESS_SEEDS, 1 | 3) => {
+                // Most clusters with a witness have two nodes or two equal sites.
+                plan.nodes = nodes.or(random.pick(&[2, 2, 2, 3, 4, 4])).unwrap_or(2);
+                plan.pushes = digit >= 6;
+                plan.add_witness(&mut random);
+            }
             // Odd seeds: the checkers of POSIX locks know of no lies.
             1 | 9 if plan.file.two_node => plan.lie_in_ties(),
             3 | 4 if plan.file.two_node => plan.lose_devices(),
@@ -192,6 +201,21 @@ impl Plan {
         self.chaos_ms = self.quiet_ms + OUTAGE_MS + 15_000;
         self.cut_off_percent = 0;
         self.client_ms = 200;
+    }
+
+    /// A witness, an even number of votes, and frequent partitions.
+    fn add_witness(&mut self, random: &mut Random) {
+        self.file = File::plain(self.nodes, false);
+        self.file.witness = Some(0);
+        if self.nodes % 2 == 1 {
+            let node = NodeId(random.within(1, self.nodes.into()) as u32);
+            self.file.votes.insert(node, 2 * random.below(2) as u32);
+        }
+        self.weights.partition += 6;
+        // A push may enable `two_node`, whose lies have a checker of their own.
+        if self.pushes {
+            self.agent_lies_percent = 0;
+        }
     }
 
     /// Chooses votes, quorum options and more links.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The guarantees of views: no two quorate views have the same number, and each node's views follow
-//! each other. A quorate view has the votes for it, by a count that is written from the rules.
+//! The guarantees of views: no two quorate views have the same number or predecessor, and each
+//! node's views follow each other. A quorate view has the votes for it, by a count that is written
+//! from the rules.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,9 @@ pub struct Views {
     /// The quorate views, by number.
     quorate: BTreeMap<u64, (u64, Vec<Member>)>,
     /// The last one of each incarnation of a node.
-    last: BTreeMap<(u32, u64), u64>,
+    last: BTreeMap<(u32, u64), (u64, u64)>,
+    /// The number of the quorate successor, by the number and tag of a view.
+    successors: BTreeMap<(u64, u64), u64>,
     /// How many were told, counted per node.
     pub count: u64,
     /// Views with half of the votes, after the other node was fenced.
@@ -58,7 +61,9 @@ impl Views {
                 let founds = view.joined.len() == view.members.len() && view.departed.is_empty();
                 !(founds && file.wait_for_all) || file.voters().all(is_in)
             }
-            Ties::Nobody | Ties::Witness(_) => false,
+            Ties::Nobody => false,
+            // `World::check_granted` checks the rest.
+            Ties::Witness(_) => is_half,
             Ties::Fencing => {
                 self.ties_fenced += is_new;
                 let unfenced = view.departed.iter().filter(|gone| gone.fenced.is_none());
@@ -87,8 +92,8 @@ impl Views {
     pub fn told(&mut self, node: u32, incarnation: u64, view: &View) -> Result<(), Violation> {
         self.count += 1;
         let number = view.number;
-        let before = self.last.insert((node, incarnation), number);
-        if before.is_some_and(|before| before >= number) {
+        let before = self.last.insert((node, incarnation), (number, view.tag));
+        if before.is_some_and(|before| before.0 >= number) {
             return broken(format!("node {node}: view {number} follows {before:?}"));
         }
         let is_in = |member: &Member| member.node.0 == node && member.incarnation.0 == incarnation;
@@ -97,6 +102,11 @@ impl Views {
         }
         if !view.quorate {
             return Ok(());
+        }
+        if let Some(before) = before
+            && *self.successors.entry(before).or_insert(number) != number
+        {
+            return broken(format!("view {} has two successors", before.0));
         }
         let own = (view.tag, view.members.clone());
         let known = self.quorate.entry(number).or_insert_with(|| own.clone());
@@ -138,6 +148,15 @@ mod tests {
         views.told(1, 7, &view(1, 5, &[(1, 7), (2, 8)])).unwrap();
         views.told(2, 8, &view(1, 5, &[(1, 7), (2, 8)])).unwrap();
         assert!(views.told(3, 9, &view(1, 6, &[(3, 9)])).is_err());
+    }
+
+    #[test]
+    fn a_second_successor_is_a_violation_whatever_its_number() {
+        let mut views = Views::default();
+        views.told(1, 7, &view(1, 5, &[(1, 7), (2, 8)])).unwrap();
+        views.told(2, 8, &view(1, 5, &[(1, 7), (2, 8)])).unwrap();
+        views.told(1, 7, &view(2, 6, &[(1, 7)])).unwrap();
+        assert!(views.told(2, 8, &view(3, 7, &[(2, 8)])).is_err());
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod program;
 mod tcp;
 mod transport;
 mod wire;
+mod witness;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -146,6 +147,8 @@ enum Event {
         boot: u32,
         step: plock::Step,
     },
+    /// Something happens between a node and a quorum witness.
+    Witness(witness::Step),
     /// A machine gets power.
     Boot { node: u32 },
     /// The configuration file of a machine becomes the right one.
@@ -203,6 +206,8 @@ pub struct Summary {
     pub ties_fenced: u64,
     /// Views that went on with half of the votes and the tie-breaker.
     pub ties_broken: u64,
+    /// Views that continued with half of the votes and a grant of the witness.
+    pub ties_witnessed: u64,
     /// Files that all members agreed to and that took effect.
     pub pushes: u64,
     /// How many of them changed votes or quorum options.
@@ -247,6 +252,7 @@ impl Summary {
             gone_on: self.gone_on + other.gone_on,
             ties_fenced: self.ties_fenced + other.ties_fenced,
             ties_broken: self.ties_broken + other.ties_broken,
+            ties_witnessed: self.ties_witnessed + other.ties_witnessed,
             pushes: self.pushes + other.pushes,
             recounts: self.recounts + other.recounts,
             absences: self.absences + other.absences,
@@ -286,6 +292,7 @@ pub struct World {
     /// Allocations fail until then.
     short_memory_until: u64,
     network: Network,
+    witnesses: witness::Witnesses,
     posix: Posix,
     deceit: Deceit,
     outage: Outage,
@@ -372,6 +379,7 @@ impl World {
             healed: false,
             short_memory_until: 0,
             network: Network::new(seed),
+            witnesses: witness::Witnesses::new(seed),
             posix: Posix::new(seed),
             deceit: Deceit::default(),
             outage: Outage::default(),
@@ -388,6 +396,9 @@ impl World {
         world.change_links();
         let first = world.random.below(world.plan.disturb_ms);
         world.after(world.plan.quiet_ms + first, Event::Disturb);
+        if world.plan.file.witness.is_some() {
+            world.after(0, Event::Witness(witness::Step::Disturb));
+        }
         if world.plan.rotates {
             world.after(3_000, Event::Rotate);
         }
@@ -480,6 +491,7 @@ impl World {
             }
             Event::Dial { connection } => self.connections.get(connection)?.ends[1].node,
             Event::Datagram { to, .. } => *to,
+            Event::Witness(step) => step.node()?,
             Event::Look { node, .. }
             | Event::Receive { node, .. }
             | Event::Timer { node, .. }
@@ -637,6 +649,7 @@ impl World {
                 self.mend();
                 Ok(())
             }
+            Event::Witness(step) => self.witness_step(step),
             Event::Push => self.push_file(),
             Event::Rotate => self.rotate_key(),
             Event::MendFiles => self.mend_files(),

@@ -174,6 +174,22 @@ fn an_undecided_tie_ends_without_quorum() {
 }
 
 #[test]
+fn a_half_that_waits_for_the_witness_is_a_minority() {
+    let mut rig = Rig::new(true, false);
+    let cluster = Cluster {
+        two_node: false,
+        tie_is_quorate: true,
+        ..host::cluster(2)
+    };
+    rig.core = Groupd::new(LOCAL, cluster, &mut rig.host);
+    rig.form(1, &[1, 2], 0);
+    rig.core.handle_quorum(false);
+    assert_eq!([rig.after(0), rig.after(HOLD_MS)], [(2, true), (1, false)]);
+    rig.form(2, &[2], 0);
+    assert_eq!(rig.after(0), (1, true));
+}
+
+#[test]
 fn a_quorate_tie_survives_a_stall_of_cmand_but_no_eviction() {
     let mut rig = Rig::in_tie(true, true);
     assert_eq!(rig.after(HOLD_MS), (1, true));

@@ -73,7 +73,12 @@ impl World {
         let Some(node) = self.operator_node(PUSH_MS, Event::Push) else {
             return Ok(());
         };
-        let file = self.file_of(node).clone().edited(&mut self.random);
+        let file = self.file_of(node).clone();
+        let file = if self.plan.file.witness.is_some() && self.random.percent(70) {
+            file.edited_ties(&mut self.random)
+        } else {
+            file.edited(&mut self.random)
+        };
         let text = self.add_file(node, file).to_string();
         self.run_changes(node, |changes, _| drop(changes.push(text)))
     }

@@ -65,6 +65,7 @@ impl World {
             | Event::Mend
             | Event::Links
             | Event::Disturb
+            | Event::Witness(_)
             | Event::Inspect => return 0,
         };
         let hangs = self.machines.get(node).map(|machine| &machine.hangs);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use cmand_core::{
     Absent, BootId, Config, Core, Departure, Effect, Incarnation, Instant, LinkId, NodeId,
-    RememberedConfig, Tie,
+    Petition, RememberedConfig, Tie,
 };
 
 use super::changes::Service;
@@ -36,9 +36,11 @@ pub(super) struct Cmand {
     /// The fenced that is told of ties, and sees to the fencing.
     tie_breaker: Option<Process>,
     pub(super) tie: Option<Tie>,
+    /// The unanswered petition to the witness.
+    pub(super) petition: Option<Petition>,
     /// The nodes that cmand was told to keep out, and when.
     kept_out: Vec<(NodeId, Option<BootId>, u64)>,
-    view: Option<cmand_core::View>,
+    pub(super) view: Option<cmand_core::View>,
     quorate: Option<bool>,
     pub(super) expelled: bool,
     /// When the timer goes off that was set last.
@@ -140,6 +142,7 @@ impl World {
             watcher: None,
             tie_breaker: None,
             tie: None,
+            petition: None,
             kept_out: Vec::new(),
             view: None,
             quorate: None,
@@ -237,6 +240,7 @@ impl World {
                     let file = &self.files[cmand.service.counted];
                     self.views.count_votes(file, cmand.view.as_ref(), &view)?;
                 }
+                self.check_granted(node, &view)?;
                 let cmand = self.machine(node).cmand.as_mut();
                 let incarnation = cmand.map_or(0, |cmand| {
                     cmand.view = Some(view.clone());
@@ -348,7 +352,7 @@ impl World {
                 }
                 self.tell_tie(node);
             }
-            Effect::Petition(_) => return broken(format!("node {node} has no witness to ask")),
+            Effect::Petition(petition) => self.set_petition(node, petition),
             Effect::Remember { view_floor, config } => self.begin_write(node, view_floor, config),
             Effect::Returned {
                 node: other,

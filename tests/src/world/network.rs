@@ -104,7 +104,8 @@ impl World {
         if self.plan.nodes > 2 && self.random.percent(30) {
             return self.cut_one_way(lonely);
         }
-        let halves = self.random.percent(30);
+        let has_sites = self.plan.file.witness.is_some() && self.plan.nodes > 2;
+        let halves = self.random.percent(if has_sites { 80 } else { 30 });
         for (node, machine) in &mut self.machines {
             let away = if halves {
                 self.random.percent(50)

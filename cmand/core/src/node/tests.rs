@@ -31,6 +31,9 @@ mod seeds;
 mod stateless;
 mod strangers;
 mod ties;
+mod witness;
+mod witness_seeds;
+mod witness_ties;
 
 use super::*;
 

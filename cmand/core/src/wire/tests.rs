@@ -305,3 +305,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_summary_carries_the_identity_of_the_witness() {
+    let summary = FileSummary {
+        expected_votes: 2,
+        detection_ms: 1000,
+        nodes: Vec::new(),
+        ties: Ties::Witness(3 << 100 | 5),
+        wait_for_all: false,
+        has_fencing: true,
+    };
+    let message = Message::File { summary };
+    assert_eq!(Message::decode(&message.encode()), Ok(message));
+}

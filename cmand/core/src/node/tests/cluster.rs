@@ -30,6 +30,7 @@ use super::daemon::Daemon;
 use super::daemon::Desk;
 use super::daemon::Disk;
 use super::daemon::Planted;
+use super::witness::Witnesses;
 
 pub(super) const DETECTION_MS: u64 = 1000;
 pub(super) const ANSWER_MS: u64 = 10_000;
@@ -154,6 +155,7 @@ pub(super) struct Cluster {
     /// Whether clients join the group as stateless members, also after they were dropped from it.
     pub(super) is_stateless: bool,
     pub(super) desk: Desk,
+    pub(super) witnesses: Witnesses,
 }
 
 impl Cluster {
@@ -209,6 +211,7 @@ impl Cluster {
             has_fencing: true,
             is_stateless: false,
             desk: Desk::default(),
+            witnesses: Witnesses::default(),
             locks_on_link_0: false,
         }
     }
@@ -284,6 +287,7 @@ impl Cluster {
 
     pub(super) fn start_with(&mut self, node: NodeId, config: Config) {
         self.history.begin(node, config.incarnation);
+        self.witnesses.set_petition(self.now, node, None);
         let mut core = Core::new(config, self.now);
         let slot = self.nodes.get_mut(&node).unwrap();
         core.membership.set_protocol(slot.protocol);
@@ -392,6 +396,7 @@ impl Cluster {
                 panic!("n{node}: {event}")
             }
             Effect::Tie(tie) => self.nodes.get_mut(&node).unwrap().tie = tie,
+            Effect::Petition(petition) => self.witnesses.set_petition(self.now, node, petition),
             Effect::Left => {
                 let slot = self.nodes.get_mut(&node).unwrap();
                 (slot.core, slot.daemon) = (None, Daemon::default());
@@ -455,6 +460,7 @@ impl Cluster {
                 ],
             }
         });
+        let timers = timers.chain([self.witnesses.next_at()]);
         timers.flatten().chain(wire).min().filter(|at| *at <= limit)
     }
 
@@ -509,6 +515,7 @@ impl Cluster {
                 self.wake_daemon(id);
             }
         }
+        self.run_witnesses();
         self.history.watch(self.now, &self.nodes);
     }
 

@@ -189,7 +189,7 @@ impl Run {
     }
 
     /// After all faults an operator gives the newest file to all that are in it.
-    fn end(&mut self) {
+    pub(super) fn end(&mut self) {
         self.cluster.heal();
         for _ in 0..40 {
             self.step();

@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
 use super::cluster::GROUP;
 
-fn cluster(seed: u64, votes: &[u32], ties: Ties) -> Cluster {
+pub(super) fn cluster(seed: u64, votes: &[u32], ties: Ties) -> Cluster {
     let mut cluster = Cluster::new(seed, u32::try_from(votes.len()).unwrap());
     for (slot, votes) in cluster.nodes.values_mut().zip(votes) {
         slot.votes = *votes;
@@ -25,7 +25,7 @@ fn cluster(seed: u64, votes: &[u32], ties: Ties) -> Cluster {
     cluster
 }
 
-fn whole(votes: &[u32], ties: Ties) -> Cluster {
+pub(super) fn whole(votes: &[u32], ties: Ties) -> Cluster {
     let mut cluster = cluster(1, votes, ties);
     cluster.start_all();
     let whole = cluster.run_until(2000, Cluster::is_whole);
@@ -34,26 +34,26 @@ fn whole(votes: &[u32], ties: Ties) -> Cluster {
     cluster
 }
 
-fn tie(cluster: &Cluster, node: u32) -> Option<Tie> {
+pub(super) fn tie(cluster: &Cluster, node: u32) -> Option<Tie> {
     cluster.nodes[&NodeId(node)].tie
 }
 
-fn quorate(cluster: &Cluster, node: u32) -> bool {
+pub(super) fn quorate(cluster: &Cluster, node: u32) -> bool {
     let core = cluster.nodes[&NodeId(node)].core.as_ref();
     core.is_some_and(|core| core.is_quorate(cluster.now))
 }
 
-fn reason(cluster: &Cluster, node: u32) -> String {
+pub(super) fn reason(cluster: &Cluster, node: u32) -> String {
     cluster.core(node).status(cluster.now).reason
 }
 
-fn members(cluster: &Cluster, node: u32) -> Vec<u32> {
+pub(super) fn members(cluster: &Cluster, node: u32) -> Vec<u32> {
     let view = cluster.history.last_view(node);
     view.members.iter().map(|member| member.node.0).collect()
 }
 
 /// The fence daemon of a node says that this tie's other node was fenced.
-fn confirm(cluster: &mut Cluster, node: u32, tie: &Tie, method: Option<u32>) {
+pub(super) fn confirm(cluster: &mut Cluster, node: u32, tie: &Tie, method: Option<u32>) {
     let how = Fencing {
         by: NodeId(node),
         at: 7,
@@ -65,7 +65,7 @@ fn confirm(cluster: &mut Cluster, node: u32, tie: &Tie, method: Option<u32>) {
 }
 
 /// Until a node tells of a tie.
-fn wait_for_tie(cluster: &mut Cluster, node: u32) -> Tie {
+pub(super) fn wait_for_tie(cluster: &mut Cluster, node: u32) -> Tie {
     let took = cluster.run_until(3000, |cluster| tie(cluster, node).is_some());
     assert!(took.is_some(), "n{node} tells of no tie");
     tie(cluster, node).unwrap()

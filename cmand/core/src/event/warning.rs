@@ -94,9 +94,10 @@ messages! {
     /// Why a half has no grant from the witness.
     pub enum WitnessWait {
         Delayed => "the other half has a higher fence priority, and may ask the witness first";
-        Unanswered => "waiting for the witness; restore the connection to it or to the other nodes";
+        Unanswered => "waiting for the witness; restore the connection to it or to the other \
+                       nodes, or see LOST QUORUM in cman_tool(8)";
         Refused => "the witness chose other nodes, which will fence this one; if they are down, \
-                    start them";
+                    start them, or see LOST QUORUM in cman_tool(8)";
     }
 }
 

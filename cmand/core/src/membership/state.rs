@@ -316,14 +316,16 @@ impl State {
 
     /// Whether this node must stay out of a ballot of one half. The other half may have delivered
     /// this node's leave, and then continues without asking the witness.
+    ///
+    /// A fabric-fenced node stays out too: if it won, no member would have access to the storage.
     pub(super) fn abstains(&self, config: &ActiveConfig, next: &[Member]) -> bool {
         let is_going = matches!(self.standing, Standing::Going { .. });
-        let is_unsafe = |it| it == Ground::Witness || is_going && it == Ground::Unopposed;
-        (is_going || self.standing == Standing::Leaving)
+        let is_barred = self.barred.contains(config.node, config.boot);
+        let ground = || self.ground(config, next, self.leaving());
+        (is_going || is_barred || self.standing == Standing::Leaving)
             && config.rule().is_voter(config.node)
-            && self
-                .ground(config, next, self.leaving())
-                .is_some_and(is_unsafe)
+            && ground()
+                .is_some_and(|it| it == Ground::Witness || is_going && it == Ground::Unopposed)
     }
 
     /// The members of the next view, and whether each joins in it.

@@ -127,6 +127,20 @@ fn another_member_asks_if_the_proposer_cannot_reach_the_witness() {
 }
 
 #[test]
+fn a_fabric_fenced_member_leaves_the_witness_to_the_other() {
+    let mut cluster = whole(&[1, 1]);
+    cluster.witnesses.mute.insert(NodeId(2));
+    for node in [1, 2].map(NodeId) {
+        cluster.with(node, |it, now, fx| {
+            it.keep_out(now, &[(NodeId(1), None)], fx)
+        });
+    }
+    cluster.run(6000);
+    cluster.witnesses.heal();
+    continues(&mut cluster, &[2]);
+}
+
+#[test]
 fn a_restarted_peer_ends_a_tie_without_the_witness() {
     let mut cluster = without_contact(&[1, 1]);
     cluster.reset(2);

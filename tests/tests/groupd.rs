@@ -178,6 +178,7 @@ fn a_half_that_waits_for_the_witness_is_a_minority() {
     let mut rig = Rig::new(true, false);
     let cluster = Cluster {
         two_node: false,
+        has_witness: true,
         tie_is_quorate: true,
         ..host::cluster(2)
     };

@@ -20,6 +20,8 @@ pub struct Cluster {
     pub expected_votes: u32,
     /// Two nodes vote, and fencing decides between them.
     pub two_node: bool,
+    /// A witness lets half of the votes continue.
+    pub has_witness: bool,
     /// Reported to clients only.
     pub wait_for_all: bool,
     /// Reported to clients only.

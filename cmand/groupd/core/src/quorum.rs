@@ -45,8 +45,9 @@ impl Status<'_> {
         let own = votes(&node).ok_or(Error::NotExist)?;
         let total = ring.members.iter().filter_map(votes).sum();
         let expected = cluster.expected_votes;
-        // One of two nodes can continue, and pcs uses this number to decide whether one may stop.
-        let quorum = cmand_quorum::majority(expected) - u32::from(cluster.two_node);
+        // A half may be able to continue, and pcs uses this number to decide whether one may stop.
+        let half_suffices = cluster.two_node || cluster.has_witness && expected.is_multiple_of(2);
+        let quorum = cmand_quorum::majority(expected) - u32::from(half_suffices);
         let flags = u32::from(cluster.two_node)
             | u32::from(ring.is_quorate) << 1
             | u32::from(cluster.wait_for_all) << 2

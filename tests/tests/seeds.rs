@@ -35,6 +35,9 @@
 //! | kept-in | a view is made with a node that was cut off from storage |
 //! | tie-unfenced | both of two nodes go on |
 //! | turns-too-short | both of two nodes are powered off when their fence devices come back |
+//! | witness-unsynced | the witness loses power, and grants a view to the second half too |
+//! | witness-ignores-half | both halves are granted the same view |
+//! | grant-replayed | a half continues on the grant of an earlier view |
 //! | hangs-ignored | a stopped daemon holds up the cluster for ever |
 //! | one-link | a network that fails costs a view although there is another one |
 //! | snapshot-short | the same, for who joins does not know whom to wait for |
@@ -43,6 +46,7 @@
 //! | purged-early | a program is given what one on a node that runs on still holds |
 //! | joined-blind | who joins has other POSIX locks than the others |
 
+use sim::plan::WITNESS_SEEDS;
 use sim::{Mistake, run, run_sized};
 
 /// Seeds within which a mistake must be found that none of [`FINDERS`] finds.
@@ -61,14 +65,17 @@ const LIARS: [u64; 5] = [59, 131, 169, 319, 439];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 8] = [
+const FINDERS: [(&str, u64); 11] = [
     ("goes-on-before-repair", 43),
+    ("grant-replayed", 1_000_033),
     ("kept-in", 231),
     ("not-repeated", 32),
     ("not-resent", 24),
     ("one-address", 402),
     ("return-ignored", 1_298),
     ("turns-too-short", 213),
+    ("witness-ignores-half", 1_000_001),
+    ("witness-unsynced", 1_000_004),
     ("writer-loss-ignored", 63),
 ];
 
@@ -134,6 +141,15 @@ fn runs_are_worth_their_time() {
     assert!(total.pushes > 30 && total.recounts > 20, "{total:?}");
     assert!(total.rotations > 15, "{total:?}");
     assert!(total.absences > 0 && total.offers > 3, "{total:?}");
+}
+
+#[test]
+fn halves_continue_by_the_witness() {
+    let ties = (WITNESS_SEEDS..WITNESS_SEEDS + 30).map(|seed| match run(seed, None, false) {
+        Ok(summary) => summary.ties_witnessed,
+        Err((violation, _)) => panic!("seed {seed}: {violation}"),
+    });
+    assert!(ties.sum::<u64>() > 10);
 }
 
 #[test]

@@ -222,6 +222,12 @@ impl Test<'_> {
             };
             run::visible("sim", command.args(["--seeds", tier.seeds()]))
         });
+        if matches!(tier, Tier::Full | Tier::Long) {
+            self.part("simulation with a witness", |_| {
+                let seeds = ["--first", "1000000", "--seeds", tier.seeds()];
+                run::visible("sim", sim(layout)?.args(seeds))
+            });
+        }
     }
 
     fn more_seeds_and_inputs(&mut self) {

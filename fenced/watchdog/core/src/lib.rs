@@ -3,6 +3,7 @@
 //!
 //! [`Holder`] decides whether a node feeds its watchdog, and [`Terms::wait_ms`] how long the
 //! survivors wait for the reset. [`pill`] decides when a poison pill counts as delivered.
+//! [`fencing`] is the fence method that combines them.
 //!
 //! Rules:
 //!
@@ -11,7 +12,9 @@
 //! 3. Every set of disks that gives a lease shares a disk with every set that delivers a pill.
 //! 4. After a pill has been read, the watchdog is never fed again.
 
+pub mod fencing;
 mod holder;
+mod lease;
 pub mod pill;
 #[cfg(feature = "serde")]
 pub mod protocol;
@@ -20,4 +23,6 @@ mod terms;
 pub use holder::Holder;
 pub use holder::Phase;
 pub use holder::Refused;
+pub use lease::Armed;
+pub use lease::Lease;
 pub use terms::Terms;

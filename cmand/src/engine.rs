@@ -46,6 +46,7 @@ use crate::mailbox;
 use crate::notices::Notice;
 use crate::notices::Notices;
 use crate::observer::Observer;
+use crate::watchdog::Watchdog;
 
 /// How often datagrams are taken of a link before the others and the timers are looked at again.
 const BATCH: usize = 8;
@@ -69,6 +70,7 @@ pub(crate) fn start(
     mut sockets: Sockets,
     mut notices: Notices,
     kernel: Option<mpsc::Sender<known::Update>>,
+    watchdog: Option<Watchdog>,
 ) -> Result<Commands, Error> {
     let system = |source| Error::System {
         what: "cannot start the membership thread",
@@ -96,6 +98,7 @@ pub(crate) fn start(
             sockets,
             notices,
             kernel,
+            watchdog,
             unsent: Vec::new(),
             failing: BTreeMap::new(),
             expected: None,
@@ -133,6 +136,7 @@ struct Outputs {
     sockets: Sockets,
     notices: Notices,
     kernel: Option<mpsc::Sender<known::Update>>,
+    watchdog: Option<Watchdog>,
     /// Datagrams that go when all that has come is taken.
     unsent: Vec<(LinkId, Vec<Datagram>)>,
     /// The error of the last send on each link, to log each kind once.
@@ -146,6 +150,9 @@ impl Thread {
     /// Runs a core; `held` was commanded before it began.
     fn run(mut self, config: cmand_core::Config, held: Vec<Command>) {
         let mut core = Core::new(config, clock());
+        if let Some(watchdog) = &self.outputs.watchdog {
+            core.arm(watchdog.armed());
+        }
         for command in held {
             self.carry_out(&mut core, clock(), command);
         }
@@ -157,17 +164,28 @@ impl Thread {
             now = clock();
             self.observer.look(&mut core, now);
             for link in ready.links {
-                self.receive(&mut core, now, link, &mut inbox);
+                self.receive(&mut core, &mut now, link, &mut inbox);
             }
             if self.outputs.sockets.look(now) {
                 self.observer.watch(&self.outputs.sockets);
             }
             if ready.has_commands && !self.take_commands(&mut core, now) {
+                self.sync_watchdog(&mut core, now);
                 return self.outputs.flush();
             }
             if core.next_timeout().is_some_and(|at| at <= now) {
                 core.handle_timeout(now, &mut self.outputs);
             }
+            self.sync_watchdog(&mut core, now);
+        }
+    }
+
+    fn sync_watchdog(&mut self, core: &mut Core, now: Instant) {
+        let watchdog = &mut self.outputs.watchdog;
+        if let Some(watchdog) = watchdog.take_if(|_| core.may_disarm()) {
+            watchdog.disarm();
+        } else if watchdog.as_ref().is_some_and(Watchdog::take_confirmation) {
+            core.confirm_lease(now, &mut self.outputs);
         }
     }
 
@@ -198,7 +216,7 @@ impl Thread {
         }
     }
 
-    fn receive(&mut self, core: &mut Core, now: Instant, link: LinkId, inbox: &mut Inbox) {
+    fn receive(&mut self, core: &mut Core, now: &mut Instant, link: LinkId, inbox: &mut Inbox) {
         for _ in 0..BATCH {
             let Some((own, socket)) = self.outputs.sockets.of(link) else {
                 return;
@@ -207,9 +225,12 @@ impl Thread {
             let Ok(()) = inbox.fill(socket, own.address.is_ipv6()) else {
                 continue;
             };
+            if core.needs_arrival_times() {
+                *now = clock();
+            }
             for (address, datagram) in inbox.iter() {
                 let from = Endpoint { link, address };
-                core.handle_datagram(now, from, datagram, &mut self.outputs);
+                core.handle_datagram(*now, from, datagram, &mut self.outputs);
             }
             if inbox.is_last() {
                 return;
@@ -268,8 +289,19 @@ impl Thread {
     /// Calls the core, and keeps the sockets and the kernel in step with it.
     fn change(&mut self, core: &mut Core, now: Instant, call: Call<Config>) {
         let mut proposed = None;
+        let conflict = |new| self.outputs.watchdog.as_ref()?.conflict(new);
         match &call {
-            Call::ExpectConfig(_, file) => proposed = Some(file.clone()),
+            Call::ExpectConfig(of, file) => {
+                if let Some(why) = conflict(&file.settings) {
+                    let why = format!("{why}; push that first, and restart the daemons to arm it");
+                    let outcome = Outcome::ConfigExpected(*of, Err(why));
+                    return self.outputs.notice(Notice::Outcome(outcome));
+                }
+                proposed = Some(file.clone());
+            }
+            Call::AdoptConfig(file) if conflict(&file.settings).is_some() => {
+                return self.outputs.notice(Notice::Failed(Error::Rearm));
+            }
             Call::TakeConfig(file) | Call::AdoptConfig(file) => self.outputs.adopt(&file.settings),
             Call::TakeKey(key) => self.outputs.kernel(known::Update::Key(key.clone())),
             Call::Tell(..)
@@ -372,6 +404,7 @@ impl Sink for Outputs {
                 from,
                 payload,
             } => self.notices.deliver(group, from, payload),
+            Effect::Lease(start) => self.watchdog.iter().for_each(|it| it.renew(start)),
             Effect::Event(event) => match event.level() {
                 Level::Warn => tracing::warn!("{event}"),
                 Level::Info => tracing::info!("{event}"),

@@ -4,6 +4,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use cluster_rt::client::CallError;
+use cluster_rt::client::RefusalKind;
 use cluster_rt::config::IdentityError;
 use cluster_rt::config::LoadError;
 use cluster_rt::exit;
@@ -44,6 +46,12 @@ pub enum Error {
         /// Names of the lockspaces that are still in the kernel.
         lockspaces: Vec<String>,
     },
+    /// The configuration asks for a watchdog, and its holder refuses or does not answer.
+    #[error("cannot arm the watchdog: {0}{remedy}", remedy = arm_remedy(.0))]
+    Watchdog(CallError),
+    /// This node has adopted a configuration that needs different watchdog settings.
+    #[error("the armed watchdog does not suit the cluster's configuration; start cmand again")]
+    Rearm,
     /// The cluster does not take this node.
     #[error("join rejected: {0}")]
     Refused(String),
@@ -75,6 +83,14 @@ pub enum Error {
     EngineGone,
 }
 
+fn arm_remedy(error: &CallError) -> &'static str {
+    if matches!(error, CallError::NotRunning { .. }) {
+        ", and enable that unit"
+    } else {
+        ""
+    }
+}
+
 impl Error {
     /// The exit status; see [`cluster_rt::exit`].
     #[must_use]
@@ -83,9 +99,12 @@ impl Error {
             Self::Config(_) | Self::Identity(_) | Self::Key(_) | Self::Broadcast(_) => exit::CONFIG,
             Self::PortInUse { .. } | Self::Socket(BindError::Running { .. }) => exit::RUNNING,
             Self::LeftoverLockspaces { .. } => exit::RESET,
+            Self::Watchdog(CallError::Refused(it)) if it.kind == RefusalKind::Busy => exit::RESET,
             Self::Refused(_) => exit::REFUSED,
             Self::Socket(BindError::System { .. })
             | Self::NotLeft(_)
+            | Self::Watchdog(_)
+            | Self::Rearm
             | Self::System { .. }
             | Self::File { .. }
             | Self::EngineGone => exit::FAILED,

@@ -31,6 +31,7 @@ mod notices;
 mod observer;
 mod service;
 mod store;
+mod watchdog;
 
 pub use args::Args;
 pub use args::KernelUse;
@@ -49,6 +50,7 @@ use cmand_core::seal::Secret;
 
 use store::config_file;
 use store::key_file;
+use watchdog::Watchdog;
 
 /// Runs the daemon until it has left the cluster or cannot go on, in the process's first thread.
 ///
@@ -98,16 +100,21 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     let file = config_file::file(text, config.clone());
     let staged_key = key_file::staged(&config.cluster.key_file);
     let changes = Changes::new(core.node, file, config_file::compare, key, staged_key);
-    runtime.block_on(service::run(setup, changes, blocked, |notices| {
-        let commands = engine::start(core, sockets, notices, kernel)?;
-        if config.fence.enabled && config.nodes.iter().any(|node| !node.fence.is_empty()) {
+    let (running, disarmed) = std::sync::mpsc::channel();
+    let result = runtime.block_on(service::run(setup, changes, blocked, |notices| {
+        let arm = |settings| Watchdog::arm(args, settings, &core, running);
+        let watchdog = config.watchdog.as_ref().map(arm).transpose()?;
+        let commands = engine::start(core, sockets, notices, kernel, watchdog)?;
+        if config.fence.enabled && config.nodes.iter().any(|node| config.can_fence(node)) {
             // The victims are unknown until fenced has reported them.
             let nodes = Vec::new();
             let unknown = Request::KeepListed { view: 0, nodes };
             commands.put(commands::Command::Request(None, unknown));
         }
         Ok(commands)
-    }))
+    }));
+    let _ = disarmed.recv_timeout(watchdog::CALL_LIMIT);
+    result
 }
 
 fn describe(config: &Config, node: &config::Node, identity: &identity::Identity, key: &Secret) {

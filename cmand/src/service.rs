@@ -318,7 +318,7 @@ impl Service<'_> {
         }
         let (ports, active) = (&self.ports, self.changes.active());
         match request {
-            Request::Status | Request::Nodes | Request::AcceptConfig => {
+            Request::Status | Request::Nodes | Request::AcceptConfig | Request::Lease { .. } => {
                 ports.forward(caller, request);
             }
             Request::KeepOut { .. } | Request::Unblock => ports.accept(caller, request),

@@ -59,7 +59,7 @@ fn the_page_of_the_daemon_has_its_defaults_and_statuses() {
 #[test]
 fn the_page_of_the_configuration_has_every_key_and_no_other() {
     let text = "x = 1\n[cluster]\nx = 1\n[[node]]\nx = 1\n[[node.fence]]\nx = 1\n\
-                [[fence_device]]\nx = 1\n[fence]\nx = 1\n[dlm]\nx = 1\n\
+                [[fence_device]]\nx = 1\n[watchdog]\nx = 1\n[fence]\nx = 1\n[dlm]\nx = 1\n\
                 [quorum]\nx = 1\n[[link]]\nx = 1\n[groupd]\nx = 1\n[witness]\nx = 1\n";
     let mistakes = config::parse(text).expect_err("an unknown key in each section");
     let known = mistakes
@@ -72,6 +72,7 @@ fn the_page_of_the_configuration_has_every_key_and_no_other() {
         "fence",
         "fence_device",
         "dlm",
+        "watchdog",
         "quorum",
         "witness",
         "link",

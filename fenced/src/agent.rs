@@ -7,6 +7,7 @@ mod candidate;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 use std::time::SystemTime;
@@ -36,6 +37,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use crate::settings::Settings;
+use crate::watchdog::Watchdog;
 use crate::witness::Witness;
 
 /// Reports that may wait for the daemon's loop. Agents wait when it is full.
@@ -168,6 +170,7 @@ pub(crate) struct Agents {
     sender: mpsc::Sender<Report>,
     receiver: mpsc::Receiver<Report>,
     cmand: PathBuf,
+    watchdog: Option<Arc<Watchdog>>,
     /// Runs against nodes, by what they are for, until their ends are heard of.
     against: BTreeMap<(Purpose, NodeId), (u64, AbortHandle)>,
     /// Runs that ask devices.
@@ -184,9 +187,19 @@ impl Agents {
             sender,
             receiver,
             cmand: cmand.to_owned(),
+            watchdog: None,
             against: BTreeMap::new(),
             watches: Vec::new(),
             begun: watch::Sender::new(0),
+        }
+    }
+
+    /// Sets the method of `[watchdog]` for later runs.
+    pub(crate) fn set_watchdog(&mut self, watchdog: Option<Arc<Watchdog>>) {
+        // A new instance would lose one more thread to a disk that hangs.
+        let config = Watchdog::config;
+        if self.watchdog.as_deref().map(config) != watchdog.as_deref().map(config) {
+            self.watchdog = watchdog;
         }
     }
 
@@ -217,11 +230,11 @@ impl Agents {
             node,
             boot_id,
         };
-        let sender = self.sender.clone();
+        let (sender, watchdog) = (self.sender.clone(), self.watchdog.clone());
         let task = tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             let leave = |progress| leave(sender.clone(), (node, run), progress);
-            let result = fence(&name, &course, &witness, leave).await;
+            let result = fence(&name, &course, &witness, watchdog.as_deref(), leave).await;
             // The daemon is gone when nobody receives this.
             let _ = sender.send(Report::Ended { node, run, result }).await;
         });
@@ -232,9 +245,22 @@ impl Agents {
     /// Asks devices about a node, one after the other, for somebody who wants to know whether they
     /// would work. Many devices serve one login at a time, so that this is given up when a node is
     /// to be fenced.
-    pub(crate) fn test(&self, questions: Vec<Question>, asker: (ClientId, u64)) {
+    pub(crate) fn test(
+        &self,
+        (node, name): (NodeId, String),
+        questions: Vec<Question>,
+        asker: (ClientId, u64),
+    ) {
         let (mut begun, sender) = (self.begun.subscribe(), self.sender.clone());
         let is_busy = !self.against.is_empty();
+        let (cmand, watchdog) = (self.cmand.clone(), self.watchdog.clone());
+        let all = async move {
+            let mut answers = test(questions).await;
+            if let Some(watchdog) = watchdog {
+                answers.push(watchdog.test(&cmand, node, name).await);
+            }
+            answers
+        };
         tokio::spawn(async move {
             let busy = async {
                 if !is_busy {
@@ -245,7 +271,7 @@ impl Agents {
             let result = tokio::select! {
                 biased;
                 () = busy => Err("this node is fencing another node; try again later".to_owned()),
-                answers = test(questions) => Ok(answers),
+                answers = all => Ok(answers),
             };
             // The daemon is gone when nobody receives this.
             let _ = sender.send(Report::Tested { asker, result }).await;
@@ -253,10 +279,10 @@ impl Agents {
     }
 
     /// Validates a candidate configuration.
-    pub(crate) fn validate(&self, text: String, asker: (ClientId, u64)) {
-        let sender = self.sender.clone();
+    pub(crate) fn validate(&self, text: String, own: NodeId, asker: (ClientId, u64)) {
+        let (sender, active) = (self.sender.clone(), self.watchdog.clone());
         tokio::spawn(async move {
-            let errors = candidate::errors(&text).await;
+            let errors = candidate::errors(&text, own, active.as_deref()).await;
             // The daemon is gone when nobody receives this.
             let _ = sender.send(Report::Validated { asker, errors }).await;
         });
@@ -511,6 +537,7 @@ async fn fence<F>(
     node: &str,
     course: &Course,
     witness: &Witness,
+    watchdog: Option<&Watchdog>,
     leave: impl Fn(Progress) -> F,
 ) -> Result<Done, String>
 where
@@ -532,7 +559,14 @@ where
                 continue;
             }
         };
-        let mut result = level.run(node, &leave).await;
+        let mut result = match watchdog.filter(|_| level.watchdog.is_some()) {
+            Some(watchdog) => {
+                watchdog
+                    .fence(node, witness, leave(watchdog.progress(level)))
+                    .await
+            }
+            None => level.run(node, &leave).await,
+        };
         if result.is_ok() && end == End::Boot {
             result = witness.has_stopped().await;
         }

@@ -170,6 +170,7 @@ impl Daemon {
         let storage = Storage::new(own, &places.socket);
         let mut agents = Agents::new(&places.cmand);
         agents.watch(&settings.plan);
+        agents.set_watchdog(settings.watchdog.clone());
         let devices = report::devices(&settings.plan);
         let mut cmand = cmand_client::connect(&places.cmand).await?;
         let client = "fenced".to_owned();
@@ -296,6 +297,7 @@ impl Daemon {
         let own = settings.plan.unfencing_at_start(settings.domain.node);
         self.storage.reconfigure(own);
         self.agents.watch(&settings.plan);
+        self.agents.set_watchdog(settings.watchdog.clone());
         self.devices = report::devices(&settings.plan);
         if settings.two_node && !self.settings.two_node {
             self.cmand.0.send(&cmand_client::Request::WatchTies).await?;

@@ -120,10 +120,7 @@ impl Journal {
 }
 
 fn log_false_success(node: NodeId, record: &Record, settings: &Settings) {
-    let methods = settings.plan.methods.get(&node);
-    let index = record.method.and_then(|index| usize::try_from(index).ok());
-    let method = methods.and_then(|methods| methods.get(index?));
-    let method = method.map_or("", |method| method.name.as_str());
+    let method = settings.plan.method_name(node, record.method);
     let (how, by) = (report::how(record.how), record.by);
     let remedy = "check that the plug belongs to the node, and check shared storage for corruption";
     tracing::error!(

@@ -27,6 +27,7 @@ mod settings;
 mod storage;
 mod successor;
 mod tie_mark;
+mod watchdog;
 mod witness;
 
 use std::path::PathBuf;

@@ -8,6 +8,7 @@ use std::hash::BuildHasher;
 use std::hash::Hasher;
 use std::hash::RandomState;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_rt::config::Config;
@@ -19,6 +20,9 @@ use fence_agent::Purpose;
 use fenced_core::NodeId;
 use fenced_core::turns::Attempt;
 use fenced_core::turns::TieTimes;
+use pill_disk::Disks;
+
+use crate::watchdog::Watchdog;
 
 /// The daemon's settings from the configuration.
 #[derive(Debug)]
@@ -30,6 +34,7 @@ pub(crate) struct Settings {
     pub(crate) domain: fenced_core::Config,
     pub(crate) names: BTreeMap<NodeId, String>,
     pub(crate) plan: Plan,
+    pub(crate) watchdog: Option<Arc<Watchdog>>,
     /// cmand reports ties between two voters. With a witness it does so only at bootstrap.
     pub(crate) two_node: bool,
 }
@@ -55,11 +60,15 @@ impl Settings {
             let rank = |node: &Node| (Reverse(node.fence_priority), node.id);
             rank(other) < rank(own)
         };
-        let is_undefined = |node: &Node| config.fence.skip_undefined && node.fence.is_empty();
+        let is_undefined = |node: &Node| config.fence.skip_undefined && !config.can_fence(node);
         let those = |is_meant: &dyn Fn(&Node) -> bool| {
             let nodes = config.nodes.iter().filter(|node| is_meant(node));
             nodes.map(|node| NodeId(node.id)).collect()
         };
+        let watchdog = config
+            .watchdog
+            .as_ref()
+            .map(|it| Watchdog::new(it, &own.name));
         Ok(Self {
             cluster: config.cluster.name.clone(),
             version: config.cluster.config_version,
@@ -85,6 +94,7 @@ impl Settings {
                 .map(|n| (NodeId(n.id), n.name.clone()))
                 .collect(),
             plan,
+            watchdog: watchdog.transpose()?.map(Arc::new),
             two_node: config.quorum.two_node || config.quorum.witness.is_some(),
         })
     }
@@ -105,11 +115,16 @@ impl Settings {
         for node in &self.domain.nodes {
             let mut course = self.plan.course(Purpose::Tie, *node, 0);
             let delay = std::mem::take(&mut course.delay);
+            let limit = match &course.levels[..] {
+                // A node writes no pill once it has received one, so a turn need not cover the wait.
+                [only] if only.watchdog.is_some() => Disks::TIMEOUT,
+                // The node of a tie is silent already, so the proof of that takes no time.
+                _ => course.limit(Duration::ZERO),
+            };
             let attempt = Attempt {
                 delay_ms_min: ms(delay.least),
                 delay_ms_max: ms(delay.most),
-                // The node of a tie is silent already, so the proof of that takes no time.
-                limit_ms: ms(course.limit(Duration::ZERO)),
+                limit_ms: ms(limit),
             };
             self.domain.tie.attempts.insert(*node, attempt);
         }
@@ -183,6 +198,8 @@ pub(crate) enum SettingsError {
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Plan(#[from] PlanError),
+    #[error(transparent)]
+    Disks(#[from] pill_disk::Error),
 }
 
 #[cfg(test)]

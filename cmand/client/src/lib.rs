@@ -37,6 +37,9 @@ pub use cmand_view::NodeId;
 pub use cmand_view::PAYLOAD_LIMIT;
 pub use cmand_view::Tie;
 pub use cmand_view::View;
+pub use watchdog_core::Armed;
+pub use watchdog_core::Lease;
+pub use watchdog_core::Terms;
 
 /// Where cmand listens.
 pub const SOCKET: &str = "/run/cluster/cmand.sock";
@@ -90,6 +93,15 @@ pub enum Request {
         node: NodeId,
         /// Boot to which the answer must belong; none: any, for a node that was never seen.
         boot_id: Option<BootId>,
+    },
+    /// Query the watchdog lease of a node that is being fenced. The reply is [`Reply::Lease`].
+    Lease {
+        /// Id of the node in the configuration.
+        node: NodeId,
+        /// The boot that must end; none: the one in which the node last was a member.
+        boot_id: Option<BootId>,
+        /// Also revoke the lease of that boot, which resets the node. This cannot be undone.
+        revoke: bool,
     },
     /// Watch these boots, which were fenced: [`Event::Returned`] tells when one of them is heard
     /// all the same. Only the connection that asked last is told, until it closes.
@@ -176,6 +188,7 @@ impl Request {
             | Self::GroupLeave { .. }
             | Self::GroupSend { .. }
             | Self::Probe { .. }
+            | Self::Lease { .. }
             | Self::WatchEnded { .. }
             | Self::KeepOut { .. }
             | Self::KeepListed { .. }
@@ -235,6 +248,8 @@ pub enum Reply {
     Dump(String),
     /// The reply to [`Request::Probe`].
     Alive(bool),
+    /// The reply to [`Request::Lease`].
+    Lease(Lease),
     /// The reply to [`Request::Config`].
     Config(String),
     /// The reply to [`Request::RotateKey`].

@@ -53,6 +53,7 @@ use super::reader::At;
 use super::reader::Mistakes;
 use super::reader::Section;
 use super::reader::within;
+use super::watchdog;
 use super::witness;
 
 /// Keys with a node's address on each link, called as in corosync.conf; `address` is another name
@@ -103,6 +104,7 @@ fn read(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Confi
     let fence = fence(root, mistakes);
     let dlm = dlm(root, mistakes);
     let groupd = root.table("groupd", "[groupd]", mistakes);
+    let watchdog = root.table("watchdog", "[watchdog]", mistakes);
     let mut quorum = root.table("quorum", "[quorum]", mistakes);
     let witness = root.table("witness", "[witness]", mistakes);
     let absent = quorum
@@ -120,7 +122,7 @@ fn read(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Confi
     let mut quorum = quorum.unwrap_or_default();
     quorum.witness = witness.and_then(|section| witness::read(section, &quorum, mistakes));
     let groupd = groupd.map(|section| groupd::read(section, &nodes, &quorum, mistakes));
-    Some(Config {
+    let mut config = Config {
         cluster: cluster?,
         quorum,
         nodes,
@@ -132,7 +134,10 @@ fn read(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Option<Confi
         fence,
         dlm,
         groupd: groupd.unwrap_or_default(),
-    })
+        watchdog: None,
+    };
+    config.watchdog = watchdog.map(|section| watchdog::read(section, &config, mistakes));
+    Some(config)
 }
 
 fn cluster(

@@ -72,6 +72,7 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
     all.compare_fence(&old.fence, &new.fence);
     all.compare_dlm(&old.dlm, &new.dlm);
     all.note("[groupd]", old.groupd != new.groupd, None);
+    all.note("[watchdog]", old.watchdog != new.watchdog, None);
     all.0
 }
 

@@ -18,6 +18,7 @@ mod hosts;
 mod options;
 mod quorum;
 mod reader;
+mod watchdog;
 mod witness;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,7 @@ pub use options::OptionsError;
 pub use options::is_secret;
 pub use quorum::Quorum;
 pub use quorum::TieBreaker;
+pub use watchdog::Watchdog;
 pub use witness::Witness;
 
 /// Where the configuration is read from unless a daemon is told otherwise.
@@ -164,6 +166,8 @@ pub struct Config {
     pub dlm: Dlm,
     /// The settings of section `[groupd]`.
     pub groupd: Groupd,
+    /// The settings of section `[watchdog]`, if there is one.
+    pub watchdog: Option<Watchdog>,
 }
 
 /// The settings of section `[cluster]`.
@@ -318,6 +322,12 @@ impl Config {
         devices
             .chain(uses.map(|used| &used.options))
             .any(Options::has_secrets)
+    }
+
+    /// Whether a node has a fence method, including the one that `[watchdog]` adds.
+    #[must_use]
+    pub fn can_fence(&self, node: &Node) -> bool {
+        self.watchdog.is_some() || !node.fence.is_empty()
     }
 
     /// The fence device with this name.

@@ -6,6 +6,7 @@ use crate::Endpoint;
 use crate::Event;
 use crate::GroupView;
 use crate::Incarnation;
+use crate::Instant;
 use crate::LinkId;
 use crate::NodeId;
 use crate::RememberedConfig;
@@ -167,6 +168,8 @@ pub enum Effect {
         /// The file of the last quorate view.
         config: RememberedConfig,
     },
+    /// Pass the lease that began at this time to the watchdog's holder; see [`crate::Core::arm`].
+    Lease(Instant),
     /// Log this event.
     Event(Event),
 }
@@ -215,6 +218,8 @@ pub enum RequestError {
     Ended,
     /// Local clients are members of groups.
     GroupsJoined,
+    /// The watchdog is armed, and the local member of this group has not left it cleanly.
+    Armed(String),
 }
 
 impl std::fmt::Display for RequestError {
@@ -227,6 +232,13 @@ impl std::fmt::Display for RequestError {
             Self::Full => "the send queue is full; try again later",
             Self::TooManyGroups => "there are too many groups",
             Self::Ended => "this node is leaving the cluster or was expelled from it",
+            Self::Armed(group) => {
+                return write!(
+                    f,
+                    "the watchdog must stay armed, because the client of group {group:?} has not \
+                     left cleanly; stop that client, after a restart if it has failed"
+                );
+            }
             Self::GroupsJoined => {
                 "local clients are still members of groups; stop them first, or force the leave"
             }

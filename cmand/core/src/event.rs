@@ -143,6 +143,8 @@ messages! {
             "the group table of view {view} differs from this node's";
         GroupTableMalformed => WARN, "the view's group table is malformed; not joining";
         NodeLeaving { node: NodeId } => INFO, "node is leaving: node={node}";
+        LeaseRevoked { node: NodeId, boot: BootId } => INFO,
+            "watchdog lease revoked: node={node} boot={boot}";
         NodeBarred { node: NodeId } => WARN,
             "fabric-fenced node is barred from rejoining: node={node}: reset it, restore its \
              storage access, then run `fence_tool unfence`";

@@ -112,6 +112,15 @@ impl Membership {
         &self.state
     }
 
+    /// The successor that this node has accepted, and that may be decided.
+    pub(crate) fn pending(&self) -> Option<&Value> {
+        self.acceptor.pending()
+    }
+
+    pub(crate) fn set_standby(&mut self, is_standby: bool) {
+        self.state.is_standby = is_standby;
+    }
+
     pub(crate) fn evidence_mut(&mut self) -> &mut Evidence {
         &mut self.state.evidence
     }
@@ -207,7 +216,10 @@ impl Membership {
                 let view = state.view.as_mut()?;
                 view.handle_message(cx.peers.now, from, message, &mut cx.messages);
             }
-            Message::Heartbeat(_) | Message::File { .. } | Message::Offer { .. } => {}
+            Message::Heartbeat(_)
+            | Message::File { .. }
+            | Message::Offer { .. }
+            | Message::Lease { .. } => {}
         }
         None
     }

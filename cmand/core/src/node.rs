@@ -11,6 +11,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod watchdog;
 
 pub use status::PeerStatus;
 pub use status::Status;
@@ -39,12 +40,15 @@ use crate::membership::Standing;
 use crate::membership::State;
 use crate::membership::Transition;
 use crate::services::absence::Absence;
+use crate::services::grants::Grants;
+use crate::services::lease::OwnLease;
 use crate::services::local_groups::LocalGroups;
 use crate::services::offers::Offers;
 use crate::services::reconfig::Reconfig;
 use crate::services::victims::Victims;
 use crate::transport::Transport;
 use crate::wire::Heartbeat;
+use crate::wire::LeaseFields;
 use crate::wire::Message;
 use crate::wire::NUMBER_LIMIT;
 
@@ -78,6 +82,9 @@ pub struct Core {
     offers: Offers,
     victims: Victims,
     absence: Absence,
+    grants: Grants,
+    /// `None` if the watchdog is not armed.
+    lease: Option<OwnLease>,
     /// The epoch of the last review.
     reviewed: Option<Epoch>,
     retransmit_at: Option<Instant>,
@@ -116,6 +123,8 @@ impl Core {
             offers: Offers::default(),
             victims: Victims::default(),
             absence: Absence::default(),
+            grants: Grants::default(),
+            lease: None,
             reviewed: None,
             retransmit_at: None,
             counters: Counters::new(),
@@ -287,6 +296,8 @@ impl Core {
         } else if had_recount {
             self.reconfig.expect(None);
         }
+        let peers = self.detector.peers(self.config.at(now), &self.transport);
+        self.grants.note_view(peers, next);
         // Safe for all members until the review determines the view's protocol.
         self.transport.set_protocol(1);
         let (view, changes) = self.step(now, out, |it, cx| it.install(cx, decided));
@@ -306,6 +317,9 @@ impl Core {
         let is_disposable = !self.config.has_fencing && self.groups.are_stateless();
         let is_idle = self.groups.is_empty();
         let has_sent_all = self.state().order().is_none_or(|it| it.waiting() == 0);
+        if !matches!(self.state().standing(), Standing::Going { .. }) {
+            self.lease.iter_mut().for_each(OwnLease::forfeit);
+        }
         match self.state().standing() {
             Standing::Going { .. } => self.membership.finish_leave(out),
             Standing::Leaving if is_idle || is_disposable => self.membership.finish_leave(out),
@@ -330,6 +344,7 @@ impl Core {
         self.detector.restart(now);
         self.membership.restart(self.config.at(now), out);
         self.reconfig = self.reconfig.successor();
+        self.grants = Grants::default();
         out.push(Effect::Rejoining {
             incarnation: self.config.incarnation,
             reason,
@@ -394,6 +409,14 @@ impl Core {
         if let Some(echo) = peer.and_then(|it| it.echo(env, self.detector.schedule().serial())) {
             (beat.echo, beat.member) = (echo, self.state().is_member(node, echo.0));
         }
+        let peers = self.detector.peers(env, &self.transport);
+        let fields = self
+            .grants
+            .issue(peers, &self.membership, node, beat.echo.0);
+        beat.add_lease(LeaseFields {
+            armed: self.lease.as_ref().map(OwnLease::armed),
+            ..fields.unwrap_or_default()
+        });
         let to = (node, self.peers(now).contact(node));
         self.transport.send_heartbeat(env, to, &beat, serial, out);
     }

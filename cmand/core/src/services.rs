@@ -4,6 +4,8 @@
 pub(crate) mod absence;
 #[cfg(feature = "serde")]
 pub mod changes;
+pub(crate) mod grants;
+pub(crate) mod lease;
 pub(crate) mod local_groups;
 pub(crate) mod offers;
 pub(crate) mod reconfig;

@@ -47,6 +47,7 @@
 //! 19 Offer      digest u64, count u16, index u16, bytes
 //! 20 Run        view id, sequence u64, sender u32, number u64, list chunk, stable u64; from
 //!               protocol 2 on
+//! 30 Lease      view id, node u32, option report (see `lease`)
 //!
 //! chunk = more bool, bytes
 //! entry = sequence u64, sender u32, number u64, chunk
@@ -66,6 +67,7 @@ mod codec;
 mod decode;
 mod encode;
 mod health;
+mod lease;
 mod packing;
 mod pieces;
 #[cfg(test)]
@@ -77,6 +79,9 @@ pub(crate) use codec::Writer;
 pub(crate) use health::Disk;
 pub(crate) use health::HEALTH_PROTOCOL;
 pub(crate) use health::Health;
+pub(crate) use lease::Grant;
+pub(crate) use lease::LeaseFields;
+pub use lease::LeaseReport;
 pub(crate) use packing::entries_of_run;
 pub(crate) use packing::pack;
 pub use pieces::Assembly;
@@ -535,6 +540,15 @@ pub enum Message {
         /// The receiver collects the parts until it has all of one file.
         part: FilePart,
     },
+    /// A query about the watchdog lease of a node, or its answer.
+    Lease {
+        /// The sender's view, which lacks the node.
+        view: ViewId,
+        /// The node that is being fenced.
+        node: NodeId,
+        /// The answer; `None` in a query.
+        report: Option<LeaseReport>,
+    },
     /// The cluster does not take the receiver.
     Refuse {
         /// Incarnation that is refused; another one of the same node ignores the message.
@@ -566,6 +580,7 @@ impl Message {
             | Self::Install { .. }
             | Self::File { .. }
             | Self::Refuse { .. }
+            | Self::Lease { .. }
             | Self::Offer { .. } => false,
         }
     }
@@ -592,6 +607,7 @@ impl Message {
             | Self::Stable { .. }
             | Self::Fetch { .. }
             | Self::Fill { .. }
+            | Self::Lease { .. }
             | Self::Offer { .. } => false,
         }
     }

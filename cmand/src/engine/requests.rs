@@ -30,6 +30,14 @@ pub(super) fn execute(
             let mismatched = core.accept_config(now, fx);
             return Some(Notice::Reply(caller?, Ok(Reply::Accepted(mismatched))));
         }
+        Request::Lease {
+            node,
+            boot_id,
+            revoke,
+        } => {
+            let lease = core.query_lease(now, (node, boot_id), revoke, fx);
+            return Some(Notice::Reply(caller?, Ok(Reply::Lease(lease))));
+        }
         Request::GroupJoin { group } => {
             result = core.join_group(now, &group, fx);
             notices.set_member(group, client.filter(|_| result.is_ok()));

@@ -7,6 +7,9 @@ use std::time::Duration;
 use std::time::Instant;
 
 use cluster_rt::config::Action;
+use cluster_rt::config::Watchdog;
+use watchdog_core::Terms;
+use watchdog_core::fencing::PATIENCE_MS;
 
 use crate::metadata::Metadata;
 use crate::method::Delay;
@@ -58,6 +61,9 @@ pub struct Level {
     pub timeout: Option<Duration>,
     /// The guaranteed state of the node afterwards, or why the method is left out.
     pub end: Result<End, &'static str>,
+    /// The configured terms, if this is the method of `[watchdog]`. That has no steps: fenced runs
+    /// it itself.
+    pub watchdog: Option<Terms>,
 }
 
 /// The current step of a method, for display.
@@ -111,6 +117,7 @@ impl Course {
                 attempts: method.attempts,
                 timeout: method.timeout,
                 end,
+                watchdog: None,
             }
         });
         Self {
@@ -133,9 +140,24 @@ impl Course {
 }
 
 impl Level {
+    pub(crate) fn of_watchdog(index: usize, watchdog: &Watchdog) -> Self {
+        Self {
+            index: u32::try_from(index).unwrap_or(u32::MAX),
+            name: watchdog.method().to_owned(),
+            steps: Vec::new(),
+            attempts: 1,
+            timeout: None,
+            end: Ok(End::Boot),
+            watchdog: Some(watchdog.terms),
+        }
+    }
+
     /// How long it takes at most until the node is fenced or it has failed.
     #[must_use]
     pub fn limit(&self) -> Duration {
+        if let Some(terms) = self.watchdog {
+            return Duration::from_millis(terms.wait_ms() + PATIENCE_MS);
+        }
         let before = self.steps.iter().filter(|step| !step.is_after);
         let once: Duration = before.map(|step| step.call.timeout).sum();
         let pauses = RETRY_PAUSE.saturating_mul(self.attempts.saturating_sub(1));
@@ -153,6 +175,10 @@ impl Level {
     where
         F: Future<Output = Result<(), String>>,
     {
+        assert!(
+            self.watchdog.is_none(),
+            "only a method with agents proves anything here"
+        );
         let begun = Instant::now();
         let left = || match self.timeout {
             Some(timeout) => timeout.saturating_sub(begun.elapsed()),

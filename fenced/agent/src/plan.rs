@@ -14,6 +14,7 @@ use cluster_rt::config::FenceUse;
 use cluster_rt::config::Node;
 use cluster_rt::config::Options;
 use cluster_rt::config::Quorum;
+use cluster_rt::config::Watchdog;
 use cmand_view::NodeId;
 use fence_device::Complaint;
 use fence_device::Credentials;
@@ -23,6 +24,7 @@ use fence_device::add_secrets;
 use crate::Call;
 use crate::Course;
 use crate::Delay;
+use crate::Level;
 use crate::Metadata;
 use crate::Method;
 use crate::Purpose;
@@ -51,6 +53,7 @@ struct Sources {
     /// Each with the options from its file and its credential.
     devices: Vec<(FenceDevice, Options)>,
     quorum: Quorum,
+    watchdog: Option<Watchdog>,
     /// Whether the cluster runs fenced.
     is_enabled: bool,
 }
@@ -117,6 +120,7 @@ impl Plan {
             nodes: config.nodes.clone(),
             devices,
             quorum: config.quorum.clone(),
+            watchdog: config.watchdog.clone(),
             is_enabled: config.fence.enabled,
         };
         let mut plan = Self {
@@ -174,7 +178,23 @@ impl Plan {
     #[must_use]
     pub fn course(&self, purpose: Purpose, node: NodeId, first: u32) -> Course {
         let methods = self.methods.get(&node).map_or(&[][..], Vec::as_slice);
-        Course::new(purpose, first, methods, &self.known)
+        let Some(watchdog) = &self.sources.watchdog else {
+            return Course::new(purpose, first, methods, &self.known);
+        };
+        let mut levels = Course::new(purpose, 0, methods, &self.known).levels;
+        levels.push(Level::of_watchdog(methods.len(), watchdog));
+        let first = first as usize % levels.len();
+        levels.rotate_left(first);
+        let delay = methods.get(first).map(|it| it.delay).unwrap_or_default();
+        Course { delay, levels }
+    }
+
+    /// The name of a node's method with this index; empty if there is none.
+    #[must_use]
+    pub fn method_name(&self, node: NodeId, index: Option<u32>) -> String {
+        let mut levels = self.course(Purpose::Victim, node, 0).levels.into_iter();
+        let level = levels.find(|level| Some(level.index) == index);
+        level.map(|level| level.name).unwrap_or_default()
     }
 
     /// The identities of the devices that fence a node: their addresses, or their names where
@@ -285,6 +305,7 @@ impl Plan {
             is_enabled: self.sources.is_enabled,
             nodes: &self.sources.nodes,
             quorum: &self.sources.quorum,
+            has_watchdog: self.sources.watchdog.is_some(),
         };
         let found = validation.complaints();
         self.complaints.extend(found);

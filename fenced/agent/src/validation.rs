@@ -33,6 +33,7 @@ pub(crate) struct Validation<'a> {
     pub(crate) known: &'a BTreeMap<String, Metadata>,
     pub(crate) nodes: &'a [Node],
     pub(crate) quorum: &'a Quorum,
+    pub(crate) has_watchdog: bool,
     /// Whether the cluster runs fenced.
     pub(crate) is_enabled: bool,
 }
@@ -137,7 +138,7 @@ impl Validation<'_> {
             .methods(node)
             .flat_map(|(_, method)| self.fencing(method));
         let kinds: Vec<Kind> = calls.map(|(_, kind)| kind).collect();
-        if kinds.contains(&Kind::Power) || self.nodes.len() == 1 {
+        if kinds.contains(&Kind::Power) || self.has_watchdog || self.nodes.len() == 1 {
             return None;
         }
         let (name, line) = (&node.name, node.fence.first().map_or(0, |first| first.line));

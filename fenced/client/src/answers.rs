@@ -46,6 +46,10 @@ pub struct PlannedMethod {
     pub refused: String,
     /// Runs of agents in each attempt.
     pub steps: Vec<PlannedStep>,
+    /// For watchdog and poison-pill fencing: the wait as a sum of the configured times. The times
+    /// that the victim has armed take precedence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait: Option<String>,
 }
 
 /// A run of an agent in a [`PlannedMethod`].

@@ -9,9 +9,12 @@ use std::path::PathBuf;
 use cluster_rt::config;
 use fence_agent::Plan;
 use fenced_client::Finding;
+use fenced_core::NodeId;
+
+use crate::watchdog::Watchdog;
 
 /// The reasons to refuse the configuration with this text.
-pub(super) async fn errors(text: &str) -> Vec<Finding> {
+pub(super) async fn errors(text: &str, own: NodeId, active: Option<&Watchdog>) -> Vec<Finding> {
     let finding = |line, message| Finding { line, message };
     let config = match config::parse(text) {
         Ok(config) => config,
@@ -24,6 +27,18 @@ pub(super) async fn errors(text: &str) -> Vec<Finding> {
         let message = "[fence] has enabled = false, but fenced is running; change that setting \
                        only while the cluster is stopped";
         return vec![finding(0, message.to_owned())];
+    }
+    // A failed disk must not block changes of other sections.
+    if let Some((new, own)) = config.watchdog.as_ref().zip(config.node(own.0))
+        && Some(new) != active.map(Watchdog::config)
+    {
+        let result = match Watchdog::new(new, &own.name) {
+            Ok(watchdog) => watchdog.check_disks(own.name.clone()).await,
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(message) = result {
+            return vec![finding(0, message)];
+        }
     }
     let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
     let mut plan = match Plan::new(&config, credentials.as_deref()) {

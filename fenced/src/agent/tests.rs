@@ -45,7 +45,7 @@ async fn run(
                </resource-agent>";
     let known = BTreeMap::from([("echo".to_owned(), Metadata::parse(san).unwrap())]);
     let course = Course::new(purpose, first, methods, &known);
-    fence("n2", &course, witness, async |_| Ok(())).await
+    fence("n2", &course, witness, None, async |_| Ok(())).await
 }
 
 fn done(name: &str, method: u32) -> Done {

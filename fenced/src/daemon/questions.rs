@@ -40,7 +40,8 @@ impl Daemon {
         match report::known(node, &self.settings.names) {
             Ok(node) => {
                 let questions = self.settings.plan.questions(node);
-                self.agents.test(questions, (client, id));
+                let name = self.name(node).to_owned();
+                self.agents.test((node, name), questions, (client, id));
             }
             Err(refusal) => self.server.reply(client, id, Err::<Reply, _>(refusal)),
         }
@@ -139,16 +140,13 @@ impl Daemon {
 
     fn past(&self, entry: &Entry) -> Past {
         let record = &entry.record;
-        let methods = self.settings.plan.methods.get(&entry.node);
-        let index = record.method.and_then(|index| usize::try_from(index).ok());
-        let method = index.and_then(|index| methods?.get(index));
         Past {
             node: entry.node,
             name: self.name(entry.node).to_owned(),
             reason: entry.reason.to_string(),
             how: report::how(record.how),
             by: self.name(record.by).to_owned(),
-            method: method.map_or_else(String::new, |method| method.name.clone()),
+            method: self.settings.plan.method_name(entry.node, record.method),
             at: record.at,
             took_ms: record.took_ms,
             view: record.place.view,
@@ -177,5 +175,6 @@ fn planned(level: &Level) -> PlannedMethod {
         ends_boot: level.end == Ok(End::Boot),
         refused: level.end.err().unwrap_or_default().to_owned(),
         steps: steps.collect(),
+        wait: level.watchdog.map(|terms| terms.to_string()),
     }
 }

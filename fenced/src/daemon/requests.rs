@@ -140,7 +140,8 @@ impl Daemon {
                 return Ok(());
             }
             Request::Validate { text } => {
-                self.agents.validate(text, (client, id));
+                self.agents
+                    .validate(text, self.settings.domain.node, (client, id));
                 return Ok(());
             }
             Request::Dump => {

@@ -155,6 +155,7 @@ messages! {
 messages! {
     /// How this node learned that the cluster continued without it.
     pub(crate) enum Eviction {
+        Revoked { node: Named } => "{node} has revoked this node's watchdog lease";
         Omitted { view: u64 } => "view {view} was decided without this node";
         Superseded { view: u64 } => "view {view} admits this node, which has accepted a later one";
         Diverged { view: u64 } => "the group table of view {view} differs from this node's";

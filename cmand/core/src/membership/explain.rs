@@ -39,6 +39,8 @@ fn member(state: &State, peers: Peers) -> String {
     if let Some(member) = state.tie.falsely_fenced() {
         let (name, remedy) = (peers.config.name(member.node), remedy(state, peers.config));
         format!("{name} is still running although fencing reported success{remedy}")
+    } else if state.is_standby {
+        "waiting for the first watchdog lease, which needs all members".to_owned()
     } else if state.has_votes(peers) {
         state.mismatches.explain_conflict(peers).unwrap_or_default()
     } else {

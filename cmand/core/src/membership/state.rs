@@ -86,6 +86,8 @@ pub(crate) struct State {
     pub(super) recount: Option<Recount>,
     /// An operator has waived `wait_for_all`.
     pub(super) skips_wait: bool,
+    /// The watchdog is armed but still fed without a lease, so this node could survive its fencing.
+    pub(super) is_standby: bool,
     pub(super) announced: Announced,
     pub(super) tie: TieState,
     pub(super) petitioner: Petitioner,
@@ -106,6 +108,7 @@ impl State {
             view: None,
             recount: None,
             skips_wait: false,
+            is_standby: false,
             announced: Announced::default(),
             tie: TieState::default(),
             petitioner: Petitioner::default(),
@@ -130,6 +133,7 @@ impl State {
             barred: take(&mut self.barred),
             evidence: take(&mut self.evidence),
             own_protocol: self.own_protocol,
+            is_standby: self.is_standby,
             started_at: self.started_at,
             ..Self::new(env)
         }
@@ -161,6 +165,10 @@ impl State {
 
     pub(crate) fn mismatches(&self) -> &Mismatches {
         &self.mismatches
+    }
+
+    pub(crate) fn is_standby(&self) -> bool {
+        self.is_standby
     }
 
     pub(crate) fn has_recount(&self) -> bool {
@@ -275,6 +283,7 @@ impl State {
             }
             // The other node may have continued by the witness before it was fenced.
             _ if peers.config.ties != Ties::Fencing => return None,
+            (Standing::Member, _) if self.is_standby => return None,
             (Standing::Member, Some(id)) if !self.leaving().contains(&node) => {
                 (id, Some(self.member(node).or(survivor)?))
             }
@@ -287,6 +296,10 @@ impl State {
             incarnation: member.map(|member| member.incarnation),
             boot_id: member.map(|member| member.boot),
         })
+    }
+
+    pub(crate) fn is_tied_with(&self, peers: Peers, node: NodeId) -> bool {
+        self.current_tie(peers).is_some_and(|tie| tie.node == node)
     }
 
     /// Why a next view of these members is legal, given the members that will have left cleanly.
@@ -449,6 +462,7 @@ impl State {
 
     pub(crate) fn is_quorate(&self, peers: Peers) -> bool {
         self.has_votes(peers)
+            && !self.is_standby
             && !self.mismatches.has_conflict()
             && self.tie.falsely_fenced().is_none()
     }

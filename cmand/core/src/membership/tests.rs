@@ -14,10 +14,6 @@ impl Membership {
         self.state.own_protocol = protocol;
     }
 
-    pub(crate) fn pending(&self) -> Option<&Value> {
-        self.acceptor.pending()
-    }
-
     pub(crate) fn observe_round(&mut self, round: u64) -> bool {
         capture(|out| self.proposer.observe_round(round, out)).0
     }

@@ -55,6 +55,10 @@ impl Core {
             Received::Current(Message::Heartbeat(beat)) => {
                 Ok(self.on_heartbeat(now, from, &beat, out))
             }
+            Received::Current(Message::Lease { view, node, report }) => {
+                self.on_lease_message(now, from.node, (view, node), report, out);
+                Ok(Review::Skip)
+            }
             Received::Current(message) => {
                 self.on_config_message(now, from, header.to, &message, out);
                 Ok(self.route(now, from.node, message, out))

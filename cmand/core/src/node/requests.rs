@@ -35,7 +35,7 @@ impl Core {
     /// # Errors
     /// [`RequestError`]; nothing changed.
     pub fn join_group(&mut self, now: Instant, group: &str, fx: &mut dyn Sink) -> RequestResult {
-        self.request(now, fx, |groups, state| groups.join(state, group, false))
+        self.join(now, group, false, fx)
     }
 
     /// Like [`Self::join_group`], for a client that holds nothing. In a cluster without fencing,
@@ -49,7 +49,19 @@ impl Core {
         group: &str,
         fx: &mut dyn Sink,
     ) -> RequestResult {
-        self.request(now, fx, |groups, state| groups.join(state, group, true))
+        self.join(now, group, true, fx)
+    }
+
+    fn join(
+        &mut self,
+        now: Instant,
+        group: &str,
+        is_stateless: bool,
+        fx: &mut dyn Sink,
+    ) -> RequestResult {
+        self.request(now, fx, |it, state| it.join(state, group, is_stateless))?;
+        self.lease.iter_mut().for_each(|it| it.note_join(group));
+        Ok(())
     }
 
     /// Leaves a group. A last group view without this node follows.
@@ -57,7 +69,9 @@ impl Core {
     /// # Errors
     /// [`RequestError`]; nothing changed.
     pub fn leave_group(&mut self, now: Instant, group: &str, fx: &mut dyn Sink) -> RequestResult {
-        self.request(now, fx, |it, _| it.depart(group, Operation::Leave(group)))
+        self.request(now, fx, |it, _| it.depart(group, Operation::Leave(group)))?;
+        self.lease.iter_mut().for_each(|it| it.note_leave(group));
+        Ok(())
     }
 
     /// Reports that a local client has exited without leaving a group.
@@ -95,7 +109,7 @@ impl Core {
     /// fail first, so what they hold is not released.
     ///
     /// # Errors
-    /// [`RequestError::GroupsJoined`] unless forced; nothing changed.
+    /// [`RequestError::GroupsJoined`] unless forced, or [`RequestError::Armed`]; nothing changed.
     pub fn leave(&mut self, now: Instant, force: bool, fx: &mut dyn Sink) -> RequestResult {
         self.check_open()?;
         if !force && !self.groups.is_empty() {
@@ -104,6 +118,10 @@ impl Core {
         if self.state().standing() == Standing::Joining {
             self.run(fx, |core, out| core.membership.finish_leave(out));
             return Ok(());
+        }
+        let lease = self.lease.as_ref().filter(|it| it.has_begun());
+        if let Some(group) = lease.and_then(|it| it.unreleased()) {
+            return Err(RequestError::Armed(group.clone()));
         }
         for group in self.groups() {
             // Members that are already leaving their group continue to leave.

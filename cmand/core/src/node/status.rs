@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::mem::replace;
 
+use watchdog_core::Armed;
+
 use super::Core;
 use crate::Event;
 use crate::Incarnation;
@@ -18,6 +20,7 @@ use crate::membership::explain;
 use crate::seal::Drop;
 use crate::seal::Fingerprint;
 use crate::services::absence::Absence;
+use crate::services::lease::OwnLease;
 
 /// Where a core stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +75,8 @@ pub struct PeerStatus {
     pub joined_view: u64,
     /// The links between it and this node; none for this node.
     pub links: Vec<LinkStatus>,
+    /// Its watchdog, as of its last membership.
+    pub armed: Option<Armed>,
 }
 
 impl Core {
@@ -110,6 +115,7 @@ impl Core {
     fn node_status(&self, now: Instant, node: NodeId) -> PeerStatus {
         let (state, peers) = (self.state(), self.peers(now));
         let (is_local, peer) = (node == self.config.node, self.transport.peer(node));
+        let own = self.lease.as_ref().filter(|_| is_local);
         PeerStatus {
             member: state.member(node).is_some(),
             heard: is_local || peers.is_reachable(node),
@@ -118,6 +124,7 @@ impl Core {
             incarnation: state.member(node).map(|member| member.incarnation),
             joined_view: state.view().and_then(|it| it.joined_in(node)).unwrap_or(0),
             links: peer.map_or_else(Vec::new, |it| it.status(peers.env(), peers.contact(node))),
+            armed: own.map(OwnLease::armed).or(self.grants.armed(node)),
         }
     }
 

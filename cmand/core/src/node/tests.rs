@@ -22,6 +22,7 @@ mod keys;
 mod keys_seeds;
 mod large;
 mod last_words;
+mod leases;
 mod links;
 mod recount;
 mod recount_seeds;

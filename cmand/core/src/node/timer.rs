@@ -73,6 +73,10 @@ impl Core {
             return;
         }
         if self.is_due(Timer::Heartbeat, now) {
+            self.poll_lease(now, out);
+            if self.has_stopped() {
+                return;
+            }
             self.poll_layers(now, out);
             self.rearm_heartbeat(now);
             self.broadcast_heartbeat(now, out);

@@ -12,6 +12,7 @@ use super::FileSummary;
 use super::GROUPS_LIMIT;
 use super::Heartbeat;
 use super::LATER_LIMIT;
+use super::LeaseReport;
 use super::Malformed;
 use super::Message;
 use super::NODE_LIMIT;
@@ -112,6 +113,11 @@ fn read(from: &mut Reader<'_>) -> Result<Message, Malformed> {
         16 => Message::Refuse {
             incarnation: Incarnation(from.u64()?),
             text: from.text(TEXT_LIMIT)?,
+        },
+        30 => Message::Lease {
+            view: view(from)?,
+            node: node(from)?,
+            report: from.option(LeaseReport::decode)?,
         },
         19 => Message::Offer {
             part: file_part(from)?,

@@ -7,6 +7,7 @@ use super::Entry;
 use super::Fate;
 use super::FileSummary;
 use super::Heartbeat;
+use super::LeaseReport;
 use super::Message;
 use super::TAKES;
 use super::Value;
@@ -132,6 +133,15 @@ impl Message {
                 out.u64(incarnation.0);
                 out.bytes(text.as_bytes());
             }
+            Self::Lease {
+                view: id,
+                node,
+                report,
+            } => {
+                view(&mut out, id);
+                out.u32(node.0);
+                out.option(report.as_ref(), LeaseReport::encode);
+            }
             Self::Offer { part } => {
                 out.u64(part.digest);
                 out.u16(part.count);
@@ -175,6 +185,7 @@ impl Message {
             Self::File { .. } => 17,
             Self::Offer { .. } => 19,
             Self::Run { .. } => 20,
+            Self::Lease { .. } => 30,
         }
     }
 }

@@ -216,7 +216,43 @@ fn messages() -> Vec<Message> {
             }],
             stable: 17,
         },
+        Message::Lease {
+            view,
+            node: NodeId(3),
+            report: Some(LeaseReport {
+                age_ms: 9,
+                armed: Some((BootId([5; 16]), ARMED)),
+            }),
+        },
     ]
+}
+
+const ARMED: watchdog_core::Armed = watchdog_core::Armed {
+    terms: watchdog_core::Terms::DEFAULT,
+    disks: Some(7),
+};
+
+#[test]
+fn lease_fields_follow_the_health_report_and_truncated_ones_grant_nothing() {
+    let mut beat = heartbeat(None);
+    beat.later = Health::default().encode();
+    beat.add_lease(LeaseFields::default());
+    assert_eq!(beat.later.len(), 17);
+    let grant = Grant {
+        majority: true,
+        unanimous: false,
+    };
+    let fields = LeaseFields {
+        armed: Some(ARMED),
+        grant,
+        revoked: false,
+    };
+    beat.add_lease(fields);
+    let golden = b"\x01\x01\xb8\x0b\0\0\xd0\x07\0\0\x2c\x01\0\0\x05\x01\x07\0\0\0\0\0\0\0\x01\0\0";
+    assert_eq!((&beat.later[17..], beat.lease()), (&golden[..], fields));
+    while beat.later.pop().is_some() {
+        assert_eq!(beat.lease(), LeaseFields::default());
+    }
 }
 
 #[test]

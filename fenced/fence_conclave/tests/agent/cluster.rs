@@ -16,6 +16,9 @@ use std::time::Instant;
 
 use fenced_client::Reply;
 use fenced_client::Request;
+use nix::sys::signal::Signal;
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
 
 const AGENT: &str = env!("CARGO_BIN_EXE_fence_conclave");
 
@@ -64,6 +67,15 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Configures the nodes `n1` and so on, and starts the first `running` of them.
     pub(crate) fn new(configured: u32, running: u32) -> Self {
+        Self::with_watchdog(configured, running, |_| None)
+    }
+
+    /// `section` gets the cluster's directory. If it returns a section, the switch is not used.
+    pub(crate) fn with_watchdog(
+        configured: u32,
+        running: u32,
+        section: impl FnOnce(&Path) -> Option<String>,
+    ) -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         let name = format!("fence_conclave-{}-{port}", std::process::id());
@@ -74,15 +86,22 @@ impl Cluster {
         fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
         let mut config = format!(
             "[cluster]\nname = 'a'\nkey_file = {key:?}\nport = {port}\ndetection_ms = 4000\n\
-             [quorum]\ntwo_node = {}\n[fence]\nclean_start = true\n[[fence_device]]\nname = 'd'\n\
-             agent = {SWITCH:?}\noptions = {{ directory = {directory:?} }}\n",
+             [quorum]\ntwo_node = {}\n[fence]\nclean_start = true\n",
             configured == 2
         );
+        let switch = format!(
+            "[[fence_device]]\nname = 'd'\nagent = {SWITCH:?}\n\
+             options = {{ directory = {directory:?} }}\n"
+        );
+        let watchdog = section(&directory);
+        config += watchdog.as_ref().unwrap_or(&switch);
         for id in 1..=configured {
-            config += &format!(
-                "[[node]]\nid = {id}\nname = 'n{id}'\naddress = '127.230.0.{id}'\n\
-                 [[node.fence]]\nname = 'm'\ndevices = [ {{ device = 'd', plug = 'n{id}' }} ]\n"
-            );
+            config += &format!("[[node]]\nid = {id}\nname = 'n{id}'\naddress = '127.230.0.{id}'\n");
+            if watchdog.is_none() {
+                config += &format!(
+                    "[[node.fence]]\nname = 'm'\ndevices = [ {{ device = 'd', plug = 'n{id}' }} ]\n"
+                );
+            }
         }
         let mut cluster = Self {
             directory,
@@ -92,6 +111,9 @@ impl Cluster {
         for id in 1..=running {
             fs::create_dir(cluster.path(id, "")).unwrap();
             fs::write(cluster.path(id, "cluster.toml"), &config).unwrap();
+            if watchdog.is_some() {
+                cluster.start(id, "fenced-watchdog");
+            }
             cluster.start(id, "cmand");
             cluster.start(id, "fenced");
         }
@@ -99,11 +121,11 @@ impl Cluster {
         cluster
     }
 
-    fn path(&self, id: u32, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, id: u32, name: &str) -> PathBuf {
         self.directory.join(format!("n{id}/{name}"))
     }
 
-    /// Starts `cmand` or `fenced`, after it has killed a running one.
+    /// Starts a daemon, after it has killed a running one.
     pub(crate) fn start(&mut self, id: u32, daemon: &'static str) {
         self.daemons.remove(&(id, daemon));
         let program = Path::new(AGENT).with_file_name(daemon);
@@ -112,11 +134,14 @@ impl Cluster {
         let mut command = Command::new(program);
         match daemon {
             "cmand" => command.args(["--kernel", "off"]),
+            "fenced-watchdog" => command.arg("--simulate"),
             _ => command.arg("--cmand").arg(self.path(id, "cmand.sock")),
         };
-        command.args(["--debug", "--node", &format!("n{id}")]);
-        command.arg("--config").arg(self.path(id, "cluster.toml"));
-        command.arg("--state").arg(self.path(id, ""));
+        if daemon != "fenced-watchdog" {
+            command.args(["--debug", "--node", &format!("n{id}")]);
+            command.arg("--config").arg(self.path(id, "cluster.toml"));
+            command.arg("--state").arg(self.path(id, ""));
+        }
         command.arg("--socket").arg(&socket);
         command.stderr(fs::File::create(socket.with_extension("log")).unwrap());
         self.daemons
@@ -152,6 +177,14 @@ impl Cluster {
     /// The plugs that the switch was asked to reset, one on each line.
     pub(crate) fn resets(&self) -> String {
         fs::read_to_string(self.directory.join("resets")).unwrap_or_default()
+    }
+
+    /// Sends SIGTERM, and returns the exit status.
+    pub(crate) fn stop(&mut self, id: u32, daemon: &'static str) -> Option<i32> {
+        let mut process = self.daemons.remove(&(id, daemon)).unwrap();
+        kill(Pid::from_raw(process.0.id().cast_signed()), Signal::SIGTERM).unwrap();
+        wait_until("the exit", || process.0.try_wait().unwrap().is_some());
+        process.0.wait().unwrap().code()
     }
 
     pub(crate) fn crash(&mut self, id: u32) {

@@ -51,6 +51,9 @@ fn describe(out: &mut impl Write, method: &PlannedMethod) -> std::io::Result<()>
         write!(out, "; fabric fencing, leaves the node running")?;
     }
     writeln!(out)?;
+    if let Some(wait) = &method.wait {
+        writeln!(out, "  wait        {wait}")?;
+    }
     for step in &method.steps {
         let limit = seconds(step.limit_ms);
         let (action, device, agent) = (&step.action, &step.device, &step.agent);
@@ -109,6 +112,7 @@ mod tests {
             ends_boot,
             refused: String::new(),
             steps: actions.iter().map(step).collect(),
+            wait: None,
         }
     }
 

@@ -210,6 +210,7 @@ impl History {
             | Effect::Tie(_)
             | Effect::Petition(_)
             | Effect::Reconfigured
+            | Effect::Lease(_)
             | Effect::Count { .. }
             | Effect::Key(_)
             | Effect::Behind { .. }

@@ -113,6 +113,8 @@ pub(super) struct Node {
     pub(super) write_error: Option<String>,
     /// The highest protocol of its release.
     pub(super) protocol: u16,
+    /// The start of its newest watchdog lease.
+    pub(super) lease: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -179,6 +181,7 @@ impl Cluster {
                 writes: VecDeque::new(),
                 write_error: None,
                 protocol: crate::PROTOCOL,
+                lease: None,
             };
             (NodeId(id), node)
         });
@@ -396,6 +399,7 @@ impl Cluster {
                 panic!("n{node}: {event}")
             }
             Effect::Tie(tie) => self.nodes.get_mut(&node).unwrap().tie = tie,
+            Effect::Lease(start) => self.nodes.get_mut(&node).unwrap().lease = Some(start),
             Effect::Petition(petition) => self.witnesses.set_petition(self.now, node, petition),
             Effect::Left => {
                 let slot = self.nodes.get_mut(&node).unwrap();

@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Watchdog leases. The whole-cluster simulator tests them with real resets.
+
+use watchdog_core::Armed;
+use watchdog_core::Lease;
+use watchdog_core::Terms;
+
+use super::cluster::Cluster;
+use super::cluster::DETECTION_MS;
+use super::cluster::GROUP;
+use crate::Breaker;
+use crate::Instant;
+use crate::NodeId;
+use crate::RequestError;
+use crate::Standing;
+use crate::Ties;
+
+const ARMED: Armed = Armed {
+    terms: Terms::DEFAULT,
+    disks: None,
+};
+
+fn start(cluster: &mut Cluster, id: u32) {
+    cluster.nodes.get_mut(&NodeId(id)).unwrap().joins = false;
+    cluster.start(NodeId(id));
+    cluster.with(NodeId(id), |core, _, _| core.arm(ARMED));
+    cluster
+        .with(NodeId(id), |core, now, fx| core.join_group(now, GROUP, fx))
+        .unwrap();
+}
+
+fn confirm(cluster: &mut Cluster, id: u32) {
+    cluster.run_until(5000, |it| is_leased(it, id)).unwrap();
+    cluster.with(NodeId(id), |core, now, fx| core.confirm_lease(now, fx));
+}
+
+fn standby(count: u32, ties: Ties) -> Cluster {
+    let mut cluster = Cluster::new(1, count);
+    (cluster.ties, cluster.history.has_ties) = (ties, true);
+    (1..=count).for_each(|id| start(&mut cluster, id));
+    cluster.run(3 * DETECTION_MS);
+    cluster
+}
+
+fn leased(count: u32, ties: Ties) -> Cluster {
+    let mut cluster = standby(count, ties);
+    (1..=count).for_each(|id| confirm(&mut cluster, id));
+    cluster
+}
+
+fn lease(cluster: &Cluster, id: u32) -> Instant {
+    cluster.nodes[&NodeId(id)].lease.unwrap_or_default()
+}
+
+fn is_leased(cluster: &Cluster, id: u32) -> bool {
+    cluster.now.since(lease(cluster, id)) < DETECTION_MS / 2
+}
+
+/// Revokes a lease, and returns the answer after the members have reported.
+fn revoke(cluster: &mut Cluster, by: u32, victim: u32) -> Lease {
+    let target = (NodeId(victim), Some(cluster.config(NodeId(victim)).boot));
+    let query = |it: &mut Cluster| {
+        it.with(NodeId(by), |core, now, fx| {
+            core.query_lease(now, target, true, fx)
+        })
+    };
+    query(cluster);
+    cluster.run(10);
+    query(cluster)
+}
+
+/// The time from which `by` waits, after a check that the victim has no later lease.
+#[track_caller]
+fn wait_start(cluster: &mut Cluster, by: u32, victim: u32) -> Instant {
+    let answer = revoke(cluster, by, victim);
+    let Lease::Revoked {
+        armed: ARMED,
+        elapsed_ms,
+    } = answer
+    else {
+        panic!("{answer:?}");
+    };
+    let start = Instant(cluster.now.0 - elapsed_ms);
+    assert!(lease(cluster, victim) <= start);
+    start
+}
+
+#[test]
+fn the_wait_counts_from_the_silence_and_not_from_its_detection() {
+    let mut cluster = leased(3, Ties::Nobody);
+    cluster.isolate(3);
+    let silent_at = cluster.now;
+    cluster.run(3 * DETECTION_MS);
+    assert!(wait_start(&mut cluster, 1, 3) <= silent_at.after(10));
+    assert!(is_leased(&cluster, 1) && is_leased(&cluster, 2));
+}
+
+#[test]
+fn the_wait_covers_the_grants_of_other_members_even_after_their_restart() {
+    for restarts in [false, true] {
+        let mut cluster = leased(3, Ties::Nobody);
+        cluster.cut.insert((NodeId(3), NodeId(1)));
+        let cut_at = cluster.now;
+        cluster.run(4 * DETECTION_MS);
+        assert!(lease(&cluster, 3) > cut_at.after(DETECTION_MS));
+        if restarts {
+            cluster.reset(2);
+            start(&mut cluster, 2);
+            cluster.run(4 * DETECTION_MS);
+            confirm(&mut cluster, 2);
+            wait_start(&mut cluster, 2, 3);
+        }
+        wait_start(&mut cluster, 1, 3);
+    }
+}
+
+#[test]
+fn a_node_in_standby_has_neither_quorum_nor_a_tie() {
+    let mut cluster = standby(2, Ties::Fencing);
+    confirm(&mut cluster, 1);
+    assert_eq!(
+        [1, 2].map(|id| cluster.core(id).is_quorate(cluster.now)),
+        [true, false]
+    );
+    cluster.isolate(2);
+    cluster.run(2 * DETECTION_MS);
+    assert_eq!(
+        [1, 2].map(|id| cluster.nodes[&NodeId(id)].tie.is_some()),
+        [true, false]
+    );
+    wait_start(&mut cluster, 1, 2);
+}
+
+#[test]
+fn a_revoked_member_is_expelled_and_so_is_a_later_cmand_of_its_boot() {
+    let mut cluster = leased(3, Ties::Nobody);
+    assert_eq!(revoke(&mut cluster, 3, 1), Lease::Pending(Some(ARMED)));
+    cluster.run(3 * DETECTION_MS);
+    wait_start(&mut cluster, 3, 1);
+    cluster.crash(NodeId(1));
+    start(&mut cluster, 1);
+    cluster.run(3 * DETECTION_MS);
+    assert_eq!(cluster.core(1).state().standing(), Standing::Expelled);
+}
+
+#[test]
+fn clean_leaves_reset_nobody_and_end_the_proof() {
+    let mut cluster = leased(3, Ties::Nobody);
+    for id in [3, 2] {
+        cluster
+            .with(NodeId(id), |core, now, fx| {
+                core.leave_group(now, GROUP, fx)?;
+                core.leave(now, true, fx)
+            })
+            .unwrap();
+        cluster.run(3 * DETECTION_MS);
+        if id == 3 {
+            assert_eq!(revoke(&mut cluster, 1, 3), Lease::Unarmed);
+        }
+    }
+    assert!(!cluster.core(1).is_quorate(cluster.now) && is_leased(&cluster, 1));
+}
+
+#[test]
+fn a_node_whose_client_has_failed_cannot_leave() {
+    let mut cluster = leased(3, Ties::Nobody);
+    cluster
+        .with(NodeId(3), |core, now, fx| core.fail_group(now, GROUP, fx))
+        .unwrap();
+    cluster.run(DETECTION_MS);
+    let result = cluster.with(NodeId(3), |core, now, fx| core.leave(now, true, fx));
+    assert_eq!(result, Err(RequestError::Armed(GROUP.to_owned())));
+}
+
+#[test]
+fn the_terms_of_an_earlier_membership_prove_nothing() {
+    let mut cluster = leased(3, Ties::Nobody);
+    cluster.crash(NodeId(3));
+    cluster.start(NodeId(3));
+    cluster.run_until(5000, Cluster::is_whole).unwrap();
+    cluster.isolate(3);
+    cluster.run(3 * DETECTION_MS);
+    assert_eq!(revoke(&mut cluster, 1, 3), Lease::Unarmed);
+}
+
+#[test]
+fn a_half_needs_the_joiners_of_a_view_that_it_has_accepted() {
+    let mut cluster = leased(2, Ties::Breaker(Breaker::Lowest));
+    cluster.reset(2);
+    cluster.run(3 * DETECTION_MS);
+    assert!(is_leased(&cluster, 1));
+    start(&mut cluster, 2);
+    cluster.nodes.get_mut(&NodeId(1)).unwrap().sync_ms = 5 * DETECTION_MS;
+    cluster
+        .run_until(20_000, |it| it.core(1).membership.pending().is_some())
+        .unwrap();
+    cluster.isolate(2);
+    cluster.run(DETECTION_MS * 3 / 4);
+    assert!(!is_leased(&cluster, 1));
+}
+
+#[test]
+fn a_slow_disk_during_a_view_change_costs_the_majority_no_lease() {
+    let mut cluster = leased(3, Ties::Nobody);
+    cluster.nodes.get_mut(&NodeId(2)).unwrap().sync_ms = 5 * DETECTION_MS;
+    cluster.reset(3);
+    let lapses = |it: &Cluster| !is_leased(it, 1) || !is_leased(it, 2);
+    assert_eq!(cluster.run_until(15 * DETECTION_MS, lapses), None);
+}

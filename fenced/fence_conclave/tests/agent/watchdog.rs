@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The watchdog and poison-pill methods, with files as devices and disks.
+
+use std::fs;
+use std::fs::File;
+use std::path::Path;
+
+use fenced_client::Reply;
+use fenced_client::Request;
+
+use crate::cluster::Cluster;
+use crate::cluster::wait_until;
+
+fn section(directory: &Path) -> String {
+    let device = directory.join("watchdog");
+    File::create(&device).unwrap();
+    format!("[watchdog]\ndevice = {device:?}\nlease_ms = 4000\ntimeout_s = 1\nallow_guest = true\n")
+}
+
+fn await_log(cluster: &Cluster, id: u32, text: &str) {
+    let log = cluster.path(id, "cmand.log");
+    wait_until(text, || fs::read_to_string(&log).unwrap().contains(text));
+}
+
+fn ask(cluster: &Cluster, request: &Request) -> Reply {
+    fenced_client::call(&cluster.path(1, "fenced.sock"), request).unwrap()
+}
+
+/// Fences the last node, and checks what fenced reports about the method.
+fn fence(cluster: &Cluster, id: u32, method: &str) {
+    (1..=id).for_each(|id| await_log(cluster, id, "quorum quorate=yes"));
+    cluster.agent(1, &format!("plug=n{id}")).exits(0);
+    let Reply::History(history) = ask(cluster, &Request::History) else {
+        panic!("no history")
+    };
+    assert_eq!(history[0].method, method);
+    let node = history[0].node;
+    let Reply::Plan(plan) = ask(cluster, &Request::Plan { node }) else {
+        panic!("no plan")
+    };
+    assert!(
+        plan.methods[0]
+            .wait
+            .as_ref()
+            .unwrap()
+            .starts_with("8069 ms = ")
+    );
+    let Reply::Test(tested) = ask(cluster, &Request::Test { node }) else {
+        panic!("no test")
+    };
+    assert_eq!(tested[0].failure, "");
+}
+
+#[test]
+fn a_member_is_fenced_by_its_watchdog_and_only_clean_leaves_disarm() {
+    let mut cluster = Cluster::with_watchdog(3, 3, |directory| Some(section(directory)));
+    fence(&cluster, 3, "watchdog");
+    cluster.stop(3, "cmand");
+    await_log(&cluster, 3, "the watchdog stays armed");
+    for id in [2, 1] {
+        for daemon in ["fenced", "cmand", "fenced-watchdog"] {
+            assert_eq!(cluster.stop(id, daemon), Some(0), "{daemon}");
+        }
+        await_log(&cluster, id, "watchdog disarmed");
+    }
+}
+
+#[test]
+fn a_poison_pill_fences_one_of_two_nodes() {
+    let mut cluster = Cluster::with_watchdog(2, 2, |directory| {
+        let path = directory.join("disk");
+        File::create(&path).unwrap().set_len(4 << 20).unwrap();
+        let uuid = pill_disk::create(&path, 10, &["n1", "n2"])
+            .unwrap()
+            .header
+            .uuid;
+        Some(section(directory) + &format!("disks = [{{ path = {path:?}, uuid = '{uuid}' }}]\n"))
+    });
+    fence(&cluster, 2, "poison-pill");
+    assert_eq!(cluster.stop(2, "fenced-watchdog"), Some(5));
+}
+
+#[test]
+fn a_push_must_suit_the_armed_settings_and_the_disks() {
+    let cluster = Cluster::with_watchdog(3, 2, |directory| Some(section(directory)));
+    await_log(&cluster, 1, "quorum quorate=yes");
+    let call = |request| cmand_client::call(&cluster.path(1, "cmand.sock"), &request);
+    let old = fs::read_to_string(cluster.path(1, "cluster.toml")).unwrap();
+    let push = |from: &str, to: &str| {
+        let text = old
+            .replace(from, to)
+            .replace("[cluster]", "[cluster]\nconfig_version = 1");
+        call(cmand_client::Request::PushConfig { text }).map_err(|error| error.to_string())
+    };
+    let error = push("_ms = 4000", "_ms = 5000").unwrap_err();
+    assert!(error.contains("raise lease_ms to 5000"), "{error}");
+    let (path, uuid) = (
+        cluster.path(1, "missing"),
+        "11111111-1111-1111-1111-111111111111",
+    );
+    let error = push(
+        "timeout_s = 1",
+        &format!("disks = [{{ path = {path:?}, uuid = '{uuid}' }}]"),
+    )
+    .unwrap_err();
+    assert!(error.contains("n1/missing"), "{error}");
+    push("lease_ms = 4000", "lease_ms = 5000").unwrap();
+    let status = format!("{:?}", call(cmand_client::Request::Status));
+    assert!(status.contains("not yet in effect on n1, n2"), "{status}");
+}

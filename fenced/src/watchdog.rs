@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Performs the steps of [`watchdog_core::fencing`]: queries to cmand, and disk I/O.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::time::Instant;
+
+use cluster_rt::config;
+use cmand_client::Reply;
+use cmand_client::Request;
+use fence_agent::Level;
+use fence_agent::Progress;
+use fenced_client::Answer;
+use fenced_client::Tested;
+use fenced_core::BootId;
+use fenced_core::NodeId;
+use pill_disk::Disks;
+use watchdog_core::Lease;
+use watchdog_core::fencing::Attempt;
+use watchdog_core::fencing::Step;
+use watchdog_core::pill::Command;
+use watchdog_core::protocol::DAEMON;
+
+use crate::witness::Witness;
+
+/// The fence method of `[watchdog]`.
+#[derive(Debug)]
+pub(crate) struct Watchdog {
+    config: config::Watchdog,
+    /// The name of this node.
+    sender: String,
+    disks: Option<Arc<Disks>>,
+}
+
+impl Watchdog {
+    pub(crate) fn new(config: &config::Watchdog, sender: &str) -> Result<Self, pill_disk::Error> {
+        let disks = (!config.disks.is_empty()).then(|| Disks::new(&config.disks));
+        Ok(Self {
+            config: config.clone(),
+            sender: sender.to_owned(),
+            disks: disks.transpose()?.map(Arc::new),
+        })
+    }
+
+    pub(crate) fn config(&self) -> &config::Watchdog {
+        &self.config
+    }
+
+    /// The announcement of an attempt.
+    pub(crate) fn progress(&self, level: &Level) -> Progress {
+        Progress {
+            method: level.name.clone(),
+            device: self.config.device.display().to_string(),
+            action: config::Action::Reboot,
+            limit: level.limit(),
+        }
+    }
+
+    /// Makes one attempt, after its announcement has been delivered.
+    pub(crate) async fn fence(
+        &self,
+        name: &str,
+        victim: &Witness,
+        announced: impl Future<Output = Result<(), String>>,
+    ) -> Result<(), String> {
+        announced.await?;
+        let (begun, boot) = (Instant::now(), victim.boot_id);
+        let now = || fenced_core::Instant(elapsed_ms(begun));
+        let mut attempt = Attempt::new(self.config.armed(name).disks);
+        let (mut step, mut delivery) = (Step::FIRST, None);
+        loop {
+            step = match step {
+                Step::Query { delay_ms, revoke } => {
+                    tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+                    let lease = query(&victim.cmand, victim.node, boot, revoke).await?;
+                    tracing::debug!(node = %victim.node, ?lease, "watchdog lease");
+                    attempt.handle_lease(now(), lease)
+                }
+                Step::Deliver => {
+                    let (to, from) = (name.to_owned(), self.sender.clone());
+                    let result = self.on_disks(move |it| it.deliver(&to, &from, Command::Reset));
+                    delivery = Some(result.await?.map_err(|error| error.to_string())?);
+                    tracing::info!(node = %victim.node, name, "poison pill written");
+                    attempt.handle_delivery(now())
+                }
+                Step::Verify => {
+                    let delivery = delivery
+                        .take()
+                        .expect("a delivery precedes its verification");
+                    Attempt::conclude(self.on_disks(move |it| it.verify(&delivery, boot)).await?)
+                }
+                Step::Done(result) => return result.map_err(|failure| failure.to_string()),
+            };
+        }
+    }
+
+    /// Checks that a node has armed with the configured settings, and that all disks work.
+    pub(crate) async fn test(&self, cmand: &Path, node: NodeId, name: String) -> Tested {
+        let begun = Instant::now();
+        let failure = self.check(cmand, node, name).await.err();
+        Tested {
+            method: self.config.method().to_owned(),
+            device: self.config.device.display().to_string(),
+            agent: DAEMON.to_owned(),
+            action: config::Action::Monitor.name().to_owned(),
+            answer: failure.as_ref().map_or(Answer::Answers, |_| Answer::Failed),
+            failure: failure.unwrap_or_default(),
+            took_ms: elapsed_ms(begun),
+        }
+    }
+
+    async fn check(&self, cmand: &Path, node: NodeId, name: String) -> Result<(), String> {
+        let armed = match query(cmand, node, None, false).await? {
+            Lease::Unarmed => None,
+            Lease::Pending(armed) => armed,
+            Lease::Revoked { armed, .. } => Some(armed),
+        };
+        if armed != Some(self.config.armed(&name)) {
+            return Err(format!(
+                "{name} is not known to have armed its watchdog with the configured settings; see \
+                 `cman_tool status`"
+            ));
+        }
+        self.check_disks(name).await
+    }
+
+    /// Checks that every disk has a slot for this node, and fits the configuration.
+    pub(crate) async fn check_disks(&self, name: String) -> Result<(), String> {
+        if self.disks.is_none() {
+            return Ok(());
+        }
+        let wait_ms = self.config.terms.wait_ms();
+        let errors = self.on_disks(move |it| it.check(&name, wait_ms)).await?;
+        let text = Vec::from_iter(errors.iter().map(ToString::to_string)).join("; ");
+        errors.is_empty().then_some(()).ok_or(text)
+    }
+
+    async fn on_disks<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Disks) -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let disks = self.disks.clone().ok_or("no disks are configured")?;
+        blocking(move || job(&disks)).await
+    }
+}
+
+fn elapsed_ms(since: Instant) -> u64 {
+    u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+async fn blocking<T: Send + 'static>(
+    job: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, String> {
+    let result = tokio::task::spawn_blocking(job).await;
+    result.map_err(|error| error.to_string())
+}
+
+async fn query(
+    cmand: &Path,
+    node: NodeId,
+    boot_id: Option<BootId>,
+    revoke: bool,
+) -> Result<Lease, String> {
+    let (cmand, request) = (
+        cmand.to_owned(),
+        Request::Lease {
+            node,
+            boot_id,
+            revoke,
+        },
+    );
+    match blocking(move || cmand_client::call(&cmand, &request)).await? {
+        Ok(Reply::Lease(lease)) => Ok(lease),
+        Ok(_) => Err("the reply of cmand does not fit the request".to_owned()),
+        Err(error) => Err(format!("cannot query the watchdog lease: {error}")),
+    }
+}

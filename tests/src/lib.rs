@@ -56,6 +56,14 @@ pub enum Mistake {
     TieUnfenced,
     /// The turns of two nodes in a tie leave no time for an attempt.
     TurnsTooShort,
+    /// The fencing node waits by its own watchdog terms instead of the victim's.
+    OwnTerms,
+    /// The wait omits the feed that follows the death of the watchdog's holder.
+    CloseForgotten,
+    /// The wait assumes exact clocks.
+    DriftIgnored,
+    /// A poison pill counts as delivered without a check.
+    PillUnchecked,
     /// The witness answers before its record is on disk.
     WitnessUnsynced,
     /// The witness records the view, but not the half that it granted.
@@ -92,6 +100,10 @@ impl Mistake {
             ("kept-in", Self::KeptIn),
             ("tie-unfenced", Self::TieUnfenced),
             ("turns-too-short", Self::TurnsTooShort),
+            ("own-terms", Self::OwnTerms),
+            ("close-forgotten", Self::CloseForgotten),
+            ("drift-ignored", Self::DriftIgnored),
+            ("pill-unchecked", Self::PillUnchecked),
             ("witness-unsynced", Self::WitnessUnsynced),
             ("witness-ignores-half", Self::WitnessIgnoresHalf),
             ("grant-replayed", Self::GrantReplayed),

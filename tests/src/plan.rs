@@ -17,6 +17,9 @@ const SMALL: u32 = 8;
 /// The first of a million seeds whose clusters have a quorum witness.
 pub const WITNESS_SEEDS: u64 = 1_000_000;
 
+/// The first of two million seeds with watchdogs. The second million also has a witness.
+pub const WATCHDOG_SEEDS: u64 = 2_000_000;
+
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -35,6 +38,10 @@ pub struct Plan {
     pub tie_delay_ms: Option<u64>,
     /// The only fault is a partition of two nodes during an outage of their fence devices.
     pub device_outage: bool,
+    /// The machines arm watchdogs, and their clocks drift.
+    pub has_watchdog: bool,
+    /// The number of poison-pill disks.
+    pub pill_disks: usize,
     /// Networks between the machines. Where there are several, some fail all the time.
     pub links: u8,
     /// Resources that clients lock.
@@ -156,6 +163,9 @@ impl Plan {
             _ => {}
         }
         plan.rotates = matches!(seed % 10, 5 | 6);
+        if seed / WATCHDOG_SEEDS == 1 {
+            plan.add_watchdog(&mut random);
+        }
         if plan.nodes > SMALL {
             plan.fit_to_size();
         }
@@ -201,6 +211,22 @@ impl Plan {
         self.chaos_ms = self.quiet_ms + OUTAGE_MS + 15_000;
         self.cut_off_percent = 0;
         self.client_ms = 200;
+    }
+
+    /// Fences by watchdog or poison pill. Faults are far enough apart for most waits to complete.
+    fn add_watchdog(&mut self, random: &mut Random) {
+        self.has_watchdog = true;
+        if self.file.two_node || self.file.window_ms.is_some() || random.percent(30) {
+            self.pill_disks = random.within(1, 3) as usize;
+        }
+        (self.lies_in_ties, self.device_outage) = (false, false);
+        (self.agent_lies_percent, self.cut_off_percent) = (0, 0);
+        self.agent_ms = self.agent_ms.min(300);
+        self.off_ms = random.pick(&[0, 12_000, 12_000]).unwrap_or(0);
+        self.disturb_ms *= 2;
+        (self.quiet_ms, self.client_ms) = (6_000, 200);
+        self.chaos_ms += 20_000;
+        self.weights.partition += u64::from(!self.is_calm()) * 3;
     }
 
     /// A witness, an even number of votes, and frequent partitions.
@@ -262,6 +288,8 @@ impl Plan {
             quiet_ms: 3_000,
             tie_delay_ms: Some(if locks.is_multiple_of(2) { 0 } else { 5_000 }),
             device_outage: false,
+            has_watchdog: false,
+            pill_disks: 0,
             links: if locks.is_multiple_of(3) { 2 } else { 1 },
             resources,
             locks,

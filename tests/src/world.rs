@@ -19,11 +19,14 @@ mod machine;
 mod membership;
 mod network;
 mod outage;
+mod pill;
 mod plock;
 mod process;
 mod program;
 mod tcp;
 mod transport;
+mod watchdog;
+mod watchdog_method;
 mod wire;
 mod witness;
 
@@ -125,6 +128,21 @@ enum Event {
         /// It has done nothing to a victim that was idle when it began.
         is_lie: bool,
     },
+    /// The holder of a watchdog acts.
+    Holder {
+        node: u32,
+        boot: u32,
+        step: watchdog::Step,
+    },
+    /// A watchdog that expired at this time completes the reset.
+    WatchdogReset { node: u32, expires_ms: u64 },
+    /// A fenced continues the watchdog method.
+    FenceStep {
+        node: u32,
+        process: u64,
+        run: u64,
+        step: watchdog_core::fencing::Step,
+    },
     /// An operator switches the storage of a machine on that was cut off.
     Unfence { node: u32 },
     /// Something in a dlm_controld is due.
@@ -186,6 +204,10 @@ pub struct Summary {
     pub crashes: u64,
     /// Machines that a fence agent reset.
     pub fenced: u64,
+    /// Successes of the watchdog method.
+    pub watchdog_fenced: u64,
+    /// Successes of the poison-pill method.
+    pub pill_fenced: u64,
     /// Connections that broke.
     pub cuts: u64,
     /// Connections that forgers made.
@@ -242,6 +264,8 @@ impl Summary {
             recoveries: self.recoveries + other.recoveries,
             crashes: self.crashes + other.crashes,
             fenced: self.fenced + other.fenced,
+            watchdog_fenced: self.watchdog_fenced + other.watchdog_fenced,
+            pill_fenced: self.pill_fenced + other.pill_fenced,
             cuts: self.cuts + other.cuts,
             forgeries: self.forgeries + other.forgeries,
             views: self.views + other.views,
@@ -294,6 +318,7 @@ pub struct World {
     network: Network,
     witnesses: witness::Witnesses,
     posix: Posix,
+    watchdogs: watchdog::Watchdogs,
     deceit: Deceit,
     outage: Outage,
     trace: Option<VecDeque<String>>,
@@ -381,6 +406,7 @@ impl World {
             network: Network::new(seed),
             witnesses: witness::Witnesses::new(seed),
             posix: Posix::new(seed),
+            watchdogs: watchdog::Watchdogs::new(seed, &plan),
             deceit: Deceit::default(),
             outage: Outage::default(),
             trace: keep_trace.then(VecDeque::new),
@@ -506,6 +532,8 @@ impl World {
             | Event::FenceTimer { node, .. }
             | Event::AgentConnects { node, .. }
             | Event::AgentSays { node, .. }
+            | Event::Holder { node, .. }
+            | Event::FenceStep { node, .. }
             | Event::DaemonTimer { node, .. }
             | Event::Report { node, .. }
             | Event::Control { node, .. }
@@ -515,6 +543,7 @@ impl World {
             Event::Operator { .. }
             | Event::Agent { .. }
             | Event::Unfence { .. }
+            | Event::WatchdogReset { .. }
             | Event::Correct { .. }
             | Event::Boot { .. }
             | Event::Push
@@ -595,6 +624,14 @@ impl World {
                 }
                 Ok(())
             }
+            Event::Holder { node, boot, step } => self.run_holder(node, boot, step),
+            Event::WatchdogReset { node, expires_ms } => self.watchdog_reset(node, expires_ms),
+            Event::FenceStep {
+                node,
+                process,
+                run,
+                step,
+            } => self.fence_step(node, process, run, step),
             Event::Unfence { node } => self.unfence(node),
             Event::FenceTimer { node, process } => self.fence_timer(node, process),
             Event::Agent { node, victim } => self.agent_acts(node, victim),

@@ -38,6 +38,8 @@
 //! | witness-unsynced | the witness loses power, and grants a view to the second half too |
 //! | witness-ignores-half | both halves are granted the same view |
 //! | grant-replayed | a half continues on the grant of an earlier view |
+//! | own-terms, close-forgotten, drift-ignored | a node is fenced before its watchdog resets it |
+//! | pill-unchecked | a node is fenced while it feeds its watchdog under a lease from the disks |
 //! | hangs-ignored | a stopped daemon holds up the cluster for ever |
 //! | one-link | a network that fails costs a view although there is another one |
 //! | snapshot-short | the same, for who joins does not know whom to wait for |
@@ -46,7 +48,7 @@
 //! | purged-early | a program is given what one on a node that runs on still holds |
 //! | joined-blind | who joins has other POSIX locks than the others |
 
-use sim::plan::WITNESS_SEEDS;
+use sim::plan::{WATCHDOG_SEEDS, WITNESS_SEEDS};
 use sim::{Mistake, run, run_sized};
 
 /// Seeds within which a mistake must be found that none of [`FINDERS`] finds.
@@ -65,13 +67,17 @@ const LIARS: [u64; 5] = [59, 131, 169, 319, 439];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 11] = [
+const FINDERS: [(&str, u64); 15] = [
+    ("close-forgotten", 2_000_022),
+    ("drift-ignored", 2_000_023),
     ("goes-on-before-repair", 43),
     ("grant-replayed", 1_000_033),
     ("kept-in", 231),
     ("not-repeated", 32),
     ("not-resent", 24),
     ("one-address", 402),
+    ("own-terms", 2_000_022),
+    ("pill-unchecked", 2_000_038),
     ("return-ignored", 1_298),
     ("turns-too-short", 213),
     ("witness-ignores-half", 1_000_001),
@@ -86,7 +92,10 @@ const MASKED: &str = "old-incarnation-read";
 /// Whether a seed finds a mistake.
 fn is_found(name: &str, mistake: Mistake) -> bool {
     let finders = FINDERS.iter().filter(|(of, _)| *of == name);
-    let mut seeds = finders.map(|(_, seed)| *seed).chain(1..=WITHIN);
+    let finders = finders.map(|(_, seed)| *seed);
+    // Only the seeds of the finder's million have the feature that the mistake is in.
+    let first = finders.clone().next().unwrap_or(0) / WITNESS_SEEDS * WITNESS_SEEDS;
+    let mut seeds = finders.chain(first + 1..=first + WITHIN);
     seeds.any(|seed| {
         let run = std::panic::catch_unwind(|| run(seed, Some(mistake), false));
         !matches!(run, Ok(Ok(_)))
@@ -150,6 +159,23 @@ fn halves_continue_by_the_witness() {
         Err((violation, _)) => panic!("seed {seed}: {violation}"),
     });
     assert!(ties.sum::<u64>() > 10);
+}
+
+#[test]
+fn nodes_are_fenced_by_watchdogs_and_pills() {
+    for first in [WATCHDOG_SEEDS, WATCHDOG_SEEDS + WITNESS_SEEDS] {
+        let mut total = sim::Summary::default();
+        for seed in first + 20..first + 40 {
+            match run(seed, None, false) {
+                Ok(summary) => total = total.plus(&summary),
+                Err((violation, _)) => panic!("seed {seed}: {violation}"),
+            }
+        }
+        assert!(
+            total.watchdog_fenced > 0 && total.pill_fenced > 0,
+            "{total:?}"
+        );
+    }
 }
 
 #[test]

@@ -21,6 +21,8 @@ use cmand_core::View;
 use cmand_core::seal::BODY_LIMIT;
 use cmand_core::seal::Header;
 use cmand_core::seal::Keys;
+use watchdog_core::Armed;
+use watchdog_core::Terms;
 
 use crate::input::Input;
 
@@ -151,6 +153,9 @@ impl Node {
             said: Vec::new(),
         };
         let mut fx = Vec::new();
+        let terms = Terms::DEFAULT;
+        node.core.arm(Armed { terms, disks: None });
+        node.core.confirm_lease(BEGINNING, &mut fx);
         let joined = node.core.join_group(BEGINNING, GROUP, &mut fx);
         joined.expect("a new core takes a group");
         node.carry_out(BEGINNING, fx);

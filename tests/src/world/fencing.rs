@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! fenced on each machine: its core, its agents, and those who watch its state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dlm_controld_core::FenceState;
 use fenced_core::past::Entry;
@@ -12,6 +12,7 @@ use fenced_core::{BootId, Config, Domain, Effect, Fencing, Instant, NodeId, Succ
 
 use super::machine::{Lie, Mount, Unrest};
 use super::process::{Ask, End, Line, News, Plea, Process, Who};
+use super::watchdog_method::Operation;
 use super::{Event, World, trace};
 use crate::Mistake;
 use crate::truth::{Violation, broken};
@@ -38,7 +39,9 @@ const POST_JOIN_MS: u64 = 6_000;
 pub(super) struct Fenced {
     pub(super) process: u64,
     pub(super) cmand: Process,
-    domain: Domain,
+    pub(super) domain: Domain,
+    /// By the number of the run.
+    pub(super) operations: BTreeMap<u64, Operation>,
     pub(super) watchers: Vec<Process>,
     /// Clients that must not end.
     needed: Vec<Process>,
@@ -57,6 +60,7 @@ impl Fenced {
             process,
             cmand,
             domain,
+            operations: BTreeMap::new(),
             watchers: Vec::new(),
             needed: Vec::new(),
             told: FenceState::default(),
@@ -146,12 +150,13 @@ impl World {
         let mut effects = Vec::new();
         f(&mut fenced.domain, now, &mut effects);
         for effect in effects {
+            self.track_operations(node, &effect);
             match effect {
                 Effect::Send(message) => self.send_fenced(node, &message)?,
                 Effect::Fence {
                     node: victim, run, ..
                 } => self.announce_agent(node, victim, run)?,
-                Effect::Begin { node: victim, run } => self.run_agent(node, victim.0, run),
+                Effect::Begin { node: victim, run } => self.start_operation(node, victim.0, run),
                 Effect::TieBroken { tie, fencing } => {
                     trace!(self, "node {node} fenced: {tie:?} is broken");
                     self.ask_cmand(node, Ask::TieBroken(tie, fencing));
@@ -501,7 +506,7 @@ impl World {
     }
 
     /// An agent is started; it acts after a while, and says so later.
-    fn run_agent(&mut self, node: u32, victim: u32, run: u64) {
+    pub(super) fn run_agent(&mut self, node: u32, victim: u32, run: u64) {
         let Some((_, process)) = self.running(node, Who::Fenced) else {
             return;
         };

@@ -131,7 +131,7 @@ impl World {
 
     fn asks_for_accept(&self, node: u32) -> bool {
         let cmand = self.machines[&node].cmand.as_ref();
-        let status = cmand.map(|cmand| cmand.core.status(cmand_core::Instant(self.now_ms)));
+        let status = cmand.map(|cmand| cmand.core.status(self.clock(node)));
         status.is_some_and(|status| status.reason.contains("cman_tool config accept"))
     }
 

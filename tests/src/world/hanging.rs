@@ -28,7 +28,9 @@ impl World {
     pub(super) fn hangs_until(&self, event: &Event) -> u64 {
         let (node, who) = match event {
             Event::Line { node, to, .. } => (node, to.0),
-            Event::FenceTimer { node, .. } | Event::AgentSays { node, .. } => (node, Who::Fenced),
+            Event::FenceTimer { node, .. }
+            | Event::AgentSays { node, .. }
+            | Event::FenceStep { node, .. } => (node, Who::Fenced),
             Event::DaemonTimer { node, .. }
             | Event::Report { node, .. }
             | Event::Control { node, .. }
@@ -54,6 +56,8 @@ impl World {
             | Event::Agent { .. }
             | Event::AgentConnects { .. }
             | Event::Unfence { .. }
+            | Event::Holder { .. }
+            | Event::WatchdogReset { .. }
             | Event::Client { .. }
             | Event::Mount { .. }
             | Event::Plock { .. }

@@ -19,6 +19,7 @@ use super::fencing::Fenced;
 use super::keys::FIRST_KEY;
 use super::membership::Cmand;
 use super::process::{Process, Who};
+use super::watchdog::Watchdog;
 use super::{Event, World, trace};
 use crate::kernel::{Effect, Kernel, Link};
 use crate::truth::{Truth, Violation, broken};
@@ -103,6 +104,7 @@ pub(super) struct Machine {
     /// here.
     pub(super) mourned: Vec<Lost>,
     pub(super) lie: Lie,
+    pub(super) watchdog: Watchdog,
 }
 
 impl Machine {
@@ -135,6 +137,7 @@ impl Machine {
             holds: false,
             mourned: Vec::new(),
             lie: Lie::None,
+            watchdog: Watchdog::default(),
         }
     }
 
@@ -248,6 +251,7 @@ impl World {
         let delay = self.random.within(1, 500);
         self.after(delay, Event::Client { node, boot });
         self.begin_programs(node);
+        self.start_holder(node);
     }
 
     /// Somebody may have changed its file since it was last in a view; an operator corrects that.

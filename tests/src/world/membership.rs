@@ -127,7 +127,11 @@ impl World {
     pub(super) fn begin_cmand(&mut self, node: u32, process: u64) -> Result<(), Violation> {
         let config = self.cmand_config(node);
         let incarnation = config.incarnation.0;
-        let mut core = Core::new(config, Instant(self.now_ms));
+        let mut core = Core::new(config, self.clock(node));
+        if !self.arm(node, process, &mut core) {
+            self.need_reset(node);
+            return Ok(());
+        }
         // Until fenced has spoken, nobody knows who has to be fenced.
         core.keep_listed(0, &[]);
         let service = self.new_service(node);
@@ -172,7 +176,7 @@ impl World {
         node: u32,
         f: impl FnOnce(&mut Core, Instant, &mut Vec<Effect>) -> T,
     ) -> Result<Option<T>, Violation> {
-        let now = Instant(self.now_ms);
+        let now = self.clock(node);
         let Some(cmand) = &mut self.machine(node).cmand else {
             return Ok(None);
         };
@@ -187,11 +191,14 @@ impl World {
 
     fn set_beat(&mut self, node: u32) {
         let now_ms = self.now_ms;
+        let cmand = self.machine(node).cmand.as_ref();
+        let due = cmand.and_then(|it| it.core.next_timeout());
+        let due = due.map(|at| self.real_ms(node, at.0));
         let Some(cmand) = &mut self.machine(node).cmand else {
             return;
         };
         let (process, timer_ms) = (cmand.process, cmand.timer_ms);
-        let Some(Instant(due)) = cmand.core.next_timeout() else {
+        let Some(due) = due else {
             return;
         };
         let due = due.max(now_ms);
@@ -259,6 +266,7 @@ impl World {
                 if let Some(cmand) = &mut self.machine(node).cmand {
                     cmand.quorate = Some(quorate);
                 }
+                self.machine(node).watchdog.was_quorate |= quorate;
                 self.update(node, Update::Quorum(quorate));
                 self.tell_subscribers(node, &News::Quorum(quorate));
             }
@@ -376,6 +384,7 @@ impl World {
                     self.say_to(node, own, watcher, Line::News(returned));
                 }
             }
+            Effect::Lease(start) => self.pass_lease(node, start),
             Effect::Probed { .. } => {
                 return broken(format!("node {node}: a probe nobody asked for"));
             }

@@ -117,6 +117,11 @@ impl World {
         let sides: Vec<u32> = self.machines.values().map(|machine| machine.side).collect();
         trace!(self, "network falls apart: {sides:?}");
         let pause = self.random.within(50, 6_000) + u64::from(self.plan.lies_in_ties) * 4_000;
+        let pause = if self.plan.has_watchdog {
+            pause * 4
+        } else {
+            pause
+        };
         self.after(pause, Event::Mend);
     }
 

@@ -223,10 +223,16 @@ impl Test<'_> {
             run::visible("sim", command.args(["--seeds", tier.seeds()]))
         });
         if matches!(tier, Tier::Full | Tier::Long) {
-            self.part("simulation with a witness", |_| {
-                let seeds = ["--first", "1000000", "--seeds", tier.seeds()];
-                run::visible("sim", sim(layout)?.args(seeds))
-            });
+            for (name, first) in [
+                ("simulation with a witness", "1000000"),
+                ("simulation with watchdogs", "2000000"),
+                ("simulation with both", "3000000"),
+            ] {
+                self.part(name, |_| {
+                    let seeds = ["--first", first, "--seeds", tier.seeds()];
+                    run::visible("sim", sim(layout)?.args(seeds))
+                });
+            }
         }
     }
 

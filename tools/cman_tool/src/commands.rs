@@ -206,6 +206,7 @@ pub(crate) fn import(options: &Options, arguments: &crate::Import) -> Result<u8>
         corosync: arguments.file.as_path(),
         cib: arguments.cib.as_deref(),
         dlm: arguments.dlm.as_deref(),
+        sbd: arguments.sbd.as_deref(),
     })?;
     if let Some(output) = &arguments.output {
         import::save(output, &imported.toml)?;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `cman_tool import`: a cluster.toml from corosync.conf, Pacemaker's CIB and dlm.conf.
+//! `cman_tool import`: a cluster.toml from corosync.conf, Pacemaker's CIB, dlm.conf and sbd's file.
 //!
 //! The import never changes the meaning silently. Each file is parsed into a tree of
 //! [`document::Item`]s that record whether they were read. The translators fill a [`Draft`], and
@@ -15,6 +15,7 @@ mod machine;
 mod pacemaker;
 mod remarks;
 mod review;
+mod sbd;
 mod source;
 mod toml;
 
@@ -52,6 +53,7 @@ pub(crate) struct Inputs<T> {
     pub(crate) corosync: T,
     pub(crate) cib: Option<T>,
     pub(crate) dlm: Option<T>,
+    pub(crate) sbd: Option<T>,
 }
 
 /// The result of the import.
@@ -82,15 +84,18 @@ pub(crate) fn run(mut paths: Inputs<&Path>) -> anyhow::Result<Imported> {
     let corosync = read(paths.corosync)?;
     let cib = paths.cib.map(read).transpose()?;
     let dlm = paths.dlm.map(read).transpose()?;
+    let sbd = paths.sbd.map(read).transpose()?;
     let inputs = Inputs {
         corosync: corosync.as_slice(),
         cib: cib.as_deref(),
         dlm: dlm.as_deref(),
+        sbd: sbd.as_deref(),
     };
     convert(inputs, &ThisMachine::default()).map_err(|Malformed { place, message }| {
         let path = match place.origin {
             Some(Origin::Cib) => paths.cib,
             Some(Origin::Dlm) => paths.dlm,
+            Some(Origin::Sbd) => paths.sbd,
             Some(Origin::Corosync) | None => None,
         };
         let path = path.unwrap_or(paths.corosync).display();
@@ -102,8 +107,10 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
     let conf = corosync::parse(inputs.corosync)?;
     let cib = inputs.cib.map(pacemaker::parse).transpose()?;
     let dlm = inputs.dlm.map(dlm::parse).transpose()?;
+    let sbd = inputs.sbd.map(sbd::parse).transpose()?;
 
     let (mut draft, mut remarks) = (Draft::default(), Remarks::default());
+    draft.replaces_sbd = sbd.is_some();
     corosync::translate(&conf, machine, &mut draft, &mut remarks);
     match &dlm {
         Some(dlm) => dlm::translate(dlm, cib.is_some(), machine, &mut draft, &mut remarks),
@@ -115,8 +122,12 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
     if let Some(cib) = &cib {
         pacemaker::translate(cib, machine, &mut draft, &mut remarks);
     }
+    if let Some(sbd) = &sbd {
+        let lists = cib.as_ref().map(pacemaker::sbd_disks).unwrap_or_default();
+        sbd::translate(sbd, &lists, machine, &mut draft, &mut remarks);
+    }
     review::nodes(&draft, &mut remarks);
-    if cib.is_none() && draft.devices.is_empty() {
+    if cib.is_none() && sbd.is_none() && draft.devices.is_empty() {
         remarks.note(
             Place::NONE,
             "no fencing is configured. To import Pacemaker's, add --cib FILE with the output of \
@@ -126,7 +137,7 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
     } else if draft.runs_fenced() {
         review::fencing(&mut draft, &mut remarks);
     }
-    for document in [Some(&conf), cib.as_ref(), dlm.as_ref()]
+    for document in [Some(&conf), cib.as_ref(), dlm.as_ref(), sbd.as_ref()]
         .into_iter()
         .flatten()
     {

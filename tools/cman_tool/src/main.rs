@@ -217,6 +217,9 @@ struct Import {
     /// has its default path too
     #[arg(long, value_name = "FILE")]
     dlm: Option<PathBuf>,
+    /// Replace sbd, importing its settings from this file, such as /etc/default/sbd
+    #[arg(long, value_name = "FILE")]
+    sbd: Option<PathBuf>,
     /// File to write instead of standard output; it must not exist
     #[arg(short = 'o', long, value_name = "PATH")]
     output: Option<PathBuf>,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A parsed input file, as a tree that records what became of each item.
 //!
-//! All three formats use this tree. An item is [`Fate::Unread`] until a translator says otherwise,
+//! All formats use this tree. An item is [`Fate::Unread`] until a translator says otherwise,
 //! so forgetting one produces a TO DO and not a silent change.
 
 use std::cell::Cell;

@@ -26,6 +26,9 @@ pub(super) struct Draft {
     pub(super) fence: Table,
     pub(super) dlm: Table,
     pub(super) groupd: Table,
+    pub(super) watchdog: Table,
+    /// Whether the result gets a `[watchdog]` in place of sbd.
+    pub(super) replaces_sbd: bool,
     /// Shell commands that adapt Pacemaker's CIB to this configuration.
     pub(super) cib_commands: Vec<String>,
     /// `None`: the default.

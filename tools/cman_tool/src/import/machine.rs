@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The two things that the import looks up outside its input: host names and agent metadata.
+//! What the import looks up outside its input: host names, agent metadata and sbd disks.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::net::ToSocketAddrs;
 
 use fence_agent::Metadata;
+use pill_disk::format::Table;
 
 /// The machine on which the import runs.
 pub(super) trait Machine {
@@ -15,6 +16,9 @@ pub(super) trait Machine {
 
     /// The metadata of a fence agent, if it is installed and answers.
     fn metadata(&self, agent: &str) -> Option<Metadata>;
+
+    /// The content of an sbd disk.
+    fn pill_disk(&self, path: &str) -> Result<Table, pill_disk::Error>;
 }
 
 /// The real machine.
@@ -36,6 +40,10 @@ impl Machine for ThisMachine {
         let mut asked = self.asked.borrow_mut();
         let answer = asked.entry(agent.to_owned()).or_insert_with(|| ask(agent));
         answer.clone()
+    }
+
+    fn pill_disk(&self, path: &str) -> Result<Table, pill_disk::Error> {
+        pill_disk::read(path.as_ref())
     }
 }
 

@@ -84,7 +84,7 @@ pub(super) fn translate(
         }
         let members = members(configuration, draft, remarks);
         let pairs = properties::pairs(configuration, remarks);
-        let fencer = Fencer::read(&pairs, remarks);
+        let mut fencer = Fencer::read(&pairs, remarks);
         fencer.translate(configuration, draft, remarks);
         fencer.translate_tie(configuration, &pairs, draft, remarks);
         properties::quorum_policy(&pairs.settings, draft, remarks);
@@ -99,6 +99,16 @@ pub(super) fn translate(
         methods::translate(&devices, &topology, &properties, draft, remarks);
         dismiss_the_rest(configuration);
     }
+}
+
+/// The parameters in which sbd resources list their disks.
+pub(super) fn sbd_disks(cib: &Item) -> Vec<&Item> {
+    let primitives = cib.named("configuration").flat_map(survey::primitives);
+    let resources = primitives.filter(|it| survey::SBD.contains(&survey::attribute(it, "type")));
+    let items = resources.flat_map(survey::descendants);
+    items
+        .filter(|item| ["devices", "sbd_device"].contains(&item.name.as_str()))
+        .collect()
 }
 
 /// The `node` element of each node of the draft. Nodes without a name get theirs from it.

@@ -42,7 +42,7 @@ pub(super) fn nodes(draft: &Draft, remarks: &mut Remarks) {
 pub(super) fn fencing(draft: &mut Draft, remarks: &mut Remarks) {
     remove_shared_calls(draft, remarks);
     let is_two_node = draft.has_quorum_option("two_node");
-    for node in &draft.nodes {
+    for node in draft.nodes.iter().filter(|_| !draft.replaces_sbd) {
         let has = |kind| has_kind(node, &draft.devices, kind);
         let problem = if node.methods.is_empty() {
             "has no fence method; write a [[node.fence]] for it, see cluster.toml(5)"

@@ -11,6 +11,7 @@ pub(super) enum Origin {
     Corosync,
     Cib,
     Dlm,
+    Sbd,
 }
 
 impl Origin {
@@ -20,6 +21,7 @@ impl Origin {
             Self::Corosync => "corosync.conf",
             Self::Cib => "CIB",
             Self::Dlm => "dlm.conf",
+            Self::Sbd => "sbd's file",
         }
     }
 

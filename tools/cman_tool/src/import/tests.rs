@@ -9,6 +9,7 @@ mod corosync_and_dlm;
 mod files;
 mod handover;
 mod pacemaker;
+mod sbd;
 mod topologies;
 
 use std::net::IpAddr;
@@ -23,6 +24,10 @@ use super::*;
 struct Lab;
 
 impl Machine for Lab {
+    fn pill_disk(&self, path: &str) -> Result<pill_disk::format::Table, pill_disk::Error> {
+        sbd::disk(path)
+    }
+
     fn addresses(&self, name: &str) -> Vec<IpAddr> {
         let last = name.trim_end_matches(".example.org").chars().last();
         let number = last.and_then(|last| last.to_digit(10));
@@ -81,6 +86,7 @@ fn import(corosync: &str, cib: Option<&str>, dlm: Option<&str>) -> Imported {
         corosync: corosync.as_bytes(),
         cib: cib.map(str::as_bytes),
         dlm: dlm.map(str::as_bytes),
+        sbd: None,
     };
     convert(inputs, &Lab).unwrap()
 }

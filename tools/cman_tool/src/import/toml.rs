@@ -55,6 +55,7 @@ pub(super) fn body(draft: &Draft) -> String {
         table("cluster", &cluster),
         table("quorum", &draft.quorum),
         table("fence", &draft.fence),
+        table("watchdog", &draft.watchdog),
         table("dlm", &draft.dlm),
         table("groupd", &draft.groupd),
     ];

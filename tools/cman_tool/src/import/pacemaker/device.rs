@@ -46,6 +46,8 @@ pub(super) struct Devices<'a> {
     pub(super) usable: Vec<Device<'a>>,
     /// The ids of those that Pacemaker did not use either.
     pub(super) disabled: Vec<&'a str>,
+    /// The ids of those that `[watchdog]` replaces.
+    pub(super) replaced: Vec<&'a str>,
 }
 
 impl<'a> Devices<'a> {
@@ -66,6 +68,13 @@ impl<'a> Devices<'a> {
                 let message = format!("device {id} is disabled (target-role) and was left out");
                 remarks.note(cover(&resource), message);
                 devices.disabled.push(primitive.peek());
+            } else if draft.replaces_sbd && survey::SBD.contains(&agent) {
+                let message = format!(
+                    "device {id} became [watchdog], the last method of every node. Its hosts, \
+                     delays and action no longer apply; fence_priority decides a fence race"
+                );
+                remarks.note(cover(&resource), message);
+                devices.replaced.push(primitive.peek());
             } else if let Some(problem) = unsupported(agent) {
                 let message = format!("device {id} was left out: its agent {agent:?} {problem}");
                 remarks.todo(cover(&resource), message);
@@ -163,7 +172,7 @@ fn is_stopped(resource: &Resource<'_>, remarks: &mut Remarks) -> bool {
 
 fn unsupported(agent: &str) -> Option<&'static str> {
     if survey::SBD.contains(&agent) {
-        Some("needs SBD, which fenced cannot use; do without it, or see docs/pacemaker.md")
+        Some("needs SBD; add --sbd FILE to replace it, or see docs/pacemaker.md")
     } else if agent == "fence_conclave" {
         Some("only asks fenced; import the CIB as it was before the migration")
     } else if !agent.starts_with("fence_") || agent == "fence_legacy" {

@@ -2,7 +2,8 @@
 //! Decides whether fenced or Pacemaker fences, and what Pacemaker is shown in a two-node tie.
 //!
 //! fenced takes over wherever there is a device that it could run. A cluster with only SBD, or
-//! with fencing switched off and no devices, keeps that arrangement and runs no fenced.
+//! with fencing switched off and no devices, keeps that arrangement and runs no fenced, unless
+//! sbd is imported too.
 
 use cmand_config as config;
 
@@ -35,7 +36,18 @@ impl<'a> Fencer<'a> {
         }
     }
 
-    pub(super) fn translate(&self, configuration: &Item, draft: &mut Draft, remarks: &mut Remarks) {
+    pub(super) fn translate(
+        &mut self,
+        configuration: &Item,
+        draft: &mut Draft,
+        remarks: &mut Remarks,
+    ) {
+        if draft.replaces_sbd {
+            // Pacemaker does not start with this property unless sbd runs.
+            let delete = |it: &Item| format!("crm_attribute --name {} --delete", it.name);
+            draft.cib_commands.extend(self.watchdog.take().map(delete));
+            return self.with_fenced(remarks);
+        }
         let primitives = survey::primitives(configuration);
         let devices = primitives
             .iter()
@@ -61,8 +73,8 @@ impl<'a> Fencer<'a> {
         }
         if let Some(item) = self.watchdog {
             let message = format!(
-                "{}: fenced does not rely on a watchdog, so every node needs a fence device. To \
-                 leave all fencing to Pacemaker instead, see docs/pacemaker.md",
+                "{}: add --sbd FILE to let fenced use the watchdog, or give every node a fence \
+                 device. To leave all fencing to Pacemaker instead, see docs/pacemaker.md",
                 item.name
             );
             remarks.todo(item.place, message);
@@ -87,7 +99,7 @@ impl<'a> Fencer<'a> {
         } else {
             remarks.note(
                 place,
-                format!("Pacemaker keeps fencing with SBD, so {result}"),
+                format!("Pacemaker keeps fencing with SBD, so {result}. --sbd FILE replaces SBD"),
             );
         }
         for controld in primitives.iter().filter(|it| survey::is_controld(it)) {

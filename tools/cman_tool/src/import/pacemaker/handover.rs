@@ -46,7 +46,7 @@ pub(in crate::import) fn commands(
     let mut plan = Plan::of_checker(config);
     plan.use_metadata(|name| agent::metadata(name, machine));
     let mut commands = create(configuration, config, &parameters(config, &plan, remarks));
-    commands.extend(delete(configuration, remarks));
+    commands.extend(delete(configuration, config, remarks));
     commands
 }
 
@@ -116,7 +116,7 @@ fn create(configuration: &Item, config: &Config, parameters: &[(&str, String)]) 
     commands
 }
 
-fn delete(configuration: &Item, remarks: &mut Remarks) -> Vec<String> {
+fn delete(configuration: &Item, config: &Config, remarks: &mut Remarks) -> Vec<String> {
     let primitives = survey::primitives(configuration);
     let (mut commands, mut obsolete) = (Vec::new(), Vec::new());
     for controld in primitives.iter().filter(|it| survey::is_controld(it)) {
@@ -137,7 +137,9 @@ fn delete(configuration: &Item, remarks: &mut Remarks) -> Vec<String> {
         }
         // Without fence_watchdog and its host list, Pacemaker would assume a watchdog everywhere.
         let devices = primitives.iter().filter(|it| survey::is_stonith(it));
-        obsolete.extend(devices.filter(|it| survey::attribute(it, "type") != "fence_watchdog"));
+        let stays =
+            |it| config.watchdog.is_none() && survey::attribute(it, "type") == "fence_watchdog";
+        obsolete.extend(devices.filter(|it| !stays(it)));
     }
     commands.extend(removal::commands(configuration, &obsolete, remarks));
     commands

@@ -131,6 +131,13 @@ fn of_level<'a>(
         remarks.note(level.place, message);
         return None;
     }
+    if matches!(level.devices[..], [id] if devices.replaced.contains(&id)) {
+        remarks.note(
+            level.place,
+            "this level became [watchdog], which is tried last",
+        );
+        return None;
+    }
     let members = level.devices.iter().map(|id| {
         let problem = match devices.usable.iter().find(|device| device.id == *id) {
             Some(device) if device.hosts.serves(node, true) => return Some(device),

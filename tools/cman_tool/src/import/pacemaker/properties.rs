@@ -118,7 +118,9 @@ fn safeguards(settings: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks)
                        absent node is still running";
         remarks.note(item.place, message);
     }
-    if let Some((item, true)) = switch(settings.get("have-watchdog"), remarks) {
+    if let Some((item, true)) = switch(settings.get("have-watchdog"), remarks)
+        && !draft.replaces_sbd
+    {
         let message = "have-watchdog: the cluster runs SBD, which needs Pacemaker and groupd. \
                        fenced does not rely on it";
         remarks.note(item.place, message);

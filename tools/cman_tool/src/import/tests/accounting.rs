@@ -146,6 +146,7 @@ fn generate(origin: Origin, seed: u64) -> Vec<Line> {
         Origin::Corosync => generator.corosync(),
         Origin::Cib => generator.cib(),
         Origin::Dlm => generator.dlm(),
+        Origin::Sbd => unreachable!("sbd's few settings are not generated"),
     }
     generator.lines
 }
@@ -156,6 +157,7 @@ fn import_as(origin: Origin, lines: &[&str]) -> Imported {
         Origin::Corosync => import(&text, None, None),
         Origin::Cib => import(&conf, Some(&text), None),
         Origin::Dlm => import(&conf, None, Some(&text)),
+        Origin::Sbd => unreachable!("sbd's few settings are not generated"),
     }
 }
 
@@ -221,7 +223,7 @@ fn anything_unknown_is_a_todo_with_its_line() {
             let attribute = attribute.replacen("<primitive ", "<primitive novel='1' ", 1);
             let novelty = match origin {
                 Origin::Corosync => *random.pick(&["novel: 1", "novel {\n}"]),
-                Origin::Dlm => "novel=1",
+                Origin::Dlm | Origin::Sbd => "novel=1",
                 Origin::Cib if attribute != lines[at] => &attribute,
                 Origin::Cib if lines[at].contains("pcmk_") => {
                     "<nvpair name='pcmk_novel' value=''/>"

@@ -20,6 +20,7 @@ fn convert_as(origin: Origin, bytes: &[u8]) -> Result<Imported, Malformed> {
         corosync: is(Origin::Corosync).unwrap_or(conf.as_bytes()),
         cib: is(Origin::Cib),
         dlm: is(Origin::Dlm),
+        sbd: is(Origin::Sbd),
     };
     convert(inputs, &Lab)
 }
@@ -31,7 +32,7 @@ fn encodings_and_line_endings_make_no_difference() {
         let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         let comment: &[u8] = match origin {
             Origin::Cib => b"<!-- M\xfcller -->",
-            Origin::Corosync | Origin::Dlm => b"\xa0# M\xfcller",
+            Origin::Corosync | Origin::Dlm | Origin::Sbd => b"\xa0# M\xfcller",
         };
         let variants = [
             marked.clone().into_bytes(),
@@ -135,7 +136,14 @@ fn the_error_names_the_file_that_is_wrong() {
         (good, Some(wrong), None),
         (good, None, Some(wrong)),
     ] {
-        let error = run(Inputs { corosync, cib, dlm }).unwrap_err().to_string();
+        let error = run(Inputs {
+            corosync,
+            cib,
+            dlm,
+            sbd: None,
+        })
+        .unwrap_err()
+        .to_string();
         assert!(
             error.starts_with(&format!("{}: line ", wrong.display())),
             "{error}"

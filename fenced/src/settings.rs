@@ -116,7 +116,7 @@ impl Settings {
             let mut course = self.plan.course(Purpose::Tie, *node, 0);
             let delay = std::mem::take(&mut course.delay);
             let limit = match &course.levels[..] {
-                // A node writes no pill once it has received one, so a turn need not cover the wait.
+                // A node that has a pill writes none, so a turn need not cover the wait.
                 [only] if only.watchdog.is_some() => Disks::TIMEOUT,
                 // The node of a tie is silent already, so the proof of that takes no time.
                 _ => course.limit(Duration::ZERO),

@@ -69,7 +69,7 @@ const LIARS: [u64; 5] = [59, 131, 169, 319, 439];
 /// `sim --fault NAME --seeds 20000` finds another.
 const FINDERS: [(&str, u64); 15] = [
     ("close-forgotten", 2_000_022),
-    ("drift-ignored", 2_000_023),
+    ("drift-ignored", 3_000_044),
     ("goes-on-before-repair", 43),
     ("grant-replayed", 1_000_033),
     ("kept-in", 231),

@@ -34,7 +34,8 @@ use crate::setup::Prepared;
 use crate::trial;
 
 /// Workspace tests that take a minute or more, and run only with `--full` and `--long`.
-const SLOW_TESTS: [&str; 5] = [
+const SLOW_TESTS: [&str; 6] = [
+    "three_and_four_nodes_agree",
     "two_parts_never_act_whoever_is_away",
     "keys_change_whatever_fails_and_never_back",
     "every_planted_mistake_is_found",

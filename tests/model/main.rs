@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! A bounded, exhaustive model check of the view agreement: no view has two quorate successors,
+//! and no two views have quorum at once.
+//!
+//! The quorum rule and the witness's record are the real code. The ballots are a model of
+//! `cmand/core/src/membership`, whose real code the simulators run.
+
+mod agreement;
+mod cluster;
+
+use cmand_quorum::Breaker;
+use cmand_quorum::NodeId;
+use cmand_quorum::Rule;
+use cmand_quorum::Ties;
+use stateright::Checker;
+use stateright::Model;
+
+use agreement::Agreement;
+use agreement::Mistake;
+use agreement::Step;
+
+const NOBODY: Ties = Ties::Nobody;
+const FENCING: Ties = Ties::Fencing;
+const LOWEST: Ties = Ties::Breaker(Breaker::Lowest);
+const WITNESS: Ties = Ties::Witness(1);
+
+/// The votes and the tie rule of a cluster, perhaps followed by those of a push.
+type Case<'a> = &'a [(&'a [u32], Ties)];
+
+/// Returns the number of distinct states, or the steps to an unsafe one.
+fn check(
+    case: Case,
+    ballots: u8,
+    events: u8,
+    mistake: Option<Mistake>,
+) -> Result<usize, Vec<Step>> {
+    let rules = case.iter().map(|(votes, ties)| Rule {
+        nodes: (1..).map(NodeId).zip(votes.iter().copied()).collect(),
+        expected_votes: votes.iter().sum(),
+        ties: ties.clone(),
+        wait_for_all: false,
+    });
+    let model = Agreement {
+        rules: rules.collect(),
+        ballots,
+        events,
+        mistake,
+    };
+    let checker = model.checker().spawn_bfs().join();
+    match checker.discovery("safe") {
+        Some(path) => Err(path.into_actions()),
+        None => Ok(checker.unique_state_count()),
+    }
+}
+
+fn assert_safe(cases: &[Case], ballots: u8, events: u8) {
+    let results = cases.iter().map(|case| {
+        let result = check(case, ballots, events, None);
+        eprintln!("{case:?}: {result:?}");
+        result.ok()
+    });
+    let states: Option<usize> = Vec::from_iter(results).into_iter().sum();
+    eprintln!("{} states", states.expect("every case is safe"));
+}
+
+#[test]
+fn two_nodes_agree() {
+    let cases: &[Case] = &[
+        &[(&[1, 1], FENCING), (&[1, 1], WITNESS)],
+        &[(&[1, 1], WITNESS), (&[1, 1], FENCING)],
+        &[(&[1, 1], WITNESS), (&[1, 1], Ties::Witness(2))],
+        &[(&[1, 1], LOWEST), (&[1, 1], WITNESS)],
+        &[(&[1, 1], NOBODY), (&[1, 0], NOBODY)],
+    ];
+    assert_safe(cases, 4, 2);
+}
+
+#[test]
+fn three_and_four_nodes_agree() {
+    let cases: &[Case] = &[
+        &[(&[1, 1, 1], NOBODY), (&[1, 1, 0], FENCING)],
+        &[(&[1, 1, 0], FENCING), (&[1, 1, 1], NOBODY)],
+        &[(&[1, 1, 0], WITNESS), (&[1, 1, 1], NOBODY)],
+        &[(&[2, 1, 1], WITNESS), (&[2, 1, 1], LOWEST)],
+        &[(&[1, 1, 1, 1], NOBODY), (&[1, 1, 1, 0], NOBODY)],
+        &[(&[1, 1, 1, 0], NOBODY), (&[1, 1, 1, 1], NOBODY)],
+        &[(&[2, 1, 1, 1], NOBODY)],
+        &[(&[1, 1, 1, 1], LOWEST), (&[1, 1, 1, 1], WITNESS)],
+        &[(&[1, 1, 1, 1], WITNESS), (&[1, 1, 1, 1], Ties::Witness(2))],
+    ];
+    assert_safe(cases, 3, 2);
+}
+
+#[test]
+fn mistakes_in_the_agreement_are_found() {
+    let three = (&[1, 1, 1][..], NOBODY);
+    let cases: [(Mistake, Case); 9] = [
+        (Mistake::JoinerInstallsOlderView, &[(&[1, 1], WITNESS)]),
+        (Mistake::HalfFollowsInquorate, &[(&[1, 1], LOWEST)]),
+        (Mistake::MinorityAdoptsValue, &[(&[1, 1], LOWEST)]),
+        (Mistake::PromiseNotStored, std::slice::from_ref(&three)),
+        (Mistake::FloorIgnored, std::slice::from_ref(&three)),
+        (Mistake::FencingAssumed, &[(&[1, 1], FENCING)]),
+        (Mistake::WitnessForgets, &[(&[1, 1], WITNESS)]),
+        (Mistake::LeaverContestsTie, &[(&[1, 1], WITNESS)]),
+        (
+            Mistake::AnyChangeOfVotes,
+            &[three.clone(), (&[1, 0, 0], NOBODY)],
+        ),
+    ];
+    for (mistake, case) in cases {
+        let ballots = if case[0].0.len() == 2 { 4 } else { 3 };
+        assert!(check(case, ballots, 1, None).is_ok(), "{mistake:?}");
+        assert!(
+            check(case, ballots, 1, Some(mistake)).is_err(),
+            "{mistake:?}"
+        );
+    }
+}

@@ -372,6 +372,7 @@ fn machine_spec(
         name,
         counts_instructions: spec.counts_instructions,
         is_traced: spec.is_traced,
+        has_watchdog: spec.has_watchdog,
         mac: mac(network, id),
         memory_mib: spec.memory_mib,
         cpus: spec.cpus,

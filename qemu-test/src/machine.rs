@@ -83,6 +83,8 @@ pub(crate) struct MachineSpec {
     pub(crate) counts_instructions: bool,
     /// See [`ClusterSpec::is_traced`](crate::spec::ClusterSpec::is_traced).
     pub(crate) is_traced: bool,
+    /// See [`ClusterSpec::has_watchdog`](crate::spec::ClusterSpec::has_watchdog).
+    pub(crate) has_watchdog: bool,
     /// The address of the first network interface; the third octet numbers the interfaces.
     pub(crate) mac: Mac,
     pub(crate) memory_mib: u32,

@@ -239,6 +239,16 @@ impl Node {
         )
     }
 
+    /// Completes when the node is up in a later boot than at the time of this call.
+    pub fn next_boot(&self) -> impl Future<Output = Result<()>> {
+        let before = self.boot().map(|boot| boot.id);
+        async move {
+            let control = &self.inner.control;
+            control.wait_for_boot(before.as_deref(), BOOT_LIMIT).await?;
+            self.wait_until_up().await.map(drop)
+        }
+    }
+
     async fn wait_for_greeting(&self) -> Result<Boot> {
         let boot = self.inner.control.wait_for_boot(None, BOOT_LIMIT).await?;
         if boot.hello.complaints.is_empty() {

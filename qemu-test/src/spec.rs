@@ -98,6 +98,8 @@ pub struct ClusterSpec {
     /// Whether what its processor executes in the kernel can be written down, with
     /// [`Node::begin_trace`](crate::node::Node::begin_trace). QEMU only.
     pub is_traced: bool,
+    /// Whether each node has an i6300esb watchdog that resets it. QEMU only.
+    pub has_watchdog: bool,
     /// Whether the daemons and the checks allow for a loaded host; see [`ClusterSpec::tolerant`].
     pub is_tolerant: bool,
     /// Decides which frames lossy links lose.
@@ -127,6 +129,7 @@ impl ClusterSpec {
             has_second_network: false,
             counts_instructions: false,
             is_traced: false,
+            has_watchdog: false,
             is_tolerant: false,
             seed: 1,
         }

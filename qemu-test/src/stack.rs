@@ -115,6 +115,15 @@ impl Stack {
         self
     }
 
+    /// The same with these lines in `[watchdog]`, and without the power switch.
+    #[must_use]
+    pub fn fenced_by_watchdog(mut self, lines: &str) -> Self {
+        for node in self.cluster.nodes() {
+            self.config = self.config.replace(&power_method(node.name()), "");
+        }
+        self.with_sections(&format!("[watchdog]\nallow_guest = true\n{lines}"))
+    }
+
     /// The same with a line more in the section `[cluster]`.
     #[must_use]
     pub fn with_cluster(mut self, line: &str) -> Self {
@@ -228,6 +237,9 @@ impl Stack {
     /// Starts the daemons on a node that is prepared.
     pub async fn start_daemons(&self, id: u32) -> Result<Daemons> {
         let node = self.cluster.node(id);
+        if self.config.contains("[watchdog]") {
+            start_watchdog(node).await?;
+        }
         let cmand = daemon(node, "cmand").await?;
         let fenced = daemon(node, "fenced").await?;
         let dlm_controld = daemon(node, "dlm_controld").await?;
@@ -436,6 +448,12 @@ async fn daemon(node: &Node, name: &str) -> Result<Running> {
     daemon_with(node, name, &["--debug"]).await
 }
 
+/// Loads the watchdog's driver, and starts the daemon that holds it.
+pub(crate) async fn start_watchdog(node: &Node) -> Result<Running> {
+    node.sh("modprobe i6300esb").await?.ok()?;
+    daemon_with(node, "fenced-watchdog", &[]).await
+}
+
 /// Starts one of our daemons, and waits until it listens.
 pub(crate) async fn daemon_with(node: &Node, name: &str, options: &[&str]) -> Result<Running> {
     let path = format!("{BIN}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
@@ -447,6 +465,7 @@ pub(crate) async fn daemon_with(node: &Node, name: &str, options: &[&str]) -> Re
     let look = match name {
         // It has its socket before it has the module, and a join in between would fail.
         "dlm_controld" => format!("{BIN}/dlm_tool ls"),
+        "fenced-watchdog" => format!("{BIN}/fence_tool watchdog status"),
         "groupd" => "corosync-cmapctl -g totem.cluster_name".to_owned(),
         _ => format!("test -S /run/cluster/{name}.sock"),
     };
@@ -477,6 +496,12 @@ pub fn without_node(config: &str, id: u32) -> String {
 /// The device that all nodes are fenced with.
 const POWER: &str = "agent = \"fence_vm\"\n";
 
+fn power_method(name: &str) -> String {
+    format!(
+        "[[node.fence]]\nname = \"power\"\ndevices = [ {{ device = \"vm\", plug = \"{name}\" }} ]\n"
+    )
+}
+
 fn config(cluster: &Cluster, modules: &BTreeMap<u32, Module>) -> String {
     let detection = if cluster.is_tolerant() {
         TOLERANT_DETECTION
@@ -499,9 +524,9 @@ fn config(cluster: &Cluster, modules: &BTreeMap<u32, Module>) -> String {
         let second = second.unwrap_or_default();
         text += &format!(
             "[[node]]\nid = {id}\nname = \"{name}\"\naddress = \"{address}\"\n{second}\
-             wire = \"{wire}\"\n[[node.fence]]\nname = \"power\"\n\
-             devices = [ {{ device = \"vm\", plug = \"{name}\" }} ]\n"
+             wire = \"{wire}\"\n"
         );
+        text += &power_method(name);
     }
     text
 }

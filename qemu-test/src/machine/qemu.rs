@@ -76,6 +76,9 @@ pub(super) fn arguments(spec: &MachineSpec) -> Result<Vec<String>> {
         mac_text(&spec.mac)
     );
     line.add(&["-device", &card]);
+    if spec.has_watchdog {
+        line.add(&["-device", "i6300esb"]);
+    }
     for disk in &spec.disks {
         line.add_disk(disk)?;
     }

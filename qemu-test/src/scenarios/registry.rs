@@ -83,6 +83,11 @@ const AGENTS: &[&str] = &[
     "qemu-test/src/scenarios/lab",
     "qemu-test/src/scenarios/agents",
 ];
+const WATCHDOG: &[&str] = &[
+    "fenced/watchdog",
+    "qemu-test/src/scenarios/late_write",
+    "qemu-test/src/scenarios/watchdog",
+];
 const CONTROLD: &[&str] = &[
     "dlm_controld/src",
     "dlm_controld/core/src",
@@ -147,6 +152,9 @@ registry! {
     Full power::SCENARIO guards RIG, POWER;
     Full fence_agent::SCENARIO guards POWER;
     Full fence_levels::SCENARIO guards FENCED, AGENTS;
+    Full watchdog::SCENARIO guards WATCHDOG, CMAND, FENCED;
+    Full watchdog_node::SCENARIO guards WATCHDOG, UNITS, &["tools/fence_tool/src/watchdog"];
+    Full poison_pill::SCENARIO guards WATCHDOG, FENCED;
     Full fence_ipmi::SCENARIO guards FENCED, AGENTS;
     Full fence_scsi::SCENARIO guards FENCED, AGENTS;
     Default fence_race::SHORT guards CMAND, FENCED;

@@ -31,4 +31,5 @@ mod sample;
 mod stacks;
 pub mod suite;
 pub mod table;
+mod watchdog;
 mod witness;

@@ -448,9 +448,11 @@ async fn daemon(node: &Node, name: &str) -> Result<Running> {
     daemon_with(node, name, &["--debug"]).await
 }
 
-/// Loads the watchdog's driver, and starts the daemon that holds it.
+/// Loads the driver of QEMU's watchdog if there is no other, and starts the daemon that holds it.
 pub(crate) async fn start_watchdog(node: &Node) -> Result<Running> {
-    node.sh("modprobe i6300esb").await?.ok()?;
+    node.sh("test -e /dev/watchdog || modprobe i6300esb")
+        .await?
+        .ok()?;
     daemon_with(node, "fenced-watchdog", &[]).await
 }
 

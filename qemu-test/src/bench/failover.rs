@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::figure::Figure;
 use super::figure::Of;
 use super::stacks::StackSample;
+use super::watchdog;
 use crate::any_stack::AnyStack;
 use crate::node::Running;
 use crate::node::program_of;
@@ -35,6 +36,8 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("locks recovered, equal", "s"),
     Figure::cost("journal replayed, equal", "s"),
     Figure::cost("first write, equal", "s"),
+    Figure::cost(watchdog::DEFAULT.name, "s").with_bar(Of::Ratio, 0.7),
+    Figure::cost(watchdog::SHORTEST.name, "s").with_bar(Of::Ours, 5.0),
 ];
 
 /// corosync's token timeout on three nodes: 3000 ms, and 650 ms for each node beyond two.

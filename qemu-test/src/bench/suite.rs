@@ -41,6 +41,7 @@ use super::sample::Size;
 use super::stacks;
 use super::stacks::StackSample;
 use super::table::Conditions;
+use super::watchdog;
 use super::witness;
 use crate::assets::Assets;
 use crate::cluster::Cluster;
@@ -153,6 +154,8 @@ pub const ALL: &[Suite] = &[
         parts: &[
             Part::Failover(Timeout::Default),
             Part::Failover(Timeout::Equal),
+            Part::Watchdog(watchdog::DEFAULT),
+            Part::Watchdog(watchdog::SHORTEST),
         ],
     },
     Suite {
@@ -220,6 +223,7 @@ enum Part {
     Gfs2,
     Failover(Timeout),
     Pacemaker(Timeout),
+    Watchdog(watchdog::Case),
     /// Without machines: so many namespaces.
     Cluster(u32),
     Cpg(u32),
@@ -232,7 +236,9 @@ impl Part {
             || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
             || matches!(
                 self,
-                Part::Failover(Timeout::Equal) | Part::Pacemaker(Timeout::Equal)
+                Part::Failover(Timeout::Equal)
+                    | Part::Pacemaker(Timeout::Equal)
+                    | Part::Watchdog(watchdog::SHORTEST)
             )
     }
 
@@ -245,6 +251,7 @@ impl Part {
             Part::Memory(locks) => locks.name(),
             Part::Recovery(case) => case.name().to_owned(),
             Part::Plock(case) => case.name().to_owned(),
+            Part::Watchdog(case) => case.name.to_owned(),
             Part::Queued => "queued".to_owned(),
             Part::Messages => "messages".to_owned(),
             Part::Directory => "directory".to_owned(),
@@ -278,8 +285,10 @@ impl Part {
             Part::Recovery(case) => (case.nodes, case.memory_mib),
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
             Part::Gfs2 | Part::Failover(_) => return Ok(stacks::spec(size, 3)),
-            Part::Pacemaker(_) => return Ok(crate::pacemaker::spec(size.kind(), 3)),
             Part::Cluster(_) | Part::Cpg(_) | Part::Witness => bail!("it has no machines"),
+            Part::Pacemaker(_) | Part::Watchdog(_) => {
+                return Ok(crate::pacemaker::spec(size.kind(), 3));
+            }
         };
         let kind = size.kind();
         // One processor for each node, unless two are what is measured: a host with fewer
@@ -322,6 +331,7 @@ impl Part {
     ) -> Option<Result<()>> {
         match self {
             Part::Plock(case) => Some(case.measure(sample).await),
+            Part::Watchdog(case) => Some(watchdog::measure(assets, sample, case).await),
             Part::Gfs2 => Some(gfs2::measure(sample).await),
             Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
             Part::Pacemaker(timeout) => Some(pacemaker::measure(assets, sample, timeout).await),
@@ -348,6 +358,7 @@ impl Part {
             | Part::Gfs2
             | Part::Failover(_)
             | Part::Pacemaker(_)
+            | Part::Watchdog(_)
             | Part::Cluster(_)
             | Part::Cpg(_)
             | Part::Witness => Ok(()),

@@ -59,6 +59,7 @@ mod walkthrough;
 mod watchdog;
 mod watchdog_node;
 mod wire_forged;
+mod witness;
 
 use anyhow::Context;
 use anyhow::Result;

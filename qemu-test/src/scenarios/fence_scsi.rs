@@ -34,7 +34,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const CUT: u32 = 3;
 
 /// Exports a file by iSCSI, through the files that steer the kernel's target.
-const EXPORT: &str = r#"set -e
+pub(super) const EXPORT: &str = r#"set -e
 # The kernel's own iSCSI target takes two locks in either order when a session times out.
 echo 0 >/proc/sys/kernel/prove_locking
 modprobe target_core_file
@@ -66,7 +66,7 @@ until test -b /dev/sda; do sleep 0.1; done
 "#;
 
 /// The settings that make the disk a fence device; the agent's metadata say the rest.
-const DEVICE: &str = "agent = \"fence_scsi\"\noptions = { devices = \"/dev/sda\" }\n";
+pub(super) const DEVICE: &str = "agent = \"fence_scsi\"\noptions = { devices = \"/dev/sda\" }\n";
 
 /// Writes through every cache.
 const WRITE: &str = "dd if=/dev/zero of=/dev/sda bs=4096 count=1 oflag=direct";
@@ -77,7 +77,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     cluster.node(1).sh(EXPORT).await?.ok()?;
     ctx.timed("disk", async {
         for node in cluster.nodes() {
-            login(&cluster, node).await?;
+            login(cluster.node(1), node).await?;
         }
         Ok(())
     })
@@ -95,8 +95,8 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("back", come_back(&cluster, &stack)).await
 }
 
-async fn login(cluster: &Cluster, node: &Node) -> Result<()> {
-    let target = cluster.node(1).second_address();
+pub(super) async fn login(target: &Node, node: &Node) -> Result<()> {
+    let target = target.second_address();
     let target = target.map(|address| address.to_string());
     let words = [
         "sh",
@@ -160,7 +160,7 @@ async fn come_back(cluster: &Cluster, stack: &Stack) -> Result<()> {
     let node = cluster.node(CUT);
     node.reset().await?;
     node.wait_until_up().await?;
-    login(cluster, node).await?;
+    login(cluster.node(1), node).await?;
     stack.start_on(CUT).await?;
     for id in 1..=3 {
         stack.wait_for_view(id, &[1, 2, 3], STEP_LIMIT).await?;

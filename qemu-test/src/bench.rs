@@ -31,5 +31,6 @@ mod sample;
 mod stacks;
 pub mod suite;
 pub mod table;
+mod two_nodes;
 mod watchdog;
 mod witness;

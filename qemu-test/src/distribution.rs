@@ -18,6 +18,7 @@ use crate::node::Node;
 use crate::node::Running;
 use crate::node::program_of;
 use crate::provider::Provider;
+use crate::provider::corosync_conf;
 use crate::provider::wait_beside;
 use crate::stack::BIN;
 use crate::stack::Module;
@@ -79,6 +80,36 @@ impl Distribution {
             self.start_corosync(node).await?;
         }
         for node in self.cluster.nodes() {
+            self.start_dlm_controld(node).await?;
+        }
+        Ok(())
+    }
+
+    /// The same, but the last machine is no member and runs qnetd, without TLS.
+    pub async fn start_with_qnetd(mut self) -> Result<()> {
+        let (server, members) = self.cluster.nodes().split_last().context("no nodes")?;
+        server.sh("mkdir -p /run/corosync-qnetd").await?.ok()?;
+        let qnetd = server.spawn_argv("qnetd", &["corosync-qnetd", "-f", "-s", "off"])?;
+        wait_beside(server, &qnetd, "corosync-qnetd-tool -s").await?;
+        let config = corosync_conf(&self.cluster, false);
+        let (config, _last) = config.rsplit_once(" node {").context("no node list")?;
+        let device = format!(
+            "votequorum\n device {{\n model: net\n votes: 1\n \
+             net {{\n host: {}\n tls: off\n }}\n }}",
+            server.address()
+        );
+        self.provider = Provider::Corosync(config.replace("votequorum", &device) + "}\n");
+        for node in members {
+            self.start_corosync(node).await?;
+            node.sh("mkdir -p /run/corosync-qdevice").await?.ok()?;
+            node.spawn_argv("qdevice", &["corosync-qdevice", "-f"])?;
+        }
+        let has_vote = format!(
+            "corosync-quorumtool -s | grep 'Total votes: *{}'",
+            members.len() + 1
+        );
+        for node in members {
+            node.wait_for_sh(&has_vote, STEP_LIMIT).await?;
             self.start_dlm_controld(node).await?;
         }
         Ok(())

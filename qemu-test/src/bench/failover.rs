@@ -45,7 +45,7 @@ const COROSYNC_DETECTION: &str = "detection_ms = 3650";
 
 /// The stock dlm_controld fences nobody for 30 s after a node has joined. The bench cuts the power
 /// sooner than that, but stands for a cluster that has been running for a while.
-const NO_JOIN_DELAY: &str = "post_join_delay=0";
+pub(super) const NO_JOIN_DELAY: &str = "post_join_delay=0";
 
 /// Which failure detection timeout our stack uses. corosync always has its default.
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +72,7 @@ const SURVIVOR: u32 = 1;
 const MARK: &str = "the power goes";
 
 /// Writes a file of the node's own over and over.
-const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
+pub(super) const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
                     dd of=/mnt/shared/load.$(hostname) conv=notrunc,fsync status=none; \
                     do echo wrote $i; done";
 

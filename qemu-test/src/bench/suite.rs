@@ -41,6 +41,7 @@ use super::sample::Size;
 use super::stacks;
 use super::stacks::StackSample;
 use super::table::Conditions;
+use super::two_nodes;
 use super::watchdog;
 use super::witness;
 use crate::assets::Assets;
@@ -170,6 +171,12 @@ pub const ALL: &[Suite] = &[
         ],
     },
     Suite {
+        name: "two-nodes",
+        about: "one of two GFS2 nodes with a witness loses its power; the peer has corosync-qdevice",
+        figures: two_nodes::FIGURES,
+        parts: &[Part::TwoNodes(1), Part::TwoNodes(2)],
+    },
+    Suite {
         name: "witness",
         about: "a quorum witness with 500 idle clusters",
         figures: witness::FIGURES,
@@ -228,11 +235,14 @@ enum Part {
     Cluster(u32),
     Cpg(u32),
     Witness,
+    /// The node that dies.
+    TwoNodes(u32),
 }
 
 impl Part {
     fn is_repetition(self) -> bool {
         matches!(self, Part::Cluster(nodes) | Part::Cpg(nodes) if nodes > cluster::SIZES[0])
+            || matches!(self, Part::TwoNodes(2))
             || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
             || matches!(
                 self,
@@ -257,6 +267,7 @@ impl Part {
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
             Part::Gfs2 => "files".to_owned(),
+            Part::TwoNodes(victim) => format!("n{victim} dies"),
             Part::Witness => "idle clusters".to_owned(),
             Part::Failover(Timeout::Default) | Part::Pacemaker(Timeout::Default) => {
                 "power cut".to_owned()
@@ -284,7 +295,7 @@ impl Part {
             Part::Memory(_) => (1, memory::MEMORY_MIB),
             Part::Recovery(case) => (case.nodes, case.memory_mib),
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
-            Part::Gfs2 | Part::Failover(_) => return Ok(stacks::spec(size, 3)),
+            Part::Gfs2 | Part::Failover(_) | Part::TwoNodes(_) => return Ok(stacks::spec(size, 3)),
             Part::Cluster(_) | Part::Cpg(_) | Part::Witness => bail!("it has no machines"),
             Part::Pacemaker(_) | Part::Watchdog(_) => {
                 return Ok(crate::pacemaker::spec(size.kind(), 3));
@@ -332,6 +343,7 @@ impl Part {
         match self {
             Part::Plock(case) => Some(case.measure(sample).await),
             Part::Watchdog(case) => Some(watchdog::measure(assets, sample, case).await),
+            Part::TwoNodes(victim) => Some(two_nodes::measure(sample, victim).await),
             Part::Gfs2 => Some(gfs2::measure(sample).await),
             Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
             Part::Pacemaker(timeout) => Some(pacemaker::measure(assets, sample, timeout).await),
@@ -356,6 +368,7 @@ impl Part {
         match self {
             Part::Plock(_)
             | Part::Gfs2
+            | Part::TwoNodes(_)
             | Part::Failover(_)
             | Part::Pacemaker(_)
             | Part::Watchdog(_)

@@ -28,6 +28,8 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
     packages: &[
         "corosync",
         "corosync-notifyd",
+        "corosync-qdevice",
+        "corosync-qnetd",
         "crmsh",
         "dlm-controld",
         "fence-agents-ipmilan",

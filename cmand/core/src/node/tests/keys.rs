@@ -120,7 +120,12 @@ fn a_member_sends_with_the_old_key_until_it_can_write_its_key_file() {
     assert!(refusal.starts_with("not all members use"), "{refusal}");
     assert_eq!(cluster.warnings(3), "no space; retrying");
     cluster.nodes.get_mut(&NodeId(3)).unwrap().disk.is_full = false;
+    // Another rotation before the retry must not replace or discard the committed key.
+    cluster.rotate(NodeId(2), 21);
     cluster.run_until(2000, Cluster::has_one_key).unwrap();
+    let refusal = cluster.desk.rotated[1].clone().unwrap_err();
+    assert!(refusal.starts_with("n3: has not saved"), "{refusal}");
+    assert_eq!(cluster.nodes[&NodeId(3)].disk.key, secret(20));
     assert_eq!(cluster.warnings(3), "");
     assert_eq!(cluster.history.views(1).len(), 1);
 }

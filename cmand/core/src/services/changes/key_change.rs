@@ -174,8 +174,10 @@ impl<S> KeyChange<S> {
                 }
                 Step::Forget { by, reason } => {
                     self.report(Event::KeyRejected(by, reason));
-                    self.discard();
-                    self.call(Call::ForgetKey);
+                    if !self.is_committing() {
+                        self.discard();
+                        self.call(Call::ForgetKey);
+                    }
                 }
                 Step::Refuse { reason } => self.refuse(Refusal::Busy(reason)),
                 Step::Tell(word) => self.broadcast(word),
@@ -214,6 +216,10 @@ impl<S> KeyChange<S> {
 
     fn stage(&mut self, of: Proposal, by: NodeId, text: &str, config: &File<S>) {
         let private = self.ephemeral.remove(&by);
+        if self.is_committing() {
+            let reason = "has not saved the previous new key yet; see `cman_tool status` there";
+            return self.vote(of, Err(reason.to_owned()), config);
+        }
         let parcel: Option<Parcel> = serde_json::from_str(text).ok();
         let Some(key) = private.and_then(|private| parcel?.open(self.me, &private)) else {
             let reason = "cannot decrypt the new key; try again";
@@ -222,6 +228,11 @@ impl<S> KeyChange<S> {
         let (new, active) = (Secret(key), self.active.clone());
         let pending = Pending::Stage(of, new.clone());
         self.begin(KeyTask::Stage { new, active }, pending);
+    }
+
+    /// Whether the other members use the staged key, so that nothing may replace it.
+    fn is_committing(&self) -> bool {
+        self.retry_at.is_some()
     }
 
     fn commit(&mut self) {

@@ -281,6 +281,16 @@ impl Membership {
         known.meet(cx, from, (has_votes, beat.quorate), needs_offer)
     }
 
+    /// See [`learner::compare_mismatched`].
+    pub(crate) fn compare_mismatched(
+        &self,
+        peers: Peers,
+        from: NodeId,
+        beat: &Heartbeat,
+    ) -> Option<Transition> {
+        learner::compare_mismatched(&self.state, peers, from, beat)
+    }
+
     /// The heartbeat without its per-peer fields.
     pub(crate) fn heartbeat(&self, peers: Peers, limits: Constraints) -> Heartbeat {
         let state = &self.state;

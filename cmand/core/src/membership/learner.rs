@@ -65,6 +65,23 @@ pub(super) fn adopt(
     check_pending(state, acceptor, cx, from)
 }
 
+/// Handles a heartbeat of a peer with another configuration. An inquorate node that has missed
+/// both a view and a push must rejoin, because only a joining node is offered the new file.
+pub(super) fn compare_mismatched(
+    state: &State,
+    peers: Peers,
+    from: NodeId,
+    beat: &Heartbeat,
+) -> Option<Transition> {
+    let (theirs, own) = (beat.view?.number, state.view_id()?.number);
+    let is_leaving = matches!(state.standing, Standing::Leaving | Standing::Going { .. });
+    let is_overtaken = theirs > own && beat.quorate && !beat.member;
+    (is_overtaken && !is_leaving && !state.has_votes(peers)).then(|| {
+        let node = peers.config.named(from);
+        Transition::Evicted(Eviction::Overtaken { node, theirs, own })
+    })
+}
+
 /// Checks whether the pending value, which is decided, can be installed.
 fn check_pending(
     state: &State,

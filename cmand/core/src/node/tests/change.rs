@@ -345,6 +345,24 @@ fn a_node_that_is_about_to_join_while_timers_change_is_offered_the_file() {
 }
 
 #[test]
+fn a_node_that_missed_a_view_and_a_push_in_a_partition_rejoins() {
+    let mut cluster = Cluster::with_files(1, 3);
+    cluster.desk.offers = true;
+    cluster.start_all();
+    cluster.run_until(3000, Cluster::is_whole).unwrap();
+    cluster.isolate(3);
+    cluster.run(3000);
+    let mut file = cluster.given(NodeId(1)).live.clone();
+    file.detection_ms *= 2;
+    cluster.push(NodeId(1), file.clone());
+    cluster.run(3000);
+    assert_eq!(cluster.desk.answers, [Ok(())]);
+    cluster.heal();
+    cluster.run_until(20_000, Cluster::is_whole).unwrap();
+    assert_eq!(cluster.given(NodeId(3)).live, file);
+}
+
+#[test]
 fn a_member_that_cannot_sync_its_state_file_votes_no() {
     let mut cluster = Cluster::with_files(1, 3);
     cluster.start_all();

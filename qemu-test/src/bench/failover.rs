@@ -23,6 +23,7 @@ use crate::shared_fs::MOUNT;
 use crate::stack::STEP_LIMIT;
 
 /// The phases of the wait and its total: with each stack's default timeout, and with equal ones.
+/// The figures of [`super::two_nodes`] and [`watchdog`] follow.
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("silence seen", "s"),
     Figure::cost("view", "s"),
@@ -36,6 +37,10 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("locks recovered, equal", "s"),
     Figure::cost("journal replayed, equal", "s"),
     Figure::cost("first write, equal", "s"),
+    Figure::cost("fenced, n1 of two", "s"),
+    Figure::cost("first write, n1 of two", "s").with_bar(Of::Ratio, 0.2),
+    Figure::cost("fenced, n2 of two", "s"),
+    Figure::cost("first write, n2 of two", "s").with_bar(Of::Ratio, 0.2),
     Figure::cost(watchdog::DEFAULT.name, "s").with_bar(Of::Ratio, 0.7),
     Figure::cost(watchdog::SHORTEST.name, "s").with_bar(Of::Ours, 5.0),
 ];

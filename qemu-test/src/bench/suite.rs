@@ -150,11 +150,13 @@ pub const ALL: &[Suite] = &[
     },
     Suite {
         name: "failover",
-        about: "a GFS2 node loses its power; the peer is Debian's corosync and dlm_controld",
+        about: "a node loses its power; the peers are corosync, dlm_controld, qdevice and sbd",
         figures: failover::FIGURES,
         parts: &[
             Part::Failover(Timeout::Default),
             Part::Failover(Timeout::Equal),
+            Part::TwoNodes(1),
+            Part::TwoNodes(2),
             Part::Watchdog(watchdog::DEFAULT),
             Part::Watchdog(watchdog::SHORTEST),
         ],
@@ -169,12 +171,6 @@ pub const ALL: &[Suite] = &[
             Part::Cluster(cluster::SIZES[2]),
             Part::Cluster(cluster::SIZES[3]),
         ],
-    },
-    Suite {
-        name: "two-nodes",
-        about: "one of two GFS2 nodes with a witness loses its power; the peer has corosync-qdevice",
-        figures: two_nodes::FIGURES,
-        parts: &[Part::TwoNodes(1), Part::TwoNodes(2)],
     },
     Suite {
         name: "witness",
@@ -267,7 +263,7 @@ impl Part {
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
             Part::Gfs2 => "files".to_owned(),
-            Part::TwoNodes(victim) => format!("n{victim} dies"),
+            Part::TwoNodes(victim) => format!("n{victim} of two"),
             Part::Witness => "idle clusters".to_owned(),
             Part::Failover(Timeout::Default) | Part::Pacemaker(Timeout::Default) => {
                 "power cut".to_owned()

@@ -8,8 +8,6 @@ use tokio::time::Instant;
 
 use super::failover::LOAD;
 use super::failover::NO_JOIN_DELAY;
-use super::figure::Figure;
-use super::figure::Of;
 use super::stacks::StackSample;
 use crate::distribution::Distribution;
 use crate::node::program_of;
@@ -20,13 +18,6 @@ use crate::stack::BIN;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
-
-pub(super) const FIGURES: &[Figure] = &[
-    Figure::cost("fenced, n1 dies", "s"),
-    Figure::cost("first write, n1 dies", "s").with_bar(Of::Ratio, 0.2),
-    Figure::cost("fenced, n2 dies", "s"),
-    Figure::cost("first write, n2 dies", "s").with_bar(Of::Ratio, 0.2),
-];
 
 const THIRD: u32 = 3;
 
@@ -68,9 +59,9 @@ pub(super) async fn measure(sample: &mut StackSample<'_>, victim: u32) -> Result
         fenced < written,
         "written after {written:?}, fenced after {fenced:?}"
     );
-    sample.add(&format!("fenced, n{victim} dies"), fenced.as_secs_f64())?;
+    sample.add(&format!("fenced, n{victim} of two"), fenced.as_secs_f64())?;
     sample.add(
-        &format!("first write, n{victim} dies"),
+        &format!("first write, n{victim} of two"),
         written.as_secs_f64(),
     )
 }

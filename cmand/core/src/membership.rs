@@ -285,7 +285,7 @@ impl Membership {
     pub(crate) fn compare_mismatched(
         &self,
         peers: Peers,
-        from: NodeId,
+        from: Origin,
         beat: &Heartbeat,
     ) -> Option<Transition> {
         learner::compare_mismatched(&self.state, peers, from, beat)

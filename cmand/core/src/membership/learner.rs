@@ -70,14 +70,15 @@ pub(super) fn adopt(
 pub(super) fn compare_mismatched(
     state: &State,
     peers: Peers,
-    from: NodeId,
+    from: Origin,
     beat: &Heartbeat,
 ) -> Option<Transition> {
     let (theirs, own) = (beat.view?.number, state.view_id()?.number);
     let is_leaving = matches!(state.standing, Standing::Leaving | Standing::Going { .. });
-    let is_overtaken = theirs > own && beat.quorate && !beat.member;
+    let is_overtaken =
+        theirs > own && beat.quorate && !beat.member && !state.mismatches.is_rival(from);
     (is_overtaken && !is_leaving && !state.has_votes(peers)).then(|| {
-        let node = peers.config.named(from);
+        let node = peers.config.named(from.node);
         Transition::Evicted(Eviction::Overtaken { node, theirs, own })
     })
 }

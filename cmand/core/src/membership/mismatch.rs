@@ -152,6 +152,12 @@ impl Mismatches {
         self.records(sender).map(|(_, it)| it.is_quorate).max()
     }
 
+    /// Whether a sender is known to be in another cluster, whose view numbers mean nothing here.
+    pub(super) fn is_rival(&self, sender: Origin) -> bool {
+        self.accepted.contains(&sender.incarnation)
+            || self.records(sender).any(|(_, it)| it.is_conflict)
+    }
+
     /// Compares a mismatched node's summary with the local configuration. `to` is the id that the
     /// sender has for this node.
     pub(crate) fn compare(

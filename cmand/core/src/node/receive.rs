@@ -131,7 +131,7 @@ impl Core {
         if record.is_mismatched() {
             self.on_mismatch(now, from, beat, out);
             self.drive(now, out, |it, cx| {
-                it.compare_mismatched(cx.peers, node, beat)
+                it.compare_mismatched(cx.peers, from, beat)
             });
             let reason = Drop::OtherConfig;
             out.count(&Event::PacketDropped { reason });

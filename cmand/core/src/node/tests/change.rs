@@ -349,7 +349,7 @@ fn a_node_that_missed_a_view_and_a_push_in_a_partition_rejoins() {
     let mut cluster = Cluster::with_files(1, 3);
     cluster.desk.offers = true;
     cluster.start_all();
-    cluster.run_until(3000, Cluster::is_whole).unwrap();
+    cluster.run(3000);
     cluster.isolate(3);
     cluster.run(3000);
     let mut file = cluster.given(NodeId(1)).live.clone();

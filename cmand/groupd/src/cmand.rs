@@ -261,6 +261,7 @@ pub(crate) fn cluster(text: &str) -> Result<Cluster> {
         expected_votes: config.cluster.expected_votes,
         two_node: config.quorum.two_node,
         has_witness: config.quorum.witness.is_some(),
+        has_watchdog: config.watchdog.is_some(),
         wait_for_all: config.quorum.wait_for_all,
         last_man_standing: config.quorum.last_man_standing_s.is_some(),
         auto_tie_breaker: config.quorum.tie_breaker.is_some(),

@@ -144,8 +144,7 @@ impl Daemon {
             let has_made_room = self.core.advance(now, &mut self.server.clients);
             self.apply_effects(now);
             let is_stopped = self.stop_by.is_some_and(|deadline| {
-                deadline <= now
-                    || (self.core.is_drained() && self.cmand.as_mut().is_none_or(Cmand::leave))
+                deadline <= now || (self.core.is_drained() && self.leave())
             });
             let deadline = self.flush(now);
             if is_stopped {
@@ -157,6 +156,15 @@ impl Daemon {
                 deadline.since(now)
             })?;
         }
+    }
+
+    /// Starts or continues the leave, and returns whether groupd can exit.
+    fn leave(&mut self) -> bool {
+        if self.core.must_stay_armed() {
+            tracing::warn!("the watchdog stays armed, because clients are still in CPG groups");
+            return true;
+        }
+        self.cmand.as_mut().is_none_or(Cmand::leave)
     }
 
     fn wait(&mut self, mut timeout_ms: u64) -> nix::Result<()> {

@@ -20,6 +20,7 @@ use crate::stack::BIN;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
+use crate::stack::daemon_with;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "watchdog",
@@ -61,11 +62,33 @@ async fn run(ctx: Ctx) -> Result<()> {
         fence(&ctx, &stack, name, fault).await?;
         rejoin(&stack).await?;
     }
-    for node in cluster.nodes() {
+    stop_groupd_under_a_client(&stack).await?;
+    for node in [1, 2].map(|id| cluster.node(id)) {
         stack.stop_on(node.id()).await?;
         step(node, "grep -x inactive /sys/class/watchdog/watchdog0/state").await?;
     }
     Ok(())
+}
+
+/// The client may have left resources running, so n3 must not leave and disarm.
+async fn stop_groupd_under_a_client(stack: &Stack) -> Result<()> {
+    let (node, daemons) = (stack.node(3), stack.daemons(3)?);
+    let groupd = daemon_with(node, "groupd", &[]).await?;
+    let has_joined = format!("{BIN}/cman_tool status --json | grep -q '^ *\"groupd\",*$'");
+    node.wait_for_sh(&has_joined, STEP_LIMIT).await?;
+    let client = node.spawn_argv("watch", &["corotest", "watch"])?;
+    client
+        .wait_for_line(STEP_LIMIT, |line| line.contains("cpg change"))
+        .await?;
+    for daemon in [&groupd, &daemons.dlm_controld, &daemons.fenced] {
+        daemon.stop(STEP_LIMIT).await?;
+    }
+    refused(
+        node,
+        "cman_tool leave force",
+        "group \"groupd\" has not left",
+    )
+    .await
 }
 
 /// Runs a tool that must fail with these words.

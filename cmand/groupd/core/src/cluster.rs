@@ -22,6 +22,8 @@ pub struct Cluster {
     pub two_node: bool,
     /// A witness lets half of the votes continue.
     pub has_witness: bool,
+    /// Nodes are fenced by their watchdogs.
+    pub has_watchdog: bool,
     /// Reported to clients only.
     pub wait_for_all: bool,
     /// Reported to clients only.

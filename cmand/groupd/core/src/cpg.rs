@@ -100,6 +100,10 @@ impl Cpg {
         }
     }
 
+    pub(crate) fn has_local_members(&self) -> bool {
+        !self.memberships.is_empty()
+    }
+
     pub(crate) fn connect(&mut self, client: ClientId) {
         self.clients.entry(client).or_default();
     }

@@ -99,6 +99,13 @@ impl Groupd {
         self.outbox.is_empty()
     }
 
+    /// Whether groupd must exit without leaving its group, so that cmand keeps the watchdog armed.
+    /// A client that is still in a CPG group may have resources running.
+    #[must_use]
+    pub fn must_stay_armed(&self) -> bool {
+        self.cluster.has_watchdog && self.cpg.has_local_members()
+    }
+
     /// Applies a new configuration.
     pub fn configure(&mut self, cluster: Cluster, host: &mut dyn Host) {
         keys::publish_cluster(&mut self.cmap, &cluster, self.local, host);

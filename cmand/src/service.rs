@@ -404,6 +404,10 @@ impl Service<'_> {
             }
             Notice::Waiting(reason) => self.setup.manager.tell(State::Status(reason)),
             Notice::Failed(error) => return Err(error),
+            Notice::CannotLeave(error @ RequestError::Armed(_)) => {
+                tracing::warn!("refusing to stop: {error}");
+                self.leave_deadline = None;
+            }
             Notice::CannotLeave(error) => {
                 tracing::warn!(%error, "exiting without a clean leave");
                 self.is_done = true;

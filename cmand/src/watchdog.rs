@@ -16,6 +16,7 @@ use cluster_rt::realtime;
 use cmand_core::Incarnation;
 use cmand_core::Instant;
 use watchdog_core::Armed;
+use watchdog_core::Phase;
 use watchdog_core::protocol;
 use watchdog_core::protocol::DAEMON;
 use watchdog_core::protocol::Request;
@@ -72,7 +73,7 @@ impl Watchdog {
         let thread = std::thread::Builder::new().name("lease".to_owned());
         let run = move || {
             realtime::enter_below();
-            holder.serve(&queue);
+            holder.serve(&queue, &arm);
             drop(running);
         };
         let what = "cannot start a thread";
@@ -124,21 +125,23 @@ impl Holder {
         client::call::<_, _, ()>(DAEMON, &self.socket, limit, request)
     }
 
-    fn serve(&self, queue: &mpsc::Receiver<Update>) {
+    fn serve(&self, queue: &mpsc::Receiver<Update>, arm: &Request) {
         let (mut is_bound, mut is_failing) = (false, false);
         while let Ok(first) = queue.recv() {
             let Update::Renew(Instant(granted_ms)) = queue.try_iter().last().unwrap_or(first)
             else {
                 return self.disarm();
             };
-            let incarnation = self.incarnation;
-            let result = self.call(
-                CALL_LIMIT,
-                &Request::Renew {
-                    incarnation,
-                    granted_ms,
-                },
-            );
+            let renew = Request::Renew {
+                incarnation: self.incarnation,
+                granted_ms,
+            };
+            let armed = if is_bound {
+                Ok(())
+            } else {
+                self.keep_armed(arm)
+            };
+            let result = armed.and_then(|()| self.call(CALL_LIMIT, &renew));
             match &result {
                 Ok(_) if !is_bound => self.confirmed.store(true, Ordering::Relaxed),
                 Err(error) if !is_failing => {
@@ -153,6 +156,14 @@ impl Holder {
         } else {
             self.disarm();
         }
+    }
+
+    /// A holder in standby can be restarted, and then knows nothing of this process.
+    fn keep_armed(&self, arm: &Request) -> Result<(), CallError> {
+        if self.call(CALL_LIMIT, &Request::Status)?.phase == Phase::Disarmed {
+            self.call(ARM_LIMIT, arm)?;
+        }
+        Ok(())
     }
 
     fn disarm(&self) {

@@ -179,10 +179,15 @@ impl Cluster {
         fs::read_to_string(self.directory.join("resets")).unwrap_or_default()
     }
 
+    pub(crate) fn signal(&self, id: u32, daemon: &'static str, signal: Signal) {
+        let pid = self.daemons[&(id, daemon)].0.id();
+        kill(Pid::from_raw(pid.cast_signed()), signal).unwrap();
+    }
+
     /// Sends SIGTERM, and returns the exit status.
     pub(crate) fn stop(&mut self, id: u32, daemon: &'static str) -> Option<i32> {
+        self.signal(id, daemon, Signal::SIGTERM);
         let mut process = self.daemons.remove(&(id, daemon)).unwrap();
-        kill(Pid::from_raw(process.0.id().cast_signed()), Signal::SIGTERM).unwrap();
         wait_until("the exit", || process.0.try_wait().unwrap().is_some());
         process.0.wait().unwrap().code()
     }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use fenced_client::Reply;
 use fenced_client::Request;
+use nix::sys::signal::Signal;
 
 use crate::cluster::Cluster;
 use crate::cluster::wait_until;
@@ -63,6 +64,39 @@ fn a_member_is_fenced_by_its_watchdog_and_only_clean_leaves_disarm() {
         }
         await_log(&cluster, id, "watchdog disarmed");
     }
+}
+
+#[test]
+fn cmand_keeps_running_until_a_crashed_client_has_left_cleanly() {
+    let mut cluster = Cluster::with_watchdog(1, 1, |directory| Some(section(directory)));
+    await_log(&cluster, 1, "quorum quorate=yes");
+    cluster.signal(1, "fenced", Signal::SIGKILL);
+    let socket = cluster.path(1, "cmand.sock");
+    wait_until("the failure of fenced", || {
+        let reply = cmand_client::call(&socket, &cmand_client::Request::Status);
+        matches!(reply, Ok(cmand_client::Reply::Status(it)) if it.groups.is_empty())
+    });
+    cluster.signal(1, "cmand", Signal::SIGTERM);
+    await_log(&cluster, 1, "refusing to stop: the watchdog must stay");
+    cluster.start(1, "fenced");
+    cluster.await_domain(1, 1);
+    cluster.stop(1, "fenced");
+    assert_eq!(cluster.stop(1, "cmand"), Some(0));
+    await_log(&cluster, 1, "watchdog disarmed");
+}
+
+#[test]
+fn a_holder_that_restarts_in_standby_is_armed_again() {
+    let mut cluster = Cluster::with_watchdog(3, 2, |directory| Some(section(directory)));
+    for (id, daemon) in [(1, "fenced"), (2, "fenced"), (1, "cmand"), (2, "cmand")] {
+        assert_eq!(cluster.stop(id, daemon), Some(0));
+    }
+    cluster.start(1, "cmand");
+    await_log(&cluster, 1, "watchdog armed");
+    assert_eq!(cluster.stop(1, "fenced-watchdog"), Some(0));
+    cluster.start(1, "fenced-watchdog");
+    cluster.start(2, "cmand");
+    await_log(&cluster, 1, "quorum quorate=yes");
 }
 
 #[test]

@@ -128,6 +128,17 @@ fn wait_for_witness(node: &Daemon, state: Option<WitnessState>) {
 }
 
 #[test]
+fn a_file_that_needs_a_witness_can_be_enrolled() {
+    let place = Place::new();
+    let draft = plain(&place) + "[watchdog]\nlease_ms = 60000\n";
+    fs::write(place.file("draft.toml"), draft).unwrap();
+    let load = || cluster_rt::config::load(&place.file("draft.toml"));
+    assert!(load().unwrap_err().to_string().contains("or a witness"));
+    Witness::new(&place, 9).add(&place, " --file draft.toml");
+    assert!(load().unwrap().quorum.witness.is_some());
+}
+
+#[test]
 fn either_node_survives_the_other() {
     for survivor in [1, 2] {
         let place = Place::new();

@@ -8,6 +8,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::net::ToSocketAddrs;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -71,13 +72,13 @@ pub(crate) struct Edited {
 pub(crate) fn run(options: &Options, command: &Command) -> Result<Edited> {
     let (Command::Add { target, .. } | Command::Remove(target)) = command;
     let text = match &target.file {
-        Some(file) => config::load_text(file)?.1,
+        Some(file) => load(file)?,
         None => crate::expected::present(options)?,
     };
     let mut edit = Edit::of(&text).map_err(anyhow::Error::msg)?;
     let mut superseded = Vec::new();
     if let Command::Add { address, port, .. } = command {
-        let cluster = crate::push::parse(&text)?.cluster;
+        let cluster = with_any_witness(&text)?.cluster;
         let enrolment = read_token(&cluster.name)?;
         let sealed = escrow::seal(&key::read(&cluster.key_file)?, enrolment.id, &enrolment.key);
         // The daemons never use a name server, so the file gets the IP address.
@@ -108,6 +109,24 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<Edited> {
         pushed,
         superseded,
     })
+}
+
+/// A file may be invalid only for lack of a witness, as with two nodes and a watchdog.
+fn load(file: &Path) -> Result<String, config::LoadError> {
+    match config::load_text(file) {
+        Err(error @ config::LoadError::Mistakes { .. }) => {
+            let text = std::fs::read_to_string(file).ok();
+            text.filter(|text| with_any_witness(text).is_ok())
+                .ok_or(error)
+        }
+        loaded => Ok(loaded?.1),
+    }
+}
+
+fn with_any_witness(text: &str) -> Result<Config> {
+    let mut edit = Edit::of(text).map_err(anyhow::Error::msg)?;
+    edit.set_witness("2001:db8::ffff", config::WITNESS_PORT, 1, &[0; _]);
+    parse(&edit)
 }
 
 fn parse(edit: &Edit) -> Result<Config> {

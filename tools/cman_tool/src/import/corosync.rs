@@ -226,8 +226,8 @@ fn other_sections(root: &Item, remarks: &mut Remarks) {
             "nozzle" => section.dismiss("there is no virtual network device"),
             "resources" => remarks.note(
                 section.cover(),
-                "the section resources was left out: nothing here monitors load or memory, or \
-                 uses a hardware watchdog. RuntimeWatchdogSec= of systemd can use one",
+                "the section resources was left out: nothing here monitors load or memory. For \
+                 a hardware watchdog, see [watchdog] in cluster.toml(5)",
             ),
             _ => {}
         }

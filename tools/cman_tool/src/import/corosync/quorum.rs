@@ -22,7 +22,15 @@ pub(super) fn translate(root: &Item, draft: &mut Draft, remarks: &mut Remarks) {
             "corosync.conf has no quorum provider; here a majority of the votes is always required",
         ),
     }
-    expected_votes(&quorum, draft, remarks);
+    let devices = || sections.iter().flat_map(|section| section.named("device"));
+    if devices().next().is_some() {
+        quorum.dismiss(
+            "expected_votes",
+            "unlike a quorum device, a witness has no vote",
+        );
+    } else {
+        expected_votes(&quorum, draft, remarks);
+    }
     options(&quorum, draft, remarks);
     quorum.dismiss(
         "allow_downscale expected_votes_tracking",
@@ -33,7 +41,7 @@ pub(super) fn translate(root: &Item, draft: &mut Draft, remarks: &mut Remarks) {
         "the option that it belongs to is off",
     );
     quorum.dismiss("votes", "each node has its own votes");
-    for device in sections.iter().flat_map(|section| section.named("device")) {
+    for device in devices() {
         quorum_device(device, remarks);
     }
 }

@@ -98,3 +98,16 @@ fn a_truncated_or_foreign_file_is_an_error() {
         assert_eq!(error.place.line, 2, "{line}");
     }
 }
+
+#[test]
+fn the_vote_of_a_quorum_device_is_not_expected() {
+    let conf = corosync_conf(4, "expected_votes: 5\ndevice {\nmodel: net\n}");
+    let inputs = Inputs {
+        corosync: conf.as_bytes(),
+        cib: None,
+        dlm: None,
+        sbd: Some(b"SBD_PACEMAKER=yes"),
+    };
+    let config = convert(inputs, &Lab).unwrap().config();
+    assert_eq!(config.cluster.expected_votes, 4);
+}

@@ -43,6 +43,7 @@ fn schemas_describe_every_field_of_the_golden_outputs() {
                 // It embeds the outputs of the other two tools.
                 ("cman_tool", "services") => continue,
                 ("cman_tool", "status") => "status-alone",
+                ("fence_tool", "disk-add" | "disk-create") => "disk-list",
                 (_, name) => name.trim_start_matches("quorum-"),
             };
             let output = json::parse(&read(tools.join(format!("{tool}/fixtures/{name}.json"))));

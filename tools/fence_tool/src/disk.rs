@@ -132,6 +132,8 @@ mod tests {
         let (clear, mut pill) = ([0; _], n2);
         pill[0] = 2;
         let table = Table::decode(header, &[n1, pill, n2, clear, clear, clear, n2, clear]);
+        let json = serde_json::to_vec_pretty(&Listing::new(&table)).unwrap();
+        crate::render::tests::is_as_under_review("disk-list.json", &json);
         let mut text = Vec::new();
         Listing::new(&table).render(&mut text).unwrap();
         assert_eq!(

@@ -136,3 +136,24 @@ pub(crate) fn render(out: &mut impl Write, status: &Status) -> io::Result<()> {
     let mut warnings = status.warnings.iter();
     warnings.try_for_each(|warning| writeln!(out, "warning   {warning}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::render::tests::is_as_under_review;
+
+    #[test]
+    fn the_status_shows_the_lease_the_wait_and_failed_disks() {
+        let status = Status {
+            phase: Phase::Leased,
+            terms: Some(Terms::DEFAULT),
+            lease_left_ms: Some(2900),
+            warnings: vec!["/dev/sdb: Input/output error".to_owned()],
+        };
+        let mut text = Vec::new();
+        render(&mut text, &status).unwrap();
+        is_as_under_review("watchdog-status.txt", &text);
+        let json = serde_json::to_vec_pretty(&status).unwrap();
+        is_as_under_review("watchdog-status.json", &json);
+    }
+}

@@ -43,7 +43,8 @@ const STATE: &str = "/run/witness";
 const BLOCKS: u32 = 16_000;
 
 async fn run(ctx: Ctx) -> Result<()> {
-    let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
+    let mut spec = ClusterSpec::new(ctx.kind(), 3).with_image();
+    spec.append = "bdev_allow_write_mounted=1".to_owned();
     let cluster = ctx.boot(&spec.with_second_network()).await?;
     let stack = Stack::new(&cluster, |_| Module::Ours)
         .without_node(WITNESS)

@@ -98,7 +98,7 @@ impl Agreement {
         self.rule(rule).decide(&proposal)
     }
 
-    /// Any node may have the file of any decided view. No operator installs that of an aborted push.
+    /// Any node may have the file of any decided view. Nobody installs that of an aborted push.
     fn first_views(&self, cluster: &Cluster, plans: &mut Vec<Plan>) {
         let decided = cluster.views.iter().filter(|view| view.is_decided);
         for rule in 0..=decided.map(|view| view.rule).fold(0, u8::max) {

@@ -63,7 +63,7 @@ const MENDED: [u64; 11] = [
 ];
 
 /// Seeds in which agents lie in a tie of two nodes.
-const LIARS: [u64; 5] = [59, 131, 169, 319, 439];
+const LIARS: [u64; 5] = [41, 59, 169, 209, 399];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
@@ -134,7 +134,7 @@ fn a_seed_decides_everything() {
 fn runs_are_worth_their_time() {
     // So many that what a seed begins with does not decide it.
     let mut total = sim::Summary::default();
-    for seed in 1..=60 {
+    for seed in 1..=66 {
         if let Ok(summary) = run(seed, None, false) {
             total = total.plus(&summary);
         }

@@ -565,7 +565,7 @@ mod tests {
         assert_eq!(
             error,
             "no bench \"speed\"; there are local, remote, wire-auth, memory, recovery, million, \
-             plock, gfs2, failover, cluster, cpg, pacemaker"
+             plock, gfs2, failover, cluster, witness, cpg, pacemaker"
         );
     }
 

@@ -10,7 +10,7 @@
 //! | 46 | | body, encrypted with XChaCha20-Poly1305, which also authenticates the header |
 //!
 //! A query's body is a view number (8), a tag (8) and node ids (4 each); a ping has 16 zeros. A
-//! reply's body is the answer (1) and the latest granted view number (8). A reply also authenticates
+//! reply's body is the answer (1) and the latest granted view number (8). A reply's MAC covers
 //! the query's nonce, so it cannot be replayed for another query. A replayed query is harmless,
 //! because it is the same as a delayed one.
 //!

@@ -70,19 +70,19 @@ const LIARS: [u64; 5] = [41, 59, 169, 209, 399];
 const FINDERS: [(&str, u64); 15] = [
     ("close-forgotten", 2_000_022),
     ("drift-ignored", 3_000_044),
-    ("goes-on-before-repair", 43),
+    ("goes-on-before-repair", 26),
     ("grant-replayed", 1_000_033),
-    ("kept-in", 231),
+    ("kept-in", 119),
     ("not-repeated", 32),
     ("not-resent", 24),
     ("one-address", 402),
     ("own-terms", 2_000_022),
     ("pill-unchecked", 2_000_038),
-    ("return-ignored", 1_298),
+    ("return-ignored", 355),
     ("turns-too-short", 213),
     ("witness-ignores-half", 1_000_001),
     ("witness-unsynced", 1_000_004),
-    ("writer-loss-ignored", 63),
+    ("writer-loss-ignored", 15),
 ];
 
 /// cmand tells that an incarnation is down before it names the next one, and that ends its

@@ -13,7 +13,6 @@ use tokio::time::Instant;
 use super::figure::Figure;
 use super::figure::Of;
 use super::stacks::StackSample;
-use super::watchdog;
 use crate::any_stack::AnyStack;
 use crate::node::Running;
 use crate::node::program_of;
@@ -23,7 +22,6 @@ use crate::shared_fs::MOUNT;
 use crate::stack::STEP_LIMIT;
 
 /// The phases of the wait and its total: with each stack's default timeout, and with equal ones.
-/// The figures of [`super::two_nodes`] and [`watchdog`] follow.
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("silence seen", "s"),
     Figure::cost("view", "s"),
@@ -37,12 +35,6 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("locks recovered, equal", "s"),
     Figure::cost("journal replayed, equal", "s"),
     Figure::cost("first write, equal", "s"),
-    Figure::cost("fenced, n1 of two", "s"),
-    Figure::cost("first write, n1 of two", "s").with_bar(Of::Ratio, 0.2),
-    Figure::cost("fenced, n2 of two", "s"),
-    Figure::cost("first write, n2 of two", "s").with_bar(Of::Ratio, 0.2),
-    Figure::cost(watchdog::DEFAULT.name, "s").with_bar(Of::Ratio, 0.7),
-    Figure::cost(watchdog::SHORTEST.name, "s").with_bar(Of::Ours, 5.0),
 ];
 
 /// corosync's token timeout on three nodes: 3000 ms, and 650 ms for each node beyond two.

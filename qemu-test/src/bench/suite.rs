@@ -150,13 +150,24 @@ pub const ALL: &[Suite] = &[
     },
     Suite {
         name: "failover",
-        about: "a node loses its power; the peers are corosync, dlm_controld, qdevice and sbd",
+        about: "a GFS2 node loses its power; the peer is Debian's corosync and dlm_controld",
         figures: failover::FIGURES,
         parts: &[
             Part::Failover(Timeout::Default),
             Part::Failover(Timeout::Equal),
-            Part::TwoNodes(1),
-            Part::TwoNodes(2),
+        ],
+    },
+    Suite {
+        name: "failover-witness",
+        about: "one of two GFS2 nodes loses its power; the peer has corosync-qdevice",
+        figures: two_nodes::FIGURES,
+        parts: &[Part::TwoNodes(1), Part::TwoNodes(2)],
+    },
+    Suite {
+        name: "failover-watchdog",
+        about: "a node is fenced by its watchdog alone; the peer is Pacemaker with diskless sbd",
+        figures: watchdog::FIGURES,
+        parts: &[
             Part::Watchdog(watchdog::DEFAULT),
             Part::Watchdog(watchdog::SHORTEST),
         ],
@@ -565,7 +576,8 @@ mod tests {
         assert_eq!(
             error,
             "no bench \"speed\"; there are local, remote, wire-auth, memory, recovery, million, \
-             plock, gfs2, failover, cluster, witness, cpg, pacemaker"
+             plock, gfs2, failover, failover-witness, failover-watchdog, cluster, witness, \
+             cpg, pacemaker"
         );
     }
 

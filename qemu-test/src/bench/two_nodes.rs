@@ -8,6 +8,8 @@ use tokio::time::Instant;
 
 use super::failover::LOAD;
 use super::failover::NO_JOIN_DELAY;
+use super::figure::Figure;
+use super::figure::Of;
 use super::stacks::StackSample;
 use crate::distribution::Distribution;
 use crate::node::program_of;
@@ -18,6 +20,13 @@ use crate::stack::BIN;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
+
+pub(super) const FIGURES: &[Figure] = &[
+    Figure::cost("fenced, n1 of two", "s"),
+    Figure::cost("first write, n1 of two", "s").with_bar(Of::Ratio, 0.2),
+    Figure::cost("fenced, n2 of two", "s"),
+    Figure::cost("first write, n2 of two", "s").with_bar(Of::Ratio, 0.2),
+];
 
 const THIRD: u32 = 3;
 

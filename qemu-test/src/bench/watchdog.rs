@@ -6,6 +6,8 @@
 use anyhow::Result;
 use tokio::time::Instant;
 
+use super::figure::Figure;
+use super::figure::Of;
 use super::stacks::StackSample;
 use crate::assets::Assets;
 use crate::node::Node;
@@ -34,6 +36,11 @@ pub(super) const SHORTEST: Case = Case {
     name: "fenced by watchdog, shortest",
     settings: "lease_ms = 1000\ntimeout_s = 1\n",
 };
+
+pub(super) const FIGURES: &[Figure] = &[
+    Figure::cost(DEFAULT.name, "s").with_bar(Of::Ratio, 0.7),
+    Figure::cost(SHORTEST.name, "s").with_bar(Of::Ours, 5.0),
+];
 
 /// Twice sbd's default timeout, as its manual recommends.
 const STOCK: Fencing = Fencing::Watchdog { timeout_s: 10 };

@@ -4,6 +4,8 @@
 //! The socket is read-only: a [`Request`] queries the daemon's status, lockspaces, POSIX locks or
 //! logs. Programs join and leave lockspaces through the kernel.
 
+pub mod blockers;
+
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;

@@ -67,6 +67,7 @@ mod own_group;
 pub mod plock;
 pub mod report;
 pub mod runs;
+pub mod waits;
 pub mod wire;
 
 pub use cmand_view::BootId;

@@ -99,12 +99,14 @@
 //! it must be fenced. Between the last two voters (b) decides. The resulting view has no majority,
 //! so no votes change until the other voter returns.
 
+mod margin;
 mod proposal;
 mod rule;
 mod ties;
 
 pub use cmand_view::NodeId;
 
+pub use margin::Survival;
 pub use proposal::Ground;
 pub use proposal::Proposal;
 pub use proposal::Role;

@@ -7,10 +7,7 @@ use cmand_client::Node;
 use cmand_client::Witness;
 use cmand_client::WitnessState;
 use cmand_config::Config;
-use cmand_quorum::Ground;
-use cmand_quorum::Proposal;
-use cmand_quorum::Role;
-use cmand_quorum::Rule;
+use cmand_quorum::Survival;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -70,26 +67,22 @@ impl WhatIf {
         let votes: u32 = members.iter().map(|node| node.votes).sum();
         let rule = config.quorum_rule();
         let quorum = rule.quorum();
+        let ids: Vec<_> = members.iter().map(|node| node.node).collect();
         let losses = members.iter().map(|node| Loss {
             node: node.node.0,
             name: node.name.clone(),
             votes: node.votes,
-            others: others(&rule, &members, &[node], has_witness),
+            others: match rule.survival(&ids, &[node.node], has_witness) {
+                Some(Survival::AtOnce) => Others::GoOn,
+                Some(Survival::AfterFencing) => Others::GoOnAfterFencing,
+                Some(Survival::WithWitness) => Others::GoOnWithWitness,
+                None => Others::Stop,
+            },
         });
-        let mut largest = members.clone();
-        largest.sort_by_key(|node| std::cmp::Reverse(node.votes));
-        let survives = |count: &usize| {
-            let (lost, left) = largest.split_at(*count);
-            // Unlike a tie-breaker, a witness serves whichever half is left.
-            match witness {
-                Some(_) => others(&rule, &members, lost, has_witness) != Others::Stop,
-                None => left.iter().map(|node| node.votes).sum::<u32>() >= quorum,
-            }
-        };
         Self {
             votes,
             quorum,
-            any: (1..members.len()).take_while(survives).count(),
+            any: rule.failures_tolerated(&ids, has_witness),
             nodes: losses.collect(),
             witness,
         }
@@ -99,30 +92,6 @@ impl WhatIf {
     pub(crate) fn survives_one(&self) -> bool {
         let mut nodes = self.nodes.iter();
         nodes.all(|loss| loss.others != Others::Stop)
-    }
-}
-
-fn others(rule: &Rule, members: &[&Node], lost: &[&Node], has_witness: bool) -> Others {
-    let ground = |fate| {
-        let is_lost = |node| lost.iter().any(|lost| lost.node == node);
-        let role = |node| if is_lost(node) { fate } else { Role::Stays };
-        rule.decide(&Proposal::successor(
-            members.iter().map(|m| (m.node, role(m.node))),
-        ))
-    };
-    let keep_quorum = |fate| ground(fate).is_some_and(Ground::is_quorate);
-    if ground(Role::Failed) == Some(Ground::Witness) {
-        if has_witness {
-            Others::GoOnWithWitness
-        } else {
-            Others::Stop
-        }
-    } else if keep_quorum(Role::Failed) {
-        Others::GoOn
-    } else if keep_quorum(Role::Fenced) {
-        Others::GoOnAfterFencing
-    } else {
-        Others::Stop
     }
 }
 

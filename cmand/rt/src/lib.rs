@@ -7,6 +7,7 @@
 pub mod client;
 #[cfg(feature = "daemon")]
 pub mod daemon;
+pub mod events;
 pub mod exit;
 pub mod files;
 pub mod frame;

@@ -6,6 +6,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::net::UnixListener;
 use tokio::net::UnixStream;
@@ -31,6 +32,7 @@ use crate::client::ClientFrame;
 use crate::client::Refusal;
 use crate::client::RefusalKind;
 use crate::client::ServerFrame;
+use crate::events;
 use crate::frame;
 use crate::frame::Decoder;
 use crate::log;
@@ -268,22 +270,33 @@ fn refuse(outbox: &Outbox, id: u64, refusal: Refusal) {
     }
 }
 
+/// The content of a client's frame.
+enum Asked<Q> {
+    Daemon(Q),
+    /// Answered here, without the daemon's loop.
+    Events(events::Query),
+    Invalid(serde_json::Error),
+}
+
 /// A request with its id, which is there also when the request is not understood.
 fn read<Q: DeserializeOwned>(
     body: &[u8],
     binary: BinaryDecoder<Q>,
-) -> serde_json::Result<ClientFrame<serde_json::Result<Q>>> {
+) -> serde_json::Result<ClientFrame<Asked<Q>>> {
     if let Some(request) = binary(body) {
-        let request = Ok(request);
+        let request = Asked::Daemon(request);
         return Ok(ClientFrame { id: 0, request });
     }
     if let Ok(ClientFrame { id, request }) = serde_json::from_slice(body) {
-        let request = Ok(request);
+        let request = Asked::Daemon(request);
         return Ok(ClientFrame { id, request });
     }
     let ClientFrame { id, request } =
         serde_json::from_slice::<ClientFrame<serde_json::Value>>(body)?;
-    let request = serde_json::from_value(request);
+    let request = match events::Query::deserialize(&request) {
+        Ok(query) => Asked::Events(query),
+        Err(_) => serde_json::from_value(request).map_or_else(Asked::Invalid, Asked::Daemon),
+    };
     Ok(ClientFrame { id, request })
 }
 
@@ -375,7 +388,7 @@ impl<Q: DeserializeOwned> Reader<Q> {
 
     /// A request this daemon does not know is refused and the client stays. `false` when
     /// the daemon is ending.
-    async fn pass_on(&self, asked: ClientFrame<serde_json::Result<Q>>) -> bool {
+    async fn pass_on(&self, asked: ClientFrame<Asked<Q>>) -> bool {
         let ClientFrame { id, request } = asked;
         if let Some(written) = &self.written {
             match written.acquire().await {
@@ -385,7 +398,14 @@ impl<Q: DeserializeOwned> Reader<Q> {
             }
         }
         match request {
-            Ok(request) => {
+            Asked::Events(query) => {
+                let reply = Ok(events::page(query.events));
+                let reply = ServerFrame::<_, ()>::Reply { id, reply };
+                let bytes = frame::encode(&reply, frame::REPLY_LIMIT).expect("a page is small");
+                super::queue(&mut locked(&self.clients), self.client, bytes);
+                true
+            }
+            Asked::Daemon(request) => {
                 let (client, peer) = (self.client, self.peer);
                 let input = Input::Request {
                     client,
@@ -395,7 +415,7 @@ impl<Q: DeserializeOwned> Reader<Q> {
                 };
                 self.inputs.send(input).await.is_ok()
             }
-            Err(error) => {
+            Asked::Invalid(error) => {
                 let message = format!("invalid request: {error}");
                 self.refuse(id, RefusalKind::Invalid, message);
                 true

@@ -31,6 +31,8 @@ pub(crate) enum Command {
     /// A liveness probe, with the token that identifies its result.
     Probe(Caller, u64, NodeId, Option<BootId>),
     Change(Call<Config>),
+    /// Broadcasts an encoded account of a failure, if all members can read it.
+    Account(Vec<u8>),
     Kernel(Finding),
     Priorities(Priorities),
     /// Whether the witness has granted this petition.

@@ -61,6 +61,9 @@ const WAIT_MS_MAX: u64 = 1000;
 /// which is a system call on some machines. It ends late by the length of a turn, at most this.
 const SHORT_WAIT_MS: u64 = 32;
 
+/// The first protocol whose nodes can read accounts of failures.
+const ACCOUNT_PROTOCOL: u16 = 3;
+
 /// Starts the thread. It ends when the [`Commands`] are dropped.
 ///
 /// # Errors
@@ -270,6 +273,12 @@ impl Thread {
                 // Fails only when the membership has ended already.
                 let _ = core.fail_group(now, &group, outputs);
             }
+            Command::Account(payload) => {
+                if core.status(now).protocol >= ACCOUNT_PROTOCOL {
+                    // Fails only when the membership has ended.
+                    let _ = core.tell(now, &payload, outputs);
+                }
+            }
             Command::Change(call) => self.change(core, now, call),
             Command::Kernel(Finding::DeadWires(dead)) => core.report_wires(now, &dead),
             Command::Kernel(Finding::Module { is_lacking }) => core.report_module(is_lacking),
@@ -405,11 +414,14 @@ impl Sink for Outputs {
                 payload,
             } => self.notices.deliver(group, from, payload),
             Effect::Lease(start) => self.watchdog.iter().for_each(|it| it.renew(start)),
-            Effect::Event(event) => match event.level() {
-                Level::Warn => tracing::warn!("{event}"),
-                Level::Info => tracing::info!("{event}"),
-                Level::Debug => tracing::debug!("{event}"),
-            },
+            Effect::Event(ref event) => {
+                match event.level() {
+                    Level::Warn => tracing::warn!("{event}"),
+                    Level::Info => tracing::info!("{event}"),
+                    Level::Debug => return tracing::debug!("{event}"),
+                }
+                self.notice(Notice::Effect(effect));
+            }
             Effect::Reconfigured => {
                 if let Some(file) = self.expected.take() {
                     self.adopt(&file.settings);

@@ -7,10 +7,13 @@
 mod executor;
 mod fencing;
 mod groups;
+mod health;
 mod heuristics;
+mod journal;
 mod ports;
 mod status;
 mod subscribers;
+mod timeline;
 mod validator;
 mod witness;
 
@@ -31,6 +34,8 @@ use cmand_client::Event;
 use cmand_client::Refusal;
 use cmand_client::Reply;
 use cmand_client::Request;
+use cmand_client::WitnessState;
+use cmand_client::health::Topic;
 use cmand_core::Effect;
 use cmand_core::NodeId;
 use cmand_core::RequestError;
@@ -57,9 +62,11 @@ use crate::notices::Posted;
 use executor::Executor;
 use fencing::Fencing;
 use groups::Groups;
+use journal::Journal;
 use ports::Ports;
 use status::JoinTimes;
 use subscribers::Subscribers;
+use timeline::Timelines;
 use witness::Witness;
 
 /// The others must agree to a leave within this many detection times.
@@ -80,6 +87,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) manager: Manager,
     /// Closed when the kernel thread exits.
     pub(crate) findings: UnboundedReceiver<Finding>,
+    pub(crate) lease_warnings: crate::watchdog::Warnings,
 }
 
 struct Service<'a> {
@@ -89,6 +97,8 @@ struct Service<'a> {
     groups: Groups,
     fencing: Fencing,
     join_times: JoinTimes,
+    journal: Journal,
+    timelines: Timelines,
     witness: Witness,
     changes: Changes<Config>,
     executor: Executor,
@@ -121,12 +131,14 @@ pub(crate) async fn run(
     setup.manager.tell(State::Ready);
     let mut service = Service {
         executor: Executor::new(setup.args, setup.me),
+        timelines: Timelines::new(setup.me, &setup.args.socket),
         setup,
         ports: Ports { server, core },
         subscribers: Subscribers::default(),
         groups: Groups::new(),
         fencing: Fencing::default(),
         join_times: JoinTimes::default(),
+        journal: Journal::default(),
         witness: Witness::default(),
         changes,
         leave_asked: None,
@@ -217,6 +229,7 @@ impl Service<'_> {
                 let answer_ms = self.config().cluster.answer_ms;
                 self.groups.ping(&self.ports, &self.subscribers, answer_ms);
             }
+            Some(account) = self.timelines.next() => self.ports.core.put(Command::Account(account)),
         }
         self.run_changes()
     }
@@ -238,6 +251,9 @@ impl Service<'_> {
         while let Some(action) = self.changes.next_action() {
             // The action may block on the disk.
             self.ports.core.wake()?;
+            if let Action::Report(event) = &action {
+                journal::record_change(event, self.changes.active().version);
+            }
             if let Action::Report(changes::Event::ConfigActivated(_)) = action {
                 let version = self.changes.active().version;
                 self.subscribers
@@ -318,10 +334,18 @@ impl Service<'_> {
         }
         let (ports, active) = (&self.ports, self.changes.active());
         match request {
-            Request::Status | Request::Nodes | Request::AcceptConfig | Request::Lease { .. } => {
+            Request::Status
+            | Request::Nodes
+            | Request::Health
+            | Request::AcceptConfig
+            | Request::Lease { .. } => {
                 ports.forward(caller, request);
             }
             Request::KeepOut { .. } | Request::Unblock => ports.accept(caller, request),
+            Request::Timeline => {
+                let timeline = self.timelines.timeline().map(Box::new);
+                ports.reply(caller, Ok(Reply::Timeline(timeline)));
+            }
             Request::Dump => ports.reply(caller, Ok(Reply::Dump(self.setup.log.dump()))),
             Request::Config => ports.reply(caller, Ok(Reply::Config(active.text.clone()))),
             Request::Subscribe { client, answers } => {
@@ -384,6 +408,11 @@ impl Service<'_> {
         match notice {
             Notice::Message(message) => self.groups.deliver(&self.ports, message),
             Notice::Effect(effect) => {
+                let file = self.changes.active();
+                if self.timelines.consume(&effect, &|node| file.name(node)) {
+                    return Ok(());
+                }
+                self.journal.record(&effect, self.setup.me, file);
                 self.changes.handle_effect(&effect);
                 self.handle_effect(effect)?;
                 self.run_changes()?;
@@ -493,11 +522,21 @@ impl Service<'_> {
         if matches!(request, Request::Nodes) {
             return Reply::Nodes(status::nodes(me, core, self.config(), &self.join_times));
         }
+        let mut warnings = health::warnings(core, &self.changes);
+        warnings.extend(self.witness.warning().map(|it| (Topic::Witness, it)));
+        warnings.extend_from_slice(&self.setup.lease_warnings.borrow());
+        if matches!(request, Request::Health) {
+            let witness = self.witness.status().map(|it| it.state);
+            let mut health =
+                health::margins(core, self.config(), witness == Some(WitnessState::Ready));
+            (health.warnings, health.silences) = (warnings, self.journal.silences());
+            return Reply::Health(Box::new(health));
+        }
         let (groups, fencing) = (&self.groups, &self.fencing);
         let mut status =
             status::status(me, core, &self.changes, &self.subscribers, groups, fencing);
         status.witness = self.witness.status();
-        status.troubles.extend(self.witness.warning());
+        status.troubles = warnings.into_iter().map(|(_, text)| text).collect();
         Reply::Status(Box::new(status))
     }
 }

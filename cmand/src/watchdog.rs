@@ -12,7 +12,11 @@ use std::time::Duration;
 use cluster_rt::client;
 use cluster_rt::client::CallError;
 use cluster_rt::config;
+use cluster_rt::events;
+use cluster_rt::events::Event;
+use cluster_rt::events::Kind;
 use cluster_rt::realtime;
+use cmand_client::health::Topic;
 use cmand_core::Incarnation;
 use cmand_core::Instant;
 use watchdog_core::Armed;
@@ -31,6 +35,9 @@ const ARM_LIMIT: Duration = Duration::from_secs(20);
 
 /// The timeout of the other calls, and of the wait for the last one when cmand exits.
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(5);
+
+/// The health warnings from the last renewal. The holder's own socket is for root only.
+pub(crate) type Warnings = tokio::sync::watch::Sender<Vec<(Topic, String)>>;
 
 enum Update {
     Renew(Instant),
@@ -52,12 +59,14 @@ impl Watchdog {
         config: &config::Watchdog,
         core: &cmand_core::Config,
         running: mpsc::Sender<()>,
+        warnings: Warnings,
     ) -> Result<Self, Error> {
         let holder = Holder {
             socket: args.socket.with_file_name(format!("{DAEMON}.sock")),
             incarnation: core.incarnation,
             kernel: args.kernel,
             confirmed: Arc::default(),
+            warnings,
         };
         let arm = Request::Arm(protocol::Arm {
             incarnation: core.incarnation,
@@ -117,6 +126,7 @@ struct Holder {
     /// The first incarnation of this process. Later ones inherit its watchdog.
     incarnation: Incarnation,
     kernel: KernelUse,
+    warnings: Warnings,
     confirmed: Arc<AtomicBool>,
 }
 
@@ -149,12 +159,41 @@ impl Holder {
                 }
                 Ok(_) | Err(_) => {}
             }
+            self.report(&result);
             (is_bound, is_failing) = (is_bound || result.is_ok(), result.is_err());
         }
         if is_bound {
             tracing::error!("the watchdog stays armed, because this node has not left cleanly");
         } else {
             self.disarm();
+        }
+    }
+
+    fn report(&self, renewal: &Result<protocol::Status, CallError>) {
+        let mut warnings = Vec::new();
+        match renewal {
+            Ok(status) => {
+                if matches!(status.phase, Phase::Lapsed | Phase::Poisoned) {
+                    warnings.push((Topic::Lease, format!("the watchdog is {}", status.phase)));
+                }
+                warnings.extend(
+                    status
+                        .warnings
+                        .iter()
+                        .map(|it| (Topic::Watchdog, it.clone())),
+                );
+            }
+            Err(error) => warnings.push((
+                Topic::Lease,
+                format!("cannot renew the watchdog lease: {error}"),
+            )),
+        }
+        let before = self.warnings.send_replace(warnings.clone());
+        if warnings.is_empty() && !before.is_empty() {
+            events::publish(Event::new(Kind::WarningCleared, "the watchdog works again"));
+        }
+        for (_, text) in warnings.iter().filter(|it| !before.contains(it)) {
+            events::publish(Event::new(Kind::Warning, text));
         }
     }
 

@@ -13,6 +13,8 @@
 //! exception, see [`Request::GroupJoinStateless`].
 
 pub mod binary;
+pub mod health;
+pub mod timeline;
 
 use std::path::Path;
 use std::time::Duration;
@@ -52,6 +54,10 @@ pub enum Request {
     Status,
     /// All configured nodes. Anybody may ask.
     Nodes,
+    /// The warnings and margins that health checks need. Anybody may ask.
+    Health,
+    /// The last failure. Anybody may ask.
+    Timeline,
     /// The debug log kept in memory.
     Dump,
     /// Send this connection events from now on: first the present view, if
@@ -178,7 +184,7 @@ impl Request {
     #[must_use]
     pub fn is_public(&self) -> bool {
         match self {
-            Self::Status | Self::Nodes => true,
+            Self::Status | Self::Nodes | Self::Health | Self::Timeline => true,
             Self::Dump
             | Self::Subscribe { .. }
             | Self::Pong
@@ -244,6 +250,10 @@ pub enum Reply {
     Status(Box<Status>),
     /// The reply to [`Request::Nodes`].
     Nodes(Vec<Node>),
+    /// The reply to [`Request::Health`].
+    Health(Box<health::Health>),
+    /// The reply to [`Request::Timeline`]; none if no member has seen a failure.
+    Timeline(Option<Box<timeline::Timeline>>),
     /// The reply to [`Request::Dump`].
     Dump(String),
     /// The reply to [`Request::Probe`].

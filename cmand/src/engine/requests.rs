@@ -23,7 +23,7 @@ pub(super) fn execute(
     let client = caller.map(|caller| caller.client);
     let mut result = Ok(());
     match request {
-        Request::Status | Request::Nodes => {
+        Request::Status | Request::Nodes | Request::Health => {
             return Some(Notice::Status(caller?, request, Box::new(core.status(now))));
         }
         Request::AcceptConfig => {
@@ -70,6 +70,7 @@ pub(super) fn execute(
         Request::TieBroken { tie, fencing } => core.confirm_fenced(now, &tie, fencing, fx),
         Request::Unblock => core.waive(now, fx),
         Request::Dump
+        | Request::Timeline
         | Request::Subscribe { .. }
         | Request::Pong
         | Request::Binary

@@ -77,7 +77,10 @@ impl Waiting {
     fn handle(&mut self, command: Command, notices: &mut Notices) {
         match command {
             Command::Turn => notices.send(Notice::Turned),
-            Command::Request(Some(caller), request @ (Request::Status | Request::Nodes)) => {
+            Command::Request(
+                Some(caller),
+                request @ (Request::Status | Request::Nodes | Request::Health),
+            ) => {
                 let mut status = Box::new(self.idle.status(clock()));
                 status.reason.clone_from(&self.missing);
                 notices.send(Notice::Status(caller, request, status));
@@ -95,6 +98,7 @@ impl Waiting {
             | Command::ClientAnswered(_)
             | Command::ClientGone(_)
             | Command::Stored(_)
+            | Command::Account(_)
             | Command::WitnessAnswered(..)
             | Command::WitnessRecorded(..)
             | Command::Kernel(Finding::DeadWires(_))

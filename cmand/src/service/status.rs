@@ -53,9 +53,6 @@ pub(super) fn status(
         }
         None => reason.clone(),
     };
-    let troubles = core.troubles.iter().map(ToString::to_string);
-    let warnings = changes.warnings().map(ToString::to_string);
-    let troubles = troubles.chain(watchdog_warning(core, config));
     let counters = core.counters.iter();
     cmand_client::Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -80,29 +77,11 @@ pub(super) fn status(
         groups: groups.owners().keys().cloned().collect(),
         clients: subscribers.names(),
         foreign: core.foreign.clone(),
-        troubles: troubles.chain(warnings).collect(),
+        troubles: Vec::new(),
         longest_pause_ms: core.longest_pause_ms,
         counters: counters.map(|(name, n)| (name.to_string(), *n)).collect(),
         witness: None,
     }
-}
-
-/// Names the members whose watchdog differs from the configured one.
-fn watchdog_warning(core: &Status, config: &Config) -> Option<String> {
-    let stale = config.nodes.iter().filter(|node| {
-        let wanted = config.watchdog.as_ref().map(|it| it.armed(&node.name));
-        core.nodes
-            .get(&NodeId(node.id))
-            .is_some_and(|it| it.member && it.armed != wanted)
-    });
-    let names = stale.map(|node| node.name.as_str());
-    let names = Vec::from_iter(names).join(", ");
-    (!names.is_empty()).then(|| {
-        format!(
-            "a change of [watchdog] is not yet in effect on {names}, so fencing may fail: restart \
-             the daemons there, one node at a time"
-        )
-    })
 }
 
 pub(super) fn nodes(

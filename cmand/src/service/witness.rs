@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use cluster_rt::config;
 use cluster_rt::config::Config;
+use cluster_rt::events;
+use cluster_rt::events::Event;
+use cluster_rt::events::Kind;
 use cluster_rt::key::random;
 use cmand_client::WitnessState;
 use cmand_core::Petition;
@@ -153,8 +156,19 @@ impl Link {
                 match self.warning() {
                     // Rejections are not authenticated.
                     Some(_) if !cluster_rt::log::is_due("witness warnings", "") => {}
-                    Some(warning) => tracing::warn!("{warning}"),
-                    None => tracing::info!(address = %self.address, "the witness is ready"),
+                    Some(warning) => {
+                        tracing::warn!("{warning}");
+                        events::publish(Event::new(Kind::Warning, warning));
+                    }
+                    None => {
+                        tracing::info!(address = %self.address, "the witness is ready");
+                        if before != Health::Unknown {
+                            events::publish(Event::new(
+                                Kind::WarningCleared,
+                                "the witness is ready",
+                            ));
+                        }
+                    }
                 }
             }
             if let Some(outcome) = outcome {

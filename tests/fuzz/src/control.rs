@@ -6,6 +6,8 @@
 
 use cluster_rt::frame::Decoder;
 use cmand_client::binary;
+use cmand_client::timeline::Account;
+use cmand_client::timeline::Timeline;
 
 use crate::input::Input;
 
@@ -131,6 +133,12 @@ fn look(text: &[u8]) {
         assert_eq!(serde_json::to_vec(&read).expect("and written"), again);
     }
     let _ = serde_json::from_slice::<cmand_client::Event>(text);
+    let _ = serde_json::from_slice::<cluster_rt::events::Query>(text);
+    if let Some(account) = Account::decode(text) {
+        assert_eq!(Account::decode(&account.encode()).as_ref(), Some(&account));
+        let timeline = Timeline::merge(&[(cmand_client::NodeId(1), account)].into());
+        assert!(timeline.is_some_and(|it| it.steps.is_sorted_by_key(|step| step.at_ms)));
+    }
     let _ = serde_json::from_slice::<fenced_client::Request>(text);
     let _ = serde_json::from_slice::<dlm_controld_client::Request>(text);
     let fenced = fenced_core::wire::Message::decode(text);
@@ -162,6 +170,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         r#"{"probe":{"node":2,"boot_id":null}}"#,
         r#"{"leave":{"force":false}}"#,
         r#""status""#,
+        r#"{"events":{"instance":1,"next":2}}"#,
+        r#"account{"view":2,"time_ms":1,"failed":[],"survivors":[],"omitted":0,"events":[
+            [-9,{"kind":"fenced","message":""}],[5,{"kind":"x","message":"","lockspace":"a"}]]}"#,
         "\x0b\0\0\0\0\0\0\0\0\x01\0\0\0gx",
     ];
     texts

@@ -53,6 +53,8 @@ pub struct Status {
     pub foreign: Vec<String>,
     /// Sentences about what is wrong although the cluster works.
     pub troubles: Vec<String>,
+    /// The same as typed warnings.
+    pub warnings: Vec<Warning>,
     /// All configured nodes.
     pub nodes: BTreeMap<NodeId, PeerStatus>,
 }
@@ -93,6 +95,7 @@ impl Core {
         let mut counters = BTreeMap::from(Drop::ALL.map(|reason| (reason.name(), 0)));
         counters.extend(&self.counters);
         let nodes = self.config.nodes.keys();
+        let warnings = self.warnings(now);
         Status {
             standing: state.standing(),
             key: self.transport.keyring().active().name(),
@@ -107,7 +110,8 @@ impl Core {
             longest_pause_ms: self.detector.longest_pause_ms(),
             counters,
             foreign: state.mismatches().describe(peers),
-            troubles: self.warnings(now).iter().map(Warning::to_string).collect(),
+            troubles: warnings.iter().map(Warning::to_string).collect(),
+            warnings,
             nodes: nodes.map(|id| (*id, self.node_status(now, *id))).collect(),
         }
     }

@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! cmand's input to the health checks.
+
+use serde::Deserialize;
+use serde::Serialize;
+
+/// Warnings and margins, as this node sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// The entries of [`crate::Status::troubles`], each with its topic.
+    pub warnings: Vec<(Topic, String)>,
+    /// The silence after which a node counts as failed.
+    pub detection_ms: u64,
+    /// The latest late heartbeat of each node. For this node, it is a scheduling pause.
+    pub silences: Vec<Silence>,
+    /// How many simultaneous member failures the cluster survives in the worst case.
+    pub losses_survived: usize,
+    /// Names of the members whose failure alone would stop the cluster.
+    pub indispensable: Vec<String>,
+    /// Whether `[fence] enabled` is set.
+    pub fencing_enabled: bool,
+    /// Names of the nodes without a fence method.
+    pub unfenceable: Vec<String>,
+}
+
+/// A silence of at least half the detection time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Silence {
+    /// The silent node.
+    pub node: crate::NodeId,
+    /// Its length.
+    pub silent_ms: u64,
+    /// The time since it ended.
+    pub age_ms: u64,
+}
+
+/// What a warning is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Topic {
+    /// A hung daemon or a dead DLM connection, which can lead to an eviction.
+    Eviction,
+    /// The state file.
+    Storage,
+    /// A reachable node that cannot join.
+    Admission,
+    /// A node without Conclave's module.
+    Module,
+    /// A failed or lossy link.
+    Link,
+    /// A link that drops large packets.
+    Mtu,
+    /// The cluster key.
+    Key,
+    /// Votes that do not count.
+    Votes,
+    /// The configuration.
+    Config,
+    /// The quorum witness.
+    Witness,
+    /// A watchdog setting or a poison-pill disk.
+    Watchdog,
+    /// This node's watchdog lease.
+    Lease,
+    /// A topic that this release does not know.
+    #[serde(other)]
+    Other,
+}

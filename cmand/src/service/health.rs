@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Collects the health warnings, and builds the reply to `health`.
+
+use cluster_rt::config::Config;
+use cmand_client::health::Health;
+use cmand_client::health::Topic;
+use cmand_core::NodeId;
+use cmand_core::Status;
+use cmand_core::changes;
+use cmand_core::changes::Changes;
+use cmand_core::event::Warning;
+
+pub(super) fn warnings(core: &Status, changes: &Changes<Config>) -> Vec<(Topic, String)> {
+    let mut all = Vec::from_iter(core.warnings.iter().map(|it| (topic(it), it.to_string())));
+    all.extend(watchdog_warning(core, &changes.active().settings).map(|it| (Topic::Watchdog, it)));
+    for warning in changes.warnings() {
+        let is_key = matches!(warning, changes::Warning::KeyNotSaved(_));
+        let topic = if is_key { Topic::Key } else { Topic::Config };
+        all.push((topic, warning.to_string()));
+    }
+    all
+}
+
+fn topic(warning: &Warning) -> Topic {
+    match warning {
+        Warning::ClientUnresponsive { .. }
+        | Warning::DaemonUnresponsive { .. }
+        | Warning::DlmConnectionDead { .. }
+        | Warning::EvictionPending { .. }
+        | Warning::EvictionWithheld { .. } => Topic::Eviction,
+        Warning::StorageFailed { .. } | Warning::StorageSlow { .. } => Topic::Storage,
+        Warning::NotAdmitted { .. } => Topic::Admission,
+        Warning::InTreeModule { .. } => Topic::Module,
+        Warning::LinkFaulty { .. } => Topic::Link,
+        Warning::SmallMtu { .. } | Warning::SmallMtuOnLink { .. } => Topic::Mtu,
+        Warning::ObsoleteKey { .. } | Warning::UnknownKey { .. } | Warning::FormerKey { .. } => {
+            Topic::Key
+        }
+        Warning::VotesUncounted { .. } => Topic::Votes,
+    }
+}
+
+/// Names the members whose watchdog differs from the configured one.
+fn watchdog_warning(core: &Status, config: &Config) -> Option<String> {
+    let stale = config.nodes.iter().filter(|node| {
+        let wanted = config.watchdog.as_ref().map(|it| it.armed(&node.name));
+        core.nodes
+            .get(&NodeId(node.id))
+            .is_some_and(|it| it.member && it.armed != wanted)
+    });
+    let names = stale.map(|node| node.name.as_str());
+    let names = Vec::from_iter(names).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "a change of [watchdog] is not yet in effect on {names}, so fencing may fail: restart \
+             the daemons there, one node at a time"
+        )
+    })
+}
+
+/// The fields that follow from the members and the configuration.
+pub(super) fn margins(core: &Status, config: &Config, has_witness: bool) -> Health {
+    let members = core.nodes.iter().filter(|(_, it)| it.member && it.heard);
+    let members: Vec<NodeId> = members.map(|(node, _)| *node).collect();
+    let rule = config.quorum_rule();
+    let is_indispensable =
+        |node| members.contains(&node) && rule.survival(&members, &[node], has_witness).is_none();
+    let indispensable = config
+        .nodes
+        .iter()
+        .filter(|it| is_indispensable(NodeId(it.id)));
+    let indispensable: Vec<_> = indispensable.map(|it| it.name.clone()).collect();
+    // Two nodes survive one failure by fencing.
+    let survives_one = core.quorate && indispensable.is_empty();
+    let unfenceable = config.nodes.iter().filter(|node| !config.can_fence(node));
+    Health {
+        detection_ms: config.cluster.detection_ms.into(),
+        losses_survived: rule
+            .failures_tolerated(&members, has_witness)
+            .max(survives_one.into()),
+        indispensable,
+        fencing_enabled: config.fence.enabled,
+        unfenceable: unfenceable.map(|it| it.name.clone()).collect(),
+        ..Health::default()
+    }
+}

@@ -423,6 +423,7 @@ impl Daemon {
 
     async fn carry_out(&mut self, effects: Vec<Effect>) -> Result<(), DaemonError> {
         for effect in effects {
+            crate::events::record(&effect);
             self.carry_out_one(effect).await?;
         }
         let there: BTreeSet<String> = self
@@ -544,6 +545,7 @@ impl Daemon {
                 milliseconds,
             } => {
                 tracing::info!(lockspace = name, milliseconds, "recovered");
+                crate::events::recovered(&name);
                 self.core.handle_recovered(&name);
                 Ok(())
             }

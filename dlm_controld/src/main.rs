@@ -12,6 +12,7 @@
 //! - `libdlmcontrol`, `lvm`: the stock daemon's sockets, for lvmlockd and the stock `dlm_tool`.
 
 mod daemon;
+mod events;
 mod fenced;
 mod history;
 mod kernel;

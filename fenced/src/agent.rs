@@ -580,7 +580,10 @@ where
                     failures,
                 });
             }
-            Err(why) => failures.push(format!("method {name}: {why}")),
+            Err(why) => {
+                crate::events::method_failure(witness.node, node, name, &why);
+                failures.push(format!("method {name}: {why}"));
+            }
         }
     }
     Err(failures.join("; "))

@@ -372,6 +372,7 @@ impl Daemon {
         step(&mut self.domain, &mut effects);
         for effect in effects {
             self.journal.record(&effect, &self.domain, &self.settings);
+            crate::events::record(&effect, &self.settings);
             self.carry_out(effect).await?;
         }
         if let Some(state) = self.domain.memory() {

@@ -18,6 +18,7 @@
 
 mod agent;
 mod daemon;
+mod events;
 mod journal;
 mod memory;
 mod readiness;

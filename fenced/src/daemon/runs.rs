@@ -10,9 +10,11 @@ use std::time::Instant;
 use std::time::SystemTime;
 
 use fence_agent::Purpose;
+use fenced_client::Answer;
 use fenced_client::Refusal;
 use fenced_client::RefusalKind;
 use fenced_client::Reply;
+use fenced_client::Tested;
 use fenced_core::Domain;
 use fenced_core::Effect;
 use fenced_core::NodeId;
@@ -23,6 +25,7 @@ use super::Daemon;
 use super::DaemonError;
 use crate::agent::Done;
 use crate::agent::Report;
+use crate::events;
 use crate::report;
 use crate::witness::WITNESS_LIMIT;
 
@@ -70,6 +73,11 @@ impl Daemon {
         let limit_s = progress.limit.as_secs();
         tracing::debug!(%node, name, run, method, device, %action, limit_s, "starting agent");
         let doing = format!("{name}: {}", report::doing(&progress));
+        // The domain announces all other attempts.
+        if self.domain.is_in_tie(node) {
+            let own = self.settings.domain.node;
+            events::attempt(node, own, &report::doing(&progress), &self.settings);
+        }
         self.doing.insert(node, doing);
         self.note_step(node, Wait::Fencing, progress.limit);
         leave.give(heard);
@@ -145,6 +153,7 @@ impl Daemon {
                 asker: (client, id),
                 result,
             } => {
+                self.handle_tests(result.as_deref().unwrap_or_default());
                 let busy = |why| Refusal::new(RefusalKind::Busy, why);
                 let reply = result.map(Reply::Test).map_err(busy);
                 self.server.reply(client, id, reply);
@@ -171,6 +180,18 @@ impl Daemon {
         }
     }
 
+    /// An operator's test counts as a check. A device with several plugs fails if one of them does.
+    fn handle_tests(&mut self, tests: &[Tested]) {
+        let at = cluster_rt::events::time_ms() / 1000;
+        for test in tests.iter().filter(|it| it.answer != Answer::NotAsked) {
+            let failed = tests
+                .iter()
+                .find(|it| it.device == test.device && it.answer == Answer::Failed);
+            let result = failed.map_or(Ok(()), |it| Err(it.failure.clone()));
+            self.handle_device(test.device.clone(), at, result);
+        }
+    }
+
     /// A watched device answered, or did not. Only a change is worth a line and an event.
     pub(super) fn handle_device(&mut self, name: String, at: u64, result: Result<(), String>) {
         let Some(known) = self.devices.get_mut(&name) else {
@@ -182,6 +203,9 @@ impl Daemon {
         known.failure = result.err().unwrap_or_default();
         if was == (known.answers, true) {
             return;
+        }
+        if was.1 || !known.answers {
+            events::device(known);
         }
         if known.answers {
             tracing::info!(device = name, "fence device responds");
@@ -205,6 +229,11 @@ impl Daemon {
         result: Result<Done, String>,
     ) -> Result<(), DaemonError> {
         self.journal.record_result(node, &result, &self.settings);
+        if let Err(error) = &result
+            && self.domain.is_in_tie(node)
+        {
+            events::failure(node, self.settings.domain.node, error, &self.settings);
+        }
         let now = self.now();
         let at = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let at = at.map_or(0, |since| since.as_secs());

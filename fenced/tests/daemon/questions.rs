@@ -133,6 +133,22 @@ async fn a_test_gives_way_to_fencing() {
 }
 
 #[tokio::test]
+async fn an_operators_test_is_the_last_check_of_a_device() {
+    let dir = place("last-check");
+    let repaired = dir.join("repaired");
+    knowing(&dir, "reboot status", &format!("test -e {repaired:?}"));
+    let lab = Lab::begin(&dir).await;
+    for works in [false, true] {
+        test(&lab).await;
+        let Reply::Status(status) = lab.answer(Request::Status).await else {
+            panic!("another answer")
+        };
+        assert!(status.devices[0].at > 0 && status.devices[0].answers == works);
+        std::fs::write(&repaired, "").unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_candidate_is_validated_with_this_nodes_agents_and_credentials() {
     let dir = place("validate");
     let metadata = "<resource-agent><parameter name=\"plug\" required=\"1\"/>\

@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The list of checks. Names are a stable interface, and each has a section in docs/health.md.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// How urgent a problem is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// No check has failed.
+    Ok = 0,
+    /// The cluster works, with a reduced margin.
+    Warning = 1,
+    /// Work is blocked, or a node or its data is at risk.
+    Critical = 2,
+}
+
+impl Severity {
+    /// The name in JSON.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// A health check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct Check {
+    /// Its stable name, such as `LINK_DOWN`.
+    pub name: &'static str,
+    /// The severity of a failure.
+    pub severity: Severity,
+    /// What to do about a failure.
+    pub remedy: &'static str,
+}
+
+macro_rules! checks {
+    ($($name:ident: $severity:ident, $remedy:literal;)*) => {
+        impl Check {
+            $(pub(super) const $name: Self = Self {
+                name: stringify!($name),
+                severity: Severity::$severity,
+                remedy: $remedy,
+            };)*
+
+            /// All checks, the critical ones first.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+        }
+    };
+}
+
+checks! {
+    DAEMON_DOWN: Critical, "read the daemon's log with `journalctl -u`, then start it";
+    DAEMON_UNRESPONSIVE: Critical, "check the daemon with `systemctl status`, and the node's load";
+    INQUORATE: Critical, "start the missing nodes, or restore the network to them";
+    EXPELLED: Critical, "reset this node";
+    EVICTION_RISK: Critical, "restore the daemon or the DLM connection";
+    STATE_FILE: Critical, "check the file system of /var/lib/cluster";
+    MODULE_MISSING: Critical, "install the module for the node's running kernel";
+    FENCE_PENDING: Critical, "run `fence_tool why NODE`";
+    FENCE_FALSE_SUCCESS: Critical, "correct the node's plug, and check shared storage";
+    WATCHDOG_LEASE: Critical, "run `fence_tool watchdog status`; this node may be reset";
+    LOCKSPACE_BLOCKED: Critical, "restore quorum or complete the fencing; see `dlm_tool ls`";
+    LOCKSPACE_RECOVERING: Warning, "if this lasts, run `dlm_tool ls -n` on each member";
+    NODE_DOWN: Warning, "start the node, or read `cman_tool status` on it";
+    QUORUM_MARGIN: Warning, "start the missing nodes, or add a node or a witness";
+    HEARTBEAT_MARGIN: Warning, "find the packet loss or the pause, or raise detection_ms";
+    LINK_DOWN: Warning, "run `cman_tool links`, and repair the network";
+    LINK_MTU: Warning, "set the same MTU along the whole path";
+    WITNESS_UNAVAILABLE: Warning, "check witnessd and the network to it";
+    WATCHDOG_DEGRADED: Warning, "run `fence_tool watchdog status` on the affected node";
+    FENCE_CONFIG: Warning, "run `cman_tool config check`, and push a corrected file";
+    FENCE_DEVICE_FAILING: Warning, "repair the device, then run `fence_tool test NODE`";
+    FENCE_DEVICE_UNTESTED: Warning, "set monitor_s, or run `fence_tool test NODE`";
+    CONFIG_MISMATCH: Warning, "compare the nodes' files with `cman_tool config diff`";
+    KEY_MISMATCH: Warning, "compare the key in `cman_tool status` on the nodes";
+    MIXED_RELEASES: Warning, "finish the upgrade, and restart the daemons node by node";
+    OTHER_WARNING: Warning, "follow the message, and read cmand's log";
+}

@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Each case changes a healthy snapshot, and names the checks that must fail.
+
+use cmand_client::NodeId;
+use cmand_client::health::Silence;
+
+use super::*;
+use crate::snapshot::DlmControld;
+
+macro_rules! fixture {
+    ($tool:literal, $name:literal) => {
+        serde_json::from_str(include_str!(concat!(
+            "../../../",
+            $tool,
+            "/fixtures/",
+            $name
+        )))
+        .unwrap()
+    };
+}
+
+fn absent<T>(cause: Cause) -> Result<T, Unavailable> {
+    let message = String::new();
+    Err(Unavailable { cause, message })
+}
+
+fn healthy() -> Snapshot {
+    let mut cmand = Cmand {
+        status: fixture!("cman_tool", "status-alone.json"),
+        nodes: fixture!("cman_tool", "nodes.json"),
+        health: Some(Health {
+            fencing_enabled: true,
+            ..Health::default()
+        }),
+        timeline: None,
+    };
+    cmand.status.version = env!("CARGO_PKG_VERSION").to_owned();
+    (cmand.status.quorate, cmand.status.foreign) = (true, Vec::new());
+    (cmand.nodes[1].member, cmand.nodes[1].heard) = (true, true);
+    let mut status: fenced_client::Status = fixture!("fence_tool", "ls.json");
+    status.nodes.iter_mut().for_each(|it| it.victim = false);
+    status.devices.retain(|it| it.answers && it.at > 0);
+    (status.tie, status.complaints) = (None, Vec::new());
+    Snapshot {
+        time_ms: 1_800_000_000_000,
+        has_module: false,
+        cmand: Ok(cmand),
+        fenced: Ok(Fenced {
+            status,
+            history: Vec::new(),
+        }),
+        dlm_controld: absent(Cause::NeverStarted),
+    }
+}
+
+fn cmand(snapshot: &mut Snapshot) -> &mut Cmand {
+    snapshot.cmand.as_mut().unwrap()
+}
+
+fn health(snapshot: &mut Snapshot) -> &mut Health {
+    cmand(snapshot).health.as_mut().unwrap()
+}
+
+fn fenced(snapshot: &mut Snapshot) -> &mut Fenced {
+    snapshot.fenced.as_mut().unwrap()
+}
+
+#[track_caller]
+fn fails(expected: &str, change: impl FnOnce(&mut Snapshot)) {
+    let mut snapshot = healthy();
+    change(&mut snapshot);
+    let names = Vec::from_iter(check(&snapshot).iter().map(|it| it.check.name));
+    assert_eq!(names.join(" "), expected);
+}
+
+#[test]
+fn each_fault_fails_its_own_check() {
+    fails("EXPELLED", |it| {
+        cmand(it).status.membership = Membership::Expelled
+    });
+    fails("NODE_DOWN", |it| cmand(it).nodes[1].member = false);
+    fails("MIXED_RELEASES", |it| cmand(it).status.protocol_max += 1);
+    fails("MIXED_RELEASES", |it| cmand(it).status.version.clear());
+    fails("OTHER_WARNING", |it| cmand(it).health = None);
+    fails("FENCE_CONFIG", |it| {
+        health(it).unfenceable.push("n3".into())
+    });
+    fails("LINK_DOWN", |it| {
+        health(it).warnings.push((Topic::Link, String::new()))
+    });
+    fails("FENCE_DEVICE_UNTESTED", |it| {
+        fenced(it).status.devices[0].at = 0
+    });
+    fails("FENCE_DEVICE_FAILING", |it| {
+        fenced(it).status.devices[0].answers = false
+    });
+    fails("DAEMON_DOWN MODULE_MISSING", |it| {
+        it.dlm_controld = absent(Cause::Down)
+    });
+}
+
+#[test]
+fn fenced_is_required_only_if_fencing_is_enabled() {
+    for (expected, is_enabled) in [("DAEMON_DOWN", true), ("", false)] {
+        fails(expected, |it| {
+            it.fenced = absent(Cause::NeverStarted);
+            health(it).fencing_enabled = is_enabled;
+        });
+    }
+}
+
+#[test]
+fn a_lockspace_is_critical_only_while_it_cannot_recover() {
+    for (expected, wait) in [
+        ("", Wait::None),
+        ("LOCKSPACE_RECOVERING", Wait::Stop),
+        ("LOCKSPACE_BLOCKED", Wait::Quorum),
+    ] {
+        let mut dlm = DlmControld {
+            status: fixture!("dlm_tool", "status.json"),
+            lockspaces: fixture!("dlm_tool", "ls.json"),
+        };
+        dlm.status.version = env!("CARGO_PKG_VERSION").to_owned();
+        dlm.lockspaces.truncate(1);
+        (dlm.lockspaces[0].wait, dlm.lockspaces[0].recovering) = (wait, false);
+        fails(expected, |it| it.dlm_controld = Ok(dlm));
+    }
+}
+
+#[test]
+fn past_incidents_expire() {
+    for (expected, age_ms) in [("HEARTBEAT_MARGIN", 0), ("", SILENCE_MEMORY_MS)] {
+        let silence = Silence {
+            node: NodeId(3),
+            silent_ms: 700,
+            age_ms,
+        };
+        fails(expected, |it| health(it).silences.push(silence));
+    }
+    for (expected, age_s) in [("FENCE_FALSE_SUCCESS", 0), ("", FALSE_SUCCESS_MEMORY_S)] {
+        fails(expected, |it| {
+            fenced(it).history = fixture!("fence_tool", "history.json");
+            fenced(it).history.retain(|past| past.refuted);
+            it.time_ms = (fenced(it).history[0].at + age_s) * 1000;
+        });
+    }
+}
+
+#[test]
+fn the_manual_has_a_section_for_each_check_and_no_other() {
+    let sections = include_str!("../../../../docs/health.md")
+        .split("\n### ")
+        .skip(1);
+    let documented = sections.map(|it| it.split('.').next().unwrap().to_lowercase());
+    let checks = Check::ALL
+        .iter()
+        .map(|it| format!("{}\n\n{}", it.name.to_lowercase(), it.severity.name()));
+    assert_eq!(Vec::from_iter(documented), Vec::from_iter(checks));
+}

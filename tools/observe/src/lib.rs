@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Observes this node's daemons without privileges. Any of them may be down or hung.
+//!
+//! [`Snapshot`] collects their state, [`health`] evaluates it, and [`stream`] merges their events.
+
+mod daemon;
+pub mod health;
+pub mod snapshot;
+pub mod stream;
+
+pub use cmand_client::timeline;
+pub use daemon::Cause;
+pub use daemon::Daemon;
+pub use daemon::Unavailable;
+pub use snapshot::Snapshot;

@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The state of this node's daemons at one moment.
+
+use std::path::Path;
+use std::time::Duration;
+
+use cmand_client::health::Health;
+use cmand_client::timeline::Timeline;
+
+use crate::daemon::Cause;
+use crate::daemon::Daemon;
+use crate::daemon::Session;
+use crate::daemon::Unavailable;
+
+/// Sends a request, and unpacks the reply of the same name.
+macro_rules! ask {
+    ($session:expr, $client:ident, $name:ident) => {
+        match $session.call(&$client::Request::$name) {
+            Ok($client::Reply::$name(answer)) => Ok(answer),
+            Ok(_) => Err($session.error(Cause::Failed, "sent the wrong reply")),
+            Err(error) => Err(error),
+        }
+    };
+}
+
+/// What each daemon reported, or why it did not.
+#[derive(Debug, Clone)]
+pub struct Snapshot {
+    /// When it was taken, in milliseconds since the epoch.
+    pub time_ms: u64,
+    /// Whether the kernel has a `dlm` module.
+    pub has_module: bool,
+    /// Membership and quorum.
+    pub cmand: Result<Cmand, Unavailable>,
+    /// Fencing.
+    pub fenced: Result<Fenced, Unavailable>,
+    /// Lockspaces.
+    pub dlm_controld: Result<DlmControld, Unavailable>,
+}
+
+/// cmand's part of a snapshot.
+#[derive(Debug, Clone)]
+pub struct Cmand {
+    /// As in `cman_tool status`.
+    pub status: cmand_client::Status,
+    /// As in `cman_tool nodes`.
+    pub nodes: Vec<cmand_client::Node>,
+    /// Warnings and margins; none from release 0.1.0.
+    pub health: Option<Health>,
+    /// The last failure, if one is known.
+    pub timeline: Option<Timeline>,
+}
+
+/// fenced's part of a snapshot.
+#[derive(Debug, Clone)]
+pub struct Fenced {
+    /// As in `fence_tool ls`.
+    pub status: fenced_client::Status,
+    /// As in `fence_tool history`, oldest first.
+    pub history: Vec<fenced_client::Past>,
+}
+
+/// dlm_controld's part of a snapshot.
+#[derive(Debug, Clone)]
+pub struct DlmControld {
+    /// As in `dlm_tool status`.
+    pub status: dlm_controld_client::Status,
+    /// As in `dlm_tool ls`.
+    pub lockspaces: Vec<dlm_controld_client::Lockspace>,
+}
+
+impl Snapshot {
+    /// Queries the daemons in parallel, and blocks for about `timeout` at most. `socket` is cmand's;
+    /// the others are in the same directory.
+    #[must_use]
+    pub fn take(socket: &Path, timeout: Duration) -> Self {
+        let session = |daemon| Session::new(daemon, socket, timeout);
+        std::thread::scope(|scope| {
+            let fenced = scope.spawn(|| fenced(&session(Daemon::Fenced)));
+            let dlm_controld = scope.spawn(|| dlm_controld(&session(Daemon::DlmControld)));
+            Self {
+                time_ms: cluster_rt::events::time_ms(),
+                has_module: Path::new("/sys/kernel/dlm").exists()
+                    || Path::new("/sys/module/dlm").exists(),
+                cmand: cmand(&session(Daemon::Cmand)),
+                fenced: fenced.join().expect("a query does not panic"),
+                dlm_controld: dlm_controld.join().expect("a query does not panic"),
+            }
+        })
+    }
+}
+
+/// Tolerates a daemon that is too old for a request.
+fn optional<T>(result: Result<T, Unavailable>) -> Result<Option<T>, Unavailable> {
+    match result {
+        Err(error) if error.cause == Cause::Unsupported => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn cmand(session: &Session) -> Result<Cmand, Unavailable> {
+    Ok(Cmand {
+        status: *ask!(session, cmand_client, Status)?,
+        nodes: ask!(session, cmand_client, Nodes)?,
+        health: optional(ask!(session, cmand_client, Health))?.map(|it| *it),
+        timeline: optional(ask!(session, cmand_client, Timeline))?
+            .flatten()
+            .map(|it| *it),
+    })
+}
+
+fn fenced(session: &Session) -> Result<Fenced, Unavailable> {
+    Ok(Fenced {
+        status: *ask!(session, fenced_client, Status)?,
+        history: ask!(session, fenced_client, History)?,
+    })
+}
+
+fn dlm_controld(session: &Session) -> Result<DlmControld, Unavailable> {
+    Ok(DlmControld {
+        status: *ask!(session, dlm_controld_client, Status)?,
+        lockspaces: ask!(session, dlm_controld_client, Lockspaces)?,
+    })
+}

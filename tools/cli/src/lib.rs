@@ -45,8 +45,8 @@ pub fn main<T: Parser>(gone: &Gone, run: impl FnOnce(&T) -> anyhow::Result<u8>) 
 
 /// Prints an answer as JSON, and a new line.
 pub fn json<T: Serialize + ?Sized>(out: &mut impl Write, answer: &T) -> anyhow::Result<()> {
-    serde_json::to_writer_pretty(&mut *out, answer)?;
-    Ok(writeln!(out)?)
+    let text = terminal_safe_json(&serde_json::to_string_pretty(answer)?);
+    Ok(writeln!(out, "{text}")?)
 }
 
 /// Prints the completions of the tool for a shell.
@@ -175,6 +175,11 @@ impl Output {
         }
     }
 
+    /// `false` once a write has found that the reader is gone.
+    pub fn is_read(&self) -> bool {
+        self.is_read
+    }
+
     fn or_dropped(&mut self, result: io::Result<()>) -> io::Result<()> {
         match result {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
@@ -229,6 +234,25 @@ pub fn explain(error: &(dyn Error + 'static)) -> String {
 pub fn tell(text: &str) {
     let mut out = io::stderr().lock();
     let _ = out.write_all(&plain(text.as_bytes())).and(out.flush());
+}
+
+/// Escapes all control characters, so that foreign text cannot begin a line of its own.
+pub fn one_line(text: &str) -> String {
+    let escaped = String::from_utf8_lossy(&plain(text.as_bytes())).into_owned();
+    escaped.replace('\n', "\\n").replace('\t', "\\t")
+}
+
+/// Escapes the control characters that JSON permits in strings. [`Output`] would otherwise escape
+/// them in a way that is not JSON.
+pub fn terminal_safe_json(json: &str) -> String {
+    let mut safe = String::with_capacity(json.len());
+    for character in json.chars() {
+        match character {
+            '\u{7f}'..='\u{9f}' => safe += &format!("\\u{:04x}", u32::from(character)),
+            _ => safe.push(character),
+        }
+    }
+    safe
 }
 
 /// Text without what a terminal takes for commands: names come from programs and other nodes.

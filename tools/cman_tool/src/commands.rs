@@ -62,7 +62,7 @@ pub(crate) struct Pushed {
 }
 
 /// Prints a result as JSON or with `render`.
-fn show<T: Serialize>(
+pub(crate) fn show<T: Serialize>(
     options: &Options,
     result: &T,
     render: impl FnOnce(&mut Output, &T) -> std::io::Result<()>,

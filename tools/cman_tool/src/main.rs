@@ -8,7 +8,10 @@
 
 mod check;
 mod commands;
+mod events;
 mod expected;
+mod health;
+mod hooks;
 mod import;
 mod keygen;
 mod kill;
@@ -19,6 +22,7 @@ mod report;
 mod rotate;
 mod select;
 mod services;
+mod timeline;
 mod wait;
 mod what_if;
 mod witness;
@@ -65,7 +69,8 @@ const EXIT_STATUS: &str = "Exit status:\n\
      \x20 2  `wait` or `leave` timed out; `links` found a failed link to a reachable node;\n\
      \x20    `quorum what-if` found a single failure that loses quorum; `config diff` found \
      that the\n\
-     \x20    file cannot be pushed; `import` left TO DO items";
+     \x20    file cannot be pushed; `import` left TO DO items\n\
+     `health` exits with 0 (OK), 1 (WARNING) or 2 (CRITICAL).";
 
 /// Commands of the older tool that are not there.
 const GONE: &cluster_cli::Gone = &[
@@ -84,6 +89,18 @@ const GONE: &cluster_cli::Gone = &[
 enum Command {
     /// Show membership and quorum, and the reason if this node is inquorate
     Status,
+    /// Run the health checks, as a monitoring plug-in
+    Health(health::Arguments),
+    /// Show the recent events of this node's daemons
+    Events {
+        /// Keep printing new events
+        #[arg(short = 'f', long)]
+        follow: bool,
+    },
+    /// Show the steps of the last node failure, with their durations
+    Timeline,
+    /// Run the hook programs for each new event; cman-hooks.service does this
+    Hooks(hooks::Arguments),
     /// List all configured nodes
     Nodes {
         /// Add a line with addresses for each node
@@ -296,7 +313,9 @@ const SCHEMAS: &schema::Schemas = &[
     ("config diff", schema::of::<push::Differences>),
     ("config push", schema::of::<commands::Pushed>),
     ("dump", schema::of::<Vec<String>>),
+    ("events", schema::of::<cluster_observe::stream::Entry>),
     ("expected", schema::of::<commands::Votes>),
+    ("health", schema::of::<health::Report>),
     ("import", schema::of::<import::Imported>),
     ("key rotate", schema::of::<rotate::Rotated>),
     ("keygen", schema::of::<commands::Created>),
@@ -306,6 +325,10 @@ const SCHEMAS: &schema::Schemas = &[
     ("report", schema::of::<commands::Created>),
     ("services", services::schema),
     ("status", schema::of::<Status>),
+    (
+        "timeline",
+        schema::of::<Option<cmand_client::timeline::Timeline>>,
+    ),
     ("version", schema::of::<commands::Versions>),
     ("votes", schema::of::<commands::Votes>),
     ("witness add", schema::of::<witness::Edited>),
@@ -320,6 +343,10 @@ fn run(options: &Options) -> anyhow::Result<u8> {
     let out = &mut Output::lock();
     match &options.command {
         Command::Status => commands::status(options),
+        Command::Health(arguments) => health::run(options, arguments),
+        Command::Events { follow } => events::run(options, *follow, out),
+        Command::Timeline => timeline::run(options),
+        Command::Hooks(arguments) => hooks::run(options, arguments),
         Command::Nodes {
             addresses,
             nodes,
@@ -421,7 +448,7 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        let silent = ["leave", "wait", "kill", "quorum unblock"];
+        let silent = ["hooks", "leave", "wait", "kill", "quorum unblock"];
         cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &silent);
     }
 }

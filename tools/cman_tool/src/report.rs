@@ -45,9 +45,12 @@ const OUTPUT_LIMIT: usize = 64 << 20;
 const LOOK: Duration = Duration::from_millis(20);
 
 /// Each command, and the file its answer goes to. `HOURS` stands for how far logs go back.
-const COMMANDS: [(&str, &[&str]); 25] = [
+const COMMANDS: [(&str, &[&str]); 28] = [
     ("cman_tool/status.json", &["cman_tool", "status", "--json"]),
     ("cman_tool/nodes.json", &["cman_tool", "nodes", "--json"]),
+    ("cman_tool/health.txt", &["cman_tool", "health"]),
+    ("cman_tool/events.txt", &["cman_tool", "events"]),
+    ("cman_tool/timeline.txt", &["cman_tool", "timeline"]),
     ("cman_tool/dump.txt", &["cman_tool", "dump"]),
     ("cman_tool/check.txt", &["cman_tool", "config", "check"]),
     ("fence_tool/ls.json", &["fence_tool", "ls", "--json"]),

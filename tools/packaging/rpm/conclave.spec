@@ -83,6 +83,7 @@ fi
 if [ "$1" -eq 0 ]; then
     %{_libexecdir}/%{name}/deactivate || exit 1
     systemctl --no-reload disable cmand.service fenced.service fenced-watchdog.service groupd.service || :
+    systemctl --no-reload disable cman-hooks.service || :
 fi
 
 %preun witness
@@ -107,6 +108,7 @@ fi
 %{_sbindir}/fence*
 %{_sbindir}/groupd
 %{_libexecdir}/%{name}
+%{_unitdir}/cman-hooks.service
 %{_unitdir}/cmand.service
 %{_unitdir}/fenced.service
 %{_unitdir}/fenced-watchdog.service

@@ -55,6 +55,8 @@ stop dlm_controld.service
 stop fenced.service
 stop cmand.service
 stop fenced-watchdog.service
+stop cman-hooks.service
 --no-reload disable cmand.service fenced.service fenced-watchdog.service groupd.service
+--no-reload disable cman-hooks.service
 END
 test ! -e /usr/sbin/cmand

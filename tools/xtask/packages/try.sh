@@ -39,6 +39,7 @@ chmod 0600 /etc/cluster/cluster.toml
 cman_tool config check --node n1 --json >/tmp/checked || grep -q fence_ipmilan /tmp/checked
 cman_tool keygen
 units="cmand.service groupd.service fenced.service fenced-watchdog.service dlm_controld.service"
+units="$units cman-hooks.service"
 (cd /usr/lib/systemd/system && systemd-analyze verify --man=no $units)
 systemd-analyze security --offline=true --threshold=40 --no-pager \
 	cmand.service groupd.service dlm_controld.service

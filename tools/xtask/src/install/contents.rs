@@ -37,14 +37,15 @@ const SYSTEM: [(&str, &str); 3] = [
     ("modules-load.conf", "modules-load.d/conclave.conf"),
 ];
 
-/// The programs that have a systemd unit, and their directories.
-const DAEMONS: [(&str, &str); 6] = [
+/// The systemd units, and the directories of their programs.
+const DAEMONS: [(&str, &str); 7] = [
     ("cmand", "cmand"),
     ("groupd", "cmand/groupd"),
     ("witnessd", "cmand/witness"),
     ("fenced", "fenced"),
     ("fenced-watchdog", "fenced/watchdog"),
     ("dlm_controld", "dlm_controld"),
+    ("cman-hooks", "tools/cman_tool"),
 ];
 
 /// The programs that generate shell completions and JSON schemas.

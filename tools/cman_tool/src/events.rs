@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `cman_tool events`: prints the event stream, one line for each event.
+
+use std::io::Write;
+use std::time::Duration;
+
+use anyhow::ensure;
+use cluster_cli::Output;
+use cluster_observe::stream;
+use cluster_observe::stream::Stream;
+use cluster_rt::exit;
+use cluster_rt::local_time::local_time;
+
+use crate::Options;
+
+pub(crate) fn run(options: &Options, follow: bool, out: &mut Output) -> anyhow::Result<u8> {
+    let mut stream = Stream::new(&options.socket, Duration::from_secs(options.timeout));
+    // Each conversion to local time starts a process.
+    let mut time = (u64::MAX, String::new());
+    while out.is_read() {
+        for entry in stream.poll() {
+            if options.json {
+                let line = cluster_cli::terminal_safe_json(&serde_json::to_string(&entry)?);
+                writeln!(out, "{line}")?;
+                continue;
+            }
+            let (second, ms) = (entry.record.time_ms / 1000, entry.record.time_ms % 1000);
+            if time.0 != second {
+                time = (second, local_time(second));
+            }
+            let (daemon, kind) = (entry.daemon.name(), entry.record.event.kind);
+            let message = cluster_cli::one_line(&entry.record.event.message);
+            writeln!(out, "{}.{ms:03} {daemon:12} {kind:19} {message}", time.1)?;
+        }
+        if !follow {
+            ensure!(
+                stream.is_connected(),
+                "cannot read any daemon's events; see `cman_tool health`"
+            );
+            break;
+        }
+        std::thread::sleep(stream::INTERVAL);
+    }
+    Ok(exit::OK)
+}

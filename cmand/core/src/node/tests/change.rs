@@ -347,6 +347,7 @@ fn a_node_that_is_about_to_join_while_timers_change_is_offered_the_file() {
 #[test]
 fn a_node_that_missed_a_view_and_a_push_in_a_partition_rejoins() {
     let mut cluster = Cluster::with_files(1, 3);
+    (cluster.has_fencing, cluster.is_stateless) = (false, true);
     cluster.desk.offers = true;
     cluster.start_all();
     cluster.run(3000);

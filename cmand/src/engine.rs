@@ -310,6 +310,7 @@ impl Thread {
             | Call::OfferConfig(..)
             | Call::DoubtKey(_)
             | Call::ExpectKey(..)
+            | Call::DelayKey
             | Call::ForgetKey => {}
         }
         if let Some(outcome) = call.apply(core, now, &mut self.outputs) {

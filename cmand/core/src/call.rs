@@ -29,6 +29,7 @@ impl<S> Call<S> {
             Self::AdoptConfig(file) => core.adopt_config(now, file.live.clone(), fx),
             Self::DoubtKey(key) => core.doubt_key(&key),
             Self::ForgetKey => core.forget_key(),
+            Self::DelayKey => core.delay_key(),
             Self::TakeKey(_) => core.take_key(now, fx),
         }
         None

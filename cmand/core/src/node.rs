@@ -151,6 +151,7 @@ impl Core {
         let key_vote_at = self.transport.keyring().prepared_at();
         Constraints {
             joins_held_at: key_vote_at.max(self.reconfig.moving_since()),
+            is_key_delayed: self.transport.keyring().is_delayed(),
             is_recounting: self.reconfig.is_recounting(),
             has_groups: !self.groups.is_empty(),
         }

@@ -29,6 +29,8 @@ impl Context<'_, '_> {
 pub(crate) struct Constraints {
     /// When a vote on a key or an address began, during which no node should join.
     pub(crate) joins_held_at: Option<Instant>,
+    /// A committed key is not active yet. A node that joined now would lack it.
+    pub(crate) is_key_delayed: bool,
     /// Members may have different node lists, so positions in the list are ambiguous.
     pub(crate) is_recounting: bool,
     /// Local clients are in groups, and may still have operations to deliver.

@@ -418,9 +418,11 @@ impl State {
         self.recount.as_ref()?.due(self.value()?, next)
     }
 
-    /// `next` without its joining nodes, if a vote holds up joins and the rest is quorate.
+    /// `next` without its joining nodes, if joins are held up and the rest is quorate.
     pub(super) fn without_joiners(&self, cx: &Context, next: &[Member]) -> Option<Vec<Member>> {
-        if cx.peers.now.since(cx.limits.joins_held_at?) >= JOIN_HOLD_MS || self.view.is_none() {
+        let is_recent = |at| cx.peers.now.since(at) < JOIN_HOLD_MS;
+        let is_held = cx.limits.is_key_delayed || cx.limits.joins_held_at.is_some_and(is_recent);
+        if !is_held || self.view.is_none() {
             return None;
         }
         let mut rest = next.to_vec();

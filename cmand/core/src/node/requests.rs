@@ -420,6 +420,11 @@ impl Core {
         self.reviewed = None;
     }
 
+    /// Holds up joins until [`Self::take_key`], because the committed key cannot be saved yet.
+    pub fn delay_key(&mut self) {
+        self.transport.keyring_mut().delay_next();
+    }
+
     /// Activates the prepared key, which must be committed and in this node's key file.
     pub fn take_key(&mut self, now: Instant, fx: &mut dyn Sink) {
         let out = &mut Output::new(fx, &mut self.counters);

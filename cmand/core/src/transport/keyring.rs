@@ -14,7 +14,8 @@
 //! - A packet with the new key therefore proves the commit ([`KeyNews::InForce`]). A node that
 //!   restarted after its vote holds the new key *in doubt*. It activates the key when such a packet
 //!   arrives, and discards it after some time in a view that uses the old one.
-//! - Joins wait during the vote, unless the members need the joining node for quorum.
+//! - Joins wait during the vote and while a member cannot save the committed key, unless the
+//!   members need the joining node for quorum.
 //!
 //! The former key is accepted only from members, and only until all have used the new one. After
 //! that it serves only to identify and notify nodes that still use it.
@@ -76,6 +77,8 @@ struct Next {
     stage: Stage,
     /// Whether a packet with this key has arrived.
     is_committed: bool,
+    /// Whether this node has failed to make it the key file.
+    is_delayed: bool,
 }
 
 #[derive(Debug)]
@@ -116,6 +119,17 @@ impl Keyring {
     /// Whether the cluster uses a key that this node is about to activate.
     pub(crate) fn is_catching_up(&self) -> bool {
         self.next.as_ref().is_some_and(|next| next.is_committed)
+    }
+
+    pub(crate) fn delay_next(&mut self) {
+        if let Some(next) = &mut self.next {
+            next.is_delayed = true;
+        }
+    }
+
+    /// Whether the next key will be activated as soon as this node can save it.
+    pub(crate) fn is_delayed(&self) -> bool {
+        self.next.as_ref().is_some_and(|next| next.is_delayed)
     }
 
     /// Orders keys from older to newer.
@@ -164,6 +178,7 @@ impl Keyring {
             keys,
             stage,
             is_committed: false,
+            is_delayed: false,
         };
         if let Some(old) = self.next.replace(next) {
             self.retire(old.keys);

@@ -131,6 +131,27 @@ fn a_member_sends_with_the_old_key_until_it_can_write_its_key_file() {
 }
 
 #[test]
+fn no_node_joins_with_the_old_key_while_the_members_cannot_save_the_new_one() {
+    let mut cluster = whole(1, 3);
+    cluster.crash(NodeId(3));
+    cluster.run(2 * DETECTION_MS);
+    cluster.desk.late_ms = 50;
+    cluster.rotate(NodeId(1), 20);
+    for _ in 0..1000 {
+        cluster.run(1);
+        for node in cluster.nodes.values_mut() {
+            node.disk.is_full = node.disk.next.is_some();
+        }
+    }
+    cluster.start(NodeId(3));
+    cluster.run(12_000);
+    for node in [1, 2] {
+        assert_eq!(cluster.warnings(node), "no space; retrying");
+        assert_eq!(cluster.history.last_view(node).members.len(), 2);
+    }
+}
+
+#[test]
 fn a_member_that_does_not_hear_the_end_keeps_nobody_out_for_ever() {
     let mut cluster = whole(1, 4);
     cluster.crash(NodeId(4));

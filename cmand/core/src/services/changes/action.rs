@@ -56,6 +56,8 @@ pub enum Call<S> {
     ExpectKey(Proposal, Secret),
     /// Abort the prepared rotation.
     ForgetKey,
+    /// Hold up joins, because the committed key cannot be saved yet.
+    DelayKey,
     /// Send with the prepared key, which is in the key file.
     TakeKey(Secret),
 }

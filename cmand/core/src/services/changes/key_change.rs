@@ -267,6 +267,7 @@ impl<S> KeyChange<S> {
             }
             (Pending::Commit(_), Err(reason)) => {
                 self.retry_at = Some(now.after(RETRY_MS));
+                self.call(Call::DelayKey);
                 let warning = Warning::KeyNotSaved(reason);
                 if self.warning.replace(warning.clone()) != self.warning {
                     self.report(Event::Warning(warning));

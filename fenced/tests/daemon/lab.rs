@@ -245,6 +245,10 @@ impl Lab {
     /// the group view.
     pub(crate) async fn restart(&mut self, number: u64) {
         self.daemon.kill().await.unwrap();
+        // A child that has not executed its agent yet still shares the instance lock.
+        let lock = self.dir.join("fenced.lock");
+        let is_free = async || std::fs::File::open(&lock).unwrap().try_lock().is_ok();
+        wait_until("the release of the instance lock", is_free).await;
         self.daemon = fenced(&self.dir, "n1");
         self.cmand.admit_to(number).await;
         self.client = subscribe(&self.dir).await;

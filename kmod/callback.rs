@@ -26,6 +26,7 @@ use core::ffi::c_void;
 use ::kernel::sync::Arc;
 
 use crate::ffi::caller::Caller;
+use crate::uapi::waits::Program;
 
 pub(crate) use self::kernel::{
     Call,
@@ -87,6 +88,14 @@ impl LockOwner {
     pub(crate) fn of_file(&self, file: &OpenFile) -> Option<&Arc<ProgramOwner>> {
         match self {
             LockOwner::Program(owner) => Some(owner).filter(|owner| owner.is_of(file)),
+            LockOwner::Kernel(_) => None,
+        }
+    }
+
+    /// Identifies the owning program; `None` for a kernel user.
+    pub(crate) fn program(&self) -> Option<Program> {
+        match self {
+            LockOwner::Program(owner) => Some(owner.file().program(owner.xid())),
             LockOwner::Kernel(_) => None,
         }
     }

@@ -17,6 +17,7 @@ mod last_words;
 mod links;
 mod notices;
 mod refusal;
+mod waits;
 
 use kernel::{
     impl_has_work,
@@ -217,6 +218,7 @@ impl Drop for RunningCleaner {
     fn drop(&mut self) {
         // The module goes, not the daemon.
         last_words::forget();
+        waits::forget();
         let cleaner = STATE.lock().cleaner.take();
         if let Some(cleaner) = cleaner {
             // So that the work does not drop the last reference, and with it its own queue.
@@ -241,6 +243,7 @@ impl Control {
 pub(crate) fn init() {
     init_state();
     last_words::init();
+    waits::init();
 }
 
 /// This node, if membership has said who it is.
@@ -377,6 +380,7 @@ impl Handler for Commands {
         if let Some((address, words)) = words {
             last_words::say(&address, &words);
         }
+        drop(waits::take(port));
     }
 }
 

@@ -67,6 +67,7 @@ mod recovery;
 mod registry;
 mod report;
 mod traced;
+mod waits;
 
 use kernel::{
     prelude::*,
@@ -123,6 +124,7 @@ pub(crate) use registry::{
     for_each, //
 };
 pub(crate) use report::Info;
+pub(crate) use waits::Contended;
 
 /// Makes the lockspaces' statics usable and sets whom they ask and tell; when the module is
 /// loaded, before everything else.

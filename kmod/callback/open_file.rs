@@ -14,6 +14,10 @@ use kernel::{
         RBTreeNodeReservation, //
     },
     sync::{
+        atomic::{
+            ordering,
+            Atomic, //
+        },
         poll::PollCondVar,
         Arc,
         Mutex,
@@ -22,10 +26,18 @@ use kernel::{
 };
 
 use super::ResultQueue;
+use crate::ffi::task;
+use crate::uapi::waits::Program;
+
+/// The id of the next file that is opened.
+static NEXT_ID: Atomic<u64> = Atomic::new(1);
 
 /// A program's open device of a lockspace, with its locks and unread results.
 #[pin_data]
 pub(crate) struct OpenFile {
+    id: u64,
+    /// The process that opened the file.
+    process: u32,
     #[pin]
     results: ResultQueue,
     /// None when the file is closed. Its end waits for a grace period, which locks that outlive the
@@ -53,12 +65,23 @@ impl OpenFile {
     pub(crate) fn new(changed: Arc<PollCondVar>) -> Result<Arc<Self>> {
         Arc::pin_init(
             pin_init!(Self {
+                id: NEXT_ID.fetch_add(1, ordering::Relaxed),
+                process: task::process(),
                 results <- ResultQueue::new(),
                 changed <- new_spinlock!(Some(changed), "dlm_file"),
                 owned <- new_mutex!(RBTree::new(), "dlm_owned"),
             }),
             GFP_KERNEL,
         )
+    }
+
+    /// Identifies the owner of this file's locks with the transaction id `xid`.
+    pub(crate) fn program(&self, xid: u64) -> Program {
+        Program {
+            file: self.id,
+            xid,
+            process: self.process,
+        }
     }
 
     /// The results that wait to be read.

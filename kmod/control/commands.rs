@@ -22,6 +22,7 @@ use super::{
     entries,
     last_words,
     require_local,
+    waits,
     Local,
     STATE, //
 };
@@ -94,6 +95,26 @@ pub(super) fn run(request: &Request<'_>, reply: &mut Writer<'_>) -> Result<bool,
         }
         Command::StatusGet => {
             entries::status(reply)?;
+            return Ok(true);
+        }
+        Command::WaitsGet => {
+            let ls = find_lockspace(request)?;
+            let offset = valid(required(request, Attr::Offset)?.u64(), Attr::Offset)?;
+            waits::page(&ls, request.port, offset, reply)?;
+            return Ok(true);
+        }
+        Command::LockGet => {
+            let ls = find_lockspace(request)?;
+            waits::locks(&ls, request, reply)?;
+            return Ok(true);
+        }
+        Command::LockDeadlock => {
+            let lkid = number(request, Attr::LockId)?;
+            find_lockspace(request)?.deadlock_stamped(lkid, number(request, Attr::Stamp)?)?;
+        }
+        Command::CountersGet => {
+            let ls = find_lockspace(request)?;
+            waits::counters(&ls, reply).map_err(entries::full)?;
             return Ok(true);
         }
         Command::LsJoinNtf | Command::LsLeaveNtf | Command::LsRecoveredNtf | Command::PeerNtf => {

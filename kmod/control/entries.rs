@@ -65,6 +65,10 @@ pub(super) fn dump(command: Command, index: usize, entry: &mut Writer<'_>) -> Re
         | Command::LsStart
         | Command::LsAnswer
         | Command::StatusGet
+        | Command::WaitsGet
+        | Command::LockGet
+        | Command::LockDeadlock
+        | Command::CountersGet
         | Command::LsJoinNtf
         | Command::LsLeaveNtf
         | Command::LsRecoveredNtf

@@ -138,14 +138,13 @@ impl LockspaceFile {
 
     fn unlock(&self, params: &LockParams<'_>) -> Result<usize> {
         self.ls
-            .unlock_user(&self.file, params, LockFlags::from_raw(params.flags), false)?;
+            .unlock_user(&self.file, params, LockFlags::from_raw(params.flags))?;
         Ok(0)
     }
 
     /// A cancel that tells its reason.
     fn deadlock(&self, params: &LockParams<'_>) -> Result<usize> {
-        self.ls
-            .unlock_user(&self.file, params, flags::CANCEL, true)?;
+        self.ls.deadlock_user(&self.file, params.lkid)?;
         Ok(0)
     }
 

@@ -235,7 +235,7 @@ fn fill_tables<H: Handler>(tables: &mut Tables, group: &str) {
     for (operation, command) in tables.operations.iter_mut().zip(requests) {
         operation.cmd = command.raw();
         operation.doit = Some(run::<H>);
-        if command.is_write() {
+        if command.is_privileged() {
             operation.flags = own::GENL_ADMIN_PERM as u8;
         }
         if command.has_dump() {

@@ -66,6 +66,11 @@ pub(crate) fn pid() -> u32 {
     current!().pid() as u32
 }
 
+/// The id of the calling process in the initial PID namespace.
+pub(crate) fn process() -> u32 {
+    current!().group_leader().pid() as u32
+}
+
 /// Whether a signal waits for the calling task.
 pub(crate) fn has_signal() -> bool {
     current!().signal_pending()

@@ -151,7 +151,7 @@ pub struct Lkb<O> {
     pub flags: LockFlags,
     /// Sequence of the value block at the last read or write.
     pub lvb_seq: u32,
-    /// When it was put on its queue, ms, wrapping.
+    /// When it entered its queue or was last granted on the slow path, in ms, wrapping.
     pub since_ms: u32,
     /// The lock's state flags.
     pub state: State,

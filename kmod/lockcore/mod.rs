@@ -15,6 +15,7 @@ pub mod arena;
 pub mod configuration;
 pub mod connection;
 pub mod cork;
+pub mod counters;
 pub mod errno;
 pub mod fault;
 pub mod flags;

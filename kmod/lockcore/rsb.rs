@@ -194,6 +194,11 @@ impl Rsb {
         }
     }
 
+    /// Whether a lock is in the wait or convert queue.
+    pub fn is_contended(&self) -> bool {
+        !self.queue(Queue::Wait).is_empty() || !self.queue(Queue::Convert).is_empty()
+    }
+
     /// Counts a lock in that holds `mode`.
     #[inline(always)]
     pub fn hold(&mut self, mode: Option<Mode>) {

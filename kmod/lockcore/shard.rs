@@ -52,6 +52,7 @@ mod send;
 mod stopped;
 mod sweep;
 mod unlock;
+mod waits;
 
 pub use at_once::{may_end_at_once, PlainRequest};
 pub use effects::{Completion, Conversion, Effects, Received, Refused, Request, Status, Told};
@@ -61,6 +62,7 @@ pub use stopped::Stop;
 pub use sweep::Sweep;
 
 use crate::lockcore::arena::{Arena, Key, LockIndex, ResourceIndex};
+use crate::lockcore::counters::Counters;
 use crate::lockcore::fault::{fault, Fault};
 use crate::lockcore::flags::{HEADQUE, NOORDER};
 use crate::lockcore::lkb::state::LOOKUP_QUEUED;
@@ -163,6 +165,9 @@ pub struct Shard<O> {
     hints: Hints,
     /// Idle resources, longest first.
     idle: List<ResourceIndex>,
+    /// Resources with a waiting or converting lock.
+    contended: List<ResourceIndex>,
+    counters: Counters,
     saved: Saved,
     /// There may be orphans. Without any, who has them purged over and over costs nothing.
     has_orphans: bool,
@@ -195,6 +200,8 @@ impl<O> Shard<O> {
             directory: Directory::new(config.shard_bits)?,
             hints: Hints::new(),
             idle: List::default(),
+            contended: List::default(),
+            counters: Counters::default(),
             saved: Saved::new(),
             has_orphans: false,
             retry_at_ms: None,
@@ -391,6 +398,9 @@ impl<O> Shard<O> {
 
     /// Puts a lock that is in no list into a queue of its resource.
     fn enqueue(&mut self, i: LockIndex, queue: Queue) {
+        if queue != Queue::Grant {
+            self.begin_wait(i);
+        }
         let now_ms = self.now_ms as u32;
         let lock = self.locks.get_mut(i);
         lock.queue = queue;
@@ -429,6 +439,9 @@ impl<O> Shard<O> {
                 rsb.unhold(granted);
                 rsb.queue_mut(queue).remove(&mut self.locks, i);
             }
+        }
+        if matches!(queue, Queue::Wait | Queue::Convert) {
+            self.end_wait(i);
         }
     }
 

@@ -163,6 +163,11 @@ impl ShardCell {
         f(&self.inner.lock().shard)
     }
 
+    /// Like [`ShardCell::look`], for reports that advance the shard's clock.
+    pub(super) fn report<R>(&self, f: impl FnOnce(&mut LocalShard) -> R) -> R {
+        f(&mut self.inner.lock().shard)
+    }
+
     /// Holds callbacks back from now on. Some that were taken out already may be called later.
     pub(super) fn hold_callbacks(&self) {
         self.inner.lock().calls.hold();

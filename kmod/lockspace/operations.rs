@@ -7,7 +7,7 @@
 //! for want of it waits outside and tries again. An operation that a recovery blocks waits at the
 //! gate and tries again: a kernel user for as long as it takes, for it cannot bear an error, a
 //! program until it is killed. A lock id is good only for the lock's owner: the file of a program,
-//! or the kernel as a whole.
+//! or the kernel as a whole. Only a privileged deadlock cancel may name another program's lock.
 
 use core::ffi::c_void;
 
@@ -372,28 +372,22 @@ impl Lockspace {
         })
     }
 
-    /// An unlock or cancel by a program. `is_deadlock`: the completion of the cancel says that a
-    /// deadlock was the reason, and goes to whom the lock's last operation named.
+    /// An unlock or cancel by a program.
     pub(crate) fn unlock_user(
         &self,
         file: &Arc<OpenFile>,
         params: &LockParams<'_>,
         flags: LockFlags,
-        is_deadlock: bool,
     ) -> Result {
         let id = LockId::from_raw(params.lkid);
         self.run(self.shard_of(params.lkid), Wait::Killable, |shard, fx| {
             let owner = file_owner(shard, id, file)?;
             reserve(&owner)?;
-            // A deadlock says nothing but the lock.
-            let has_lvb = !is_deadlock && owner.lvb().is_some();
+            let has_lvb = owner.lvb().is_some();
             let lvb = has_lvb.then_some(&params.lvb[..]);
             let accept = |_: &mut LockOwner| {
                 owner.set(|program| {
-                    program.is_deadlock = is_deadlock;
-                    if is_deadlock {
-                        return;
-                    }
+                    program.is_deadlock = false;
                     if params.user.castparam != 0 {
                         program.pointers.castparam = params.user.castparam;
                     }
@@ -406,6 +400,54 @@ impl Lockspace {
             self.traced(shard, Asked::unlock(id, flags), |shard| {
                 shard.unlock(now_ms(), id, flags, lvb, accept, fx)
             })
+        })
+    }
+
+    /// `DLM_USER_DEADLOCK`. A lock of another file needs CAP_SYS_ADMIN.
+    pub(crate) fn deadlock_user(&self, file: &OpenFile, lkid: u32) -> Result {
+        let (id, index) = (LockId::from_raw(lkid), self.shard_of(lkid));
+        let is_own = |shard: &LocalShard| file_owner(shard, id, file).is_ok();
+        // The check may write an audit record, so it is made only if needed, without the mutex.
+        let is_admin = !self.shards[index].look(is_own) && task::check_admin().is_ok();
+        self.run(index, Wait::Killable, |shard, fx| {
+            if !is_admin && !is_own(shard) {
+                return Err(Refused::NotFound);
+            }
+            self.cancel_deadlocked(shard, id, fx)
+        })
+    }
+
+    /// A deadlock cancel that applies only to the wait that was reported with `stamp`. It does not
+    /// wait for a recovery, which may resolve the deadlock.
+    pub(crate) fn deadlock_stamped(&self, lkid: u32, stamp: u32) -> Result {
+        let id = LockId::from_raw(lkid);
+        let cancelled = self.visit(self.shard_of(lkid), Visitor::Inner, |shard, fx| {
+            if self.is_gone() || self.is_leaving() || shard.is_blocked() {
+                return Err(Refused::Blocked);
+            }
+            if !shard.still_waits(id, stamp) {
+                return Err(Refused::NotFound);
+            }
+            self.cancel_deadlocked(shard, id, fx)
+        });
+        cancelled.map_err(refused)
+    }
+
+    /// Cancels a program's request so that it completes with `EDEADLK`.
+    fn cancel_deadlocked(
+        &self,
+        shard: &mut LocalShard,
+        id: LockId,
+        fx: &mut Fx<'_>,
+    ) -> Result<(), Refused> {
+        let Some(LockOwner::Program(owner)) = shard.owner(id) else {
+            return Err(Refused::NotFound);
+        };
+        let owner = owner.clone();
+        reserve(&owner)?;
+        let accept = |_: &mut LockOwner| owner.set(|program| program.is_deadlock = true);
+        self.traced(shard, Asked::unlock(id, flags::CANCEL), |shard| {
+            shard.unlock(now_ms(), id, flags::CANCEL, None, accept, fx)
         })
     }
 

@@ -10,7 +10,7 @@ doc: |
   the lockspaces role answers join and leave requests, stops and starts
   lockspaces. When the socket of a role closes, all lockspaces are stopped as
   if by ls-stop, and stay stopped; a join that waits fails with EUNATCH. All requests need CAP_NET_ADMIN in the
-  initial network namespace; the get requests do not.
+  initial network namespace; the get requests do not, except waits-get and lock-get.
 
 definitions:
   -
@@ -94,6 +94,16 @@ attribute-sets:
       - {name: link, type: nest, nested-attributes: link, multi-attr: true, doc: "A network on which the node has an address; of a peer the best comes first."}
       - {name: stays, type: u8, doc: "1: the stop is for a change of members, and this node stays one. What it does not share goes on."}
       - {name: waits, type: u64, doc: "Operations that had to wait although this node mastered their resource and nobody else had a lock on it."}
+      - {name: offset, type: u64, doc: "Number of records that were already read."}
+      - {name: lock, type: binary, multi-attr: true, doc: "A lock record; waits.rs has the layout.", checks: {max-len: 128}}
+      - {name: truncated, type: u8, doc: "1: locks were left out."}
+      - {name: lock-id, type: u32, multi-attr: true}
+      - {name: stamp, type: u32, doc: "The stamp of a lock record, which identifies one wait."}
+      - {name: operations, type: u64, multi-attr: true, doc: "Requests, conversions, unlocks and cancels; for each of them local, incoming and outgoing."}
+      - {name: waiters, type: u64, doc: "Local locks in a wait or convert queue."}
+      - {name: oldest-wait-ms, type: u64, doc: "Exact for up to 1024 waiting locks in a shard, and a lower bound above that."}
+      - {name: wait-bucket, type: u64, multi-attr: true, doc: "Finished waits of up to 0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30 and 100 s, and longer ones; not cumulative."}
+      - {name: wait-sum-ms, type: u64, doc: "Total duration of the finished waits."}
   -
     name: member
     attributes:
@@ -238,6 +248,42 @@ operations:
       attribute-set: dlm
       mcgrp: events
       event: {attributes: [node-id, suspicion]}
+    -
+      name: waits-get
+      doc: |
+        The locks on all resources with a waiting or converting lock: at most
+        1024 of a queue and 65536 in all. Offset 0 takes a snapshot for this
+        socket, and other offsets continue it. The last reply has fewer than
+        48 records.
+      attribute-set: dlm
+      flags: [admin-perm]
+      do:
+        request: {attributes: [ls-name, offset]}
+        reply: {attributes: [lock, truncated]}
+    -
+      name: lock-get
+      doc: Up to 48 local locks by id. Ids that name no local lock are skipped.
+      attribute-set: dlm
+      flags: [admin-perm]
+      do:
+        request: {attributes: [ls-name, lock-id]}
+        reply: {attributes: [lock]}
+    -
+      name: lock-deadlock
+      doc: |
+        Cancels the waiting request of a program's local lock, which completes
+        with EDEADLK. Never blocks. ENOENT: no such lock waits with this stamp.
+        EAGAIN: the lockspace is stopped.
+      attribute-set: dlm
+      flags: [admin-perm]
+      do: {request: {attributes: [ls-name, lock-id, stamp]}}
+    -
+      name: counters-get
+      doc: The activity of a lockspace on this node.
+      attribute-set: dlm
+      do:
+        request: {attributes: [ls-name]}
+        reply: {attributes: [operations, waiters, oldest-wait-ms, wait-bucket, wait-sum-ms]}
 
 mcast-groups:
   list:

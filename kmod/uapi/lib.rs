@@ -9,4 +9,4 @@ mod interface;
 #[cfg(feature = "serde")]
 mod serde;
 
-pub use interface::{configfs, device, lock, netlink, node, plock};
+pub use interface::{configfs, device, lock, netlink, node, plock, waits};

@@ -10,3 +10,4 @@ pub mod lock;
 pub mod netlink;
 pub mod node;
 pub mod plock;
+pub mod waits;

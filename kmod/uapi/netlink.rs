@@ -118,6 +118,14 @@ numbers! {
         LsRecoveredNtf = 14 "ls-recovered-ntf",
         /// The module has begun to doubt a peer, or does so no longer.
         PeerNtf = 15 "peer-ntf",
+        /// Lists the locks on the contended resources of a lockspace.
+        WaitsGet = 16 "waits-get",
+        /// Looks up local locks by id.
+        LockGet = 17 "lock-get",
+        /// Fails a program's waiting request with `EDEADLK`.
+        LockDeadlock = 18 "lock-deadlock",
+        /// Reads the counters of a lockspace.
+        CountersGet = 19 "counters-get",
     }
 }
 
@@ -221,6 +229,26 @@ numbers! {
         Stays = 47 "stays",
         /// Operations that had to wait although nobody else had a lock on their resource.
         Waits = 48 "waits",
+        /// The number of records that were already read.
+        Offset = 49 "offset",
+        /// An encoded [`Lock`](super::waits::Lock).
+        Lock = 50 "lock",
+        /// 1 if locks were left out.
+        Truncated = 51 "truncated",
+        /// The id of a local lock.
+        LockId = 52 "lock-id",
+        /// The stamp of a lock record.
+        Stamp = 53 "stamp",
+        /// An operation counter; repeated for each kind and direction.
+        Operations = 54 "operations",
+        /// The number of local locks in a wait or convert queue.
+        Waiters = 55 "waiters",
+        /// The age of the oldest wait, in milliseconds.
+        OldestWaitMs = 56 "oldest-wait-ms",
+        /// A bucket of the wait histogram; repeated.
+        WaitBucket = 57 "wait-bucket",
+        /// The total duration of the finished waits, in milliseconds.
+        WaitSumMs = 58 "wait-sum-ms",
     }
 }
 
@@ -374,6 +402,8 @@ impl Attr {
             | Self::PeerState
             | Self::Suspicion
             | Self::AbiVersion
+            | Self::LockId
+            | Self::Stamp
             | Self::Wire => policy(Kind::U32),
             Self::NodeId | Self::Port => Policy {
                 kind: Kind::U32,
@@ -394,12 +424,19 @@ impl Attr {
             | Self::AuthFailures
             | Self::AckedMs
             | Self::StalledMs
+            | Self::Offset
+            | Self::Operations
+            | Self::Waiters
+            | Self::OldestWaitMs
+            | Self::WaitBucket
+            | Self::WaitSumMs
             | Self::Waits => policy(Kind::U64),
             Self::Up
             | Self::Quorate
             | Self::ReleaseRecover
             | Self::Local
             | Self::Nodir
+            | Self::Truncated
             | Self::Stays => policy(Kind::U8),
             Self::Result | Self::RecoverNodeid => policy(Kind::S32),
             Self::ClusterName => policy(Kind::Text(CLUSTER_NAME_MAX as u16)),
@@ -408,6 +445,7 @@ impl Attr {
             Self::Address => policy(Kind::Bytes(ADDRESS_MAX as u16)),
             Self::Key => policy(Kind::Bytes(KEY_LEN as u16)),
             Self::LastWord => policy(Kind::Bytes(LAST_WORD_MAX as u16)),
+            Self::Lock => policy(Kind::Bytes(super::waits::RECORD_LEN as u16)),
             Self::Member | Self::Slot => policy(Kind::Member),
             Self::Link => policy(Kind::Link),
             Self::Pad => policy(Kind::Pad),
@@ -449,15 +487,24 @@ impl Command {
             | Self::QuorumSet
             | Self::LsStop
             | Self::LsStart
+            | Self::LockDeadlock
             | Self::LsAnswer => true,
             Self::LsGet
             | Self::NodeGet
             | Self::StatusGet
+            | Self::WaitsGet
+            | Self::LockGet
+            | Self::CountersGet
             | Self::LsJoinNtf
             | Self::LsLeaveNtf
             | Self::LsRecoveredNtf
             | Self::PeerNtf => false,
         }
+    }
+
+    /// Whether the request needs CAP_NET_ADMIN: it is a write, or reveals resources and processes.
+    pub const fn is_privileged(self) -> bool {
+        self.is_write() || matches!(self, Self::WaitsGet | Self::LockGet)
     }
 
     /// Whether all entries can be asked for at once.

@@ -32,6 +32,7 @@ _Static_assert(sizeof(struct dlm_lock_result) == 72, "result");
 #define NAME_MAX_LEN 64
 #define LENGTH_MAX 300
 #define RESULT_LIMIT_MS 10000
+#define NOBODY 65534
 
 static int passed, failed;
 
@@ -199,7 +200,9 @@ static void foreign_ids(int fd, int other)
 		check(refused(fd, buffer, REQUEST, ENOENT), "forced unlock of a foreign id", id, i);
 		r = fresh(buffer, DLM_USER_DEADLOCK);
 		r->i.lock.lkid = id;
+		check(seteuid(NOBODY) == 0, "dropping privileges", 0, 0);
 		check(refused(fd, buffer, REQUEST, ENOENT), "deadlock of a foreign id", id, i);
+		check(seteuid(0) == 0, "regaining privileges", 0, 0);
 		r = lock_request(buffer, "", 3, DLM_LKF_CONVERT);
 		r->i.lock.lkid = id;
 		check(refused(fd, buffer, REQUEST, ENOENT), "conversion of a foreign id", id, i);
@@ -340,6 +343,12 @@ static void deadlock_works(const char *device)
 	check(out.user_lksb == (void *)3 && out.user_astaddr == (void *)1 &&
 		      out.user_astparam == (void *)2,
 	      "with the pointers of the request", (long)out.user_lksb, (long)out.user_astparam);
+	lock_request(buffer, "devfuzz-dead", 5, 0);
+	id = write(fd, buffer, REQUEST + 12);
+	fresh(buffer, DLM_USER_DEADLOCK)->i.lock.lkid = id;
+	check(write(other, buffer, REQUEST) == 0, "privileged deadlock of a foreign id", id, 0);
+	check(result(fd, &out) == 0 && out.lksb.sb_status == -EDEADLK, "completes on its own file",
+	      out.lksb.sb_status, 0);
 	close(fd);
 	close(other);
 }

@@ -262,11 +262,16 @@ impl Client {
         self.channel.ask(operation, self.family, packet, flags)
     }
 
-    fn act(&mut self, operation: &str, command: Command, all: Attributes) -> Result<(), Error> {
+    pub(crate) fn act(
+        &mut self,
+        operation: &str,
+        command: Command,
+        all: Attributes,
+    ) -> Result<(), Error> {
         self.ask(operation, command, all, NLM_F_ACK).map(|_| ())
     }
 
-    fn get<T>(
+    pub(crate) fn get<T>(
         &mut self,
         operation: &str,
         command: Command,
@@ -301,7 +306,7 @@ fn with_links(all: Attributes, links: &[Link]) -> Attributes {
     })
 }
 
-fn lockspace_name(lockspace: &str) -> Result<&str, Error> {
+pub(crate) fn lockspace_name(lockspace: &str) -> Result<&str, Error> {
     name("lockspace name", lockspace)
 }
 

@@ -202,6 +202,10 @@ fn event(packet: &Packet) -> Result<Option<Event>, DecodeError> {
             | Command::LsAnswer
             | Command::LsGet
             | Command::NodeGet
+            | Command::WaitsGet
+            | Command::LockGet
+            | Command::LockDeadlock
+            | Command::CountersGet
             | Command::StatusGet,
         ) => return Ok(None),
     }))

@@ -101,7 +101,7 @@ fn commands_are_those_of_the_spec() {
         let needs_rights = operation["flags"]
             .as_sequence()
             .is_some_and(|flags| flags.iter().any(|flag| flag == "admin-perm"));
-        assert_eq!(command.is_write(), needs_rights, "{name}");
+        assert_eq!(command.is_privileged(), needs_rights, "{name}");
         assert_eq!(command.has_dump(), !operation["dump"].is_null(), "{name}");
         assert_eq!(
             command.is_notification(),

@@ -14,6 +14,7 @@
 
 use super::Shard;
 use crate::lockcore::arena::Key;
+use crate::lockcore::counters::{Direction, Operation};
 use crate::lockcore::flags::{
     LockFlags, SharedFlags, StatusFlags, CANCEL, CONVDEADLK, CONVERT, EXPEDITE, IVVALBLK, QUECVT,
     SHARED_USER, VALBLK,
@@ -151,6 +152,7 @@ impl<O> Shard<O> {
         if rsb.is(rsb_state::IDLE) {
             self.wake(r);
         }
+        self.counters.count(Operation::Request, Direction::Local);
         Ok(self.id_of(i))
     }
 
@@ -171,6 +173,7 @@ impl<O> Shard<O> {
         if !rsb.is_quiet(own) || !rsb.admits(mode, lock.granted) {
             return None;
         }
+        self.counters.count(Operation::Convert, Direction::Local);
         rsb.unhold(lock.granted);
         rsb.hold(Some(mode));
         rsb.set(rsb_state::UNORDERED, false);
@@ -212,6 +215,7 @@ impl<O> Shard<O> {
         let is_last = rsb.locks == 0;
         let links = lock.links;
         rsb.queue_mut(Queue::Grant).unlink(&mut self.locks, links);
+        self.counters.count(Operation::Unlock, Direction::Local);
         self.locks.free(i);
         if is_last {
             self.retire(r);

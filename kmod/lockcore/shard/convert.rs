@@ -9,6 +9,7 @@ use super::effects::check_request;
 use super::grant::Outcome;
 use super::{Conversion, Effects, Refused, Shard, Status};
 use crate::lockcore::arena::LockIndex;
+use crate::lockcore::counters::Operation;
 use crate::lockcore::flags::{StatusFlags, CONVERT, QUECVT, VALBLK};
 use crate::lockcore::lkb::state::WANTS_BLOCKING;
 use crate::lockcore::lkb::{LockId, Queue, Waiting};
@@ -82,6 +83,7 @@ impl<O> Shard<O> {
         lock.pid = args.pid;
         lock.requested = Some(mode);
         lock.set(WANTS_BLOCKING, args.wants_blocking);
+        self.count(Operation::Convert, i);
         self.start_convert(i, fx);
         Ok(())
     }

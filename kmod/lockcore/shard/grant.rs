@@ -8,6 +8,7 @@
 
 use super::{Effects, Shard, Status};
 use crate::lockcore::arena::{LockIndex, ResourceIndex};
+use crate::lockcore::counters::Operation;
 use crate::lockcore::fault::{fault, Fault};
 use crate::lockcore::flags::{
     LockFlags, ALTCW, ALTPR, CONVDEADLK, EXPEDITE, HEADQUE, NODLCKWT, NOORDER, NOQUEUE,
@@ -159,7 +160,7 @@ impl<O> Shard<O> {
     }
 
     /// Whether a conversion and another one wait for each other.
-    fn is_deadlocked(&self, i: LockIndex) -> bool {
+    pub(super) fn is_deadlocked(&self, i: LockIndex) -> bool {
         let lock = self.lock(i);
         let queue = self.resource(lock.resource).queue(Queue::Convert);
         let blocks = |held: Option<Mode>, wanted: Option<Mode>| match (held, wanted) {
@@ -183,17 +184,21 @@ impl<O> Shard<O> {
         self.lvb_at_grant(i, carried);
         let requested = self.lock(i).requested;
         self.set_granted(i, requested);
-        let lock = self.lock_mut(i);
+        let lock = self.locks.get_mut(i);
         lock.requested = None;
         lock.highest_bast = Mode::Nl;
         lock.set(GAVE_UP_MODE, false);
-        if lock.queue != Queue::Grant {
+        if lock.queue == Queue::Grant {
+            // Deadlock detection must see that a holder converted down and up again.
+            lock.since_ms = self.now_ms as u32;
+        } else {
             self.requeue(i, Queue::Grant);
         }
     }
 
     /// Decides a new request.
     pub(super) fn decide_request(&mut self, i: LockIndex) -> Outcome {
+        self.count(Operation::Request, i);
         if self.judge(i, Stage::Submitted) == Verdict::Yes {
             self.grant(i, &[]);
             return Outcome::Granted;

@@ -26,8 +26,20 @@ impl<O> Shard<O> {
             return Err("resources count more or fewer locks than there are");
         }
         let mut walk = self.locks.walk();
-        while let Some((i, _)) = walk.next(&self.locks) {
+        let (mut waiting, mut local) = (0, 0);
+        while let Some((i, lock)) = walk.next(&self.locks) {
             self.check_lock(i)?;
+            if matches!(lock.queue, Queue::Wait | Queue::Convert) {
+                waiting += 1;
+                local += u64::from(!lock.is_master_copy());
+            }
+        }
+        let mut listed = self.contended.iter(&self.resources);
+        if waiting != self.waiters().count() || listed.any(|(_, rsb)| !rsb.is_contended()) {
+            return Err("the list of contended resources does not match the queues");
+        }
+        if local != self.counters.waiters {
+            return Err("the count of waiters does not match the queues");
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use super::grant::Outcome;
 use super::send::{send_error, send_lookup_reply};
 use super::{Effects, Gate, Received, Refused, Shard, Status};
 use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
+use crate::lockcore::counters::Operation;
 use crate::lockcore::errno::{EBADR, EBUSY, EINVAL, ENOENT, ENOTBLK};
 use crate::lockcore::fault::{fault, Fault};
 use crate::lockcore::flags::{
@@ -251,6 +252,7 @@ impl<O> Shard<O> {
             // The owner has it already: it can neither wait nor be refused.
             lock.flags.set(NOQUEUE, false);
         }
+        self.count(Operation::Convert, i);
         let outcome = self.decide_convert(i, m.extra, fx);
         if answers {
             self.send_reply(i, kind, outcome.result(), fx);
@@ -278,6 +280,7 @@ impl<O> Shard<O> {
         let lock = self.lock_mut(i);
         lock.flags = m.exflags;
         lock.sb_flags = StatusFlags::NONE;
+        self.count(Operation::Unlock, i);
         // An owner has not written under a mode that it did not know it held.
         let knew = writes_at_unlock(m.grmode);
         self.lvb_at_unlock(i, if knew { m.extra } else { &[] });
@@ -302,6 +305,7 @@ impl<O> Shard<O> {
             Ok(i) => i,
             Err(received) => return received,
         };
+        self.count(Operation::Cancel, i);
         if !self.is_cancellable(i) {
             self.send_reply(i, kind, 0, fx);
             return Received::Done;

@@ -11,6 +11,7 @@ use super::grant::alternative;
 use super::receive::same_kind;
 use super::{Effects, Received, Shard, Status};
 use crate::lockcore::arena::{LockIndex, ResourceIndex};
+use crate::lockcore::counters::{Direction, Operation};
 use crate::lockcore::errno::{EBADR, EINPROGRESS, ENOENT, ENOTBLK};
 use crate::lockcore::flags::{FORCEUNLOCK, SBF_ALTMODE, SBF_DEMOTED};
 use crate::lockcore::lkb::state::{BOUNCED, OVERLAP_CANCEL, OVERLAP_UNLOCK, RESEND};
@@ -111,6 +112,9 @@ impl<O> Shard<O> {
             if let Err(received) = self.record_confirmed(r, from) {
                 return received;
             }
+        }
+        if taken || m.result == AGAIN {
+            self.counters.count(Operation::Request, Direction::Out);
         }
         self.lock_mut(i).set(RESEND, false);
         match m.result {

@@ -11,6 +11,7 @@
 
 use super::{Completion, Effects, Refused, Shard, Status, Told};
 use crate::lockcore::arena::LockIndex;
+use crate::lockcore::counters::Operation;
 use crate::lockcore::flags::{LockFlags, StatusFlags, CANCEL, FORCEUNLOCK, UNLOCK_ALLOWED, VALBLK};
 use crate::lockcore::lkb::state::{
     GAVE_UP_MODE, LOOKUP_QUEUED, OVERLAP_CANCEL, OVERLAP_UNLOCK, RESEND, RETRY,
@@ -97,11 +98,13 @@ impl<O> Shard<O> {
         }
         if bits.has(CANCEL) {
             self.accept(i, accept, fx);
+            self.count(Operation::Cancel, i);
             self.cancel_by(plan, i, fx);
             return Ok(());
         }
         self.take_unlock_flags(i, bits, lvb)?;
         self.accept(i, accept, fx);
+        self.count(Operation::Unlock, i);
         self.unlock_by(plan, i, fx);
         Ok(())
     }

@@ -5,6 +5,7 @@ use dlm_uapi::netlink::Attr;
 use dlm_uapi::netlink::MemberAttr;
 use dlm_uapi::netlink::attributes::Attributes;
 use dlm_uapi::netlink::attributes::Writer;
+use dlm_uapi::waits::Lock;
 
 /// Levels of nesting that are looked into.
 const DEPTH: u32 = 4;
@@ -15,6 +16,9 @@ const DEPTH: u32 = 4;
 /// A fault was found.
 pub fn run(data: &[u8]) {
     look(Attributes::new(data), data, DEPTH);
+    if let Some(lock) = Lock::decode(data) {
+        assert_eq!(Lock::decode(&lock.encode()), Some(lock));
+    }
     let list = Attributes::new(data);
     for attr in [Attr::LsName, Attr::NodeId, Attr::Member, Attr::Address] {
         let _ = list.find(attr);

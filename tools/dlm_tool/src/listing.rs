@@ -8,9 +8,9 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use anyhow::bail;
+use dlm_waits::debugfs;
 
 use crate::Common;
-use crate::debug;
 use crate::json;
 use crate::locks;
 use crate::no_lockspace;
@@ -51,10 +51,10 @@ pub(crate) fn lockdebug(
     ) -> anyhow::Result<T> {
         parse(&String::from_utf8_lossy(&bytes)).with_context(|| path.display().to_string())
     }
-    let all = debug::Lockspace {
-        resources: parsed(listing(common, name, "_all")?, debug::resources)?,
-        idle: parsed(listing(common, name, "_toss")?, debug::idle)?,
-        waiters: parsed(listing(common, name, "_waiters")?, debug::waiters)?,
+    let all = debugfs::Lockspace {
+        resources: parsed(listing(common, name, "_all")?, debugfs::resources)?,
+        idle: parsed(listing(common, name, "_toss")?, debugfs::idle)?,
+        waiters: parsed(listing(common, name, "_waiters")?, debugfs::waiters)?,
         waits: waits(name),
     };
     if common.json {

@@ -11,6 +11,7 @@
 
 use anyhow::Context;
 use anyhow::bail;
+use dlm_waits::debugfs::Mode;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -45,34 +46,6 @@ pub(crate) struct Lock {
     /// As the kernel wrote it.
     #[serde(skip)]
     pub(crate) raw: Vec<u8>,
-}
-
-/// A lock mode, shown by its name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "String")]
-pub(crate) struct Mode(pub(crate) i32);
-
-impl Mode {
-    const NONE: Self = Self(-1);
-
-    pub(crate) fn name(self) -> &'static str {
-        match self.0 {
-            -1 => "IV",
-            0 => "NL",
-            1 => "CR",
-            2 => "CW",
-            3 => "PR",
-            4 => "PW",
-            5 => "EX",
-            _ => "??",
-        }
-    }
-}
-
-impl Serialize for Mode {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.name())
-    }
 }
 
 impl Lock {

@@ -7,7 +7,6 @@
 //! join or leave.
 
 mod control;
-mod debug;
 mod listing;
 mod locks;
 mod render;
@@ -239,7 +238,7 @@ const SCHEMAS: &schema::Schemas = &[
     ("dump", schema::of::<Vec<String>>),
     ("join", schema::of::<results::Joined>),
     ("leave", schema::of::<results::Left>),
-    ("lockdebug", schema::of::<debug::Lockspace>),
+    ("lockdebug", schema::of::<dlm_waits::debugfs::Lockspace>),
     ("lockdump", schema::of::<Vec<locks::Lock>>),
     ("log_plock", schema::of::<Vec<String>>),
     ("ls", schema::of::<Vec<Lockspace>>),

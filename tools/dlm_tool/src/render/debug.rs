@@ -4,11 +4,11 @@
 use std::io::Result;
 use std::io::Write;
 
-use crate::debug::Lock;
-use crate::debug::Lockspace;
-use crate::debug::Name;
-use crate::debug::Queue;
-use crate::debug::Resource;
+use dlm_waits::debugfs::Lock;
+use dlm_waits::debugfs::Lockspace;
+use dlm_waits::debugfs::Name;
+use dlm_waits::debugfs::Queue;
+use dlm_waits::debugfs::Resource;
 
 /// Bytes of a value block on one line.
 const LVB_LINE: usize = 16;

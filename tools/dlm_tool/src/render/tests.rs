@@ -153,11 +153,11 @@ fn locks_are_shown_as_under_review() {
 
 #[test]
 fn all_of_a_lockspace_is_shown_as_under_review() {
-    use crate::debug;
-    let all = debug::Lockspace {
-        resources: debug::resources(include_str!("../../fixtures/web_all")).unwrap(),
-        idle: debug::idle(include_str!("../../fixtures/web_toss")).unwrap(),
-        waiters: debug::waiters(include_str!("../../fixtures/web_waiters")).unwrap(),
+    use dlm_waits::debugfs;
+    let all = debugfs::Lockspace {
+        resources: debugfs::resources(include_str!("../../fixtures/web_all")).unwrap(),
+        idle: debugfs::idle(include_str!("../../fixtures/web_toss")).unwrap(),
+        waiters: debugfs::waiters(include_str!("../../fixtures/web_waiters")).unwrap(),
         waits: Some(3),
     };
     let short = Detail::default();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! All that the kernel shows of a lockspace in debugfs, for `dlm_tool lockdebug`.
+//! All that the kernel shows of a lockspace in debugfs.
 //!
 //! Each list has a heading, but the last. Numbers of locks and flags are hex. A name is `str` and
 //! the text, or `hex` and its bytes:
@@ -19,10 +19,7 @@ use std::str::FromStr;
 
 use anyhow::Context;
 use anyhow::bail;
-use schemars::JsonSchema;
 use serde::Serialize;
-
-use crate::locks::Mode;
 
 /// Values before the name of a resource.
 const HEAD: usize = 9;
@@ -31,67 +28,104 @@ const HEAD: usize = 9;
 const LOCK: usize = 17;
 
 /// A lockspace as this node knows it.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) struct Lockspace {
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Lockspace {
     /// Resources in use.
-    pub(crate) resources: Vec<Resource>,
+    pub resources: Vec<Resource>,
     /// Resources without locks.
-    pub(crate) idle: Vec<Idle>,
+    pub idle: Vec<Idle>,
     /// Operations that wait for a reply from another node.
-    pub(crate) waiters: Vec<Waiter>,
+    pub waiters: Vec<Waiter>,
     /// Operations that waited for the stopped lockspace to restart although no other node had a
     /// lock on their resource; null with the in-tree module.
-    pub(crate) waits: Option<u64>,
+    pub waits: Option<u64>,
 }
 
 /// Name of a resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) struct Name {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Name {
     /// Length of the resource name in bytes.
-    pub(crate) length: usize,
+    pub length: usize,
     /// Name of the resource; bytes that are not text are replaced.
-    pub(crate) name: String,
+    pub name: String,
     /// The name in hex, unless it is plain text.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) name_hex: Option<String>,
+    pub name_hex: Option<String>,
 }
 
 /// A resource in use.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) struct Resource {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Resource {
+    /// Name of the resource.
     #[serde(flatten)]
-    pub(crate) name: Name,
+    pub name: Name,
     /// The master node: 0 for this node, -1 during the directory lookup.
-    pub(crate) master: i32,
+    pub master: i32,
     /// The lock whose request is looking up the master; 0 if there is none.
-    pub(crate) first_lock: u32,
+    pub first_lock: u32,
     /// Internal flags.
-    pub(crate) flags: u32,
+    pub flags: u32,
     /// 1 while the resource is on recovery's list of mastered resources.
-    pub(crate) root: u32,
+    pub root: u32,
     /// 1 while the resource is being recovered.
-    pub(crate) recover: u32,
+    pub recover: u32,
     /// Number of locks that recovery has yet to send to the master.
-    pub(crate) recover_locks: u32,
+    pub recover_locks: u32,
     /// The lock value block, if the resource has one.
-    pub(crate) lvb: Option<Lvb>,
+    pub lvb: Option<Lvb>,
     /// The resource's locks, ordered by queue.
-    pub(crate) locks: Vec<Lock>,
+    pub locks: Vec<Lock>,
 }
 
 /// A lock value block.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) struct Lvb {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Lvb {
     /// Sequence number: how often the block was written.
-    pub(crate) seq: u32,
+    pub seq: u32,
     /// The contents in hex.
-    pub(crate) hex: String,
+    pub hex: String,
+}
+
+/// A lock mode, shown by its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemars", schemars(with = "String"))]
+pub struct Mode(pub i32);
+
+impl Mode {
+    /// No mode.
+    pub const NONE: Self = Self(-1);
+
+    /// The usual abbreviation.
+    pub fn name(self) -> &'static str {
+        match self.0 {
+            -1 => "IV",
+            0 => "NL",
+            1 => "CR",
+            2 => "CW",
+            3 => "PR",
+            4 => "PW",
+            5 => "EX",
+            _ => "??",
+        }
+    }
+}
+
+impl Serialize for Mode {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
 }
 
 /// Where a lock is queued.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Queue {
+pub enum Queue {
     /// It has its mode.
     Granted,
     /// It has a mode and waits for another one.
@@ -103,67 +137,71 @@ pub(crate) enum Queue {
 }
 
 /// A lock that the queried node owns or masters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) struct Lock {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Lock {
     /// Id of the lock on this node.
-    pub(crate) id: u32,
+    pub id: u32,
     /// The remote node: the owner for a master copy, the master for a local lock; 0 if there is
     /// none.
-    pub(crate) node: i32,
+    pub node: i32,
     /// Id of the lock on the remote node.
-    pub(crate) remote_id: u32,
+    pub remote_id: u32,
     /// Id of the requesting process.
-    pub(crate) pid: u32,
+    pub pid: u32,
     /// Flags of the last request.
-    pub(crate) exflags: u32,
+    pub exflags: u32,
     /// Internal flags.
-    pub(crate) flags: u32,
+    pub flags: u32,
     /// The queue that the lock is on; null while its request is in flight.
-    pub(crate) queue: Queue,
+    pub queue: Queue,
     /// The granted mode; IV if there is none.
-    pub(crate) granted: Mode,
+    pub granted: Mode,
     /// The most recently requested mode.
-    pub(crate) requested: Mode,
+    pub requested: Mode,
     /// The highest mode for which the lock received a blocking callback.
-    pub(crate) blocking: Mode,
+    pub blocking: Mode,
     /// Whether the lock waits for the master lookup.
-    pub(crate) lookup: bool,
+    pub lookup: bool,
     /// Type of the message whose reply the lock waits for; 0 if there is none.
-    pub(crate) waits_for: u32,
+    pub waits_for: u32,
     /// When it was queued, nanoseconds of the monotonic clock.
-    pub(crate) time_ns: u64,
+    pub time_ns: u64,
     /// Time of the last blocking callback, in nanoseconds of the monotonic clock.
-    pub(crate) blocked_ns: u64,
+    pub blocked_ns: u64,
 }
 
 /// A resource without locks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) struct Idle {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Idle {
+    /// Name of the resource.
     #[serde(flatten)]
-    pub(crate) name: Name,
+    pub name: Name,
     /// The master node.
-    pub(crate) master: i32,
+    pub master: i32,
     /// The directory node.
-    pub(crate) directory: i32,
+    pub directory: i32,
     /// Id of this node.
-    pub(crate) this_node: i32,
+    pub this_node: i32,
 }
 
 /// An operation that waits for a reply.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) struct Waiter {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Waiter {
     /// Id of the lock on this node.
-    pub(crate) lock: u32,
+    pub lock: u32,
     /// Type of the message whose reply the operation waits for.
-    pub(crate) waits_for: u32,
+    pub waits_for: u32,
     /// The node that must reply.
-    pub(crate) node: i32,
+    pub node: i32,
     /// Name of the resource.
-    pub(crate) name: String,
+    pub name: String,
 }
 
 /// Resources in use, from `LOCKSPACE_all`.
-pub(crate) fn resources(text: &str) -> anyhow::Result<Vec<Resource>> {
+pub fn resources(text: &str) -> anyhow::Result<Vec<Resource>> {
     let mut all: Vec<Resource> = Vec::new();
     for (number, line) in text.lines().enumerate() {
         let context = || format!("line {}", number + 1);
@@ -186,7 +224,7 @@ pub(crate) fn resources(text: &str) -> anyhow::Result<Vec<Resource>> {
 }
 
 /// Resources without locks, from `LOCKSPACE_toss`.
-pub(crate) fn idle(text: &str) -> anyhow::Result<Vec<Idle>> {
+pub fn idle(text: &str) -> anyhow::Result<Vec<Idle>> {
     let lines = text.lines().enumerate();
     let lines = lines.filter(|(_, line)| line.starts_with("rsb ") && !is_heading(line));
     let all = lines.map(|(number, line)| {
@@ -202,7 +240,7 @@ pub(crate) fn idle(text: &str) -> anyhow::Result<Vec<Idle>> {
 }
 
 /// Operations that wait for an answer, from `LOCKSPACE_waiters`.
-pub(crate) fn waiters(text: &str) -> anyhow::Result<Vec<Waiter>> {
+pub fn waiters(text: &str) -> anyhow::Result<Vec<Waiter>> {
     let mut all: Vec<Waiter> = Vec::new();
     for line in text.lines() {
         match (waiter(line), all.last_mut()) {
@@ -336,7 +374,7 @@ mod tests {
 
     use super::*;
 
-    const ALL: &str = include_str!("../fixtures/web_all");
+    const ALL: &str = include_str!("../../../tools/dlm_tool/fixtures/web_all");
 
     #[test]
     fn damaged_lists_are_errors_that_name_the_line() {

@@ -61,6 +61,8 @@ use crate::report;
 use crate::settings::DaemonError;
 use crate::settings::Settings;
 use crate::settings::Sockets;
+use crate::waits;
+use crate::waits::Waits;
 use crate::workers::Done;
 use crate::workers::Job;
 use crate::workers::NodesJob;
@@ -101,6 +103,7 @@ pub(crate) struct Daemon {
     /// Requests of libdlmcontrol's clients; closed until the daemon listens for them.
     run_requests: mpsc::Receiver<runs::Request>,
     lvm: Lvm,
+    waits: Waits,
     /// With the way to cmand.
     locks: Arc<Mutex<Locks>>,
     /// When the POSIX locks want to be looked at.
@@ -143,7 +146,14 @@ impl Daemon {
     ) -> Result<Self, DaemonError> {
         let server = Server::bind(&sockets.own)?;
         let chosen = choice::choose(&settings.identity, settings.load)?;
-        Self::with_kernel(settings, sockets, log, server, chosen).await
+        let mut daemon = Self::with_kernel(settings, sockets, log, server, chosen).await?;
+        daemon.waits.start(waits::Local {
+            node: daemon.settings.node,
+            sockets: sockets.clone(),
+            locks: Arc::downgrade(&daemon.locks),
+            begun: daemon.begun,
+        });
+        Ok(daemon)
     }
 
     /// The same with a backend that was chosen.
@@ -200,6 +210,7 @@ impl Daemon {
             history: History::new(&settings.nodes),
             run_requests: mpsc::channel(1).1,
             lvm: Lvm::new(settings.lvm.clone()),
+            waits: Waits::new(server.replier()),
             settings,
             server,
             cmand,
@@ -348,12 +359,24 @@ impl Daemon {
                 id,
                 request,
             }) => {
-                let allowed = match request.is_public() {
-                    true => Ok(()),
-                    false => peer.require_privileged(),
-                };
+                if !request.is_public()
+                    && let Err(refusal) = peer.require_privileged()
+                {
+                    self.server.reply::<Reply>(client, id, Err(refusal));
+                    return Ok(());
+                }
                 let locks = self.locks.lock().await;
-                let reply = allowed.map(|()| match request {
+                let reply = match request {
+                    Request::Blockers => {
+                        self.waits.ask(waits::Asker {
+                            client,
+                            id,
+                            is_privileged: peer.is_privileged(),
+                            public_names: self.settings.public_names,
+                            names: Arc::clone(&self.settings.names),
+                        });
+                        return Ok(());
+                    }
                     Request::Status => Reply::Status(Box::new(self.status())),
                     Request::Lockspaces => Reply::Lockspaces(self.lockspaces()),
                     Request::Dump => Reply::Dump(self.log.dump()),
@@ -361,8 +384,8 @@ impl Daemon {
                         Reply::Plocks(locks.plocks.list(&lockspace, skip))
                     }
                     Request::PlockLog => Reply::Dump(locks.plocks.log(self.now())),
-                });
-                self.server.reply(client, id, reply);
+                };
+                self.server.reply(client, id, Ok(reply));
                 Ok(())
             }
             Next::Client(Input::Gone { .. }) | Next::Terminate => Ok(()),
@@ -845,6 +868,7 @@ impl Daemon {
             Ok(left) => left?,
             Err(_) => tracing::warn!("cmand did not confirm the leave in time; exiting anyway"),
         }
+        self.waits.stop().await;
         // A task that has asked for a lockspace meanwhile would wait for ever.
         while let Some(event) = self.events.take()? {
             if let KernelEvent::Join { name, .. } = event {

@@ -274,7 +274,9 @@ impl Daemon {
     fn lockspaces(&self) -> Result<Vec<Lockspace>, CallError> {
         match self.ask(&Request::Lockspaces)? {
             Reply::Lockspaces(all) => Ok(all),
-            Reply::Status(_) | Reply::Dump(_) | Reply::Plocks(_) => Ok(Vec::new()),
+            Reply::Status(_) | Reply::Dump(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
+                Ok(Vec::new())
+            }
         }
     }
 
@@ -285,7 +287,9 @@ impl Daemon {
                 None => text,
                 Some(surplus) => text[text.ceil_char_boundary(surplus)..].to_owned(),
             }),
-            Reply::Status(_) | Reply::Lockspaces(_) | Reply::Plocks(_) => Ok(String::new()),
+            Reply::Status(_) | Reply::Lockspaces(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
+                Ok(String::new())
+            }
         }
     }
 
@@ -348,7 +352,9 @@ impl Daemon {
                     let nodes: Vec<Vec<u8>> = nodes.map(node_state).collect();
                     [daemon_state(&status), nodes.concat()].concat()
                 }
-                Reply::Lockspaces(_) | Reply::Dump(_) | Reply::Plocks(_) => Vec::new(),
+                Reply::Lockspaces(_) | Reply::Dump(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
+                    Vec::new()
+                }
             },
             _ => Vec::new(),
         })

@@ -9,6 +9,7 @@
 //! - `kernel`: the backends for Conclave's module (netlink) and the in-tree module (configfs).
 //! - `workers`: threads for the kernel calls that can block.
 //! - `plock`: the plock device, through which file systems request POSIX locks.
+//! - `waits`: the cluster-wide report of who blocks whom.
 //! - `libdlmcontrol`, `lvm`: the stock daemon's sockets, for lvmlockd and the stock `dlm_tool`.
 
 mod daemon;
@@ -21,6 +22,7 @@ mod lvm;
 mod plock;
 mod report;
 mod settings;
+mod waits;
 mod workers;
 
 use std::path::PathBuf;

@@ -24,6 +24,7 @@ use dlm_controld_core::plock::desk::Desk;
 use dlm_controld_core::plock::desk::Effect;
 use dlm_controld_core::plock::desk::Matching;
 use dlm_controld_core::plock::desk::Record;
+use dlm_controld_core::waits::PosixWait;
 
 use device::Device;
 use history::History;
@@ -188,6 +189,11 @@ impl Plocks {
             locks,
             more,
         })
+    }
+
+    /// See [`Desk::waits`].
+    pub(crate) fn waits(&self, name: &str, now: Instant, limit: usize) -> (Vec<PosixWait>, usize) {
+        self.desk.waits(name, now, limit)
     }
 
     /// The last requests and answers, one a line.

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The daemon's settings, and the errors that end it.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_rt::client::CallError;
@@ -21,7 +23,7 @@ use crate::kernel::Identity;
 use crate::kernel::KernelError;
 
 /// Where the daemons listen.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Sockets {
     pub(crate) own: PathBuf,
     pub(crate) cmand: PathBuf,
@@ -35,6 +37,9 @@ pub(crate) struct Settings {
     pub(crate) file: PathBuf,
     pub(crate) node: NodeId,
     pub(crate) nodes: Vec<NodeId>,
+    pub(crate) names: Arc<BTreeMap<NodeId, String>>,
+    /// Whether unprivileged users see process names and paths.
+    pub(crate) public_names: bool,
     pub(crate) identity: Identity,
     /// Load a module when none is loaded.
     pub(crate) load: bool,
@@ -74,6 +79,8 @@ impl Settings {
             nodir: config.dlm.nodir.clone(),
             node: NodeId(node),
             nodes: config.nodes.iter().map(|node| NodeId(node.id)).collect(),
+            names: names(config),
+            public_names: config.dlm.public_names,
             identity: Identity {
                 cluster: config.cluster.name.clone(),
                 node,
@@ -88,7 +95,7 @@ impl Settings {
         })
     }
 
-    /// Reads the nodes, the detection time and the settings for POSIX locks from the file again.
+    /// Reads the nodes, the detection time, `public_names` and the settings for POSIX locks again.
     /// The other settings do not change while the daemon runs.
     ///
     /// # Errors
@@ -96,11 +103,22 @@ impl Settings {
     pub(crate) fn reload(&mut self) -> Result<(), String> {
         let config = config::load(&self.file).map_err(|error| error.to_string())?;
         self.nodes = config.nodes.iter().map(|node| NodeId(node.id)).collect();
+        self.names = names(&config);
+        self.public_names = config.dlm.public_names;
         self.detection_ms = config.cluster.detection_ms;
         self.identity.addresses.learn(addresses(&config));
         self.plock = plock_settings(self.node, &config.dlm);
         Ok(())
     }
+}
+
+fn names(config: &Config) -> Arc<BTreeMap<NodeId, String>> {
+    let nodes = config.nodes.iter();
+    Arc::new(
+        nodes
+            .map(|node| (NodeId(node.id), node.name.clone()))
+            .collect(),
+    )
 }
 
 fn addresses(config: &Config) -> impl Iterator<Item = (u32, IpAddr)> {

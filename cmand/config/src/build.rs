@@ -665,6 +665,7 @@ fn fence(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Fence {
 fn dlm(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Dlm {
     let mut dlm = Dlm {
         log_debug: false,
+        public_names: false,
         enable_plock: true,
         plock_ownership: false,
         plock_rate_limit: 0,
@@ -676,6 +677,8 @@ fn dlm(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Dlm {
     if let Some(mut section) = root.table("dlm", "[dlm]", mistakes) {
         let log_debug = section.optional::<bool>("log_debug", mistakes);
         dlm.log_debug = log_debug.is_some_and(|yes| yes.value);
+        let public_names = section.optional::<bool>("public_names", mistakes);
+        dlm.public_names = public_names.is_some_and(|yes| yes.value);
         let enable_plock = section.optional::<bool>("enable_plock", mistakes);
         dlm.enable_plock = enable_plock.is_none_or(|yes| yes.value);
         let ownership = section.optional::<bool>("plock_ownership", mistakes);

@@ -112,6 +112,7 @@ impl Changes {
         // Without `..`, so that a new key is not forgotten here.
         let Dlm {
             log_debug,
+            public_names,
             enable_plock,
             plock_ownership,
             plock_rate_limit,
@@ -121,6 +122,7 @@ impl Changes {
             ref nodir,
         } = *new;
         self.note("log_debug", old.log_debug != log_debug, Some(LOG_DEBUG));
+        self.note("public_names", old.public_names != public_names, None);
         let is_other = old.enable_plock != enable_plock;
         self.note("enable_plock", is_other, Some(ENABLE_PLOCK));
         let is_other = old.plock_ownership != plock_ownership;
@@ -298,6 +300,7 @@ mod tests {
             ("enable_plock", "false", Some(ENABLE_PLOCK)),
             ("plock_ownership", "true", Some(OWNERSHIP)),
             ("plock_rate_limit", "7", None),
+            ("public_names", "true", None),
             ("drop_resources_time_ms", "700", None),
             ("drop_resources_count", "7", None),
             ("drop_resources_age_ms", "700", None),

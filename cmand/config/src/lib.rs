@@ -257,6 +257,8 @@ pub struct Fence {
 pub struct Dlm {
     /// Let the kernel module log more.
     pub log_debug: bool,
+    /// Show process names and paths in wait reports to unprivileged users.
+    pub public_names: bool,
     /// Keep POSIX locks; otherwise programs that want one get `ENOSYS`.
     pub enable_plock: bool,
     /// Let a node keep the POSIX locks of a file alone that it is the first to lock.

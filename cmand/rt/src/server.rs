@@ -242,27 +242,22 @@ impl<Q: DeserializeOwned + Send + 'static> Server<Q> {
 impl<Q> Server<Q> {
     /// Answers a request. A client that is gone meanwhile gets nothing.
     pub fn reply<R: Serialize>(&self, client: ClientId, id: u64, reply: Result<R, Refusal>) {
-        self.send(client, &ServerFrame::<R, ()>::Reply { id, reply });
+        send(
+            &self.clients,
+            client,
+            &ServerFrame::<R, ()>::Reply { id, reply },
+        );
     }
 
     /// Tells a client what happened.
     pub fn event<E: Serialize>(&self, client: ClientId, event: E) {
-        self.send(client, &ServerFrame::<(), E>::Event(event));
+        send(&self.clients, client, &ServerFrame::<(), E>::Event(event));
     }
 
-    fn send<R: Serialize, E: Serialize>(&self, client: ClientId, what: &ServerFrame<R, E>) {
-        let bytes = match frame::encode(what, frame::REPLY_LIMIT) {
-            Ok(bytes) => bytes,
-            Err(error) => {
-                tracing::error!(
-                    %client,
-                    %error,
-                    "cannot encode a message; disconnecting the client"
-                );
-                return self.close(client);
-            }
-        };
-        queue(&mut locked(&self.clients), client, bytes);
+    /// A handle with which another thread can answer requests.
+    #[must_use]
+    pub fn replier(&self) -> Replier {
+        Replier(self.clients.clone())
     }
 
     /// Records the encoding that a client has asked for.
@@ -304,6 +299,35 @@ impl<Q> Server<Q> {
         };
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
     }
+}
+
+/// Answers requests from another thread, which also does the encoding.
+#[derive(Debug, Clone)]
+pub struct Replier(Clients);
+
+impl Replier {
+    /// Like [`Server::reply`]. Nothing is encoded for a client that is gone.
+    pub fn reply<R: Serialize>(&self, client: ClientId, id: u64, reply: Result<R, Refusal>) {
+        if locked(&self.0).contains_key(&client) {
+            send(&self.0, client, &ServerFrame::<R, ()>::Reply { id, reply });
+        }
+    }
+}
+
+fn send<R: Serialize, E: Serialize>(clients: &Clients, client: ClientId, what: &ServerFrame<R, E>) {
+    let bytes = match frame::encode(what, frame::REPLY_LIMIT) {
+        Ok(bytes) => bytes,
+        Err(error) => {
+            tracing::error!(
+                %client,
+                %error,
+                "cannot encode a message; disconnecting the client"
+            );
+            locked(clients).remove(&client);
+            return;
+        }
+    };
+    queue(&mut locked(clients), client, bytes);
 }
 
 /// Queues bytes for a client, or disconnects it if there is no room for them.

@@ -59,8 +59,10 @@ pub struct Source {
 pub struct Summary {
     /// Name of the lockspace.
     pub name: String,
-    /// Number of waits that were found. The report may list only the oldest of them.
+    /// Number of waits that were found.
     pub waiting: usize,
+    /// How many of them were left out to limit the size of the report.
+    pub omitted: usize,
     /// Age of the oldest wait in milliseconds; 0 if there is none.
     pub oldest_ms: u64,
     /// Why locking is suspended, such as a recovery that waits for fencing; null if it is not.

@@ -43,6 +43,9 @@ pub enum Request {
     },
     /// The last requests of the kernel for POSIX locks and their answers.
     PlockLog,
+    /// The waiting lock requests of the whole cluster. Anybody may ask. Allow
+    /// [`blockers::TIMEOUT`] for the reply, which later replies can overtake.
+    Blockers,
 }
 
 impl Request {
@@ -50,7 +53,7 @@ impl Request {
     #[must_use]
     pub fn is_public(&self) -> bool {
         match self {
-            Self::Status | Self::Lockspaces => true,
+            Self::Status | Self::Lockspaces | Self::Blockers => true,
             Self::Dump | Self::Plocks { .. } | Self::PlockLog => false,
         }
     }
@@ -68,6 +71,8 @@ pub enum Reply {
     Dump(String),
     /// To [`Request::Plocks`]; none: this node has no such lockspace.
     Plocks(Option<Plocks>),
+    /// To [`Request::Blockers`].
+    Blockers(Box<blockers::Blockers>),
 }
 
 /// POSIX locks of a lockspace, by file.

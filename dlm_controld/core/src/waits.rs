@@ -115,3 +115,31 @@ impl Lock {
         (self.node, self.id) == (other.node, other.id)
     }
 }
+
+/// A POSIX lock or a request for one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PosixLock {
+    /// The owner's node.
+    pub node: NodeId,
+    /// The process that requested it.
+    pub pid: u32,
+    /// Whether it is a write lock.
+    pub exclusive: bool,
+}
+
+/// An unanswered request for a POSIX lock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PosixWait {
+    /// Inode number of the file.
+    pub inode: u64,
+    /// First byte of the range.
+    pub start: u64,
+    /// Last byte of the range.
+    pub end: u64,
+    /// The request.
+    pub request: PosixLock,
+    /// How long it has waited, in milliseconds.
+    pub age_ms: u64,
+    /// The first few conflicting locks; none while another node owns the file's lock state.
+    pub holders: Vec<PosixLock>,
+}

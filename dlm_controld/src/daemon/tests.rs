@@ -180,6 +180,8 @@ fn settings() -> Settings {
         file: PathBuf::new(),
         node: NodeId(1),
         nodes: vec![NodeId(1), NodeId(2)],
+        names: Arc::default(),
+        public_names: false,
         identity: Identity {
             cluster: "alpha".into(),
             node: 1,

@@ -254,7 +254,7 @@ pub fn waiters(text: &str) -> anyhow::Result<Vec<Waiter>> {
 }
 
 /// The first line of a list can begin like a resource.
-fn is_heading(line: &str) -> bool {
+pub(crate) fn is_heading(line: &str) -> bool {
     line.starts_with("version ") || line.starts_with("rsb ptr ")
 }
 
@@ -273,7 +273,7 @@ fn last(all: &mut [Resource]) -> anyhow::Result<&mut Resource> {
         .context("no resource line precedes this line")
 }
 
-fn resource(line: &str) -> anyhow::Result<Resource> {
+pub(crate) fn resource(line: &str) -> anyhow::Result<Resource> {
     let (fields, name) = head(line)?;
     Ok(Resource {
         name,
@@ -327,7 +327,7 @@ fn lvb(line: &str) -> anyhow::Result<Lvb> {
     })
 }
 
-fn lock(line: &str) -> anyhow::Result<Lock> {
+pub(crate) fn lock(line: &str) -> anyhow::Result<Lock> {
     let fields: Vec<&str> = line.split(' ').collect();
     if fields.len() < LOCK {
         bail!("the lock has {} fields, expected {LOCK}", fields.len());

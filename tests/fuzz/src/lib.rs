@@ -20,6 +20,7 @@ pub mod metadata;
 pub mod netlink;
 pub mod packets;
 pub mod pill_disk;
+pub mod waits;
 pub mod witness;
 
 use std::sync::OnceLock;
@@ -36,7 +37,7 @@ pub struct Target {
 }
 
 /// All targets, by which tests and tools find them.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 13] = [
     Target {
         name: "groupd_requests",
         run: groupd_requests::run,
@@ -66,6 +67,11 @@ pub const TARGETS: [Target; 12] = [
         name: "packets",
         run: packets::run,
         seeds: packets::seeds,
+    },
+    Target {
+        name: "waits",
+        run: waits::run,
+        seeds: waits::seeds,
     },
     Target {
         name: "witness",

@@ -6,6 +6,7 @@
 //! exit statuses are those of the stock tool: 0 for success, 1 for failure, and 255 for a failed
 //! join or leave.
 
+mod blockers;
 mod control;
 mod listing;
 mod locks;
@@ -34,6 +35,7 @@ use dlm_controld_client::CALL_TIMEOUT;
 use dlm_controld_client::Lockspace;
 use dlm_controld_client::Reply;
 use dlm_controld_client::Request;
+use dlm_controld_client::blockers::Blockers;
 
 use crate::control::Control;
 use crate::render::Detail;
@@ -62,7 +64,7 @@ const GONE: &cluster_cli::Gone = &[
     ("joinleave", "use `dlm_tool join`, then `dlm_tool leave`"),
     (
         "deadlock_check",
-        "there is no on-demand deadlock search; `dlm_tool lockdebug` shows waiting locks",
+        "`dlm_tool blockers` shows waiting locks and possible deadlocks",
     ),
     ("run", "use ssh to run commands on other nodes"),
     ("run_start", "use ssh to run commands on other nodes"),
@@ -111,7 +113,12 @@ impl Common {
     }
 
     fn ask(&self, request: &Request) -> anyhow::Result<Reply> {
-        let limit = self.limit().unwrap_or(CALL_TIMEOUT);
+        let limit = self
+            .limit()
+            .unwrap_or(match matches!(request, Request::Blockers) {
+                true => dlm_controld_client::blockers::TIMEOUT,
+                false => CALL_TIMEOUT,
+            });
         Ok(dlm_controld_client::call_within(
             &self.socket,
             limit,
@@ -163,6 +170,11 @@ enum Command {
     },
     /// Show the state of dlm_controld, the nodes and the DLM connections
     Status,
+    /// Show who blocks whom in the whole cluster
+    Blockers {
+        /// Show only the waits in this lockspace, and those that they depend on
+        name: Option<String>,
+    },
     /// Print the daemon's debug log
     Dump,
     /// Print the JSON schema of a command's output
@@ -235,6 +247,7 @@ fn parse_mode(text: &str) -> Result<u32, String> {
 }
 
 const SCHEMAS: &schema::Schemas = &[
+    ("blockers", schema::of::<Blockers>),
     ("dump", schema::of::<Vec<String>>),
     ("join", schema::of::<results::Joined>),
     ("leave", schema::of::<results::Left>),
@@ -257,6 +270,12 @@ fn run(options: &Options) -> anyhow::Result<u8> {
     match &options.command {
         Command::Ls { name, nodes } => ls(out, common, name.as_deref(), *nodes)?,
         Command::Status => status(out, common)?,
+        Command::Blockers { name } => {
+            let Reply::Blockers(report) = common.ask(&Request::Blockers)? else {
+                bail!(WRONG_REPLY)
+            };
+            blockers::print(out, *report, name.as_deref(), common.json)?;
+        }
         Command::Dump => dump(out, common, &Request::Dump)?,
         Command::LogPlock => dump(out, common, &Request::PlockLog)?,
         Command::Plocks { name } => plocks(out, common, name)?,
@@ -289,7 +308,7 @@ fn dump(out: &mut impl Write, common: &Common, request: &Request) -> anyhow::Res
             json(out, &lines)
         }
         Reply::Dump(text) => Ok(out.write_all(text.as_bytes())?),
-        Reply::Status(_) | Reply::Lockspaces(_) | Reply::Plocks(_) => {
+        Reply::Status(_) | Reply::Lockspaces(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
             bail!(WRONG_REPLY)
         }
     }
@@ -305,7 +324,7 @@ fn plocks(out: &mut impl Write, common: &Common, name: &str) -> anyhow::Result<(
         let found = match common.ask(&request)? {
             Reply::Plocks(Some(found)) => found,
             Reply::Plocks(None) => return no_lockspace(name),
-            Reply::Status(_) | Reply::Lockspaces(_) | Reply::Dump(_) => {
+            Reply::Status(_) | Reply::Lockspaces(_) | Reply::Dump(_) | Reply::Blockers(_) => {
                 bail!(WRONG_REPLY)
             }
         };
@@ -336,7 +355,7 @@ fn ls(
 ) -> anyhow::Result<()> {
     let mut all = match common.ask(&Request::Lockspaces)? {
         Reply::Lockspaces(all) => all,
-        Reply::Status(_) | Reply::Dump(_) | Reply::Plocks(_) => {
+        Reply::Status(_) | Reply::Dump(_) | Reply::Plocks(_) | Reply::Blockers(_) => {
             bail!(WRONG_REPLY)
         }
     };
@@ -362,7 +381,7 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
     let peers = peers();
     let status = match (common.ask(&Request::Status), steered_otherwise()) {
         (Ok(Reply::Status(status)), _) => status,
-        (Ok(Reply::Lockspaces(_) | Reply::Dump(_) | Reply::Plocks(_)), _) => {
+        (Ok(Reply::Lockspaces(_) | Reply::Dump(_) | Reply::Plocks(_) | Reply::Blockers(_)), _) => {
             bail!(WRONG_REPLY)
         }
         (Err(_), Some(module)) => return status_of_module(out, common, &module, &peers),

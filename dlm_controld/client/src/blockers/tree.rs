@@ -85,14 +85,15 @@ impl Blockers {
                 push(0, LineKind::Warning, &format!("{}: {problem}", node.name));
             }
         }
-        for Summary { name, waiting, .. } in &self.lockspaces {
-            let listed = self
-                .waits
-                .iter()
-                .filter(|wait| wait.lockspace == *name)
-                .count();
-            if listed < *waiting {
-                let text = format!("lockspace {name}: {listed} of {waiting} waits are shown");
+        for Summary {
+            name,
+            waiting,
+            omitted,
+            ..
+        } in &self.lockspaces
+        {
+            if *omitted > 0 {
+                let text = format!("lockspace {name}: {omitted} of {waiting} waits are not shown");
                 push(0, LineKind::Warning, &text);
             }
         }

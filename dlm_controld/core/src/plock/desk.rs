@@ -26,9 +26,11 @@ use super::Config;
 use super::Effect as Said;
 use super::Listed;
 use super::Notice;
+use super::Operation;
 use super::Plocks;
 use crate::GROUP_PREFIX;
 use crate::global_id;
+use crate::waits::PosixWait;
 use crate::wire::CANCELS_RECALLED;
 
 use answers::Answers;
@@ -143,7 +145,7 @@ impl Desk {
             (_, None) => EEXIST,
             (None, Some(_)) => EINVAL,
             (Some(request), Some(space)) => {
-                space.answers.expect(ticket, record);
+                space.answers.expect(now, ticket, record);
                 let mut said = Vec::new();
                 space.core.handle_request(now, request, &mut said);
                 return self.carry_out(id, said, fx);
@@ -153,7 +155,7 @@ impl Desk {
         match self.spaces.get_mut(&id) {
             // In its place behind those that are not answered yet.
             Some(space) => {
-                space.answers.expect(ticket, record);
+                space.answers.expect(now, ticket, record);
                 write(space.answers.answer(ticket, Some(answer)), fx);
             }
             None if record.wants_answer() => fx.push(Effect::Write(answer)),
@@ -234,6 +236,22 @@ impl Desk {
     #[must_use]
     pub fn report(&self, name: &str) -> Option<Vec<Listed>> {
         self.lockspace(name).map(Plocks::report)
+    }
+
+    /// This node's oldest undecided lock requests in a lockspace, and the number beyond `limit`.
+    #[must_use]
+    pub fn waits(&self, name: &str, now: Instant, limit: usize) -> (Vec<PosixWait>, usize) {
+        let Some(space) = self.spaces.get(&global_id(name)) else {
+            return (Vec::new(), 0);
+        };
+        let mut requests = space.answers.undecided().filter_map(|(record, since)| {
+            let request = record.request(0, self.config.kernel_cancels)?;
+            let is_lock = matches!(request.operation, Operation::Lock { .. });
+            is_lock.then_some((request, now.0.saturating_sub(since.0)))
+        });
+        let listed = requests.by_ref().take(limit);
+        let listed = listed.map(|(request, age_ms)| space.core.describe_wait(request, age_ms));
+        (listed.collect(), requests.count())
     }
 
     /// The lockspace with this global id.

@@ -88,12 +88,16 @@ impl File {
 
     /// The first lock, by its place in the file, that stands in the way of a request.
     pub(crate) fn conflict(&self, asked: &Asked) -> Option<Conflict> {
+        self.conflicts(asked).min_by_key(|held| held.range.start)
+    }
+
+    /// Each other owner's first lock that conflicts with a request.
+    pub(crate) fn conflicts(&self, asked: &Asked) -> impl Iterator<Item = Conflict> {
         let (own, range) = (asked.owner(), asked.request.range);
         let exclusive = asked.is_exclusive();
-        let others = self.held.iter().filter(|(owner, _)| **owner != own);
+        let others = self.held.iter().filter(move |(owner, _)| **owner != own);
         others
-            .filter_map(|(owner, ranges)| Some((owner, ranges.conflict(range, exclusive)?)))
-            .min_by_key(|(_, held)| held.range.start)
+            .filter_map(move |(owner, ranges)| Some((owner, ranges.conflict(range, exclusive)?)))
             .map(|(owner, held)| Conflict {
                 owner: *owner,
                 pid: held.pid,

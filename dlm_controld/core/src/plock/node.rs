@@ -33,6 +33,7 @@ use super::wire;
 use super::wire::Entry;
 use super::wire::Event;
 use super::wire::Message;
+use crate::waits::PosixWait;
 
 /// How one node takes part in the POSIX locks of a lockspace.
 #[derive(Debug, Clone, Copy)]
@@ -338,6 +339,13 @@ impl Plocks {
             Listed::Lock { number, .. } | Listed::Cached { number, .. } => *number,
         });
         listed
+    }
+
+    /// A request of this node, with the locks that conflict with it.
+    pub(super) fn describe_wait(&self, request: Request, age_ms: u64) -> PosixWait {
+        let (node, number) = (self.config.node, request.number);
+        let file = self.private.file(number).or(self.state.table.file(number));
+        report::wait(&Asked { node, request }, file, age_ms)
     }
 
     fn take_turn(&mut self, now: Instant, turn: Turn<Event, Vec<Entry>>, fx: &mut Vec<Effect>) {

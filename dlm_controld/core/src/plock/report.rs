@@ -7,6 +7,11 @@ use super::Owner;
 use super::Range;
 use super::file::Asked;
 use super::file::File;
+use crate::waits::PosixLock;
+use crate::waits::PosixWait;
+
+/// Most conflicting locks that are reported for a request.
+const CONFLICT_LIMIT: usize = 16;
 
 /// Where a lock stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,5 +80,23 @@ pub(crate) fn request(asked: &Asked, standing: Standing, keeper: Option<NodeId>)
         range: asked.request.range,
         standing,
         keeper,
+    }
+}
+
+pub(crate) fn wait(asked: &Asked, file: Option<&File>, age_ms: u64) -> PosixWait {
+    let lock = |node, pid, exclusive| PosixLock {
+        node,
+        pid,
+        exclusive,
+    };
+    let conflicts = file.into_iter().flat_map(|file| file.conflicts(asked));
+    let holders = conflicts.map(|held| lock(held.owner.node, held.pid, held.exclusive));
+    PosixWait {
+        inode: asked.request.number,
+        start: asked.request.range.start,
+        end: asked.request.range.end,
+        request: lock(asked.node, asked.request.pid, asked.is_exclusive()),
+        age_ms,
+        holders: holders.take(CONFLICT_LIMIT).collect(),
     }
 }

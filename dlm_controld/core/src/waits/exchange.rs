@@ -302,3 +302,104 @@ impl Exchange {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
+    const NOW: Instant = Instant(0);
+
+    fn group() -> [Exchange; 3] {
+        NODES.map(|node| {
+            let mut exchange = Exchange::new(node, 0);
+            exchange.handle_group(NOW, &NODES, &mut Vec::new());
+            exchange
+        })
+    }
+
+    /// Node 0 asks, and the running nodes echo the question. Returns the result, if there is one.
+    fn echo(running: &mut [Exchange], question: &[u8]) -> Option<Answers> {
+        let mut fx = vec![Vec::new(); running.len()];
+        running[0].ask(NOW, &NODES.into(), question.to_vec(), &mut fx[0]);
+        for at in (0..running.len()).cycle().take(1000) {
+            let sends = fx[at].iter().filter(|one| matches!(one, Effect::Send(_)));
+            assert!(sends.count() <= 1, "one fragment in flight");
+            match fx[at].pop() {
+                Some(Effect::Send(payload)) => {
+                    for (node, fx) in running.iter_mut().zip(&mut fx) {
+                        node.handle_message(NOW, NODES[at], &payload, fx);
+                    }
+                }
+                Some(Effect::Question(round, data)) => {
+                    running[at].answer(NOW, round, data, &mut fx[at])
+                }
+                Some(Effect::Done(_, answers)) => return Some(answers),
+                None => {}
+            }
+        }
+        None
+    }
+
+    #[test]
+    fn interleaved_messages_arrive_whole_up_to_the_limit() {
+        for length in [0, FRAGMENT, FRAGMENT + 1, MESSAGE_LIMIT] {
+            let data: Vec<u8> = (0..251).cycle().take(length).collect();
+            let answers = echo(&mut group(), &data).unwrap();
+            assert!(answers.received == NODES.map(|node| (node, data.clone())).into());
+        }
+        assert_eq!(echo(&mut group(), &vec![0; MESSAGE_LIMIT + 1]), None);
+    }
+
+    #[test]
+    fn a_silent_node_is_named_at_the_deadline_or_when_it_leaves() {
+        for leaves in [false, true] {
+            let (mut nodes, mut fx) = (group(), Vec::new());
+            assert_eq!(echo(&mut nodes[..2], b"q"), None);
+            let deadline = nodes[0].next_timeout().unwrap();
+            match leaves {
+                true => nodes[0].handle_group(NOW, &NODES[..2], &mut fx),
+                false => nodes[0].handle_timeout(deadline, &mut fx),
+            }
+            let [Effect::Done(_, answers)] = &fx[..] else {
+                panic!("{fx:?}")
+            };
+            assert_eq!(
+                (answers.received.len(), &answers.silent),
+                (2, &[NODES[2]].into())
+            );
+        }
+    }
+
+    #[test]
+    fn a_message_with_a_missing_fragment_is_dropped() {
+        let ([mut node, ..], mut fx) = (group(), Vec::new());
+        for index in [0, 2, 1, 2, 0, 1, 2] {
+            assert_eq!(fx, []);
+            let fragment = [
+                1,
+                index,
+                3,
+                1,
+                0,
+                0,
+                0,
+                9,
+                0,
+                0,
+                0,
+                0,
+                0,
+                0,
+                0,
+                b'a' + index,
+            ];
+            node.handle_message(NOW, NODES[1], &fragment, &mut fx);
+        }
+        let round = Round {
+            asker: NODES[1],
+            number: 9,
+        };
+        assert_eq!(fx, [Effect::Question(round, b"abc".to_vec())]);
+    }
+}

@@ -8,6 +8,8 @@
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 
+use cmand_view::Instant;
+
 use super::Record;
 
 /// How the kernel finds the request of an answer, if that may not wait.
@@ -27,8 +29,8 @@ type Key = (u64, u64, u8);
 #[derive(Debug)]
 pub(crate) struct Answers {
     matching: Matching,
-    /// Requests by ticket, until they are answered.
-    asked: BTreeMap<u64, Record>,
+    /// Requests by ticket with their arrival time, until they are answered.
+    asked: BTreeMap<u64, (Record, Instant)>,
     /// Those whose answers have an order, with the answers that came too early.
     in_order: BTreeMap<Key, VecDeque<(u64, Option<Record>)>>,
 }
@@ -53,8 +55,8 @@ impl Answers {
     }
 
     /// A request was read that will be answered.
-    pub(crate) fn expect(&mut self, ticket: u64, record: Record) {
-        self.asked.insert(ticket, record);
+    pub(crate) fn expect(&mut self, now: Instant, ticket: u64, record: Record) {
+        self.asked.insert(ticket, (record, now));
         if record.wants_answer() && !record.may_wait() {
             let queue = self.in_order.entry(self.key(&record)).or_default();
             queue.push_back((ticket, None));
@@ -63,12 +65,17 @@ impl Answers {
 
     /// The request of a ticket.
     pub(crate) fn asked(&self, ticket: u64) -> Option<Record> {
-        self.asked.get(&ticket).copied()
+        self.asked.get(&ticket).map(|(record, _)| *record)
+    }
+
+    /// The undecided requests with their arrival time, oldest first.
+    pub(crate) fn undecided(&self) -> impl Iterator<Item = &(Record, Instant)> {
+        self.asked.values()
     }
 
     /// A request is decided, with this answer or without one. Returns what may be written now.
     pub(crate) fn answer(&mut self, ticket: u64, answer: Option<Record>) -> Vec<Record> {
-        let Some(record) = self.asked.remove(&ticket) else {
+        let Some((record, _)) = self.asked.remove(&ticket) else {
             return vec![];
         };
         if !record.wants_answer() {
@@ -97,7 +104,7 @@ impl Answers {
 
     /// Nothing will be decided any more: answers everything with this result.
     pub(crate) fn give_up(&mut self, result: i32) -> Vec<Record> {
-        let asked: Vec<(u64, Record)> = self.asked.iter().map(|(t, r)| (*t, *r)).collect();
+        let asked: Vec<(u64, Record)> = self.asked.iter().map(|(t, r)| (*t, r.0)).collect();
         let answers = asked.into_iter();
         answers
             .flat_map(|(ticket, record)| self.answer(ticket, Some(record.answered(result))))
@@ -134,7 +141,7 @@ mod tests {
             ];
             let all = all.map(|fields| Record::decode(&fields.encode()).unwrap());
             for (ticket, record) in (0..).zip(all) {
-                answers.expect(ticket, record);
+                answers.expect(Instant(0), ticket, record);
             }
             let written = [1, 2, 3, 0].map(|ticket: u64| {
                 let record = all[usize::try_from(ticket).unwrap()];

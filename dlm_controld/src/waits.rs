@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The service behind `dlm_tool blockers`.
+//!
+//! It has its own threads and its own connection to cmand. The daemon's loop only hands requests
+//! over, so a read that is slow, hangs or panics does not delay recovery.
+//!
+//! - `askers`: shares rounds among clients, and paces them.
+//! - `gather`: the rounds of one report.
+//! - `peers`: the connection to the other nodes.
+//! - `readers`: the threads that answer questions, from `local` and `details`.
+
+mod askers;
+mod details;
+mod files;
+mod gather;
+mod local;
+mod peers;
+mod readers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_rt::client::Refusal;
+use cluster_rt::client::RefusalKind;
+use cluster_rt::server::Replier;
+use dlm_controld_client::Reply;
+use tokio::sync::mpsc;
+use tokio::sync::oneshot;
+
+pub(crate) use askers::Asker;
+pub(crate) use local::Local;
+
+/// How long the daemon's exit waits for the service to leave its group.
+const LEAVE_LIMIT: Duration = Duration::from_secs(2);
+
+/// The daemon's handle on the service.
+pub(crate) struct Waits {
+    replier: Replier,
+    running: Option<Running>,
+}
+
+struct Running {
+    askers: mpsc::UnboundedSender<Asker>,
+    /// Dropped to make the service leave.
+    stop: oneshot::Sender<()>,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Waits {
+    /// Refuses requests until it is started.
+    pub(crate) fn new(replier: Replier) -> Self {
+        Self {
+            replier,
+            running: None,
+        }
+    }
+
+    /// Starts the threads. The daemon continues if that fails.
+    pub(crate) fn start(&mut self, local: Local) {
+        match spawn(Arc::new(local), self.replier.clone()) {
+            Ok(running) => self.running = Some(running),
+            Err(error) => tracing::error!(%error, "cannot start the wait report service"),
+        }
+    }
+
+    /// Has a client's request answered. Never blocks.
+    pub(crate) fn ask(&self, asker: Asker) {
+        let (client, id) = (asker.client, asker.id);
+        if self
+            .running
+            .as_ref()
+            .is_none_or(|running| running.askers.send(asker).is_err())
+        {
+            let text = "the wait report service has failed; see the log of dlm_controld";
+            let refusal = Refusal::new(RefusalKind::Busy, text.to_owned());
+            self.replier.reply::<Reply>(client, id, Err(refusal));
+        }
+    }
+
+    /// Leaves the group, which would otherwise keep cmand from leaving the cluster.
+    pub(crate) async fn stop(&mut self) {
+        if let Some(Running { stop, ended, .. }) = self.running.take() {
+            drop(stop);
+            // After a timeout, the exit of the process ends the membership.
+            let _ = tokio::time::timeout(LEAVE_LIMIT, ended).await;
+        }
+    }
+}
+
+fn spawn(local: Arc<Local>, replier: Replier) -> std::io::Result<Running> {
+    let (askers, requests) = mpsc::unbounded_channel();
+    let ((stop, stopped), (end, ended)) = (oneshot::channel(), oneshot::channel());
+    let readers = readers::Readers::start(&local)?;
+    let serve = async move || {
+        let _end = end;
+        let (peers, link) = peers::new(local.node, readers);
+        let gather = async |names| gather::gather(&local, &peers, names).await;
+        let clients = async {
+            askers::serve(requests, gather, |asker, reply| {
+                replier.reply(asker.client, asker.id, Ok(reply));
+            })
+            .await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = link.run(&local.sockets.cmand, stopped) => {}
+            () = clients => {}
+        }
+    };
+    let run = move || match tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    {
+        Ok(runtime) => runtime.block_on(serve()),
+        Err(error) => tracing::error!(%error, "cannot start the wait report service"),
+    };
+    std::thread::Builder::new()
+        .name("waits".to_owned())
+        .spawn(run)?;
+    Ok(Running {
+        askers,
+        stop,
+        ended,
+    })
+}

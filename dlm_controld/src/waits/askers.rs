@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Shares reports among clients, so that many cost the cluster no more than one.
+//!
+//! A privileged client gets a report that was collected after its request. Unprivileged clients are
+//! answered together, once a second at most, and get the last report again if that was expensive.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_rt::server::ClientId;
+use dlm_controld_client::Reply;
+use dlm_controld_client::blockers::Blockers;
+use dlm_controld_core::NodeId;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::Instant;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A report is reused for this multiple of the processor time that it cost all nodes together.
+const REUSE_FACTOR: u32 = 10;
+const REUSE_LIMIT: Duration = Duration::from_secs(60);
+
+pub(super) type Names = Arc<BTreeMap<NodeId, String>>;
+
+/// A client's request, with the configuration that was active when it arrived.
+pub(crate) struct Asker {
+    pub(crate) client: ClientId,
+    pub(crate) id: u64,
+    pub(crate) is_privileged: bool,
+    pub(crate) public_names: bool,
+    pub(crate) names: Names,
+}
+
+/// Answers requests until their channel closes. `gather` returns a report and its cost.
+pub(super) async fn serve(
+    mut requests: UnboundedReceiver<Asker>,
+    gather: impl AsyncFn(Names) -> (Blockers, Duration),
+    reply: impl Fn(&Asker, &Reply),
+) {
+    let mut last = Blockers::default();
+    let [mut collected, mut expires, mut next_turn] = [Instant::now(); 3];
+    while let Some(first) = requests.recv().await {
+        let names = Arc::clone(&first.names);
+        let mut askers = vec![first];
+        while askers.last().is_some_and(|asker| !asker.is_privileged)
+            && let Ok(Some(asker)) = tokio::time::timeout_at(next_turn, requests.recv()).await
+        {
+            askers.push(asker);
+        }
+        askers.extend(std::iter::from_fn(|| requests.try_recv().ok()));
+        next_turn = Instant::now() + INTERVAL;
+        if askers.iter().any(|asker| asker.is_privileged) || Instant::now() >= expires {
+            let cost;
+            (last, cost) = gather(names).await;
+            collected = Instant::now();
+            expires = collected + cost.saturating_mul(REUSE_FACTOR).min(REUSE_LIMIT);
+        } else {
+            last.cached_ms = u64::try_from(collected.elapsed().as_millis()).unwrap_or(u64::MAX);
+        }
+        let mut redacted = last.clone();
+        redacted.redact();
+        let [full, redacted] = [last.clone(), redacted].map(|one| Reply::Blockers(Box::new(one)));
+        for asker in askers {
+            let sees_names = asker.is_privileged || asker.public_names;
+            reply(&asker, if sees_names { &full } else { &redacted });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use tokio::sync::mpsc::unbounded_channel;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_privileged_clients_repeat_an_expensive_round_or_see_names_by_default() {
+        let ((ask, requests), (reply, mut replies)) = (unbounded_channel(), unbounded_channel());
+        let rounds = Cell::new(0);
+        let gather = async |_| {
+            rounds.set(rounds.get() + 1);
+            (Blockers::default(), REUSE_LIMIT)
+        };
+        let service = serve(requests, gather, |_, answer| {
+            let is_redacted = matches!(answer, Reply::Blockers(report) if report.redacted);
+            reply.send((rounds.get(), is_redacted)).unwrap();
+        });
+        let clients = async move {
+            for (is_privileged, public_names, expected) in [
+                (false, false, (1, true)),
+                (false, true, (1, false)),
+                (true, false, (2, false)),
+            ] {
+                for id in 0..30 {
+                    let (client, names) = (ClientId(id), Names::default());
+                    ask.send(Asker {
+                        client,
+                        id,
+                        is_privileged,
+                        public_names,
+                        names,
+                    })
+                    .unwrap();
+                }
+                for _ in 0..30 {
+                    assert_eq!(replies.recv().await, Some(expected));
+                }
+            }
+        };
+        tokio::join!(service, clients);
+    }
+}

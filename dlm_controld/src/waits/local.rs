@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Reads this node's lockspace states, waiting locks and fencing progress. All calls block.
+
+use std::collections::BTreeMap;
+use std::sync::Weak;
+use std::time::Duration;
+use std::time::Instant;
+
+use dlm_controld_client::Lockspace;
+use dlm_controld_client::Reply;
+use dlm_controld_client::Request;
+use dlm_controld_client::Status;
+use dlm_controld_client::Wait;
+use dlm_controld_core::NodeId;
+use dlm_controld_core::waits::Resource;
+use dlm_waits::report::NodeReport;
+use dlm_waits::report::Space;
+use dlm_waits::report::WAIT_LIMIT;
+use dlm_waits::scan;
+use nix::time::ClockId;
+use tokio::sync::Mutex;
+
+use super::files::Lines;
+use super::files::share;
+use crate::plock::reader::Locks;
+use crate::plock::reader::since;
+use crate::settings::Sockets;
+
+/// How long a local daemon may take to answer.
+const CALL_LIMIT: Duration = Duration::from_secs(1);
+
+/// The sources on this node.
+pub(crate) struct Local {
+    pub(crate) node: NodeId,
+    pub(crate) sockets: Sockets,
+    pub(crate) locks: Weak<Mutex<Locks>>,
+    /// The zero of the POSIX locks' clock.
+    pub(crate) begun: Instant,
+}
+
+impl Local {
+    /// The daemon's status, and its lockspaces without their locks.
+    pub(super) fn overview(&self) -> Result<(Box<Status>, BTreeMap<String, Space>), String> {
+        let ask = |request| {
+            dlm_controld_client::call_within(&self.sockets.own, CALL_LIMIT, &request)
+                .map_err(|error| error.to_string())
+        };
+        let replies = (ask(Request::Status)?, ask(Request::Lockspaces)?);
+        let (Reply::Status(status), Reply::Lockspaces(all)) = replies else {
+            return Err("unexpected reply from dlm_controld".to_owned());
+        };
+        let spaces = all
+            .into_iter()
+            .map(|one| space(one, status.quorate))
+            .collect();
+        Ok((status, spaces))
+    }
+
+    /// The answer in the first round.
+    pub(super) fn report(&self, deadline: Instant) -> NodeReport {
+        let mut report = NodeReport::default();
+        match self.overview() {
+            Ok((_, lockspaces)) => report.lockspaces = lockspaces,
+            Err(error) => report.problems.push(error),
+        }
+        for (left, (name, space)) in report.lockspaces.iter_mut().enumerate().rev() {
+            // A read would compete with a running recovery for the kernel's locks.
+            if space.members.contains(&self.node) && space.stall != Some(Wait::None) {
+                let read = self.contended(name, share(deadline, left + 1), &mut space.resources);
+                report.problems.extend(read.err());
+            }
+            if let Some(locks) = self.locks.upgrade() {
+                let plocks = &locks.blocking_lock().plocks;
+                (space.posix, space.omitted) = plocks.waits(name, since(self.begun), WAIT_LIMIT);
+            }
+            space.trim(self.node, WAIT_LIMIT);
+        }
+        report
+    }
+
+    fn contended(
+        &self,
+        lockspace: &str,
+        deadline: Instant,
+        found: &mut Vec<Resource>,
+    ) -> Result<(), String> {
+        let path = format!("/sys/kernel/debug/dlm/{lockspace}_all");
+        let mut lines = Lines::open(path.clone().into(), deadline);
+        scan::contended(
+            &mut lines,
+            self.node,
+            clock_ns(ClockId::CLOCK_MONOTONIC),
+            found,
+        )
+        .map_err(|error| format!("cannot read all of {path}: {error:#}"))?;
+        lines.problem().map_or(Ok(()), Err)
+    }
+
+    /// The nodes that await fencing, each with its last failure or current step.
+    pub(super) fn fencing(&self) -> BTreeMap<NodeId, String> {
+        use fenced_client::Reply;
+        use fenced_client::Request;
+        let ask = |request| fenced_client::call_within(&self.sockets.fenced, CALL_LIMIT, &request);
+        let Ok(Reply::Status(status)) = ask(Request::Status) else {
+            return BTreeMap::new();
+        };
+        let victims = status
+            .nodes
+            .iter()
+            .filter(|one| one.victim)
+            .map(|one| one.node);
+        let progress = |node| match ask(Request::Why { node }) {
+            Ok(Reply::Why(why)) if why.failure.is_empty() => Some((node, why.doing)),
+            Ok(Reply::Why(why)) => Some((node, format!("fencing failed: {}", why.failure))),
+            _ => None,
+        };
+        victims
+            .chain(status.tie.map(|tie| tie.node))
+            .map_while(progress)
+            .collect()
+    }
+}
+
+fn space(lockspace: Lockspace, is_quorate: bool) -> (String, Space) {
+    let is_stalled = lockspace.wait != Wait::None || lockspace.recovering;
+    let space = Space {
+        members: lockspace
+            .change
+            .into_iter()
+            .flat_map(|change| change.members)
+            .collect(),
+        stall: if is_quorate {
+            is_stalled.then_some(lockspace.wait)
+        } else {
+            Some(Wait::Quorum)
+        },
+        ..Space::default()
+    };
+    (lockspace.name, space)
+}
+
+pub(super) fn clock_ns(clock: ClockId) -> u64 {
+    let time = clock.now().map(Duration::from).unwrap_or_default();
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The threads that answer questions. Reads from the kernel cannot be interrupted, so a read that
+//! hangs costs one thread, and the node's answers time out.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::SyncSender;
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+use std::time::Instant;
+
+use dlm_controld_core::waits::exchange::ROUND_MS;
+use dlm_controld_core::waits::exchange::Round;
+use dlm_waits::report::Wanted;
+use nix::time::ClockId;
+use serde::Deserialize;
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::details;
+use super::local::Local;
+use super::local::clock_ns;
+
+/// Questions that wait for one thread. Further ones are dropped.
+const QUEUE_LIMIT: usize = 64;
+
+/// The time for one answer. A question that has waited for another is still answered in its round.
+const READ_LIMIT: Duration = Duration::from_millis(ROUND_MS * 2 / 5);
+
+/// A question between nodes, in JSON. `limit` is the size of the answer in bytes.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Question {
+    /// Answered by a [`dlm_waits::report::NodeReport`].
+    Waits { limit: usize },
+    /// Answered by [`dlm_waits::report::Details`].
+    Details { wanted: Wanted, limit: usize },
+}
+
+struct Job {
+    round: Round,
+    question: Question,
+    expires: Instant,
+}
+
+/// One thread for the lock manager, and one for processes and file systems.
+pub(super) struct Readers {
+    locks: SyncSender<Job>,
+    details: SyncSender<Job>,
+    answers: mpsc::Receiver<(Round, Vec<u8>)>,
+}
+
+impl Readers {
+    pub(super) fn start(local: &Arc<Local>) -> std::io::Result<Self> {
+        let (sender, answers) = mpsc::channel(1);
+        let spawn = |name: &str| {
+            let (queue, jobs) = sync_channel(QUEUE_LIMIT);
+            let (local, sender) = (Arc::clone(local), sender.clone());
+            let thread = std::thread::Builder::new().name(name.to_owned());
+            thread
+                .spawn(move || work(&local, &jobs, &sender))
+                .map(|_| queue)
+        };
+        Ok(Self {
+            locks: spawn("waits-locks")?,
+            details: spawn("waits-details")?,
+            answers,
+        })
+    }
+
+    /// Queues a question. If it is unknown or the queue is full, the asker times out.
+    pub(super) fn give(&self, round: Round, question: &[u8]) {
+        if let Ok(question) = serde_json::from_slice(question) {
+            let is_details = matches!(question, Question::Details { .. });
+            let queue = if is_details {
+                &self.details
+            } else {
+                &self.locks
+            };
+            let expires = Instant::now() + Duration::from_millis(ROUND_MS);
+            let _ = queue.try_send(Job {
+                round,
+                question,
+                expires,
+            });
+        }
+    }
+
+    /// The next answer. Safe to cancel.
+    pub(super) async fn next(&mut self) -> Option<(Round, Vec<u8>)> {
+        self.answers.recv().await
+    }
+}
+
+/// Equal questions share a read, which begins after all of them have arrived.
+fn work(local: &Local, jobs: &Receiver<Job>, answers: &mpsc::Sender<(Round, Vec<u8>)>) {
+    while let Ok(first) = jobs.recv() {
+        let mut batch = vec![first];
+        batch.extend(jobs.try_iter().take(QUEUE_LIMIT));
+        while !batch.is_empty() {
+            let job = batch.remove(0);
+            if job.expires <= Instant::now() {
+                continue;
+            }
+            let answer = answer(local, &job.question);
+            let equal = batch.extract_if(.., |other| other.question == job.question);
+            for round in equal.map(|other| other.round).chain([job.round]) {
+                if answers.blocking_send((round, answer.clone())).is_err() {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+fn answer(local: &Local, question: &Question) -> Vec<u8> {
+    let cpu_ms = || clock_ns(ClockId::CLOCK_THREAD_CPUTIME_ID) / 1_000_000;
+    let (before_ms, deadline) = (cpu_ms(), Instant::now() + READ_LIMIT);
+    match question {
+        Question::Waits { limit } => {
+            let mut report = local.report(deadline);
+            report.cost_ms = cpu_ms().saturating_sub(before_ms);
+            report.encode(local.node, *limit)
+        }
+        Question::Details { wanted, limit } => {
+            let mut details = details::read(Path::new("/"), local.node, wanted, deadline);
+            details.cost_ms = cpu_ms().saturating_sub(before_ms);
+            details.encode(*limit)
+        }
+    }
+}

@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `dlm_tool blockers`: prints dlm_controld's cluster-wide wait report.
+
+use std::io::Write;
+
+use anyhow::bail;
+use dlm_controld_client::blockers::Blockers;
+use dlm_controld_client::blockers::LineKind;
+
+pub(crate) fn print(
+    out: &mut impl Write,
+    mut report: Blockers,
+    lockspace: Option<&str>,
+    json: bool,
+) -> anyhow::Result<()> {
+    if let Some(name) = lockspace {
+        report.restrict_to(name);
+        // A node whose part is missing may have the lockspace.
+        let is_complete = report.nodes.iter().all(|node| node.problems.is_empty());
+        if report.lockspaces.is_empty() && is_complete {
+            bail!("no node has a lockspace {name:?}; `dlm_tool ls` lists those of this node");
+        }
+    }
+    if json {
+        return cluster_cli::json(out, &report);
+    }
+    let tree = report.tree();
+    if tree.iter().all(|line| line.kind == LineKind::Warning) {
+        writeln!(out, "no waiting requests found")?;
+    }
+    for line in tree {
+        let label = if line.kind == LineKind::Warning {
+            "warning: "
+        } else {
+            ""
+        };
+        writeln!(out, "{}{label}{}", "  ".repeat(line.depth), line.text)?;
+    }
+    if report.redacted && !report.waits.is_empty() {
+        writeln!(out, "run as root to see process names and paths")?;
+    }
+    Ok(())
+}

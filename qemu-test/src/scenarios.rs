@@ -3,6 +3,7 @@
 
 mod agents;
 mod bench_module;
+mod blockers;
 mod bmc;
 mod boot;
 mod bpf;

@@ -95,6 +95,7 @@ const CONTROLD: &[&str] = &[
     "kmod/client",
     "tools/dlm_tool/src",
 ];
+const WAITS: &[&str] = &["dlm_controld/waits", "dlm_controld/src/waits"];
 const MODULE: &[&str] = &["kmod"];
 const WIRE: &[&str] = &[
     "kmod/transport",
@@ -161,6 +162,8 @@ registry! {
     Default fence_race::SHORT guards CMAND, FENCED;
     Default module_load::SCENARIO guards MODULE, &["qemu-test/steer"];
     Full daemon_death::OURS guards CMAND, CONTROLD, &["kmod/control"];
+    Full blockers::OURS guards CONTROLD, WAITS, MODULE;
+    Full blockers::INTREE guards WAITS;
     Full interrupted::SCENARIO guards CONTROLD, &["kmod/lockspace"];
     Default wire_forged::SCENARIO guards WIRE, &["qemu-test/forge"];
     Default devices::SCENARIO guards MODULE, &["tests/clients"];

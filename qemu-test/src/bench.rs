@@ -22,6 +22,7 @@ mod memory;
 #[cfg(test)]
 mod mounted;
 mod namespaces;
+mod observe;
 mod pacemaker;
 mod plock;
 mod profile;

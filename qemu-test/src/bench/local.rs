@@ -197,7 +197,7 @@ pub(super) async fn instructions_of(bench: &Bench, command: &Pair, rounds: u32) 
 }
 
 /// Pairs a second with 64 of them under way.
-async fn flight(
+pub(super) async fn flight(
     bench: &Bench,
     lockspace: &str,
     tag: &str,

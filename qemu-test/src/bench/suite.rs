@@ -32,6 +32,7 @@ use super::gfs2;
 use super::load;
 use super::local;
 use super::memory;
+use super::observe;
 use super::pacemaker;
 use super::plock;
 use super::recovery;
@@ -149,6 +150,12 @@ pub const ALL: &[Suite] = &[
         parts: &[Part::Gfs2],
     },
     Suite {
+        name: "observe",
+        about: "the cost of dlm_tool blockers and of the exporter",
+        figures: observe::FIGURES,
+        parts: &[Part::Observe],
+    },
+    Suite {
         name: "failover",
         about: "a GFS2 node loses its power; the peer is Debian's corosync and dlm_controld",
         figures: failover::FIGURES,
@@ -235,6 +242,7 @@ enum Part {
     Recovery(recovery::Case),
     Plock(plock::Case),
     Gfs2,
+    Observe,
     Failover(Timeout),
     Pacemaker(Timeout),
     Watchdog(watchdog::Case),
@@ -273,6 +281,7 @@ impl Part {
             Part::Messages => "messages".to_owned(),
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
+            Part::Observe => "100 waiters".to_owned(),
             Part::Gfs2 => "files".to_owned(),
             Part::TwoNodes(victim) => format!("n{victim} of two"),
             Part::Witness => "idle clusters".to_owned(),
@@ -297,6 +306,7 @@ impl Part {
                     ..counting_spec()
                 });
             }
+            Part::Observe => (3, observe::MEMORY_MIB),
             Part::Messages => (3, remote::MEMORY_MIB),
             Part::Directory => (2, memory::MEMORY_MIB),
             Part::Memory(_) => (1, memory::MEMORY_MIB),
@@ -351,6 +361,7 @@ impl Part {
             Part::Plock(case) => Some(case.measure(sample).await),
             Part::Watchdog(case) => Some(watchdog::measure(assets, sample, case).await),
             Part::TwoNodes(victim) => Some(two_nodes::measure(sample, victim).await),
+            Part::Observe => Some(observe::measure(sample).await),
             Part::Gfs2 => Some(gfs2::measure(sample).await),
             Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
             Part::Pacemaker(timeout) => Some(pacemaker::measure(assets, sample, timeout).await),
@@ -375,6 +386,7 @@ impl Part {
         match self {
             Part::Plock(_)
             | Part::Gfs2
+            | Part::Observe
             | Part::TwoNodes(_)
             | Part::Failover(_)
             | Part::Pacemaker(_)
@@ -425,7 +437,10 @@ pub async fn run(host: &Host, suite: &Suite, options: Options) -> Result<(Condit
     for number in 0..options.samples {
         for part in suite.parts {
             for module in order(number) {
-                if matches!((part, module), (Part::Hold | Part::Witness, Module::InTree)) {
+                if matches!(
+                    (part, module),
+                    (Part::Hold | Part::Witness | Part::Observe, Module::InTree)
+                ) {
                     continue;
                 }
                 let begin = Instant::now();
@@ -576,8 +591,8 @@ mod tests {
         assert_eq!(
             error,
             "no bench \"speed\"; there are local, remote, wire-auth, memory, recovery, million, \
-             plock, gfs2, failover, failover-witness, failover-watchdog, cluster, witness, \
-             cpg, pacemaker"
+             plock, gfs2, observe, failover, failover-witness, failover-watchdog, cluster, \
+             witness, cpg, pacemaker"
         );
     }
 

@@ -1,0 +1,154 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The cost of observing a three-node cluster that has 100 waiting requests.
+
+use std::time::Duration;
+use std::time::Instant;
+
+use anyhow::Result;
+use anyhow::bail;
+use anyhow::ensure;
+
+use super::figure::Figure;
+use super::figure::Of;
+use super::figure::median;
+use super::load::Bench;
+use super::load::Create;
+use super::load::Mode;
+use super::load::Take;
+use super::local::LIMIT;
+use super::local::flight;
+use super::stacks::StackSample;
+use crate::node::Node;
+use crate::stack::BIN;
+use crate::stack::Module;
+use crate::stack::STEP_LIMIT;
+use crate::stack::Stack;
+use crate::stack::json;
+
+pub(super) const FIGURES: &[Figure] = &[
+    limited("blockers, 100,000 locks", "ms", 1000.0),
+    limited("blockers, 1,000,000 locks", "ms", 1000.0),
+    limited("blockers, slower over faster", "x", 2.0),
+    Figure::rate("lock rate, unobserved", "pairs/s").without_peer(),
+    Figure::rate("lock rate, scraped, ten pages", "pairs/s").without_peer(),
+    limited("exporter, resident", "MB", 15.0),
+];
+
+pub(super) const MEMORY_MIB: u32 = 768;
+
+const SPACE: &str = "observe";
+const WAITERS: u64 = 100;
+
+/// A scrape and ten page loads a second. One process makes them all, because it shares the node's
+/// processor with the locks that are counted.
+const VIEWERS: &str = "
+import time, urllib.request
+for _ in range(900):
+    for path in ['metrics'] + [''] * 10:
+        urllib.request.urlopen('http://127.0.0.1:5407/' + path).read()
+    print('served', flush=True)
+    time.sleep(1 - time.monotonic() % 1)
+";
+
+const fn limited(name: &'static str, unit: &'static str, limit: f64) -> Figure {
+    Figure::cost(name, unit)
+        .with_bar(Of::Ours, limit)
+        .without_peer()
+}
+
+pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
+    // Taking a million locks can keep a node's only processor busy.
+    let stack = Stack::new(&sample.cluster, |_| Module::Ours).with_cluster("detection_ms = 5000");
+    stack.start().await?;
+    let mut benches = Vec::new();
+    for node in sample.cluster.nodes() {
+        let bench = Bench::load(node).await?;
+        let create = Create {
+            lockspace: SPACE.to_owned(),
+            softirq: true,
+            lvb_len: 32,
+        };
+        bench.run(&create, STEP_LIMIT).await?;
+        benches.push(bench);
+    }
+    take(&benches[0], "wait", WAITERS).await?;
+    let values = tokio::select! {
+        ended = take(&benches[1], "wait", WAITERS) => bail!("the waits ended: {ended:?}"),
+        values = observe(sample, &stack, &benches) => values?,
+    };
+    FIGURES
+        .iter()
+        .zip(values)
+        .try_for_each(|(figure, value)| sample.add(figure.name, value))
+}
+
+/// The values of [`FIGURES`].
+async fn observe(sample: &StackSample<'_>, stack: &Stack, benches: &[Bench]) -> Result<[f64; 6]> {
+    let asker = stack.node(3);
+    let all_wait = || async { report_ms(asker).await.map(|_| true) };
+    stack.wait("the waiters", STEP_LIMIT, all_wait).await?;
+    let mut medians = Vec::new();
+    for more in sample.size.pick([100_000_u64, 900_000], [300, 2700]) {
+        for bench in benches {
+            take(
+                bench,
+                &format!("{}x{more}", bench.node().id()),
+                more.div_ceil(3),
+            )
+            .await?;
+        }
+        let mut times = Vec::new();
+        for _ in 0..sample.size.pick(9, 1) {
+            times.push(report_ms(asker).await?);
+        }
+        medians.push(median(&times));
+    }
+    let (few, many) = (medians[0], medians[1]);
+
+    let (node, count) = (stack.node(1), sample.size.pick(3_000_000, 500));
+    let unobserved = flight(&benches[0], SPACE, "rate", count, false).await?;
+    let nobody = "setpriv --reuid 65534 --regid 65534 --clear-groups";
+    let script = format!("echo $$ >/tmp/exporter; exec {nobody} {BIN}/conclave-exporter");
+    let exporter = node.spawn_argv("exporter", &["sh", "-c", &script])?;
+    exporter
+        .wait_for_line(STEP_LIMIT, |line| line.contains("listening"))
+        .await?;
+    let viewers = node.spawn_argv("viewers", &["python3", "-c", VIEWERS])?;
+    viewers
+        .wait_for_line(STEP_LIMIT, |line| line.contains("served"))
+        .await?;
+    let observed = flight(&benches[0], SPACE, "rate", count, false).await?;
+    ensure!(viewers.end().is_none(), "{:?}", viewers.lines());
+    let peak = "grep VmHWM /proc/$(cat /tmp/exporter)/status | tr -cd 0-9";
+    let kib: f64 = node.sh(peak).await?.ok()?.text().parse()?;
+    let ratio = few.max(many) / few.min(many);
+    Ok([few, many, ratio, unobserved, observed, kib * 1024.0 / 1e6])
+}
+
+async fn take(bench: &Bench, tag: &str, count: u64) -> Result<()> {
+    let [lockspace, tag] = [SPACE, tag].map(str::to_owned);
+    let take = Take {
+        lockspace,
+        tag,
+        count,
+        first: 0,
+        mode: Mode::Ex,
+        depth: 100,
+    };
+    bench.run(&take, 3 * LIMIT).await.map(drop)
+}
+
+/// The time for a complete report, including the start of the tool and the way to this host.
+async fn report_ms(node: &Node) -> Result<f64> {
+    let start = Instant::now();
+    let report = json(node, "dlm_tool blockers --json").await?;
+    let took = start.elapsed();
+    let all = |key: &str| report[key].as_array().into_iter().flatten();
+    let explained = all("waits").filter(|wait| wait["blockers"][0]["process"]["node"] == 1);
+    let is_complete = all("nodes").all(|node| node["problems"][0].is_null());
+    ensure!(
+        is_complete && explained.count() as u64 == WAITERS,
+        "{report}"
+    );
+    Ok(took.div_duration_f64(Duration::from_millis(1)))
+}

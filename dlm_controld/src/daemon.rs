@@ -149,6 +149,7 @@ impl Daemon {
         let mut daemon = Self::with_kernel(settings, sockets, log, server, chosen).await?;
         daemon.waits.start(waits::Local {
             node: daemon.settings.node,
+            is_in_tree: daemon.kernel.name() == "configfs",
             sockets: sockets.clone(),
             locks: Arc::downgrade(&daemon.locks),
             begun: daemon.begun,

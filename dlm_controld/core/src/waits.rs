@@ -6,6 +6,7 @@
 
 pub mod exchange;
 
+use dlm_uapi::waits::Lock as Record;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -64,7 +65,7 @@ pub struct Lock {
     pub node: NodeId,
     /// Id of the lock on the owner's node.
     pub id: u32,
-    /// The thread that requested it; 0 for an orphan.
+    /// The thread that requested it; 0 for an orphan or a granted kernel lock, if that is known.
     pub pid: u32,
     /// The mode that it holds.
     pub granted: Option<Mode>,
@@ -114,6 +115,34 @@ impl Lock {
     fn is(&self, other: &Self) -> bool {
         (self.node, self.id) == (other.node, other.id)
     }
+}
+
+/// Groups the records of Conclave's module by resource.
+#[must_use]
+pub fn resources(records: &[Record]) -> Vec<Resource> {
+    let mode = |mode: Option<u8>| Mode::from_number(mode?.into());
+    let lock = |record: &Record| {
+        let waits = record.requested.is_some();
+        let has_thread = !record.orphan && (record.user || waits);
+        Lock {
+            node: NodeId(record.node),
+            id: record.id,
+            pid: if has_thread { record.pid } else { 0 },
+            granted: mode(record.granted),
+            requested: mode(record.requested),
+            flags: record.flags,
+            age_ms: waits.then_some(record.age_ms.into()),
+        }
+    };
+    let resource = |records: &[Record]| Resource {
+        name: records[0].resource.to_vec(),
+        master: (records[0].master != 0).then_some(NodeId(records[0].master)),
+        locks: records.iter().map(lock).collect(),
+    };
+    records
+        .chunk_by(|one, next| one.resource == next.resource)
+        .map(resource)
+        .collect()
 }
 
 /// A POSIX lock or a request for one.

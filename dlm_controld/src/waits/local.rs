@@ -6,6 +6,7 @@ use std::sync::Weak;
 use std::time::Duration;
 use std::time::Instant;
 
+use dlm_client::Client;
 use dlm_controld_client::Lockspace;
 use dlm_controld_client::Reply;
 use dlm_controld_client::Request;
@@ -13,10 +14,12 @@ use dlm_controld_client::Status;
 use dlm_controld_client::Wait;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::waits::Resource;
+use dlm_controld_core::waits::resources;
 use dlm_waits::report::NodeReport;
 use dlm_waits::report::Space;
 use dlm_waits::report::WAIT_LIMIT;
 use dlm_waits::scan;
+use nix::errno::Errno;
 use nix::time::ClockId;
 use tokio::sync::Mutex;
 
@@ -32,6 +35,8 @@ const CALL_LIMIT: Duration = Duration::from_secs(1);
 /// The sources on this node.
 pub(crate) struct Local {
     pub(crate) node: NodeId,
+    /// Looking for the netlink family of the in-tree module would run modprobe each time.
+    pub(crate) is_in_tree: bool,
     pub(crate) sockets: Sockets,
     pub(crate) locks: Weak<Mutex<Locks>>,
     /// The zero of the POSIX locks' clock.
@@ -84,15 +89,39 @@ impl Local {
         deadline: Instant,
         found: &mut Vec<Resource>,
     ) -> Result<(), String> {
+        if self.is_in_tree {
+            return self.scan(lockspace, ClockId::CLOCK_MONOTONIC, deadline, found);
+        }
+        match Client::open().and_then(|mut client| client.contended(lockspace)) {
+            Ok(contended) => {
+                *found = resources(&contended.locks);
+                match contended.truncated {
+                    true => Err(format!(
+                        "lockspace {lockspace} has too many waits to read all"
+                    )),
+                    false => Ok(()),
+                }
+            }
+            // The module of release 0.1.0.
+            Err(error) if error.errno() == Some(Errno::EOPNOTSUPP) => {
+                self.scan(lockspace, ClockId::CLOCK_BOOTTIME, deadline, found)
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Reads all locks from debugfs. `clock` is the one that the module uses for timestamps.
+    fn scan(
+        &self,
+        lockspace: &str,
+        clock: ClockId,
+        deadline: Instant,
+        found: &mut Vec<Resource>,
+    ) -> Result<(), String> {
         let path = format!("/sys/kernel/debug/dlm/{lockspace}_all");
         let mut lines = Lines::open(path.clone().into(), deadline);
-        scan::contended(
-            &mut lines,
-            self.node,
-            clock_ns(ClockId::CLOCK_MONOTONIC),
-            found,
-        )
-        .map_err(|error| format!("cannot read all of {path}: {error:#}"))?;
+        scan::contended(&mut lines, self.node, clock_ns(clock), found)
+            .map_err(|error| format!("cannot read all of {path}: {error:#}"))?;
         lines.problem().map_or(Ok(()), Err)
     }
 

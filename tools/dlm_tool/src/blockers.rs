@@ -41,3 +41,33 @@ pub(crate) fn print(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REPORT: &str = include_str!("../fixtures/blockers.json");
+
+    fn printed(report: &str, lockspace: &str, json: bool) -> anyhow::Result<String> {
+        let mut out = Vec::new();
+        print(
+            &mut out,
+            serde_json::from_str(report)?,
+            Some(lockspace),
+            json,
+        )?;
+        Ok(String::from_utf8(out)?)
+    }
+
+    #[test]
+    fn the_json_fields_are_as_reviewed() {
+        assert_eq!(printed(REPORT, "web", true).unwrap(), REPORT);
+    }
+
+    #[test]
+    fn an_unknown_lockspace_is_an_error_only_if_all_nodes_answered() {
+        let text = "no waiting requests found\nwarning: n2: did not answer\n";
+        assert_eq!(printed(REPORT, "db", false).unwrap(), text);
+        assert!(printed(&REPORT.replace("\"did not answer\"", ""), "db", false).is_err());
+    }
+}

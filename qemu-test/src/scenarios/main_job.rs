@@ -24,6 +24,7 @@ use crate::spec::Kind;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
+use crate::stack::json;
 
 pub(super) const OURS: Scenario = Scenario {
     name: "main-job",
@@ -82,6 +83,7 @@ async fn run(ctx: Ctx, module: fn(u32) -> Module) -> Result<()> {
     quiet_value(&clients).await?;
     fail(&ctx, &cluster, &stack, &clients).await?;
     clients[1] = come_back(&ctx, &cluster, &stack).await?;
+    check_timeline(&stack, module(1)).await?;
     // The distribution's lock manager grants what it masters without a majority, too.
     if module(1) == Module::Ours {
         minority(&ctx, &cluster, &stack, &clients).await?;
@@ -197,6 +199,29 @@ async fn fail(ctx: &Ctx, cluster: &Cluster, stack: &Stack, clients: &[Client]) -
     let is_kept = kept.contains("flags=- ") && kept.contains("lvb=stays");
     ensure!(is_kept, "a value that n2 only read is lost: {kept}");
     check_fencing(cluster)
+}
+
+/// All nodes show the same timeline, including the one that failed.
+async fn check_timeline(stack: &Stack, survivors: Module) -> Result<()> {
+    let mut expected = vec![
+        "last_heartbeat",
+        "view",
+        "fence_attempt",
+        "fenced",
+        "recovery_started",
+    ];
+    expected.extend((survivors == Module::Ours).then_some("recovery_done"));
+    let timeline = |id| json(stack.node(id), "cman_tool timeline --json");
+    stack
+        .wait("the same complete timeline", STEP_LIMIT, || async {
+            let all = [timeline(1).await?, timeline(2).await?, timeline(3).await?];
+            let mut steps = all[0]["steps"].as_array().into_iter().flatten();
+            let is_complete = expected
+                .iter()
+                .all(|kind| steps.any(|it| it["kind"] == *kind));
+            Ok(is_complete && all[0] == all[1] && all[0] == all[2])
+        })
+        .await
 }
 
 /// n1 reset n2, once, and nobody else was touched.

@@ -185,7 +185,8 @@ registry! {
     Full file_system::GFS2_STOCK_CONTROL guards STOCK, GFS2;
     Full file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, &["tools/xtask/src/released"];
     Full lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
-    Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"];
+    Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"],
+        &["tools/cman_tool/src/hooks", "tools/cman_tool/systemd"];
     Full stable_kernel::LINUX_6_1 guards IN_TREE;
     Full stable_kernel::LINUX_6_12 guards IN_TREE;
     Full corosync_oracle::SCENARIO guards GROUPD, &["tests/clients/corotest.c"];

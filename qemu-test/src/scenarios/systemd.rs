@@ -85,7 +85,39 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("refuse", refuse(&cluster, &stack)).await?;
     clients[0].release("web").await?;
     ctx.timed("end", end_refused(&cluster, &stack)).await?;
-    ctx.timed("hang", hang(&cluster, &stack)).await
+    start_hooks(cluster.node(2)).await?;
+    ctx.timed("hang", hang(&cluster, &stack)).await?;
+    check_hooks(cluster.node(2)).await
+}
+
+/// Installs Pacemaker's sample agents as hooks. Their mail and traps go to a file.
+async fn start_hooks(node: &Node) -> Result<()> {
+    let unit = include_bytes!("../../../tools/cman_tool/systemd/cman-hooks.service");
+    node.write_file(&format!("{UNIT_DIR}/cman-hooks.service"), unit, 0o644)
+        .await?;
+    let script = r#"set -e; install -d /etc/cluster /etc/cluster/hooks.d; cd /etc/cluster/hooks.d
+        log=/var/log/cman-hooks/alerts sink=/usr/local/bin/sendmail
+        printf '#!/bin/sh\n{ echo "$@"; cat; } >>%s\n' $log >$sink; chmod 755 $sink
+        for name in file smtp snmp; do
+            install /usr/share/pacemaker/alerts/alert_$name.sh.sample $name
+        done
+        echo CRM_alert_recipient=$log >file.env
+        printf 'CRM_alert_recipient=localhost\ntrap_binary=%s\n' $sink >snmp.env
+        systemctl daemon-reload; systemctl start cman-hooks"#;
+    sh(node, script).await?;
+    journal_has(node, "cman-hooks", "hooks: 3").await
+}
+
+async fn check_hooks(node: &Node) -> Result<()> {
+    for line in [
+        "^[0-9].*: Node .n3. is now .lost.",
+        "^Subject: .*Fencing n3 was fenced by",
+        "Node s n3 .*Operation s st_notify_fence .*ReturnCode i 0",
+    ] {
+        let look = format!("grep '{line}' /var/log/cman-hooks/alerts");
+        node.wait_for_sh(&look, STEP_LIMIT).await?;
+    }
+    Ok(())
 }
 
 async fn sh(node: &Node, script: &str) -> Result<String> {

@@ -36,7 +36,7 @@ pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// A process that is killed when dropped.
-pub(crate) struct Process(Child);
+pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
     /// Waits for this exit status, and returns all output.
@@ -91,7 +91,7 @@ impl Cluster {
         );
         let switch = format!(
             "[[fence_device]]\nname = 'd'\nagent = {SWITCH:?}\n\
-             options = {{ directory = {directory:?} }}\n"
+             options = {{ directory = {directory:?}, password = 'sesame' }}\n"
         );
         let watchdog = section(&directory);
         config += watchdog.as_ref().unwrap_or(&switch);
@@ -111,6 +111,8 @@ impl Cluster {
         for id in 1..=running {
             fs::create_dir(cluster.path(id, "")).unwrap();
             fs::write(cluster.path(id, "cluster.toml"), &config).unwrap();
+            let private = fs::Permissions::from_mode(0o600);
+            fs::set_permissions(cluster.path(id, "cluster.toml"), private).unwrap();
             if watchdog.is_some() {
                 cluster.start(id, "fenced-watchdog");
             }
@@ -127,6 +129,10 @@ impl Cluster {
 
     /// Starts a daemon, after it has killed a running one.
     pub(crate) fn start(&mut self, id: u32, daemon: &'static str) {
+        self.start_with(id, daemon, &[]);
+    }
+
+    pub(crate) fn start_with(&mut self, id: u32, daemon: &'static str, arguments: &[&str]) {
         self.daemons.remove(&(id, daemon));
         let program = Path::new(AGENT).with_file_name(daemon);
         assert!(program.exists(), "no {program:?}; run `cargo build`");
@@ -142,7 +148,7 @@ impl Cluster {
             command.arg("--config").arg(self.path(id, "cluster.toml"));
             command.arg("--state").arg(self.path(id, ""));
         }
-        command.arg("--socket").arg(&socket);
+        command.arg("--socket").arg(&socket).args(arguments);
         command.stderr(fs::File::create(socket.with_extension("log")).unwrap());
         self.daemons
             .insert((id, daemon), Process(command.spawn().unwrap()));

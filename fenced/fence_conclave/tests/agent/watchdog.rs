@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use crate::cluster::Cluster;
 use crate::cluster::wait_until;
 
-fn section(directory: &Path) -> String {
+pub(crate) fn section(directory: &Path) -> String {
     let device = directory.join("watchdog");
     File::create(&device).unwrap();
     format!("[watchdog]\ndevice = {device:?}\nlease_ms = 4000\ntimeout_s = 1\nallow_guest = true\n")

@@ -70,7 +70,7 @@ pub struct DlmControld {
 }
 
 impl Snapshot {
-    /// Queries the daemons in parallel, and blocks for about `timeout` at most. `socket` is cmand's;
+    /// Queries the daemons in parallel, for about `timeout` at most. `socket` is cmand's;
     /// the others are in the same directory.
     #[must_use]
     pub fn take(socket: &Path, timeout: Duration) -> Self {

@@ -78,7 +78,7 @@ fn await_health(cluster: &Cluster, status: i32, summary: &str) {
     let command = "health --timeout 1 --ignore HEARTBEAT_MARGIN,LINK_DOWN,FENCE_DEVICE_UNTESTED";
     wait_until(summary, || {
         let (code, text) = run(cluster, 1, command);
-        println!("{text}");
+        eprintln!("{text}");
         code == Some(status) && text.starts_with(&format!("CLUSTER {summary}\n"))
     });
 }
@@ -99,7 +99,6 @@ fn await_timeline(cluster: &Cluster, nodes: &[u32]) -> String {
             && first["missing"][0].is_null()
             && all.iter().all(|it| *it == all[0])
     });
-    println!("{}", run(cluster, 1, "timeline").1);
     kinds
 }
 
@@ -141,7 +140,6 @@ fn a_failure_is_reported_until_the_node_is_back_and_has_one_timeline() {
     await_timeline(&cluster, &[3, 2, 1]);
     await_health(&cluster, 0, "OK - all checks passed");
     await_texts(&events, &["n3 was fenced by n1", "n3 joined"]);
-    println!("{}", fs::read_to_string(events).unwrap());
 }
 
 #[test]

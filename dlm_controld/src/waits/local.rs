@@ -48,7 +48,7 @@ impl Local {
     pub(super) fn overview(&self) -> Result<(Box<Status>, BTreeMap<String, Space>), String> {
         let ask = |request| {
             dlm_controld_client::call_within(&self.sockets.own, CALL_LIMIT, &request)
-                .map_err(|error| error.to_string())
+                .map_err(|_| "the main loop of dlm_controld did not answer".to_owned())
         };
         let replies = (ask(Request::Status)?, ask(Request::Lockspaces)?);
         let (Reply::Status(status), Reply::Lockspaces(all)) = replies else {

@@ -33,6 +33,7 @@ use nix::poll::poll;
 
 use crate::address::Sockets;
 use crate::clock::clock;
+use crate::clock::clock_for;
 use crate::commands::Command;
 use crate::commands::Commands;
 use crate::convert;
@@ -164,7 +165,7 @@ impl Thread {
         loop {
             self.outputs.flush();
             let ready = self.wait(&core, now);
-            now = clock();
+            now = clock_for(&mut core);
             self.observer.look(&mut core, now);
             for link in ready.links {
                 self.receive(&mut core, &mut now, link, &mut inbox);
@@ -229,7 +230,7 @@ impl Thread {
                 continue;
             };
             if core.needs_arrival_times() {
-                *now = clock();
+                *now = clock_for(core);
             }
             for (address, datagram) in inbox.iter() {
                 let from = Endpoint { link, address };

@@ -43,7 +43,7 @@ pub(crate) enum Notice {
     Message(Message),
     Outcome(Outcome<Config>),
     Reply(Caller, Result<Reply, RequestError>),
-    /// The core's part of the reply to [`Request::Status`] or [`Request::Nodes`].
+    /// The core's part of the reply to [`Request::Status`] or a similar query.
     Status(Caller, Request, Box<Status>),
     /// The leave that a signal asked for is not possible.
     CannotLeave(RequestError),

@@ -337,6 +337,7 @@ impl Service<'_> {
             Request::Status
             | Request::Nodes
             | Request::Health
+            | Request::RoundTrips
             | Request::AcceptConfig
             | Request::Lease { .. } => {
                 ports.forward(caller, request);
@@ -519,6 +520,9 @@ impl Service<'_> {
 
     fn describe(&self, request: &Request, core: &Status) -> Reply {
         let me = self.setup.me;
+        if matches!(request, Request::RoundTrips) {
+            return Reply::RoundTrips(status::round_trips(core));
+        }
         if matches!(request, Request::Nodes) {
             return Reply::Nodes(status::nodes(me, core, self.config(), &self.join_times));
         }

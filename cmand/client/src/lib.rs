@@ -37,6 +37,7 @@ pub use cmand_view::Incarnation;
 pub use cmand_view::Member;
 pub use cmand_view::NodeId;
 pub use cmand_view::PAYLOAD_LIMIT;
+pub use cmand_view::RoundTrips;
 pub use cmand_view::Tie;
 pub use cmand_view::View;
 pub use watchdog_core::Armed;
@@ -177,6 +178,8 @@ pub enum Request {
     /// After the reply, group messages to this connection are [`binary`] frames. A [`Connection`]
     /// cannot read those; use [`cluster_rt::frame::Decoder::take_body`].
     Binary,
+    /// The round-trip times of the links to the other nodes. Anybody may ask.
+    RoundTrips,
 }
 
 impl Request {
@@ -184,7 +187,7 @@ impl Request {
     #[must_use]
     pub fn is_public(&self) -> bool {
         match self {
-            Self::Status | Self::Nodes | Self::Health | Self::Timeline => true,
+            Self::Status | Self::Nodes | Self::Health | Self::RoundTrips | Self::Timeline => true,
             Self::Dump
             | Self::Subscribe { .. }
             | Self::Pong
@@ -271,6 +274,8 @@ pub enum Reply {
     },
     /// To [`Request::AcceptConfig`]: a sentence about each node with another file.
     Accepted(Vec<String>),
+    /// The reply to [`Request::RoundTrips`]. It omits links without a sample.
+    RoundTrips(Vec<LinkTimes>),
 }
 
 /// An event that cmand sends to a subscriber.
@@ -505,6 +510,17 @@ pub struct Link {
     pub used: bool,
     /// Milliseconds since a packet from the node last arrived on the link; null if none ever has.
     pub silent_ms: Option<u64>,
+}
+
+/// The measured times of a link. Peers that run release 0.1.0 have none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkTimes {
+    /// Id of the peer.
+    pub node: NodeId,
+    /// Number of the link in the configuration.
+    pub link: u8,
+    /// The samples since cmand last started on either node.
+    pub round_trips: RoundTrips,
 }
 
 /// The two halves of a subscriber's connection.

@@ -135,6 +135,12 @@ impl Core {
         }
     }
 
+    /// Sets the time of the following inputs in wrapping microseconds. It serves only to measure
+    /// round trips; a core that never gets it measures none.
+    pub fn set_microseconds(&mut self, now_us: u32) {
+        self.transport.set_microseconds(now_us);
+    }
+
     fn state(&self) -> &State {
         self.membership.state()
     }

@@ -13,6 +13,7 @@ mod rejection;
 mod sender;
 mod session;
 mod sizes;
+mod stopwatch;
 #[cfg(test)]
 mod tests;
 mod unlisted;
@@ -65,6 +66,8 @@ pub(crate) struct Transport {
     /// Limits the decryption of packets from unexpected addresses.
     unexpected: Budget,
     drop_log: DropLog,
+    /// The clock for round trips; `None` if they are not measured.
+    now_us: Option<u32>,
 }
 
 impl Transport {
@@ -78,6 +81,7 @@ impl Transport {
             unlisted: UnlistedSenders::default(),
             unexpected: Budget::default(),
             drop_log: DropLog::default(),
+            now_us: None,
         };
         transport.reconfigure(env);
         transport
@@ -106,6 +110,10 @@ impl Transport {
             }
         }
         added
+    }
+
+    pub(crate) fn set_microseconds(&mut self, now_us: u32) {
+        self.now_us = Some(now_us);
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
@@ -194,6 +202,13 @@ impl Transport {
         contact: Contact,
         out: &mut Output,
     ) -> bool {
+        if let Some(now_us) = self.now_us
+            && let Some(stamps) = beat.stamps()
+            && let Some(session) = self.session(from.node)
+        {
+            let link = session.link_mut(from.at.link);
+            link.stopwatch.receive(now_us, stamps);
+        }
         self.peers.get_mut(&from.node).is_some_and(|peer| {
             peer.sessions.note_proof(env, from.at.link, beat);
             peer.choose_link(env, contact, &mut self.failed_at, out)
@@ -363,10 +378,12 @@ impl Transport {
         out: &mut Output,
     ) {
         let links = self.peer(node).and_then(|peer| peer.heard_on(env, contact));
+        let now_us = self.now_us;
         for at in self.endpoints(node) {
             let mut beat = beat.clone();
             beat.links = links;
             if let Some(session) = self.session(node) {
+                session.stamp(now_us, at.link, &mut beat);
                 session.probe_mtu(env, at.link, serial, contact.protocol, &mut beat);
             }
             self.send_to(node, at, &Message::Heartbeat(beat), out);

@@ -70,6 +70,7 @@ mod health;
 mod lease;
 mod packing;
 mod pieces;
+mod stamps;
 #[cfg(test)]
 mod tests;
 
@@ -87,6 +88,7 @@ pub(crate) use packing::pack;
 pub use pieces::Assembly;
 pub(crate) use pieces::PREFIX;
 pub use pieces::pieces;
+pub(crate) use stamps::Stamps;
 
 use std::sync::Arc;
 

@@ -23,7 +23,7 @@ pub(super) fn execute(
     let client = caller.map(|caller| caller.client);
     let mut result = Ok(());
     match request {
-        Request::Status | Request::Nodes | Request::Health => {
+        Request::Status | Request::Nodes | Request::Health | Request::RoundTrips => {
             return Some(Notice::Status(caller?, request, Box::new(core.status(now))));
         }
         Request::AcceptConfig => {

@@ -79,7 +79,8 @@ impl Waiting {
             Command::Turn => notices.send(Notice::Turned),
             Command::Request(
                 Some(caller),
-                request @ (Request::Status | Request::Nodes | Request::Health),
+                request
+                @ (Request::Status | Request::Nodes | Request::Health | Request::RoundTrips),
             ) => {
                 let mut status = Box::new(self.idle.status(clock()));
                 status.reason.clone_from(&self.missing);

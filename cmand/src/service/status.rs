@@ -114,3 +114,16 @@ pub(super) fn nodes(
     };
     config.nodes.iter().filter_map(describe).collect()
 }
+
+pub(super) fn round_trips(core: &Status) -> Vec<cmand_client::LinkTimes> {
+    let links = core.nodes.iter().flat_map(|(&node, known)| {
+        known.links.iter().filter_map(move |link| {
+            Some(cmand_client::LinkTimes {
+                node,
+                link: link.endpoint.link.0,
+                round_trips: link.round_trips?,
+            })
+        })
+    });
+    links.collect()
+}

@@ -9,6 +9,7 @@ mod fencing;
 mod group_view;
 mod instant;
 mod member;
+mod round_trips;
 mod view;
 
 pub use dlm_uapi::node::NodeId;
@@ -21,6 +22,7 @@ pub use member::BootId;
 pub use member::Incarnation;
 pub use member::Member;
 pub use member::NotABootId;
+pub use round_trips::RoundTrips;
 pub use view::Departed;
 pub use view::Departure;
 pub use view::View;

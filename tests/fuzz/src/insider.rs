@@ -176,6 +176,8 @@ impl Node {
             node.hear(now, address(heard.from), &heard.bytes);
         }
         node.said.clear();
+        // Without this clock, the core would not decode the timestamps of heartbeats.
+        node.core.set_microseconds(0);
         assert!(node.has_all(), "what was recorded makes a view again");
         (node, now)
     }

@@ -16,6 +16,7 @@
 //! Not here: whether a node lives. It does as long as it is heard on any link.
 
 use super::sizes::Sizes;
+use super::stopwatch::Stopwatch;
 use crate::Instant;
 use crate::seal::Replay;
 use crate::wire::Assembly;
@@ -52,6 +53,7 @@ pub(crate) struct Link {
     pub(crate) assembly: Assembly,
     /// How large datagrams on it may be.
     pub(crate) sizes: Sizes,
+    pub(crate) stopwatch: Stopwatch,
     /// Time of the newest heartbeat that came on it, on the sender's clock.
     time: u64,
     /// When it last brought a heartbeat that was proven.
@@ -67,6 +69,7 @@ impl Default for Link {
             replay: Replay::default(),
             assembly: Assembly::default(),
             sizes: Sizes::default(),
+            stopwatch: Stopwatch::default(),
             time: 0,
             heard_at: None,
             condition: Condition::Unheard,

@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use cmand_view::RoundTrips;
+
 use super::link::Link;
 use super::rejection::Rejections;
 use super::session::Session;
@@ -72,6 +74,8 @@ pub struct LinkStatus {
     pub used: bool,
     /// Milliseconds since the peer's last heartbeat on it; `None` if there was none.
     pub silent_ms: Option<u64>,
+    /// The round trips to the peer's current incarnation, if any were measured.
+    pub round_trips: Option<RoundTrips>,
 }
 
 /// The failure detector's findings about the current incarnation of a peer.
@@ -352,6 +356,10 @@ impl Peer {
             state: self.state(env, contact, endpoint.link),
             used: self.used == endpoint,
             silent_ms: self.heard_at(endpoint.link).map(|at| env.now.since(at)),
+            round_trips: self
+                .link(endpoint.link)
+                .map(|it| it.stopwatch.samples())
+                .filter(|it| it.smoothed_us.is_some()),
         };
         self.endpoints().map(status).collect()
     }

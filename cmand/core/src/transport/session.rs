@@ -124,6 +124,15 @@ impl Session {
         }
     }
 
+    /// Adds a link's timestamps to a heartbeat, unless it is meant for a rival with another clock.
+    pub(super) fn stamp(&mut self, now_us: Option<u32>, link: LinkId, beat: &mut Heartbeat) {
+        if let (Some(now_us), Some(link)) = (now_us, self.links.get_mut(&link))
+            && beat.echo.0 == self.incarnation
+        {
+            beat.add_stamps(link.stopwatch.send(now_us));
+        }
+    }
+
     /// Adds the largest size received on a link to a heartbeat, and pads it if a probe is due.
     pub(super) fn probe_mtu(
         &mut self,

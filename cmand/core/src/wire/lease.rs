@@ -75,6 +75,17 @@ impl Heartbeat {
         }
     }
 
+    /// The bytes after the health report and the lease fields; `None` if those are malformed.
+    pub(super) fn after_lease(&self) -> Option<&[u8]> {
+        match self.later.get(OFFSET..)? {
+            [TAG, fields @ ..] => {
+                let mut from = Reader(fields);
+                decode_fields(&mut from).ok().map(|_| from.0)
+            }
+            rest => Some(rest),
+        }
+    }
+
     /// Adds the fields to a heartbeat that has a health report.
     pub(crate) fn add_lease(&mut self, fields: LeaseFields) {
         if fields == LeaseFields::default() {

@@ -256,6 +256,30 @@ fn lease_fields_follow_the_health_report_and_truncated_ones_grant_nothing() {
 }
 
 #[test]
+fn stamps_follow_any_lease_fields_and_truncated_ones_are_ignored() {
+    for armed in [None, Some(ARMED)] {
+        let mut beat = heartbeat(None);
+        beat.later = Health::default().encode();
+        let lease = LeaseFields {
+            armed,
+            ..LeaseFields::default()
+        };
+        beat.add_lease(lease);
+        let stamps = Stamps {
+            sent: 7,
+            echo: Some(9),
+        };
+        beat.add_stamps(stamps);
+        assert!(beat.later.ends_with(&[2, 7, 0, 0, 0, 1, 9, 0, 0, 0]));
+        assert!(beat.later.len() <= LATER_LIMIT);
+        assert_eq!((beat.lease(), beat.stamps()), (lease, Some(stamps)));
+        while beat.later.pop().is_some() {
+            assert_eq!(beat.stamps(), None);
+        }
+    }
+}
+
+#[test]
 fn golden_bytes_of_every_message() {
     let hex =
         |bytes: Vec<u8>| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };

@@ -113,6 +113,8 @@ pub(super) struct Node {
     pub(super) write_error: Option<String>,
     /// The highest protocol of its release.
     pub(super) protocol: u16,
+    /// The offset of its microsecond clock; `None` if it measures no round trips.
+    pub(super) clock_us: Option<u32>,
     /// The start of its newest watchdog lease.
     pub(super) lease: Option<Instant>,
 }
@@ -182,6 +184,7 @@ impl Cluster {
                 write_error: None,
                 protocol: crate::PROTOCOL,
                 lease: None,
+                clock_us: None,
             };
             (NodeId(id), node)
         });
@@ -360,7 +363,11 @@ impl Cluster {
         action: impl FnOnce(&mut Core, Instant, &mut Vec<Effect>) -> T,
     ) -> T {
         let mut fx = Vec::new();
-        let core = self.nodes.get_mut(&node).unwrap().core.as_mut().unwrap();
+        let slot = self.nodes.get_mut(&node).unwrap();
+        let core = slot.core.as_mut().unwrap();
+        if let Some(offset) = slot.clock_us {
+            core.set_microseconds(offset.wrapping_add((self.now.0 * 1000) as u32));
+        }
         let result = action(core, self.now, &mut fx);
         let is_dropped = fx.iter().any(
             |effect| matches!(effect, Effect::Rejoining { dropped, .. } if dropped == &[GROUP]),

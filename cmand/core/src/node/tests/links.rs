@@ -641,3 +641,45 @@ fn whatever_happens_to_links_costs_no_view_while_one_passes_in_each_direction() 
         }
     }
 }
+
+/// Two links, of which the second takes 20 ms longer each way. Only these nodes measure.
+fn measured(nodes: &[u32]) -> Cluster {
+    let mut cluster = whole(1, 3, 2);
+    for node in nodes {
+        cluster.nodes.get_mut(&NodeId(*node)).unwrap().clock_us = Some(node << 30);
+    }
+    cluster.slow_ms.insert(LinkId(1), 20);
+    cluster.faults.loss_percent = 10;
+    cluster.record = true;
+    cluster.run(10 * DETECTION_MS);
+    cluster
+}
+
+#[test]
+fn each_link_has_its_own_round_trip_time() {
+    let cluster = measured(&[1, 2]);
+    for (node, other) in [(1, 2), (2, 1)] {
+        for (link, range) in [(0, 0..=6000), (1, 40_000..=46_000)] {
+            let times = links(&cluster, node, other)[link].round_trips.unwrap();
+            let count: u64 = times.buckets.iter().sum();
+            assert!(
+                count > 40 && range.contains(&(times.sum_us / count)),
+                "{times:?}"
+            );
+            assert!(range.contains(&times.smoothed_us.unwrap()), "{times:?}");
+        }
+    }
+    assert_eq!(links(&cluster, 1, 3)[0].round_trips, None);
+    assert!(is_untouched(&cluster));
+}
+
+#[test]
+fn measuring_round_trips_adds_and_reorders_no_packet() {
+    let routes = |it: Cluster| {
+        (
+            Vec::from_iter(it.recorded.iter().map(|it| (it.0, it.1))),
+            it.recorded_on,
+        )
+    };
+    assert!(routes(measured(&[])) == routes(measured(&[1, 2, 3])));
+}

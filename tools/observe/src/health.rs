@@ -84,6 +84,24 @@ pub fn severity(findings: &[Finding]) -> Severity {
     severities.max().unwrap_or(Severity::Ok)
 }
 
+/// The check that a lockspace fails, and a predicate such as `waits for quorum`.
+#[must_use]
+pub fn lockspace_problem(lockspace: &Lockspace) -> Option<(Check, &'static str)> {
+    Some(match lockspace.wait {
+        Wait::None if !lockspace.recovering => return None,
+        Wait::Quorum => (Check::LOCKSPACE_BLOCKED, "waits for quorum"),
+        Wait::Fencing { .. } => (Check::LOCKSPACE_BLOCKED, "waits for fencing"),
+        Wait::Halted => (Check::LOCKSPACE_BLOCKED, "waits for a reset of this node"),
+        Wait::None
+        | Wait::Protocol
+        | Wait::Group
+        | Wait::Stop
+        | Wait::Announcement
+        | Wait::View
+        | Wait::Messages { .. } => (Check::LOCKSPACE_RECOVERING, "is recovering"),
+    })
+}
+
 fn check_of(topic: Topic) -> Check {
     match topic {
         Topic::Eviction => Check::EVICTION_RISK,
@@ -237,20 +255,9 @@ impl Findings {
     }
 
     fn lockspace(&mut self, lockspace: &Lockspace) {
-        let (check, state) = match lockspace.wait {
-            Wait::None if !lockspace.recovering => return,
-            Wait::Quorum => (Check::LOCKSPACE_BLOCKED, "waits for quorum"),
-            Wait::Fencing { .. } => (Check::LOCKSPACE_BLOCKED, "waits for fencing"),
-            Wait::Halted => (Check::LOCKSPACE_BLOCKED, "waits for a reset of this node"),
-            Wait::None
-            | Wait::Protocol
-            | Wait::Group
-            | Wait::Stop
-            | Wait::Announcement
-            | Wait::View
-            | Wait::Messages { .. } => (Check::LOCKSPACE_RECOVERING, "is recovering"),
-        };
-        self.add(check, format!("lockspace {} {state}", lockspace.name));
+        if let Some((check, state)) = lockspace_problem(lockspace) {
+            self.add(check, format!("lockspace {} {state}", lockspace.name));
+        }
     }
 }
 

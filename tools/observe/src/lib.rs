@@ -2,9 +2,12 @@
 //! Observes this node's daemons without privileges. Any of them may be down or hung.
 //!
 //! [`Snapshot`] collects their state, [`health`] evaluates it, and [`stream`] merges their events.
+//! [`monitor`] polls them for the live displays, whose content is an [`overview`].
 
 mod daemon;
 pub mod health;
+pub mod monitor;
+pub mod overview;
 pub mod snapshot;
 pub mod stream;
 

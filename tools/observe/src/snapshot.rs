@@ -49,6 +49,8 @@ pub struct Cmand {
     pub health: Option<Health>,
     /// The last failure, if one is known.
     pub timeline: Option<Timeline>,
+    /// The links that have round-trip times.
+    pub round_trips: Vec<cmand_client::LinkTimes>,
 }
 
 /// fenced's part of a snapshot.
@@ -58,6 +60,14 @@ pub struct Fenced {
     pub status: fenced_client::Status,
     /// As in `fence_tool history`, oldest first.
     pub history: Vec<fenced_client::Past>,
+}
+
+impl Fenced {
+    /// The nodes that must be fenced, including the other node of a tie.
+    pub fn victims(&self) -> impl Iterator<Item = &fenced_client::Node> {
+        let (nodes, tied) = (self.status.nodes.iter(), self.status.tie.map(|it| it.node));
+        nodes.filter(move |it| it.victim || tied == Some(it.node))
+    }
 }
 
 /// dlm_controld's part of a snapshot.
@@ -102,6 +112,7 @@ fn cmand(session: &Session) -> Result<Cmand, Unavailable> {
     Ok(Cmand {
         status: *ask!(session, cmand_client, Status)?,
         nodes: ask!(session, cmand_client, Nodes)?,
+        round_trips: optional(ask!(session, cmand_client, RoundTrips))?.unwrap_or_default(),
         health: optional(ask!(session, cmand_client, Health))?.map(|it| *it),
         timeline: optional(ask!(session, cmand_client, Timeline))?
             .flatten()

@@ -33,6 +33,7 @@ fn healthy() -> Snapshot {
             ..Health::default()
         }),
         timeline: None,
+        round_trips: Vec::new(),
     };
     cmand.status.version = env!("CARGO_PKG_VERSION").to_owned();
     (cmand.status.quorate, cmand.status.foreign) = (true, Vec::new());

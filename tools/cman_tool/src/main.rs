@@ -23,6 +23,7 @@ mod rotate;
 mod select;
 mod services;
 mod timeline;
+mod top;
 mod wait;
 mod what_if;
 mod witness;
@@ -99,6 +100,8 @@ enum Command {
     },
     /// Show the steps of the last node failure, with their durations
     Timeline,
+    /// Show a live view of nodes, health, fencing, lockspaces and blockers
+    Top,
     /// Run the hook programs for each new event; cman-hooks.service does this
     Hooks(hooks::Arguments),
     /// List all configured nodes
@@ -346,6 +349,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Health(arguments) => health::run(options, arguments),
         Command::Events { follow } => events::run(options, *follow, out),
         Command::Timeline => timeline::run(options),
+        Command::Top => top::run(&options.socket, options.timeout, options.json),
         Command::Hooks(arguments) => hooks::run(options, arguments),
         Command::Nodes {
             addresses,
@@ -448,7 +452,7 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        let silent = ["hooks", "leave", "wait", "kill", "quorum unblock"];
+        let silent = ["hooks", "leave", "top", "wait", "kill", "quorum unblock"];
         cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &silent);
     }
 }

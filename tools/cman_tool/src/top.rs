@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `cman_tool top`: the exporter's status page in a terminal.
+//!
+//! A second thread polls, so the keys work while a daemon hangs.
+
+use std::io::IsTerminal;
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::Duration;
+use std::time::Instant;
+
+use anyhow::Context;
+use anyhow::ensure;
+use cluster_observe::monitor::INTERVAL;
+use cluster_observe::monitor::Monitor;
+use cluster_observe::overview::Overview;
+use cluster_rt::exit;
+use nix::sys::signal::SigSet;
+use nix::sys::signal::Signal;
+use nix::sys::signalfd::SfdFlags;
+use nix::sys::signalfd::SignalFd;
+use ratatui::DefaultTerminal;
+use ratatui::Frame;
+use ratatui::crossterm::event;
+use ratatui::crossterm::event::KeyCode;
+use ratatui::crossterm::event::KeyEvent;
+use ratatui::crossterm::event::KeyModifiers;
+use ratatui::style::Stylize;
+use ratatui::text::Line;
+
+mod lines;
+
+/// The longest time until new data or a signal is noticed.
+const TICK: Duration = Duration::from_millis(250);
+
+/// The age at which the screen is marked as stale.
+const STALE: Duration = Duration::from_secs(4);
+
+pub(crate) fn run(socket: &Path, timeout_s: u64, json: bool) -> anyhow::Result<u8> {
+    ensure!(
+        !json && std::io::stdin().is_terminal() && std::io::stdout().is_terminal(),
+        "top needs a terminal and has no JSON output; in scripts, use `cman_tool health`"
+    );
+    // These signals must restore the terminal, too. The poller inherits the mask.
+    let mask = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+    mask.thread_block()?;
+    let signals = SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK)?;
+    let mut monitor = Monitor::new(socket, Duration::from_secs(timeout_s));
+    let (sender, updates) = mpsc::sync_channel(0);
+    std::thread::spawn(move || {
+        let mut poll = || {
+            (
+                Overview::new(&monitor.poll(), monitor.waits(false)),
+                Instant::now(),
+            )
+        };
+        while sender.send(poll()).is_ok() {
+            std::thread::sleep(INTERVAL);
+        }
+    });
+    let result = ratatui::try_init().and_then(|it| Screen::default().run(it, &updates, &signals));
+    result
+        .and(ratatui::try_restore())
+        .context("cannot use the terminal")?;
+    Ok(exit::OK)
+}
+
+#[derive(Default)]
+struct Screen {
+    shown: Option<(Overview, Instant)>,
+    /// The first visible line.
+    offset: usize,
+    /// The number of visible lines.
+    height: usize,
+}
+
+impl Screen {
+    fn run(
+        &mut self,
+        mut terminal: DefaultTerminal,
+        updates: &mpsc::Receiver<(Overview, Instant)>,
+        signals: &SignalFd,
+    ) -> std::io::Result<()> {
+        while signals.read_signal()?.is_none() {
+            self.shown = updates.try_recv().ok().or(self.shown.take());
+            terminal.draw(|frame| self.draw(frame))?;
+            if event::poll(TICK)?
+                && let Some(key) = event::read()?.as_key_press_event()
+            {
+                let Some(offset) = self.scroll(key) else {
+                    break;
+                };
+                self.offset = offset;
+            }
+        }
+        Ok(())
+    }
+
+    /// The offset after a key; `None` to quit.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other keys do nothing")]
+    fn scroll(&self, key: KeyEvent) -> Option<usize> {
+        Some(match key.code {
+            KeyCode::Char('q') | KeyCode::Esc => return None,
+            KeyCode::Char('c') if key.modifiers == KeyModifiers::CONTROL => return None,
+            KeyCode::Up | KeyCode::Char('k') => self.offset.saturating_sub(1),
+            KeyCode::Down | KeyCode::Char('j') => self.offset + 1,
+            KeyCode::PageUp => self.offset.saturating_sub(self.height),
+            KeyCode::PageDown | KeyCode::Char(' ') => self.offset + self.height,
+            KeyCode::Home => 0,
+            KeyCode::End => usize::MAX,
+            _ => self.offset,
+        })
+    }
+
+    fn draw(&mut self, frame: &mut Frame) {
+        let area = frame.area();
+        let (lines, age) = match &self.shown {
+            Some((overview, at)) => (lines::render(overview, area.width.into()), at.elapsed()),
+            None => (vec!["Querying the daemons…".into()], Duration::ZERO),
+        };
+        let all = lines.len();
+        self.height = area.height.saturating_sub(1).into();
+        self.offset = self.offset.min(all.saturating_sub(self.height));
+        let (first, last) = (self.offset, all.min(self.offset + self.height));
+        for (line, row) in lines[first..last].iter().zip(area.rows()) {
+            frame.render_widget(line, row);
+        }
+        let keys = format!(" q quit  ↑↓ scroll  lines {}-{last} of {all}", first + 1);
+        let footer = match age < STALE {
+            true => Line::from(keys),
+            false => Line::from(format!(" STALE for {} s {keys}", age.as_secs())).red(),
+        };
+        frame.render_widget(footer.reversed(), area.rows().next_back().unwrap_or(area));
+    }
+}

@@ -13,13 +13,14 @@ use crate::paths::Layout;
 use crate::run;
 
 /// Prefixes of the paths that the package checks guard.
-const PACKAGES: [&str; 14] = [
+const PACKAGES: [&str; 15] = [
     "cmand/systemd/",
     "cmand/witness/systemd/",
     "dlm_controld/systemd/",
     "docs/guide.md",
     "fenced/systemd/",
     "fenced/watchdog/systemd/",
+    "tools/exporter/systemd/",
     "tools/packaging/",
     "tools/xtask/kernel/tree.sh",
     "tools/xtask/packages/",
@@ -68,6 +69,15 @@ impl Changes {
     /// The changed paths.
     pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
         self.paths.iter().map(String::as_str)
+    }
+
+    /// Whether the tests of `cargo xtask monitoring` guard a changed path.
+    pub(crate) fn touch_monitoring(&self) -> bool {
+        self.touch(&[
+            "tools/exporter/",
+            "tools/observe/",
+            "tools/cman_tool/src/top",
+        ])
     }
 
     /// Whether the package checks guard a changed path.

@@ -31,6 +31,7 @@ mod install;
 mod kernel;
 mod kmod;
 mod manpages;
+mod monitoring;
 mod nodes;
 mod paths;
 mod payload;
@@ -163,6 +164,8 @@ enum Command {
     },
     /// Ask every fence agent of Debian what it knows, and check what we read in that.
     Agents,
+    /// Test the status page, alert rules, dashboard and `cman_tool top`; installs what that needs.
+    Monitoring,
     /// Virtual machines: list, run NAME..., up --nodes N.
     #[command(disable_help_flag = true)]
     Vm {
@@ -236,6 +239,10 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
         Command::Payload { without_module } => {
             let prepared = setup::run(&layout, setup::Options::default())?;
             payload::build(&layout, &prepared, build::Profile::Release, !without_module)
+        }
+        Command::Monitoring => {
+            build::workspace(&layout)?;
+            run::visible("monitoring", &mut monitoring::command(&layout)?)
         }
         Command::Agents => {
             let prepared = setup::run(&layout, setup::Options::default())?;

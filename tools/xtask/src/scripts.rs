@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Lints the shell scripts with shellcheck and the Python scripts with pyflakes.
+//! Lints shell with shellcheck, Python with pyflakes, and JavaScript with ESLint and TypeScript.
 
 use std::fs;
 use std::process::Command;
@@ -30,7 +30,7 @@ const EXEMPT: [&str; 15] = [
     "tools/xtask/src/clients.sh",
 ];
 
-/// Runs both linters, and installs them first if they are missing.
+/// Runs the linters, and installs them first if they are missing.
 pub(crate) fn lint(layout: &Layout) -> Result<()> {
     if !run::has_program("shellcheck") || !run::has_program("pyflakes3") {
         let log = run::Log::create(&layout.own_logs(), "linters")?;
@@ -50,5 +50,42 @@ pub(crate) fn lint(layout: &Layout) -> Result<()> {
         }
     }
     run::visible("shellcheck", shell.current_dir(layout.workspace()))?;
-    run::visible("pyflakes", python.current_dir(layout.workspace()))
+    run::visible("pyflakes", python.current_dir(layout.workspace()))?;
+    javascript(layout)
+}
+
+/// Checks the script of the status page.
+fn javascript(layout: &Layout) -> Result<()> {
+    let dir = layout.target().join("linters");
+    let config = dir.join("eslint.config.cjs");
+    if !config.exists() {
+        let log = run::Log::create(&layout.own_logs(), "npm")?;
+        if !run::has_program("npm") {
+            host::install(&["npm"], &log)?;
+        }
+        let mut npm = Command::new("npm");
+        npm.args(["install", "--ignore-scripts", "--no-audit", "--prefix"]);
+        log.run(
+            "npm",
+            npm.arg(&dir).args(["eslint@9.39.5", "typescript@5.9.3"]),
+        )?;
+        fs::write(
+            &config,
+            "module.exports = [require('@eslint/js').configs.recommended];",
+        )?;
+    }
+    let [mut eslint, mut tsc] = ["eslint", "tsc"].map(|name| {
+        let mut command = Command::new(dir.join("node_modules/.bin").join(name));
+        command
+            .current_dir(layout.workspace())
+            .arg("tools/exporter/src/page/page.js");
+        command
+    });
+    // tsc knows the browser's globals, and reports undefined names.
+    run::visible(
+        "eslint",
+        eslint.args(["--rule=no-undef:off", "-c"]).arg(config),
+    )?;
+    let options = "--allowJs --checkJs --noEmit --strict --skipLibCheck --target es2022";
+    run::visible("tsc", tsc.args(options.split(' ')))
 }

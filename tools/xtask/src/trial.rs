@@ -26,7 +26,13 @@ use crate::paths::Layout;
 use crate::step::seconds;
 
 /// The programs that a run needs.
-const PROGRAMS: [&str; 4] = ["cmand", "fenced", "cman_tool", "fence_tool"];
+const PROGRAMS: [&str; 5] = [
+    "cmand",
+    "fenced",
+    "cman_tool",
+    "fence_tool",
+    "conclave-exporter",
+];
 
 /// Arguments of `cargo xtask try`.
 #[derive(Debug, Default, clap::Args)]
@@ -34,7 +40,7 @@ pub(crate) struct Args {
     /// Leave the cluster up until Ctrl-C, and print how to use the tools on it.
     #[arg(long)]
     shell: bool,
-    /// Build nothing; use the cmand, fenced, cman_tool and fence_tool in this directory.
+    /// Build nothing; use the daemons, the tools and the exporter in this directory.
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
 }
@@ -83,6 +89,8 @@ fn scenario(cluster: &mut Cluster, begin: Instant) -> Result<()> {
     let port = cluster.port()?;
     say("Starting nodes n1, n2 and n3. Each runs cmand (membership) and fenced (fencing).");
     println!("         They use UDP port {port} on 127.0.0.11 to 127.0.0.13.");
+    let page = cluster.start_exporter()?;
+    println!("         The live status page of n1 is at {page}");
     cluster.boot(&NAMES)?;
     say("The cluster is quorate. In the list, M is a member and X is not.");
     show(cluster, "cman_tool", "n1", "nodes")?;
@@ -135,18 +143,23 @@ fn show(cluster: &Cluster, tool: &str, node: &str, verb: &str) -> Result<()> {
 }
 
 fn stay_up(mut cluster: Cluster) -> Result<()> {
+    // The page would otherwise warn of an untested fence device.
+    cluster.tool("fence_tool", "n1", &["test", "n2"])?;
     println!(
         "
-The cluster stays up until you press Ctrl-C here. In another terminal:
+The cluster stays up until you press Ctrl-C here. Watch it at {}
+In another terminal:
 
     cd {}
     export PATH={}:\"$PATH\"
 
     cman_tool --socket n1/cmand.sock status           # or n2/, n3/
+    cman_tool --socket n1/cmand.sock top
     fence_tool --socket n1/fenced.sock ls
     fence_tool --socket n1/fenced.sock fence n2       # a fenced node boots again
     tail n1/cmand.log n1/fenced.log
 ",
+        cluster.page().unwrap_or_default(),
         quoted(cluster.dir()),
         quoted(cluster.programs())
     );

@@ -20,6 +20,7 @@ use crate::checks;
 use crate::deb;
 use crate::fuzz;
 use crate::manpages;
+use crate::monitoring;
 use crate::nodes::Needs;
 use crate::nodes::Runner;
 use crate::paths::Layout;
@@ -153,6 +154,11 @@ impl Test<'_> {
             return;
         }
         self.part("lints of the scripts", |_| scripts::lint(layout));
+        if tier >= Tier::Full || changes.is_some_and(Changes::touch_monitoring) {
+            self.part("monitoring", |tally| {
+                counted(&mut monitoring::command(layout)?, tally)
+            });
+        }
         self.with_setup("clippy of the modules", |prepared, _| {
             checks::clippy_of_modules(layout, prepared)
         });

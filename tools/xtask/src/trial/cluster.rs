@@ -17,6 +17,8 @@ use serde_json::Value;
 use serde_json::json;
 
 use super::directory::Directory;
+use super::node::EXPORTER;
+use super::node::MONITOR;
 use super::node::Node;
 use crate::run;
 
@@ -98,6 +100,21 @@ impl Cluster {
                 domain["members"] == json!([1, 2, 3]) && domain["victim_count"] == 0
             }))
         })
+    }
+
+    /// Starts an exporter for n1, and returns the address of its page.
+    pub(super) fn start_exporter(&mut self) -> Result<String> {
+        self.nodes
+            .push(Node::exporter(&self.programs, &self.directory)?);
+        self.wait_for("the exporter", |cluster| Ok(cluster.page().is_some()))?;
+        self.page().context("reading the exporter's log")
+    }
+
+    /// The address of the status page, once the exporter has logged it.
+    pub(super) fn page(&self) -> Option<String> {
+        let log = fs::read_to_string(self.node(MONITOR).ok()?.log(EXPORTER)).ok()?;
+        let (_, rest) = log.split_once("listening on ")?;
+        Some(rest.split_once('\n')?.0.to_owned())
     }
 
     fn power_on(&mut self, names: &[&'static str]) -> Result<()> {

@@ -25,6 +25,10 @@ use super::directory::Directory;
 /// to an orphaned group that has stopped members.
 const LEADER: &str = "trap '' HUP INT TERM; read -r _; kill -9 0";
 
+/// The exporter, and the name of its group and directory.
+pub(super) const EXPORTER: &str = "conclave-exporter";
+pub(super) const MONITOR: &str = "monitor";
+
 /// Gives a new UUID with each read.
 const RANDOM_UUID: &str = "/proc/sys/kernel/random/uuid";
 
@@ -40,13 +44,29 @@ pub(super) struct Node {
 impl Node {
     /// Creates the process group, publishes it to the fence agent, and starts cmand in it.
     pub(super) fn boot(name: &'static str, programs: &Path, directory: &Directory) -> Result<Node> {
+        let mut node = Node::empty(name, directory)?;
+        let boot = fs::read_to_string(RANDOM_UUID).context(RANDOM_UUID)?;
+        let args = ["--kernel", "off", "--boot", boot.trim()];
+        node.start("cmand", &args, programs, directory)?;
+        Ok(node)
+    }
+
+    /// Starts the exporter of n1 in a group of its own, so that it survives the fencing of n1.
+    pub(super) fn exporter(programs: &Path, directory: &Directory) -> Result<Node> {
+        let mut node = Node::empty(MONITOR, directory)?;
+        let args = ["--listen", "127.0.0.1:0", "--socket", "../n1/cmand.sock"];
+        node.spawn(EXPORTER, &args, programs, directory)?;
+        Ok(node)
+    }
+
+    fn empty(name: &'static str, directory: &Directory) -> Result<Node> {
         let leader = Command::new("/bin/sh")
             .args(["-c", LEADER])
             .stdin(Stdio::piped())
             .process_group(0)
             .spawn()
             .context("starting /bin/sh")?;
-        let mut node = Node {
+        let node = Node {
             name,
             dir: directory.path().join(name),
             leader,
@@ -54,9 +74,6 @@ impl Node {
         };
         let group = format!("{}\n", node.leader.id());
         directory.write(&format!("{name}/power"), 0o600, group.as_bytes())?;
-        let boot = fs::read_to_string(RANDOM_UUID).context(RANDOM_UUID)?;
-        let args = ["--kernel", "off", "--boot", boot.trim()];
-        node.start("cmand", &args, programs, directory)?;
         Ok(node)
     }
 
@@ -72,13 +89,28 @@ impl Node {
         programs: &Path,
         directory: &Directory,
     ) -> Result<()> {
+        let identity = ["--node", self.name, "--config", "./cluster.toml"];
+        let files = ["--state", ".", "--socket", &format!("./{daemon}.sock")];
+        self.spawn(
+            daemon,
+            &[&identity, &files, args].concat(),
+            programs,
+            directory,
+        )
+    }
+
+    fn spawn(
+        &mut self,
+        daemon: &'static str,
+        args: &[&str],
+        programs: &Path,
+        directory: &Directory,
+    ) -> Result<()> {
         let (program, log) = (programs.join(daemon), self.log(daemon));
         let file = fs::File::options().append(true).create(true).open(&log);
         let child = Command::new(&program)
             // Relative paths keep the sockets within the 108 bytes of a socket address.
             .current_dir(&self.dir)
-            .args(["--node", self.name, "--config", "./cluster.toml"])
-            .args(["--state", ".", "--socket", &format!("./{daemon}.sock")])
             .args(args)
             // The daemons must not report to a service manager that started this process.
             .env_clear()

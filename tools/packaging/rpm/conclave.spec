@@ -46,6 +46,14 @@ Summary:        Quorum witness for two-node and two-site clusters
 When a Conclave cluster splits into two equal halves, this daemon decides which
 half keeps quorum. It runs without privileges on a machine outside the cluster.
 
+%package exporter
+Summary:        Cluster metrics and status page
+
+%description exporter
+The exporter serves the state of a Conclave node as Prometheus metrics and as
+a live, read-only web page. It runs without privileges. Alert rules and a
+dashboard are included.
+
 %prep
 %autosetup
 
@@ -91,6 +99,11 @@ if [ "$1" -eq 0 ]; then
     systemctl --no-reload disable --now witnessd.service || :
 fi
 
+%preun exporter
+if [ "$1" -eq 0 ]; then
+    systemctl --no-reload disable --now conclave-exporter.service || :
+fi
+
 %files
 %{_sbindir}/dlm_*
 %{_unitdir}/dlm_controld.service
@@ -130,6 +143,13 @@ fi
 %{_sbindir}/witnessd
 %{_unitdir}/witnessd.service
 %{_mandir}/man8/witnessd.8*
+
+%files exporter
+%license LICENSE
+%{_sbindir}/conclave-exporter
+%{_unitdir}/conclave-exporter.service
+%{_mandir}/man8/conclave-exporter.8*
+%{_datadir}/conclave-exporter
 
 %changelog
 * Sat Dec 26 2026 Conclave packagers <packagers@conclave.invalid> - 0.2.0-1

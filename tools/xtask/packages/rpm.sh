@@ -44,12 +44,14 @@ cman_tool --version
 rpm --reinstall --nodeps /build/RPMS/*/*.rpm
 test ! -e /build/systemctl.log
 rpm --erase conclave-witness
+rpm --erase conclave-exporter
 rpm --erase conclave
 test ! -e /usr/sbin/dlm_tool
 cman_tool --version
 rpm --erase conclave-base
 diff - /build/systemctl.log <<'END'
 --no-reload disable --now witnessd.service
+--no-reload disable --now conclave-exporter.service
 stop dlm_controld.service
 --no-reload disable dlm_controld.service
 stop fenced.service

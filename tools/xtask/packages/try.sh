@@ -21,6 +21,14 @@ dpkg --remove conclave-witness
 test -n "$(ls /var/lib/conclave-witness)"
 dpkg --purge conclave-witness
 
+dpkg -i /mnt/out/conclave-exporter_*.deb
+conclave-exporter --version
+man --warnings=all --where conclave-exporter
+test -s /usr/share/conclave-exporter/alerts.yaml
+(cd /usr/lib/systemd/system && systemd-analyze verify --man=no conclave-exporter.service)
+systemd-analyze security --offline=true --threshold=20 --no-pager conclave-exporter.service
+dpkg --purge conclave-exporter
+
 dpkg -i /mnt/out/conclave-base_*.deb
 # Debian's dlm-controld has these files.
 test -z "$(dpkg -L conclave-base | grep -E '(sbin|man8)/dlm_')"

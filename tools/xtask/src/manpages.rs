@@ -13,7 +13,7 @@ use anyhow::ensure;
 use crate::paths::Layout;
 
 /// Programs, and where their pages are.
-pub(crate) const PAGES: [(&str, &str); 11] = [
+pub(crate) const PAGES: [(&str, &str); 12] = [
     ("cmand", "cmand/man/cmand.8"),
     ("groupd", "cmand/groupd/man/groupd.8"),
     ("witnessd", "cmand/witness/man/witnessd.8"),
@@ -25,6 +25,10 @@ pub(crate) const PAGES: [(&str, &str); 11] = [
     ),
     ("fence_vm", "fenced/fence_vm/man/fence_vm.8"),
     ("dlm_controld", "dlm_controld/man/dlm_controld.8"),
+    (
+        "conclave-exporter",
+        "tools/exporter/man/conclave-exporter.8",
+    ),
     ("cman_tool", "tools/cman_tool/man/cman_tool.8"),
     ("fence_tool", "tools/fence_tool/man/fence_tool.8"),
     ("dlm_tool", "tools/dlm_tool/man/dlm_tool.8"),

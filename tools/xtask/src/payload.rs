@@ -27,7 +27,7 @@ use crate::step::seconds;
 
 /// Our programs; each is a package of the workspace with a program of the same name. The last three
 /// are of tests and benches.
-const PROGRAMS: [&str; 14] = [
+const PROGRAMS: [&str; 15] = [
     "cmand",
     "fenced",
     "dlm_controld",
@@ -39,13 +39,14 @@ const PROGRAMS: [&str; 14] = [
     "fenced-watchdog",
     "witnessd",
     "fence_conclave",
+    "conclave-exporter",
     "dlm-steer",
     "dlm-forge",
     "group-load",
 ];
 
 /// The programs that users get.
-pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(11).0;
+pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(12).0;
 
 /// The programs of the oldest supported release.
 pub(crate) const RELEASED: &[&str] = PROGRAMS.split_at(7).0;

@@ -21,11 +21,19 @@ use crate::series;
 use crate::sizes;
 
 /// Files of the checkout, and their places below `share`.
-const SHARED: [(&str, &str); 3] = [
+const SHARED: [(&str, &str); 5] = [
     ("cmand/man/cluster.toml.5", "man/man5/cluster.toml.5"),
     (
         "tools/packaging/etc/cluster.toml",
         "doc/conclave/examples/cluster.toml",
+    ),
+    (
+        "tools/exporter/prometheus/alerts.yaml",
+        "conclave-exporter/alerts.yaml",
+    ),
+    (
+        "tools/exporter/prometheus/dashboard.json",
+        "conclave-exporter/dashboard.json",
     ),
     ("kmod/uapi/dlm.yaml", "conclave/dlm.yaml"),
 ];
@@ -38,10 +46,11 @@ const SYSTEM: [(&str, &str); 3] = [
 ];
 
 /// The systemd units, and the directories of their programs.
-const DAEMONS: [(&str, &str); 7] = [
+const DAEMONS: [(&str, &str); 8] = [
     ("cmand", "cmand"),
     ("groupd", "cmand/groupd"),
     ("witnessd", "cmand/witness"),
+    ("conclave-exporter", "tools/exporter"),
     ("fenced", "fenced"),
     ("fenced-watchdog", "fenced/watchdog"),
     ("dlm_controld", "dlm_controld"),

@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::Context;
 use anyhow::Result;
 
+use super::files::put;
 use super::files::read;
 use super::files::write;
 
@@ -47,6 +48,9 @@ fn put_pages(source: &Path, to: &Path) -> Result<()> {
     let place = to.join(source.file_name().context("a page without a name")?);
     if source.is_dir() {
         return put_all(source, &place);
+    }
+    if source.extension().is_some_and(|it| it == "png") {
+        return put(source, &place, 0o644);
     }
     let mut text = read(source)?;
     for (old, new) in LINKS {

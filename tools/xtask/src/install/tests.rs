@@ -101,7 +101,7 @@ fn links_of_the_installed_manual_resolve() {
         let directory = stage.path("usr/share/doc/conclave").join(directory);
         for page in fs::read_dir(&directory).unwrap() {
             let page = page.unwrap().path();
-            if page.is_dir() {
+            if page.extension().is_none_or(|it| it != "md") {
                 continue;
             }
             for rest in read(&page).unwrap().split("](").skip(1) {

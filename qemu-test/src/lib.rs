@@ -23,6 +23,7 @@ pub mod console;
 pub mod control;
 pub mod distribution;
 pub mod evidence;
+mod exporter;
 mod initramfs;
 mod machine;
 pub mod node;

@@ -14,6 +14,7 @@ mod corosync_tools;
 mod daemon_death;
 mod devices;
 mod directory;
+mod exporter;
 mod fence_agent;
 mod fence_ipmi;
 mod fence_levels;

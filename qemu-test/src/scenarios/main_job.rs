@@ -90,6 +90,10 @@ async fn run(ctx: Ctx, module: fn(u32) -> Module) -> Result<()> {
     }
     if ctx.is_kept() {
         ctx.tell("the cluster is left at work");
+        let address = crate::exporter::start(cluster.node(1)).await?;
+        ctx.tell(&format!(
+            "the live status page of n1 is at http://{address}/"
+        ));
         return Ok(());
     }
     for client in &clients {

@@ -157,6 +157,7 @@ registry! {
     Full watchdog_node::SCENARIO guards WATCHDOG, UNITS, &["tools/fence_tool/src/watchdog"];
     Full poison_pill::SCENARIO guards WATCHDOG, FENCED;
     Full witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
+    Full exporter::SCENARIO guards &["tools/exporter/src", "tools/observe"];
     Full fence_ipmi::SCENARIO guards FENCED, AGENTS;
     Full fence_scsi::SCENARIO guards FENCED, AGENTS;
     Default fence_race::SHORT guards CMAND, FENCED;

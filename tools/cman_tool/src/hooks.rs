@@ -48,7 +48,7 @@ pub(crate) fn run(options: &Options, Arguments { directory }: &Arguments) -> any
     loop {
         for entry in stream.poll() {
             let (at, event) = (entry.record.boot_ms, &entry.record.event);
-            if at < started || retries.is_repeated(at, event) {
+            if at < started || retries.is_repeated(at, event) || is_cleared_by_joining(event) {
                 continue;
             }
             sequence += 1;
@@ -63,6 +63,11 @@ pub(crate) fn run(options: &Options, Arguments { directory }: &Arguments) -> any
         }
         std::thread::sleep(stream::INTERVAL);
     }
+}
+
+/// A node that starts late is a victim until it joins. An alert would report that as a fencing.
+fn is_cleared_by_joining(event: &Event) -> bool {
+    event.kind == Kind::Fenced && event.by == event.node.as_ref().map(|node| node.id)
 }
 
 /// One broken hook must not stop the others.

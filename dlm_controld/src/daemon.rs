@@ -153,6 +153,7 @@ impl Daemon {
             sockets: sockets.clone(),
             locks: Arc::downgrade(&daemon.locks),
             begun: daemon.begun,
+            watched: daemon.waits.watched(),
         });
         Ok(daemon)
     }
@@ -295,6 +296,7 @@ impl Daemon {
             if let Err(error) = step {
                 break Err(error);
             }
+            self.waits.watch(&self.core, &self.settings);
         };
         manager.tell(State::Stopping);
         match &end {

@@ -40,6 +40,9 @@ pub(crate) struct Settings {
     pub(crate) names: Arc<BTreeMap<NodeId, String>>,
     /// Whether unprivileged users see process names and paths.
     pub(crate) public_names: bool,
+    /// Lockspaces with deadlock detection.
+    pub(crate) deadlock_detection: BTreeSet<String>,
+    pub(crate) deadlock_wait_ms: u32,
     pub(crate) identity: Identity,
     /// Load a module when none is loaded.
     pub(crate) load: bool,
@@ -81,6 +84,8 @@ impl Settings {
             nodes: config.nodes.iter().map(|node| NodeId(node.id)).collect(),
             names: names(config),
             public_names: config.dlm.public_names,
+            deadlock_detection: config.dlm.deadlock_detection.clone(),
+            deadlock_wait_ms: config.dlm.deadlock_wait_ms,
             identity: Identity {
                 cluster: config.cluster.name.clone(),
                 node,
@@ -95,7 +100,7 @@ impl Settings {
         })
     }
 
-    /// Reads the nodes, the detection time, `public_names` and the settings for POSIX locks again.
+    /// Reads the nodes, the detection time, and the pushable settings of `[dlm]` again.
     /// The other settings do not change while the daemon runs.
     ///
     /// # Errors
@@ -108,6 +113,8 @@ impl Settings {
         self.detection_ms = config.cluster.detection_ms;
         self.identity.addresses.learn(addresses(&config));
         self.plock = plock_settings(self.node, &config.dlm);
+        self.deadlock_detection = config.dlm.deadlock_detection;
+        self.deadlock_wait_ms = config.dlm.deadlock_wait_ms;
         Ok(())
     }
 }

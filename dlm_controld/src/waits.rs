@@ -1,21 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The service behind `dlm_tool blockers`.
+//! The service behind `dlm_tool blockers` and deadlock detection.
 //!
 //! It has its own threads and its own connection to cmand. The daemon's loop only hands requests
 //! over, so a read that is slow, hangs or panics does not delay recovery.
 //!
 //! - `askers`: shares rounds among clients, and paces them.
+//! - `deadlock`: the periodic deadlock search.
 //! - `gather`: the rounds of one report.
 //! - `peers`: the connection to the other nodes.
-//! - `readers`: the threads that answer questions, from `local` and `details`.
+//! - `readers`: the threads that answer questions, from `local`, `details` and `module`.
 
 mod askers;
+mod deadlock;
 mod details;
 mod files;
 mod gather;
 mod local;
+mod module;
 mod peers;
 mod readers;
+mod watched;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +28,13 @@ use cluster_rt::client::Refusal;
 use cluster_rt::client::RefusalKind;
 use cluster_rt::server::Replier;
 use dlm_controld_client::Reply;
+use dlm_controld_core::Controld;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
+use tokio::sync::watch;
+
+use self::watched::Watched;
+use crate::settings::Settings;
 
 pub(crate) use askers::Asker;
 pub(crate) use local::Local;
@@ -37,6 +46,7 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(2);
 pub(crate) struct Waits {
     replier: Replier,
     running: Option<Running>,
+    watched: watch::Sender<Watched>,
 }
 
 struct Running {
@@ -52,6 +62,7 @@ impl Waits {
         Self {
             replier,
             running: None,
+            watched: watch::Sender::default(),
         }
     }
 
@@ -60,6 +71,23 @@ impl Waits {
         match spawn(Arc::new(local), self.replier.clone()) {
             Ok(running) => self.running = Some(running),
             Err(error) => tracing::error!(%error, "cannot start the wait report service"),
+        }
+    }
+
+    /// The receiver for [`Local::watched`].
+    pub(crate) fn watched(&self) -> watch::Receiver<Watched> {
+        self.watched.subscribe()
+    }
+
+    /// Tells deadlock detection which lockspaces are running. Call after every step of the core.
+    pub(crate) fn watch(&self, core: &Controld, settings: &Settings) {
+        let new = Watched::new(
+            core,
+            &settings.deadlock_detection,
+            settings.deadlock_wait_ms,
+        );
+        if *self.watched.borrow() != new {
+            self.watched.send_replace(new);
         }
     }
 
@@ -105,6 +133,7 @@ fn spawn(local: Arc<Local>, replier: Replier) -> std::io::Result<Running> {
         tokio::select! {
             () = link.run(&local.sockets.cmand, stopped) => {}
             () = clients => {}
+            () = deadlock::search(&local, &peers) => {}
         }
     };
     let run = move || match tokio::runtime::Builder::new_current_thread()

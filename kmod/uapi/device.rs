@@ -72,6 +72,18 @@ const CMD_REMOVE_LOCKSPACE: u8 = 5;
 const CMD_PURGE: u8 = 6;
 const CMD_DEADLOCK: u8 = 7;
 
+/// Encodes `DLM_USER_DEADLOCK` for a 64-bit kernel.
+pub fn deadlock_request(lkid: u32) -> [u8; REQUEST_LEN] {
+    // Without this flag, the in-tree module skips its checks for a cancel.
+    const LKF_CANCEL: u32 = 0x2;
+    let mut bytes = [0; REQUEST_LEN];
+    bytes[..12].copy_from_slice(VERSION.map(u32::to_ne_bytes).as_flattened());
+    bytes[12..14].copy_from_slice(&[CMD_DEADLOCK, 1]);
+    bytes[20..24].copy_from_slice(&LKF_CANCEL.to_ne_bytes());
+    bytes[24..28].copy_from_slice(&lkid.to_ne_bytes());
+    bytes
+}
+
 /// Removal of a lockspace even if it holds locks (`DLM_USER_LSFLG_FORCEFREE`).
 pub const REMOVE_FORCE: u32 = 2;
 

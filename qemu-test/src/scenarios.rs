@@ -12,6 +12,7 @@ mod control;
 mod corosync_oracle;
 mod corosync_tools;
 mod daemon_death;
+mod deadlock;
 mod devices;
 mod directory;
 mod exporter;

@@ -82,6 +82,14 @@ pub enum Mistake {
     PurgedEarly,
     /// A joining node answers for POSIX locks without the state of the others.
     JoinedBlind,
+    /// The deadlock detector reuses the answers of its first round for the second.
+    Unconfirmed,
+    /// The deadlock detector cannot tell two waits with the same lock id apart.
+    StampsIgnored,
+    /// The deadlock detector ignores `NODLCKWT` and `NODLCKBLK`.
+    ExemptionsIgnored,
+    /// The deadlock detector ignores that a request waits for those ahead of it.
+    QueueOrderIgnored,
 }
 
 impl Mistake {
@@ -113,6 +121,10 @@ impl Mistake {
             ("answered-early", Self::AnsweredEarly),
             ("purged-early", Self::PurgedEarly),
             ("joined-blind", Self::JoinedBlind),
+            ("unconfirmed", Self::Unconfirmed),
+            ("stamps-ignored", Self::StampsIgnored),
+            ("exemptions-ignored", Self::ExemptionsIgnored),
+            ("queue-order-ignored", Self::QueueOrderIgnored),
         ];
         locking.chain(around).collect()
     }

@@ -20,6 +20,9 @@ pub const WITNESS_SEEDS: u64 = 1_000_000;
 /// The first of two million seeds with watchdogs. The second million also has a witness.
 pub const WATCHDOG_SEEDS: u64 = 2_000_000;
 
+/// The first of a million seeds with deadlock detection, and with clients that need it.
+pub const DEADLOCK_SEEDS: u64 = 4_000_000;
+
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -40,6 +43,12 @@ pub struct Plan {
     pub device_outage: bool,
     /// The machines arm watchdogs, and their clocks drift.
     pub has_watchdog: bool,
+    /// The wait after which deadlock detection considers a request; `None` disables it.
+    pub deadlock_wait_ms: Option<u32>,
+    /// With deadlock detection: the chance that a client cancels after each report, in percent.
+    pub impatient_percent: u64,
+    /// With deadlock detection: the number of lock owners on each node.
+    pub owners: u64,
     /// The number of poison-pill disks.
     pub pill_disks: usize,
     /// Networks between the machines. Where there are several, some fail all the time.
@@ -152,6 +161,9 @@ impl Plan {
                 plan.pushes = digit >= 6;
                 plan.add_witness(&mut random);
             }
+            _ if (DEADLOCK_SEEDS..DEADLOCK_SEEDS + 1_000_000).contains(&seed) => {
+                plan.add_deadlocks(&mut random);
+            }
             // Odd seeds: the checkers of POSIX locks know of no lies.
             1 | 9 if plan.file.two_node => plan.lie_in_ties(),
             3 | 4 if plan.file.two_node => plan.lose_devices(),
@@ -229,6 +241,21 @@ impl Plan {
         self.weights.partition += u64::from(!self.is_calm()) * 3;
     }
 
+    /// Fast clients and quick recoveries, so that most of the run is spent on deadlocks.
+    fn add_deadlocks(&mut self, random: &mut Random) {
+        self.deadlock_wait_ms = random.pick(&[100, 100, 100, 1_000]);
+        self.impatient_percent = random.pick(&[0, 8, 15, 15]).unwrap_or(0);
+        self.owners = random.pick(&[1, 1, 2, 3]).unwrap_or(1);
+        (self.resources, self.locks) = (random.within(4, 8), random.index(3) + 1);
+        (self.client_ms, self.quiet_ms, self.chaos_ms) = (15, 12_000, 24_000);
+        self.daemon_ms = self.daemon_ms.min(20);
+        self.sync_ms = self.sync_ms.min(10);
+        self.agent_ms = self.agent_ms.min(300);
+        self.hang_ms = self.hang_ms.min(2_000);
+        self.lost_percent = self.lost_percent.min(1);
+        (self.own_file_percent, self.hangs_for_good) = (0, false);
+    }
+
     /// A witness, an even number of votes, and frequent partitions.
     fn add_witness(&mut self, random: &mut Random) {
         self.file = File::plain(self.nodes, false);
@@ -289,6 +316,9 @@ impl Plan {
             tie_delay_ms: Some(if locks.is_multiple_of(2) { 0 } else { 5_000 }),
             device_outage: false,
             has_watchdog: false,
+            deadlock_wait_ms: None,
+            impatient_percent: 0,
+            owners: 1,
             pill_disks: 0,
             links: if locks.is_multiple_of(3) { 2 } else { 1 },
             resources,

@@ -9,6 +9,7 @@
 mod changes;
 mod client;
 mod daemon;
+mod deadlock;
 mod deceit;
 mod disk;
 mod fencing;
@@ -24,6 +25,7 @@ mod plock;
 mod process;
 mod program;
 mod tcp;
+mod transactions;
 mod transport;
 mod watchdog;
 mod watchdog_method;
@@ -147,6 +149,8 @@ enum Event {
     Unfence { node: u32 },
     /// Something in a dlm_controld is due.
     DaemonTimer { node: u32, process: u64 },
+    /// The deadlock detector of a dlm_controld runs.
+    Search { node: u32, process: u64 },
     /// The lock daemon hears of its kernel.
     Report {
         node: u32,
@@ -222,6 +226,8 @@ pub struct Summary {
     pub plocks: u64,
     /// How many of them said that a program would wait for itself.
     pub deadlocks: u64,
+    /// DLM requests that the deadlock detector refused.
+    pub victims: u64,
     /// Operations of clients that were accepted while locking was stopped.
     pub gone_on: u64,
     /// Views that went on with half of the votes because the other node was fenced.
@@ -273,6 +279,7 @@ impl Summary {
             hangs: self.hangs + other.hangs,
             plocks: self.plocks + other.plocks,
             deadlocks: self.deadlocks + other.deadlocks,
+            victims: self.victims + other.victims,
             gone_on: self.gone_on + other.gone_on,
             ties_fenced: self.ties_fenced + other.ties_fenced,
             ties_broken: self.ties_broken + other.ties_broken,
@@ -318,6 +325,7 @@ pub struct World {
     network: Network,
     witnesses: witness::Witnesses,
     posix: Posix,
+    transactions: transactions::Transactions,
     watchdogs: watchdog::Watchdogs,
     deceit: Deceit,
     outage: Outage,
@@ -406,6 +414,7 @@ impl World {
             network: Network::new(seed),
             witnesses: witness::Witnesses::new(seed),
             posix: Posix::new(seed),
+            transactions: transactions::Transactions::default(),
             watchdogs: watchdog::Watchdogs::new(seed, &plan),
             deceit: Deceit::default(),
             outage: Outage::default(),
@@ -535,6 +544,7 @@ impl World {
             | Event::Holder { node, .. }
             | Event::FenceStep { node, .. }
             | Event::DaemonTimer { node, .. }
+            | Event::Search { node, .. }
             | Event::Report { node, .. }
             | Event::Control { node, .. }
             | Event::Client { node, .. }
@@ -664,6 +674,7 @@ impl World {
                 process,
                 report,
             } => self.report(node, process, report),
+            Event::Search { node, process } => self.search(node, process),
             Event::Control { node, process } => self.control(node, process),
             Event::Client { node, boot } => self.client(node, boot),
             Event::Mount { node, boot } => self.mount(node, boot),

@@ -47,8 +47,10 @@
 //! | answered-early | members have other POSIX locks after the same messages, and give them twice |
 //! | purged-early | a program is given what one on a node that runs on still holds |
 //! | joined-blind | who joins has other POSIX locks than the others |
+//! | unconfirmed, stamps-ignored, exemptions-ignored | a request outside a cycle gets `EDEADLK` |
+//! | queue-order-ignored | a deadlock is never broken: the cluster never comes to rest |
 
-use sim::plan::{WATCHDOG_SEEDS, WITNESS_SEEDS};
+use sim::plan::{DEADLOCK_SEEDS, WATCHDOG_SEEDS, WITNESS_SEEDS};
 use sim::{Mistake, run, run_sized};
 
 /// Seeds within which a mistake must be found that none of [`FINDERS`] finds.
@@ -67,9 +69,10 @@ const LIARS: [u64; 5] = [41, 59, 169, 209, 399];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 15] = [
+const FINDERS: [(&str, u64); 19] = [
     ("close-forgotten", 2_000_022),
     ("drift-ignored", 3_000_044),
+    ("exemptions-ignored", 4_000_004),
     ("goes-on-before-repair", 26),
     ("grant-replayed", 1_000_033),
     ("kept-in", 119),
@@ -78,8 +81,11 @@ const FINDERS: [(&str, u64); 15] = [
     ("one-address", 402),
     ("own-terms", 2_000_022),
     ("pill-unchecked", 2_000_038),
+    ("queue-order-ignored", 4_000_004),
     ("return-ignored", 355),
+    ("stamps-ignored", 4_000_041),
     ("turns-too-short", 213),
+    ("unconfirmed", 4_000_017),
     ("witness-ignores-half", 1_000_001),
     ("witness-unsynced", 1_000_004),
     ("writer-loss-ignored", 15),
@@ -176,6 +182,16 @@ fn nodes_are_fenced_by_watchdogs_and_pills() {
             "{total:?}"
         );
     }
+}
+
+#[test]
+fn deadlocks_are_broken() {
+    let victims =
+        (DEADLOCK_SEEDS + 4..DEADLOCK_SEEDS + 10).map(|seed| match run(seed, None, false) {
+            Ok(summary) => summary.victims,
+            Err((violation, _)) => panic!("seed {seed}: {violation}"),
+        });
+    assert!(victims.sum::<u64>() > 10);
 }
 
 #[test]

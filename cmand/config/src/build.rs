@@ -16,6 +16,7 @@ use super::Action;
 use super::Cluster;
 use super::Config;
 use super::ConfigError;
+use super::DEADLOCK_WAIT_MS;
 use super::DELAY_MS_MAX;
 use super::DETECTION_MS;
 use super::DETECTION_MS_MAX;
@@ -673,6 +674,8 @@ fn dlm(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Dlm {
         drop_resources_count: DROP_RESOURCES_COUNT,
         drop_resources_age_ms: DROP_RESOURCES_MS,
         nodir: BTreeSet::new(),
+        deadlock_detection: BTreeSet::new(),
+        deadlock_wait_ms: DEADLOCK_WAIT_MS,
     };
     if let Some(mut section) = root.table("dlm", "[dlm]", mistakes) {
         let log_debug = section.optional::<bool>("log_debug", mistakes);
@@ -698,6 +701,10 @@ fn dlm(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Dlm {
             mistakes,
         );
         dlm.nodir = lockspaces("nodir", &mut section, mistakes);
+        dlm.deadlock_detection = lockspaces("deadlock_detection", &mut section, mistakes);
+        let waits = 100..=DELAY_MS_MAX;
+        dlm.deadlock_wait_ms =
+            section.number("deadlock_wait_ms", waits, DEADLOCK_WAIT_MS, mistakes);
         section.finish(mistakes);
     }
     dlm

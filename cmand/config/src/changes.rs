@@ -120,6 +120,8 @@ impl Changes {
             drop_resources_count: count,
             drop_resources_age_ms: age_ms,
             ref nodir,
+            ref deadlock_detection,
+            deadlock_wait_ms,
         } = *new;
         self.note("log_debug", old.log_debug != log_debug, Some(LOG_DEBUG));
         self.note("public_names", old.public_names != public_names, None);
@@ -136,10 +138,13 @@ impl Changes {
             ),
             ("drop_resources_count", old.drop_resources_count, count),
             ("drop_resources_age_ms", old.drop_resources_age_ms, age_ms),
+            ("deadlock_wait_ms", old.deadlock_wait_ms, deadlock_wait_ms),
         ] {
             self.note(key, old != new, None);
         }
         self.note("nodir", old.nodir != *nodir, Some(NODIR));
+        let is_other = old.deadlock_detection != *deadlock_detection;
+        self.note("deadlock_detection", is_other, None);
     }
 
     fn compare_nodes(&mut self, old: &Node, new: &Node) {
@@ -301,6 +306,8 @@ mod tests {
             ("plock_ownership", "true", Some(OWNERSHIP)),
             ("plock_rate_limit", "7", None),
             ("public_names", "true", None),
+            ("deadlock_detection", "[\"db\"]", None),
+            ("deadlock_wait_ms", "700", None),
             ("drop_resources_time_ms", "700", None),
             ("drop_resources_count", "7", None),
             ("drop_resources_age_ms", "700", None),

@@ -147,6 +147,9 @@ pub const DROP_RESOURCES_MS_MIN: u32 = 100;
 /// Unless set otherwise, how many such files one message names.
 pub const DROP_RESOURCES_COUNT: u32 = 1000;
 
+/// The default of `deadlock_wait_ms`. It gives a holder time to react to its blocking callback.
+pub const DEADLOCK_WAIT_MS: u32 = 10_000;
+
 /// The whole file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
@@ -273,6 +276,10 @@ pub struct Dlm {
     pub drop_resources_age_ms: u32,
     /// Lockspaces that have no directory: the node that would keep a name masters it.
     pub nodir: BTreeSet<String>,
+    /// Lockspaces in which deadlocks between programs are detected and broken.
+    pub deadlock_detection: BTreeSet<String>,
+    /// How long a request must wait before it can count as deadlocked, in milliseconds.
+    pub deadlock_wait_ms: u32,
 }
 
 /// Checks that cmand can give a file to other nodes. The daemons start with a longer one, too.

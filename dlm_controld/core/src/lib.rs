@@ -58,6 +58,7 @@
 //! its own state: no message, view or kernel request can make one fail.
 
 mod controld;
+pub mod deadlock;
 mod effect;
 mod fencing;
 mod id;

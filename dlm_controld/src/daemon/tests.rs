@@ -182,6 +182,8 @@ fn settings() -> Settings {
         nodes: vec![NodeId(1), NodeId(2)],
         names: Arc::default(),
         public_names: false,
+        deadlock_detection: Default::default(),
+        deadlock_wait_ms: 0,
         identity: Identity {
             cluster: "alpha".into(),
             node: 1,

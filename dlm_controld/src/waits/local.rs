@@ -22,9 +22,11 @@ use dlm_waits::scan;
 use nix::errno::Errno;
 use nix::time::ClockId;
 use tokio::sync::Mutex;
+use tokio::sync::watch;
 
 use super::files::Lines;
 use super::files::share;
+use super::watched::Watched;
 use crate::plock::reader::Locks;
 use crate::plock::reader::since;
 use crate::settings::Sockets;
@@ -41,6 +43,7 @@ pub(crate) struct Local {
     pub(crate) locks: Weak<Mutex<Locks>>,
     /// The zero of the POSIX locks' clock.
     pub(crate) begun: Instant,
+    pub(crate) watched: watch::Receiver<Watched>,
 }
 
 impl Local {

@@ -10,6 +10,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 use std::time::Instant;
 
+use dlm_controld_core::deadlock;
 use dlm_controld_core::waits::exchange::ROUND_MS;
 use dlm_controld_core::waits::exchange::Round;
 use dlm_waits::report::Wanted;
@@ -21,6 +22,7 @@ use tokio::sync::mpsc;
 use super::details;
 use super::local::Local;
 use super::local::clock_ns;
+use super::module;
 
 /// Questions that wait for one thread. Further ones are dropped.
 const QUEUE_LIMIT: usize = 64;
@@ -36,6 +38,8 @@ pub(super) enum Question {
     Waits { limit: usize },
     /// Answered by [`dlm_waits::report::Details`].
     Details { wanted: Wanted, limit: usize },
+    /// Answered by a [`deadlock::Answer`] or null.
+    Deadlock(deadlock::Question),
 }
 
 struct Job {
@@ -44,10 +48,11 @@ struct Job {
     expires: Instant,
 }
 
-/// One thread for the lock manager, and one for processes and file systems.
+/// One thread each for the lock manager, for processes and file systems, and for deadlocks.
 pub(super) struct Readers {
     locks: SyncSender<Job>,
     details: SyncSender<Job>,
+    deadlocks: SyncSender<Job>,
     answers: mpsc::Receiver<(Round, Vec<u8>)>,
 }
 
@@ -65,6 +70,7 @@ impl Readers {
         Ok(Self {
             locks: spawn("waits-locks")?,
             details: spawn("waits-details")?,
+            deadlocks: spawn("waits-deadlock")?,
             answers,
         })
     }
@@ -72,11 +78,10 @@ impl Readers {
     /// Queues a question. If it is unknown or the queue is full, the asker times out.
     pub(super) fn give(&self, round: Round, question: &[u8]) {
         if let Ok(question) = serde_json::from_slice(question) {
-            let is_details = matches!(question, Question::Details { .. });
-            let queue = if is_details {
-                &self.details
-            } else {
-                &self.locks
+            let queue = match question {
+                Question::Waits { .. } => &self.locks,
+                Question::Details { .. } => &self.details,
+                Question::Deadlock(_) => &self.deadlocks,
             };
             let expires = Instant::now() + Duration::from_millis(ROUND_MS);
             let _ = queue.try_send(Job {
@@ -118,6 +123,7 @@ fn answer(local: &Local, question: &Question) -> Vec<u8> {
     let cpu_ms = || clock_ns(ClockId::CLOCK_THREAD_CPUTIME_ID) / 1_000_000;
     let (before_ms, deadline) = (cpu_ms(), Instant::now() + READ_LIMIT);
     match question {
+        Question::Deadlock(question) => module::answer(local, question, deadline),
         Question::Waits { limit } => {
             let mut report = local.report(deadline);
             report.cost_ms = cpu_ms().saturating_sub(before_ms);

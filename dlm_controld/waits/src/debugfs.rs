@@ -149,6 +149,9 @@ pub struct Lock {
     pub remote_id: u32,
     /// Id of the requesting process.
     pub pid: u32,
+    /// The transaction id of a local lock, or 0.
+    #[serde(skip)]
+    pub xid: u64,
     /// Flags of the last request.
     pub exflags: u32,
     /// Internal flags.
@@ -338,6 +341,7 @@ pub(crate) fn lock(line: &str) -> anyhow::Result<Lock> {
         node: decimal(&fields, 2)?,
         remote_id: hex(&fields, 3)?,
         pid: decimal(&fields, 4)?,
+        xid: decimal(&fields, 5)?,
         exflags: hex(&fields, 6)?,
         flags: hex(&fields, 7)?,
         queue: match fields[8] {

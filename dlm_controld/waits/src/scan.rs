@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Finds contended resources in the debugfs file `LOCKSPACE_all`, one resource at a time.
 
+use std::collections::BTreeMap;
+
 use anyhow::bail;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::waits::Lock;
 use dlm_controld_core::waits::Mode;
 use dlm_controld_core::waits::Resource;
+use dlm_uapi::waits as record;
 
 use crate::debugfs;
 use crate::debugfs::Queue;
@@ -49,6 +52,56 @@ pub fn contended(
         }
     }
     Ok(())
+}
+
+/// All locks of a program's lockspace, in the form of our module's netlink records. The open file
+/// of a local lock is unknown, and 0. `now_ns` must have been read before `text`.
+///
+/// # Errors
+/// A line is malformed.
+pub fn records(text: &str, own: NodeId, now_ns: u64) -> anyhow::Result<Vec<record::Lock>> {
+    // A listing repeats a resource if others are created during the read.
+    let resources = debugfs::resources(text)?.into_iter();
+    let resources = resources.map(|one| (name(one.name), (node(one.master, own), one.locks)));
+    let mut records = Vec::new();
+    for (name, (master, locks)) in BTreeMap::from_iter(resources) {
+        records.extend(locks.iter().map(|listed| {
+            let is_master = master == Some(own);
+            let lock = convert(listed, own, is_master, now_ns);
+            let age_ms = now_ns.saturating_sub(listed.time_ns) / 1_000_000;
+            record::Lock {
+                resource: record::Name::new(&name),
+                master: master.map_or(0, |master| master.0),
+                node: lock.node.0,
+                id: lock.id,
+                master_id: if is_master {
+                    listed.id
+                } else {
+                    listed.remote_id
+                },
+                queue: match listed.queue {
+                    Queue::None => 0,
+                    Queue::Waiting => 1,
+                    Queue::Granted => 2,
+                    Queue::Convert => 3,
+                },
+                granted: lock.granted.map(|mode| mode as u8),
+                requested: lock.requested.map(|mode| mode as u8),
+                flags: lock.flags,
+                user: true,
+                orphan: false,
+                busy: listed.waits_for != 0 || listed.queue == Queue::None,
+                pid: lock.pid,
+                age_ms: age_ms.try_into().unwrap_or(u32::MAX),
+                stamp: listed.time_ns as u32,
+                program: (lock.node == own).then_some(record::Program {
+                    xid: listed.xid,
+                    ..record::Program::default()
+                }),
+            }
+        }));
+    }
+    Ok(records)
 }
 
 fn node(number: i32, own: NodeId) -> Option<NodeId> {

@@ -190,6 +190,13 @@ registry! {
         &["tools/cman_tool/src/hooks", "tools/cman_tool/systemd"];
     Full stable_kernel::LINUX_6_1 guards IN_TREE;
     Full stable_kernel::LINUX_6_12 guards IN_TREE;
+    Full deadlock::SCENARIO guards &[
+        "dlm_controld/core/src/deadlock",
+        "dlm_controld/src/waits",
+        "kmod/client/src/waits",
+        "kmod/control/waits",
+        "kmod/lockspace/waits",
+    ];
     Full corosync_oracle::SCENARIO guards GROUPD, &["tests/clients/corotest.c"];
     Full corosync_tools::SCENARIO guards GROUPD, CMAND;
     Full pacemaker::SCENARIO guards GROUPD, PACEMAKER, &["cmand/groupd/systemd"];

@@ -3,6 +3,7 @@
 
 use dlm_controld_core::Instant;
 use dlm_controld_core::NodeId;
+use dlm_controld_core::deadlock::Detector;
 use dlm_controld_core::waits::exchange::Exchange;
 use dlm_waits::Findings;
 use dlm_waits::gfs2;
@@ -33,6 +34,8 @@ pub fn run(data: &[u8]) {
     let space = report.lockspaces.entry("a".into()).or_default();
     let _ = dlm_waits::scan::contended(lines(), own, u64::MAX, &mut space.resources);
     space.trim(own, 20);
+    let _ = dlm_waits::scan::records(&text, own, u64::MAX);
+    search(own, data);
     details
         .glocks
         .entry("a".into())
@@ -57,6 +60,17 @@ pub fn run(data: &[u8]) {
     );
 }
 
+/// Runs a deadlock search on an epoch and the answers of its rounds.
+fn search(own: NodeId, data: &[u8]) {
+    if let Ok((epoch, rounds)) = serde_json::from_slice::<(_, Vec<_>)>(data) {
+        let mut detector = Detector::new(own, "a");
+        detector.handle_timeout(Instant(0), epoch, 100);
+        for answers in rounds.iter().cycle().take(4) {
+            detector.handle_answers(Instant(0), answers);
+        }
+    }
+}
+
 /// An input for each kind of decoder.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
@@ -67,6 +81,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "[{\"lockspaces\":{\"a\":{\"members\":[1],\"stall\":{\"for\":\"fencing\",\"nodes\":[3]},\
          \"omitted\":1,\"resources\":[],\"posix\":[[1,0,9,[1,7,true],5,[[2,8,false]]]]}},\
          \"problems\":[],\"cost_ms\":0},[{\"7\":[6,\"x\"]},{},[],[],0]]",
+        r#"[{"change":1,"members":[1]},[{"1":{"truncated":false,
+        "resources":[[[[[1,1],["Ex",null],0],0,9],[[[1,2],[null,"Ex"],0],0,9]]],
+        "owners":[[[[1,1],["Ex",null],0],{"Xid":1}],[[[1,2],[null,"Ex"],0],{"Xid":1}]]}}]]"#,
         "1: FLOCK  ADVISORY  WRITE 7 08:01:42 0 EOF",
         "M0000000000000000001267deadbeef",
         "\x02\0\x02\x01\0\0\0\0\0\0\0\0\0\0\0a\n\x02\x01\x02\x01\0\0\0\0\0\0\0\0\0\0\0b",

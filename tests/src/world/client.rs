@@ -12,6 +12,7 @@ use dlm_core::platform::fail;
 
 use super::daemon::Report;
 use super::machine::Mount;
+use super::transactions::Claim;
 use super::{Event, World, trace};
 use crate::kernel::Space;
 use crate::truth::{Lock, Pending, Violation, broken};
@@ -101,6 +102,9 @@ impl World {
         if machine.mount != Mount::In || space.is_none() || machine.generation == 0 {
             return Ok(());
         }
+        if self.plan.deadlock_wait_ms.is_some() {
+            return self.transact(node);
+        }
         if self.healed {
             return self.clear_up(node);
         }
@@ -111,7 +115,11 @@ impl World {
             .pick(&locks)
             .filter(|_| is_full || self.random.percent(60))
         else {
-            return if is_full { Ok(()) } else { self.request(node) };
+            return if is_full {
+                Ok(())
+            } else {
+                self.request(node, None)
+            };
         };
         let Some(lock) = self.truth.lock(handle).cloned() else {
             return Ok(());
@@ -167,9 +175,10 @@ impl World {
         Ok(())
     }
 
-    fn request(&mut self, node: u32) -> Result<(), Violation> {
+    pub(super) fn request(&mut self, node: u32, claim: Option<Claim>) -> Result<(), Violation> {
         let now_ms = self.now_ms;
         let resource = self.random.below(self.plan.resources);
+        let resource = claim.map_or(resource, |claim| claim.resource);
         let has_lvb = resource * 37 % 100 < self.plan.lvb_percent;
         let mode = self.random.pick(&Mode::ALL).unwrap_or(Mode::Nl);
         let mut bits = if has_lvb {
@@ -184,6 +193,10 @@ impl World {
             return broken("a name is too long".into());
         };
         let handle = self.truth.add(now_ms, node, resource, has_lvb);
+        if let Some(claim) = claim {
+            self.transactions.claims.insert(handle, claim);
+            bits |= claim.flags;
+        }
         self.press();
         let Some(space) = &self.machine(node).kernel.space else {
             return Ok(());
@@ -193,7 +206,7 @@ impl World {
             mode: mode as i32,
             flags: bits,
             pid: handle as u32,
-            user: false,
+            user: claim.is_some_and(|claim| claim.is_user),
             wants_blocking: true,
             lvb: has_lvb.then_some(&buffer[..]),
             owner: handle,
@@ -316,7 +329,7 @@ impl World {
         }
     }
 
-    fn convert(
+    pub(super) fn convert(
         &mut self,
         node: u32,
         handle: u64,
@@ -344,6 +357,9 @@ impl World {
         }
         if !down && !bits.has(flags::NOQUEUE) && self.random.percent(10) {
             bits |= flags::QUECVT;
+        }
+        if let Some(claim) = self.transactions.claims.get(&handle) {
+            bits |= claim.flags;
         }
         if !before.may_queue_to(mode) {
             bits.set(flags::QUECVT, false);
@@ -388,7 +404,7 @@ impl World {
         self.settle(node)
     }
 
-    fn unlock(&mut self, node: u32, handle: u64, lock: &Lock) -> Result<(), Violation> {
+    pub(super) fn unlock(&mut self, node: u32, handle: u64, lock: &Lock) -> Result<(), Violation> {
         let (now_ms, resource) = (self.now_ms, lock.resource);
         let Some(id) = lock.id else {
             return Ok(());
@@ -422,7 +438,7 @@ impl World {
         self.settle(node)
     }
 
-    fn force(&mut self, node: u32, handle: u64, lock: &Lock) -> Result<(), Violation> {
+    pub(super) fn force(&mut self, node: u32, handle: u64, lock: &Lock) -> Result<(), Violation> {
         let (now_ms, resource) = (self.now_ms, lock.resource);
         let Some(id) = lock.id else {
             return Ok(());
@@ -437,7 +453,7 @@ impl World {
         self.settle(node)
     }
 
-    fn cancel(&mut self, node: u32, lock: &Lock) -> Result<(), Violation> {
+    pub(super) fn cancel(&mut self, node: u32, lock: &Lock) -> Result<(), Violation> {
         let Some(id) = lock.id else {
             return Ok(());
         };

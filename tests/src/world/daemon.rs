@@ -9,6 +9,7 @@ use dlm_core::lockcore::recovery::{StartArgs, StartMember};
 use dlm_core::lockcore::shard::Stop;
 use dlm_core::platform::{GFP, KVec};
 
+use super::deadlock::Searcher;
 use super::machine::Mount;
 use super::process::{Ask, End, Line, News, Plea, Process, Who};
 use super::{Event, World, trace};
@@ -29,6 +30,7 @@ pub(super) struct Daemon {
     pub(super) cmand: Process,
     pub(super) fenced: Process,
     pub(super) controld: Controld,
+    pub(super) searcher: Option<Searcher>,
     /// For the kernel, in order.
     queue: VecDeque<Effect>,
     /// The kernel is at it.
@@ -51,6 +53,7 @@ impl Daemon {
             cmand,
             fenced,
             controld: Controld::new(config),
+            searcher: None,
             queue: VecDeque::new(),
             busy: false,
             waits_until: None,
@@ -213,7 +216,7 @@ impl World {
         from: Process,
         line: Line,
     ) -> Result<(), Violation> {
-        if self.tell_desk(node, &line)? {
+        if self.tell_searcher(node, &line) || self.tell_desk(node, &line)? {
             return Ok(());
         }
         match line {

@@ -32,6 +32,7 @@ impl World {
             | Event::AgentSays { node, .. }
             | Event::FenceStep { node, .. } => (node, Who::Fenced),
             Event::DaemonTimer { node, .. }
+            | Event::Search { node, .. }
             | Event::Report { node, .. }
             | Event::Control { node, .. }
             | Event::Plock {

@@ -246,6 +246,7 @@ impl World {
                 self.machine(node).daemon = Some(Daemon::new(config, process.1, cmand, fenced));
                 self.say_to(node, process, cmand, Line::Ask(Ask::Subscribe));
                 self.say_to(node, process, fenced, Line::Plea(Plea::Watch));
+                self.start_searcher(node, process.1);
                 self.decide(node, |controld, _, fx| controld.handle_begin(fx))
             }
             (Who::Fenced | Who::Controld, ..) => {

@@ -234,6 +234,7 @@ impl Test<'_> {
                 ("simulation with a witness", "1000000"),
                 ("simulation with watchdogs", "2000000"),
                 ("simulation with both", "3000000"),
+                ("simulation with deadlocks", "4000000"),
             ] {
                 self.part(name, |_| {
                     let seeds = ["--first", first, "--seeds", tier.seeds()];

@@ -75,6 +75,7 @@ pub(crate) fn start(
     mut notices: Notices,
     kernel: Option<mpsc::Sender<known::Update>>,
     watchdog: Option<Watchdog>,
+    bpf: bool,
 ) -> Result<Commands, Error> {
     let system = |source| Error::System {
         what: "cannot start the membership thread",
@@ -82,7 +83,7 @@ pub(crate) fn start(
     };
     let (commands, queue) = mailbox::channel().map_err(|errno| system(errno.into()))?;
     let run = move || {
-        let observer = Observer::start(config.node);
+        let observer = Observer::start(config.node, bpf);
         for warning in realtime::enter() {
             tracing::warn!("{warning}");
         }

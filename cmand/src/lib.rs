@@ -106,7 +106,8 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     let result = runtime.block_on(service::run(setup, changes, blocked, |notices| {
         let arm = |settings| Watchdog::arm(args, settings, &core, running, lease_warnings);
         let watchdog = config.watchdog.as_ref().map(arm).transpose()?;
-        let commands = engine::start(core, sockets, notices, kernel, watchdog)?;
+        let bpf = config.cluster.bpf;
+        let commands = engine::start(core, sockets, notices, kernel, watchdog, bpf)?;
         if config.fence.enabled && config.nodes.iter().any(|node| config.can_fence(node)) {
             // The victims are unknown until fenced has reported them.
             let nodes = Vec::new();

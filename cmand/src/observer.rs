@@ -32,12 +32,12 @@ pub(crate) struct Observer {
 
 impl Observer {
     /// To be called by the membership thread before it becomes a real-time one.
-    pub(crate) fn start(own: NodeId) -> Self {
+    pub(crate) fn start(own: NodeId, bpf: bool) -> Self {
         let arrivals = optional(
-            Arrivals::load(),
+            bpf.then(Arrivals::load),
             "cannot record packet arrivals during a pause",
         );
-        let scheduling = Scheduling::watch_this_thread();
+        let scheduling = bpf.then(Scheduling::watch_this_thread);
         Self {
             own,
             arrivals: arrivals.and_then(spawn),
@@ -88,11 +88,11 @@ fn instant(since_boot: Duration) -> Instant {
     Instant(since_boot.as_millis() as u64)
 }
 
-fn optional<T>(started: Result<T, cluster_bpf::Error>, otherwise: &str) -> Option<T> {
-    if let Err(error @ cluster_bpf::Error::Refused { .. }) = &started {
+fn optional<T>(started: Option<Result<T, cluster_bpf::Error>>, otherwise: &str) -> Option<T> {
+    if let Some(Err(error)) = &started {
         tracing::warn!(%error, "{otherwise}");
     }
-    started.ok()
+    started?.ok()
 }
 
 fn spawn(arrivals: Arrivals) -> Option<(Arc<Arrivals>, mpsc::Sender<IpAddr>)> {

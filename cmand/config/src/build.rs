@@ -155,6 +155,7 @@ fn cluster(
     let limits = ANSWER_MS_MIN.max(detection_ms * 4)..=ANSWER_MS_MAX;
     let default = ANSWER_MS.max(detection_ms * 10);
     let answer_ms = section.number("answer_ms", limits, default, mistakes);
+    let bpf = section.optional::<bool>("bpf", mistakes);
     let ports = 1..=u32::from(u16::MAX);
     let port = section.number("port", ports, u32::from(PORT), mistakes);
     let expected_votes = expected_votes(&mut section, nodes, absent, mistakes);
@@ -165,6 +166,7 @@ fn cluster(
         key_file: key_file.unwrap_or_else(|| KEY_FILE.into()),
         detection_ms,
         answer_ms,
+        bpf: bpf.is_some_and(|yes| yes.value),
         port: u16::try_from(port).unwrap_or(PORT),
         expected_votes,
     })

@@ -191,6 +191,8 @@ pub struct Cluster {
     pub port: u16,
     /// Votes of the whole cluster: as configured, or the sum; without those of absent nodes.
     pub expected_votes: u32,
+    /// Whether cmand loads its BPF programs when it starts.
+    pub bpf: bool,
 }
 
 /// How a node's lock manager speaks to others.

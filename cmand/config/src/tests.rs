@@ -47,6 +47,7 @@ fn a_good_file_is_read_with_its_defaults() {
     let config = parse(GOOD).unwrap();
     assert_eq!(config.cluster.detection_ms, DETECTION_MS);
     assert_eq!(config.cluster.answer_ms, ANSWER_MS);
+    assert!(!config.cluster.bpf);
     assert_eq!(config.cluster.port, PORT);
     assert_eq!(config.cluster.key_file, Path::new(KEY_FILE));
     assert_eq!(config.quorum(), 2);
@@ -89,8 +90,8 @@ name = "ipmi"
         [
             "line 2: name \"al pha\" must have 1 to 63 letters, digits, dots, dashes or \
              underscores",
-            "line 3: [cluster] has no key \"detecton_ms\"; valid keys: answer_ms, config_version, \
-             detection_ms, expected_votes, key_file, name, port",
+            "line 3: [cluster] has no key \"detecton_ms\"; valid keys: answer_ms, bpf, \
+             config_version, detection_ms, expected_votes, key_file, name, port",
             "line 4: port is 70000; it must be 1 to 65535",
             "line 10: node id 1 is used twice",
             "line 11: node name n1 is used twice",

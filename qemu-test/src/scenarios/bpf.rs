@@ -44,7 +44,10 @@ async fn run(ctx: Ctx) -> Result<()> {
     let stack = Stack::new(&cluster, |id| {
         [Module::Ours, Module::InTree][id as usize - 1]
     })
-    .with_cluster(&format!("detection_ms = {}", DETECTION.as_millis()));
+    .with_cluster(&format!(
+        "bpf = true\ndetection_ms = {}",
+        DETECTION.as_millis()
+    ));
     for id in [1, 2] {
         stack.use_featured(id).await?;
     }

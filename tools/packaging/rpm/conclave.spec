@@ -11,7 +11,11 @@ License:        GPL-2.0-only
 Source0:        %{name}-%{version}.tar.gz
 
 BuildRequires:  cargo >= 1.95
+BuildRequires:  clang
 BuildRequires:  gcc
+BuildRequires:  make
+BuildRequires:  pkgconfig(libelf)
+BuildRequires:  pkgconfig(zlib)
 BuildRequires:  systemd-rpm-macros
 Requires:       kmod
 Requires:       %{name}-base = %{version}
@@ -58,7 +62,7 @@ dashboard are included.
 %autosetup
 
 %build
-cargo build --release --locked
+cargo build --release --locked --features cmand/bpf,dlm_tool/bpf
 
 %install
 cargo xtask install --no-build --destdir %{buildroot} --prefix %{_prefix} --sbindir %{_sbindir}

@@ -45,6 +45,10 @@ bash -n /usr/share/bash-completion/completions/cman_tool
 cp /usr/share/doc/conclave/examples/cluster.toml /etc/cluster
 chmod 0600 /etc/cluster/cluster.toml
 cman_tool config check --node n1 --json >/tmp/checked || grep -q fence_ipmilan /tmp/checked
+# Only a build with the BPF programs links libelf.
+for program in cmand dlm_tool; do
+	ldd "/usr/sbin/$program" | grep libelf
+done
 cman_tool keygen
 units="cmand.service groupd.service fenced.service fenced-watchdog.service dlm_controld.service"
 units="$units cman-hooks.service"

@@ -23,6 +23,7 @@ pub(crate) use self::files::write;
 use self::places::Places;
 use crate::build;
 use crate::build::Profile;
+use crate::host;
 use crate::manpages::PAGES;
 use crate::paths::Layout;
 use crate::run;
@@ -79,7 +80,7 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
     let built = if args.no_build {
         already_built(layout)?
     } else {
-        programs(layout)?
+        build::programs(layout, Profile::Release, &names())?
     };
     if needs_sudo {
         return run::become_command("installing as root", &mut as_root(layout, args)?);
@@ -94,7 +95,7 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
 /// Builds the programs and stages the tree of the Debian packages. `version` names the directory
 /// of the module's sources.
 pub(crate) fn debian_tree(layout: &Layout, destdir: &Path, version: &str) -> Result<()> {
-    let built = programs(layout)?;
+    let built = packaged_programs(layout)?;
     copy(layout, &built, &Places::debian(destdir), version)
 }
 
@@ -103,9 +104,13 @@ pub(crate) fn names() -> [&'static str; PAGES.len()] {
     PAGES.map(|(name, _)| name)
 }
 
-/// Builds the programs to install and returns their directory.
-pub(crate) fn programs(layout: &Layout) -> Result<PathBuf> {
-    build::programs(layout, Profile::Release, &names())
+/// Builds the programs of the packages, which include BPF, and returns their directory.
+pub(crate) fn packaged_programs(layout: &Layout) -> Result<PathBuf> {
+    host::install_for_bpf(&run::Log::create(&layout.own_logs(), "bpf")?)?;
+    let programs = names().map(|name| ["--package", name, "--bin", name]);
+    let mut selection = programs.concat();
+    selection.push("--features=cmand/bpf,dlm_tool/bpf");
+    build::targets(layout, Profile::Release, "the programs with BPF", selection)
 }
 
 fn already_built(layout: &Layout) -> Result<PathBuf> {

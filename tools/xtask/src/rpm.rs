@@ -24,7 +24,7 @@ const SCRIPT: &str = include_str!("../packages/rpm.sh");
 
 /// Builds and checks the source and binary packages, in `target/rpm/out`.
 pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<()> {
-    let built = install::programs(layout)?;
+    let built = install::packaged_programs(layout)?;
     let _turn = Turn::take(layout, "deb")?;
     deb::make_root(layout, prepared)?;
     let begin = Instant::now();

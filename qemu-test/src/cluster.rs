@@ -119,9 +119,8 @@ impl Cluster {
             }
             Wiring::Cables => bail!("only User Mode Linux nodes can be connected by cables"),
         };
-        let is_wired_so = spec.kind.is_uml() && cables.is_none();
-        if spec.has_second_network && !is_wired_so {
-            bail!("only User Mode Linux nodes with a switch can have a second network");
+        if spec.has_second_network && cables.is_some() {
+            bail!("only nodes with a switch can have a second network");
         }
         let second_switch = spec
             .has_second_network

@@ -149,7 +149,7 @@ impl Machine {
         let arguments = match spec.kind {
             Kind::Qemu => {
                 fds.push(map(monitor_end, fd::MONITOR));
-                qemu::arguments(spec)?
+                qemu::arguments(spec, links)?
             }
             Kind::Uml | Kind::Kasan | Kind::Fast => uml::arguments(spec, links)?,
         };
@@ -372,9 +372,10 @@ fn map(parent_fd: OwnedFd, child_fd: i32) -> FdMapping {
     }
 }
 
-fn mac_text(mac: &Mac) -> String {
+fn mac_text(mut mac: Mac, interface: usize) -> Result<String> {
+    mac[2] = u8::try_from(interface).context("too many network interfaces")?;
     let octets: Vec<String> = mac.iter().map(|octet| format!("{octet:02x}")).collect();
-    octets.join(":")
+    Ok(octets.join(":"))
 }
 
 fn utf8(path: &Path) -> Result<&str> {

@@ -352,7 +352,8 @@ impl Node {
         let Some(address) = self.second_address() else {
             return Ok(());
         };
-        let script = format!("ip addr replace {address}/24 dev vec1 && ip link set vec1 up");
+        let link = if self.kind().is_uml() { "vec1" } else { "eth1" };
+        let script = format!("ip addr replace {address}/24 dev {link} && ip link set {link} up");
         self.sh(&script).await?.ok().map(drop)
     }
 

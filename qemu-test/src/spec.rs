@@ -90,8 +90,8 @@ pub struct ClusterSpec {
     pub files: Vec<GuestFile>,
     /// How they are connected.
     pub wiring: Wiring,
-    /// Whether they have a second network, with the addresses 10.78.C.1, 10.78.C.2, ... User Mode
-    /// Linux with switches only.
+    /// Whether they have a second network, with the addresses 10.78.C.1, 10.78.C.2, ... It needs
+    /// switches.
     pub has_second_network: bool,
     /// Whether the clock counts instructions: a nanosecond is one. QEMU with one processor only.
     pub counts_instructions: bool,

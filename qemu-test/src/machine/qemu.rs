@@ -28,7 +28,7 @@ const OWN_CLOCK: &str = "tsc=reliable clocksource=tsc";
 const KERNEL_ADDRESSES: &str = "0xffffffff80000000+0x7fffffff";
 
 /// Program and arguments.
-pub(super) fn arguments(spec: &MachineSpec) -> Result<Vec<String>> {
+pub(super) fn arguments(spec: &MachineSpec, links: usize) -> Result<Vec<String>> {
     let mut line = Line::default();
     line.add(&["qemu-system-x86_64", "-name", &spec.name]);
     line.add(&["-nodefaults", "-no-user-config", "-display", "none"]);
@@ -69,13 +69,12 @@ pub(super) fn arguments(spec: &MachineSpec) -> Result<Vec<String>> {
         let device = format!("virtserialport,chardev={channel},name={port}");
         line.add(&["-device", &device]);
     }
-    let network = format!("dgram,id=network,local.type=fd,local.str={}", fd::NETWORKS);
-    line.add(&["-netdev", &network]);
-    let card = format!(
-        "virtio-net-pci,netdev=network,mac={},romfile=",
-        mac_text(&spec.mac)
-    );
-    line.add(&["-device", &card]);
+    for (number, fd) in (0..links).zip(fd::NETWORKS..) {
+        let network = format!("dgram,id=net{number},local.type=fd,local.str={fd}");
+        let mac = mac_text(spec.mac, number)?;
+        let card = format!("virtio-net-pci,netdev=net{number},mac={mac},romfile=");
+        line.add(&["-netdev", &network, "-device", &card]);
+    }
     if spec.has_watchdog {
         line.add(&["-device", "i6300esb"]);
     }

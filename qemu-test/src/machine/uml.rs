@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The command line of a User Mode Linux machine.
 
-use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 
@@ -38,9 +37,7 @@ pub(super) fn arguments(spec: &MachineSpec, links: usize) -> Result<Vec<String>>
     words.push(format!("ssl0=fd:{0},fd:{0}", fd::CONTROL));
     words.push(format!("ssl1=fd:{0},fd:{0}", fd::POWER));
     for (number, fd) in (0..links).zip(fd::NETWORKS..) {
-        let mut mac = spec.mac;
-        mac[2] = u8::try_from(number).context("too many network interfaces")?;
-        let mac = mac_text(&mac);
+        let mac = mac_text(spec.mac, number)?;
         words.push(format!("vec{number}:transport=fd,fd={fd},mac={mac}"));
     }
     for (number, disk) in spec.disks.iter().enumerate() {

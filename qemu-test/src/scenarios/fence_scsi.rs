@@ -36,7 +36,7 @@ const CUT: u32 = 3;
 /// Exports a file by iSCSI, through the files that steer the kernel's target.
 pub(super) const EXPORT: &str = r#"set -e
 # The kernel's own iSCSI target takes two locks in either order when a session times out.
-echo 0 >/proc/sys/kernel/prove_locking
+[ ! -e /proc/sys/kernel/prove_locking ] || echo 0 >/proc/sys/kernel/prove_locking
 modprobe target_core_file
 modprobe iscsi_target_mod
 truncate -s 64M /run/disk

@@ -44,6 +44,9 @@ const BLOCKS: u32 = 16_000;
 
 async fn run(ctx: Ctx) -> Result<()> {
     let mut spec = ClusterSpec::new(ctx.kind(), 3).with_image();
+    if ctx.kind() == Kind::Qemu {
+        spec = spec.tolerant();
+    }
     spec.append = "bdev_allow_write_mounted=1".to_owned();
     let cluster = ctx.boot(&spec.with_second_network()).await?;
     let stack = Stack::new(&cluster, |_| Module::Ours)

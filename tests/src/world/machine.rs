@@ -637,6 +637,10 @@ impl World {
             return Ok(());
         };
         let members: Vec<u32> = space.recovery.slots().map(|slot| slot.node.0).collect();
+        // Nobody waits for the last member to stop. It has no clients, and serves no other node.
+        if machine.mount == Mount::Leaving && members == [node] {
+            return Ok(());
+        }
         for (other, machine) in &self.machines {
             let uses = machine.up && machine.mount == Mount::In;
             let holds = self.truth.of_node(*other).next().is_some();

@@ -548,7 +548,9 @@ async fn hand_over(first: &Bench, second: &Bench, name: &str) -> Result<()> {
 fn recovery_makes_sense(recovery: &Recovery, members: &[u32]) -> Result<()> {
     let nodes: Vec<u32> = recovery.nodes.keys().copied().collect();
     ensure!(nodes == members, "{recovery:?}");
-    ensure!(recovery.longest() <= recovery.total, "{recovery:?}");
+    // The kernel measures in jiffies, and can be one too high.
+    let jiffy = Duration::from_millis(10);
+    ensure!(recovery.longest() <= recovery.total + jiffy, "{recovery:?}");
     Ok(())
 }
 

@@ -58,9 +58,9 @@ const WITHIN: u64 = 2_000;
 const CLEAN: u64 = 40;
 
 /// Seeds that found faults of the daemons, the module or a checker.
-const MENDED: [u64; 13] = [
+const MENDED: [u64; 14] = [
     1_307, 1_669, 5_274, 6_193, 6_409, 7_362, 8_488, 8_690, 11_874, 12_011, 12_308, 1_003_336,
-    2_001_943,
+    2_001_943, 2_003_878,
 ];
 
 /// Seeds in which agents lie in a tie of two nodes.

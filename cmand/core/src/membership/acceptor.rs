@@ -186,7 +186,8 @@ impl Acceptor {
     }
 }
 
-/// A proposer of an earlier release would evict a node whose disk is slow.
+/// A proposer of an earlier release would evict a node whose disk is slow. Safety needs the wait,
+/// so only a node that is known to be older waives it.
 fn waits_for_disk(state: &State, peers: Peers, members: impl Iterator<Item = Member>) -> bool {
-    state.protocol_of(peers, members) >= HEALTH_PROTOCOL
+    state.protocol_of(peers, members, HEALTH_PROTOCOL) >= HEALTH_PROTOCOL
 }

@@ -153,7 +153,7 @@ impl<'a> Graph<'a> {
         // A node of an earlier release would wait for the proposal of one that is left out.
         let protocol = || match state.view {
             Some(_) => state.protocol(peers),
-            None => state.protocol_of(peers, peers.reachable().map(|(member, _)| member)),
+            None => state.protocol_of(peers, peers.reachable().map(|(member, _)| member), 1),
         };
         let mut failing = self.nodes.clone();
         failing.retain(|node| state.disk_of(peers, *node) == Disk::Failing);

@@ -226,15 +226,21 @@ impl State {
 
     /// The highest protocol that all members are known to support.
     pub(crate) fn protocol(&self, peers: Peers) -> u16 {
-        self.protocol_of(peers, self.members())
+        self.protocol_of(peers, self.members(), 1)
     }
 
-    pub(super) fn protocol_of(&self, peers: Peers, members: impl Iterator<Item = Member>) -> u16 {
+    /// The lowest protocol of these nodes. One without a heartbeat counts as `unknown`.
+    pub(super) fn protocol_of(
+        &self,
+        peers: Peers,
+        members: impl Iterator<Item = Member>,
+        unknown: u16,
+    ) -> u16 {
         let others = members.filter(|member| peers.config.is_peer(member.node));
         let protocols = others.map(|member| {
             let newest = peers.record(member.node).and_then(|record| record.newest());
             let newest = newest.filter(|(incarnation, _)| *incarnation == member.incarnation);
-            newest.map_or(1, |(_, beat)| beat.protocol)
+            newest.map_or(unknown, |(_, beat)| beat.protocol)
         });
         protocols.fold(self.own_protocol, u16::min)
     }

@@ -99,6 +99,7 @@ impl World {
     pub(super) fn wake_service(&mut self, node: u32, input: Input) -> Result<(), Violation> {
         if let (Input::Effect(Effect::View(view)), Some(service)) = (&input, self.service(node)) {
             service.members = view.members.iter().map(|member| member.node.0).collect();
+            self.excuse_replacements(node, view);
         }
         self.run_changes(node, |changes, now| match input {
             Input::Effect(effect) => changes.handle_effect(&effect),

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Key files, the operator who rotates the key, and the checker of two rules:
 //!
-//! 1. No node activates a key before all members of its view have it on disk.
+//! 1. No node activates a key before all members of its view have it on disk, except for those that
+//!    joined in place of lost members.
 //! 2. A rotation is reported as complete only after all members have put the key in their key file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cmand_core::View;
 use cmand_core::changes::{KeyTask, Outcome};
 use cmand_core::seal::Secret;
 
@@ -28,7 +30,7 @@ pub(super) struct KeyHistory {
     generated: u8,
     /// The key that each node's operator waits for.
     requested: BTreeMap<u32, u8>,
-    /// The nodes that have staged a key.
+    /// The nodes that have staged a key, or are excused.
     staged: BTreeMap<u8, BTreeSet<u32>>,
     /// The nodes that have had a key in their key file.
     activated: BTreeMap<u8, BTreeSet<u32>>,
@@ -77,6 +79,16 @@ impl World {
             KeyTask::Commit(key) => self.commit_key(node, key.0[0])?,
         }
         Ok(Some(Outcome::KeyWritten(Ok(()))))
+    }
+
+    /// After a loss the members may need joiners for quorum, and then admit them in a rotation.
+    pub(super) fn excuse_replacements(&mut self, node: u32, view: &View) {
+        if let Some(key) = self.machines[&node].staged_key
+            && !view.departed.is_empty()
+        {
+            let joined = view.joined.iter().map(|it| it.0);
+            self.keys.staged.entry(key).or_default().extend(joined);
+        }
     }
 
     fn commit_key(&mut self, node: u32, key: u8) -> Result<(), Violation> {

@@ -53,8 +53,14 @@ fn with_context<T>(config: &ActiveConfig, action: impl FnOnce(&mut Context) -> T
     result
 }
 
+/// Makes every view number durable at once.
+fn skip_disk(node: &mut Membership) {
+    node.state.storage.note_result(Ok(u64::MAX));
+}
+
 /// Runs a step on node 1, including its messages to itself.
 fn step<T>(node: &mut Membership, action: impl FnOnce(&mut Membership, &mut Context) -> T) -> T {
+    skip_disk(node);
     with_context(&config(1), |cx| {
         let result = action(node, cx);
         while let Some((to, message)) = cx.messages.pop() {
@@ -257,6 +263,7 @@ impl Five {
         action: impl FnOnce(&mut Membership, &mut Context) -> Option<Transition>,
     ) -> Vec<(NodeId, (NodeId, Message))> {
         let (config, node) = self.nodes.get_mut(&id).unwrap();
+        skip_disk(node);
         with_context(config, |cx| {
             if let Some(Transition::Install(decided)) = action(node, cx) {
                 self.decided.push(decided.value.clone());

@@ -58,7 +58,7 @@ const WITHIN: u64 = 2_000;
 const CLEAN: u64 = 40;
 
 /// Seeds that found faults of the daemons, the module or a checker.
-const MENDED: [u64; 14] = [
+const REGRESSIONS: [u64; 14] = [
     1_307, 1_669, 5_274, 6_193, 6_409, 7_362, 8_488, 8_690, 11_874, 12_011, 12_308, 1_003_336,
     2_001_943, 2_003_878,
 ];
@@ -115,7 +115,7 @@ fn every_planted_mistake_is_found() {
 
 #[test]
 fn nothing_is_found_where_nothing_is_planted() {
-    for seed in (1..=CLEAN).chain(MENDED) {
+    for seed in (1..=CLEAN).chain(REGRESSIONS) {
         if let Err((violation, _)) = run(seed, None, false) {
             panic!("seed {seed}: {violation}");
         }

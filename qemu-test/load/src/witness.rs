@@ -14,7 +14,7 @@ use witness_core::wire::DATAGRAM_LIMIT;
 use witness_core::wire::Nonces;
 
 /// Nodes start this far apart, so that each ping wakes the witness separately.
-const STAGGER_MS: u64 = 10;
+const STAGGER_MS: u64 = 30;
 
 /// Pings for so many seconds, and returns the number of replies. Every ping must get one.
 pub(crate) fn idle(seconds: u32) -> Result<String> {

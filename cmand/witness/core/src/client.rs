@@ -13,7 +13,7 @@ use crate::wire::Query;
 use crate::wire::Rejection;
 
 /// The time between pings. It is long because a witness has hundreds of clusters.
-const PING_MS: u64 = 10_000;
+const PING_MS: u64 = 30_000;
 
 /// The retransmission interval while a reply can be expected.
 const RETRY_MS: u64 = 200;

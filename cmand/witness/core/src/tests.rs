@@ -197,5 +197,5 @@ fn replayed_replies_do_not_hide_a_dead_witness() {
         client.handle_datagram(now, &pong);
         (client.health() == Health::Unreachable).then_some(now)
     });
-    assert_eq!(noticed, Some(Instant(13_000)));
+    assert_eq!(noticed, Some(Instant(33_000)));
 }

@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use cluster_rt::config;
+use fence_agent::MetadataError;
 use fenced_core::Domain;
 use fenced_core::NodeId;
 use tokio::sync::mpsc;
@@ -67,17 +68,31 @@ impl Reload {
         ))
     }
 
-    /// Reloads if the file changed before cmand could notify this daemon.
+    /// Reloads if the file changed before cmand could notify this daemon. Also reloads once an
+    /// agent whose metadata timed out has answered, since unfencing depends on metadata.
     pub(crate) fn look(&mut self, now: &Settings, sender: &mpsc::Sender<Report>) {
         let config = config::load(&self.file);
         let version = config.map_or(now.version, |config| config.cluster.config_version);
         if version != now.version {
             self.begin(version, now, sender);
+        } else if !now.plan.slow_agents.is_empty() && self.task.is_none() && self.next.is_none() {
+            let answer = first_answer(now.plan.slow_agents.clone());
+            self.begin_after(answer, version, now, sender);
         }
     }
 
     /// Reads the changed file and starts to prepare its settings.
     pub(crate) fn begin(&mut self, version: u32, now: &Settings, sender: &mpsc::Sender<Report>) {
+        self.begin_after(async {}, version, now, sender);
+    }
+
+    fn begin_after(
+        &mut self,
+        condition: impl Future<Output = ()> + Send + 'static,
+        version: u32,
+        now: &Settings,
+        sender: &mpsc::Sender<Report>,
+    ) {
         let mut settings = match self.read(now) {
             Ok(settings) => settings,
             Err(error) => {
@@ -87,6 +102,7 @@ impl Reload {
         };
         let sender = sender.clone();
         let task = tokio::spawn(async move {
+            condition.await;
             settings.prepare().await;
             let settings = Box::new(settings);
             // The daemon is gone when nobody receives this.
@@ -134,5 +150,15 @@ impl Reload {
     ) -> Option<(u32, Box<Settings>)> {
         let is_deferred = self.obstacle(domain, active).is_some();
         self.next.take_if(|_| !is_deferred)
+    }
+}
+
+/// Asks these agents for their metadata in turn, until one does not time out.
+async fn first_answer(agents: Vec<String>) {
+    for agent in agents.iter().cycle() {
+        let result = fence_agent::metadata(agent).await;
+        if !matches!(result, Err(MetadataError::Time(_))) {
+            return;
+        }
     }
 }

@@ -26,6 +26,7 @@ use crate::Course;
 use crate::Delay;
 use crate::Level;
 use crate::Metadata;
+use crate::MetadataError;
 use crate::Method;
 use crate::Purpose;
 use crate::input::Input;
@@ -42,6 +43,8 @@ pub struct Plan {
     pub known: BTreeMap<String, Metadata>,
     /// The problems found, by line.
     pub complaints: Vec<Complaint>,
+    /// The agents whose metadata timed out.
+    pub slow_agents: Vec<String>,
     sources: Sources,
 }
 
@@ -269,7 +272,12 @@ impl Plan {
         for task in tasks {
             match task.await {
                 Ok((Ok(metadata), agent)) => drop(self.known.insert(agent, metadata)),
-                Ok((Err(error), agent)) => self.complain_of(&agent, &error.to_string()),
+                Ok((Err(error), agent)) => {
+                    self.complain_of(&agent, &error.to_string());
+                    if matches!(error, MetadataError::Time(_)) {
+                        self.slow_agents.push(agent);
+                    }
+                }
                 Err(error) => {
                     let message = format!("cannot get the metadata of an agent: {error}");
                     self.complaints.push(Complaint::error(0, message));

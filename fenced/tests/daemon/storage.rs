@@ -28,13 +28,16 @@ use crate::lab::wait_until;
 
 /// An agent that does not touch the power, and writes down what it was asked.
 fn fabric_agent(dir: &Path, on: &str) {
+    agent(dir, &fabric_script(dir, on));
+}
+
+fn fabric_script(dir: &Path, on: &str) -> String {
     let d = dir.display();
-    let script = format!(
+    format!(
         "case \"$*\" in *metadata) echo '<resource-agent><actions><action name=\"off\"/>\
          <action name=\"on\" {on}/></actions></resource-agent>'; exit 0;; esac; \
          sed -n 's/^action=//p' >>{d}/agent.log"
-    );
-    agent(dir, &script);
+    )
 }
 
 #[tokio::test]
@@ -151,6 +154,16 @@ async fn without_quorum_the_boot_continues_and_subscribers_know_that_storage_is_
     cmand.admit().await;
     until(&mut client, &state(1, &[])).await;
     assert_eq!(asked(&dir), "on\n");
+}
+
+#[tokio::test]
+async fn metadata_that_timed_out_is_fetched_again() {
+    let dir = place("slow-metadata");
+    let hang_once = format!("mkdir {}/hung && exec sleep 60", dir.display());
+    let script = fabric_script(&dir, "automatic=\"1\" on_target=\"1\"");
+    agent(&dir, &format!("{hang_once}; {script}"));
+    let _lab = Lab::begin(&dir).await;
+    until_written(&dir.join("agent.log"), "on\n").await;
 }
 
 #[tokio::test]

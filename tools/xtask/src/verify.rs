@@ -33,8 +33,9 @@ use crate::setup;
 use crate::setup::Prepared;
 use crate::trial;
 
-/// Workspace tests that take a minute or more, and run only with `--full` and `--long`.
-const SLOW_TESTS: [&str; 6] = [
+/// Workspace tests that are slow, and run only with `--full` and `--long`.
+const SLOW_TESTS: [&str; 7] = [
+    "metadata_that_timed_out_is_fetched_again",
     "three_and_four_nodes_agree",
     "two_parts_never_act_whoever_is_away",
     "keys_change_whatever_fails_and_never_back",

@@ -107,7 +107,8 @@ async fn serve(stack: &Stack) -> Result<Running> {
 
 async fn mount(stack: &Stack, id: u32) -> Result<()> {
     let node = stack.node(id);
-    let has_key = format!("sg_persist -n -i -k -d {DISK} | grep 0xc0de{id:08x}");
+    // Polling without a pause would take half of an emulated processor from the agent.
+    let has_key = format!("sg_persist -n -i -k -d {DISK} | grep 0xc0de{id:08x} || ! sleep 1");
     node.wait_for_sh(&has_key, STEP_LIMIT).await?;
     let mount = format!("mount -t gfs2 -o noatime {DISK} {MOUNT}");
     step(

@@ -137,7 +137,7 @@ impl Holder {
 
     fn serve(&self, queue: &mpsc::Receiver<Update>, arm: &Request) {
         let (mut is_bound, mut is_failing) = (false, false);
-        while let Ok(first) = queue.recv() {
+        while let Some(first) = self.next_update(queue, is_bound) {
             let Update::Renew(Instant(granted_ms)) = queue.try_iter().last().unwrap_or(first)
             else {
                 return self.disarm();
@@ -166,6 +166,18 @@ impl Holder {
             tracing::error!("the watchdog stays armed, because this node has not left cleanly");
         } else {
             self.disarm();
+        }
+    }
+
+    /// Without quorum there are no renewals, so this keeps the warnings current while it waits.
+    fn next_update(&self, queue: &mpsc::Receiver<Update>, is_bound: bool) -> Option<Update> {
+        loop {
+            match queue.recv_timeout(Duration::from_secs(1)) {
+                Ok(update) => return Some(update),
+                Err(mpsc::RecvTimeoutError::Disconnected) => return None,
+                Err(_) if is_bound => self.report(&self.call(CALL_LIMIT, &Request::Status)),
+                Err(_) => {}
+            }
         }
     }
 

@@ -90,6 +90,7 @@ pub(crate) enum Report {
     },
     /// The devices of a node were asked how it is.
     Tested {
+        node: NodeId,
         /// The client that asked, and the number of the request.
         asker: (ClientId, u64),
         /// Or why that was given up.
@@ -274,7 +275,13 @@ impl Agents {
                 answers = all => Ok(answers),
             };
             // The daemon is gone when nobody receives this.
-            let _ = sender.send(Report::Tested { asker, result }).await;
+            let _ = sender
+                .send(Report::Tested {
+                    node,
+                    asker,
+                    result,
+                })
+                .await;
         });
     }
 

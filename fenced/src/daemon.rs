@@ -39,6 +39,7 @@ use nix::time::ClockId;
 
 use crate::agent::Agents;
 use crate::agent::Leave;
+use crate::failed_tests::FailedTests;
 use crate::journal::Journal;
 use crate::memory::Memory;
 use crate::readiness::Readiness;
@@ -128,6 +129,7 @@ pub(crate) struct Daemon {
     asks: BTreeMap<u64, (NodeId, Progress, Leave)>,
     /// The latest results of the monitored devices.
     devices: BTreeMap<String, fenced_client::Device>,
+    failed_tests: FailedTests,
     /// The current step of each run under way, by victim.
     doing: BTreeMap<NodeId, String>,
     /// The kind and the latest end of the last step of a run against each node.
@@ -207,6 +209,7 @@ impl Daemon {
             reload: Reload::new(places.config.clone(), places.node.clone()),
             asks: BTreeMap::new(),
             devices,
+            failed_tests: FailedTests::default(),
             doing: BTreeMap::new(),
             steps: BTreeMap::new(),
             subscribers: BTreeSet::new(),
@@ -299,6 +302,7 @@ impl Daemon {
         self.agents.watch(&settings.plan);
         self.agents.set_watchdog(settings.watchdog.clone());
         self.devices = report::devices(&settings.plan);
+        self.failed_tests = FailedTests::default();
         if settings.two_node && !self.settings.two_node {
             self.cmand.0.send(&cmand_client::Request::WatchTies).await?;
         }

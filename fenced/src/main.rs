@@ -19,6 +19,7 @@
 mod agent;
 mod daemon;
 mod events;
+mod failed_tests;
 mod journal;
 mod memory;
 mod readiness;

@@ -106,6 +106,8 @@ fn record_verbatim(event: &Core) {
         Core::WarningRaised { .. }
         | Core::MismatchFound { .. }
         | Core::QuorumConflict { .. }
+        | Core::FencingRefuted { .. }
+        | Core::FencedBootRunning { .. }
         | Core::NodeBarred { .. } => Kind::Warning,
         Core::ClientRecovered { .. }
         | Core::DaemonsRecovered { .. }

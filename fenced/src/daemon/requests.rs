@@ -100,6 +100,10 @@ impl Daemon {
                 status.devices = self.devices.values().cloned().collect();
                 let complaints = self.settings.plan.errors();
                 status.complaints = complaints.map(ToString::to_string).collect();
+                if !self.storage.is_open() && !status.last_failure.is_empty() {
+                    let text = "this node is not unfenced yet; see `fence_tool ls`";
+                    status.complaints.push(text.to_owned());
+                }
                 self.server
                     .reply(client, id, Ok(Reply::Status(Box::new(status))));
                 return Ok(());

@@ -150,10 +150,13 @@ impl Daemon {
                 Ok(())
             }
             Report::Tested {
+                node,
                 asker: (client, id),
                 result,
             } => {
-                self.handle_tests(result.as_deref().unwrap_or_default());
+                if let Ok(tests) = &result {
+                    self.handle_tests(node, tests);
+                }
                 let busy = |why| Refusal::new(RefusalKind::Busy, why);
                 let reply = result.map(Reply::Test).map_err(busy);
                 self.server.reply(client, id, reply);
@@ -180,15 +183,12 @@ impl Daemon {
         }
     }
 
-    /// An operator's test counts as a check. A device with several plugs fails if one of them does.
-    fn handle_tests(&mut self, tests: &[Tested]) {
+    /// An operator's test counts as a check.
+    fn handle_tests(&mut self, node: NodeId, tests: &[Tested]) {
+        self.failed_tests.record(node, tests);
         let at = cluster_rt::events::time_ms() / 1000;
         for test in tests.iter().filter(|it| it.answer != Answer::NotAsked) {
-            let failed = tests
-                .iter()
-                .find(|it| it.device == test.device && it.answer == Answer::Failed);
-            let result = failed.map_or(Ok(()), |it| Err(it.failure.clone()));
-            self.handle_device(test.device.clone(), at, result);
+            self.handle_device(test.device.clone(), at, Ok(()));
         }
     }
 
@@ -197,6 +197,7 @@ impl Daemon {
         let Some(known) = self.devices.get_mut(&name) else {
             return;
         };
+        let result = result.and(self.failed_tests.check(&name));
         let was = (known.answers, known.at != 0);
         known.at = at;
         known.answers = result.is_ok();

@@ -53,6 +53,11 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         Ok(fenced) => {
             found.victims(fenced, snapshot.time_ms / 1000);
             found.devices(&fenced.status);
+            let is_quorate = snapshot.cmand.as_ref().is_ok_and(|it| it.status.quorate);
+            if is_quorate && fenced.status.wait == fenced_client::Wait::Messages {
+                let text = "fenced waits for the state of the fence domain";
+                found.add(Check::DAEMON_UNRESPONSIVE, text);
+            }
         }
         Err(_) if health.is_some_and(|it| !it.fencing_enabled) => {}
         Err(error) => found.unavailable(error),

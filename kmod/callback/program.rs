@@ -98,7 +98,7 @@ pub(crate) struct ProgramOwner {
     #[pin]
     state: SpinLock<ProgramState>,
     file: Arc<OpenFile>,
-    xid: u64,
+    xid: Atomic<u64>,
     lkid: Atomic<u32>,
 }
 
@@ -133,7 +133,7 @@ impl ProgramOwner {
                 tracker <- AtomicTracker::new(),
                 state <- new_spinlock!(state, "dlm_owner"),
                 file,
-                xid,
+                xid: Atomic::new(xid),
                 lkid: Atomic::new(0),
             }),
             GFP_KERNEL,
@@ -147,7 +147,12 @@ impl ProgramOwner {
 
     /// Transaction number that the program gave.
     pub(crate) fn xid(&self) -> u64 {
-        self.xid
+        self.xid.load(Relaxed)
+    }
+
+    /// A conversion replaces the transaction number, as in the in-tree module.
+    pub(crate) fn set_xid(&self, xid: u64) {
+        self.xid.store(xid, Relaxed);
     }
 
     /// Makes room for the completion of one more operation. Call before it is accepted; under a

@@ -358,6 +358,7 @@ impl Lockspace {
                 lvb: has_lvb.then_some(&params.lvb[..]),
             };
             let accept = |_: &mut LockOwner| {
+                owner.set_xid(params.xid);
                 owner.set(|program| {
                     program.pointers = params.user;
                     program.persistent = flags.has(flags::PERSISTENT);

@@ -67,7 +67,16 @@ impl deadlock::Kernel for Module<'_> {
     fn contended(&mut self) -> Option<Vec<Lock>> {
         self.logged(|this| match this.local.is_in_tree {
             true => Ok(this.list()?.to_vec()),
-            false => Ok(Client::open()?.contended(this.name)?.locks),
+            false => {
+                let contended = Client::open()?.contended(this.name)?;
+                if contended.truncated {
+                    warn(
+                        this.name,
+                        &"too many locks on contended resources to read all",
+                    );
+                }
+                Ok(contended.locks)
+            }
         })
     }
 

@@ -167,6 +167,9 @@ fn kernel_locks_and_unknown_ids_cannot_be_deadlock_victims() {
 #[test]
 fn a_long_queue_is_truncated_and_its_holder_is_still_reported() {
     let mut node = Node::among(1);
+    for _ in 0..1100 {
+        node.request(0, &name(0), Nl);
+    }
     let ids: Vec<_> = (0..1100).map(|_| node.request(0, &name(0), Ex)).collect();
     let mut seen = Vec::new();
     assert!(!node.0.report_contended(0, program, |lock| {

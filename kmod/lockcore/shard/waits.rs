@@ -12,6 +12,7 @@ use crate::lockcore::arena::LockIndex;
 use crate::lockcore::counters::{Counters, Direction, Operation};
 use crate::lockcore::flags::{NOORDER, SHARED_USER};
 use crate::lockcore::lkb::{Lkb, LockId, Queue};
+use crate::lockcore::mode::Mode;
 use crate::lockcore::rsb::state::UNORDERED;
 use crate::uapi::waits::{Lock, Name, Program};
 
@@ -94,7 +95,11 @@ impl<O> Shard<O> {
         let mut is_complete = true;
         for (_, rsb) in self.contended.iter(&self.resources) {
             for queue in [Queue::Convert, Queue::Wait, Queue::Grant] {
-                let mut locks = rsb.queue(queue).iter(&self.locks);
+                // Granted NL locks block nobody, and could crowd out the holder.
+                let mut locks = rsb
+                    .queue(queue)
+                    .iter(&self.locks)
+                    .filter(|(_, lock)| queue != Queue::Grant || lock.granted != Some(Mode::Nl));
                 for (i, _) in locks.by_ref().take(QUEUE_MAX) {
                     if !push(self.describe(i, program)) {
                         return false;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use super::member::Answer;
+use super::member::LKF_NODLCKBLK;
 use super::member::LOCKS_MAX;
 use super::member::LockKey;
 use super::member::Owner;
@@ -20,8 +21,6 @@ use crate::waits::Lock;
 use crate::waits::Mode;
 use crate::waits::Resource;
 
-/// `DLM_LKF_NODLCKBLK`: the lock does not count as blocking.
-const LKF_NODLCKBLK: u32 = 0x200;
 const LKF_ALTPR: u32 = 0x8000;
 const LKF_ALTCW: u32 = 0x1_0000;
 

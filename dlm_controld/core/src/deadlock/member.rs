@@ -21,6 +21,9 @@ pub const LOCKS_MAX: usize = 1000;
 /// `DLM_LKF_NODLCKWT`: the request does not count as waiting.
 const LKF_NODLCKWT: u32 = 0x100;
 
+/// `DLM_LKF_NODLCKBLK`: the lock does not count as blocking.
+pub(super) const LKF_NODLCKBLK: u32 = 0x200;
+
 /// A lock in the cluster: its owner's node, and its id there.
 pub(super) type LockKey = (NodeId, u32);
 
@@ -135,6 +138,8 @@ pub fn answer(node: NodeId, question: &Question, kernel: &mut impl Kernel) -> Op
         let state = State::of(lock);
         let owner = match lock.program {
             None => continue,
+            // The master does not learn the flags with which an orphan is adopted.
+            Some(_) if state.modes.1.is_none() && lock.flags & LKF_NODLCKBLK != 0 => continue,
             Some(program) if program.xid != 0 => Owner::Xid(program.xid),
             Some(program) => Owner::File(node, program.file),
         };

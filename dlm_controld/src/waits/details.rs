@@ -16,6 +16,7 @@ use dlm_waits::gfs2::GlockId;
 use dlm_waits::names::Object;
 use dlm_waits::report::Details;
 use dlm_waits::report::HOLDER_LIMIT;
+use dlm_waits::report::WAIT_LIMIT;
 use dlm_waits::report::Wanted;
 
 use super::files::Lines;
@@ -116,6 +117,10 @@ impl Search<'_> {
         let mut lines = Lines::open(path, deadline);
         let mut glocks = gfs2::glocks(&mut lines, |id| ids.contains(&id));
         self.found.problems.extend(lines.problem());
+        if glocks.len() == WAIT_LIMIT || glocks.iter().any(|it| it.waiters.len() == WAIT_LIMIT) {
+            let text = format!("file system {table} has too many waits to read all");
+            self.found.problems.push(text);
+        }
         if let Some(device) = self.device(lockspace) {
             self.name_flock_holders(device, &mut glocks);
         }

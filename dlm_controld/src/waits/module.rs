@@ -21,9 +21,7 @@ use nix::time::ClockId;
 use super::files::Lines;
 use super::local::Local;
 use super::local::clock_ns;
-
-/// `DLM_RS_DONE` in the in-tree module's `recover_status`.
-const RECOVERY_DONE: u32 = 0x40;
+use super::local::has_recovered;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -61,7 +59,7 @@ struct Module<'a> {
 impl deadlock::Kernel for Module<'_> {
     fn epoch(&mut self) -> Option<Epoch> {
         let epoch = self.local.watched.borrow().epochs.get(self.name).cloned();
-        epoch.filter(|_| !self.local.is_in_tree || self.has_recovered())
+        epoch.filter(|_| !self.local.is_in_tree || has_recovered(self.name))
     }
 
     fn contended(&mut self) -> Option<Vec<Lock>> {
@@ -128,15 +126,6 @@ impl Module<'_> {
 
     fn device(&self) -> String {
         format!("dlm_{}", self.name)
-    }
-
-    /// The in-tree module sends no event at the end of a recovery.
-    fn has_recovered(&self) -> bool {
-        let status = fs::read_to_string(format!("/sys/kernel/dlm/{}/recover_status", self.name));
-        let bits = status
-            .ok()
-            .and_then(|hex| u32::from_str_radix(hex.trim(), 16).ok());
-        bits.is_some_and(|bits| bits & RECOVERY_DONE != 0)
     }
 
     /// All locks of the in-tree module. It does not show which belong to programs, but only a

@@ -21,6 +21,7 @@ use crate::names::User;
 use crate::report::Details;
 use crate::report::HOLDER_LIMIT;
 use crate::report::NodeReport;
+use crate::report::WAIT_LIMIT;
 
 /// A shorter wait is part of normal operation.
 pub(crate) const LONG_WAIT_MS: u64 = 1000;
@@ -68,7 +69,7 @@ pub(crate) struct Entry<'a> {
 /// Glocks by lockspace, node and resource name.
 type Glocks<'a> = BTreeMap<(&'a str, NodeId, Vec<u8>), &'a Glock>;
 
-/// All waits, oldest first.
+/// All waits. The first [`WAIT_LIMIT`] are the oldest of each lockspace, in order of age.
 pub(crate) fn collect<'a>(
     reports: &'a BTreeMap<NodeId, NodeReport>,
     details: &'a BTreeMap<NodeId, Details>,
@@ -118,7 +119,22 @@ pub(crate) fn collect<'a>(
         );
     }
     entries.sort_by_key(|entry| Reverse(entry.age_ms));
-    entries
+    share_limit(entries)
+}
+
+/// Keeps the waits of one lockspace from crowding out those of the others.
+fn share_limit(oldest_first: Vec<Entry<'_>>) -> Vec<Entry<'_>> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    let mut ranked = Vec::new();
+    for (place, entry) in oldest_first.into_iter().enumerate() {
+        let rank = counts.entry(entry.lockspace).or_default();
+        *rank += 1;
+        ranked.push((*rank, place, entry));
+    }
+    ranked.sort_by_key(|(rank, ..)| *rank);
+    let listed = ranked.len().min(WAIT_LIMIT);
+    ranked[..listed].sort_by_key(|(_, place, _)| *place);
+    ranked.into_iter().map(|(.., entry)| entry).collect()
 }
 
 struct Seen<'a> {

@@ -61,12 +61,12 @@ pub fn glocks(
                 waiters: Vec::new(),
             });
         } else if let Some(((holds, user), glock)) = holder_line(&line).zip(found.last_mut()) {
-            let users = if holds {
-                &mut glock.holders
+            let (users, limit) = if holds {
+                (&mut glock.holders, HOLDER_LIMIT)
             } else {
-                &mut glock.waiters
+                (&mut glock.waiters, WAIT_LIMIT)
             };
-            if users.len() < HOLDER_LIMIT {
+            if users.len() < limit {
                 users.push(user);
             }
         }

@@ -89,6 +89,22 @@ fn lines(report: &Blockers) -> Vec<String> {
 }
 
 #[test]
+fn a_busy_lockspace_does_not_hide_another() {
+    let mut cluster = Cluster::new();
+    for (lockspace, count) in [("busy", 600), ("quiet", 1)] {
+        for name in 0..count {
+            let locks = [(1, 10, EX, IV), (1, 11, IV, EX)];
+            cluster.add(name.to_string().as_bytes(), 1, &locks);
+        }
+        *cluster.space(1, lockspace) = std::mem::take(cluster.space(1, "web"));
+    }
+    let mut report = cluster.findings.report();
+    assert_eq!(report.waits.len(), 500);
+    report.restrict_to("quiet");
+    assert_eq!(report.waits.len(), 1);
+}
+
+#[test]
 fn a_chain_is_followed_across_nodes_threads_queues_and_lockspaces() {
     let mut cluster = Cluster::new();
     cluster.add(

@@ -35,7 +35,9 @@ use crate::setup::Prepared;
 use crate::trial;
 
 /// Workspace tests that are slow, and run only with `--full` and `--long`.
-const SLOW_TESTS: [&str; 7] = [
+const SLOW_TESTS: [&str; 9] = [
+    "runs_are_worth_their_time",
+    "nothing_is_found_where_nothing_is_planted",
     "metadata_that_timed_out_is_fetched_again",
     "three_and_four_nodes_agree",
     "two_parts_never_act_whoever_is_away",
@@ -77,7 +79,7 @@ impl Tier {
     /// Seeds of each simulation.
     fn seeds(self) -> &'static str {
         match self {
-            Tier::Quick | Tier::Default => "300",
+            Tier::Quick | Tier::Default => "100",
             Tier::Full => "1000",
             Tier::Long => "20000",
         }

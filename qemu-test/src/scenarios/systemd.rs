@@ -87,7 +87,23 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("end", end_refused(&cluster, &stack)).await?;
     start_hooks(cluster.node(2)).await?;
     ctx.timed("hang", hang(&cluster, &stack)).await?;
-    check_hooks(cluster.node(2)).await
+    check_hooks(cluster.node(2)).await?;
+    check_exporter(cluster.node(2)).await
+}
+
+/// The exporter reaches the daemons and the module from within its unit's sandbox.
+async fn check_exporter(node: &Node) -> Result<()> {
+    let unit = include_bytes!("../../../tools/exporter/systemd/conclave-exporter.service");
+    let path = format!("{UNIT_DIR}/conclave-exporter.service");
+    node.write_file(&path, unit, 0o644).await?;
+    let script = r"set -e; systemctl daemon-reload; systemctl start conclave-exporter
+        exec 3<>/dev/tcp/127.0.0.1/5407
+        printf 'GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n' >&3; cat <&3";
+    let metrics = node.exec(&["bash", "-c", script]).await?.ok()?.text();
+    for line in ["quorate 1", "{daemon=\"fenced\"} 1", "dlm_module_up 1"] {
+        ensure!(metrics.contains(line), "no {line} in {metrics}");
+    }
+    Ok(())
 }
 
 /// Installs Pacemaker's sample agents as hooks. Their mail and traps go to a file.

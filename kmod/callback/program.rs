@@ -147,12 +147,12 @@ impl ProgramOwner {
 
     /// Transaction number that the program gave.
     pub(crate) fn xid(&self) -> u64 {
-        self.xid.load(Relaxed)
+        self.xid.load(ordering::Relaxed)
     }
 
     /// A conversion replaces the transaction number, as in the in-tree module.
     pub(crate) fn set_xid(&self, xid: u64) {
-        self.xid.store(xid, Relaxed);
+        self.xid.store(xid, ordering::Relaxed);
     }
 
     /// Makes room for the completion of one more operation. Call before it is accepted; under a

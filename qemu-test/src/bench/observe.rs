@@ -39,13 +39,12 @@ pub(super) const MEMORY_MIB: u32 = 768;
 const SPACE: &str = "observe";
 const WAITERS: u64 = 100;
 
-/// A scrape and ten page loads a second. One process makes them all, because it shares the node's
-/// processor with the locks that are counted.
+/// A scrape and ten page loads a second.
 const VIEWERS: &str = "
-import time, urllib.request
+import sys, time, urllib.request
 for _ in range(900):
     for path in ['metrics'] + [''] * 10:
-        urllib.request.urlopen('http://127.0.0.1:5407/' + path).read()
+        urllib.request.urlopen(f'http://{sys.argv[1]}/{path}').read()
     print('served', flush=True)
     time.sleep(1 - time.monotonic() % 1)
 ";
@@ -105,24 +104,41 @@ async fn observe(sample: &StackSample<'_>, stack: &Stack, benches: &[Bench]) -> 
     }
     let (few, many) = (medians[0], medians[1]);
 
-    let (node, count) = (stack.node(1), sample.size.pick(3_000_000, 500));
-    let unobserved = flight(&benches[0], SPACE, "rate", count, false).await?;
-    let nobody = "setpriv --reuid 65534 --regid 65534 --clear-groups";
-    let script = format!("echo $$ >/tmp/exporter; exec {nobody} {BIN}/conclave-exporter");
-    let exporter = node.spawn_argv("exporter", &["sh", "-c", &script])?;
+    let [unobserved, observed] = rates(sample, &benches[0], asker).await?;
+    let peak = "grep VmHWM /proc/$(cat /tmp/exporter)/status | tr -cd 0-9";
+    let kib: f64 = stack.node(1).sh(peak).await?.ok()?.text().parse()?;
+    let ratio = few.max(many) / few.min(many);
+    Ok([few, many, ratio, unobserved, observed, kib * 1024.0 / 1e6])
+}
+
+/// The lock rates on a node without and with clients of its exporter. The two cases alternate, so
+/// that a change in the host's load affects both.
+async fn rates(sample: &StackSample<'_>, bench: &Bench, viewer: &Node) -> Result<[f64; 2]> {
+    let address = format!("{}:5407", bench.node().address());
+    let script = format!(
+        "echo $$ >/tmp/exporter; exec setpriv --reuid 65534 --regid 65534 --clear-groups \
+         {BIN}/conclave-exporter --listen {address}"
+    );
+    let exporter = bench
+        .node()
+        .spawn_argv("exporter", &["sh", "-c", &script])?;
     exporter
         .wait_for_line(STEP_LIMIT, |line| line.contains("listening"))
         .await?;
-    let viewers = node.spawn_argv("viewers", &["python3", "-c", VIEWERS])?;
-    viewers
-        .wait_for_line(STEP_LIMIT, |line| line.contains("served"))
-        .await?;
-    let observed = flight(&benches[0], SPACE, "rate", count, false).await?;
-    ensure!(viewers.end().is_none(), "{:?}", viewers.lines());
-    let peak = "grep VmHWM /proc/$(cat /tmp/exporter)/status | tr -cd 0-9";
-    let kib: f64 = node.sh(peak).await?.ok()?.text().parse()?;
-    let ratio = few.max(many) / few.min(many);
-    Ok([few, many, ratio, unobserved, observed, kib * 1024.0 / 1e6])
+    let (rounds, count) = sample.size.pick((3, 1_500_000), (1, 500));
+    let (mut unobserved, mut observed) = (Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        unobserved.push(flight(bench, SPACE, "rate", count, false).await?);
+        let viewers = viewer.spawn_argv("viewers", &["python3", "-c", VIEWERS, &address])?;
+        viewers
+            .wait_for_line(STEP_LIMIT, |line| line.contains("served"))
+            .await?;
+        observed.push(flight(bench, SPACE, "rate", count, false).await?);
+        ensure!(viewers.end().is_none(), "{:?}", viewers.lines());
+        viewers.kill(9).await?;
+        viewers.wait(STEP_LIMIT).await?;
+    }
+    Ok([median(&unobserved), median(&observed)])
 }
 
 async fn take(bench: &Bench, tag: &str, count: u64) -> Result<()> {

@@ -14,7 +14,10 @@ use super::utf8;
 /// Kernel words of every virtual machine. On a busy host an emulated machine may stand still for
 /// as long as its kernel allows a timer: it would distrust the interrupt controller and panic
 /// (`no_timer_check`), or miscalibrate its time stamp counter (the clock words).
-const KERNEL_WORDS: &str = "console=ttyS0 quiet loglevel=5 no_timer_check \
+///
+/// `norandmaps`: QEMU translates a library again for each address, and keeps every translation on
+/// a list for its page. Reusing such pages after a reset can stall a node for minutes.
+const KERNEL_WORDS: &str = "console=ttyS0 quiet loglevel=5 no_timer_check norandmaps \
     random.trust_cpu=on printk.devkmsg=on node.link=eth0";
 
 /// The clock of a machine that runs with the host.

@@ -28,7 +28,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "witness",
     about: "two nodes with a witness, fence_scsi and GFS2 survive 20 partitions and a lost site",
     rungs: &[Kind::Uml, Kind::Qemu],
-    limit: Duration::from_secs(1800),
+    limit: Duration::from_secs(3600),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx)),
 };

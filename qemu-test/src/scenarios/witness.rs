@@ -177,7 +177,7 @@ async fn lose_site(stack: &Stack) -> Result<()> {
         .write_file("/root/new.toml", config.as_bytes(), 0o600)
         .await?;
     stack
-        .tool(2, "cman_tool config push /root/new.toml")
+        .tool(2, "cman_tool config push --timeout 50 /root/new.toml")
         .await?
         .ok()?;
     let writers = load(stack, 1, 2, PARTITIONS + 1).await?;

@@ -34,6 +34,9 @@ const UNSAFE_PLACES: [&str; 5] = [
     "qemu-test/bench/dlm/",
 ];
 
+/// The library and what it links of this project, which any program may use.
+const PERMISSIVE_PLACES: [&str; 2] = ["tools/conclave/", "cmand/groupd/services/"];
+
 /// Every violation in the files of the repository.
 pub(crate) fn violations(layout: &Layout) -> Result<Vec<String>> {
     let mut found = Vec::new();
@@ -109,7 +112,7 @@ impl Kind {
         }
         match name.rsplit_once('.').map(|(_, kind)| kind) {
             Some("rs") => Some(Kind::Rust),
-            Some("c" | "h" | "sh" | "mk") => Some(Kind::Other),
+            Some("c" | "h" | "sh" | "mk" | "py" | "pyi") => Some(Kind::Other),
             Some("toml" | "yaml" | "config" | "params") => Some(Kind::Data),
             _ if matches!(name, "Kbuild" | "Makefile") => Some(Kind::Other),
             _ => None,
@@ -122,12 +125,19 @@ fn check_head(path: &str, text: &str, kind: Kind) -> Vec<String> {
     let first: Vec<&str> = text.lines().take(3).collect();
     // Small settings files of tools have no head to speak of.
     let is_exempt = kind == Kind::Data && !path.contains('/') && path != "Cargo.toml";
+    let licence = if PERMISSIVE_PLACES.iter().any(|it| path.starts_with(it)) {
+        "MIT OR Apache-2.0"
+    } else {
+        "GPL-2.0"
+    };
     if !is_exempt
         && !first
             .iter()
-            .any(|line| line.contains("SPDX-License-Identifier:") && line.contains("GPL-2.0"))
+            .any(|line| line.contains("SPDX-License-Identifier:") && line.contains(licence))
     {
-        found.push(format!("{path}:1: no SPDX-License-Identifier line"));
+        found.push(format!(
+            "{path}:1: no SPDX-License-Identifier line with {licence}"
+        ));
     }
     if kind == Kind::Rust && !text.lines().any(|line| line.starts_with("//!")) {
         found.push(format!("{path}:2: no //! head saying what the file is"));

@@ -11,6 +11,7 @@ use cmand_core::NodeId;
 use cmand_core::Petition;
 use cmand_core::Priorities;
 use cmand_core::changes::Call;
+use cmand_core::tokens::Claim;
 
 use crate::error::Error;
 use crate::kernel::Finding;
@@ -33,6 +34,7 @@ pub(crate) enum Command {
     Change(Call<Config>),
     /// Broadcasts an encoded account of a failure, if all members can read it.
     Account(Vec<u8>),
+    Claim(Claim),
     Kernel(Finding),
     Priorities(Priorities),
     /// Whether the witness has granted this petition.

@@ -281,6 +281,11 @@ impl Thread {
                     let _ = core.tell(now, &payload, outputs);
                 }
             }
+            Command::Claim(claim) => {
+                if let Err(denial) = core.claim(now, claim, outputs) {
+                    outputs.notice(Notice::Unsent(claim, denial));
+                }
+            }
             Command::Change(call) => self.change(core, now, call),
             Command::Kernel(Finding::DeadWires(dead)) => core.report_wires(now, &dead),
             Command::Kernel(Finding::Module { is_lacking }) => core.report_module(is_lacking),

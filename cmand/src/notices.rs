@@ -23,6 +23,8 @@ use cmand_core::NodeId;
 use cmand_core::RequestError;
 use cmand_core::Status;
 use cmand_core::changes::Outcome;
+use cmand_core::tokens::Claim;
+use cmand_core::tokens::Denial;
 use tokio::sync::mpsc;
 
 use crate::commands::Caller;
@@ -45,6 +47,8 @@ pub(crate) enum Notice {
     Reply(Caller, Result<Reply, RequestError>),
     /// The core's part of the reply to [`Request::Status`] or a similar query.
     Status(Caller, Request, Box<Status>),
+    /// A claim for fencing tokens was refused.
+    Unsent(Claim, Denial),
     /// The leave that a signal asked for is not possible.
     CannotLeave(RequestError),
     /// The thread is responsive.

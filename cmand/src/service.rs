@@ -11,6 +11,7 @@ mod health;
 mod heuristics;
 mod journal;
 mod ports;
+mod programs;
 mod status;
 mod subscribers;
 mod timeline;
@@ -64,6 +65,7 @@ use fencing::Fencing;
 use groups::Groups;
 use journal::Journal;
 use ports::Ports;
+use programs::Programs;
 use status::JoinTimes;
 use subscribers::Subscribers;
 use timeline::Timelines;
@@ -95,6 +97,7 @@ struct Service<'a> {
     ports: Ports,
     subscribers: Subscribers,
     groups: Groups,
+    programs: Programs,
     fencing: Fencing,
     join_times: JoinTimes,
     journal: Journal,
@@ -132,6 +135,7 @@ pub(crate) async fn run(
     let mut service = Service {
         executor: Executor::new(setup.args, setup.me),
         timelines: Timelines::new(setup.me, &setup.args.socket),
+        programs: Programs::new(setup.me, &setup.args.socket),
         setup,
         ports: Ports { server, core },
         subscribers: Subscribers::default(),
@@ -147,6 +151,7 @@ pub(crate) async fn run(
         is_done: false,
     };
     let result = service.serve(&mut notices, &mut signals).await;
+    drop(service.programs);
     let (mut setup, ports) = (service.setup, service.ports);
     setup.manager.tell(State::Stopping);
     ports.server.shutdown().await;
@@ -230,6 +235,7 @@ impl Service<'_> {
                 self.groups.ping(&self.ports, &self.subscribers, answer_ms);
             }
             Some(account) = self.timelines.next() => self.ports.core.put(Command::Account(account)),
+            Some(it) = self.programs.next() => self.programs.handle_request(&self.ports.core, it),
         }
         self.run_changes()
     }
@@ -410,7 +416,9 @@ impl Service<'_> {
             Notice::Message(message) => self.groups.deliver(&self.ports, message),
             Notice::Effect(effect) => {
                 let file = self.changes.active();
-                if self.timelines.consume(&effect, &|node| file.name(node)) {
+                if self.programs.consume(&self.ports.core, &effect)
+                    || self.timelines.consume(&effect, &|node| file.name(node))
+                {
                     return Ok(());
                 }
                 self.journal.record(&effect, self.setup.me, file);
@@ -426,6 +434,7 @@ impl Service<'_> {
             Notice::Status(caller, request, core) => {
                 self.ports.reply(caller, Ok(self.describe(&request, &core)));
             }
+            Notice::Unsent(claim, why) => self.programs.handle_unsent(&self.ports.core, claim, why),
             Notice::Turned => {
                 self.is_turning = false;
                 let detection_ms = self.config().cluster.detection_ms;

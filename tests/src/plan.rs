@@ -23,6 +23,9 @@ pub const WATCHDOG_SEEDS: u64 = 2_000_000;
 /// The first of a million seeds with deadlock detection, and with clients that need it.
 pub const DEADLOCK_SEEDS: u64 = 4_000_000;
 
+/// The first of a million seeds with fencing tokens and power losses of all machines.
+pub const TOKEN_SEEDS: u64 = 6_000_000;
+
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -41,6 +44,8 @@ pub struct Plan {
     pub tie_delay_ms: Option<u64>,
     /// The only fault is a partition of two nodes during an outage of their fence devices.
     pub device_outage: bool,
+    /// Programs request fencing tokens.
+    pub has_tokens: bool,
     /// The machines arm watchdogs, and their clocks drift.
     pub has_watchdog: bool,
     /// The wait after which deadlock detection considers a request; `None` disables it.
@@ -163,6 +168,14 @@ impl Plan {
             }
             _ if (DEADLOCK_SEEDS..DEADLOCK_SEEDS + 1_000_000).contains(&seed) => {
                 plan.add_deadlocks(&mut random);
+            }
+            digit if (TOKEN_SEEDS..TOKEN_SEEDS + 1_000_000).contains(&seed) => {
+                match digit {
+                    0 | 1 => plan.choose_options(&mut random),
+                    2 | 3 => plan.add_witness(&mut random),
+                    _ => {}
+                }
+                (plan.has_tokens, plan.client_ms) = (true, 200);
             }
             // Odd seeds: the checkers of POSIX locks know of no lies.
             1 | 9 if plan.file.two_node => plan.lie_in_ties(),
@@ -316,6 +329,7 @@ impl Plan {
             tie_delay_ms: Some(if locks.is_multiple_of(2) { 0 } else { 5_000 }),
             device_outage: false,
             has_watchdog: false,
+            has_tokens: false,
             deadlock_wait_ms: None,
             impatient_percent: 0,
             owners: 1,

@@ -25,6 +25,7 @@ mod plock;
 mod process;
 mod program;
 mod tcp;
+mod tokens;
 mod transactions;
 mod transport;
 mod watchdog;
@@ -256,6 +257,8 @@ pub struct Summary {
     pub lies_reported: u64,
     /// Ties in which a node was fenced after an outage of the fence devices.
     pub outages: u64,
+    /// Fencing tokens that were issued and checked.
+    pub tokens: u64,
 }
 
 impl Summary {
@@ -294,6 +297,7 @@ impl Summary {
             lies_heard: self.lies_heard + other.lies_heard,
             lies_reported: self.lies_reported + other.lies_reported,
             outages: self.outages + other.outages,
+            tokens: self.tokens + other.tokens,
         }
     }
 }
@@ -329,6 +333,7 @@ pub struct World {
     watchdogs: watchdog::Watchdogs,
     deceit: Deceit,
     outage: Outage,
+    tokens: tokens::Issued,
     trace: Option<VecDeque<String>>,
 }
 
@@ -418,6 +423,7 @@ impl World {
             watchdogs: watchdog::Watchdogs::new(seed, &plan),
             deceit: Deceit::default(),
             outage: Outage::default(),
+            tokens: tokens::Issued::new(),
             trace: keep_trace.then(VecDeque::new),
             plan,
         };
@@ -726,6 +732,9 @@ impl World {
         }
         let pause = self.random.within(50, self.plan.disturb_ms);
         self.after(pause, Event::Disturb);
+        if self.plan.has_tokens && self.random.percent(10) {
+            self.lose_all_power();
+        }
         if self.plan.short_memory && self.random.percent(10) {
             self.short_memory_until = self.now_ms + self.random.below(500);
         }

@@ -50,7 +50,7 @@
 //! | unconfirmed, stamps-ignored, exemptions-ignored | a request outside a cycle gets `EDEADLK` |
 //! | queue-order-ignored | a deadlock is never broken: the cluster never comes to rest |
 
-use sim::plan::{DEADLOCK_SEEDS, WATCHDOG_SEEDS, WITNESS_SEEDS};
+use sim::plan::{DEADLOCK_SEEDS, TOKEN_SEEDS, WATCHDOG_SEEDS, WITNESS_SEEDS};
 use sim::{Mistake, run, run_sized};
 
 /// Seeds within which a mistake must be found that none of [`FINDERS`] finds.
@@ -193,6 +193,15 @@ fn deadlocks_are_broken() {
             Err((violation, _)) => panic!("seed {seed}: {violation}"),
         });
     assert!(victims.sum::<u64>() > 10);
+}
+
+#[test]
+fn tokens_grow() {
+    let tokens = (TOKEN_SEEDS..TOKEN_SEEDS + 6).map(|seed| match run(seed, None, false) {
+        Ok(summary) => summary.tokens,
+        Err((violation, _)) => panic!("seed {seed}: {violation}"),
+    });
+    assert!(tokens.sum::<u64>() > 500);
 }
 
 #[test]

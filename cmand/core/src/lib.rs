@@ -125,6 +125,7 @@ pub use node::Status;
 #[cfg(feature = "serde")]
 pub use services::changes;
 pub use services::reconfig::member_cannot_move;
+pub use services::tokens;
 pub use transport::LinkState;
 pub use transport::LinkStatus;
 pub use wire::PROTOCOL;

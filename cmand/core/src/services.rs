@@ -11,4 +11,5 @@ pub(crate) mod offers;
 pub(crate) mod reconfig;
 #[cfg(test)]
 mod tests;
+pub mod tokens;
 pub(crate) mod victims;

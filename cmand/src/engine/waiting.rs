@@ -100,6 +100,7 @@ impl Waiting {
             | Command::ClientGone(_)
             | Command::Stored(_)
             | Command::Account(_)
+            | Command::Claim(_)
             | Command::WitnessAnswered(..)
             | Command::WitnessRecorded(..)
             | Command::Kernel(Finding::DeadWires(_))

@@ -20,6 +20,7 @@ mod keys;
 mod last_words;
 mod links;
 mod members;
+mod programs;
 mod signals;
 mod starts;
 mod stateless;

@@ -41,6 +41,7 @@ pub(super) struct Cmand {
     /// The nodes that cmand was told to keep out, and when.
     kept_out: Vec<(NodeId, Option<BootId>, u64)>,
     pub(super) view: Option<cmand_core::View>,
+    pub(super) tokens: cmand_core::tokens::Tokens<u64>,
     quorate: Option<bool>,
     pub(super) expelled: bool,
     /// When the timer goes off that was set last.
@@ -149,6 +150,7 @@ impl World {
             petition: None,
             kept_out: Vec::new(),
             view: None,
+            tokens: cmand_core::tokens::Tokens::new(NodeId(node)),
             quorate: None,
             expelled: false,
             timer_ms: None,
@@ -221,10 +223,16 @@ impl World {
             cmand.timer_ms = None;
         }
         self.member(node, |core, now, fx| core.handle_timeout(now, fx))?;
+        if self.plan.has_tokens {
+            self.request_tokens(node)?;
+        }
         Ok(())
     }
 
     fn do_membership(&mut self, node: u32, effect: Effect) -> Result<(), Violation> {
+        if self.plan.has_tokens && self.issue_tokens(node, &effect)? {
+            return Ok(());
+        }
         if let Effect::View(_)
         | Effect::Quorum { .. }
         | Effect::Expelled { .. }

@@ -234,6 +234,7 @@ impl Test<'_> {
         });
         if matches!(tier, Tier::Full | Tier::Long) {
             for (name, first) in [
+                ("simulation with tokens", "6000000"),
                 ("simulation with a witness", "1000000"),
                 ("simulation with watchdogs", "2000000"),
                 ("simulation with both", "3000000"),

@@ -27,6 +27,9 @@ use crate::seal::Secret;
 use crate::services::local_groups::LocalGroups;
 use crate::services::offers::Offers;
 use crate::services::reconfig::Reconfig;
+use crate::services::tokens;
+use crate::services::tokens::Claim;
+use crate::services::tokens::Denial;
 
 /// Groups and the local membership.
 impl Core {
@@ -103,6 +106,18 @@ impl Core {
     /// [`RequestError`]; nothing changed.
     pub fn tell(&mut self, now: Instant, payload: &[u8], fx: &mut dyn Sink) -> RequestResult {
         self.request(now, fx, |groups, _| groups.broadcast(payload))
+    }
+
+    /// Broadcasts a claim for fencing tokens.
+    ///
+    /// # Errors
+    /// [`Denial`]; nothing changed.
+    pub fn claim(&mut self, now: Instant, claim: Claim, fx: &mut dyn Sink) -> Result<(), Denial> {
+        if self.state().protocol(self.peers(now)) < tokens::PROTOCOL {
+            return Err(Denial::OlderMember);
+        }
+        let sent = self.tell(now, &claim.encode(), fx);
+        sent.map_err(|_| Denial::Inquorate)
     }
 
     /// Leaves the cluster cleanly; [`Effect::Left`] follows. With `force`, local group members

@@ -1,0 +1,161 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! What cmand offers to all local programs: the token socket and the quorum FIFO.
+//!
+//! cmand reads from neither, and a program that watches quorum costs it nothing.
+
+use std::fs;
+use std::fs::File;
+use std::fs::Permissions;
+use std::io;
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cmand_core::Effect;
+use cmand_core::NodeId;
+use cmand_core::tokens::Claim;
+use cmand_core::tokens::Denial;
+use cmand_core::tokens::Tokens;
+use nix::sys::stat::Mode;
+use tokio::net::UnixListener;
+use tokio::time::Instant;
+
+use crate::commands::Command;
+use crate::commands::Commands;
+
+/// The thread has real-time priority, so it accepts at most `BURST` connections in each `PERIOD`.
+const BURST: u32 = 50;
+const PERIOD: Duration = Duration::from_millis(10);
+
+pub(super) struct Programs {
+    tokens: Tokens<UnixStream>,
+    socket: Option<TokenSocket>,
+    fifo: QuorumFifo,
+}
+
+impl Programs {
+    /// Creates the files beside the control socket, whose lock excludes other instances.
+    pub(super) fn new(me: NodeId, control: &Path) -> Self {
+        let path = control.with_extension("tokens");
+        let socket = TokenSocket::bind(&path).inspect_err(|error| {
+            tracing::warn!(?path, %error, "cannot listen; programs get no fencing tokens");
+        });
+        Self {
+            tokens: Tokens::new(me),
+            socket: socket.ok(),
+            fifo: QuorumFifo {
+                path: control.with_extension("quorate"),
+                writer: None,
+            },
+        }
+    }
+
+    /// Waits for a request, if there is room for one. Safe to cancel.
+    pub(super) async fn next(&mut self) -> Option<UnixStream> {
+        let socket = self.socket.as_mut().filter(|_| self.tokens.has_room())?;
+        Some(socket.accept().await)
+    }
+
+    pub(super) fn handle_request(&mut self, core: &Commands, caller: UnixStream) {
+        self.tokens.request(caller);
+        self.flush(core);
+    }
+
+    pub(super) fn handle_unsent(&mut self, core: &Commands, claim: Claim, denial: Denial) {
+        self.tokens.handle_unsent(claim, denial);
+        self.flush(core);
+    }
+
+    /// Returns `true` if the effect concerns nobody else.
+    pub(super) fn consume(&mut self, core: &Commands, effect: &Effect) -> bool {
+        let is_consumed = self.tokens.consume(effect);
+        self.fifo.set(self.tokens.is_quorate());
+        self.flush(core);
+        is_consumed
+    }
+
+    fn flush(&mut self, core: &Commands) {
+        for (mut caller, answer) in self.tokens.take_answers() {
+            let line = answer.map_or_else(|denial| format!("{denial}\n"), |it| format!("{it}\n"));
+            // The socket's buffer is empty, so this fails only if the caller has gone.
+            let _ = caller.write_all(line.as_bytes());
+        }
+        if let Some(claim) = self.tokens.next_claim() {
+            core.put(Command::Claim(claim));
+        }
+    }
+}
+
+struct TokenSocket {
+    listener: UnixListener,
+    period_end: Instant,
+    /// The connections that may be accepted before the period has ended.
+    allowance: u32,
+}
+
+impl TokenSocket {
+    fn bind(path: &Path) -> io::Result<Self> {
+        // If a stale file stays, `bind` reports it.
+        let _ = fs::remove_file(path);
+        let listener = UnixListener::bind(path)?;
+        fs::set_permissions(path, Permissions::from_mode(0o666))?;
+        Ok(Self {
+            listener,
+            period_end: Instant::now(),
+            allowance: BURST,
+        })
+    }
+
+    async fn accept(&mut self) -> UnixStream {
+        loop {
+            if self.allowance == 0 {
+                tokio::time::sleep_until(self.period_end).await;
+                (self.period_end, self.allowance) = (Instant::now() + PERIOD, BURST);
+            }
+            let accepted = self.listener.accept().await;
+            self.allowance -= 1;
+            // After an error such as EMFILE, the caller stays in the backlog.
+            if let Ok(stream) = accepted.and_then(|(stream, _)| stream.into_std()) {
+                return stream;
+            }
+        }
+    }
+}
+
+/// A FIFO that has a writer while the node is quorate. The kernel closes it if cmand dies.
+struct QuorumFifo {
+    path: PathBuf,
+    writer: Option<File>,
+}
+
+impl QuorumFifo {
+    fn set(&mut self, is_quorate: bool) {
+        if !is_quorate {
+            self.writer = None;
+        } else if self.writer.is_none() {
+            match self.create() {
+                Ok(writer) => self.writer = Some(writer),
+                Err(error) if cluster_rt::log::is_due("quorum FIFO", 0) => {
+                    let path = &self.path;
+                    tracing::warn!(?path, %error, "cannot create a FIFO; programs see no quorum");
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Each period of quorum has a new FIFO, so that a slow reader cannot miss a loss.
+    fn create(&self) -> io::Result<File> {
+        let new = self.path.with_extension("quorate.new");
+        let _ = fs::remove_file(&new);
+        nix::unistd::mkfifo(&new, Mode::S_IRUSR | Mode::S_IWUSR)?;
+        // Unlike a write-only open, this does not wait for a reader.
+        let writer = File::options().read(true).write(true).open(&new)?;
+        writer.set_permissions(Permissions::from_mode(0o444))?;
+        fs::rename(&new, &self.path)?;
+        Ok(writer)
+    }
+}

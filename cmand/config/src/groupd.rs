@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Section `[groupd]`: what corosync clients are shown when their node loses quorum.
+//! Section `[groupd]`: what corosync clients are shown when their node loses quorum, and who may
+//! use the group services.
 
 use super::Node;
 use super::Quorum;
@@ -19,6 +20,8 @@ pub struct Groupd {
     pub hold_ms: u32,
     /// Whether groupd reports quorum in a tie between two nodes, as corosync's `two_node` does.
     pub tie_is_quorate: bool,
+    /// The name or number of the Unix group whose members may use the group services.
+    pub socket_group: Option<String>,
 }
 
 impl Default for Groupd {
@@ -26,6 +29,7 @@ impl Default for Groupd {
         Self {
             hold_ms: HOLD_MS,
             tie_is_quorate: false,
+            socket_group: None,
         }
     }
 }
@@ -48,10 +52,15 @@ pub(super) fn read(
             "tie_is_quorate requires two_node = true in [quorum]",
         );
     }
+    let group = section.optional::<String>("socket_group", mistakes);
+    if let Some(group) = group.as_ref().filter(|group| group.value.is_empty()) {
+        mistakes.add(&group.at, "socket_group must name a Unix group");
+    }
     section.finish(mistakes);
     Groupd {
         hold_ms,
         tie_is_quorate: tie.is_some(),
+        socket_group: group.map(|group| group.value),
     }
 }
 
@@ -64,6 +73,12 @@ mod tests {
         let text = format!("[cluster]\nname = 'a'\n{}{}{sections}", node(1), node(2));
         let config = parse(&text).map_err(|errors| errors[0].message.clone())?;
         Ok((config.groupd.hold_ms, config.groupd.tie_is_quorate))
+    }
+
+    #[test]
+    fn the_socket_group_is_not_empty() {
+        assert!(read("[groupd]\nsocket_group = 'app'").is_ok());
+        assert!(read("[groupd]\nsocket_group = ''").is_err());
     }
 
     #[test]

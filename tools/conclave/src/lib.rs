@@ -1,12 +1,41 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! Cluster locks and group services.
+//!
+//! A lock has no lease that could expire under its holder: a failed node is fenced before its locks
+//! are granted again. Run `dlm_tool join apps` on each node, and then:
+//!
+//! ```no_run
+//! use conclave::Lockspace;
+//! use conclave::Mode;
+//!
+//! let guard = Lockspace::open("apps")?.lock("report", Mode::Exclusive, None)?;
+//! println!("locked with token {}", guard.token(None)?);
+//! drop(guard);
+//! # Ok::<(), conclave::Error>(())
+//! ```
+//!
+//! Start at [`Lockspace`] or [`Election`]. A timeout of `None` waits indefinitely. The feature
+//! `tokio` adds the `*_async` methods.
 
+mod election;
 mod error;
+mod lock;
 mod paths;
 mod quorum;
 mod token;
+mod wait;
 
+pub use election::Campaign;
+pub use election::Election;
+pub use election::Leader;
+pub use election::Leadership;
 pub use error::Error;
 pub use error::Result;
+pub use lock::Guard;
+pub use lock::Lockspace;
+pub use lock::Mode;
+pub use lock::Options;
+pub use lock::Request;
+pub use lock::Value;
 pub use quorum::QuorumWatch;
 pub use token::Token;

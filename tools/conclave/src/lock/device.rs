@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+//! A lockspace's device: opens files, and chooses how a request is written.
+//!
+//! A standard write sleeps for as long as the lockspace is in recovery, so a caller with a timeout
+//! leaves it to the worker. Conclave's module also has *direct requests*, which never sleep, refuse
+//! a forked child, and report an immediate completion in the return value.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::OnceLock;
+
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
+use nix::unistd;
+
+use super::record::Record;
+use super::validity;
+use super::validity::Anchor;
+use super::validity::Validity;
+use super::worker::Worker;
+use crate::Error;
+use crate::Result;
+
+/// With this many jobs in the worker's queue, further requests wait with their callers.
+const BACKLOG_MAX: usize = 64;
+
+/// The result of a write.
+pub(super) type Written = nix::Result<usize>;
+
+/// What a caller can afford if a write has to sleep.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caller {
+    /// It has a timeout, or is a future.
+    Impatient,
+    /// It may sleep, but must not overtake the worker: a request could meet a dropped lock.
+    Patient,
+    /// It is the worker, and writes at once.
+    Worker,
+}
+
+pub(super) enum Submission {
+    Written(Written),
+    Queued(Arc<OnceLock<Written>>),
+    Deferred,
+}
+
+#[derive(Debug)]
+pub(super) struct Device {
+    name: String,
+    path: PathBuf,
+    pub(super) is_direct: bool,
+    pub(super) validity: Validity,
+    pub(super) worker: Worker,
+}
+
+impl Device {
+    pub(super) fn open(name: &str, path: PathBuf, runtime_dir: PathBuf) -> Result<(Self, File)> {
+        let anchor = Anchor::new(&path).map_err(|error| not_opened(name, &path, error))?;
+        let mut device = Self {
+            name: name.to_owned(),
+            path,
+            is_direct: false,
+            validity: Validity::new(anchor, runtime_dir)?,
+            worker: Worker::default(),
+        };
+        let file = device.open_file()?;
+        // The version and a word of features. Other modules refuse a read of this size.
+        let mut words = [[0; 4]; 4];
+        device.is_direct = cfg!(target_pointer_width = "64")
+            && unistd::read(&file, words.as_flattened_mut()) == Ok(16)
+            && u32::from_ne_bytes(words[3]) & 1 != 0;
+        Ok((device, file))
+    }
+
+    pub(super) fn open_file(&self) -> Result<File> {
+        let mut options = File::options();
+        options.read(true).write(true);
+        let file = options
+            .custom_flags(OFlag::O_NONBLOCK.bits())
+            .open(&self.path);
+        // The path may by now belong to a new lockspace of the same name.
+        self.validity.check_device()?;
+        file.map_err(|error| not_opened(&self.name, &self.path, error))
+    }
+
+    /// Writes a request, or has it written. Fails if the node is not quorate.
+    pub(super) fn submit(
+        &self,
+        file: &Arc<File>,
+        record: &mut Record,
+        caller: Caller,
+    ) -> Result<Submission> {
+        if caller == Caller::Worker {
+            return Ok(Submission::Written(write(file, record)));
+        }
+        let backlog = self.worker.backlog();
+        if self.is_direct && backlog == 0 {
+            match unistd::write(file, record.bytes(true)) {
+                Err(Errno::EAGAIN) => {}
+                written => return Ok(Submission::Written(written)),
+            }
+        }
+        self.validity.check()?;
+        if !self.is_direct && backlog == 0 && caller == Caller::Patient {
+            return Ok(Submission::Written(write(file, record)));
+        }
+        if backlog >= BACKLOG_MAX {
+            return Ok(Submission::Deferred);
+        }
+        self.queue(file.clone(), record.clone())
+            .map(Submission::Queued)
+    }
+
+    /// Writes an unlock on this thread, if the caller can afford that.
+    pub(super) fn release(&self, file: &File, record: &mut Record, caller: Caller) -> Written {
+        if self.is_direct {
+            unistd::write(file, record.bytes(true))
+        } else if caller == Caller::Patient && self.validity.check().is_ok() {
+            write(file, record)
+        } else {
+            Err(Errno::EAGAIN)
+        }
+    }
+
+    pub(super) fn queue(
+        &self,
+        file: Arc<File>,
+        mut record: Record,
+    ) -> Result<Arc<OnceLock<Written>>> {
+        let result = Arc::new(OnceLock::new());
+        let shared = result.clone();
+        self.worker
+            .run(move || _ = shared.set(write(&file, &mut record)))?;
+        Ok(result)
+    }
+}
+
+impl Drop for Device {
+    fn drop(&mut self) {
+        // The worker may have held a mutex of its queue at the time of the fork.
+        if self.validity.check_process().is_err() {
+            std::mem::forget(std::mem::take(&mut self.worker));
+        }
+    }
+}
+
+/// A standard write.
+pub(super) fn write(file: &File, record: &mut Record) -> Written {
+    loop {
+        match unistd::write(file, record.bytes(false)) {
+            Err(Errno::EINTR) => {}
+            written => return written,
+        }
+    }
+}
+
+/// The error for a failed read or write, or for the status of a completion.
+#[expect(clippy::wildcard_enum_match_arm, reason = "errno has many values")]
+pub(super) fn failure(errno: Errno) -> Error {
+    match errno {
+        Errno::EAGAIN => Error::WouldBlock,
+        Errno::EDEADLK => Error::Deadlock,
+        Errno::ECHILD => Error::Forked,
+        Errno::ENODEV => validity::LEFT,
+        _ => Error::system("complete a DLM operation")(errno),
+    }
+}
+
+fn not_opened(name: &str, path: &Path, error: io::Error) -> Error {
+    match error.raw_os_error().map(Errno::from_raw) {
+        Some(Errno::ENOENT | Errno::ENODEV) => Error::NoLockspace { name: name.into() },
+        Some(Errno::EACCES | Errno::EPERM) => Error::Permission { path: path.into() },
+        Some(Errno::EMFILE) => Error::TooManyLocks,
+        Some(_) | None => Error::system("open the lockspace's device")(error),
+    }
+}

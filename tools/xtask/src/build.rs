@@ -47,7 +47,7 @@ pub(crate) fn programs(layout: &Layout, profile: Profile, names: &[&str]) -> Res
 /// Builds all programs and tests of the workspace, as `cargo test --workspace` would, and returns
 /// the directory of the programs.
 pub(crate) fn workspace(layout: &Layout) -> Result<PathBuf> {
-    let selection = ["--workspace", "--bins", "--tests"];
+    let selection = ["--workspace", "--bins", "--tests", "--examples"];
     targets(
         layout,
         Profile::Dev,

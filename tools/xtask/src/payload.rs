@@ -104,6 +104,13 @@ fn pack(layout: &Layout, prepared: &Prepared, programs: &Path, client: Option<&s
     let unchanged = to.join("payload.old");
     let had_image = fs::rename(&image, &unchanged).is_ok();
     let mut is_changed = collect(programs, &to.join("bin"), &|name| PROGRAMS.contains(&name))?;
+    let sources = layout.workspace().join("tools/conclave/examples");
+    let is_example = |name: &str| sources.join(format!("{name}.rs")).exists();
+    is_changed |= collect(
+        &programs.join("examples"),
+        &to.join("examples"),
+        &is_example,
+    )?;
     let modules = layout.kmod().join("x86");
     is_changed |= collect(&modules, &to.join("kmod"), &|name| name.ends_with(".ko"))?;
     let modules = layout.kmod().join("bench-x86");
@@ -141,7 +148,14 @@ fn compile(layout: &Layout, features: &str) -> Result<PathBuf> {
     let programs = PROGRAMS
         .iter()
         .flat_map(|name| ["--package", name, "--bin", name]);
-    let selection = ["--features", features].into_iter().chain(programs);
+    let selection = [
+        "--features",
+        features,
+        "--package",
+        "conclave",
+        "--examples",
+    ];
+    let selection = selection.into_iter().chain(programs);
     build::targets(
         layout,
         Profile::Release,

@@ -84,6 +84,9 @@ pub enum Error {
         /// The cause and the remedy.
         reason: &'static str,
     },
+    /// A group service has failed.
+    #[error(transparent)]
+    Group(#[from] conclave_services::GroupError),
     /// The timeout expired.
     #[error("the timeout expired; try again, or allow more time")]
     Timeout,

@@ -14,11 +14,12 @@
 //! # Ok::<(), conclave::Error>(())
 //! ```
 //!
-//! Start at [`Lockspace`] or [`Election`]. A timeout of `None` waits indefinitely. The feature
-//! `tokio` adds the `*_async` methods.
+//! Start at [`Lockspace`], [`Election`] or [`group`]. A timeout of `None` waits indefinitely. The
+//! feature `tokio` adds the `*_async` methods.
 
 mod election;
 mod error;
+pub mod group;
 mod lock;
 mod paths;
 mod quorum;

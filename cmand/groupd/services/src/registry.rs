@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+//! The replicated state: all groups of all services, with their members and their memory.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use serde::Serialize;
+
+use crate::Context;
+use crate::Departure;
+use crate::GroupError;
+use crate::Member;
+use crate::Output;
+use crate::Result;
+use crate::Service;
+use crate::barrier::Barrier;
+use crate::checkpoint::Checkpoint;
+use crate::error::require_room;
+use crate::events::Events;
+use crate::group::Group;
+use crate::protocol::Kind;
+use crate::protocol::ToDaemon;
+use crate::protocol::ToProgram;
+use crate::protocol::check_name;
+use crate::protocol::decode;
+use crate::queue::Queue;
+use crate::transaction::Coordinator;
+use crate::vote::Vote;
+
+/// At this many stored bytes in all groups, requests that would store more are refused.
+pub const STATE_LIMIT: usize = 16 << 20;
+
+/// The members of one group. A list of them fits a packet.
+pub(crate) const MEMBER_LIMIT: usize = 1024;
+
+/// What a group with stored bytes counts besides them.
+const GROUP_OVERHEAD: usize = 1024;
+
+#[derive(Clone, Copy)]
+enum Input<'a> {
+    Join(&'a [u8]),
+    Call(&'a [u8]),
+    Depart(Departure),
+}
+
+/// The groups of one service, by name.
+type Table<S> = BTreeMap<String, (BTreeSet<Member>, S)>;
+
+/// All groups. Its encoding is the snapshot for a joining node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Registry {
+    members: BTreeMap<Member, (Kind, String)>,
+    bytes: usize,
+    groups: Table<Group>,
+    barriers: Table<Barrier>,
+    votes: Table<Vote>,
+    transactions: Table<Coordinator>,
+    events: Table<Events>,
+    queues: Table<Queue>,
+    checkpoints: Table<Checkpoint>,
+}
+
+impl Registry {
+    /// Applies and answers a program's join or call.
+    pub fn apply(&mut self, from: Member, packet: &[u8], output: &mut dyn Output) {
+        let answer = self.answer(from, packet, output);
+        output.send(from, &answer.unwrap_or_else(ToProgram::Refused));
+    }
+
+    fn answer(
+        &mut self,
+        from: Member,
+        packet: &[u8],
+        output: &mut dyn Output,
+    ) -> Result<ToProgram<'static>> {
+        match (decode(packet)?, self.members.get(&from).cloned()) {
+            (ToDaemon::Join(kind, name, terms), None) => {
+                check_name(name)?;
+                let group = (kind, name.to_owned());
+                self.route(&group, from, Input::Join(terms), output)?;
+                self.members.insert(from, group);
+                Ok(ToProgram::Joined(from))
+            }
+            (ToDaemon::Call(request), Some(group)) => self
+                .route(&group, from, Input::Call(request), output)
+                .map(ToProgram::Done),
+            _ => Err(GroupError::Protocol),
+        }
+    }
+
+    /// Removes a member, if it has joined.
+    pub fn depart(&mut self, member: Member, how: Departure, output: &mut dyn Output) {
+        if let Some(group) = self.members.remove(&member) {
+            // A departure is never refused.
+            let _ = self.route(&group, member, Input::Depart(how), output);
+        }
+    }
+
+    /// Fails the members on all other nodes than these.
+    pub fn retain_nodes(&mut self, nodes: &[u32], output: &mut dyn Output) {
+        let members = self.members.keys().copied();
+        let failed: Vec<_> = members.filter(|it| !nodes.contains(&it.node)).collect();
+        for member in failed {
+            self.depart(member, Departure::Failed, output);
+        }
+    }
+
+    fn route(
+        &mut self,
+        (kind, name): &(Kind, String),
+        from: Member,
+        input: Input<'_>,
+        output: &mut dyn Output,
+    ) -> Result<u64> {
+        let bytes = &mut self.bytes;
+        match kind {
+            Kind::Group => step(&mut self.groups, bytes, name, from, input, output),
+            Kind::Barrier => step(&mut self.barriers, bytes, name, from, input, output),
+            Kind::Vote => step(&mut self.votes, bytes, name, from, input, output),
+            Kind::Transaction => step(&mut self.transactions, bytes, name, from, input, output),
+            Kind::Events => step(&mut self.events, bytes, name, from, input, output),
+            Kind::Queue => step(&mut self.queues, bytes, name, from, input, output),
+            Kind::Checkpoint => step(&mut self.checkpoints, bytes, name, from, input, output),
+        }
+    }
+}
+
+/// Passes an input to a group, which exists for as long as it has members or data.
+fn step<S: Service>(
+    table: &mut Table<S>,
+    bytes: &mut usize,
+    name: &str,
+    from: Member,
+    input: Input<'_>,
+    output: &mut dyn Output,
+) -> Result<u64> {
+    let (members, service) = table.entry(name.to_owned()).or_default();
+    match input {
+        Input::Join(_) => {
+            let reason = "the group has too many members; use several groups";
+            require_room(members.len() < MEMBER_LIMIT, reason)?;
+            members.insert(from);
+        }
+        Input::Call(_) => {}
+        Input::Depart(_) => _ = members.remove(&from),
+    }
+    let (before, has_room) = (cost(service), *bytes < STATE_LIMIT);
+    let result = dispatch(
+        service,
+        input,
+        &mut Context {
+            from,
+            members,
+            has_room,
+            output,
+        },
+    );
+    if result.is_err() && matches!(input, Input::Join(_)) {
+        members.remove(&from);
+    }
+    let after = cost(service);
+    *bytes = bytes.saturating_sub(before).saturating_add(after);
+    if members.is_empty() && after == 0 {
+        table.remove(name);
+    }
+    result
+}
+
+fn dispatch<S: Service>(service: &mut S, input: Input<'_>, cx: &mut Context<'_>) -> Result<u64> {
+    match input {
+        Input::Join(terms) => service.join(decode(terms)?, cx)?,
+        Input::Call(request) => {
+            let request = decode(request)?;
+            S::check(&request)?;
+            return service.apply(request, cx);
+        }
+        Input::Depart(how) => service.depart(how, cx),
+    }
+    Ok(0)
+}
+
+fn cost(service: &impl Service) -> usize {
+    match service.size() {
+        0 => 0,
+        size => size.saturating_add(GROUP_OVERHEAD),
+    }
+}

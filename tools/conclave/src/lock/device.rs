@@ -29,7 +29,15 @@ use crate::Result;
 const BACKLOG_MAX: usize = 64;
 
 /// The result of a write.
-pub(super) type Written = nix::Result<usize>;
+pub(super) type Written = nix::Result<Accepted>;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Accepted {
+    /// The id of a new lock.
+    pub(super) id: u32,
+    /// The operation has succeeded, and no result follows.
+    pub(super) is_complete: bool,
+}
 
 /// What a caller can afford if a write has to sleep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +107,7 @@ impl Device {
         }
         let backlog = self.worker.backlog();
         if self.is_direct && backlog == 0 {
-            match unistd::write(file, record.bytes(true)) {
+            match write_direct(file, record) {
                 Err(Errno::EAGAIN) => {}
                 written => return Ok(Submission::Written(written)),
             }
@@ -118,7 +126,7 @@ impl Device {
     /// Writes an unlock on this thread, if the caller can afford that.
     pub(super) fn release(&self, file: &File, record: &mut Record, caller: Caller) -> Written {
         if self.is_direct {
-            unistd::write(file, record.bytes(true))
+            write_direct(file, record)
         } else if caller == Caller::Patient && self.validity.check().is_ok() {
             write(file, record)
         } else {
@@ -148,12 +156,25 @@ impl Drop for Device {
     }
 }
 
+fn write_direct(file: &File, record: &mut Record) -> Written {
+    let returned = unistd::write(file, record.bytes(true))?;
+    Ok(Accepted {
+        id: (returned >> 1) as u32,
+        is_complete: returned & 1 != 0,
+    })
+}
+
 /// A standard write.
 pub(super) fn write(file: &File, record: &mut Record) -> Written {
     loop {
         match unistd::write(file, record.bytes(false)) {
             Err(Errno::EINTR) => {}
-            written => return written,
+            written => {
+                return written.map(|id| Accepted {
+                    id: id as u32,
+                    is_complete: false,
+                });
+            }
         }
     }
 }

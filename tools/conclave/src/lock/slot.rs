@@ -28,8 +28,6 @@ use crate::wait::Wake;
 const RETRY: Duration = Duration::from_millis(10);
 /// The number of unlock results that may stay unread in the kernel.
 const UNREAD_MAX: u8 = 16;
-/// In the return value of a direct request: the operation is complete, and no result follows.
-const COMPLETE: u64 = 1 << 32;
 
 /// How far the latest operation has come.
 #[derive(Debug)]
@@ -213,11 +211,11 @@ impl Slot {
             return false;
         }
         self.begin(None, 0);
-        let Ok(returned) = device.release(&self.file, &mut self.record, caller) else {
+        let Ok(accepted) = device.release(&self.file, &mut self.record, caller) else {
             return false;
         };
         (self.granted, self.phase) = (None, Phase::Ended(0));
-        self.unread += u8::from(returned as u64 & COMPLETE == 0);
+        self.unread += u8::from(!accepted.is_complete);
         if self.unread >= UNREAD_MAX {
             while self.read().unwrap_or(false) {}
             self.unread = 0;
@@ -258,12 +256,12 @@ impl Slot {
 
     fn handle_written(&mut self, written: Written) {
         match written {
-            Ok(returned) => {
+            Ok(accepted) => {
                 if self.granted.is_none() {
-                    self.id = returned as u32;
+                    self.id = accepted.id;
                 }
                 self.phase = Phase::Sent;
-                if returned as u64 & COMPLETE != 0 {
+                if accepted.is_complete {
                     self.handle_completion(0, Value::Empty);
                 }
             }

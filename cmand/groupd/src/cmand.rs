@@ -1,19 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The connection to cmand. It never blocks, so that clients learn when cmand hangs.
 
+mod link;
+
 use std::io;
-use std::io::Read;
-use std::io::Write;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use anyhow::Result;
 use anyhow::anyhow;
 use anyhow::bail;
-use cluster_rt::client::ClientFrame;
 use cluster_rt::client::ServerFrame;
 use cluster_rt::config;
-use cluster_rt::frame;
 use cmand_client::Event;
 use cmand_client::LinkState;
 use cmand_client::Reply;
@@ -27,31 +24,12 @@ use groupd_core::Instant;
 use groupd_core::Node;
 use groupd_core::NodeId;
 use groupd_core::Reachability;
-use rustix::net;
 
-/// The id of join requests, which cmand refuses until the previous groupd's failure is agreed.
-const JOIN_ID: u64 = 1;
-const OTHER_ID: u64 = 2;
-
-/// Holds the core's whole send window, as far as `net.core.wmem_max` allows.
-const BUFFER_BYTES: usize = 256 * 1024;
-
-/// This node's membership in [`GROUP`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Outside,
-    Joined,
-    Leaving,
-    Ended,
-}
+pub(crate) use link::Link;
 
 #[derive(Debug)]
 pub(crate) struct Cmand {
-    socket: UnixStream,
-    input: Vec<u8>,
-    decoder: frame::Decoder,
-    output: Vec<u8>,
-    stage: Stage,
+    pub(crate) link: Link,
     is_quorate: bool,
     /// When the unanswered poll was sent.
     polled_at: Option<Instant>,
@@ -59,89 +37,28 @@ pub(crate) struct Cmand {
 
 impl Cmand {
     pub(crate) fn connect(path: &Path) -> io::Result<Self> {
-        let (family, flags) = (net::AddressFamily::UNIX, net::SocketFlags::NONBLOCK);
-        let socket = net::socket_with(family, net::SocketType::STREAM, flags, None)?;
-        net::sockopt::set_socket_send_buffer_size(&socket, BUFFER_BYTES)?;
-        net::connect(&socket, &net::SocketAddrUnix::new(path)?)?;
-        let mut cmand = Self {
-            socket: socket.into(),
-            input: vec![0; BUFFER_BYTES],
-            decoder: frame::Decoder::new(frame::REPLY_LIMIT),
-            output: Vec::new(),
-            stage: Stage::Outside,
+        Ok(Self {
+            link: Link::connect(path, GROUP, true)?,
             is_quorate: false,
             polled_at: None,
-        };
-        let subscribe = Request::Subscribe {
-            client: "groupd".to_owned(),
-            answers: true,
-        };
-        for request in [Request::Binary, subscribe, Request::Config] {
-            cmand.queue(OTHER_ID, request);
-        }
-        Ok(cmand)
-    }
-
-    pub(crate) fn socket(&self) -> &UnixStream {
-        &self.socket
-    }
-
-    fn queue(&mut self, id: u64, request: Request) {
-        let bytes = frame::encode(&ClientFrame { id, request }, frame::REQUEST_LIMIT);
-        self.output
-            .extend(bytes.expect("groupd's requests are short"));
+        })
     }
 
     /// Asks for the state of the nodes. The answer proves that cmand's membership thread runs.
     pub(crate) fn poll(&mut self, now: Instant) {
         if self.polled_at.is_none() {
             self.polled_at = Some(now);
-            self.queue(OTHER_ID, Request::Nodes);
+            self.link.ask(Request::Nodes);
             self.ask_why();
         }
-        if self.stage == Stage::Outside {
-            self.stage = Stage::Joined;
-            self.queue(
-                JOIN_ID,
-                Request::GroupJoinStateless {
-                    group: GROUP.to_owned(),
-                },
-            );
-        }
+        self.link.join();
     }
 
     /// Asks an inquorate cmand whether it lacks votes or is blocked.
     fn ask_why(&mut self) {
         if !self.is_quorate {
-            self.queue(OTHER_ID, Request::Status);
+            self.link.ask(Request::Status);
         }
-    }
-
-    /// Leaves the group, and returns whether that is complete.
-    pub(crate) fn leave(&mut self) -> bool {
-        if self.stage == Stage::Joined {
-            self.stage = Stage::Leaving;
-            self.queue(
-                OTHER_ID,
-                Request::GroupLeave {
-                    group: GROUP.to_owned(),
-                },
-            );
-        }
-        self.stage != Stage::Leaving
-    }
-
-    /// Sends the core's frames and all queued requests. Returns false if some must wait.
-    pub(crate) fn flush(&mut self, frames: &[u8]) -> bool {
-        if self.stage == Stage::Joined {
-            self.output.extend_from_slice(frames);
-        }
-        if !self.output.is_empty() {
-            // If cmand is gone, the next read shows it.
-            let written = self.socket.write(&self.output).unwrap_or(0);
-            self.output.drain(..written);
-        }
-        self.output.is_empty()
     }
 
     /// Passes cmand's output to the core. Returns whether that included a configuration.
@@ -151,12 +68,9 @@ impl Cmand {
         core: &mut Groupd,
         host: &mut dyn Host,
     ) -> Result<bool> {
-        match self.socket.read(&mut self.input)? {
-            0 => bail!("cmand closed the connection"),
-            length => self.decoder.feed(&self.input[..length]),
-        }
+        self.link.read()?;
         let mut is_reconfigured = false;
-        while let Some(body) = self.decoder.take_body()? {
+        while let Some(body) = self.link.take_body()? {
             if let Some((_, from, payload)) = binary::decode_message(body) {
                 core.handle_message(now, from, payload, host);
                 continue;
@@ -180,9 +94,7 @@ impl Cmand {
                         }
                     }
                     Ok(_) => {}
-                    Err(_) if self.stage == Stage::Ended => {}
-                    Err(_) if id == JOIN_ID => self.stage = Stage::Outside,
-                    Err(refusal) => bail!("cmand refused a request: {refusal}"),
+                    Err(refusal) => self.link.handle_refusal(id, &refusal)?,
                 },
             }
         }
@@ -199,17 +111,17 @@ impl Cmand {
             }
             Event::Group(group) if group.members.contains(&core.node()) => core.handle_group(group),
             // groupd is about to exit. Pacemaker may reset the node if it sees a loss of quorum.
-            Event::Group(_) => self.stage = Stage::Ended,
+            Event::Group(_) => self.link.end(),
             Event::Expelled { reason } => {
                 tracing::error!(
                     reason,
                     "this node was expelled; it is inquorate until it is reset"
                 );
-                self.stage = Stage::Ended;
+                self.link.end();
                 core.handle_disconnect(now, host);
             }
-            Event::Ping => self.queue(OTHER_ID, Request::Pong),
-            Event::Config { .. } => self.queue(OTHER_ID, Request::Config),
+            Event::Ping => self.link.ask(Request::Pong),
+            Event::Config { .. } => self.link.ask(Request::Config),
             Event::Message { .. } | Event::Returned { .. } | Event::Tie(_) => {}
         }
     }
@@ -269,5 +181,6 @@ pub(crate) fn cluster(text: &str) -> Result<Cluster> {
         hold_ms: config.groupd.hold_ms,
         tie_is_quorate: config.groupd.tie_is_quorate,
         has_fenced: config.fence.enabled,
+        socket_group: config.groupd.socket_group,
     })
 }

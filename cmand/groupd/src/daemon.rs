@@ -26,6 +26,7 @@ use nix::time::ClockId;
 use crate::Options;
 use crate::cmand;
 use crate::cmand::Cmand;
+use crate::programs;
 use crate::server::Server;
 use crate::server::Source;
 use crate::worker;
@@ -52,6 +53,8 @@ struct Daemon {
     core: Groupd,
     server: Server,
     cmand: Option<Cmand>,
+    /// Dropped after `server` and `cmand`, so that corosync's clients do not wait for it.
+    programs: Option<programs::Thread>,
     worker: Worker,
     manager: Manager,
     signals: SignalFd,
@@ -73,6 +76,9 @@ pub(crate) fn run(options: Options) -> Result<()> {
     };
     worker::generate(&options, &cluster);
     let files = worker::load(&options, &cluster);
+    let programs = programs::Thread::start(&options.cmand, node, &cluster)
+        .inspect_err(|error| tracing::error!("the group services are unavailable: {error:#}"))
+        .ok();
     let mut core = Groupd::new(node, cluster, &mut server.clients);
     core.load(&files, &mut server.clients);
     let worker = Worker::start(options.clone()).context("cannot start a thread")?;
@@ -87,6 +93,7 @@ pub(crate) fn run(options: Options) -> Result<()> {
         core,
         server,
         cmand: None,
+        programs,
         worker,
         manager,
         signals,
@@ -164,7 +171,7 @@ impl Daemon {
             tracing::warn!("the watchdog stays armed, because clients are still in CPG groups");
             return true;
         }
-        self.cmand.as_mut().is_none_or(Cmand::leave)
+        self.cmand.as_mut().is_none_or(|cmand| cmand.link.leave())
     }
 
     fn wait(&mut self, mut timeout_ms: u64) -> nix::Result<()> {
@@ -172,7 +179,7 @@ impl Daemon {
             && self.core.is_batching()
             && let Some(cmand) = &self.cmand
         {
-            let mut socket = [PollFd::new(cmand.socket().as_fd(), PollFlags::POLLIN)];
+            let mut socket = [PollFd::new(cmand.link.socket().as_fd(), PollFlags::POLLIN)];
             // An error only shortens the pause.
             let _ = nix::poll::poll(&mut socket, BATCH_MS);
             timeout_ms = timeout_ms.saturating_sub(BATCH_MS.into());
@@ -205,7 +212,7 @@ impl Daemon {
         if self.cmand.is_none()
             && let Ok(cmand) = Cmand::connect(&self.options.cmand)
         {
-            self.server.watch(cmand.socket(), Source::Cmand)?;
+            self.server.watch(cmand.link.socket(), Source::Cmand)?;
             self.cmand = Some(cmand);
         }
         if let Some(cmand) = &mut self.cmand {
@@ -250,6 +257,9 @@ impl Daemon {
         tracing::info!("stopping: {reason}");
         self.manager.tell(State::Stopping);
         self.stop_by.get_or_insert(now.after(STOP_MS));
+        if let Some(programs) = &mut self.programs {
+            programs.stop(STOP_MS);
+        }
     }
 
     /// Writes to cmand and the clients, and returns when the loop must run again.
@@ -258,7 +268,7 @@ impl Daemon {
         let is_sent = self
             .cmand
             .as_mut()
-            .is_none_or(|cmand| cmand.flush(&clients.frames));
+            .is_none_or(|cmand| cmand.link.flush(&clients.frames));
         clients.frames.clear();
         let deadlines = [
             clients.flush(now, &mut self.core),

@@ -6,11 +6,13 @@
 //! - `daemon`: the event loop. Start reading here.
 //! - `server`: libqb's shared-memory transport.
 //! - `cmand`: the connection to cmand.
+//! - `programs`: the thread that serves the `conclave` library.
 //! - `worker`: blocking work, such as the files of `corosync_conf` and `uidgid`.
 
 mod cmand;
 mod corosync_conf;
 mod daemon;
+mod programs;
 mod server;
 mod uidgid;
 mod worker;

@@ -36,7 +36,7 @@ use nix::sys::epoll::EpollFlags;
 pub(crate) use clients::Clients;
 use connection::Connection;
 pub(crate) use listener::InUse;
-use peer::Peer;
+pub(crate) use peer::Peer;
 
 /// Refused connections that stay open. libqb reports the reason only while the socket is open.
 const REFUSED_LIMIT: usize = 16;

@@ -19,7 +19,7 @@ use crate::corosync_conf;
 use crate::uidgid;
 
 /// All memory is locked, so the default of 2 MiB would stay resident.
-const STACK_BYTES: usize = 512 * 1024;
+pub(crate) const STACK_BYTES: usize = 512 * 1024;
 
 #[derive(Debug)]
 pub(crate) enum Job {

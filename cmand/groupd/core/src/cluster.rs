@@ -38,6 +38,8 @@ pub struct Cluster {
     pub tie_is_quorate: bool,
     /// Whether the cluster runs fenced.
     pub has_fenced: bool,
+    /// The Unix group whose members may use [`crate::programs`].
+    pub socket_group: Option<String>,
 }
 
 impl Cluster {

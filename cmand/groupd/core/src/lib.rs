@@ -16,6 +16,8 @@
 //! 4. A node reports quorum only while cmand answers, and for at most the hold time after cmand
 //!    has lost quorum. `tie_is_quorate` is the one exception.
 //!
+//! [`programs`] is a separate core, for the group services of the `conclave` library.
+//!
 //! `docs/internals/groupd.md` describes the design.
 
 mod cfg;
@@ -28,6 +30,7 @@ mod handles;
 mod host;
 pub mod ipc;
 mod keys;
+pub mod programs;
 mod quorum;
 mod rings;
 mod stream;

@@ -54,7 +54,7 @@ pub enum ToDaemon<'a> {
     /// Joins the group of this name, with encoded [`crate::Service::Terms`].
     Join(Kind, &'a str, &'a [u8]),
     /// An encoded [`crate::Service::Request`].
-    Call(&'a [u8]),
+    Call(#[serde(serialize_with = "as_bytes")] &'a [u8]),
     /// Ends the membership, without an answer. Any other end of the connection is a failure.
     Leave,
 }
@@ -69,11 +69,19 @@ pub enum ToProgram<'a> {
     /// The negative answer to either.
     Refused(GroupError),
     /// An encoded [`crate::Service::Notice`].
-    Notice(&'a [u8]),
+    Notice(#[serde(serialize_with = "as_bytes")] &'a [u8]),
     /// The last packet: the node is outside the primary component.
     Inquorate,
     /// The last packet, for another reason.
     Closed(GroupError),
+}
+
+/// Serializes bytes in one piece. The encoding is that of a sequence.
+///
+/// # Errors
+/// Those of the serializer.
+pub fn as_bytes<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 /// Encodes a value.

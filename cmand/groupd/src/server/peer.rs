@@ -10,14 +10,14 @@ use nix::sys::socket::sockopt::PeerCredentials;
 
 /// A process's ids at the time of the connection, as the kernel reports them.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Peer {
-    pub(super) pid: u32,
-    pub(super) uid: u32,
-    pub(super) gid: u32,
+pub(crate) struct Peer {
+    pub(crate) pid: u32,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
 }
 
 impl Peer {
-    pub(super) fn of(socket: &impl AsFd) -> io::Result<Self> {
+    pub(crate) fn of(socket: &impl AsFd) -> io::Result<Self> {
         let ids = getsockopt(socket, PeerCredentials)?;
         Ok(Self {
             pid: ids.pid().cast_unsigned(),

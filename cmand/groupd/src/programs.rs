@@ -1,0 +1,251 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The thread that serves the `conclave` library.
+//!
+//! It has normal priority and its own connection to cmand, and answers no pings. So a busy program
+//! can neither preempt the service of corosync's clients nor get the node evicted.
+
+mod sockets;
+
+use std::io::Read;
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+use std::time::Instant;
+
+use anyhow::Context;
+use anyhow::Result;
+use cluster_rt::client::ServerFrame;
+use cluster_rt::log;
+use cmand_client::Event;
+use cmand_client::Reply;
+use cmand_client::Request;
+use cmand_client::binary;
+use conclave_services::protocol::SOCKET;
+use groupd_core::Cluster;
+use groupd_core::NodeId;
+use groupd_core::programs::GROUP;
+use groupd_core::programs::Programs;
+use nix::errno::Errno;
+use nix::sys::epoll::Epoll;
+use nix::sys::epoll::EpollCreateFlags;
+use nix::sys::epoll::EpollEvent;
+use nix::sys::epoll::EpollFlags;
+use nix::sys::epoll::EpollTimeout;
+
+use crate::cmand;
+use crate::cmand::Link;
+use crate::worker::STACK_BYTES;
+use sockets::Sockets;
+
+/// The time between two attempts to connect or join.
+const RETRY_MS: u16 = 250;
+
+/// epoll tokens. All others belong to [`Sockets`].
+const CMAND: u64 = u64::MAX;
+const STOP: u64 = u64::MAX - 1;
+
+const TRANSFER_FAILED: &str = "the state transfer failed";
+
+/// The main thread's handle. After [`Self::stop`], a drop waits until the group is left.
+#[derive(Debug)]
+pub(crate) struct Thread {
+    /// End of file means "stop" in one direction, and "stopped" in the other.
+    pipe: UnixStream,
+    stop_by: Option<Instant>,
+}
+
+impl Thread {
+    pub(crate) fn start(cmand: &Path, node: NodeId, cluster: &Cluster) -> Result<Self> {
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
+        let (pipe, other_end) = UnixStream::pair()?;
+        epoll.add(
+            &other_end,
+            EpollEvent::new(EpollFlags::EPOLLIN | EpollFlags::EPOLLONESHOT, STOP),
+        )?;
+        let path = cmand.with_file_name(SOCKET);
+        let sockets = Sockets::bind(&path, &epoll)
+            .with_context(|| format!("cannot listen on {}", path.display()))?;
+        sockets.admit(cluster.socket_group.as_deref());
+        let server = Server {
+            cmand: cmand.to_owned(),
+            node,
+            core: Programs::new(node),
+            epoll,
+            sockets,
+            link: None,
+            is_connecting: false,
+        };
+        let builder = std::thread::Builder::new().name("programs".to_owned());
+        builder.stack_size(STACK_BYTES).spawn(move || {
+            if let Err(error) = server.run() {
+                tracing::error!("the group services have stopped: {error:#}; restart groupd");
+            }
+            drop(other_end);
+        })?;
+        Ok(Self {
+            pipe,
+            stop_by: None,
+        })
+    }
+
+    pub(crate) fn stop(&mut self, limit_ms: u64) {
+        self.stop_by
+            .get_or_insert(Instant::now() + Duration::from_millis(limit_ms));
+        // This fails only if the thread is gone.
+        let _ = self.pipe.shutdown(Shutdown::Write);
+    }
+}
+
+impl Drop for Thread {
+    fn drop(&mut self) {
+        let left = self
+            .stop_by
+            .and_then(|at| at.checked_duration_since(Instant::now()));
+        if left.is_some() && self.pipe.set_read_timeout(left).is_ok() {
+            let _ = self.pipe.read_exact(&mut [0]);
+        }
+    }
+}
+
+struct Server {
+    cmand: PathBuf,
+    node: NodeId,
+    core: Programs,
+    epoll: Epoll,
+    sockets: Sockets,
+    link: Option<Link>,
+    /// cmand has yet to report its quorum state, so new programs wait.
+    is_connecting: bool,
+}
+
+impl Server {
+    fn run(mut self) -> Result<()> {
+        let mut events = [EpollEvent::empty(); 64];
+        let (mut retry_at, mut is_stopping) = (Instant::now(), false);
+        loop {
+            if retry_at <= Instant::now() {
+                retry_at = Instant::now() + Duration::from_millis(RETRY_MS.into());
+                self.join()?;
+            }
+            if is_stopping && self.link.as_mut().is_none_or(Link::leave) {
+                return Ok(());
+            }
+            let has_accepted_all =
+                self.is_connecting || self.sockets.accept(&mut self.core, &self.epoll);
+            let timeout = match self.flush() && has_accepted_all {
+                false => 1_u16.into(),
+                true if self.core.registry().is_none() => RETRY_MS.into(),
+                true => EpollTimeout::NONE,
+            };
+            let count = match self.epoll.wait(&mut events, timeout) {
+                Err(Errno::EINTR) => 0,
+                result => result?,
+            };
+            for event in &events[..count] {
+                match event.data() {
+                    STOP => is_stopping = true,
+                    CMAND => self.receive(),
+                    _ => self.sockets.handle(event, &mut self.core),
+                }
+            }
+        }
+    }
+
+    fn join(&mut self) -> Result<()> {
+        if self.link.is_none()
+            && let Ok(link) = Link::connect(&self.cmand, GROUP, false)
+        {
+            self.epoll
+                .add(link.socket(), EpollEvent::new(EpollFlags::EPOLLIN, CMAND))?;
+            (self.link, self.is_connecting) = (Some(link), true);
+        }
+        self.link.iter_mut().for_each(Link::join);
+        Ok(())
+    }
+
+    /// Returns false if some output for cmand must wait.
+    fn flush(&mut self) -> bool {
+        while let Some(client) = self.core.next_ready() {
+            self.sockets.flush(client, &mut self.core);
+        }
+        let mut frames = Vec::new();
+        while let Some(message) = self.core.next_message() {
+            binary::encode_send(&mut frames, GROUP, &message);
+        }
+        self.link.as_mut().is_none_or(|link| link.flush(&frames))
+    }
+
+    fn receive(&mut self) {
+        let Some(mut link) = self.link.take() else {
+            return;
+        };
+        let had_state = self.core.registry().is_some();
+        match self.read(&mut link) {
+            Ok(()) => self.link = Some(link),
+            Err(error) => {
+                if log::is_due("group services lost", "") {
+                    tracing::warn!("group services: reconnecting to cmand: {error:#}");
+                }
+                self.is_connecting = false;
+                self.core.handle_disconnect();
+            }
+        }
+        if !had_state && self.core.registry().is_some() {
+            tracing::info!("group services: state synchronized");
+        }
+    }
+
+    fn read(&mut self, link: &mut Link) -> Result<()> {
+        link.read()?;
+        while let Some(body) = link.take_body()? {
+            if let Some((_, from, payload)) = binary::decode_message(body) {
+                self.core
+                    .handle_message(from, payload)
+                    .ok()
+                    .context(TRANSFER_FAILED)?;
+                continue;
+            }
+            match serde_json::from_slice(body)? {
+                ServerFrame::Event(event) => self.handle_event(event, link)?,
+                ServerFrame::Reply { id, reply } => match reply {
+                    Ok(Reply::Config(text)) => {
+                        self.is_connecting = false;
+                        // The main thread reports an invalid configuration.
+                        if let Ok(cluster) = cmand::cluster(&text) {
+                            self.sockets.admit(cluster.socket_group.as_deref());
+                        }
+                    }
+                    Ok(_) => {}
+                    Err(refusal) => link.handle_refusal(id, &refusal)?,
+                },
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_event(&mut self, event: Event, link: &mut Link) -> Result<()> {
+        match event {
+            Event::Quorum { quorate, .. } => self.core.handle_quorum(quorate),
+            Event::Group(group) if group.members.contains(&self.node) => {
+                self.core
+                    .handle_group(&group)
+                    .ok()
+                    .context(TRANSFER_FAILED)?;
+            }
+            Event::Group(_) => link.end(),
+            Event::Expelled { .. } => {
+                link.end();
+                self.core.handle_disconnect();
+            }
+            Event::Config { .. } => link.ask(Request::Config),
+            Event::View(_)
+            | Event::Ping
+            | Event::Message { .. }
+            | Event::Returned { .. }
+            | Event::Tie(_) => {}
+        }
+        Ok(())
+    }
+}

@@ -5,8 +5,10 @@
 //! partitions and loses packets, and both daemons stall and restart.
 
 mod client;
+mod cmand;
 pub mod host;
 mod node;
+pub mod services;
 
 use std::collections::BTreeMap;
 
@@ -27,10 +29,56 @@ struct World {
     now: Instant,
     random: Random,
     count: u32,
+    loss_percent: u64,
+    /// Two bits for each node name its side of the partition.
+    sides: u64,
     /// Datagrams with their sender and recipient.
     network: Vec<(NodeId, NodeId, Vec<u8>)>,
     /// Digests of the events of each ring, by view tag, group view and withdrawals.
     histories: BTreeMap<[u64; 3], Vec<u64>>,
+}
+
+impl World {
+    fn new(seed: u64, nodes: Option<u32>) -> Self {
+        let mut random = Random::new(seed);
+        Self {
+            now: Instant(0),
+            count: nodes.unwrap_or(random.within(2, 5) as u32),
+            loss_percent: random.below(4),
+            sides: 0,
+            random,
+            network: Vec::new(),
+            histories: BTreeMap::new(),
+        }
+    }
+
+    fn is_faulty(&self) -> bool {
+        self.now.0 < PHASE_MS
+    }
+
+    /// Advances the time and the partition. Returns the index of a node that must fail.
+    fn tick(&mut self) -> Option<usize> {
+        self.now = self.now.after(TICK_MS);
+        match self.random.below(1000) {
+            _ if !self.is_faulty() => self.sides = 0,
+            0 => self.sides = self.random.next_u64(),
+            1 => self.sides = 1 << (2 * self.random.within(1, self.count.into()) % 64),
+            2..5 => self.sides = 0,
+            5..9 => return Some(self.random.index(self.count as usize)),
+            _ => {}
+        }
+        None
+    }
+
+    /// Takes the datagrams that survive the network.
+    fn arrivals(&mut self) -> Vec<(NodeId, NodeId, Vec<u8>)> {
+        let (mut datagrams, is_faulty) = (std::mem::take(&mut self.network), self.is_faulty());
+        let side = |node: &NodeId| self.sides.rotate_right(2 * node.0) & 3;
+        datagrams.retain(|(from, to, _)| {
+            side(from) == side(to) && !(is_faulty && self.random.percent(self.loss_percent))
+        });
+        datagrams
+    }
 }
 
 fn require(holds: bool, rule: &str) -> Result<(), Violation> {
@@ -44,36 +92,20 @@ fn require(holds: bool, rule: &str) -> Result<(), Violation> {
 /// # Errors
 /// The rule that was violated.
 pub fn run(seed: u64) -> Result<(), Violation> {
-    let mut random = Random::new(seed);
-    let (count, loss) = (random.within(2, 5) as u32, random.below(4));
-    let mut world = World {
-        now: Instant(0),
-        random,
-        count,
-        network: Vec::new(),
-        histories: BTreeMap::new(),
-    };
+    let mut world = World::new(seed, None);
+    let count = world.count;
     let mut nodes: Vec<Node> = (1..=count)
         .map(|id| Node::new(NodeId(id), &mut world))
         .collect();
-    // Two bits for each node name its side of the partition.
-    let mut sides = 0;
     while world.now.0 < 2 * PHASE_MS {
-        world.now = world.now.after(TICK_MS);
-        let is_faulty = world.now.0 < PHASE_MS;
-        match world.random.below(1000) {
-            _ if !is_faulty => sides = 0,
-            0 => sides = world.random.next_u64(),
-            1 => sides = 1 << (2 * world.random.within(1, count.into())),
-            2..5 => sides = 0,
-            5..9 => nodes[world.random.index(count as usize)].fail(&mut world),
-            _ => {}
+        if let Some(victim) = world.tick() {
+            nodes[victim].fail(&mut world);
         }
-        for (from, to, bytes) in std::mem::take(&mut world.network) {
-            let is_cut = (sides >> (2 * from.0)) & 3 != (sides >> (2 * to.0)) & 3;
-            if !(is_cut || (is_faulty && world.random.percent(loss))) {
-                nodes[to.0 as usize - 1].receive(from, &bytes, world.now);
-            }
+        let is_faulty = world.is_faulty();
+        for (from, to, bytes) in world.arrivals() {
+            nodes[to.0 as usize - 1]
+                .cmand
+                .receive(from, &bytes, world.now);
         }
         for (id, node) in (1..).zip(&mut nodes) {
             node.step(is_faulty, &mut world)

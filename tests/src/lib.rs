@@ -82,6 +82,8 @@ pub enum Mistake {
     PurgedEarly,
     /// A joining node answers for POSIX locks without the state of the others.
     JoinedBlind,
+    /// A participant of a transaction acts on an outcome that is not on its disk.
+    OutcomeUnlogged,
     /// The deadlock detector reuses the answers of its first round for the second.
     Unconfirmed,
     /// The deadlock detector cannot tell two waits with the same lock id apart.
@@ -121,6 +123,7 @@ impl Mistake {
             ("answered-early", Self::AnsweredEarly),
             ("purged-early", Self::PurgedEarly),
             ("joined-blind", Self::JoinedBlind),
+            ("outcome-unlogged", Self::OutcomeUnlogged),
             ("unconfirmed", Self::Unconfirmed),
             ("stamps-ignored", Self::StampsIgnored),
             ("exemptions-ignored", Self::ExemptionsIgnored),

@@ -23,6 +23,9 @@ pub const WATCHDOG_SEEDS: u64 = 2_000_000;
 /// The first of a million seeds with deadlock detection, and with clients that need it.
 pub const DEADLOCK_SEEDS: u64 = 4_000_000;
 
+/// The first of a million seeds that run [`crate::groupd::services`] instead of a plan.
+pub const SERVICE_SEEDS: u64 = 5_000_000;
+
 /// The first of a million seeds with fencing tokens and power losses of all machines.
 pub const TOKEN_SEEDS: u64 = 6_000_000;
 

@@ -42,6 +42,7 @@ use dlm_core::platform::{fail, planted};
 use crate::Mistake;
 use crate::file::File;
 use crate::plan::Plan;
+use crate::plan::SERVICE_SEEDS;
 use crate::random::Random;
 use crate::truth::{Truth, Violation, broken};
 use crate::views::Views;
@@ -229,6 +230,8 @@ pub struct Summary {
     pub deadlocks: u64,
     /// DLM requests that the deadlock detector refused.
     pub victims: u64,
+    /// Two-phase transactions that committed.
+    pub commits: u64,
     /// Operations of clients that were accepted while locking was stopped.
     pub gone_on: u64,
     /// Views that went on with half of the votes because the other node was fenced.
@@ -283,6 +286,7 @@ impl Summary {
             plocks: self.plocks + other.plocks,
             deadlocks: self.deadlocks + other.deadlocks,
             victims: self.victims + other.victims,
+            commits: self.commits + other.commits,
             gone_on: self.gone_on + other.gone_on,
             ties_fenced: self.ties_fenced + other.ties_fenced,
             ties_broken: self.ties_broken + other.ties_broken,
@@ -373,6 +377,9 @@ pub fn run_sized(
     mistake: Option<Mistake>,
     keep_trace: bool,
 ) -> Result<Summary, (Violation, Vec<String>)> {
+    if (SERVICE_SEEDS..SERVICE_SEEDS + 1_000_000).contains(&seed) {
+        return crate::groupd::services::run(seed, nodes, mistake, keep_trace);
+    }
     fail::after(None);
     planted::set(match mistake {
         Some(Mistake::Locking(fault)) => Some(fault as u32),

@@ -47,10 +47,11 @@
 //! | answered-early | members have other POSIX locks after the same messages, and give them twice |
 //! | purged-early | a program is given what one on a node that runs on still holds |
 //! | joined-blind | who joins has other POSIX locks than the others |
+//! | outcome-unlogged | a transaction commits at one participant and aborts at another |
 //! | unconfirmed, stamps-ignored, exemptions-ignored | a request outside a cycle gets `EDEADLK` |
 //! | queue-order-ignored | a deadlock is never broken: the cluster never comes to rest |
 
-use sim::plan::{DEADLOCK_SEEDS, TOKEN_SEEDS, WATCHDOG_SEEDS, WITNESS_SEEDS};
+use sim::plan::{DEADLOCK_SEEDS, SERVICE_SEEDS, TOKEN_SEEDS, WATCHDOG_SEEDS, WITNESS_SEEDS};
 use sim::{Mistake, run, run_sized};
 
 /// Seeds within which a mistake must be found that none of [`FINDERS`] finds.
@@ -70,7 +71,7 @@ const LIARS: [u64; 5] = [41, 59, 169, 209, 399];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 19] = [
+const FINDERS: [(&str, u64); 20] = [
     ("close-forgotten", 2_000_022),
     ("drift-ignored", 3_000_044),
     ("exemptions-ignored", 4_000_004),
@@ -80,6 +81,7 @@ const FINDERS: [(&str, u64); 19] = [
     ("not-repeated", 32),
     ("not-resent", 24),
     ("one-address", 402),
+    ("outcome-unlogged", 5_000_000),
     ("own-terms", 2_000_022),
     ("pill-unchecked", 2_000_038),
     ("queue-order-ignored", 4_000_004),
@@ -183,6 +185,22 @@ fn nodes_are_fenced_by_watchdogs_and_pills() {
             "{total:?}"
         );
     }
+}
+
+#[test]
+fn group_services_survive_faults() {
+    let mut total = sim::Summary::default();
+    for seed in SERVICE_SEEDS..SERVICE_SEEDS + 6 {
+        match run(seed, None, false) {
+            Ok(summary) => total = total.plus(&summary),
+            Err((violation, _)) => panic!("seed {seed}: {violation}"),
+        }
+    }
+    assert!(
+        total.completions > 10_000 && total.commits > 100,
+        "{total:?}"
+    );
+    assert!(total.recoveries > 50, "{total:?}");
 }
 
 #[test]

@@ -11,6 +11,7 @@
 pub mod config;
 pub mod control;
 pub mod device;
+pub mod group_services;
 pub mod groupd_requests;
 pub mod groupd_wire;
 pub mod input;
@@ -37,7 +38,12 @@ pub struct Target {
 }
 
 /// All targets, by which tests and tools find them.
-pub const TARGETS: [Target; 13] = [
+pub const TARGETS: [Target; 14] = [
+    Target {
+        name: "group_services",
+        run: group_services::run,
+        seeds: group_services::seeds,
+    },
     Target {
         name: "groupd_requests",
         run: groupd_requests::run,

@@ -1,18 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! One node: the cores of cmand and groupd, and the socket between them.
+//! One node: the cores of cmand and groupd.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use cmand_core::{
-    Absent, BootId, Config, Core, Effect, Endpoint, Incarnation, Instant, LinkId, NodeConfig,
-    NodeId, RememberedConfig, Ties,
-};
+use cmand_core::{Effect, Instant, NodeId};
 use groupd_core::ipc::Fields;
 use groupd_core::wire::Packet;
 use groupd_core::{ClientId, GROUP, Groupd, Service};
 
 use super::client::{Client, RING_EVENT};
+use super::cmand::Cmand;
 use super::host::{self, DETECTION_MS, HOLD_MS, Recorder};
 use super::{World, require};
 use crate::Violation;
@@ -20,78 +18,16 @@ use crate::Violation;
 /// Clients below this id stay in one group each, and together see every event. Others come and go.
 const OBSERVERS: u64 = 2;
 
-fn endpoint(node: NodeId) -> Endpoint {
-    Endpoint {
-        link: LinkId(0),
-        address: ([127, 0, 0, 1], node.0 as u16).into(),
-    }
-}
-
-fn start_cmand(node: NodeId, disk: (u64, RememberedConfig), world: &mut World) -> Core {
-    let entry = |id| NodeConfig {
-        name: format!("n{id}"),
-        addresses: [(LinkId(0), endpoint(id).address)].into(),
-        votes: 1,
-        locks_on_link_0: false,
-    };
-    let config = Config {
-        cluster: "alpha".to_owned(),
-        key: vec![7; 32],
-        node,
-        incarnation: Incarnation(world.random.next_u64()),
-        boot: BootId([node.0 as u8; 16]),
-        nodes: (1..=world.count)
-            .map(NodeId)
-            .map(|id| (id, entry(id)))
-            .collect(),
-        priorities: BTreeMap::new(),
-        expected_votes: world.count,
-        ties: if world.count == 2 {
-            Ties::Fencing
-        } else {
-            Ties::Nobody
-        },
-        wait_for_all: false,
-        has_fencing: false,
-        absent: Absent::default(),
-        detection_ms: DETECTION_MS.into(),
-        answer_ms: 30_000,
-        view_floor: disk.0,
-        remembered: disk.1,
-        seed: world.random.next_u64(),
-    };
-    Core::new(config, world.now)
-}
-
 #[derive(Debug)]
 pub(super) struct Node {
-    id: NodeId,
-    cmand: Core,
-    effects: Vec<Effect>,
-    disk: (u64, RememberedConfig),
-    stalled_until: Instant,
-    /// The last view and quorum events, which a new subscriber receives.
-    state: [Option<Effect>; 2],
-    /// When cmand last ran, and when it last ran with quorum.
-    ran_at: Instant,
-    quorate_at: Instant,
-    is_joined: bool,
+    pub(super) cmand: Cmand,
     daemon: Daemon,
 }
 
 impl Node {
     pub(super) fn new(id: NodeId, world: &mut World) -> Self {
-        let disk = (0, RememberedConfig::Nothing);
         Self {
-            id,
-            cmand: start_cmand(id, disk, world),
-            effects: Vec::new(),
-            disk,
-            stalled_until: world.now,
-            state: [None, None],
-            ran_at: world.now,
-            quorate_at: world.now,
-            is_joined: false,
+            cmand: Cmand::new(id, GROUP, world),
             daemon: Daemon::new(id, world),
         }
     }
@@ -102,110 +38,31 @@ impl Node {
             world.now.after(world.random.below(4000)),
         );
         match fault {
-            0 => self.stalled_until = until,
+            0 => self.cmand.stalled_until = until,
             1 => self.daemon.stalled_until = until,
             2 => self.daemon.unpolled_until = until.after(HOLD_MS.into()),
-            3 => _ = self.cmand.fail_group(world.now, GROUP, &mut self.effects),
-            _ => {
-                (self.cmand, self.effects) = (start_cmand(self.id, self.disk, world), Vec::new());
-                self.close_socket();
-            }
+            3 => {}
+            _ => self.cmand.restart(world),
         }
         if matches!(fault, 3 | 4) {
-            (self.daemon, self.is_joined) = (Daemon::new(self.id, world), false);
-            self.daemon
-                .input
-                .extend(self.state.clone().into_iter().flatten());
-        }
-    }
-
-    fn close_socket(&mut self) {
-        (self.state, self.is_joined) = ([None, None], false);
-        self.daemon.input.push(Effect::Left);
-    }
-
-    pub(super) fn receive(&mut self, from: NodeId, datagram: &[u8], now: Instant) {
-        if self.stalled_until <= now {
-            self.cmand
-                .handle_datagram(now, endpoint(from), datagram, &mut self.effects);
+            self.cmand.replace_client(world.now);
+            self.daemon = Daemon::new(self.cmand.id, world);
         }
     }
 
     pub(super) fn step(&mut self, has_load: bool, world: &mut World) -> Result<(), Violation> {
         let now = world.now;
-        if self.stalled_until <= now {
-            self.step_cmand(world)?;
-        }
+        self.cmand.step(&mut self.daemon.host.messages, world)?;
         if now < self.daemon.stalled_until {
             return Ok(());
         }
-        self.daemon.step(self.ran_at == now, has_load, world)?;
-        let may_be_quorate = now.since(self.ran_at) < DETECTION_MS.into()
-            && now.since(self.quorate_at) <= (DETECTION_MS + HOLD_MS).into();
+        self.daemon.step(&mut self.cmand, has_load, world)?;
+        let may_be_quorate = now.since(self.cmand.ran_at) < DETECTION_MS.into()
+            && now.since(self.cmand.quorate_at) <= (DETECTION_MS + HOLD_MS).into();
         require(
             may_be_quorate || !self.daemon.core.ring().is_quorate,
             "quorum expires in time",
         )
-    }
-
-    fn step_cmand(&mut self, world: &mut World) -> Result<(), Violation> {
-        let now = world.now;
-        self.route(world);
-        for message in std::mem::take(&mut self.daemon.host.messages) {
-            if self.is_joined {
-                let sent = self.cmand.send(now, GROUP, &message, &mut self.effects);
-                require(sent.is_ok(), "cmand accepts every message")?;
-            }
-        }
-        if !self.is_joined && self.daemon.input.is_empty() {
-            self.is_joined = self
-                .cmand
-                .join_group_stateless(now, GROUP, &mut self.effects)
-                .is_ok();
-        }
-        if self.cmand.next_timeout().is_some_and(|at| at <= now) {
-            self.cmand.handle_timeout(now, &mut self.effects);
-        }
-        self.route(world);
-        self.ran_at = now;
-        if matches!(self.state[1], Some(Effect::Quorum { quorate: true, .. })) {
-            self.quorate_at = now;
-        }
-        Ok(())
-    }
-
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "the other effects do not concern groupd"
-    )]
-    fn route(&mut self, world: &mut World) {
-        for effect in std::mem::take(&mut self.effects) {
-            match effect {
-                Effect::Send { to, bytes } => {
-                    world
-                        .network
-                        .push((self.id, NodeId(to.address.port().into()), bytes))
-                }
-                Effect::Remember { view_floor, config } => {
-                    self.disk = (view_floor, config);
-                    self.cmand
-                        .stored(world.now, Ok(view_floor), &mut self.effects);
-                }
-                Effect::View(_) | Effect::Quorum { .. } => {
-                    let is_quorum = matches!(effect, Effect::Quorum { .. });
-                    self.state[usize::from(is_quorum)] = Some(effect.clone());
-                    self.daemon.input.push(effect);
-                }
-                Effect::Group(_) | Effect::Message { .. } if self.is_joined => {
-                    self.daemon.input.push(effect)
-                }
-                Effect::Rejoining { dropped, .. } if !dropped.is_empty() => self.close_socket(),
-                _ => {}
-            }
-        }
-        if !self.effects.is_empty() {
-            self.route(world);
-        }
     }
 
     pub(super) fn has_recovered(&self, count: u32) -> bool {
@@ -223,8 +80,6 @@ impl Node {
 struct Daemon {
     core: Groupd,
     host: Recorder,
-    /// cmand's events. [`Effect::Left`] stands for the end of the connection.
-    input: Vec<Effect>,
     stalled_until: Instant,
     /// cmand answers no polls, which makes groupd withdraw although the view stays.
     unpolled_until: Instant,
@@ -243,7 +98,6 @@ impl Daemon {
         let mut daemon = Self {
             core: Groupd::new(node, host::cluster(world.count), &mut host),
             host,
-            input: Vec::new(),
             stalled_until: world.now,
             unpolled_until: world.now,
             ran_at: world.now,
@@ -273,12 +127,12 @@ impl Daemon {
     #[expect(clippy::wildcard_enum_match_arm, reason = "`route` passes no others")]
     fn step(
         &mut self,
-        cmand_runs: bool,
+        cmand: &mut Cmand,
         has_load: bool,
         world: &mut World,
     ) -> Result<(), Violation> {
         let now = world.now;
-        for event in std::mem::take(&mut self.input) {
+        for event in std::mem::take(&mut cmand.events) {
             match event {
                 Effect::View(view) => {
                     self.view_tag = view.tag;
@@ -303,7 +157,7 @@ impl Daemon {
             self.check(world)?;
         }
         let polled_at = std::mem::replace(&mut self.ran_at, now);
-        if cmand_runs && self.unpolled_until <= now {
+        if cmand.ran_at == now && self.unpolled_until <= now {
             self.core
                 .handle_poll(polled_at, BTreeMap::new(), &mut self.host);
         }

@@ -239,6 +239,7 @@ impl Test<'_> {
                 ("simulation with watchdogs", "2000000"),
                 ("simulation with both", "3000000"),
                 ("simulation with deadlocks", "4000000"),
+                ("simulation of the group services", "5000000"),
             ] {
                 self.part(name, |_| {
                     let seeds = ["--first", first, "--seeds", tier.seeds()];

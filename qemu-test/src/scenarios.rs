@@ -23,6 +23,7 @@ mod fence_race;
 mod fence_scsi;
 mod fence_virt;
 mod file_system;
+mod group_services;
 mod guide;
 mod healed;
 mod hung_daemon;

@@ -199,6 +199,11 @@ registry! {
     ];
     Full corosync_oracle::SCENARIO guards GROUPD, &["tests/clients/corotest.c"];
     Full corosync_tools::SCENARIO guards GROUPD, CMAND;
+    Full group_services::SCENARIO guards GROUPD, &[
+        "cmand/groupd/services/src",
+        "tools/conclave/examples",
+        "tools/conclave/src/group",
+    ];
     Full pacemaker::SCENARIO guards GROUPD, PACEMAKER, &["cmand/groupd/systemd"];
     Full pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
     Full pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;

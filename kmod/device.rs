@@ -33,6 +33,7 @@ use crate::ffi::misc::Misc;
 use crate::uapi::device::{
     decode_request,
     encode_version,
+    is_direct,
     Request,
     RequestError,
     REQUEST_MAX,
@@ -63,29 +64,20 @@ impl Devices {
     }
 }
 
-/// A write of a program, as far as a request may be long.
-struct Written {
-    bytes: [u8; REQUEST_MAX],
+/// Copies a write of `len` bytes into `buffer`. Returns the request, and whether it is direct.
+#[inline(always)]
+fn read_request(
+    mut from: UserSliceReader,
     len: usize,
-}
-
-impl Written {
-    fn read(mut from: UserSliceReader, len: usize) -> Result<Self> {
-        let mut this = Self {
-            bytes: [0; REQUEST_MAX],
-            len,
-        };
-        from.read_slice(this.bytes.get_mut(..len).ok_or(EINVAL)?)?;
-        Ok(this)
-    }
-
-    fn request(&self) -> Result<Request<'_>> {
-        let bytes = self.bytes.get(..self.len).ok_or(EINVAL)?;
-        // No line in the log: whoever may open the device could fill it.
-        decode_request(bytes).map_err(|error| match error {
-            RequestError::Length | RequestError::Command(_) => EINVAL,
-            RequestError::Version(_) => errno::EBADE.into(),
-        })
+    buffer: &mut [u8; REQUEST_MAX],
+) -> Result<(Request<'_>, bool)> {
+    let bytes = buffer.get_mut(..len).ok_or(EINVAL)?;
+    from.read_slice(bytes)?;
+    // No line in the log: whoever may open the device could fill it.
+    match decode_request(bytes) {
+        Ok(request) => Ok((request, is_direct(bytes))),
+        Err(RequestError::Length | RequestError::Command(_)) => Err(EINVAL),
+        Err(RequestError::Version(_)) => Err(errno::EBADE.into()),
     }
 }
 

@@ -78,6 +78,8 @@ pub enum Event<C, B> {
 /// See the head of this file. `C` and `B` say whom to tell, as it was when it was queued.
 pub struct Fifo<C, B> {
     first: Blocked<B>,
+    /// Older than all of `queue`. A lock with one completion at a time allocates nothing.
+    head: Option<Entry<C, B>>,
     /// The first `taken` places are empty, no other one is.
     queue: KVec<Option<Entry<C, B>>>,
     taken: usize,
@@ -93,6 +95,7 @@ impl<C, B> Default for Fifo<C, B> {
     fn default() -> Self {
         Self {
             first: Blocked::NONE,
+            head: None,
             queue: KVec::new(),
             taken: 0,
             outstanding: 0,
@@ -104,14 +107,18 @@ impl<C, B> Default for Fifo<C, B> {
 impl<C, B: Clone> Fifo<C, B> {
     /// Whether anything is to be delivered.
     pub fn is_empty(&self) -> bool {
-        self.first.modes.0 == 0 && self.queue.is_empty()
+        self.first.modes.0 == 0 && self.has_no_completion()
+    }
+
+    fn has_no_completion(&self) -> bool {
+        self.head.is_none() && self.queue.is_empty()
     }
 
     /// Room needed before one more operation may be accepted; `None` if there is enough. Of a queue
     /// that nobody reads it doubles, so that moving its entries costs little for each.
     pub fn wanted(&self) -> Option<usize> {
         let expected = usize::from(OUTSTANDING_MAX.min(self.outstanding.saturating_add(1)));
-        let needed = self.queue.len() + expected;
+        let needed = self.queue.len() + expected - usize::from(self.has_no_completion());
         let capacity = self.queue.capacity();
         (needed > capacity).then_some(needed.max(2 * self.queue.len()))
     }
@@ -144,13 +151,21 @@ impl<C, B: Clone> Fifo<C, B> {
         self.outstanding = OUTSTANDING_MAX.min(self.outstanding.saturating_add(1));
     }
 
+    /// A completion was delivered without being queued.
+    pub fn bypass(&mut self) {
+        self.outstanding = self.outstanding.saturating_sub(1);
+    }
+
     /// Queues a completion.
+    #[inline]
     pub fn complete(&mut self, completion: C) {
         self.outstanding = self.outstanding.saturating_sub(1);
-        self.push(Entry {
-            completion,
-            behind: Blocked::NONE,
-        });
+        let behind = Blocked::NONE;
+        if self.has_no_completion() {
+            self.head = Some(Entry { completion, behind });
+        } else {
+            self.push(Entry { completion, behind });
+        }
     }
 
     fn push(&mut self, entry: Entry<C, B>) {
@@ -168,7 +183,7 @@ impl<C, B: Clone> Fifo<C, B> {
     /// Queues a blocking callback. It goes to the target of the first one since the completion
     /// before it.
     pub fn blocking(&mut self, target: &B, mode: Mode) {
-        let last = match self.queue.last_mut().and_then(Option::as_mut) {
+        let last = match self.queue.last_mut().unwrap_or(&mut self.head) {
             Some(entry) => &mut entry.behind,
             None => &mut self.first,
         };
@@ -182,19 +197,28 @@ impl<C, B: Clone> Fifo<C, B> {
             let target = self.first.target.clone()?;
             return Some(Event::Blocking(target, mode));
         }
+        if self.head.is_none() {
+            self.head = self.pop();
+        }
+        let entry = self.head.take()?;
+        self.first = entry.behind;
+        Some(Event::Completion(entry.completion))
+    }
+
+    fn pop(&mut self) -> Option<Entry<C, B>> {
         let entry = self.queue.get_mut(self.taken)?.take()?;
         self.taken += 1;
         if 2 * self.taken >= self.queue.len() {
             self.queue.retain(|place| place.is_some());
             self.taken = 0;
         }
-        self.first = entry.behind;
-        Some(Event::Completion(entry.completion))
+        Some(entry)
     }
 
     /// Forgets everything that is queued.
     pub fn clear(&mut self) {
         self.first = Blocked::NONE;
+        self.head = None;
         self.queue.clear();
         self.taken = 0;
     }
@@ -311,7 +335,41 @@ mod tests {
     fn a_completion_nobody_expected_is_counted_as_lost() {
         let mut fifo = Numbers::default();
         fifo.complete(1);
+        fifo.complete(2);
         assert_eq!(fifo.lost(), 1);
-        assert!(fifo.is_empty());
+        assert_eq!(drain(&mut fifo), [Event::Completion(1)]);
+    }
+
+    #[test]
+    fn one_completion_at_a_time_needs_no_memory() {
+        let mut fifo = Numbers::default();
+        for n in 0..3 {
+            assert_eq!(fifo.wanted(), None);
+            fifo.expect();
+            fifo.complete(n);
+            assert_eq!(drain(&mut fifo), [Event::Completion(n)]);
+            fifo.expect();
+            fifo.bypass();
+        }
+    }
+
+    #[test]
+    fn no_interleaving_loses_or_reorders_a_completion() {
+        const STEPS: u32 = 10;
+        for steps in 0..3u32.pow(STEPS) {
+            let mut fifo = Numbers::default();
+            let mut model = std::collections::VecDeque::new();
+            for n in 0..STEPS {
+                match steps / 3u32.pow(n) % 3 {
+                    0 => accept(&mut fifo),
+                    1 if fifo.outstanding > 0 => {
+                        fifo.complete(n);
+                        model.push_back(Event::Completion(n));
+                    }
+                    _ => assert_eq!(fifo.take(), model.pop_front(), "{steps}"),
+                }
+            }
+            assert_eq!(model, drain(&mut fifo), "{steps}");
+        }
     }
 }

@@ -27,6 +27,7 @@ use kernel::{
 
 use super::ResultQueue;
 use crate::ffi::task;
+use crate::lockcore::members::NodeId;
 use crate::uapi::waits::Program;
 
 /// The id of the next file that is opened.
@@ -38,6 +39,8 @@ pub(crate) struct OpenFile {
     id: u64,
     /// The process that opened the file.
     process: u32,
+    /// The id of a peer that a direct request found congested, or 0.
+    congested: Atomic<u32>,
     #[pin]
     results: ResultQueue,
     /// None when the file is closed. Its end waits for a grace period, which locks that outlive the
@@ -67,6 +70,7 @@ impl OpenFile {
             pin_init!(Self {
                 id: NEXT_ID.fetch_add(1, ordering::Relaxed),
                 process: task::process(),
+                congested: Atomic::new(0),
                 results <- ResultQueue::new(),
                 changed <- new_spinlock!(Some(changed), "dlm_file"),
                 owned <- new_mutex!(RBTree::new(), "dlm_owned"),
@@ -82,6 +86,23 @@ impl OpenFile {
             xid,
             process: self.process,
         }
+    }
+
+    /// Whether the calling process opened the file.
+    pub(crate) fn is_opened_by_caller(&self) -> bool {
+        self.process == task::process()
+    }
+
+    /// The peer whose queue must shrink before the next direct request.
+    pub(crate) fn congested(&self) -> Option<NodeId> {
+        let id = self.congested.load(ordering::Relaxed);
+        (id != 0).then_some(NodeId(id))
+    }
+
+    /// See [`OpenFile::congested`].
+    pub(crate) fn set_congested(&self, peer: Option<NodeId>) {
+        self.congested
+            .store(peer.map_or(0, |peer| peer.0), ordering::Relaxed);
     }
 
     /// The results that wait to be read.

@@ -41,6 +41,11 @@ use super::fifo::{
     Room, //
 };
 use super::OpenFile;
+use crate::lockcore::flags::{
+    self,
+    LockFlags,
+    StatusFlags, //
+};
 use crate::lockcore::lvb;
 use crate::lockcore::mode::Mode;
 use crate::lockcore::shard::{
@@ -48,6 +53,7 @@ use crate::lockcore::shard::{
     Status, //
 };
 use crate::uapi::device::{
+    LockParams,
     LockResult,
     UserPointers,
     LVB_LEN, //
@@ -100,6 +106,8 @@ pub(crate) struct ProgramOwner {
     file: Arc<OpenFile>,
     xid: Atomic<u64>,
     lkid: Atomic<u32>,
+    /// See [`ProgramOwner::capture`]. Guarded by the mutex of the lock's shard.
+    is_capturing: Atomic<bool>,
 }
 
 impl_list_arc_safe! {
@@ -110,17 +118,13 @@ impl_list_item! {
 }
 
 impl ProgramOwner {
-    /// A program, by its open file. `lvb`: it asked for the value block.
-    pub(crate) fn new(
-        file: Arc<OpenFile>,
-        pointers: UserPointers,
-        xid: u64,
-        lvb: bool,
-    ) -> Result<Arc<Self>> {
+    /// The owner of a new lock, with room for its first completion.
+    pub(crate) fn new(file: Arc<OpenFile>, params: &LockParams<'_>) -> Result<Arc<Self>> {
+        let flags = LockFlags::from_raw(params.flags);
         let state = ProgramState {
-            pointers,
-            lvb: lvb.then_some([0; LVB_LEN]),
-            persistent: false,
+            pointers: params.user,
+            lvb: flags.has(flags::VALBLK).then_some([0; LVB_LEN]),
+            persistent: flags.has(flags::PERSISTENT),
             is_deadlock: false,
             mode: None,
             told: LockResult::default(),
@@ -133,8 +137,9 @@ impl ProgramOwner {
                 tracker <- AtomicTracker::new(),
                 state <- new_spinlock!(state, "dlm_owner"),
                 file,
-                xid: Atomic::new(xid),
+                xid: Atomic::new(params.xid),
                 lkid: Atomic::new(0),
+                is_capturing: Atomic::new(false),
             }),
             GFP_KERNEL,
         )
@@ -190,11 +195,6 @@ impl ProgramOwner {
         self.state.lock().persistent
     }
 
-    /// Whether the program wants blocking callbacks.
-    pub(crate) fn wants_blocking(&self) -> bool {
-        self.state.lock().pointers.bastaddr != 0
-    }
-
     /// The lock was granted in `mode` before, to somebody else.
     pub(crate) fn set_adopted(&self, mode: i32) {
         self.state.lock().mode = Mode::from_raw(mode);
@@ -210,19 +210,9 @@ impl ProgramOwner {
         self.lkid.store(lkid, ordering::Relaxed);
     }
 
-    /// The value block as it is now.
-    pub(crate) fn lvb(&self) -> Option<[u8; LVB_LEN]> {
-        self.state.lock().lvb
-    }
-
-    /// Says so if a completion had no room, which only a mistake of ours can cause.
-    fn check_lost(&self) {
-        if self.state.lock().fifo.lost() > 0 {
-            pr_err_once!(
-                "internal error: a completion callback was lost, so its caller will hang; report \
-                 this bug\n"
-            );
-        }
+    /// Whether the program ever asked for the value block.
+    pub(crate) fn has_lvb(&self) -> bool {
+        self.state.lock().lvb.is_some()
     }
 
     /// Nobody reads any more: forgets what is queued and queues nothing from now on.
@@ -232,9 +222,28 @@ impl ProgramOwner {
         state.fifo.clear();
     }
 
-    /// Queues a completion.
+    /// Runs an operation on this lock, under its shard's mutex. With `is_wanted`, a plain success
+    /// that overtakes no other result of the lock is not queued. Returns whether that happened.
+    #[inline(always)]
+    pub(crate) fn capture<R, E>(
+        &self,
+        is_wanted: bool,
+        operation: impl FnOnce() -> Result<R, E>,
+    ) -> Result<(R, bool), E> {
+        self.is_capturing.store(is_wanted, ordering::Relaxed);
+        let result = operation();
+        let is_captured = is_wanted && !self.is_capturing.load(ordering::Relaxed);
+        self.is_capturing.store(false, ordering::Relaxed);
+        Ok((result?, is_captured))
+    }
+
+    /// Queues a completion, unless it is captured.
     pub(crate) fn complete(this: &Arc<Self>, done: &Completion<'_>) {
-        Self::tell(this, |state| state.complete(done));
+        if this.is_capturing.load(ordering::Relaxed) && this.state.lock().bypass(done) {
+            this.is_capturing.store(false, ordering::Relaxed);
+        } else {
+            Self::tell(this, |state| state.complete(done));
+        }
     }
 
     /// Queues a blocking callback.
@@ -250,6 +259,19 @@ impl ProgramOwner {
 }
 
 impl ProgramState {
+    /// Records a completion without queueing it, if one bit can report it.
+    fn bypass(&mut self, done: &Completion<'_>) -> bool {
+        let is_plain = matches!(done.status, Status::Granted | Status::Unlocked)
+            && done.sb_flags == StatusFlags::NONE
+            && self.lvb.is_none()
+            && self.fifo.is_empty();
+        if is_plain {
+            self.record(done, done.status);
+            self.fifo.bypass();
+        }
+        is_plain
+    }
+
     fn complete(&mut self, done: &Completion<'_>) {
         if let (Some(buffer), Some(bytes)) = (&mut self.lvb, done.lvb) {
             let len = bytes.len().min(LVB_LEN);
@@ -259,7 +281,25 @@ impl ProgramState {
             Status::Cancelled if core::mem::take(&mut self.is_deadlock) => Status::Deadlock,
             status => status,
         };
-        let result = LockResult {
+        let hand_over = status == Status::Granted && !self.writes_lvb(done.mode);
+        self.record(done, status);
+        if !self.dead {
+            self.fifo.complete(Done {
+                result: self.told,
+                lvb: self.lvb.filter(|_| hand_over),
+            });
+        }
+        if self.fifo.lost() > 0 {
+            pr_err_once!(
+                "internal error: a completion callback was lost, so its caller will hang; report \
+                 this bug\n"
+            );
+        }
+    }
+
+    fn record(&mut self, done: &Completion<'_>, status: Status) {
+        self.mode = done.mode;
+        self.told = LockResult {
             astaddr: self.pointers.castaddr,
             astparam: self.pointers.castparam,
             user_lksb: self.pointers.lksb,
@@ -268,13 +308,6 @@ impl ProgramState {
             sb_flags: done.sb_flags.raw(),
             bast_mode: 0,
         };
-        let hand_over = status == Status::Granted && !self.writes_lvb(done.mode);
-        self.mode = done.mode;
-        self.told = result;
-        if !self.dead {
-            let lvb = self.lvb.filter(|_| hand_over);
-            self.fifo.complete(Done { result, lvb });
-        }
     }
 
     /// Whether the step to `mode` carried the value block away from the program.
@@ -319,6 +352,10 @@ pub(crate) struct ResultQueue {
 struct Owners {
     ready: List<ProgramOwner>,
     closed: bool,
+    /// Tasks in [`ResultQueue::wait`].
+    sleepers: usize,
+    /// The file was polled. Never cleared, because epoll stays on the wait queue.
+    is_polled: bool,
 }
 
 impl ResultQueue {
@@ -328,11 +365,13 @@ impl ResultQueue {
             owners <- new_spinlock!(Owners {
                 ready: List::new(),
                 closed: false,
+                sleepers: 0,
+                is_polled: false,
             }, "dlm_results"),
         })
     }
 
-    /// Queues what `f` adds to `owner`. Returns whether somebody should come and read it.
+    /// Queues what `f` adds to `owner`. Returns whether a reader may need a wake-up.
     fn post(&self, owner: &Arc<ProgramOwner>, f: impl FnOnce(&mut ProgramState)) -> bool {
         let mut owners = self.owners.lock();
         if owners.closed {
@@ -349,7 +388,7 @@ impl ResultQueue {
                 owners.ready.push_back(item);
             }
         }
-        any
+        any && (owners.is_polled || owners.sleepers > 0)
     }
 
     /// Takes the next result.
@@ -357,19 +396,19 @@ impl ResultQueue {
         loop {
             let mut owners = self.owners.lock();
             let item = owners.ready.pop_front()?;
-            let owner = item.clone_arc();
             let (taken, more) = {
-                let mut state = owner.state.lock();
+                let mut state = item.state.lock();
                 (state.take(), !state.fifo.is_empty())
             };
             if more {
                 owners.ready.push_back(item);
             } else {
-                drop(item);
+                // `post` must be able to queue the owner again as soon as the lock is free, but the
+                // last reference must not go under the lock.
+                let owner = item.into_arc();
+                drop(owners);
+                drop(owner);
             }
-            // The last reference to an owner must not go under the lock.
-            drop(owners);
-            owner.check_lost();
             // None: it died while it stood in the queue.
             if taken.is_some() {
                 return taken;
@@ -382,7 +421,10 @@ impl ResultQueue {
     pub(crate) fn wait(&self, changed: &PollCondVar, is_over: impl Fn() -> bool) -> bool {
         let mut owners = self.owners.lock();
         while owners.ready.is_empty() && !is_over() {
-            if changed.wait_interruptible(&mut owners) {
+            owners.sleepers += 1;
+            let has_signal = changed.wait_interruptible(&mut owners);
+            owners.sleepers -= 1;
+            if has_signal {
                 return true;
             }
         }
@@ -395,9 +437,11 @@ impl ResultQueue {
         drop(self.owners.lock());
     }
 
-    /// Whether nothing is to be read.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.owners.lock().ready.is_empty()
+    /// Whether a result can be read. Every later result causes a wake-up.
+    pub(crate) fn poll(&self) -> bool {
+        let mut owners = self.owners.lock();
+        owners.is_polled = true;
+        !owners.ready.is_empty()
     }
 
     /// Nothing is read and nothing is queued any more.

@@ -19,8 +19,8 @@ use kernel::{
 
 use super::{
     lockspaces,
-    read_version,
-    Written, //
+    read_request,
+    read_version, //
 };
 use crate::ffi::misc::{
     FileOps,
@@ -36,6 +36,7 @@ use crate::uapi::device::{
     LVB_LEN,
     NAME_MAX,
     REMOVE_FORCE,
+    REQUEST_MAX,
     VERSION_LEN, //
 };
 use crate::uapi::lock::{
@@ -72,8 +73,9 @@ impl FileOps for ControlFile {
     }
 
     fn write(_this: ArcBorrow<'_, Self>, from: UserSliceReader, len: usize) -> Result<usize> {
-        let written = Written::read(from, len)?;
-        match written.request()?.command {
+        let mut buffer = [0; REQUEST_MAX];
+        let (request, _) = read_request(from, len, &mut buffer)?;
+        match request.command {
             Command::CreateLockspace { flags, name } => create(name, LsFlags::from_raw(flags)),
             Command::RemoveLockspace { flags, minor } => remove(minor, flags),
             Command::Lock(_)

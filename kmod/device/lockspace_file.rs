@@ -31,13 +31,11 @@ use kernel::{
 
 use super::{
     nonblocking,
-    read_version,
-    Written, //
+    read_request,
+    read_version, //
 };
 use crate::callback::{
-    Note,
     OpenFile,
-    ProgramOwner,
     UserResult, //
 };
 use crate::ffi::misc::FileOps;
@@ -49,10 +47,14 @@ use crate::lockcore::flags::{
 use crate::lockcore::members::NodeId;
 use crate::lockspace::Lockspace;
 use crate::uapi::device::{
+    direct_return,
     result_len,
     Command,
     Layout,
     LockParams,
+    FEATURES_LEN,
+    FEATURE_DIRECT,
+    REQUEST_MAX,
     VERSION_LEN, //
 };
 
@@ -75,14 +77,24 @@ impl LockspaceFile {
         }
     }
 
-    fn run(&self, command: Command<'_>) -> Result<usize> {
-        match command {
-            Command::Lock(params) => self.lock(&params),
-            Command::Unlock(params) => self.unlock(&params),
-            Command::Deadlock(params) => self.deadlock(&params),
-            Command::Purge { nodeid, pid } => self.purge(nodeid, pid),
-            Command::CreateLockspace { .. } | Command::RemoveLockspace { .. } => Err(EINVAL),
+    fn run(&self, command: &Command<'_>, is_direct: bool) -> Result<usize> {
+        if is_direct && !self.file.is_opened_by_caller() {
+            return Err(ECHILD);
         }
+        let (lkid, is_complete) = match command {
+            Command::Lock(params) => self.lock(params, is_direct)?,
+            Command::Unlock(params) => (0, self.ls.unlock_user(&self.file, params, is_direct)?),
+            Command::Deadlock(params) => return self.deadlock(params),
+            Command::Purge { nodeid, pid } => return self.purge(*nodeid, *pid),
+            Command::CreateLockspace { .. } | Command::RemoveLockspace { .. } => {
+                return Err(EINVAL)
+            }
+        };
+        Ok(if is_direct {
+            direct_return(lkid, is_complete)
+        } else {
+            lkid as usize
+        })
     }
 
     /// Waits for the next result.
@@ -108,38 +120,22 @@ impl LockspaceFile {
     }
 
     /// A new lock, a conversion, or the adoption of an orphan. Returns the id for all but
-    /// conversions.
-    fn lock(&self, params: &LockParams<'_>) -> Result<usize> {
+    /// conversions, and whether a direct request is complete.
+    fn lock(&self, params: &LockParams<'_>, is_direct: bool) -> Result<(u32, bool)> {
         if params.user.castaddr == 0 || params.user.lksb == 0 {
             return Err(EINVAL);
         }
         let flags = LockFlags::from_raw(params.flags);
-        let mode = i32::from(params.mode);
         if flags.has(flags::CONVERT) {
-            self.ls.convert_user(&self.file, params, mode, flags)?;
-            return Ok(0);
-        }
-        let name = params.name().ok_or(EINVAL)?;
-        let owner = ProgramOwner::new(
-            self.file.clone(),
-            params.user,
-            params.xid,
-            flags.has(flags::VALBLK),
-        )?;
-        let note = Note::new()?;
-        let lkid = if flags.has(flags::ORPHAN) {
-            self.ls.adopt(&self.file, owner, note, name, mode, flags)?
+            Ok((0, self.ls.convert_user(&self.file, params, is_direct)?))
+        } else if !flags.has(flags::ORPHAN) {
+            self.ls.request_user(&self.file, params, is_direct)
+        } else if is_direct {
+            // An adoption has its own meaning for `EAGAIN`.
+            Err(EINVAL)
         } else {
-            self.ls
-                .request_user(&self.file, owner, note, name, mode, flags)?
-        };
-        Ok(lkid as usize)
-    }
-
-    fn unlock(&self, params: &LockParams<'_>) -> Result<usize> {
-        self.ls
-            .unlock_user(&self.file, params, LockFlags::from_raw(params.flags))?;
-        Ok(0)
+            Ok((self.ls.adopt(&self.file, params)?, false))
+        }
     }
 
     /// A cancel that tells its reason.
@@ -195,6 +191,11 @@ impl FileOps for LockspaceFile {
         if len == VERSION_LEN {
             return read_version(to);
         }
+        if len == FEATURES_LEN {
+            read_version(to)?;
+            to.write_slice(&FEATURE_DIRECT.to_ne_bytes())?;
+            return Ok(len);
+        }
         let layout = this.layout();
         if len < result_len(layout) {
             return Err(EINVAL);
@@ -210,8 +211,8 @@ impl FileOps for LockspaceFile {
     }
 
     fn write(this: ArcBorrow<'_, Self>, from: UserSliceReader, len: usize) -> Result<usize> {
-        let written = Written::read(from, len)?;
-        let request = written.request()?;
+        let mut buffer = [0; REQUEST_MAX];
+        let (request, is_direct) = read_request(from, len, &mut buffer)?;
         match request.layout {
             Layout::Compat => this.compat.store(true, ordering::Relaxed),
             Layout::Native => {}
@@ -219,17 +220,17 @@ impl FileOps for LockspaceFile {
         if this.ls.is_gone() {
             return Err(ENODEV);
         }
-        this.run(request.command)
+        this.run(&request.command, is_direct)
     }
 
     fn poll(this: ArcBorrow<'_, Self>, file: &File, table: PollTable<'_>) -> u32 {
         table.register_wait(file, &this.changed);
         if this.ls.is_gone() {
             bindings::POLLIN | bindings::POLLRDNORM | bindings::POLLERR | bindings::POLLHUP
-        } else if this.file.results().is_empty() {
-            0
-        } else {
+        } else if this.file.results().poll() {
             bindings::POLLIN | bindings::POLLRDNORM
+        } else {
+            0
         }
     }
 }

@@ -109,6 +109,11 @@ impl<'a> Fx<'a> {
         }
     }
 
+    /// The congested peer, if any. The caller then applies back-pressure itself, and is not paused.
+    pub(super) fn take_crowded(&mut self) -> Option<NodeId> {
+        self.crowded.take()
+    }
+
     /// Before an operation of a kernel user may be accepted: there must be room for its completion.
     #[inline]
     pub(super) fn check_room(&self) -> Result<(), Refused> {

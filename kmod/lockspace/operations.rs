@@ -6,8 +6,9 @@
 //! changes nothing. Nobody waits for memory under the shard's mutex: an operation that was refused
 //! for want of it waits outside and tries again. An operation that a recovery blocks waits at the
 //! gate and tries again: a kernel user for as long as it takes, for it cannot bear an error, a
-//! program until it is killed. A lock id is good only for the lock's owner: the file of a program,
-//! or the kernel as a whole. Only a privileged deadlock cancel may name another program's lock.
+//! program until it is killed, and a direct request not at all. A lock id is good only for the
+//! lock's owner: the file of a program, or the kernel as a whole. Only a privileged deadlock cancel
+//! may name another program's lock.
 
 use core::ffi::c_void;
 
@@ -56,7 +57,11 @@ use crate::lockcore::shard::{
     Refused,
     Request,
 };
-use crate::uapi::device::LockParams;
+use crate::transport;
+use crate::uapi::device::{
+    LockParams,
+    LVB_LEN, //
+};
 
 /// How a caller waits while a recovery blocks a shard.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,6 +70,8 @@ enum Wait {
     Always,
     /// Until the task is killed.
     Killable,
+    /// Not at all: the operation fails with [`EAGAIN`].
+    Never,
 }
 
 fn refused(error: Refused) -> Error {
@@ -125,6 +132,7 @@ impl Lockspace {
             Refused::Blocked => match wait {
                 Wait::Always => self.gate.wait(),
                 Wait::Killable => self.gate.wait_killable()?,
+                Wait::Never => return Err(EAGAIN),
             },
             error => return Err(refused(error)),
         }
@@ -291,65 +299,85 @@ impl Lockspace {
         })
     }
 
-    /// A new lock of a program. Returns its id.
+    /// Runs an operation of a program. A direct request is not paused after it has sent to a
+    /// congested peer; instead, the file's next ones fail until that peer's queue has shrunk.
+    #[inline(always)]
+    fn run_user<R>(
+        &self,
+        index: usize,
+        file: &OpenFile,
+        is_direct: bool,
+        mut f: impl FnMut(&mut LocalShard, &mut Fx<'_>) -> Result<R, Refused>,
+    ) -> Result<R> {
+        if let Some(peer) = file.congested().filter(|_| is_direct) {
+            if transport::is_crowded(peer) {
+                return Err(EAGAIN);
+            }
+            file.set_congested(None);
+        }
+        let wait = if is_direct {
+            Wait::Never
+        } else {
+            Wait::Killable
+        };
+        self.run(index, wait, |shard, fx| {
+            let result = f(shard, fx);
+            if is_direct {
+                if let Some(peer) = fx.take_crowded() {
+                    file.set_congested(Some(peer));
+                }
+            }
+            result
+        })
+    }
+
+    /// A new lock of a program. Returns its id, and whether a direct request is complete.
     pub(crate) fn request_user(
         &self,
         file: &Arc<OpenFile>,
-        owner: Arc<ProgramOwner>,
-        note: Note,
-        name: &[u8],
-        mode: i32,
-        flags: LockFlags,
-    ) -> Result<u32> {
-        let name = HashedName::new(name).ok_or(EINVAL)?;
-        owner.reserve(GFP_KERNEL)?;
-        let lvb = owner.lvb();
-        let mut note = Some(note);
-        self.run(self.shard_of(name.hash()), Wait::Killable, |shard, fx| {
-            let args = user_request(&owner, mode, flags, lvb.as_ref().map(|b| &b[..]));
-            let id = self.traced(shard, Asked::lock(name.as_bytes(), mode, flags), |shard| {
-                shard.request(now_ms(), name, args, fx)
+        params: &LockParams<'_>,
+        is_direct: bool,
+    ) -> Result<(u32, bool)> {
+        let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
+        let owner = ProgramOwner::new(file.clone(), params)?;
+        let mut note = Some(Note::new()?);
+        self.run_user(self.shard_of(name.hash()), file, is_direct, |shard, fx| {
+            let args = user_request(&owner, params);
+            let asked = Asked::lock(name.as_bytes(), args.mode, args.flags);
+            let (id, is_complete) = self.traced(shard, asked, |shard| {
+                owner.capture(is_direct, || shard.request(recent_ms(), name, args, fx))
             })?;
             take_note(shard, id, &owner, file, &mut note);
-            Ok(id.raw())
+            Ok((id.raw(), is_complete))
         })
     }
 
     /// A program takes over an orphan of this node. Returns its id; there is no completion.
-    pub(crate) fn adopt(
-        &self,
-        file: &Arc<OpenFile>,
-        owner: Arc<ProgramOwner>,
-        note: Note,
-        name: &[u8],
-        mode: i32,
-        flags: LockFlags,
-    ) -> Result<u32> {
-        let name = HashedName::new(name).ok_or(EINVAL)?;
-        let lvb = owner.lvb();
-        let mut note = Some(note);
+    pub(crate) fn adopt(&self, file: &Arc<OpenFile>, params: &LockParams<'_>) -> Result<u32> {
+        let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
+        let owner = ProgramOwner::new(file.clone(), params)?;
+        let mut note = Some(Note::new()?);
         self.run(self.shard_of(name.hash()), Wait::Killable, |shard, _fx| {
-            let args = user_request(&owner, mode, flags, lvb.as_ref().map(|b| &b[..]));
-            let id = shard.adopt(name, args)?;
-            owner.set_adopted(mode);
+            let id = shard.adopt(name, user_request(&owner, params))?;
+            owner.set_adopted(params.mode.into());
             take_note(shard, id, &owner, file, &mut note);
             Ok(id.raw())
         })
     }
 
-    /// A conversion by a program.
+    /// A conversion by a program. Returns whether a direct request is complete.
     pub(crate) fn convert_user(
         &self,
-        file: &Arc<OpenFile>,
+        file: &OpenFile,
         params: &LockParams<'_>,
-        mode: i32,
-        flags: LockFlags,
-    ) -> Result {
+        is_direct: bool,
+    ) -> Result<bool> {
         let id = LockId::from_raw(params.lkid);
-        self.run(self.shard_of(params.lkid), Wait::Killable, |shard, fx| {
+        let (mode, flags) = (params.mode.into(), LockFlags::from_raw(params.flags));
+        self.run_user(self.shard_of(params.lkid), file, is_direct, |shard, fx| {
             let owner = file_owner(shard, id, file)?;
             reserve(&owner)?;
-            let has_lvb = flags.has(flags::VALBLK) || owner.lvb().is_some();
+            let has_lvb = flags.has(flags::VALBLK) || owner.has_lvb();
             let args = Conversion {
                 mode,
                 flags,
@@ -368,23 +396,25 @@ impl Lockspace {
                 });
             };
             self.traced(shard, Asked::conversion(id, mode, flags), |shard| {
-                shard.convert(now_ms(), id, args, accept, fx)
+                let convert = || shard.convert(recent_ms(), id, args, accept, fx);
+                Ok(owner.capture(is_direct, convert)?.1)
             })
         })
     }
 
-    /// An unlock or cancel by a program.
+    /// An unlock or cancel by a program. Returns whether a direct request is complete.
     pub(crate) fn unlock_user(
         &self,
-        file: &Arc<OpenFile>,
+        file: &OpenFile,
         params: &LockParams<'_>,
-        flags: LockFlags,
-    ) -> Result {
+        is_direct: bool,
+    ) -> Result<bool> {
         let id = LockId::from_raw(params.lkid);
-        self.run(self.shard_of(params.lkid), Wait::Killable, |shard, fx| {
+        let flags = LockFlags::from_raw(params.flags);
+        self.run_user(self.shard_of(params.lkid), file, is_direct, |shard, fx| {
             let owner = file_owner(shard, id, file)?;
             reserve(&owner)?;
-            let has_lvb = owner.lvb().is_some();
+            let has_lvb = owner.has_lvb();
             let lvb = has_lvb.then_some(&params.lvb[..]);
             let accept = |_: &mut LockOwner| {
                 owner.set(|program| {
@@ -399,7 +429,8 @@ impl Lockspace {
                 });
             };
             self.traced(shard, Asked::unlock(id, flags), |shard| {
-                shard.unlock(now_ms(), id, flags, lvb, accept, fx)
+                let unlock = || shard.unlock(recent_ms(), id, flags, lvb, accept, fx);
+                Ok(owner.capture(is_direct, unlock)?.1)
             })
         })
     }
@@ -520,20 +551,15 @@ impl Lockspace {
     }
 }
 
-fn user_request<'a>(
-    owner: &Arc<ProgramOwner>,
-    mode: i32,
-    flags: LockFlags,
-    lvb: Option<&'a [u8]>,
-) -> Request<'a, LockOwner> {
-    owner.set(|program| program.persistent = flags.has(flags::PERSISTENT));
+fn user_request(owner: &Arc<ProgramOwner>, params: &LockParams<'_>) -> Request<'static, LockOwner> {
+    let flags = LockFlags::from_raw(params.flags);
     Request {
-        mode,
+        mode: params.mode.into(),
         flags,
         pid: task::pid(),
         user: true,
-        wants_blocking: owner.wants_blocking(),
-        lvb,
+        wants_blocking: params.user.bastaddr != 0,
+        lvb: flags.has(flags::VALBLK).then_some(&[0; LVB_LEN]),
         owner: LockOwner::Program(owner.clone()),
     }
 }

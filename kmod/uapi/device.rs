@@ -35,11 +35,27 @@
 //! | user_lksb pointer | 32 | 24 | | bast_mode u8 | 64 | 44 |
 //! | | | | | lvb_offset u32 | 68 | 48 |
 //! | | | | | the value block, if any | 72 | 52 |
+//!
+//! # Direct requests
+//!
+//! An extension that the in-tree module lacks. A read of [`FEATURES_LEN`] bytes from a lockspace's
+//! device returns the version and a word with [`FEATURE_DIRECT`]; other modules return `EINVAL`.
+//! Commands 0x81 and 0x82, in the 64-bit layout only, are then lock and unlock, except that:
+//!
+//! - The write returns twice the usual value, plus 1 if the operation has succeeded already. Its
+//!   completion is then not queued.
+//! - It fails with `EAGAIN` instead of waiting for a recovery, for quorum or for a congested peer.
+//! - It fails with `ECHILD` unless the calling process opened the file.
+//! - It cannot adopt an orphan (`EINVAL`).
 
 /// Version of the interface: major must be equal, a program's minor must not be larger.
 pub const VERSION: [u32; 3] = [6, 0, 2];
 /// Size of `struct dlm_device_version`: a read of exactly this many bytes returns the version.
 pub const VERSION_LEN: usize = 12;
+/// A read of exactly this many bytes returns the version and the feature bits.
+pub const FEATURES_LEN: usize = VERSION_LEN + 4;
+/// The feature bit of direct requests.
+pub const FEATURE_DIRECT: u32 = 1;
 /// Bytes of a value block of a program.
 pub const LVB_LEN: usize = 32;
 /// Longest resource name and lockspace name.
@@ -71,6 +87,20 @@ const CMD_CREATE_LOCKSPACE: u8 = 4;
 const CMD_REMOVE_LOCKSPACE: u8 = 5;
 const CMD_PURGE: u8 = 6;
 const CMD_DEADLOCK: u8 = 7;
+/// Commands rather than flags, because other modules would ignore an unknown flag.
+const CMD_DIRECT_LOCK: u8 = 0x81;
+const CMD_DIRECT_UNLOCK: u8 = 0x82;
+
+/// Whether a write that [`decode_request`] accepted is a direct request.
+pub fn is_direct(buf: &[u8]) -> bool {
+    matches!(buf.get(12), Some(&(CMD_DIRECT_LOCK | CMD_DIRECT_UNLOCK)))
+}
+
+/// The return value of a direct request. `lkid` is 0 unless the lock is new.
+pub fn direct_return(lkid: u32, is_complete: bool) -> usize {
+    // Not a high bit: the kernel adds the value to the process's count of written bytes.
+    ((lkid as usize) << 1) | usize::from(is_complete)
+}
 
 /// Encodes `DLM_USER_DEADLOCK` for a 64-bit kernel.
 pub fn deadlock_request(lkid: u32) -> [u8; REQUEST_LEN] {
@@ -294,6 +324,8 @@ fn decode_command(cmd: u8, layout: Layout, buf: &[u8]) -> Result<Command<'_>, Re
     Ok(match cmd {
         CMD_LOCK => Command::Lock(lock()?),
         CMD_UNLOCK => Command::Unlock(lock()?),
+        CMD_DIRECT_LOCK if layout == Layout::Native => Command::Lock(lock()?),
+        CMD_DIRECT_UNLOCK if layout == Layout::Native => Command::Unlock(lock()?),
         CMD_DEADLOCK => Command::Deadlock(lock()?),
         CMD_CREATE_LOCKSPACE => Command::CreateLockspace {
             flags: word(16)?,
@@ -494,6 +526,17 @@ mod tests {
             assert_eq!(p.lvb[0], 1);
             assert_eq!(p.lvb[31], 32);
             assert_eq!(p.name(), Some(&b"fooo"[..]));
+        }
+    }
+
+    #[test]
+    fn direct_requests_are_lock_and_unlock_in_the_native_layout() {
+        for (direct, plain) in [(0x81, CMD_LOCK), (0x82, CMD_UNLOCK)] {
+            let compat = golden(Layout::Compat, direct, b"a", false);
+            assert_eq!(decode_request(&compat), Err(RequestError::Command(direct)));
+            let [direct, plain] = [direct, plain].map(|c| golden(Layout::Native, c, b"a", false));
+            assert_eq!(decode_request(&direct), decode_request(&plain));
+            assert!(is_direct(&direct) && !is_direct(&plain));
         }
     }
 

@@ -2,6 +2,7 @@
 //! The scenarios, one file per scenario or family, and how a run selects them.
 
 mod agents;
+mod back_pressure;
 mod bench_module;
 mod blockers;
 mod bmc;

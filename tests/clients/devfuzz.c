@@ -3,6 +3,7 @@
  * Writes to and reads from the lock manager's devices everything that is wrong.
  *
  *   devfuzz LOCKSPACE        the lockspace must exist and have a device; run as root
+ *   devfuzz LOCKSPACE stopped | congested     only direct requests, to a lockspace in that state
  *
  * Every length from 0 to 300 with every command, foreign versions, unknown commands, lock ids of
  * another open file, names longer than what is sent, short reads. Prints a line for each check that
@@ -18,6 +19,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/types.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include <linux/dlm.h>
@@ -33,6 +35,10 @@ _Static_assert(sizeof(struct dlm_lock_result) == 72, "result");
 #define LENGTH_MAX 300
 #define RESULT_LIMIT_MS 10000
 #define NOBODY 65534
+#define DIRECT_LOCK 0x81
+#define DIRECT_UNLOCK 0x82
+/* Several times the requests that fill the queue to a peer. */
+#define FLOOD_MAX 60000
 
 static int passed, failed;
 
@@ -159,7 +165,8 @@ static void wrong_commands(int fd, int control)
 
 	for (cmd = 0; cmd < 256; cmd++) {
 		int is_lock = cmd == DLM_USER_LOCK || cmd == DLM_USER_UNLOCK ||
-			      cmd == DLM_USER_DEADLOCK || cmd == DLM_USER_PURGE;
+			      cmd == DLM_USER_DEADLOCK || cmd == DLM_USER_PURGE ||
+			      cmd == DIRECT_LOCK || cmd == DIRECT_UNLOCK;
 		int is_space = cmd == DLM_USER_CREATE_LOCKSPACE ||
 			       cmd == DLM_USER_REMOVE_LOCKSPACE;
 
@@ -270,7 +277,7 @@ static void wrong_reads(int fd, int control)
 		int want = control || len < 72 ? EINVAL : EAGAIN;
 
 		/* A read of nothing is answered by the kernel before it comes to a device. */
-		if (len == 12 || len == 0)
+		if (len == 12 || len == 0 || (len == 16 && !control))
 			continue;
 		errno = 0;
 		check(read(fd, buffer, len) == -1 && errno == want, "read", len, control);
@@ -459,20 +466,113 @@ static void orphans_work(const char *device)
 	close(fd);
 }
 
-int main(int argc, char **argv)
+/* A direct request with a blocking routine. Returns the result of the write, or -errno. */
+static long direct(int fd, int cmd, const char *name, long id, int mode, uint32_t flags)
 {
-	char device[128];
-	int control, fd, other;
+	unsigned char buffer[LENGTH_MAX + 1];
+	struct dlm_write_request *r = lock_request(buffer, name, mode, flags);
+	long n;
 
-	if (argc != 2) {
-		fprintf(stderr, "usage: devfuzz LOCKSPACE\n");
-		return 2;
+	r->cmd = cmd;
+	r->i.lock.lkid = id;
+	r->i.lock.bastaddr = (void *)4;
+	n = write(fd, buffer, REQUEST + strlen(name));
+	return n < 0 ? -errno : n;
+}
+
+/* Whether the next result is this one, without waiting. A completion has `bast_mode` 0. */
+static int is_next(int fd, long id, int status, int bast_mode)
+{
+	struct dlm_lock_result out;
+
+	return read(fd, &out, sizeof(out)) == sizeof(out) && out.lksb.sb_lkid == id &&
+	       out.lksb.sb_status == status && out.bast_mode == bast_mode;
+}
+
+static int is_drained(int fd)
+{
+	struct dlm_lock_result out;
+
+	return read(fd, &out, sizeof(out)) == -1 && errno == EAGAIN;
+}
+
+#define EXPECT(condition) check(condition, #condition, __LINE__, 0)
+
+/* Each completion is reported once, by the write or by a read, and overtakes nothing. */
+static void direct_works(const char *device)
+{
+	int fd = open_device(device), other = open_device(device), status;
+	uint32_t features[4];
+	long n, id, waiter;
+
+	EXPECT(read(fd, features, 16) == 16 && features[0] == 6 && features[3] == 1);
+	n = direct(fd, DIRECT_LOCK, "direct", 0, DLM_LOCK_PR, 0);
+	id = n / 2;
+	EXPECT(id > 0 && n % 2 == 1);
+	EXPECT(direct(fd, DIRECT_LOCK, "", id, DLM_LOCK_EX, DLM_LKF_CONVERT) == 1);
+	EXPECT(direct(fd, DIRECT_UNLOCK, "", id, 0, DLM_LKF_CANCEL) == 0 && is_drained(fd));
+	EXPECT(direct(other, DIRECT_UNLOCK, "", id, 0, 0) == -ENOENT);
+	EXPECT(direct(other, DIRECT_LOCK, "direct", 0, DLM_LOCK_EX, DLM_LKF_ORPHAN) == -EINVAL);
+	if (fork() == 0)
+		_exit(direct(fd, DIRECT_UNLOCK, "", id, 0, 0) != -ECHILD);
+	EXPECT(wait(&status) > 0 && status == 0);
+
+	/* A refusal and a later grant are read. */
+	n = direct(other, DIRECT_LOCK, "direct", 0, DLM_LOCK_PR, DLM_LKF_NOQUEUE);
+	EXPECT(n % 2 == 0 && is_next(other, n / 2, -EAGAIN, 0));
+	n = direct(other, DIRECT_LOCK, "direct", 0, DLM_LOCK_PR, 0);
+	waiter = n / 2;
+	EXPECT(n % 2 == 0 && is_drained(other));
+
+	/* So is a completion behind an unread result. */
+	EXPECT(direct(fd, DIRECT_UNLOCK, "", id, 0, 0) == 0);
+	EXPECT(is_next(fd, id, 0, DLM_LOCK_PR) && is_next(fd, id, -DLM_EUNLOCK, 0));
+	EXPECT(direct(other, DIRECT_LOCK, "", waiter, DLM_LOCK_CR, DLM_LKF_CONVERT) == 0);
+	EXPECT(is_next(other, waiter, 0, 0) && is_next(other, waiter, 0, 0));
+
+	/* So is one with a value block or a status flag. */
+	n = direct(fd, DIRECT_LOCK, "direct", 0, DLM_LOCK_CR, DLM_LKF_VALBLK);
+	EXPECT(n % 2 == 0 && is_next(fd, n / 2, 0, 0));
+	n = direct(fd, DIRECT_LOCK, "direct", 0, DLM_LOCK_EX, DLM_LKF_ALTPR);
+	EXPECT(n % 2 == 0 && is_next(fd, n / 2, 0, 0));
+	EXPECT(direct(other, DIRECT_UNLOCK, "", waiter, 0, 0) == 1);
+	EXPECT(is_drained(fd) && is_drained(other));
+
+	/* Closing the file releases a lock that never had a result. */
+	EXPECT(direct(fd, DIRECT_LOCK, "direct", 0, DLM_LOCK_PR, 0) % 2 == 1);
+	close(fd);
+	EXPECT(direct(other, DIRECT_LOCK, "direct", 0, DLM_LOCK_EX, 0) % 2 == 1);
+	close(other);
+}
+
+/* The peer is paused until the first line is printed. */
+static void flood(int fd)
+{
+	struct dlm_lock_result out;
+	long n = 0, sent, pending = 0;
+	char name[NAME_MAX_LEN + 1];
+
+	for (sent = 0; sent < FLOOD_MAX && n >= 0; sent++) {
+		snprintf(name, sizeof(name), "%064ld", sent);
+		n = direct(fd, DIRECT_LOCK, name, 0, DLM_LOCK_EX, 0);
+		pending += n > 0 && n % 2 == 0;
 	}
-	setvbuf(stdout, NULL, _IOLBF, 0);
-	control = open_device("dlm-control");
-	snprintf(device, sizeof(device), "dlm_%s", argv[1]);
-	fd = open_device(device);
-	other = open_device(device);
+	check(n == -EAGAIN && pending > 0, "back-pressure", n, pending);
+	printf("refused after %ld requests\n", sent);
+	fcntl(fd, F_SETFL, 0);
+	while (pending > 0 && read(fd, &out, sizeof(out)) > 0 && out.lksb.sb_status == 0)
+		pending--;
+	fcntl(fd, F_SETFL, O_NONBLOCK);
+	EXPECT(pending == 0 && is_drained(fd));
+	/* The refused request left no lock behind. */
+	n = direct(fd, DIRECT_LOCK, name, 0, DLM_LOCK_EX, DLM_LKF_NOQUEUE);
+	EXPECT(n % 2 == 1 || (n > 0 && result(fd, &out) == 0 && out.lksb.sb_status == 0));
+}
+
+static void check_all(const char *device, int fd)
+{
+	int control = open_device("dlm-control"), other = open_device(device);
+
 	wrong_lengths(control, "length on dlm-control", 1);
 	wrong_lengths(fd, "length on the lockspace", 0);
 	wrong_versions(control);
@@ -487,7 +587,28 @@ int main(int argc, char **argv)
 	deadlock_works(device);
 	compat_works(device);
 	orphans_work(device);
+	direct_works(device);
 	still_works(fd);
+}
+
+int main(int argc, char **argv)
+{
+	char device[128];
+	int fd;
+
+	if (argc != 2 && argc != 3) {
+		fprintf(stderr, "usage: devfuzz LOCKSPACE [stopped | congested]\n");
+		return 2;
+	}
+	setvbuf(stdout, NULL, _IOLBF, 0);
+	snprintf(device, sizeof(device), "dlm_%s", argv[1]);
+	fd = open_device(device);
+	if (argc == 2)
+		check_all(device, fd);
+	else if (!strcmp(argv[2], "congested"))
+		flood(fd);
+	else
+		EXPECT(direct(fd, DIRECT_LOCK, "direct", 0, DLM_LOCK_EX, 0) == -EAGAIN);
 	printf("%d passed, %d failed\n", passed, failed);
 	return failed != 0;
 }

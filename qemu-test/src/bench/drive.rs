@@ -24,6 +24,7 @@ use super::load::Create;
 use super::load::Release;
 use crate::cluster::Cluster;
 use crate::node::Node;
+use crate::node::program_of;
 use crate::stack::Module;
 use hand::Hand;
 use hand::Identity;
@@ -36,6 +37,9 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// More time than a recovery takes, of a million locks on a busy host.
 pub const RECOVERY_LIMIT: Duration = Duration::from_secs(300);
 
+/// The libdlm client, which also creates the lockspaces of programs.
+pub(super) const LOCKPAIRS: &str = "/opt/conclave/clients/lockpairs";
+
 /// The settings that all members of a lockspace agree on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpaceSpec {
@@ -45,6 +49,8 @@ pub struct SpaceSpec {
     pub softirq: bool,
     /// Length of value blocks.
     pub lvb_len: u32,
+    /// Whether a program creates it, so that it has a device.
+    pub has_device: bool,
 }
 
 impl SpaceSpec {
@@ -55,6 +61,16 @@ impl SpaceSpec {
             name: name.to_owned(),
             softirq,
             lvb_len: 32,
+            has_device: false,
+        }
+    }
+
+    /// A lockspace for programs. It lasts as long as its nodes: [`Driver::leave`] cannot end it.
+    #[must_use]
+    pub fn for_programs(name: &str) -> Self {
+        SpaceSpec {
+            has_device: true,
+            ..SpaceSpec::new(name, false)
         }
     }
 }
@@ -275,7 +291,14 @@ impl Driver {
             let (total, nodes) = self.restart(space, &members, &[], Some(id)).await?;
             anyhow::Ok(Recovery { stop, total, nodes })
         };
-        let created = driven.bench.run(&create, RECOVERY_LIMIT);
+        let created = async {
+            if !space.spec.has_device {
+                return driven.bench.run(&create, RECOVERY_LIMIT).await;
+            }
+            let program = program_of(&[LOCKPAIRS, "create", name]);
+            let output = driven.bench.node().run(program, RECOVERY_LIMIT).await?;
+            output.ok().map(drop)
+        };
         let ((), recovery) =
             tokio::try_join!(created, change).with_context(|| format!("n{id} joining {name}"))?;
         if let Some(space) = self.spaces.get_mut(name) {

@@ -141,6 +141,8 @@ async fn cut_off(cluster: &Cluster, stack: &Stack, asking: &Asking) -> Result<()
     stack.wait_for_quorate(CUT, false).await?;
     stack.wait_for_closed(CUT, LOCKSPACE).await?;
     asking.ask().await?;
+    let direct = ["/opt/conclave/clients/devfuzz", LOCKSPACE, "stopped"];
+    cluster.node(CUT).exec(&direct).await?.ok()?;
     let cleared = |line: &str| line.contains("fenced node=3") && line.contains("how=agent");
     fenced
         .wait_for_line_after(since, STEP_LIMIT, cleared)

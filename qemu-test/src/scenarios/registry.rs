@@ -176,6 +176,7 @@ registry! {
     Full short_memory::SCENARIO guards MODULE;
     Default main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
     Default quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
+    Full back_pressure::SCENARIO guards MODULE;
     Full unshared::SCENARIO guards MODULE;
     Full links::SCENARIO guards CMAND, WIRE;
     Full reconfigure::SCENARIO guards CMAND, FENCED, CONTROLD, &["tools/cman_tool/src"];

@@ -36,6 +36,7 @@ for file in $2; do
 		fi
 		how='-isystem libcorosync/usr/include'
 		with="-Wl,--allow-shlib-undefined,--as-needed $(echo libcorosync/usr/lib/*/lib*.so.?)" ;;
+	lockpairs.c) how= with=-ldlm_lt ;;
 	*) how= with='-ldlm -lpthread' ;;
 	esac
 	gcc -O2 -g -Wall -Wextra -Werror $how -o program.part $file $with

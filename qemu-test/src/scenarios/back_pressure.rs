@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! A program floods a paused peer with direct requests. They must fail instead of sleeping or
+//! queueing without limit, and every accepted one must complete when the peer resumes.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use anyhow::ensure;
+
+use crate::bench::drive::Driver;
+use crate::bench::drive::STEP_LIMIT;
+use crate::bench::drive::SpaceSpec;
+use crate::bench::drive::Wire;
+use crate::bench::load;
+use crate::scenario::Ctx;
+use crate::scenario::Expect;
+use crate::scenario::Scenario;
+use crate::spec::ClusterSpec;
+use crate::spec::Kind;
+use crate::stack::Module;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "back-pressure",
+    about: "direct requests to a congested peer fail at once, and none is lost",
+    rungs: &[Kind::Uml],
+    limit: Duration::from_secs(240),
+    expect: Expect::Success,
+    run: |ctx| Box::pin(run(ctx)),
+};
+
+async fn run(ctx: Ctx) -> Result<()> {
+    let spec = ClusterSpec::new(ctx.kind(), 2).with_image();
+    let spec = load::with_module(spec, ctx.host().assets.uml_bench_module(ctx.kind())?);
+    let cluster = ctx.boot(&spec).await?;
+    let mut driver = Driver::start(&cluster, Module::Ours, Wire::Authenticated).await?;
+    driver
+        .form(&SpaceSpec::for_programs("flood"), &[1, 2])
+        .await?;
+    cluster.node(2).pause().await?;
+    let argv = ["/opt/conclave/clients/devfuzz", "flood", "congested"];
+    let flood = cluster.node(1).spawn_argv("devfuzz", &argv)?;
+    let first = flood.wait_for_line(STEP_LIMIT, |_| true).await?;
+    ensure!(first.starts_with("refused after"), "{first}");
+    cluster.node(2).resume().await?;
+    let last = flood.wait_for_line(STEP_LIMIT, |line| line.ends_with(" failed"));
+    ensure!(last.await?.ends_with(" 0 failed"), "{:?}", flood.lines());
+    Ok(())
+}

@@ -26,6 +26,7 @@ mod observe;
 mod pacemaker;
 mod plock;
 mod profile;
+mod programs;
 mod recovery;
 mod remote;
 mod sample;

@@ -11,8 +11,8 @@ use anyhow::Result;
 use anyhow::bail;
 use clap::Args;
 
-use super::local;
 use super::profile;
+use super::profile::Subject;
 use super::sample::Size;
 use super::suite;
 use super::suite::Options;
@@ -21,13 +21,9 @@ use super::table;
 use crate::cli::host;
 use crate::cli::interrupted;
 use crate::cluster::Host;
-use crate::stack::Module;
 
 /// Samples of each figure and lock manager, if nobody says.
 const SAMPLES: u32 = 3;
-
-/// The bench of which there is a profile.
-const PROFILED: &str = "local";
 
 /// Arguments of `bench`.
 #[derive(Clone, Debug, Args)]
@@ -131,14 +127,17 @@ async fn one(host: &Host, suite: &Suite, options: Options) -> Result<()> {
 }
 
 async fn profiles(suites: &[&Suite], target: &Path) -> Result<()> {
-    if suites.iter().all(|suite| suite.name != PROFILED) {
-        bail!("there is a profile of {PROFILED} only");
+    if suites
+        .iter()
+        .all(|suite| Subject::of(suite.name).is_empty())
+    {
+        bail!("only local and programs have profiles");
     }
     let host = host(target)?;
-    for single in &local::SINGLES {
-        for module in [Module::Ours, Module::InTree] {
-            let title = format!("{PROFILED}: {}, {}", suite::whose(module), single.time);
-            let profile = profile::take(&host, module, single).await;
+    for Suite { name, .. } in suites {
+        for (module, subject) in Subject::of(name) {
+            let title = format!("{name}: {}, {}", suite::whose(module), subject.name());
+            let profile = profile::take(&host, module, subject).await;
             let profile = profile.with_context(|| format!("profile of {title}"))?;
             writeln!(std::io::stdout(), "{}", profile.table(&title))?;
         }

@@ -29,7 +29,7 @@ use super::sample::Sample;
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("lock+unlock softirq", "µs"),
     Figure::cost("NL-EX-NL softirq", "µs"),
-    Figure::cost("lock+unlock queued", "µs"),
+    Figure::cost("lock+unlock queued", "µs").with_bar(Of::Ratio, 0.95),
     Figure::cost("NL-EX-NL queued", "µs"),
     Figure::cost("lock+unlock softirq instructions", "instr").with_bar(Of::Ours, 1500.0),
     Figure::cost("NL-EX-NL softirq instructions", "instr").with_bar(Of::Ours, 900.0),

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Instructions of one pair of operations by function: where the figures of `local` come from.
+//! Instructions of one pair of operations by function: for the benches `local` and `programs`.
 //!
 //! QEMU writes down each instruction that the kernel of a machine executes, for a while out of a
 //! long row of pairs. How many pairs these were is in the trace as well: each has one call of
-//! `dlm_lock`, or two if they are conversions.
+//! `dlm_lock`, or two if they are conversions, or two writes by a program. User space is not
+//! traced: it is the difference between the trace and the clock.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -26,16 +27,17 @@ use super::drive::Wire;
 use super::load::Probe;
 use super::local;
 use super::local::Single;
+use super::programs;
+use super::programs::local::Client;
 use super::suite;
 use crate::cluster::Host;
 use crate::node::Node;
-use crate::spec::ClusterSpec;
 use crate::stack::Module;
 
 /// Length of the trace: more than 25 pairs of a lock manager that needs 30,000 instructions.
 const TRACE_LEN: u64 = 100 << 20;
 
-/// The function by whose calls pairs are counted.
+/// The function by whose calls a kernel user's pairs are counted.
 const ENTRY: &str = "dlm_lock [dlm]";
 
 /// Functions that are listed; the rest is summed up.
@@ -50,31 +52,94 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Instructions by address.
 type Counts = BTreeMap<u64, u64>;
 
+/// The pair of operations that is profiled.
+#[derive(Clone, Copy)]
+pub(super) enum Subject {
+    Kernel(&'static Single),
+    Program(Client),
+}
+
+impl Subject {
+    /// The profiles of a bench; most have none.
+    pub(super) fn of(bench: &str) -> Vec<(Module, Self)> {
+        let both = |subject| [(Module::Ours, subject), (Module::InTree, subject)];
+        match bench {
+            "local" => local::SINGLES
+                .iter()
+                .map(Subject::Kernel)
+                .flat_map(both)
+                .collect(),
+            "programs" => vec![
+                (Module::Ours, Subject::Program(Client::Libdlm)),
+                (Module::Ours, Subject::Program(Client::Library)),
+                (Module::InTree, Subject::Program(Client::Libdlm)),
+            ],
+            _ => Vec::new(),
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Subject::Kernel(single) => single.time,
+            Subject::Program(client) => client.name(),
+        }
+    }
+
+    /// A kernel function, and how often one pair calls it.
+    fn entry(self) -> (&'static str, u32) {
+        match self {
+            Subject::Kernel(single) => (ENTRY, 1 + u32::from(single.is_conversion)),
+            Subject::Program(_) => ("vfs_write", 2),
+        }
+    }
+
+    /// Writes a trace to `file`. Returns the instructions of a pair by the clock.
+    async fn trace(self, driver: &mut Driver, file: &Path) -> Result<f64> {
+        let bench = driver.bench(1)?;
+        let node = bench.node();
+        match self {
+            Subject::Kernel(single) => {
+                local::form(driver).await?;
+                let figure = local::instructions_of(&bench, &single.command(1000), 3).await?;
+                let pairs = Probe {
+                    is_conversion: single.is_conversion,
+                    ..probe(&bench, single.lockspace, TRACE_LIMIT, Duration::ZERO)
+                };
+                beside_probe(&bench, pairs, trace(node, file)).await?;
+                Ok(figure)
+            }
+            Subject::Program(client) => {
+                programs::local::form(driver).await?;
+                let figure = client.cost(node, 3, 1000).await?;
+                // A round is far longer than the trace, so that no output falls into it.
+                let running = node.spawn("pairs", client.program(1000, 50_000))?;
+                running.wait_for_line(TRACE_LIMIT, |_| true).await?;
+                trace(node, file).await?;
+                Ok(figure)
+            }
+        }
+    }
+}
+
 /// Takes the profile of an operation of a lock manager.
-pub(super) async fn take(host: &Host, module: Module, single: &Single) -> Result<Profile> {
-    let spec = ClusterSpec {
-        is_traced: true,
-        ..suite::counting_spec()
-    };
-    let name = format!("profile-{}-{}", suite::whose(module), single.time).replace([' ', '+'], "-");
+pub(super) async fn take(host: &Host, module: Module, subject: Subject) -> Result<Profile> {
+    let mut spec = suite::counting_spec();
+    spec.is_traced = true;
+    if let Subject::Program(_) = subject {
+        spec = spec.with_image();
+    }
+    let name = format!("profile-{}-{}", suite::whose(module), subject.name());
+    let name = name.replace([' ', '+'], "-");
     suite::on_cluster(host, &name, &spec, async |cluster| {
         let mut driver = Driver::start(&cluster, module, Wire::Authenticated).await?;
-        local::form(&mut driver).await?;
-        let bench = driver.bench(1)?;
-        let symbols = Symbols::of(bench.node()).await?;
-        let figure = local::instructions_of(&bench, &single.command(1000), 3).await?;
+        let symbols = Symbols::of(cluster.node(1)).await?;
         let file = cluster.dir().join("trace");
-        let trace = trace(bench.node(), &file);
-        let pairs = Probe {
-            is_conversion: single.is_conversion,
-            ..probe(&bench, single.lockspace, TRACE_LIMIT, Duration::ZERO)
-        };
-        beside_probe(&bench, pairs, trace).await?;
+        let figure = subject.trace(&mut driver, &file).await?;
         // Written to its end only when the machine has ended.
-        bench.node().power_off().await?;
+        cluster.node(1).power_off().await?;
         let counts = count(&file)?;
         fs::remove_file(&file).with_context(|| format!("removing {}", file.display()))?;
-        let profile = Profile::new(&symbols, &counts, single.is_conversion, figure)?;
+        let profile = Profile::new(&symbols, &counts, subject.entry(), figure)?;
         let file = host.assets.bench_addresses(&name);
         let what = || format!("writing {}", file.display());
         if let Some(dir) = file.parent() {
@@ -198,11 +263,15 @@ pub(super) struct Profile {
 }
 
 impl Profile {
-    fn new(symbols: &Symbols, counts: &Counts, is_conversion: bool, figure: f64) -> Result<Self> {
-        let entry = symbols.address(ENTRY)?;
-        let calls = counts.get(&entry).copied().unwrap_or(0);
-        ensure!(calls > 1, "the trace has {calls} calls of {ENTRY}");
-        let pairs = calls as f64 / if is_conversion { 2.0 } else { 1.0 };
+    fn new(
+        symbols: &Symbols,
+        counts: &Counts,
+        (entry, per_pair): (&str, u32),
+        figure: f64,
+    ) -> Result<Self> {
+        let calls = counts.get(&symbols.address(entry)?).copied().unwrap_or(0);
+        ensure!(calls > 1, "the trace has {calls} calls of {entry}");
+        let pairs = calls as f64 / f64::from(per_pair);
         let mut of_name = BTreeMap::<&str, u64>::new();
         for (address, count) in counts {
             *of_name.entry(symbols.name(*address)).or_insert(0) += count;
@@ -303,7 +372,7 @@ mod tests {
             (0xffff_ffff_c000_1000, 10),
             (0xffff_ffff_c000_1008, 10),
         ]);
-        let profile = Profile::new(&symbols(), &counts, false, 17.0).unwrap();
+        let profile = Profile::new(&symbols(), &counts, (ENTRY, 1), 17.0).unwrap();
         let wanted = [("dlm::lock [dlm]", 10.0), ("two", 6.0), (ENTRY, 2.0)];
         assert_eq!(
             profile.functions,
@@ -316,9 +385,9 @@ mod tests {
              10.0  55.6 %  dlm::lock [dlm]\n     6.0  33.3 %  two\n     \
              2.0  11.1 %  dlm_lock [dlm]\n"
         );
-        let conversions = Profile::new(&symbols(), &counts, true, 17.0).unwrap();
+        let conversions = Profile::new(&symbols(), &counts, (ENTRY, 2), 17.0).unwrap();
         assert_eq!(conversions.total(), 36.0);
         let none = Counts::from([(0xffff_ffff_8100_0014, 40)]);
-        assert!(Profile::new(&symbols(), &none, false, 17.0).is_err());
+        assert!(Profile::new(&symbols(), &none, (ENTRY, 1), 17.0).is_err());
     }
 }

@@ -35,6 +35,7 @@ use super::memory;
 use super::observe;
 use super::pacemaker;
 use super::plock;
+use super::programs;
 use super::recovery;
 use super::remote;
 use super::sample::Sample;
@@ -90,6 +91,12 @@ pub const ALL: &[Suite] = &[
         about: "operations on one node",
         figures: local::FIGURES,
         parts: &[Part::Local, Part::TwoProcessors, Part::Instructions],
+    },
+    Suite {
+        name: "programs",
+        about: "locks of programs, through libdlm and through our library",
+        figures: programs::FIGURES,
+        parts: &[Part::ProgramInstructions, Part::ProgramTimes],
     },
     Suite {
         name: "remote",
@@ -231,6 +238,8 @@ enum Part {
     Local,
     TwoProcessors,
     Instructions,
+    ProgramTimes,
+    ProgramInstructions,
     Remote,
     Queued,
     Messages,
@@ -269,9 +278,9 @@ impl Part {
 
     fn name(self) -> String {
         match self {
-            Part::Local => "times".to_owned(),
+            Part::Local | Part::ProgramTimes => "times".to_owned(),
             Part::TwoProcessors => "two processors".to_owned(),
-            Part::Instructions => "instructions".to_owned(),
+            Part::Instructions | Part::ProgramInstructions => "instructions".to_owned(),
             Part::Remote | Part::WireAuth => "two nodes".to_owned(),
             Part::Memory(locks) => locks.name(),
             Part::Recovery(case) => case.name().to_owned(),
@@ -298,7 +307,8 @@ impl Part {
     fn spec(self, assets: &Assets, size: Size) -> Result<ClusterSpec> {
         let (nodes, memory_mib) = match self {
             Part::Instructions => return Ok(counting_spec()),
-            Part::Local | Part::TwoProcessors => (1, local::MEMORY_MIB),
+            Part::ProgramInstructions => return Ok(counting_spec().with_image()),
+            Part::Local | Part::TwoProcessors | Part::ProgramTimes => (1, local::MEMORY_MIB),
             Part::Remote | Part::Queued | Part::WireAuth => (2, remote::MEMORY_MIB),
             Part::Hold => {
                 return Ok(ClusterSpec {
@@ -368,6 +378,8 @@ impl Part {
             Part::Local
             | Part::TwoProcessors
             | Part::Instructions
+            | Part::ProgramTimes
+            | Part::ProgramInstructions
             | Part::Remote
             | Part::WireAuth
             | Part::Queued
@@ -397,6 +409,8 @@ impl Part {
             Part::Local => local::times(sample).await,
             Part::TwoProcessors => local::two_processors(sample).await,
             Part::Instructions => local::instructions(sample).await,
+            Part::ProgramTimes => programs::local::times(sample).await,
+            Part::ProgramInstructions => programs::local::instructions(sample).await,
             Part::Remote => remote::measure(sample).await,
             Part::Queued => remote::queued(sample).await,
             Part::Messages => remote::messages(sample).await,
@@ -590,9 +604,9 @@ mod tests {
         let error = find("speed").unwrap_err().to_string();
         assert_eq!(
             error,
-            "no bench \"speed\"; there are local, remote, wire-auth, memory, recovery, million, \
-             plock, gfs2, observe, failover, failover-witness, failover-watchdog, cluster, \
-             witness, cpg, pacemaker"
+            "no bench \"speed\"; there are local, programs, remote, wire-auth, memory, recovery, \
+             million, plock, gfs2, observe, failover, failover-witness, failover-watchdog, \
+             cluster, witness, cpg, pacemaker"
         );
     }
 

@@ -25,9 +25,9 @@ use crate::setup::Prepared;
 use crate::step::Turn;
 use crate::step::seconds;
 
-/// Our programs; each is a package of the workspace with a program of the same name. The last three
+/// Our programs; each is a package of the workspace with a program of the same name. The last four
 /// are of tests and benches.
-const PROGRAMS: [&str; 15] = [
+const PROGRAMS: [&str; 16] = [
     "cmand",
     "fenced",
     "dlm_controld",
@@ -43,6 +43,7 @@ const PROGRAMS: [&str; 15] = [
     "dlm-steer",
     "dlm-forge",
     "group-load",
+    "lock-pairs",
 ];
 
 /// The programs that users get.

@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! A program locks and unlocks one resource that its own node masters.
+
+use anyhow::Result;
+use anyhow::ensure;
+use guest_init::protocol::Run as Program;
+
+use crate::bench::drive::Driver;
+use crate::bench::drive::LOCKPAIRS;
+use crate::bench::drive::SpaceSpec;
+use crate::bench::figure::median;
+use crate::bench::local::LIMIT;
+use crate::bench::sample::Sample;
+use crate::node::Node;
+use crate::node::program_of;
+use crate::stack::Module;
+
+const LOCKSPACE: &str = "programs";
+
+/// A program that repeats a pair of operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::bench) enum Client {
+    Libdlm,
+    Library,
+    /// As many system calls as libdlm makes, without a lock manager.
+    Floor,
+}
+
+impl Client {
+    /// The name of its time figure.
+    pub(in crate::bench) fn name(self) -> &'static str {
+        match self {
+            Client::Libdlm => "libdlm lock+unlock",
+            Client::Library => "library lock+unlock",
+            Client::Floor => "4 empty system calls",
+        }
+    }
+
+    /// The command, which prints the nanoseconds of each round.
+    pub(in crate::bench) fn program(self, rounds: usize, pairs: u32) -> Program {
+        let command: &[&str] = match self {
+            Client::Libdlm => &[LOCKPAIRS, "libdlm"],
+            Client::Library => &["/opt/conclave/bin/lock-pairs"],
+            Client::Floor => &[LOCKPAIRS, "floor"],
+        };
+        let (rounds, pairs) = (rounds.to_string(), pairs.to_string());
+        program_of(&[command, &[LOCKSPACE, &rounds, &pairs]].concat())
+    }
+
+    /// Nanoseconds of one pair in the median round.
+    pub(in crate::bench) async fn cost(
+        self,
+        node: &Node,
+        rounds: usize,
+        pairs: u32,
+    ) -> Result<f64> {
+        let text = node
+            .run(self.program(rounds, pairs), LIMIT)
+            .await?
+            .ok()?
+            .text();
+        let times: Vec<f64> = text.lines().map(str::parse).collect::<Result<_, _>>()?;
+        ensure!(times.len() == rounds, "{self:?} printed {text:?}");
+        Ok(median(&times) / f64::from(pairs))
+    }
+}
+
+/// Creates the clients' lockspace.
+pub(in crate::bench) async fn form(driver: &mut Driver) -> Result<()> {
+    driver.form(&SpaceSpec::for_programs(LOCKSPACE), &[1]).await
+}
+
+/// The time of a pair.
+pub(in crate::bench) async fn times(sample: &mut Sample<'_>) -> Result<()> {
+    measure(sample, 51, "", 1e3).await
+}
+
+/// The instructions of a pair, user space included, on a machine whose clock counts them.
+pub(in crate::bench) async fn instructions(sample: &mut Sample<'_>) -> Result<()> {
+    measure(sample, 9, " instructions", 1.0).await
+}
+
+async fn measure(sample: &mut Sample<'_>, rounds: usize, suffix: &str, unit_ns: f64) -> Result<()> {
+    form(&mut sample.driver).await?;
+    let (rounds, pairs) = sample.size.pick((rounds, 1000), (3, 100));
+    for figure in [Client::Libdlm, Client::Library, Client::Floor] {
+        let client = match (figure, sample.side) {
+            (Client::Library, Module::InTree) => Client::Libdlm,
+            (client, _) => client,
+        };
+        let cost = client.cost(sample.cluster.node(1), rounds, pairs).await?;
+        sample.add(&format!("{}{suffix}", figure.name()), cost / unit_ns)?;
+    }
+    Ok(())
+}

@@ -30,6 +30,7 @@ mod programs;
 mod recovery;
 mod remote;
 mod sample;
+mod scale;
 mod stacks;
 pub mod suite;
 pub mod table;

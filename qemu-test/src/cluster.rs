@@ -209,6 +209,11 @@ impl Cluster {
         self.is_tolerant
     }
 
+    /// The host's files behind [`SHARED_DISKS`].
+    pub fn shared_disks(&self) -> &[PathBuf] {
+        &self.shared_disks
+    }
+
     /// Where its logs are.
     pub fn dir(&self) -> &Path {
         &self.dir

@@ -21,6 +21,7 @@ pub mod clock;
 pub mod cluster;
 pub mod console;
 pub mod control;
+mod disk_log;
 pub mod distribution;
 pub mod evidence;
 mod exporter;

@@ -83,6 +83,8 @@ pub struct Recovery {
     /// From the word to start until all members had reported the end of their recovery, as seen
     /// from here.
     pub total: Duration,
+    /// CPU time of all members during `total`; zero without [`Driver::measure_cpu`].
+    pub cpu: Duration,
     /// The report of each member's kernel.
     pub nodes: BTreeMap<u32, Recovered>,
 }
@@ -136,6 +138,7 @@ pub struct Driver {
     /// How often each node was started.
     incarnations: BTreeMap<u32, u64>,
     ids: u32,
+    measures_cpu: bool,
 }
 
 impl Driver {
@@ -174,6 +177,7 @@ impl Driver {
             spaces: BTreeMap::new(),
             incarnations: BTreeMap::new(),
             ids: 0,
+            measures_cpu: false,
         }
     }
 
@@ -288,8 +292,7 @@ impl Driver {
             let stop = self.stop(name, &space.members).await?;
             let mut members = space.members.clone();
             members.insert(id);
-            let (total, nodes) = self.restart(space, &members, &[], Some(id)).await?;
-            anyhow::Ok(Recovery { stop, total, nodes })
+            self.restart(space, stop, &members, &[], Some(id)).await
         };
         let created = async {
             if !space.spec.has_device {
@@ -326,8 +329,8 @@ impl Driver {
             if members.is_empty() {
                 return Ok(None);
             }
-            let (total, nodes) = self.restart(space, &members, &[], None).await?;
-            anyhow::Ok(Some(Recovery { stop, total, nodes }))
+            let recovery = self.restart(space, stop, &members, &[], None).await?;
+            anyhow::Ok(Some(recovery))
         };
         let released = driven.bench.run(&release, RECOVERY_LIMIT);
         let ((), recovery) =
@@ -367,10 +370,10 @@ impl Driver {
         for peer in self.nodes.keys().filter(|peer| **peer != id) {
             self.driven(*peer)?.hand.peer_gone(name, gone).await?;
         }
-        let (total, nodes) = self.restart(space, &members, &[id], None).await?;
+        let recovery = self.restart(space, stop, &members, &[id], None).await?;
         self.nodes.remove(&id);
         self.set_members(name, members);
-        Ok(Recovery { stop, total, nodes })
+        Ok(recovery)
     }
 
     /// Stops a lockspace on these nodes, side by side; returns how long that took.
@@ -389,10 +392,11 @@ impl Driver {
     async fn restart(
         &self,
         space: &Space,
+        stop: Duration,
         members: &BTreeSet<u32>,
         failed: &[u32],
         joiner: Option<u32>,
-    ) -> Result<(Duration, BTreeMap<u32, Recovered>)> {
+    ) -> Result<Recovery> {
         let name = &space.spec.name;
         let (own_id, list): (u32, Vec<u32>) = (space.id, members.iter().copied().collect());
         let list = &list;
@@ -405,6 +409,7 @@ impl Driver {
         for id in members {
             since.insert(*id, self.driven(*id)?.hand.watch_recovery());
         }
+        let cpu_before = self.cpu_time(members).await?;
         let at = Instant::now();
         let starts = members.iter().map(|id| async move {
             let hand = &self.driven(*id)?.hand;
@@ -426,7 +431,27 @@ impl Driver {
             ))
         });
         let nodes = all(ends).await?.into_iter().collect();
-        Ok((at.elapsed(), nodes))
+        let total = at.elapsed();
+        let cpu = self.cpu_time(members).await?.saturating_sub(cpu_before);
+        Ok(Recovery {
+            stop,
+            total,
+            cpu,
+            nodes,
+        })
+    }
+
+    /// Measures [`Recovery::cpu`] from now on, which keeps lockspaces stopped a little longer.
+    pub fn measure_cpu(&mut self) {
+        self.measures_cpu = true;
+    }
+
+    async fn cpu_time(&self, members: &BTreeSet<u32>) -> Result<Duration> {
+        if !self.measures_cpu {
+            return Ok(Duration::ZERO);
+        }
+        let times = members.iter().map(|id| self.cluster.node(*id).cpu_time());
+        Ok(all(times).await?.into_iter().sum())
     }
 
     /// Has all nodes leave all lockspaces, and unloads both modules everywhere.
@@ -448,7 +473,7 @@ impl Driver {
 }
 
 /// Runs futures side by side; their results in order, or the first error.
-async fn all<T>(
+pub(crate) async fn all<T>(
     futures: impl IntoIterator<Item = impl Future<Output = Result<T>>>,
 ) -> Result<Vec<T>> {
     let mut pending: Vec<_> = futures.into_iter().map(Box::pin).collect();

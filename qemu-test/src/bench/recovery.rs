@@ -286,7 +286,7 @@ async fn logged(node: &Node, key: &str) -> Result<f64> {
     Ok(node.sh(&last).await?.ok()?.text().parse()?)
 }
 
-fn ms(time: Duration) -> f64 {
+pub(super) fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 

@@ -40,6 +40,7 @@ use super::recovery;
 use super::remote;
 use super::sample::Sample;
 use super::sample::Size;
+use super::scale;
 use super::stacks;
 use super::stacks::StackSample;
 use super::table::Conditions;
@@ -96,7 +97,7 @@ pub const ALL: &[Suite] = &[
         name: "programs",
         about: "locks of programs, through libdlm and through our library",
         figures: programs::FIGURES,
-        parts: &[Part::ProgramInstructions, Part::ProgramTimes],
+        parts: &[Part::ProgramInstructions, Part::ProgramTimes, Part::Etcd],
     },
     Suite {
         name: "remote",
@@ -143,6 +144,12 @@ pub const ALL: &[Suite] = &[
             Part::Recovery(recovery::CASES[7]),
             Part::Recovery(recovery::CASES[8]),
         ],
+    },
+    Suite {
+        name: "scale",
+        about: "locks and membership changes on 4, 8 and 16 nodes",
+        figures: scale::FIGURES,
+        parts: &[Part::Scale(4), Part::Scale(8), Part::Scale(16)],
     },
     Suite {
         name: "plock",
@@ -249,8 +256,11 @@ enum Part {
     WireAuth,
     Memory(memory::Locks),
     Recovery(recovery::Case),
+    /// The number of nodes.
+    Scale(u32),
     Plock(plock::Case),
     Gfs2,
+    Etcd,
     Observe,
     Failover(Timeout),
     Pacemaker(Timeout),
@@ -266,7 +276,7 @@ enum Part {
 impl Part {
     fn is_repetition(self) -> bool {
         matches!(self, Part::Cluster(nodes) | Part::Cpg(nodes) if nodes > cluster::SIZES[0])
-            || matches!(self, Part::TwoNodes(2))
+            || matches!(self, Part::TwoNodes(2) | Part::Scale(8 | 16))
             || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
             || matches!(
                 self,
@@ -291,6 +301,7 @@ impl Part {
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
             Part::Observe => "100 waiters".to_owned(),
+            Part::Etcd => "three nodes".to_owned(),
             Part::Gfs2 => "files".to_owned(),
             Part::TwoNodes(victim) => format!("n{victim} of two"),
             Part::Witness => "idle clusters".to_owned(),
@@ -300,7 +311,9 @@ impl Part {
             Part::Failover(Timeout::Equal) | Part::Pacemaker(Timeout::Equal) => {
                 "power cut, equal timeouts".to_owned()
             }
-            Part::Cluster(nodes) | Part::Cpg(nodes) => format!("{nodes} nodes"),
+            Part::Cluster(nodes) | Part::Cpg(nodes) | Part::Scale(nodes) => {
+                format!("{nodes} nodes")
+            }
         }
     }
 
@@ -321,6 +334,8 @@ impl Part {
             Part::Directory => (2, memory::MEMORY_MIB),
             Part::Memory(_) => (1, memory::MEMORY_MIB),
             Part::Recovery(case) => (case.nodes, case.memory_mib),
+            Part::Scale(nodes) => (nodes, scale::MEMORY_MIB),
+            Part::Etcd => return Ok(programs::cluster::spec(size)),
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
             Part::Gfs2 | Part::Failover(_) | Part::TwoNodes(_) => return Ok(stacks::spec(size, 3)),
             Part::Cluster(_) | Part::Cpg(_) | Part::Witness => bail!("it has no machines"),
@@ -336,7 +351,7 @@ impl Part {
         } else {
             1
         };
-        let wiring = if nodes == 1 {
+        let wiring = if nodes == 1 || matches!(self, Part::Scale(_)) {
             Wiring::Switch
         } else {
             Wiring::Cables
@@ -372,6 +387,7 @@ impl Part {
             Part::Watchdog(case) => Some(watchdog::measure(assets, sample, case).await),
             Part::TwoNodes(victim) => Some(two_nodes::measure(sample, victim).await),
             Part::Observe => Some(observe::measure(sample).await),
+            Part::Etcd => Some(programs::cluster::measure(sample).await),
             Part::Gfs2 => Some(gfs2::measure(sample).await),
             Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
             Part::Pacemaker(timeout) => Some(pacemaker::measure(assets, sample, timeout).await),
@@ -388,6 +404,7 @@ impl Part {
             | Part::Hold
             | Part::Memory(_)
             | Part::Recovery(_)
+            | Part::Scale(_)
             | Part::Cluster(_)
             | Part::Cpg(_)
             | Part::Witness => None,
@@ -398,6 +415,7 @@ impl Part {
         match self {
             Part::Plock(_)
             | Part::Gfs2
+            | Part::Etcd
             | Part::Observe
             | Part::TwoNodes(_)
             | Part::Failover(_)
@@ -419,6 +437,7 @@ impl Part {
             Part::WireAuth => remote::wire_auth(sample).await,
             Part::Memory(locks) => locks.measure(sample).await,
             Part::Recovery(case) => case.measure(sample).await,
+            Part::Scale(nodes) => scale::measure(sample, nodes).await,
         }
     }
 }
@@ -605,7 +624,7 @@ mod tests {
         assert_eq!(
             error,
             "no bench \"speed\"; there are local, programs, remote, wire-auth, memory, recovery, \
-             million, plock, gfs2, observe, failover, failover-witness, failover-watchdog, \
+             million, scale, plock, gfs2, observe, failover, failover-witness, failover-watchdog, \
              cluster, witness, cpg, pacemaker"
         );
     }

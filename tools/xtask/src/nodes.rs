@@ -73,6 +73,8 @@ pub(crate) struct Needs {
     pub(crate) kasan: bool,
     /// User Mode Linux without debugging, for benches.
     pub(crate) fast: bool,
+    /// Debian's etcd, for the bench `programs`.
+    pub(crate) etcd: bool,
     /// The programs of the default tier's build instead of release programs.
     pub(crate) is_tolerant: bool,
     /// The scenarios that will run; a few need programs of their own.
@@ -108,6 +110,9 @@ impl Needs {
         }
         if self.fast {
             kmod::build_for_figures(layout, prepared)?;
+        }
+        if self.etcd {
+            payload::add_etcd(layout, prepared)?;
         }
         if runs("bpf") || runs("next-protocol") {
             payload::add_featured(layout)?;
@@ -154,6 +159,7 @@ pub(crate) fn vm(layout: &Layout, args: &[OsString]) -> Result<()> {
             uml,
             kasan: needs_kasan(&args),
             fast: false,
+            etcd: false,
             is_tolerant: args.contains(&"--tolerant"),
             scenarios,
         };
@@ -185,6 +191,7 @@ pub(crate) fn bench(layout: &Layout, args: &[OsString]) -> Result<()> {
         let needs = Needs {
             uml: boots && has(&["--quick"]),
             fast: boots && !has(&["--quick", "--profile"]),
+            etcd: !has(&["--profile"]) && (has(&["programs"]) || bench_names(args).count() == 0),
             ..Needs::default()
         };
         needs.prepare(layout)?;
@@ -207,10 +214,14 @@ pub(crate) fn oracle(layout: &Layout, args: &[OsString]) -> Result<()> {
     )
 }
 
+fn bench_names(args: &[OsString]) -> impl Iterator<Item = &str> {
+    let is_name = |arg: &&str| arg.starts_with(|first: char| first.is_ascii_alphabetic());
+    args.iter().filter_map(|arg| arg.to_str()).filter(is_name)
+}
+
 /// Whether only benches are named that run on this host itself.
 fn needs_no_machines(args: &[OsString]) -> bool {
-    let is_name = |arg: &&str| arg.starts_with(|first: char| first.is_ascii_alphabetic());
-    let mut names = args.iter().filter_map(|arg| arg.to_str()).filter(is_name);
+    let mut names = bench_names(args);
     let is_on_host = |name| matches!(name, "cluster" | "cpg" | "witness");
     names.next().is_some_and(is_on_host) && names.all(is_on_host)
 }

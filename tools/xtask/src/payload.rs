@@ -25,9 +25,9 @@ use crate::setup::Prepared;
 use crate::step::Turn;
 use crate::step::seconds;
 
-/// Our programs; each is a package of the workspace with a program of the same name. The last four
-/// are of tests and benches.
-const PROGRAMS: [&str; 16] = [
+/// Our programs; each is a package of the workspace with a program of the same name. Those after
+/// [`PRODUCT`] are for tests and benches.
+const PROGRAMS: [&str; 17] = [
     "cmand",
     "fenced",
     "dlm_controld",
@@ -44,6 +44,7 @@ const PROGRAMS: [&str; 16] = [
     "dlm-forge",
     "group-load",
     "lock-pairs",
+    "lock-load",
 ];
 
 /// The programs that users get.
@@ -64,6 +65,11 @@ const FEATURES: &str =
 const PACK: &str = "cd /mnt; rm -f payload.part payload.old
     mkfs.erofs --quiet -T 0 --ignore-mtime --exclude-regex='^(payload[.]|runtime)' payload.part .
     mv payload.part payload.erofs";
+
+/// Unpacks Debian's etcd into `$1`, unless it is there.
+const FETCH_ETCD: &str = "[ ! -e $1 ] || exit 0; rm -rf $1.part; mkdir -p $1.part; cd $1.part
+    apt-get -qq update; apt-get -qq download etcd-server
+    dpkg-deb -x etcd-server_*.deb .; rm etcd-server_*.deb; mv $1.part $1";
 
 /// Builds everything that goes in, and packs it if something changed. Without `module` the module
 /// is what the last build made, or none: scenarios on the in-tree one do not need ours.
@@ -134,6 +140,17 @@ pub(crate) fn add_featured(layout: &Layout) -> Result<()> {
 /// Adds the programs of the oldest supported release for the next [`build`] to pack.
 pub(crate) fn add_released(layout: &Layout, programs: &Path) -> Result<()> {
     add(layout, programs, "released", RELEASED)
+}
+
+/// Adds Debian's etcd, the peer of the bench `programs`, for the next [`build`] to pack.
+pub(crate) fn add_etcd(layout: &Layout, prepared: &Prepared) -> Result<()> {
+    let rights = prepared.rights;
+    let kernels = Kernels { layout, rights };
+    let place = format!("{}/etcd", inside::BUILD);
+    let log = Log::create(&layout.logs(), "etcd")?;
+    kernels.shell("downloading etcd", FETCH_ETCD, &[&place], &log)?;
+    let programs = kernels.in_root(&place).join("usr/bin");
+    add(layout, &programs, "peers", &["etcd"])
 }
 
 fn add(layout: &Layout, from: &Path, dir: &str, names: &[&str]) -> Result<()> {

@@ -326,6 +326,7 @@ impl Test<'_> {
         let layout = self.layout;
         self.with_setup("benches", |prepared, _| {
             let needs = Needs {
+                etcd: true,
                 uml: true,
                 ..Needs::default()
             };

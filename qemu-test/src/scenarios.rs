@@ -49,6 +49,7 @@ mod planted;
 pub(crate) mod plock_client;
 mod poison_pill;
 mod power;
+mod programs;
 mod quorum_lost;
 mod reconfigure;
 mod registry;

@@ -177,6 +177,13 @@ registry! {
     Default main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
     Default quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
     Full back_pressure::SCENARIO guards MODULE;
+    Full programs::SCENARIO guards CMAND, &[
+        "kmod/device",
+        "qemu-test/lock-load",
+        "qemu-test/src/disk_log",
+        "tools/conclave",
+        "tools/dlm_tool/src",
+    ];
     Full unshared::SCENARIO guards MODULE;
     Full links::SCENARIO guards CMAND, WIRE;
     Full reconfigure::SCENARIO guards CMAND, FENCED, CONTROLD, &["tools/cman_tool/src"];

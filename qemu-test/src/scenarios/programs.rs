@@ -67,7 +67,7 @@ fn with_library(writer: &str, command: &str) -> String {
 
 fn with_tool(writer: &str, command: &str) -> String {
     let command = format!("exec lock-load {writer} $CONCLAVE_TOKEN {command} {LOCK_DISK}");
-    format!("dlm_tool lock programs disk -- sh -c '{command}'")
+    format!("dlm_tool lock --grace 0 programs disk -- sh -c '{command}'")
 }
 
 fn candidate(name: &str) -> String {
@@ -133,21 +133,18 @@ impl Programs {
         Ok(())
     }
 
-    async fn start(&self, node: &Node) -> Result<()> {
-        self.start_daemons(node).await?;
-        self.start_programs(node).await
-    }
-
+    /// The last node becomes the leader.
     async fn start_all(&mut self) -> Result<()> {
-        let starts: Vec<_> = self
-            .cluster
-            .nodes()
-            .iter()
-            .map(|it| self.start(it))
-            .collect();
+        let nodes = self.cluster.nodes().to_vec();
+        let starts: Vec<_> = nodes.iter().map(|it| self.start_daemons(it)).collect();
         all(starts).await?;
+        let (last, others) = nodes.split_last().context("there are no nodes")?;
+        self.start_programs(last).await?;
         self.expect_new_leader().await?;
-        self.check(self.cluster.nodes()).await
+        for node in others {
+            self.start_programs(node).await?;
+        }
+        self.check(&nodes).await
     }
 
     async fn expect_new_leader(&mut self) -> Result<()> {
@@ -226,7 +223,8 @@ impl Programs {
         survivors.retain(|node| node.id() != failed.id());
         self.check(&survivors).await?;
         failed.rejoin();
-        self.start(failed).await?;
+        self.start_daemons(failed).await?;
+        self.start_programs(failed).await?;
         self.check(self.cluster.nodes()).await
     }
 
@@ -256,12 +254,10 @@ impl Programs {
         self.start_all().await
     }
 
-    /// One node fails, and the other issues tokens in a view that the first never sees. Then both
-    /// lose power, and an operator starts the first alone.
+    /// n2 fails, and n1 issues tokens in a view that n2 never sees. Then both lose power, and an
+    /// operator starts n2 alone.
     async fn start_stale_node_alone(&mut self) -> Result<()> {
-        let stale = self.leader()?;
-        let other = self.cluster.node(3 - stale.id()).clone();
-        let fence = format!("fence_tool fence {} --yes", other.id());
+        let [other, stale] = [1, 2].map(|id| self.cluster.node(id).clone());
         stale.power_off().await?;
         self.expect_new_leader().await?;
         self.check(&[other]).await?;
@@ -270,7 +266,7 @@ impl Programs {
         stale
             .wait_for_sh("fence_tool ls | grep operator", STEP_LIMIT)
             .await?;
-        step(&stale, &fence).await?;
+        step(&stale, "fence_tool fence 1 --yes").await?;
         self.start_programs(&stale).await?;
         self.expect_new_leader().await?;
         self.check(&[stale]).await

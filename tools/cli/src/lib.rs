@@ -34,7 +34,16 @@ pub type Gone = [(&'static str, &'static str)];
 
 /// Reads the command line and carries it out. `run` returns the exit status.
 pub fn main<T: Parser>(gone: &Gone, run: impl FnOnce(&T) -> anyhow::Result<u8>) -> ExitCode {
-    let status = parse(gone).and_then(|options| {
+    main_with_usage_statuses(gone, &[], run)
+}
+
+/// Like [`main`]. The commands in `usage` have their own exit status for a usage error.
+pub fn main_with_usage_statuses<T: Parser>(
+    gone: &Gone,
+    usage: &[(&str, u8)],
+    run: impl FnOnce(&T) -> anyhow::Result<u8>,
+) -> ExitCode {
+    let status = parse(gone, usage).and_then(|options| {
         run(&options).map_err(|error| {
             complain(T::command().get_name(), &error);
             exit::FAILED
@@ -60,10 +69,11 @@ pub fn complete<T: Parser>(out: &mut impl Write, shell: Shell) -> io::Result<()>
 }
 
 /// The options, or the exit status when there is nothing to do.
-fn parse<T: Parser>(gone: &Gone) -> Result<T, u8> {
+fn parse<T: Parser>(gone: &Gone, usage: &[(&str, u8)]) -> Result<T, u8> {
     let mut command = T::command();
     command.build();
     let (arguments, verb) = in_order(&command, std::env::args_os().collect());
+    let own = usage.iter().find(|(name, _)| verb.as_deref() == Some(name));
     if verb.is_none_or(|verb| command.find_subcommand(verb).is_none())
         && let Some((verb, instead)) = typed(gone, &arguments)
     {
@@ -75,7 +85,7 @@ fn parse<T: Parser>(gone: &Gone) -> Result<T, u8> {
         let _ = error.print();
         // clap's own status for a wrong command line means "no" here.
         if error.use_stderr() {
-            exit::FAILED
+            own.map_or(exit::FAILED, |(_, status)| *status)
         } else {
             exit::OK
         }

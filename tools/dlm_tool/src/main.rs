@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `dlm_tool` inspects, joins and leaves lockspaces.
+//! `dlm_tool` inspects, joins and leaves lockspaces, and runs commands under a lock.
 //!
 //! It queries dlm_controld's control socket, reads locks from debugfs, and joins and leaves through
 //! the `dlm-control` device. Results go to standard output, and diagnostics to standard error. The
 //! exit statuses are those of the stock tool: 0 for success, 1 for failure, and 255 for a failed
-//! join or leave.
+//! join or leave. `lock` has those of flock(1).
 
 mod blockers;
 mod control;
 mod listing;
+mod lock;
 mod locks;
 mod render;
 mod results;
@@ -24,6 +25,7 @@ use anyhow::bail;
 use clap::Args;
 use clap::Parser;
 use clap::Subcommand;
+use clap::builder::TypedValueParser;
 use clap_complete::Shell;
 use cluster_cli::Output;
 use cluster_cli::complain;
@@ -73,14 +75,14 @@ const GONE: &cluster_cli::Gone = &[
     ("run_list", "use ssh to run commands on other nodes"),
 ];
 
-/// Inspect, join and leave DLM lockspaces.
+/// Inspect, join and leave DLM lockspaces, and run commands under a lock.
 #[derive(Debug, Parser)]
 #[command(
     name = "dlm_tool",
     version,
     arg_required_else_help = true,
     after_help = "Exit status: 0 success; 1 failure, no such lockspace, or usage error; 255 join \
-                  or leave failed."
+                  or leave failed. lock has its own."
 )]
 struct Options {
     #[command(flatten)]
@@ -96,8 +98,9 @@ struct Common {
     socket: PathBuf,
     /// Timeout in seconds; by default, join and leave have none
     #[arg(long, value_name = "SECONDS",
-          value_parser = clap::value_parser!(u64).range(1..=86_400), global = true)]
-    timeout: Option<u64>,
+          value_parser = clap::value_parser!(u64).range(1..=86_400).map(Duration::from_secs),
+          global = true)]
+    timeout: Option<Duration>,
     /// The DLM's debugfs directory
     #[arg(long, value_name = "DIR", default_value = DEBUGFS, global = true)]
     debugfs: PathBuf,
@@ -107,14 +110,9 @@ struct Common {
 }
 
 impl Common {
-    /// How long join and leave may take.
-    fn limit(&self) -> Option<Duration> {
-        self.timeout.map(Duration::from_secs)
-    }
-
     fn ask(&self, request: &Request) -> anyhow::Result<Reply> {
         let limit = self
-            .limit()
+            .timeout
             .unwrap_or(match matches!(request, Request::Blockers) {
                 true => dlm_controld_client::blockers::TIMEOUT,
                 false => CALL_TIMEOUT,
@@ -135,10 +133,10 @@ impl Common {
         work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<T> {
         self.ask(&Request::Status)?;
-        match waiting::within(self.limit(), work) {
+        match waiting::within(self.timeout, work) {
             Some(done) => done,
             None => {
-                let limit_s = self.timeout.unwrap_or_default();
+                let limit_s = self.timeout.unwrap_or_default().as_secs();
                 let waits = self.waits_for(name);
                 bail!("{what} lockspace {name:?} timed out after {limit_s} s ({waits})")
             }
@@ -194,6 +192,8 @@ enum Command {
         /// Lockspace name
         name: String,
     },
+    /// Run a command while holding a cluster lock, like flock(1)
+    Lock(lock::Lock),
     /// Show the POSIX (fcntl) locks of all nodes in a lockspace
     Plocks {
         /// Lockspace name
@@ -261,7 +261,8 @@ const SCHEMAS: &schema::Schemas = &[
 ];
 
 fn main() -> ExitCode {
-    cluster_cli::main(GONE, run)
+    // For `lock`, status 1 means that the lock is in use.
+    cluster_cli::main_with_usage_statuses(GONE, &[("lock", lock::USAGE)], run)
 }
 
 fn run(options: &Options) -> anyhow::Result<u8> {
@@ -288,6 +289,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             master_copies,
         } => listing::lockdump(out, common, name, *master_copies)?,
         Command::Lockdebug { name, detail } => listing::lockdebug(out, common, name, *detail)?,
+        Command::Lock(how) => return Ok(how.run()),
         Command::Trace(how) => trace::run(out, how, common.json)?,
     }
     Ok(exit::OK)
@@ -484,6 +486,6 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &[]);
+        cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &["lock"]);
     }
 }

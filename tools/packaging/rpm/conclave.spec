@@ -112,6 +112,7 @@ fi
 %{_sbindir}/dlm_*
 %{_unitdir}/dlm_controld.service
 %{_unitdir}/shared-vg@.service
+%{_unitdir}/dlm-lockspace@.service
 %{_udevrulesdir}/51-conclave.rules
 %{_modulesloaddir}/conclave.conf
 %{_mandir}/man8/dlm_*

@@ -39,8 +39,12 @@ const SHARED: [(&str, &str); 5] = [
 ];
 
 /// Files of `tools/packaging/etc`, and their places below `lib`.
-const SYSTEM: [(&str, &str); 3] = [
+const SYSTEM: [(&str, &str); 4] = [
     ("shared-vg@.service", "systemd/system/shared-vg@.service"),
+    (
+        "dlm-lockspace@.service",
+        "systemd/system/dlm-lockspace@.service",
+    ),
     ("conclave.rules", "udev/rules.d/51-conclave.rules"),
     ("modules-load.conf", "modules-load.d/conclave.conf"),
 ];

@@ -32,6 +32,7 @@ mod interrupted;
 mod isolation;
 mod lab;
 mod late_write;
+mod library;
 mod links;
 mod load;
 mod lock_client;

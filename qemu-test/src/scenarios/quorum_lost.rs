@@ -127,7 +127,7 @@ impl Asking {
 }
 
 /// The switch's programme on a node that has booted.
-async fn install(cluster: &Cluster, id: u32) -> Result<()> {
+pub(super) async fn install(cluster: &Cluster, id: u32) -> Result<()> {
     let node = cluster.node(id);
     node.write_file("/run/switch", SWITCH.as_bytes(), 0o755)
         .await

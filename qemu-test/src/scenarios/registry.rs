@@ -122,6 +122,7 @@ const IN_TREE: &[&str] = &[
     "tools/xtask/src/stable",
     "docs/lvm.md",
 ];
+const LIBRARY_LOCKS: &[&str] = &["tools/conclave", "tools/dlm_tool/src/lock"];
 const GFS2: &[&str] = &["qemu-test/src/shared_fs", "kmod/capi", "kmod/plock"];
 const GROUPD: &[&str] = &[
     "cmand/groupd/src",
@@ -184,6 +185,8 @@ registry! {
         "tools/conclave",
         "tools/dlm_tool/src",
     ];
+    Full library::OURS guards LIBRARY_LOCKS, &["kmod/device", "kmod/callback"];
+    Full library::INTREE guards LIBRARY_LOCKS;
     Full unshared::SCENARIO guards MODULE;
     Full links::SCENARIO guards CMAND, WIRE;
     Full reconfigure::SCENARIO guards CMAND, FENCED, CONTROLD, &["tools/cman_tool/src"];

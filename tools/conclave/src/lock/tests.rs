@@ -121,7 +121,7 @@ fn a_result_of_the_files_previous_lock_is_not_a_grant() {
 }
 
 #[test]
-fn a_conversion_that_beats_its_timeout_succeeds() {
+fn the_mode_follows_the_race_between_conversion_and_cancel() {
     for (status, mode) in [(0, Mode::Exclusive), (CANCELLED, Mode::ProtectedRead)] {
         let kernel = Kernel::new();
         let mut guard = kernel.grant(Mode::ProtectedRead, Value::Empty);

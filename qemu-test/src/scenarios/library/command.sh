@@ -1,0 +1,65 @@
+#!/bin/sh
+# SPDX-License-Identifier: GPL-2.0-only
+# `dlm_tool lock` on one node. Another node holds the lock "t".
+# shellcheck disable=SC2016 # The commands expand their own variables.
+set -eux
+cd "$(mktemp -d)"
+mkfifo ready go
+
+lock() { dlm_tool lock "$@"; }
+nobody() { setpriv --reuid 65534 --regid 65534 --clear-groups dlm_tool lock "$@"; }
+exits() {
+    expected=$1 status=0
+    shift
+    "$@" || status=$?
+    test "$status" = "$expected"
+}
+
+exits 7 lock apps a -- sh -c 'exit 7'
+exits 143 lock -e apps a -c 'kill $$'
+exits 69 lock apps a /none
+exits 69 lock -F apps a /none
+exits 66 lock none a true
+exits 64 lock apps "$(printf %065d 0)" true
+exits 1 lock -n apps t true
+exits 1 lock -w 0 apps t true
+exits 9 lock -w 0.1 -E 9 apps t true
+lock -s apps a dlm_tool lock -sn apps a true
+exits 1 lock -s apps a dlm_tool lock -s -xn apps a true
+exits 1 lock -F apps a dlm_tool lock -n apps a true
+lock --verbose apps a true | grep 'getting the lock took'
+test "$(echo input | lock apps a cat)" = input
+
+test "$(lock apps a printenv CONCLAVE_TOKEN)" -lt "$(lock -n apps a printenv CONCLAVE_TOKEN)"
+lock apps a dlm_tool lock -s apps b -c 'test -z "$CONCLAVE_TOKEN"'
+CONCLAVE_RUNTIME_DIR=/none dlm_tool lock apps a -c 'test -z "$CONCLAVE_TOKEN"'
+
+exits 66 nobody apps a true
+chgrp 65534 /dev/dlm_apps
+chmod 0660 /dev/dlm_apps
+nobody apps a printenv CONCLAVE_TOKEN
+seq -f 'lock many%g EX' 20 | prlimit --nofile=16 /opt/conclave/examples/console apps | grep ulimit
+
+# The lock outlives a killed wrapper, even if the command has not inherited it.
+for option in -x -o; do
+    dlm_tool lock "$option" apps a -c 'echo >ready; read line <go' &
+    read -r _ <ready
+    kill -KILL $!
+    exits 137 wait $!
+    exits 1 lock -w 0.5 apps a true
+    echo >go
+    lock apps a true
+done
+
+# A background process keeps the lock, except with -o.
+lock apps a -c 'cat go &'
+exits 1 lock -n apps a true
+echo >go
+lock -o apps a -c 'cat go &'
+lock -n apps a true
+echo >go
+
+# A signal to the process group arrives once.
+exits 143 setsid dlm_tool lock apps a -c 'trap "echo TERM >>signals" TERM; kill 0; cat go'
+echo >go
+test "$(lock apps a cat signals)" = TERM

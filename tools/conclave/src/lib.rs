@@ -40,3 +40,8 @@ pub use lock::Request;
 pub use lock::Value;
 pub use quorum::QuorumWatch;
 pub use token::Token;
+
+/// Compiles the manual's examples.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/programming.md")]
+struct Manual;

@@ -11,6 +11,7 @@ use super::corosync_tools::shows;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::node::Running;
+use crate::node::program_of;
 use crate::provider::Provider;
 use crate::provider::wait_for_full_ring;
 use crate::scenario::Ctx;
@@ -61,7 +62,9 @@ impl Examples<'_> {
     /// Returns once the example has joined.
     async fn start(&self, example: &str, arguments: &str) -> Result<Running> {
         let script = format!("exec {EXAMPLES}/{example} {} {arguments} 2>&1", self.1);
-        let program = self.0.spawn_argv(example, &["sh", "-c", &script])?;
+        let mut program = program_of(&["sh", "-c", &script]);
+        program.is_fed = true;
+        let program = self.0.spawn(example, program)?;
         prints(&program, "joined").await?;
         Ok(program)
     }

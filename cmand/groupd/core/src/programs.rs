@@ -291,3 +291,67 @@ impl Programs {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
+
+    fn founder() -> Programs {
+        let (mut core, (group, departed, lost)) = (Programs::new(NODES[0]), Default::default());
+        let view = GroupView {
+            group,
+            number: 7,
+            view: 1,
+            members: NODES.into(),
+            joined: NODES.into(),
+            departed,
+            lost,
+        };
+        core.handle_quorum(true);
+        core.handle_group(&view).unwrap();
+        core
+    }
+
+    /// Programs send one large packet each and exit, until no more are admitted.
+    fn fill(core: &mut Programs, is_root: bool) -> usize {
+        let send = |_| {
+            let client = core.connect(u32::MAX, is_root).ok()?;
+            core.handle_packet(client, &[9; PACKET_LIMIT]);
+            core.disconnect(client);
+            Some(())
+        };
+        (0..2 * SESSION_LIMIT).map_while(send).count()
+    }
+
+    /// Delivers this node's messages, and returns their size in MiB.
+    fn deliver(core: &mut Programs) -> usize {
+        let mut bytes = 0;
+        while let Some(message) = core.next_message() {
+            assert!(message.len() <= cmand_view::PAYLOAD_LIMIT);
+            core.handle_message(NODES[0], &message).unwrap();
+            bytes += message.len();
+        }
+        (bytes + (1 << 19)) >> 20
+    }
+
+    #[test]
+    fn queues_are_bounded_while_cmand_delivers_nothing() {
+        let mut core = founder();
+        assert_eq!([fill(&mut core, false), fill(&mut core, true)], [448, 64]);
+        assert_eq!(std::iter::from_fn(|| core.next_message()).count(), 3);
+    }
+
+    #[test]
+    fn a_sender_waits_for_the_receipts_of_the_slowest_node() {
+        let mut core = founder();
+        fill(&mut core, true);
+        assert_eq!(deliver(&mut core), 4);
+        for (view, mebibytes) in [(6, 0), (7, 1)] {
+            core.handle_message(NODES[1], &encode(&Message::Receipt(view)))
+                .unwrap();
+            assert_eq!(deliver(&mut core), mebibytes);
+        }
+    }
+}

@@ -81,6 +81,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("units", boot_all(&cluster, &stack)).await?;
     ctx.timed("kill", kill_each(&cluster, &stack)).await?;
     ctx.timed("stop", stop(&cluster, &stack)).await?;
+    ctx.timed("singleton", singleton(&cluster)).await?;
     let clients = ctx.timed("join", join_all(&cluster)).await?;
     ctx.timed("refuse", refuse(&cluster, &stack)).await?;
     clients[0].release("web").await?;
@@ -89,6 +90,39 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("hang", hang(&cluster, &stack)).await?;
     check_hooks(cluster.node(2)).await?;
     check_exporter(cluster.node(2)).await
+}
+
+/// The manual's singleton service runs on one node, and moves once it has stopped there.
+async fn singleton(cluster: &Cluster) -> Result<()> {
+    let mut blocks = include_str!("../../../docs/programming.md").split("```");
+    let unit = blocks.find_map(|block| block.strip_prefix("ini\n"));
+    let unit = unit.context("the manual has no unit")?;
+    let lockspace = include_str!("../../../tools/packaging/etc/dlm-lockspace@.service");
+    let program = "#!/bin/sh\nexec >/run/scheduler; trap 'echo TERM' TERM; echo started
+        sleep 999; sleep 2; echo stopped";
+    let (first, second) = (cluster.node(1), cluster.node(2));
+    let started = "test -s /run/scheduler && pidof sleep";
+    for node in [first, second] {
+        for (name, text) in [("scheduler", unit), ("dlm-lockspace@", lockspace)] {
+            let path = format!("{UNIT_DIR}/{name}.service");
+            node.write_file(&path, text.as_bytes(), 0o644).await?;
+        }
+        node.write_file("/usr/local/bin/scheduler", program.as_bytes(), 0o755)
+            .await?;
+        sh(node, "systemctl daemon-reload; systemctl start scheduler").await?;
+        first.wait_for_sh(started, STEP_LIMIT).await?;
+    }
+    second
+        .wait_for_sh("dlm_tool blockers | grep scheduler", STEP_LIMIT)
+        .await?;
+    sh(second, "test ! -e /run/scheduler").await?;
+    for node in [first, second] {
+        node.wait_for_sh(started, STEP_LIMIT).await?;
+        let stop = "systemctl stop dlm-lockspace@apps; dlm_tool ls; cat /run/scheduler";
+        let log = sh(node, stop).await?;
+        ensure!(log == "started\nTERM\nstopped", "{log:?}");
+    }
+    Ok(())
 }
 
 /// The exporter reaches the daemons and the module from within its unit's sandbox.

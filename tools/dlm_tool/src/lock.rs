@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `dlm_tool lock`: flock(1) for the cluster.
 //!
-//! As with flock, the command inherits the lock's open file, and the wrapper neither catches nor
-//! forwards signals. A separate process watches quorum, so nothing depends on the wrapper's life.
+//! As with flock, the command inherits the lock's open file. A separate process watches quorum,
+//! so nothing depends on the wrapper's life.
 
 mod processes;
+mod relay;
 mod watcher;
 
 use std::ffi::OsString;

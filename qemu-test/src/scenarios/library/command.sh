@@ -59,7 +59,13 @@ lock -o apps a -c 'cat go &'
 lock -n apps a true
 echo >go
 
-# A signal to the process group arrives once.
-exits 143 setsid dlm_tool lock apps a -c 'trap "echo TERM >>signals" TERM; kill 0; cat go'
-echo >go
-test "$(lock apps a cat signals)" = TERM
+# SIGTERM arrives once, whether it is sent to the wrapper or to its process group.
+for group in '' -; do
+    setsid dlm_tool lock apps a -c 'trap "echo TERM; stop=1" TERM; echo >ready
+        until test "$stop"; do sleep 0.1; done; sleep 1.5; exit 7' >signals &
+    read -r _ <ready
+    until grep -q 'SigBlk.*4000$' /proc/$!/status; do sleep 0.1; done
+    kill -TERM "$group$!"
+    exits 7 wait $!
+    test "$(cat signals)" = TERM
+done

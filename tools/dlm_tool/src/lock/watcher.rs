@@ -24,11 +24,15 @@ use conclave::Lockspace;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
 use nix::sys::signal::SigSet;
+use nix::sys::signal::SigmaskHow;
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 
 use super::TEMPORARY;
 use super::parse_seconds;
 use super::processes::Processes;
+use super::relay;
+use super::relay::Relay;
 use super::say;
 
 const NAME: &str = "dlm_tool-watcher";
@@ -66,7 +70,11 @@ impl Watcher {
         command
             .stdin(Stdio::piped())
             .stdout(guard.as_fd().try_clone_to_owned()?);
-        command.process_group(0).spawn().map(Self)
+        // The watcher inherits this mask, and so survives signals to the process group or unit.
+        let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+        let started = command.spawn().map(Self);
+        mask.thread_set_mask()?;
+        started
     }
 
     pub(super) fn watch(&mut self, command: &Child) {
@@ -74,6 +82,9 @@ impl Watcher {
             && let Err(error) = input.write_all(&command.id().to_ne_bytes())
         {
             say(format!("cannot watch quorum: {error}"));
+        }
+        if let Err(error) = relay::start(Pid::from_raw(self.0.id().cast_signed())) {
+            say(format!("cannot forward SIGTERM: {error}"));
         }
     }
 
@@ -89,8 +100,6 @@ pub(super) fn is_this_process() -> bool {
 
 /// The watcher's main function. Returns its exit status.
 pub(super) fn run(lockspace: &str, policy: &Policy) -> u8 {
-    // systemd signals every process of a unit, and the command may take long to stop.
-    let _ = SigSet::all().thread_block();
     // On the in-tree module, closing a stopped lockspace blocks. The command must be ended first.
     let lockspace = Lockspace::open(lockspace).map(ManuallyDrop::new);
     let mut pid = [0; 4];
@@ -128,7 +137,11 @@ impl Watched {
     /// Returns when the command has exited, or with the reason to end it.
     fn follow(&mut self, lockspace: &Lockspace, policy: &Policy) -> Result<(), Error> {
         let (mut lost_at, mut is_told) = (None, false);
+        let mut relay = Relay::new();
         while self.tick() {
+            if relay.as_mut().is_ok_and(Relay::is_due) {
+                self.processes.signal(Signal::SIGTERM);
+            }
             match lockspace.check() {
                 Ok(()) => (lost_at, is_told) = (None, false),
                 Err(Error::NoQuorum)

@@ -14,6 +14,9 @@ use crate::NodeId;
 use crate::detector::Peers;
 use crate::membership::Membership;
 
+/// The group of groupd's optional services for programs, which never wait for fencing.
+const UNGUARDED: &str = "groupd:programs";
+
 #[derive(Debug)]
 pub(crate) struct OwnLease {
     armed: Armed,
@@ -55,7 +58,9 @@ impl OwnLease {
     }
 
     pub(crate) fn note_join(&mut self, group: &str) {
-        self.unreleased.insert(group.to_owned());
+        if group != UNGUARDED {
+            self.unreleased.insert(group.to_owned());
+        }
     }
 
     pub(crate) fn note_leave(&mut self, group: &str) {

@@ -150,6 +150,9 @@ fn clean_leaves_reset_nobody_and_end_the_proof() {
         cluster
             .with(NodeId(id), |core, now, fx| {
                 core.leave_group(now, GROUP, fx)?;
+                // This one group needs no clean leave.
+                core.join_group_stateless(now, "groupd:programs", fx)?;
+                core.fail_group(now, "groupd:programs", fx)?;
                 core.leave(now, true, fx)
             })
             .unwrap();

@@ -65,7 +65,7 @@ impl Thread {
             EpollEvent::new(EpollFlags::EPOLLIN | EpollFlags::EPOLLONESHOT, STOP),
         )?;
         let path = cmand.with_file_name(SOCKET);
-        let sockets = Sockets::bind(&path, &epoll)
+        let mut sockets = Sockets::bind(&path, &epoll)
             .with_context(|| format!("cannot listen on {}", path.display()))?;
         sockets.admit(cluster.socket_group.as_deref());
         let server = Server {
@@ -129,7 +129,8 @@ impl Server {
                 retry_at = Instant::now() + Duration::from_millis(RETRY_MS.into());
                 self.join()?;
             }
-            if is_stopping && self.link.as_mut().is_none_or(Link::leave) {
+            // The main thread limits this wait.
+            if is_stopping && !self.core.is_needed() && self.link.as_mut().is_none_or(Link::leave) {
                 return Ok(());
             }
             let has_accepted_all =
@@ -181,7 +182,6 @@ impl Server {
         let Some(mut link) = self.link.take() else {
             return;
         };
-        let had_state = self.core.registry().is_some();
         match self.read(&mut link) {
             Ok(()) => self.link = Some(link),
             Err(error) => {
@@ -192,19 +192,20 @@ impl Server {
                 self.core.handle_disconnect();
             }
         }
-        if !had_state && self.core.registry().is_some() {
-            tracing::info!("group services: state synchronized");
-        }
     }
 
     fn read(&mut self, link: &mut Link) -> Result<()> {
         link.read()?;
         while let Some(body) = link.take_body()? {
             if let Some((_, from, payload)) = binary::decode_message(body) {
+                let had_state = self.core.registry().is_some();
                 self.core
                     .handle_message(from, payload)
                     .ok()
                     .context(TRANSFER_FAILED)?;
+                if !had_state && self.core.registry().is_some() {
+                    tracing::info!("group services: state synchronized");
+                }
                 continue;
             }
             match serde_json::from_slice(body)? {
@@ -218,7 +219,12 @@ impl Server {
                         }
                     }
                     Ok(_) => {}
-                    Err(refusal) => link.handle_refusal(id, &refusal)?,
+                    Err(refusal) => {
+                        link.handle_refusal(id, &refusal)?;
+                        if log::is_due("group services refused", "") {
+                            tracing::info!("group services: waiting for cmand: {refusal}");
+                        }
+                    }
                 },
             }
         }
@@ -229,10 +235,14 @@ impl Server {
         match event {
             Event::Quorum { quorate, .. } => self.core.handle_quorum(quorate),
             Event::Group(group) if group.members.contains(&self.node) => {
+                let had_state = self.core.registry().is_some();
                 self.core
                     .handle_group(&group)
                     .ok()
                     .context(TRANSFER_FAILED)?;
+                if !had_state && self.core.registry().is_some() {
+                    tracing::info!("group services: starting empty; no other node has their state");
+                }
             }
             Event::Group(_) => link.end(),
             Event::Expelled { .. } => {

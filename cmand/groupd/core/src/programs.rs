@@ -35,7 +35,7 @@ use sender::Sender;
 pub use sessions::SESSION_LIMIT;
 use sessions::Sessions;
 
-/// The cmand group that carries the group services.
+/// The cmand group that carries the group services. cmand's watchdog leases know this name.
 pub const GROUP: &str = "groupd:programs";
 
 /// These are out of reach: requests pause during a transfer, and the registry limits its size.
@@ -110,6 +110,12 @@ impl Programs {
     #[must_use]
     pub fn registry(&self) -> Option<&Registry> {
         self.transfer.is_known().then_some(&self.registry)
+    }
+
+    /// Whether this node has the state and another still waits for it.
+    #[must_use]
+    pub fn is_needed(&self) -> bool {
+        self.transfer.is_known() && self.transfer.knowing().count() < self.transfer.members().len()
     }
 
     /// Admits a program's connection.
@@ -261,9 +267,8 @@ impl Programs {
             self.registry = decode(&parts.concat()).map_err(|_| TransferFailed)?;
             heard.into_iter().for_each(|input| self.apply(input));
         }
-        let is_complete = self.transfer.knowing().count() == self.transfer.members().len();
         self.sender
-            .allow_requests(is_complete && self.transfer.is_known());
+            .allow_requests(self.transfer.is_known() && !self.is_needed());
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //! A reusable barrier: a round ends when `size` members have arrived.
 //!
 //! A failure withdraws all arrivals, and breaks the current or next wait of every other member. So
-//! the result does not depend on whether a member arrives just before the failure or just after it.
+//! a member that arrives just after the failure does not wait for ever.
 //! A member that leaves only withdraws its own arrival.
 
 use std::collections::BTreeMap;

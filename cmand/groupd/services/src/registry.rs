@@ -145,14 +145,14 @@ fn step<S: Service>(
         Input::Call(_) => {}
         Input::Depart(_) => _ = members.remove(&from),
     }
-    let (before, has_room) = (cost(service), *bytes < STATE_LIMIT);
+    let (before, stored) = (cost(service), *bytes);
     let result = dispatch(
         service,
         input,
         &mut Context {
             from,
             members,
-            has_room,
+            stored,
             output,
         },
     );

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Result;
+use crate::STATE_LIMIT;
 use crate::error::require_room;
 use crate::protocol::Kind;
 use crate::protocol::ToProgram;
@@ -56,7 +57,8 @@ pub struct Context<'a> {
     pub(crate) from: Member,
     /// The members after that join or departure.
     pub(crate) members: &'a BTreeSet<Member>,
-    pub(crate) has_room: bool,
+    /// The bytes of all groups.
+    pub(crate) stored: usize,
     pub(crate) output: &'a mut dyn Output,
 }
 
@@ -73,8 +75,12 @@ impl Context<'_> {
 
     /// Must succeed before [`Service::size`] grows.
     pub(crate) fn reserve(&self) -> Result<()> {
+        self.reserve_beyond(0)
+    }
+
+    pub(crate) fn reserve_beyond(&self, extra: usize) -> Result<()> {
         let reason = "the memory of the group services is full; drain queues, or empty checkpoints";
-        require_room(self.has_room, reason)
+        require_room(self.stored < STATE_LIMIT + extra, reason)
     }
 }
 

@@ -177,6 +177,11 @@ fn full_memory_refuses_growth_until_a_consumer_makes_room() {
     assert_eq!((counts[0], counts[4]), (149, 0));
     assert!(encode(&rig.0).len().abs_diff(STATE_LIMIT) < 2 * MESSAGE_LIMIT);
     rig.call(9, set(0)).unwrap();
+    rig.join(8, Kind::Transaction, "g", "a").unwrap();
+    let report = Request::Recover(["a".to_owned()].into(), None);
+    for request in [report, Request::Finish] {
+        rig.call(8, (1_u128, request)).unwrap();
+    }
     rig.call(0, queue::Request::Take).unwrap();
     rig.call(0, queue::Request::Acknowledge(1)).unwrap();
     rig.call(4, &push).unwrap();

@@ -51,6 +51,9 @@ pub(crate) const PARTICIPANT_LIMIT: usize = 64;
 /// With this many unfinished transactions in a group, no other can begin.
 const OPEN_LIMIT: usize = 256;
 
+/// Memory beyond the limit, so that a full queue keeps no participant in doubt.
+const RECOVERY_BYTES: usize = 4 << 20;
+
 /// Identifies a transaction. It is random, and so unique across restarts of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionId(pub u128);
@@ -97,6 +100,8 @@ pub enum Notice {
     Decided(Outcome),
     /// Nobody will ask for the record again.
     Forget,
+    /// A joining participant has voted yes, so its log must have the record.
+    Verify,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +117,8 @@ struct Transaction {
     phase: Phase,
     /// The participants that have yet to answer in this phase.
     awaited: Names,
+    /// It was rebuilt from a log, so some participants may already have pruned it.
+    is_recovered: bool,
 }
 
 impl Transaction {
@@ -192,11 +199,16 @@ impl Coordinator {
             names.contains(name),
             "the caller is not a participant; add its name",
         )?;
-        cx.reserve()?;
+        if phase == Phase::Recovering {
+            cx.reserve_beyond(RECOVERY_BYTES)?;
+        } else {
+            cx.reserve()?;
+        }
         let transaction = Transaction {
             participants: names.clone(),
             phase,
             awaited: names.clone(),
+            is_recovered: phase == Phase::Recovering,
         };
         cx.notify(transaction.present(&self.members), &(id, notice));
         self.open.insert(id, transaction);
@@ -229,9 +241,13 @@ impl Service for Coordinator {
         for (id, open) in self
             .open
             .iter()
-            .filter(|(_, it)| it.awaited.contains(&name))
+            .filter(|(_, it)| it.participants.contains(&name))
         {
+            if !open.is_recovered && open.phase != Phase::Decided(Outcome::Abort) {
+                cx.notify([cx.from], &(id, Notice::Verify));
+            }
             match open.phase {
+                _ if !open.awaited.contains(&name) => {}
                 Phase::Voting => {}
                 Phase::Recovering => cx.notify([cx.from], &(id, Notice::Inquire)),
                 Phase::Decided(outcome) => cx.notify([cx.from], &(id, Notice::Decided(outcome))),

@@ -46,6 +46,8 @@ struct Connection {
 
 pub(super) struct Sockets {
     path: PathBuf,
+    /// The Unix group that owns the socket. A lookup can block, so it is not repeated.
+    group: Option<String>,
     listener: OwnedFd,
     has_callers: bool,
     connections: BTreeMap<ClientId, Connection>,
@@ -69,6 +71,7 @@ impl Sockets {
         epoll.add(&listener, edge(EpollFlags::EPOLLIN, LISTENER))?;
         Ok(Self {
             path: path.to_owned(),
+            group: None,
             listener,
             has_callers: false,
             connections: BTreeMap::new(),
@@ -78,7 +81,7 @@ impl Sockets {
     }
 
     /// Lets a Unix group connect, besides groupd's own user.
-    pub(super) fn admit(&self, group: Option<&str>) {
+    pub(super) fn admit(&mut self, group: Option<&str>) {
         let mode = match group.map(|name| self.change_group(name)) {
             Some(Ok(())) => 0o660,
             Some(Err(error)) => {
@@ -92,11 +95,16 @@ impl Sockets {
         }
     }
 
-    fn change_group(&self, name: &str) -> Result<()> {
+    fn change_group(&mut self, name: &str) -> Result<()> {
+        if self.group.as_deref() == Some(name) {
+            return Ok(());
+        }
         let named = || Some(Group::from_name(name).ok()??.gid.as_raw());
         let gid = name.parse().ok().or_else(named);
         let gid = gid.context("no such group; create it, and restart groupd")?;
-        Ok(std::os::unix::fs::chown(&self.path, None, Some(gid))?)
+        std::os::unix::fs::chown(&self.path, None, Some(gid))?;
+        self.group = Some(name.to_owned());
+        Ok(())
     }
 
     /// Accepts new programs. Returns false if more may be waiting.

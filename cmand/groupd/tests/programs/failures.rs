@@ -57,6 +57,7 @@ fn the_examples_report_a_killed_member() {
             .types("yes")
             .prints("voted");
         other.types("yes").prints("Commit y");
+        n3.example("transaction g b wrong-log", "original log");
         let _returned = n3.example("transaction g b log", "Commit y");
         for node in [&n1, &n3] {
             wait_for("a pruned log", || {
@@ -85,6 +86,7 @@ fn data_survives_a_rolling_restart_and_a_minority_is_refused() {
             );
         }
         let [n1, n2, n3] = &mut nodes;
+        n1.groupd.prints("state synchronized");
         assert!(written.len() == 20 && open(n1).unwrap().read(LIMIT).unwrap() == written);
 
         let mut barrier = Barrier::join(n1.at("g"), 2, LIMIT).unwrap();
@@ -135,6 +137,7 @@ fn the_logs_decide_a_transaction_after_all_replicas_are_lost() {
                 a.finish(id, LIMIT).unwrap();
             }
             node.restart_groupd();
+            node.groupd.prints("starting empty");
             drop((a, b));
             let mut b = join(&node, "b");
             assert_fails!(b.receive(AT_ONCE), Error::Timeout);
@@ -171,7 +174,6 @@ fn calls_resume_after_a_timeout_and_groupd_stops_cleanly() {
         assert_fails!(b.wait(LIMIT), Error::Group(GroupError::Disconnected));
         assert!(node.groupd.child.wait().unwrap().success());
         assert_fails!(Group::join(node.at("g"), LIMIT), Error::NoDaemon { .. });
-        // A client that has not left its group would keep a watchdog armed.
         node.cmand.signal(Signal::SIGTERM);
         assert!(
             !node

@@ -65,7 +65,7 @@ impl Directory {
         let (path, handle, pid) = (path.canonicalize()?, File::open(path)?, std::process::id());
         handle.try_lock().map_err(|error| match error {
             fs::TryLockError::WouldBlock => {
-                io::Error::other("it is in use; stop its other user first")
+                io::Error::other("it is in use; stop its other user and any forked children")
             }
             fs::TryLockError::Error(error) => error,
         })?;

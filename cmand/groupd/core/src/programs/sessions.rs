@@ -192,6 +192,10 @@ impl Sessions {
             session.bytes -= packet.len() + OVERHEAD;
             self.bytes -= packet.len() + OVERHEAD;
         }
+        // No limit counts spare capacity.
+        if session.backlog.len() < session.backlog.capacity() / 4 {
+            session.backlog.shrink_to(16);
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use super::Notice;
 use super::Outcome;
 use super::Request;
 use super::TransactionId;
+use crate::GroupError;
 use crate::Result;
 use crate::error::require;
 
@@ -85,7 +86,7 @@ impl Participant {
     /// Handles a notice.
     ///
     /// # Errors
-    /// Those of the log.
+    /// The log fails, or lacks a record that it must have.
     pub fn handle(
         &mut self,
         (id, notice): (TransactionId, Notice),
@@ -116,11 +117,16 @@ impl Participant {
             (Notice::Decided(_), _) | (Notice::Inquire, None) => {
                 self.requests.push_back((id, Request::Finish))
             }
+            (Notice::Verify, None) => {
+                let reason = format!("because it lacks {id}; use this participant's original log");
+                return Err(GroupError::Log(reason));
+            }
             (Notice::Forget, Some(_)) => {
                 log.store(id, None)?;
                 self.records.remove(&id);
             }
-            (Notice::Prepare(..) | Notice::Inquire, Some(_)) | (Notice::Forget, None) => {}
+            (Notice::Prepare(..) | Notice::Inquire | Notice::Verify, Some(_))
+            | (Notice::Forget, None) => {}
         }
         Ok(None)
     }

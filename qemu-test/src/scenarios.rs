@@ -9,6 +9,7 @@ mod bmc;
 mod boot;
 mod bpf;
 mod configfs;
+mod consumers;
 mod control;
 mod corosync_oracle;
 mod corosync_tools;

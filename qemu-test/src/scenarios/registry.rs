@@ -158,6 +158,7 @@ registry! {
     Full watchdog_node::SCENARIO guards WATCHDOG, UNITS, &["tools/fence_tool/src/watchdog"];
     Full poison_pill::SCENARIO guards WATCHDOG, FENCED;
     Full witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
+    Full consumers::SCENARIO guards &["tools/conclave", "docs/programming.md", "docs/python.md"];
     Full exporter::SCENARIO guards &["tools/exporter/src", "tools/observe"];
     Full fence_ipmi::SCENARIO guards FENCED, AGENTS;
     Full fence_scsi::SCENARIO guards FENCED, AGENTS;

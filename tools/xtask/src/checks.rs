@@ -11,6 +11,7 @@ use anyhow::Result;
 use anyhow::bail;
 
 use crate::build::cargo;
+use crate::consumers;
 use crate::host;
 use crate::kmod;
 use crate::kmod::Kind;
@@ -43,6 +44,7 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
     }
     if args.full {
         report.part("lints of the scripts", |_| scripts::lint(layout));
+        report.part("lints of the Python module", |_| consumers::lint(layout));
         report.part("clippy of the modules", |_| {
             clippy_of_modules(layout, &setup::run(layout, setup::Options::default())?)
         });

@@ -22,6 +22,7 @@ mod apt;
 mod build;
 mod changes;
 mod checks;
+mod consumers;
 mod deb;
 mod fuzz;
 mod hazards;

@@ -11,6 +11,7 @@ use anyhow::Result;
 
 use crate::build;
 use crate::build::Profile;
+use crate::consumers;
 use crate::deb;
 use crate::kmod;
 use crate::kmod::Kind;
@@ -116,6 +117,9 @@ impl Needs {
         }
         if runs("bpf") || runs("next-protocol") {
             payload::add_featured(layout)?;
+        }
+        if runs("consumers") {
+            payload::add_consumers(layout, &consumers::build(layout)?)?;
         }
         if runs("upgrade") {
             payload::add_released(layout, &released::build(layout, prepared)?)?;

@@ -153,6 +153,18 @@ pub(crate) fn add_etcd(layout: &Layout, prepared: &Prepared) -> Result<()> {
     add(layout, &programs, "peers", &["etcd"])
 }
 
+/// Adds all files of a directory with users of the library.
+pub(crate) fn add_consumers(layout: &Layout, dir: &Path) -> Result<()> {
+    let files = fs::read_dir(dir)?.filter_map(|it| it.ok()?.file_name().into_string().ok());
+    let names = Vec::from_iter(files);
+    add(
+        layout,
+        dir,
+        "consumers",
+        &Vec::from_iter(names.iter().map(String::as_str)),
+    )
+}
+
 fn add(layout: &Layout, from: &Path, dir: &str, names: &[&str]) -> Result<()> {
     let to = layout.payload();
     let image = to.join("payload.erofs");

@@ -17,6 +17,7 @@ use crate::build::Profile;
 use crate::build::cargo;
 use crate::changes::Changes;
 use crate::checks;
+use crate::consumers;
 use crate::deb;
 use crate::fuzz;
 use crate::manpages;
@@ -157,6 +158,7 @@ impl Test<'_> {
             return;
         }
         self.part("lints of the scripts", |_| scripts::lint(layout));
+        self.part("lints of the Python module", |_| consumers::lint(layout));
         if tier >= Tier::Full || changes.is_some_and(Changes::touch_monitoring) {
             self.part("monitoring", |tally| {
                 counted(&mut monitoring::command(layout)?, tally)

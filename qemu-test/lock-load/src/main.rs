@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `lock-load WRITER LOCK COMMAND`: the client of the scenario and the bench `programs`.
 //!
-//! `WRITER` names this client. `LOCK` is `dlm`, `etcd`, or the token of a lock that the caller holds.
+//! `WRITER` names this client. `LOCK` is `dlm`, `etcd`, or the token of the caller's lock.
 //!
 //! | Command | Effect |
 //! | --- | --- |

@@ -274,6 +274,8 @@ impl Test {
 
         self.stack.daemons(3)?.cmand.kill(SIGKILL).await?;
         expect(&patient, "ended the command: locks are lost").await?;
+        self.start(3, "console apps", "cmand is not listening")
+            .await?;
         self.play("3 check p -> cmand has exited\n3 drop p -> done")
             .await
     }

@@ -15,6 +15,7 @@ use guest_init::handover;
 use super::lock_client::Client;
 use crate::cluster::Cluster;
 use crate::node::Node;
+use crate::node::program_of;
 use crate::power::Action;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
@@ -122,7 +123,21 @@ async fn singleton(cluster: &Cluster) -> Result<()> {
         let log = sh(node, stop).await?;
         ensure!(log == "started\nTERM\nstopped", "{log:?}");
     }
-    Ok(())
+    // Other commands end while the node still has their locks, with or without a watcher.
+    let script = r#"set -ex; systemctl start dlm-lockspace@apps
+        job='trap "sleep 1; dlm_tool ls apps >$0; exit" TERM; touch $0; sleep 999 & wait'
+        for option in o F; do
+            dlm_tool lock -$option apps $option sh -c "$job" /run/job-$option &
+            until test -e /run/job-$option; do sleep 0.1; done
+        done
+        systemctl stop dlm-lockspace@apps
+        grep apps /run/job-o; grep apps /run/job-F
+        test -z "$(dlm_tool ls)" -a ! -e /dev/.dlm_apps"#;
+    first
+        .run(program_of(&["sh", "-c", script]), 2 * STEP_LIMIT)
+        .await?
+        .ok()
+        .map(drop)
 }
 
 /// The exporter reaches the daemons and the module from within its unit's sandbox.

@@ -13,7 +13,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     /// The daemon that provides the service is not running on this node.
     #[error(
-        "{daemon} is not listening on {}; start {daemon} of Conclave 0.2.0 or later",
+        "{daemon} is not listening on {}; start {daemon} of Conclave 0.2.0 or later, or \
+         see its log if it is running",
         path.display()
     )]
     NoDaemon {

@@ -49,7 +49,8 @@ const INHERITED_FD_MIN: i32 = 10;
 #[command(
     args_override_self = true,
     next_display_order = 10,
-    after_help = "With an exclusive lock, the command finds its fencing token in CONCLAVE_TOKEN.\n\n\
+    after_help = "With an exclusive lock, the command finds its fencing token in \
+                  CONCLAVE_TOKEN.\n\n\
                   Exit status: that of the command; 1 lock in use; 64 usage error; 66 cannot open \
                   the lockspace; 69 cannot run the command; 71 system error; 75 no quorum, no \
                   token, or lock lost."

@@ -120,7 +120,7 @@ impl Guard {
     /// Those of [`Self::check`].
     pub fn try_convert(&mut self, mode: Mode) -> Result<bool> {
         match self.convert_with(mode, record::NOQUEUE, None) {
-            Err(Error::WouldBlock) => Ok(false),
+            Err(Error::WouldBlock | Error::Deadlock) => Ok(false),
             result => result.map(|()| true),
         }
     }
@@ -142,9 +142,13 @@ impl Guard {
     /// Waits for a started conversion, which keeps its queue position after [`Error::Timeout`].
     ///
     /// # Errors
-    /// As for [`Self::convert`].
+    /// As for [`Self::convert`], and [`Error::Misuse`] if the conversion was cancelled.
     pub fn wait_converted(&mut self, timeout: Option<Duration>) -> Result<()> {
-        wait::block(timeout, || self.step())
+        let reason = "the conversion was cancelled; start a new one";
+        wait::block(timeout, || match self.step() {
+            Err(Error::Timeout) => Err(Error::Misuse { reason }),
+            step => step,
+        })
     }
 
     /// Withdraws a started conversion, and waits up to a second for the outcome. [`Self::mode`]

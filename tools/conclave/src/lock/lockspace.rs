@@ -34,7 +34,8 @@ impl Lockspace {
     /// ```
     ///
     /// # Errors
-    /// [`Error::InvalidName`], [`Error::NoLockspace`] or [`Error::Permission`].
+    /// [`Error::InvalidName`], [`Error::NoLockspace`] or [`Error::Permission`], and
+    /// [`Error::NoDaemon`] if cmand has exited.
     pub fn open(name: &str) -> Result<Self> {
         let what = "lockspace name";
         check_name(what, name.as_bytes(), NAME_MAX)?;
@@ -150,7 +151,7 @@ impl Request {
     }
 
     /// Ensures that dropping the request or its guard does not sleep, even on the in-tree module.
-    pub(crate) fn never_blocking(mut self) -> Self {
+    pub fn never_blocking(mut self) -> Self {
         if let Some(handle) = &mut self.0 {
             handle.dropper = Caller::Impatient;
         }

@@ -145,6 +145,11 @@ impl Slot {
         self.collect_write();
         while self.is_busy() && self.read()? {}
         match self.phase {
+            // The grant may have been unread for a long time.
+            Phase::Ended(0) if !is_new => match device.validity.check() {
+                Err(error @ Error::LockLost { .. }) => Err(error),
+                Ok(_) | Err(_) => Ok(Step::Done(())),
+            },
             Phase::Ended(0 | record::UNLOCKED) => Ok(Step::Done(())),
             Phase::Ended(record::CANCELLED) => Err(Error::Timeout),
             Phase::Ended(status) => Err(device::failure(Errno::from_raw(status.wrapping_neg()))),

@@ -185,6 +185,16 @@ fn a_removed_lockspace_ends_a_wait() {
     assert!(matches!(request.wait(HUNG), Err(Error::LockLost { .. })));
 }
 
+#[test]
+fn a_grant_that_is_read_after_a_leave_gives_no_guard() {
+    let kernel = Kernel::new();
+    let mut request = kernel.lockspace.request("a", WRITER).unwrap();
+    kernel.complete(&kernel.expect(LOCK, VALBLK), 0, Value::Empty);
+    let device = kernel.dir.path().join("device");
+    fs::rename(&device, device.with_extension("leaving")).unwrap();
+    assert!(matches!(request.wait(HUNG), Err(Error::LockLost { .. })));
+}
+
 fn start_cmand(dir: &Path) -> UnixListener {
     let _ = fs::remove_file(dir.join("cmand.tokens"));
     UnixListener::bind(dir.join("cmand.tokens")).unwrap()

@@ -22,12 +22,12 @@ pub(super) const LEFT: Error = Error::LockLost {
     reason: "this node has left the lockspace",
 };
 const CMAND_EXITED: Error = Error::LockLost {
-    reason: "cmand has exited",
+    reason: "cmand has exited, or this node was evicted",
 };
 
-/// A reference to a file that tells whether the file has been removed or replaced.
+/// A reference to a file that tells whether the file has been removed, renamed or replaced.
 #[derive(Debug)]
-pub(super) struct Anchor(File);
+pub(super) struct Anchor(File, PathBuf);
 
 impl Anchor {
     pub(super) fn new(path: &Path) -> io::Result<Self> {
@@ -36,11 +36,13 @@ impl Anchor {
             .read(true)
             .custom_flags(flags)
             .open(path)
-            .map(Self)
+            .map(|file| Self(file, path.into()))
     }
 
     fn exists(&self) -> bool {
-        self.0.metadata().is_ok_and(|file| file.nlink() > 0)
+        // A bind mount keeps the path of a removed file.
+        let both = self.0.metadata().ok().zip(self.1.metadata().ok());
+        both.is_some_and(|(held, named)| held.nlink() > 0 && held.ino() == named.ino())
     }
 }
 
@@ -48,7 +50,7 @@ impl Anchor {
 pub(super) struct Validity {
     pid: u32,
     /// Both modules remove the device before they give up the node's locks. The in-tree module
-    /// gives no other sign.
+    /// gives no other sign. dlm-lockspace@.service renames it to announce a leave.
     device: Anchor,
     /// `None` under another cluster manager.
     cmand: Option<Cmand>,
@@ -57,8 +59,9 @@ pub(super) struct Validity {
 impl Validity {
     pub(super) fn new(device: Anchor, runtime_dir: PathBuf) -> Result<Self> {
         let cmand = match QuorumWatch::open_in(&runtime_dir) {
-            Err(Error::NoDaemon { .. }) => None,
-            Err(error @ Error::System { .. }) => return Err(error),
+            // The socket of a cmand that has died still exists.
+            Err(Error::NoDaemon { path, .. }) if !path.exists() => None,
+            Err(error @ (Error::NoDaemon { .. } | Error::System { .. })) => return Err(error),
             watch => Some(Cmand {
                 socket: Anchor::new(&runtime_dir.join("cmand.tokens"))
                     .map_err(Error::system("open cmand.tokens"))?,

@@ -5,6 +5,7 @@
 //! forwarded the signal, one for the whole process group or unit would arrive twice. So it tells
 //! the watcher, which forwards the signal unless it has received it too.
 
+use std::process::Child;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -12,7 +13,8 @@ use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SfdFlags;
 use nix::sys::signalfd::SignalFd;
-use nix::unistd::Pid;
+
+use super::processes::Processes;
 
 /// How the wrapper tells the watcher.
 const NOTICE: Signal = Signal::SIGVTALRM;
@@ -20,15 +22,17 @@ const NOTICE: Signal = Signal::SIGVTALRM;
 const WINDOW: Duration = Duration::from_millis(500);
 
 /// Starts the wrapper's side. Call it after starting the command, which would inherit the mask.
-pub(super) fn start(watcher: Pid) -> std::io::Result<()> {
+pub(super) fn start(watcher: &Child, command: &Child) -> std::io::Result<()> {
     let term = SigSet::from(Signal::SIGTERM);
     term.thread_block()?;
+    let [mut watcher, command] = [watcher, command].map(|it| Processes::of(it.id().cast_signed()));
     let relay = move || {
-        while term
-            .wait()
-            .and_then(|_| nix::sys::signal::kill(watcher, NOTICE))
-            .is_ok()
-        {}
+        while term.wait().is_ok() {
+            match watcher.are_running() {
+                true => watcher.signal(NOTICE),
+                false => command.signal(Signal::SIGTERM),
+            }
+        }
     };
     std::thread::Builder::new().spawn(relay).map(drop)
 }

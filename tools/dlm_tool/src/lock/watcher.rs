@@ -26,7 +26,6 @@ use nix::poll::PollFlags;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::SigmaskHow;
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
 
 use super::TEMPORARY;
 use super::parse_seconds;
@@ -83,7 +82,7 @@ impl Watcher {
         {
             say(format!("cannot watch quorum: {error}"));
         }
-        if let Err(error) = relay::start(Pid::from_raw(self.0.id().cast_signed())) {
+        if let Err(error) = relay::start(&self.0, command) {
             say(format!("cannot forward SIGTERM: {error}"));
         }
     }
@@ -140,6 +139,8 @@ impl Watched {
         let mut relay = Relay::new();
         while self.tick() {
             if relay.as_mut().is_ok_and(Relay::is_due) {
+                // A shell would exit and leave its children running.
+                self.processes.add_descendants();
                 self.processes.signal(Signal::SIGTERM);
             }
             match lockspace.check() {

@@ -323,14 +323,13 @@ impl Core {
     fn evict(&mut self, now: Instant, reason: String, out: &mut Output) {
         let is_disposable = !self.config.has_fencing && self.groups.are_stateless();
         let is_idle = self.groups.is_empty();
-        let has_sent_all = self.state().order().is_none_or(|it| it.waiting() == 0);
         if !matches!(self.state().standing(), Standing::Going { .. }) {
             self.lease.iter_mut().for_each(OwnLease::forfeit);
         }
         match self.state().standing() {
             Standing::Going { .. } => self.membership.finish_leave(out),
             Standing::Leaving if is_idle || is_disposable => self.membership.finish_leave(out),
-            Standing::Member if is_idle && has_sent_all || is_disposable => {
+            Standing::Member if is_idle || is_disposable => {
                 let dropped = take(&mut self.groups).names();
                 self.restart(now, reason, dropped, out);
             }

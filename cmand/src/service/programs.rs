@@ -72,6 +72,10 @@ impl Programs {
     /// Returns `true` if the effect concerns nobody else.
     pub(super) fn consume(&mut self, core: &Commands, effect: &Effect) -> bool {
         let is_consumed = self.tokens.consume(effect);
+        if let Effect::Expelled { .. } = effect {
+            // As after an exit, programs then know that their locks are lost for good.
+            self.socket = None;
+        }
         self.fifo.set(self.tokens.is_quorate());
         self.flush(core);
         is_consumed

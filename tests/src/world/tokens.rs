@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use cmand_core::Effect;
+use cmand_core::tokens::Denial;
 
 use super::{Event, World, trace};
 use crate::truth::{Violation, broken};
@@ -42,7 +43,11 @@ impl World {
         };
         let is_consumed = cmand.tokens.consume(effect);
         for (highest, answer) in cmand.tokens.take_answers() {
-            let Ok(token) = answer else { continue };
+            let token = match answer {
+                Ok(token) => token,
+                Err(Denial::Inquorate) => continue,
+                Err(denial) => return broken(format!("node {node} denies a token: {denial}")),
+            };
             if token <= highest || !self.tokens.insert(token) {
                 return broken(format!("node {node} issues token {token} after {highest}"));
             }

@@ -229,6 +229,11 @@ impl State {
         self.protocol_of(peers, self.members(), 1)
     }
 
+    /// Whether some member is known to lack this protocol.
+    pub(crate) fn lacks_protocol(&self, peers: Peers, protocol: u16) -> bool {
+        self.protocol_of(peers, self.members(), protocol) < protocol
+    }
+
     /// The lowest protocol of these nodes. One without a heartbeat counts as `unknown`.
     pub(super) fn protocol_of(
         &self,

@@ -113,9 +113,13 @@ impl Core {
     /// # Errors
     /// [`Denial`]; nothing changed.
     pub fn claim(&mut self, now: Instant, claim: Claim, fx: &mut dyn Sink) -> Result<(), Denial> {
-        if self.state().protocol(self.peers(now)) < tokens::PROTOCOL {
+        let (state, peers) = (self.state(), self.peers(now));
+        if state.lacks_protocol(peers, tokens::PROTOCOL) {
             return Err(Denial::OlderMember);
         }
+        // The protocol of a member that has just joined or restarted is unknown.
+        let is_known = state.protocol(peers) >= tokens::PROTOCOL;
+        let claim = if is_known { claim } else { claim.postponed() };
         let sent = self.tell(now, &claim.encode(), fx);
         sent.map_err(|_| Denial::Inquorate)
     }

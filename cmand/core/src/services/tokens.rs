@@ -29,7 +29,7 @@ const PREFIX: &[u8] = b"token:";
 pub enum Denial {
     /// This node is not a quorate member.
     Inquorate,
-    /// Some member is not known to support tokens.
+    /// Some member does not support tokens.
     OlderMember,
     /// The count or the view number does not fit a token.
     Exhausted,
@@ -54,6 +54,11 @@ pub struct Claim {
 }
 
 impl Claim {
+    /// Reserves nothing. When it is delivered, its sender claims again.
+    pub(crate) fn postponed(self) -> Self {
+        Self { count: 0, ..self }
+    }
+
     pub(crate) fn encode(self) -> Vec<u8> {
         [PREFIX, &[self.count], &self.serial.to_le_bytes()].concat()
     }
@@ -177,6 +182,9 @@ impl<C> Tokens<C> {
     fn deliver(&mut self, from: NodeId, claim: Claim) {
         let counts = self.claimed + 1..;
         self.claimed += u64::from(claim.count);
+        if (from, claim) == (self.me, self.claim.postponed()) {
+            self.queued.append(&mut self.claimants);
+        }
         if (from, claim) != (self.me, self.claim) {
             return;
         }
@@ -247,6 +255,13 @@ mod tests {
         assert_eq!(deliver(&mut tokens, 1, old), []);
         tokens.handle_unsent(new, Denial::OlderMember);
         assert_eq!(tokens.take_answers(), [('a', Err(Denial::OlderMember))]);
+    }
+
+    #[test]
+    fn a_postponed_claim_is_repeated() {
+        let (mut tokens, claim) = claiming(7);
+        assert_eq!(deliver(&mut tokens, 1, claim.postponed()), []);
+        assert!(tokens.next_claim().is_some());
     }
 
     #[test]

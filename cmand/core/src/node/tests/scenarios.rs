@@ -188,6 +188,9 @@ fn who_was_left_behind_is_expelled_if_it_held_groups_and_joins_again_if_not() {
         cluster.run_until(2000, Cluster::is_whole).unwrap();
         let incarnation = cluster.core(3).status(cluster.now).incarnation;
         cluster.isolate(3);
+        // An undelivered broadcast, which any user can cause, holds nothing.
+        let told = cluster.with(NodeId(3), |core, now, fx| core.tell(now, b"claim", fx));
+        told.unwrap();
         cluster.run(3000);
         assert!(!cluster.core(3).is_quorate(cluster.now));
         assert!(cluster.core(1).is_quorate(cluster.now));

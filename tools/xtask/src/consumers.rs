@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Builds the library as its users do: into the Python wheel, and into a crate that names a git URL.
+//! Builds the library as its users do: as a Python wheel, and for a crate that names a git URL.
 
 use std::fs;
 use std::path::PathBuf;

@@ -96,11 +96,7 @@ impl Leadership {
     }
 
     fn resign(&self, py: Python<'_>) -> Result<()> {
-        Ok(py.detach(|| {
-            self.term
-                .take()
-                .map_or(Ok(()), conclave::Leadership::resign)
-        })?)
+        Ok(py.detach(|| self.term.take().map_or(Ok(()), |term| term.check()))?)
     }
 
     fn __enter__(this: Bound<'_, Self>) -> Result<Bound<'_, Self>> {

@@ -55,10 +55,12 @@ impl Lockspace {
     ) -> Result<Guard> {
         let how = Options::new(conclave::Mode::ALL[mode as usize]);
         let how = if blocking { how } else { how.no_queue() };
-        let mut request = match name {
+        let request = match name {
             Name::Text(name) => self.0.request(name, how)?,
             Name::Bytes(name) => self.0.request(name, how)?,
         };
+        // Python may drop the request or its guard while it holds the interpreter lock.
+        let mut request = request.never_blocking();
         let guard = RESUMED.run(py, timeout, |it| request.wait(it))?;
         Ok(Guard(Slot::new(guard)))
     }
@@ -87,8 +89,9 @@ impl Guard {
         })
     }
 
+    // `unlock` could wait for a recovery without handling signals. A drop does not wait.
     fn release(&self, py: Python<'_>) -> Result<()> {
-        Ok(py.detach(|| self.0.take().map_or(Ok(()), conclave::Guard::unlock))?)
+        Ok(py.detach(|| self.0.take().map_or(Ok(()), |guard| guard.check()))?)
     }
 
     fn __enter__(this: Bound<'_, Self>) -> Result<Bound<'_, Self>> {

@@ -64,6 +64,7 @@ class Node(unittest.TestCase):
             leader = election.wait_changed(None)
             self.assertEqual((leader.id, leader.token), ("first", term.token))
             self.assertRaises(conclave.Timeout, election.campaign, "second", 0.2)
+        self.assertIsNone(election.wait_changed(leader, 30))
         self.assertIsNone(election.leader())
 
     def test_an_exception_breaks_the_barrier(self):

@@ -127,7 +127,7 @@ impl Recovery {
             index = index.wrapping_add(1);
             sweep = Sweep::default();
         }
-        let payload = block.finish(end);
+        let payload = block.finish(end, !self.is_batched(from));
         self.reply(from, rcom, RcomKind::NamesReply, 0, &payload, fx)
     }
 }

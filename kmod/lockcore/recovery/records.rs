@@ -123,16 +123,20 @@ impl Recovery {
     ) -> u64 {
         let id = self.next_id;
         self.next_id = id.wrapping_add(1);
-        let theirs = self.known(to).map_or(0, |known| known.poll.extensions);
-        let is_batched = theirs & self.extensions & BATCHES != 0;
         let record = Record {
             id,
             result: 0,
             payload,
             lvb,
         };
-        self.post(self.heading(to, kind, 0, is_batched), &record, fx);
+        self.post(self.heading(to, kind, 0, self.is_batched(to)), &record, fx);
         id
+    }
+
+    /// Whether this node and a member have both announced batches.
+    pub(super) fn is_batched(&self, with: NodeId) -> bool {
+        let theirs = self.known(with).map_or(0, |known| known.poll.extensions);
+        theirs & self.extensions & BATCHES != 0
     }
 
     /// Sends all batches that are begun. Called at the end of each step and of each packet.

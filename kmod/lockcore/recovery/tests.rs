@@ -395,6 +395,8 @@ fn batches_go_only_to_members_that_announce_them() {
         let has = |wanted| sent().any(|(kind, _)| *kind == wanted);
         assert_eq!(has(RcomKind::Batch), !is_second_old);
         assert_eq!(has(RcomKind::Lock), is_second_old);
+        let is_padded = sent().any(|(kind, len)| *kind == RcomKind::NamesReply && *len > 100);
+        assert_eq!(is_padded, is_second_old);
         let each = sent().map(|(_, len)| len).sum::<usize>() / MANY;
         assert!(bytes.contains(&each), "{each} bytes for a resource");
     }

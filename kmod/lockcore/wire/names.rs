@@ -10,7 +10,7 @@ use super::INNER_MAX;
 use crate::lockcore::name::{ResourceName, NAME_MAX};
 use crate::platform::{KVec, Result, GFP};
 
-/// Bytes of a block; packets with one are always of maximum size.
+/// The most bytes of a block. In-tree nodes pad every block to this size.
 pub const BLOCK_LEN: usize = INNER_MAX - RCOM_LEN;
 
 /// End of the block.
@@ -52,15 +52,16 @@ impl Writer {
         true
     }
 
-    /// The whole block, zeroes behind its end.
-    pub fn finish(mut self, end: End) -> KVec<u8> {
+    /// The whole block. With `is_padded`, zeroes fill it to [`BLOCK_LEN`].
+    pub fn finish(mut self, end: End, is_padded: bool) -> KVec<u8> {
         let end = match end {
             End::More => MORE,
             End::All => ALL,
         };
         self.append(&end.to_be_bytes());
-        while self.block.push_within_capacity(0).is_ok() && self.block.len() < BLOCK_LEN {}
-        self.block.truncate(BLOCK_LEN);
+        if is_padded {
+            while self.block.len() < BLOCK_LEN && self.block.push_within_capacity(0).is_ok() {}
+        }
         self.block
     }
 
@@ -139,7 +140,7 @@ mod tests {
                 count += 1;
             }
             assert_eq!(count, (BLOCK_LEN - 2) / 26);
-            let block = writer.finish(end);
+            let block = writer.finish(end, true);
             assert_eq!(block.len(), BLOCK_LEN);
             let mut reader = Reader::new(&block);
             for n in 0..count {

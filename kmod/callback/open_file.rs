@@ -47,20 +47,19 @@ pub(crate) struct OpenFile {
     /// file must not: the last of them may go while messages wait behind it.
     #[pin]
     changed: SpinLock<Option<Arc<PollCondVar>>>,
-    /// Ids of the locks of this file.
     #[pin]
-    owned: Mutex<RBTree<u32, ()>>,
+    owned: Mutex<Owned>,
+}
+
+struct Owned {
+    /// Ids of the locks of this file.
+    ids: RBTree<u32, ()>,
+    /// The memory of a forgotten lock, kept for the next one.
+    spare: Option<Note>,
 }
 
 /// Memory to note one more lock of a file.
 pub(crate) struct Note(RBTreeNodeReservation<u32, ()>);
-
-impl Note {
-    /// Before the lock is asked for.
-    pub(crate) fn new() -> Result<Self> {
-        Ok(Self(RBTreeNodeReservation::new(GFP_KERNEL)?))
-    }
-}
 
 impl OpenFile {
     /// A file without locks. `changed` is notified when something can be read, and when the
@@ -73,7 +72,7 @@ impl OpenFile {
                 congested: Atomic::new(0),
                 results <- ResultQueue::new(),
                 changed <- new_spinlock!(Some(changed), "dlm_file"),
-                owned <- new_mutex!(RBTree::new(), "dlm_owned"),
+                owned <- new_mutex!(Owned { ids: RBTree::new(), spare: None }, "dlm_owned"),
             }),
             GFP_KERNEL,
         )
@@ -129,23 +128,31 @@ impl OpenFile {
         self.wake();
     }
 
+    /// Call before a lock is requested, without its shard's mutex.
+    pub(crate) fn new_note(&self) -> Result<Note> {
+        let spare = self.owned.lock().spare.take();
+        spare.map_or_else(|| RBTreeNodeReservation::new(GFP_KERNEL).map(Note), Ok)
+    }
+
     /// Notes a lock of this file; under the mutex of the lock's shard.
     pub(crate) fn note(&self, lkid: u32, memory: Note) {
         // A replaced or unused node is dropped after the lock is released.
-        let old = self.owned.lock().insert(memory.0.into_node(lkid, ()));
+        let old = self.owned.lock().ids.insert(memory.0.into_node(lkid, ()));
         drop(old);
     }
 
     /// Forgets a lock that is gone; under the mutex of the lock's shard.
     pub(crate) fn forget(&self, lkid: u32) {
-        let node = self.owned.lock().remove_node(&lkid);
-        drop(node);
+        let mut owned = self.owned.lock();
+        if let Some(node) = owned.ids.remove_node(&lkid) {
+            owned.spare = Some(Note(node.into_reservation()));
+        }
     }
 
     /// The lock of this file with the lowest id that is not below `lkid`.
     pub(crate) fn owned_from(&self, lkid: u32) -> Option<u32> {
         let owned = self.owned.lock();
-        let cursor = owned.cursor_lower_bound(&lkid)?;
+        let cursor = owned.ids.cursor_lower_bound(&lkid)?;
         Some(*cursor.current().0)
     }
 }

@@ -340,7 +340,7 @@ impl Lockspace {
     ) -> Result<(u32, bool)> {
         let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
         let owner = ProgramOwner::new(file.clone(), params)?;
-        let mut note = Some(Note::new()?);
+        let mut note = Some(file.new_note()?);
         self.run_user(self.shard_of(name.hash()), file, is_direct, |shard, fx| {
             let args = user_request(&owner, params);
             let asked = Asked::lock(name.as_bytes(), args.mode, args.flags);
@@ -356,7 +356,7 @@ impl Lockspace {
     pub(crate) fn adopt(&self, file: &Arc<OpenFile>, params: &LockParams<'_>) -> Result<u32> {
         let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
         let owner = ProgramOwner::new(file.clone(), params)?;
-        let mut note = Some(Note::new()?);
+        let mut note = Some(file.new_note()?);
         self.run(self.shard_of(name.hash()), Wait::Killable, |shard, _fx| {
             let id = shard.adopt(name, user_request(&owner, params))?;
             owner.set_adopted(params.mode.into());

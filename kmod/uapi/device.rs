@@ -293,6 +293,7 @@ fn version_at(buf: &[u8]) -> Option<[u32; 3]> {
 }
 
 /// Decodes one write to a device.
+#[inline(always)]
 pub fn decode_request(buf: &[u8]) -> Result<Request<'_>, RequestError> {
     if buf.len() < REQUEST32_LEN || buf.len() > REQUEST_MAX {
         return Err(RequestError::Length);
@@ -312,6 +313,7 @@ pub fn decode_request(buf: &[u8]) -> Result<Request<'_>, RequestError> {
     Ok(Request { layout, command })
 }
 
+#[inline(always)]
 fn decode_command(cmd: u8, layout: Layout, buf: &[u8]) -> Result<Command<'_>, RequestError> {
     let lock = || {
         match layout {

@@ -14,6 +14,7 @@
 #include <linux/net.h>
 #include <linux/netlink.h>
 #include <linux/notifier.h>
+#include <linux/preempt.h>
 #include <linux/random.h>
 #include <linux/sched.h>
 #include <linux/sched/mm.h>
@@ -93,6 +94,13 @@ static inline void own_memalloc_noreclaim_restore(unsigned int flags)
 static inline void own_cond_resched(void)
 {
 	cond_resched();
+}
+
+/* preempt_check_resched() is not available to modules. */
+static inline void own_preemption_point(void)
+{
+	preempt_disable();
+	preempt_enable();
 }
 
 static inline u64 own_boottime_ms(void)

@@ -30,6 +30,14 @@ pub(crate) fn sleep_ms(ms: u32) {
     unsafe { bindings::msleep(ms) };
 }
 
+/// Carries out a pending preemption, as the release of a spinlock does. Unlike [`cond_resched`], it
+/// acts on preemptible kernels only.
+#[inline]
+pub(crate) fn preemption_point() {
+    // SAFETY: may be called in any context.
+    unsafe { own::own_preemption_point() };
+}
+
 /// Lets other tasks run if they should.
 pub(crate) fn cond_resched() {
     // SAFETY: callers may sleep.

@@ -351,6 +351,9 @@ impl QuickVisit<'_> {
         }
         if is_asleep {
             ls.queue_work(index);
+            // queue_work() wakes the worker with interrupts off, and so does not switch to it. If
+            // it runs now, the caller finds its completion and needs no sleep and no wake-up.
+            time::preemption_point();
         }
         cell.settle(cell.turn.leave());
         Some(())

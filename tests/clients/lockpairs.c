@@ -40,7 +40,8 @@ static void floor_pair(void)
 	static char buffer[120];
 
 	for (int i = 0; i < 2; i++)
-		if (write(null, buffer, sizeof(buffer)) < 0 || read(null, buffer, sizeof(buffer)) < 0)
+		if (write(null, buffer, sizeof(buffer)) < 0 ||
+		    read(null, buffer, sizeof(buffer)) < 0)
 			err(1, "/dev/null");
 }
 

@@ -24,8 +24,12 @@ pub const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a caller waits for a background query before it takes the previous result.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// The age at which the result of a background query is discarded.
+/// How long the result of a background query is shown after the next one was due.
 const EXPIRY: Duration = Duration::from_secs(8);
+
+/// A wait report costs all nodes processor time for each of its lines, so a long one is reused.
+const REUSE_PER_LINE: Duration = Duration::from_millis(50);
+const REUSE_LINES_MAX: usize = 100;
 
 /// The cluster-wide wait report as a tree.
 pub type Waits = Result<Vec<blockers::Line>, Unavailable>;
@@ -88,7 +92,9 @@ impl Monitor {
         let snapshot = Snapshot::take(&self.socket, self.timeout);
         // Looking up an unknown netlink family would make the kernel run modprobe each time.
         let module = match &snapshot.dlm_controld {
-            Ok(it) if it.status.kernel == "netlink" => self.module.get(Module::read).cloned(),
+            Ok(it) if it.status.kernel == "netlink" => {
+                self.module.get(|_| Duration::ZERO, Module::read).cloned()
+            }
             Ok(_) | Err(_) => None,
         };
         Observation {
@@ -101,7 +107,10 @@ impl Monitor {
     /// `redact` withholds paths and process names even if this user may see them.
     pub fn waits(&mut self, redact: bool) -> Option<&Waits> {
         let session = Session::new(Daemon::DlmControld, &self.socket, blockers::TIMEOUT);
-        self.waits.get(move || {
+        let reuse = |waits: &Waits| {
+            REUSE_PER_LINE * waits.as_ref().map_or(0, Vec::len).min(REUSE_LINES_MAX) as u32
+        };
+        self.waits.get(reuse, move || {
             let Reply::Blockers(mut report) = session.call(&Request::Blockers)? else {
                 return Err(session.error(Cause::Failed, "sent the wrong reply"));
             };
@@ -126,9 +135,15 @@ impl<T: Send + 'static> Background<T> {
         last: None,
     };
 
-    fn get(&mut self, query: impl FnOnce() -> T + Send + 'static) -> Option<&T> {
+    /// `reuse` says how long a result makes another query unnecessary.
+    fn get(
+        &mut self,
+        reuse: fn(&T) -> Duration,
+        query: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<&T> {
         self.collect(Duration::ZERO);
-        if self.running.is_none() {
+        let is_due = |(at, result): &(Instant, T)| at.elapsed() >= reuse(result);
+        if self.running.is_none() && self.last.as_ref().is_none_or(is_due) {
             let (sender, receiver) = mpsc::sync_channel(1);
             self.running = Some(receiver);
             std::thread::spawn(move || {
@@ -138,7 +153,7 @@ impl<T: Send + 'static> Background<T> {
             self.collect(PATIENCE);
         }
         let (at, result) = self.last.as_ref()?;
-        (at.elapsed() < EXPIRY).then_some(result)
+        (at.elapsed() < reuse(result) + EXPIRY).then_some(result)
     }
 
     fn collect(&mut self, patience: Duration) {
@@ -146,5 +161,21 @@ impl<T: Send + 'static> Background<T> {
             None | Some(Err(mpsc::RecvTimeoutError::Timeout)) => {}
             Some(result) => (self.running, self.last) = (None, result.ok()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_is_reused_only_for_its_time() {
+        let mut background = Background::IDLE;
+        background.last = Some((Instant::now(), 1));
+        assert_eq!(background.get(|_| Duration::from_hours(1), || 2), Some(&1));
+        assert!(background.running.is_none());
+        background.get(|_| Duration::ZERO, || 3);
+        background.collect(Duration::from_mins(1));
+        assert_eq!(background.last.unwrap().1, 3);
     }
 }

@@ -174,6 +174,7 @@ impl Test {
         ensure!(number(&first, "token").await? < number(&second, "token").await?);
         exits(&first, 0).await?;
         exits(&second, 0).await?;
+        exits(&self.spawn(3, "async_handover apps e")?, 0).await?;
         self.start(
             1,
             "env CONCLAVE_RUNTIME_DIR=/none lock apps e",

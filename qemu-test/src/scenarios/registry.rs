@@ -199,7 +199,8 @@ registry! {
     Full file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, &["tools/xtask/src/released"];
     Full lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
     Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"],
-        &["docs/programming.md", "tools/dlm_tool/src/lock", "tools/packaging/etc/dlm-lockspace"],
+        &["docs/programming.md", "tools/dlm_tool/src/lock"],
+        &["tools/packaging/etc/dlm-lockspace@.service"],
         &["tools/cman_tool/src/hooks", "tools/cman_tool/systemd"];
     Full stable_kernel::LINUX_6_1 guards IN_TREE;
     Full stable_kernel::LINUX_6_12 guards IN_TREE;

@@ -32,6 +32,8 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::rate("lock rate, unobserved", "pairs/s").without_peer(),
     Figure::rate("lock rate, scraped, ten pages", "pairs/s").without_peer(),
     limited("exporter, resident", "MB", 15.0),
+    Figure::rate("two CPUs, unobserved", "pairs/s").without_peer(),
+    Figure::rate("two CPUs, scraped, ten pages", "pairs/s").without_peer(),
 ];
 
 pub(super) const MEMORY_MIB: u32 = 768;
@@ -55,7 +57,7 @@ const fn limited(name: &'static str, unit: &'static str, limit: f64) -> Figure {
         .without_peer()
 }
 
-pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
+pub(super) async fn measure(sample: &mut StackSample<'_>, cpus: u32) -> Result<()> {
     // Taking a million locks can keep a node's only processor busy.
     let stack = Stack::new(&sample.cluster, |_| Module::Ours).with_cluster("detection_ms = 5000");
     stack.start().await?;
@@ -71,21 +73,33 @@ pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
         benches.push(bench);
     }
     take(&benches[0], "wait", WAITERS).await?;
-    let values = tokio::select! {
-        ended = take(&benches[1], "wait", WAITERS) => bail!("the waits ended: {ended:?}"),
-        values = observe(sample, &stack, &benches) => values?,
+    let measured = async {
+        let all_wait = || async { report_ms(stack.node(3)).await.map(|_| true) };
+        stack.wait("the waiters", STEP_LIMIT, all_wait).await?;
+        anyhow::Ok(match cpus {
+            1 => (
+                &FIGURES[..6],
+                observe(sample, &stack, &benches).await?.to_vec(),
+            ),
+            _ => (
+                &FIGURES[6..],
+                rates(sample, &benches[0], stack.node(3)).await?.to_vec(),
+            ),
+        })
     };
-    FIGURES
+    let (figures, values) = tokio::select! {
+        ended = take(&benches[1], "wait", WAITERS) => bail!("the waits ended: {ended:?}"),
+        measured = measured => measured?,
+    };
+    figures
         .iter()
         .zip(values)
         .try_for_each(|(figure, value)| sample.add(figure.name, value))
 }
 
-/// The values of [`FIGURES`].
+/// The values of the [`FIGURES`] for one processor.
 async fn observe(sample: &StackSample<'_>, stack: &Stack, benches: &[Bench]) -> Result<[f64; 6]> {
     let asker = stack.node(3);
-    let all_wait = || async { report_ms(asker).await.map(|_| true) };
-    stack.wait("the waiters", STEP_LIMIT, all_wait).await?;
     let mut medians = Vec::new();
     for more in sample.size.pick([100_000_u64, 900_000], [300, 2700]) {
         for bench in benches {

@@ -167,7 +167,7 @@ pub const ALL: &[Suite] = &[
         name: "observe",
         about: "the cost of dlm_tool blockers and of the exporter",
         figures: observe::FIGURES,
-        parts: &[Part::Observe],
+        parts: &[Part::Observe(1), Part::Observe(2)],
     },
     Suite {
         name: "failover",
@@ -261,7 +261,8 @@ enum Part {
     Plock(plock::Case),
     Gfs2,
     Etcd,
-    Observe,
+    /// With this many processors in each node.
+    Observe(u32),
     Failover(Timeout),
     Pacemaker(Timeout),
     Watchdog(watchdog::Case),
@@ -300,7 +301,7 @@ impl Part {
             Part::Messages => "messages".to_owned(),
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
-            Part::Observe => "100 waiters".to_owned(),
+            Part::Observe(cpus) => format!("100 waiters, {cpus} CPU"),
             Part::Etcd => "three nodes".to_owned(),
             Part::Gfs2 => "files".to_owned(),
             Part::TwoNodes(victim) => format!("n{victim} of two"),
@@ -329,7 +330,7 @@ impl Part {
                     ..counting_spec()
                 });
             }
-            Part::Observe => (3, observe::MEMORY_MIB),
+            Part::Observe(_) => (3, observe::MEMORY_MIB),
             Part::Messages => (3, remote::MEMORY_MIB),
             Part::Directory => (2, memory::MEMORY_MIB),
             Part::Memory(_) => (1, memory::MEMORY_MIB),
@@ -346,7 +347,7 @@ impl Part {
         let kind = size.kind();
         // One processor for each node, unless two are what is measured: a host with fewer
         // processors than its nodes stops them in the middle of a lock that others spin on.
-        let cpus = if matches!(self, Part::TwoProcessors) {
+        let cpus = if matches!(self, Part::TwoProcessors | Part::Observe(2)) {
             2
         } else {
             1
@@ -386,7 +387,7 @@ impl Part {
             Part::Plock(case) => Some(case.measure(sample).await),
             Part::Watchdog(case) => Some(watchdog::measure(assets, sample, case).await),
             Part::TwoNodes(victim) => Some(two_nodes::measure(sample, victim).await),
-            Part::Observe => Some(observe::measure(sample).await),
+            Part::Observe(cpus) => Some(observe::measure(sample, cpus).await),
             Part::Etcd => Some(programs::cluster::measure(sample).await),
             Part::Gfs2 => Some(gfs2::measure(sample).await),
             Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
@@ -416,7 +417,7 @@ impl Part {
             Part::Plock(_)
             | Part::Gfs2
             | Part::Etcd
-            | Part::Observe
+            | Part::Observe(_)
             | Part::TwoNodes(_)
             | Part::Failover(_)
             | Part::Pacemaker(_)
@@ -472,7 +473,10 @@ pub async fn run(host: &Host, suite: &Suite, options: Options) -> Result<(Condit
             for module in order(number) {
                 if matches!(
                     (part, module),
-                    (Part::Hold | Part::Witness | Part::Observe, Module::InTree)
+                    (
+                        Part::Hold | Part::Witness | Part::Observe(_),
+                        Module::InTree
+                    )
                 ) {
                     continue;
                 }

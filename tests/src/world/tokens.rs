@@ -18,7 +18,7 @@ impl World {
     /// Makes some requests, each of which carries the highest token so far.
     pub(super) fn request_tokens(&mut self, node: u32) -> Result<(), Violation> {
         let highest = self.tokens.last().copied().unwrap_or(0);
-        let count = self.random.below(3);
+        let count = self.random.below(8).saturating_sub(5);
         let Some(cmand) = &mut self.machine(node).cmand else {
             return Ok(());
         };

@@ -215,7 +215,7 @@ fn deadlocks_are_broken() {
 
 #[test]
 fn tokens_grow() {
-    let tokens = (TOKEN_SEEDS + 1..TOKEN_SEEDS + 5).map(|seed| match run(seed, None, false) {
+    let tokens = (TOKEN_SEEDS + 9..TOKEN_SEEDS + 13).map(|seed| match run(seed, None, false) {
         Ok(summary) => summary.tokens,
         Err((violation, _)) => panic!("seed {seed}: {violation}"),
     });

@@ -13,7 +13,6 @@ use std::io::Write;
 use std::mem::ManuallyDrop;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
-use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::time::Duration;
 use std::time::Instant;
@@ -124,11 +123,33 @@ fn fail(status: u8, message: impl std::fmt::Display) -> u8 {
     status
 }
 
+fn unsupervised(error: std::io::Error) -> u8 {
+    fail(OS_ERROR, format!("cannot supervise the command: {error}"))
+}
+
+/// Returns only if the command cannot be run.
+fn exec(mut command: Command) -> u8 {
+    let error = command.exec();
+    let program = command.get_program().display();
+    fail(UNAVAILABLE, format!("cannot run {program}: {error}"))
+}
+
+fn with_token(mut command: Command, token: Option<Token>) -> Command {
+    // An outer `dlm_tool lock` may have set the variable for another lock.
+    command.env_remove(TOKEN_VARIABLE);
+    command.envs(token.map(|token| (TOKEN_VARIABLE, token.to_string())));
+    command
+}
+
 impl Lock {
     /// Returns the exit status.
     pub(crate) fn run(&self) -> u8 {
-        if watcher::is_this_process() {
+        let name = std::env::args_os().next().unwrap_or_default();
+        if name == watcher::NAME {
             return watcher::run(&self.lockspace, &self.policy);
+        } else if name == watcher::STARTER {
+            let mut command = self.command();
+            return watcher::register(&mut command).map_or_else(unsupervised, |()| exec(command));
         }
         let start = Instant::now();
         match self.acquire(start) {
@@ -137,9 +158,7 @@ impl Lock {
                 self.report(&format!("getting the lock took {seconds:.6} seconds"));
                 // Never unlocked: the lock ends with the last process that has its file open.
                 let status = self.execute(&ManuallyDrop::new(guard), token);
-                status.unwrap_or_else(|error| {
-                    fail(OS_ERROR, format!("cannot supervise the command: {error}"))
-                })
+                status.unwrap_or_else(unsupervised)
             }
             Err(error) => self.explain(&error),
         }
@@ -208,7 +227,7 @@ impl Lock {
         }
     }
 
-    fn command(&self, token: Option<Token>) -> Command {
+    fn command(&self) -> Command {
         let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
         let words = match &self.script {
             Some(script) => &vec![
@@ -219,34 +238,20 @@ impl Lock {
             None => &self.command,
         };
         let mut command = Command::new(&words[0]);
-        // An outer `dlm_tool lock` may have set the variable for another lock.
-        command.args(&words[1..]).env_remove(TOKEN_VARIABLE);
-        command.envs(token.map(|token| (TOKEN_VARIABLE, token.to_string())));
+        command.args(&words[1..]);
         command
     }
 
     fn execute(&self, guard: &Guard, token: Option<Token>) -> std::io::Result<u8> {
-        let mut command = self.command(token);
-        let program = command.get_program().display().to_string();
-        let not_run = |error| fail(UNAVAILABLE, format!("cannot run {program}: {error}"));
-        self.report(&format!("executing {program}"));
+        let command = self.command();
+        self.report(&format!("executing {}", command.get_program().display()));
         if !self.close {
             nix::fcntl::fcntl(guard, FcntlArg::F_DUPFD(INHERITED_FD_MIN))?;
         }
         if self.no_fork {
-            return Ok(not_run(command.exec()));
+            return Ok(exec(with_token(command, token)));
         }
-        let mut watcher = Watcher::start(guard)?;
-        let status = match command.spawn() {
-            Ok(mut child) => {
-                watcher.watch(&child);
-                let status = child.wait()?;
-                let code = status.code().or(status.signal().map(|signal| 128 + signal));
-                code.map_or(OS_ERROR, |code| code as u8)
-            }
-            Err(error) => not_run(error),
-        };
-        Ok(if watcher.finish()? { TEMPORARY } else { status })
+        Watcher::start(guard)?.run_command(token, &self.policy)
     }
 }
 

@@ -42,14 +42,21 @@ seq -f 'lock many%g EX' 20 | prlimit --nofile=16 /opt/conclave/examples/console 
 
 # The lock outlives a killed wrapper, even if the command has not inherited it.
 for option in -x -o; do
-    dlm_tool lock "$option" apps a -c 'echo >ready; read line <go' &
-    read -r _ <ready
-    kill -KILL $!
-    exits 137 wait $!
+    # With real-time priority, the command can kill the wrapper before that runs again.
+    exits 137 chrt -f 1 taskset 1 dlm_tool lock "$option" apps a -c 'kill -KILL $PPID; read l <go'
     exits 1 lock -w 0.5 apps a true
     echo >go
     lock apps a true
 done
+
+# A command does not outlive its watcher. Nor do the children that it starts while it is ended.
+exits 75 lock apps a -c 'watcher=$(pgrep -P $PPID -f ^dlm_tool-watcher)
+    for n in $(seq 100); do sleep 999 >&- 2>&- & test $n != 10 || kill -KILL $watcher; done; wait'
+lock -w 20 apps a true
+
+# It inherits nothing of the pipe to the watcher.
+test "$(lock -o apps a ls /proc/self/fd)" = "$(ls /proc/self/fd)"
+exits 1 lock apps a printenv CONCLAVE_WATCHER_FD
 
 # A background process keeps the lock, except with -o.
 lock apps a -c 'cat go &'

@@ -8,6 +8,9 @@ use std::fs;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
+/// Ends the search for descendants if one that cannot be stopped keeps forking.
+const SEARCH_LIMIT: usize = 16;
+
 #[derive(Debug, Clone, Copy)]
 struct Process {
     pid: i32,
@@ -54,6 +57,26 @@ impl Processes {
         for process in &self.0 {
             // It may have exited, or belong to another user.
             let _ = nix::sys::signal::kill(Pid::from_raw(process.pid), signal);
+        }
+    }
+
+    /// Adds the descendants, and signals all.
+    ///
+    /// They are stopped meanwhile. Otherwise one could fork after the search and die of the signal,
+    /// and its child would no longer be a descendant.
+    pub(super) fn signal_tree(&mut self, signal: Signal) {
+        for _ in 0..SEARCH_LIMIT {
+            let known = self.0.len();
+            self.signal(Signal::SIGSTOP);
+            self.add_descendants();
+            if self.0.len() == known {
+                break;
+            }
+        }
+        self.signal(signal);
+        if !matches!(signal, Signal::SIGSTOP | Signal::SIGTSTP) {
+            // Children first, so that no parent finds its child stopped.
+            Self(self.0.iter().rev().copied().collect()).signal(Signal::SIGCONT);
         }
     }
 

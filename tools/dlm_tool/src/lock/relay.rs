@@ -22,16 +22,13 @@ const NOTICE: Signal = Signal::SIGVTALRM;
 const WINDOW: Duration = Duration::from_millis(500);
 
 /// Starts the wrapper's side. Call it after starting the command, which would inherit the mask.
-pub(super) fn start(watcher: &Child, command: &Child) -> std::io::Result<()> {
+pub(super) fn start(watcher: &Child) -> std::io::Result<()> {
     let term = SigSet::from(Signal::SIGTERM);
     term.thread_block()?;
-    let [mut watcher, command] = [watcher, command].map(|it| Processes::of(it.id().cast_signed()));
+    let mut watcher = Processes::of(watcher.id().cast_signed());
     let relay = move || {
-        while term.wait().is_ok() {
-            match watcher.are_running() {
-                true => watcher.signal(NOTICE),
-                false => command.signal(Signal::SIGTERM),
-            }
+        while term.wait().is_ok() && watcher.are_running() {
+            watcher.signal(NOTICE);
         }
     };
     std::thread::Builder::new().spawn(relay).map(drop)

@@ -4,16 +4,20 @@
 //! It is this program with the same arguments under another name. It reads the command's process
 //! id from standard input, and keeps the lock open as standard output. The lock therefore outlives
 //! a killed wrapper even if the command closes its descriptors.
+//!
+//! The command's process begins as a third copy, the starter, which sends that id before it execs.
+//! So the command never runs unwatched, whenever the wrapper is killed.
 
 use std::io;
 use std::io::Read;
-use std::io::Write;
 use std::mem::ManuallyDrop;
 use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::RawFd;
 use std::os::unix::process::CommandExt;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Child;
 use std::process::Command;
-use std::process::Stdio;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -21,20 +25,28 @@ use clap::Args;
 use conclave::Error;
 use conclave::Guard;
 use conclave::Lockspace;
+use conclave::Token;
+use nix::fcntl::FcntlArg;
+use nix::fcntl::FdFlag;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::SigmaskHow;
 use nix::sys::signal::Signal;
 
+use super::OS_ERROR;
 use super::TEMPORARY;
 use super::parse_seconds;
 use super::processes::Processes;
 use super::relay;
 use super::relay::Relay;
 use super::say;
+use super::with_token;
 
-const NAME: &str = "dlm_tool-watcher";
+pub(super) const NAME: &str = "dlm_tool-watcher";
+pub(super) const STARTER: &str = "dlm_tool-starter";
+/// The starter's descriptor of the watcher's input.
+const PIPE_VARIABLE: &str = "CONCLAVE_WATCHER_FD";
 const PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
@@ -59,42 +71,67 @@ fn parse_signal(text: &str) -> Result<Signal, &'static str> {
     signal.or(Err("not a signal, such as TERM or 15"))
 }
 
+fn this_program_as(name: &str) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(name).args(std::env::args_os().skip(1));
+    command
+}
+
 /// The wrapper's end.
-pub(super) struct Watcher(Child);
+pub(super) struct Watcher {
+    process: Child,
+    pipe: io::PipeWriter,
+}
 
 impl Watcher {
     pub(super) fn start(guard: &Guard) -> io::Result<Self> {
-        let mut command = Command::new("/proc/self/exe");
-        command.arg0(NAME).args(std::env::args_os().skip(1));
+        let (input, pipe) = io::pipe()?;
+        let mut command = this_program_as(NAME);
         command
-            .stdin(Stdio::piped())
+            .stdin(input)
             .stdout(guard.as_fd().try_clone_to_owned()?);
         // The watcher inherits this mask, and so survives signals to the process group or unit.
         let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-        let started = command.spawn().map(Self);
+        let started = command.spawn().map(|process| Self { process, pipe });
         mask.thread_set_mask()?;
         started
     }
 
-    pub(super) fn watch(&mut self, command: &Child) {
-        if let Some(input) = &mut self.0.stdin
-            && let Err(error) = input.write_all(&command.id().to_ne_bytes())
-        {
-            say(format!("cannot watch quorum: {error}"));
-        }
-        if let Err(error) = relay::start(&self.0, command) {
+    /// Returns the exit status, once the command and the watcher have exited.
+    pub(super) fn run_command(self, token: Option<Token>, policy: &Policy) -> io::Result<u8> {
+        let Self { mut process, pipe } = self;
+        nix::fcntl::fcntl(&pipe, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        let mut child = with_token(this_program_as(STARTER), token)
+            .env(PIPE_VARIABLE, pipe.as_raw_fd().to_string())
+            .spawn()?;
+        let mut command = Watched {
+            processes: Processes::of(child.id().cast_signed()),
+            has_wrapper: false,
+        };
+        if let Err(error) = relay::start(&process) {
             say(format!("cannot forward SIGTERM: {error}"));
         }
-    }
-
-    /// Waits for the watcher's end, and returns whether it has ended the command.
-    pub(super) fn finish(mut self) -> io::Result<bool> {
-        Ok(self.0.wait()?.code() == Some(TEMPORARY.into()))
+        let exit = std::thread::Builder::new().spawn(move || child.wait().inspect(|_| drop(pipe)));
+        let verdict = process.wait()?;
+        if verdict.code() == Some(TEMPORARY.into()) {
+            return Ok(TEMPORARY);
+        } else if command.processes.are_running() {
+            return Ok(command.end(format!("{NAME} has died ({verdict})"), policy));
+        }
+        let status = exit?.join().expect("waiting does not panic")?;
+        let code = status.code().or(status.signal().map(|signal| 128 + signal));
+        Ok(code.map_or(OS_ERROR, |code| code as u8))
     }
 }
 
-pub(super) fn is_this_process() -> bool {
-    std::env::args_os().next().is_some_and(|name| name == NAME)
+/// Sends the starter's process id to the watcher, and keeps the pipe from the command.
+pub(super) fn register(command: &mut Command) -> io::Result<()> {
+    let pipe = std::env::var(PIPE_VARIABLE).unwrap_or_default();
+    let pipe: RawFd = pipe.parse().map_err(io::Error::other)?;
+    command.env_remove(PIPE_VARIABLE);
+    let pid = std::process::id().to_ne_bytes();
+    std::fs::write(format!("/proc/self/fd/{pipe}"), pid)?;
+    Ok(nix::unistd::close(pipe)?)
 }
 
 /// The watcher's main function. Returns its exit status.
@@ -111,7 +148,7 @@ pub(super) fn run(lockspace: &str, policy: &Policy) -> u8 {
     };
     match lockspace.and_then(|lockspace| command.follow(&lockspace, policy)) {
         Ok(()) => 0,
-        Err(error) => command.end(&error, policy),
+        Err(error) => command.end(error, policy),
     }
 }
 
@@ -140,8 +177,7 @@ impl Watched {
         while self.tick() {
             if relay.as_mut().is_ok_and(Relay::is_due) {
                 // A shell would exit and leave its children running.
-                self.processes.add_descendants();
-                self.processes.signal(Signal::SIGTERM);
+                self.processes.signal_tree(Signal::SIGTERM);
             }
             match lockspace.check() {
                 Ok(()) => (lost_at, is_told) = (None, false),
@@ -159,18 +195,17 @@ impl Watched {
         Ok(())
     }
 
-    fn end(&mut self, error: &Error, policy: &Policy) -> u8 {
-        self.processes.add_descendants();
-        self.processes.signal(policy.signal);
+    fn end(&mut self, reason: impl std::fmt::Display, policy: &Policy) -> u8 {
+        self.processes.signal_tree(policy.signal);
         let start = Instant::now();
         while self.tick() {
             self.processes.add_descendants();
             if !policy.kill_after.is_zero() && start.elapsed() >= policy.kill_after {
-                self.processes.signal(Signal::SIGKILL);
+                self.processes.signal_tree(Signal::SIGKILL);
             }
         }
         // Only now, because a write to a full pipe would block.
-        say(format!("ended the command: {error}"));
+        say(format!("ended the command: {reason}"));
         TEMPORARY
     }
 }

@@ -79,7 +79,9 @@ impl Thread {
         };
         let builder = std::thread::Builder::new().name("programs".to_owned());
         builder.stack_size(STACK_BYTES).spawn(move || {
-            if let Err(error) = server.run() {
+            // All replicas apply the same input, so an abort would stop Pacemaker on every node.
+            let result = log::contain_panic(|| server.run()).context("internal error");
+            if let Err(error) = result.flatten() {
                 tracing::error!("the group services have stopped: {error:#}; restart groupd");
             }
             drop(other_end);

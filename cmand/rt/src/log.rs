@@ -12,6 +12,7 @@
 
 mod limits;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -230,10 +231,26 @@ pub fn abort_on_panic(log: &Log) {
     let log = log.clone();
     std::panic::set_hook(Box::new(move |panic| {
         let what = panic.to_string();
+        if IS_OPTIONAL.get() {
+            return tracing::error!(what, "internal error");
+        }
         tracing::error!(what, "internal error; aborting");
         log.flush();
         std::process::abort();
     }));
+}
+
+thread_local! {
+    static IS_OPTIONAL: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Exempts `work` from [`abort_on_panic`], and returns `None` if it panics. It must share no state
+/// with the rest of the daemon.
+pub fn contain_panic<T>(work: impl FnOnce() -> T) -> Option<T> {
+    let before = IS_OPTIONAL.replace(true);
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+    IS_OPTIONAL.set(before);
+    result.ok()
 }
 
 fn build(level: Level, out: impl std::io::Write + Send + 'static) -> (Log, LogLayer) {
@@ -348,6 +365,33 @@ impl Visit for Fields {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_contained_panic_is_survived() {
+        use std::os::unix::process::ExitStatusExt;
+
+        // The hook is global, so the test runs itself in another process.
+        if std::env::var_os("PANIC_TWICE").is_some() {
+            abort_on_panic(&init(Level::INFO));
+            let result: Option<()> = contain_panic(|| panic!("first"));
+            panic!("second, after {result:?}");
+        }
+        let mut child = std::process::Command::new("sh");
+        child.args([
+            "-c",
+            "ulimit -c 0; PANIC_TWICE=1 exec \"$0\" contained_panic",
+        ]);
+        let output = child
+            .arg(std::env::current_exe().unwrap())
+            .output()
+            .unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.signal(), Some(nix::libc::SIGABRT), "{log}");
+        assert!(
+            log.contains("first") && log.contains("second, after None"),
+            "{log}"
+        );
+    }
 
     #[derive(Clone, Default)]
     struct Sink(Arc<Mutex<Vec<u8>>>);

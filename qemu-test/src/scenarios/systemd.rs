@@ -83,6 +83,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("kill", kill_each(&cluster, &stack)).await?;
     ctx.timed("stop", stop(&cluster, &stack)).await?;
     ctx.timed("singleton", singleton(&cluster)).await?;
+    ctx.timed("udev", admit_group(cluster.node(1))).await?;
     let clients = ctx.timed("join", join_all(&cluster)).await?;
     ctx.timed("refuse", refuse(&cluster, &stack)).await?;
     clients[0].release("web").await?;
@@ -138,6 +139,27 @@ async fn singleton(cluster: &Cluster) -> Result<()> {
         .await?
         .ok()
         .map(drop)
+}
+
+/// The manual's udev rule admits one group to a lockspace.
+async fn admit_group(node: &Node) -> Result<()> {
+    let rules = include_bytes!("../../../tools/packaging/etc/conclave.rules");
+    node.write_file("/usr/lib/udev/rules.d/51-conclave.rules", rules, 0o644)
+        .await?;
+    let mut blocks = include_str!("../../../docs/programming.md").split("```");
+    let recipe = blocks.find_map(|it| it.strip_prefix("console").filter(|_| it.contains("udev")));
+    let recipe = recipe
+        .context("the manual has no rule")?
+        .replace("all# ", "");
+    let script = format!(
+        "set -ex; systemctl start systemd-udevd {recipe}
+         systemctl start dlm-lockspace@apps; udevadm settle
+         lock() {{ setpriv --reuid 65534 --regid 65534 $1 dlm_tool lock apps a true; }}
+         lock --groups=apps
+         lock --clear-groups 2>&1 | grep -i permission
+         systemctl stop dlm-lockspace@apps"
+    );
+    sh(node, &script).await.map(drop)
 }
 
 /// The exporter reaches the daemons and the module from within its unit's sandbox.

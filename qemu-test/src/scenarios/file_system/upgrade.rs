@@ -108,7 +108,9 @@ async fn run(ctx: Ctx) -> Result<()> {
     all.fail(3, Version::Current).await?;
     ctx.timed("n1", all.replace(1, Version::Current)).await?;
     all.fail(2, Version::Released).await?;
+    all.expect_lock_command("upgrade them").await?;
     ctx.timed("n2", all.replace(2, Version::Current)).await?;
+    all.expect_lock_command("CONCLAVE_TOKEN=").await?;
     // The release now starts from state files that the current version wrote.
     ctx.timed("rollback", all.replace(1, Version::Released))
         .await?;
@@ -155,6 +157,14 @@ impl Upgrade<'_> {
         self.stack.wait_for_view(id, &ALL, STEP_LIMIT).await?;
         self.stack.wait_for_no_victims(id).await?;
         self.mounted.mount(id).await
+    }
+
+    /// Tokens need the current version on all members.
+    async fn expect_lock_command(&self, words: &str) -> Result<()> {
+        let script = "dlm_tool join apps; dlm_tool lock apps a env 2>&1; dlm_tool leave apps";
+        let output = self.stack.node(3).sh(script).await?.ok()?.text();
+        ensure!(output.contains(words), "{words:?} is not in: {output}");
+        Ok(())
     }
 
     /// A node loses power under load, is fenced, and returns with the version that it had.

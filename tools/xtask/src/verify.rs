@@ -6,6 +6,7 @@
 //! simulator, the runner and the daemons of that build by path.
 
 use std::process::Command;
+use std::thread::Scope;
 
 use anyhow::Context;
 use anyhow::Result;
@@ -20,6 +21,8 @@ use crate::checks;
 use crate::consumers;
 use crate::deb;
 use crate::fuzz;
+use crate::kmod;
+use crate::kmod::Kind;
 use crate::manpages;
 use crate::monitoring;
 use crate::nodes::Needs;
@@ -150,7 +153,14 @@ impl Test<'_> {
         if !self.part("build", |_| build::workspace(layout).map(drop)) {
             return;
         }
-        self.user_space();
+        let prepared = self.prepared.take();
+        std::thread::scope(|scope| {
+            if let Some(prepared) = &prepared {
+                build_modules_ahead(scope, layout, prepared);
+            }
+            self.user_space();
+        });
+        self.prepared = prepared;
         if tier >= Tier::Full {
             self.more_seeds_and_inputs();
         }
@@ -384,6 +394,28 @@ impl Test<'_> {
     ) -> bool {
         let prepared = self.prepared.as_ref().context("the setup failed");
         self.report.part(name, |tally| work(prepared?, tally))
+    }
+}
+
+/// Builds and lints the modules in the processor time that waiting tests leave unused.
+///
+/// Results are ignored: later parts repeat these steps, which is quick if they have succeeded.
+fn build_modules_ahead<'a>(scope: &'a Scope<'a, '_>, layout: &'a Layout, prepared: &'a Prepared) {
+    let steps: [fn(&Layout, &Prepared) -> Result<()>; 3] = [
+        checks::clippy_of_modules,
+        kmod::build_for_uml,
+        |layout, prepared| kmod::build_all(layout, prepared, Kind::X86, &["kmod", kmod::BENCH]),
+    ];
+    for step in steps {
+        scope.spawn(move || {
+            // The policy applies to this thread and the processes that it starts.
+            let thread = nix::unistd::gettid().to_string();
+            run::output(
+                "chrt",
+                Command::new("chrt").args(["--idle", "--pid", "0", &thread]),
+            )?;
+            step(layout, prepared)
+        });
     }
 }
 

@@ -16,6 +16,7 @@ exits() {
 }
 
 exits 7 lock apps a -- sh -c 'exit 7'
+exits 7 env --ignore-signal=CHLD dlm_tool lock apps a -c 'exit 7'
 exits 143 lock -e apps a -c 'kill $$'
 exits 69 lock apps a /none
 exits 69 lock -F apps a /none
@@ -53,6 +54,8 @@ done
 exits 75 lock apps a -c 'watcher=$(pgrep -P $PPID -f ^dlm_tool-watcher)
     for n in $(seq 100); do sleep 999 >&- 2>&- & test $n != 10 || kill -KILL $watcher; done; wait'
 lock -w 20 apps a true
+exits 75 lock --kill-after 0 apps a -c 'trap "" TERM
+    pkill -KILL -P $PPID -f ^dlm_tool-watcher; sleep 999'
 
 # It inherits nothing of the pipe to the watcher.
 test "$(lock -o apps a ls /proc/self/fd)" = "$(ls /proc/self/fd)"

@@ -65,6 +65,14 @@ impl Processes {
     /// They are stopped meanwhile. Otherwise one could fork after the search and die of the signal,
     /// and its child would no longer be a descendant.
     pub(super) fn signal_tree(&mut self, signal: Signal) {
+        // SIGCONT would undo these.
+        if matches!(
+            signal,
+            Signal::SIGSTOP | Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU
+        ) {
+            self.add_descendants();
+            return self.signal(signal);
+        }
         for _ in 0..SEARCH_LIMIT {
             let known = self.0.len();
             self.signal(Signal::SIGSTOP);
@@ -74,10 +82,8 @@ impl Processes {
             }
         }
         self.signal(signal);
-        if !matches!(signal, Signal::SIGSTOP | Signal::SIGTSTP) {
-            // Children first, so that no parent finds its child stopped.
-            Self(self.0.iter().rev().copied().collect()).signal(Signal::SIGCONT);
-        }
+        // Children first, so that no parent finds its child stopped.
+        Self(self.0.iter().rev().copied().collect()).signal(Signal::SIGCONT);
     }
 
     /// Adds the current descendants. They remain included when their parents exit.

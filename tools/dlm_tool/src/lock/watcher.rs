@@ -48,6 +48,8 @@ pub(super) const STARTER: &str = "dlm_tool-starter";
 /// The starter's descriptor of the watcher's input.
 const PIPE_VARIABLE: &str = "CONCLAVE_WATCHER_FD";
 const PERIOD: Duration = Duration::from_millis(100);
+/// Replaces `--kill-after 0` if no later loss could be reported to the command.
+const UNWATCHED_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct Policy {
@@ -85,6 +87,8 @@ pub(super) struct Watcher {
 
 impl Watcher {
     pub(super) fn start(guard: &Guard) -> io::Result<Self> {
+        // If the caller ignores SIGCHLD, the kernel discards exit statuses. Any handler ends that.
+        signal_hook::flag::register(signal_hook::consts::SIGCHLD, Default::default())?;
         let (input, pipe) = io::pipe()?;
         let mut command = this_program_as(NAME);
         command
@@ -198,9 +202,13 @@ impl Watched {
     fn end(&mut self, reason: impl std::fmt::Display, policy: &Policy) -> u8 {
         self.processes.signal_tree(policy.signal);
         let start = Instant::now();
+        let patience = match policy.kill_after {
+            Duration::ZERO => UNWATCHED_LIMIT,
+            time => time,
+        };
         while self.tick() {
             self.processes.add_descendants();
-            if !policy.kill_after.is_zero() && start.elapsed() >= policy.kill_after {
+            if start.elapsed() >= patience {
                 self.processes.signal_tree(Signal::SIGKILL);
             }
         }

@@ -125,11 +125,15 @@ pub(super) async fn form(driver: &mut Driver) -> Result<()> {
 pub(super) async fn times(sample: &mut Sample<'_>) -> Result<()> {
     form(&mut sample.driver).await?;
     let bench = sample.driver.bench(1)?;
-    let count = sample.size.pick(30_000, 500);
-    for single in &SINGLES {
-        bench.run(&single.command(WARM), LIMIT).await?;
-        let pairs = bench.run(&single.command(count), LIMIT).await?;
-        sample.add(single.time, pairs.pair.p50 as f64 / 1e3)?;
+    let mut fastest = [f64::INFINITY; SINGLES.len()];
+    for _ in 0..sample.size.pick(100, 1) {
+        for (single, fastest) in SINGLES.iter().zip(&mut fastest) {
+            let pairs = bench.run(&single.command(1000), LIMIT).await?;
+            *fastest = fastest.min(pairs.pair.p50 as f64 / 1e3);
+        }
+    }
+    for (single, fastest) in SINGLES.iter().zip(fastest) {
+        sample.add(single.time, fastest)?;
     }
     let count = sample.size.pick(100_000, 500);
     let in_flight = flight(&bench, SOFTIRQ, "flight", count, false).await?;

@@ -43,7 +43,7 @@ const HOW_TO: &str = include_str!("../../../docs/lvm.md");
 
 /// Creates files from short-lived processes, so that new lock requests never stop. Any error ends
 /// it without the last line.
-const CHURN: &str = "mkdir /srv/web/$(hostname); cd /srv/web/$(hostname); i=0
+const CHURN: &str = "mkdir /srv/web/$(hostname); cd /srv/web/$(hostname); sync . ..; i=0
     until [ -e /run/stop ]; do i=$((i + 1)); touch $i & stat $i-no 2>&1 | grep -q 'No such'
         wait $!; echo $i; done; echo done";
 

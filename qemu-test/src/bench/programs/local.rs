@@ -8,6 +8,7 @@ use guest_init::protocol::Run as Program;
 use crate::bench::drive::Driver;
 use crate::bench::drive::LOCKPAIRS;
 use crate::bench::drive::SpaceSpec;
+use crate::bench::figure::median;
 use crate::bench::local::LIMIT;
 use crate::bench::sample::Sample;
 use crate::node::Node;
@@ -46,7 +47,7 @@ impl Client {
         program_of(&[command, &[LOCKSPACE, &rounds, &pairs]].concat())
     }
 
-    /// Nanoseconds of one pair in the fastest round.
+    /// Nanoseconds of one pair in the median round.
     pub(in crate::bench) async fn cost(
         self,
         node: &Node,
@@ -60,7 +61,7 @@ impl Client {
             .text();
         let times: Vec<f64> = text.lines().map(str::parse).collect::<Result<_, _>>()?;
         ensure!(times.len() == rounds, "{self:?} printed {text:?}");
-        Ok(times.into_iter().fold(f64::INFINITY, f64::min) / f64::from(pairs))
+        Ok(median(&times) / f64::from(pairs))
     }
 }
 
@@ -71,22 +72,17 @@ pub(in crate::bench) async fn form(driver: &mut Driver) -> Result<()> {
 
 /// The time of a pair.
 pub(in crate::bench) async fn times(sample: &mut Sample<'_>) -> Result<()> {
-    measure(sample, (300, 100), "", 1e3).await
+    measure(sample, 51, "", 1e3).await
 }
 
 /// The instructions of a pair, user space included, on a machine whose clock counts them.
 pub(in crate::bench) async fn instructions(sample: &mut Sample<'_>) -> Result<()> {
-    measure(sample, (9, 1000), " instructions", 1.0).await
+    measure(sample, 9, " instructions", 1.0).await
 }
 
-async fn measure(
-    sample: &mut Sample<'_>,
-    size: (usize, u32),
-    suffix: &str,
-    unit_ns: f64,
-) -> Result<()> {
+async fn measure(sample: &mut Sample<'_>, rounds: usize, suffix: &str, unit_ns: f64) -> Result<()> {
     form(&mut sample.driver).await?;
-    let (rounds, pairs) = sample.size.pick(size, (3, 100));
+    let (rounds, pairs) = sample.size.pick((rounds, 1000), (3, 100));
     for figure in [Client::Libdlm, Client::Library, Client::Floor] {
         let client = match (figure, sample.side) {
             (Client::Library, Module::InTree) => Client::Libdlm,

@@ -60,7 +60,7 @@ pub(super) struct Policy {
     /// The signal that the command and its descendants then get
     #[arg(long, default_value = "TERM", value_parser = parse_signal)]
     signal: Signal,
-    /// Send KILL this long after the signal; with 0, signal only the command and never kill
+    /// Send KILL this long after the signal; with 0, signal only the command
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = parse_seconds)]
     kill_after: Duration,
 }

@@ -4,7 +4,7 @@
 # cargo downloads the crates of Cargo.lock; an offline builder needs `cargo vendor` first.
 
 Name:           conclave
-Version:        0.2.0
+Version:        0.3.0
 Release:        1%{?dist}
 Summary:        Lockspace control for clusters with shared storage
 License:        GPL-2.0-only
@@ -157,5 +157,8 @@ fi
 %{_datadir}/conclave-exporter
 
 %changelog
+* Tue Dec 29 2026 Conclave packagers <packagers@conclave.invalid> - 0.3.0-1
+- See CHANGELOG.md.
+
 * Sat Dec 26 2026 Conclave packagers <packagers@conclave.invalid> - 0.2.0-1
 - See CHANGELOG.md.

@@ -3,56 +3,68 @@
 //! release's `interface.txt` must be in today's list.
 //!
 //! Most facts come from files that other checks tie to the code: help texts, manual pages, JSON
-//! schemas, the netlink specification and golden bytes. Those files can be rewritten; the frozen
-//! list cannot.
+//! schemas, Python stubs, the netlink specification and golden bytes. Those files can be rewritten;
+//! the frozen list cannot.
 
+mod modules;
+mod names;
+mod python;
 mod rust;
 mod schema;
 mod text;
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::path::PathBuf;
 
 use crate::RELEASES;
 use crate::lines;
 use crate::read;
 
-const MANUALS: [&str; 8] = [
+const MANUALS: [&str; 13] = [
+    "cmand/groupd/man/groupd.8",
     "cmand/man/cluster.toml.5",
     "cmand/man/cmand.8",
+    "cmand/witness/man/witnessd.8",
     "dlm_controld/man/dlm_controld.8",
+    "fenced/fence_conclave/man/fence_conclave.8",
     "fenced/fence_vm/man/fence_vm.8",
     "fenced/man/fenced.8",
+    "fenced/watchdog/man/fenced-watchdog.8",
     "tools/cman_tool/man/cman_tool.8",
     "tools/dlm_tool/man/dlm_tool.8",
+    "tools/exporter/man/conclave-exporter.8",
     "tools/fence_tool/man/fence_tool.8",
 ];
 
-/// The client crates, what they re-export, and the exit statuses.
-const SOURCES: [&str; 7] = [
+/// The client crates, the modules that their interfaces use, the exit statuses and the library.
+const SOURCES: [&str; 9] = [
     "cmand/client/src",
     "cmand/rt/src/client.rs",
+    "cmand/rt/src/events/event.rs",
     "cmand/rt/src/exit.rs",
     "cmand/view/src",
     "dlm_controld/client/src",
     "fenced/client/src",
     "kmod/client/src",
+    "tools/conclave/src",
 ];
 
-const GOLDEN: [&str; 3] = [
+/// The modules that set or read the environment variables of hooks and programs.
+const ENVIRONMENTS: [(&str, &str); 3] = [
+    ("hook variable", "tools/cman_tool/src/hooks"),
+    ("dlm_tool lock variable", "tools/dlm_tool/src/lock"),
+    ("library variable", "tools/conclave/src"),
+];
+
+/// Passed from one process of `dlm_tool lock` to another, and never to the user's command.
+const PRIVATE_VARIABLE: &str = "CONCLAVE_WATCHER_FD";
+
+const GOLDEN: [&str; 4] = [
     "cmand/core/src/seal_golden.txt",
     "cmand/core/src/wire/golden.txt",
+    "cmand/witness/core/fixtures/format-1.txt",
     "kmod/lockcore/secure/golden.txt",
 ];
-
-/// The file itself, or all files below a directory.
-fn files(path: PathBuf) -> Vec<PathBuf> {
-    match path.read_dir() {
-        Ok(entries) => entries.flat_map(|e| files(e.unwrap().path())).collect(),
-        Err(_) => vec![path],
-    }
-}
 
 fn list(tree: &Path) -> BTreeSet<String> {
     let mut all = BTreeSet::new();
@@ -72,16 +84,28 @@ fn list(tree: &Path) -> BTreeSet<String> {
         add(path.rsplit('/').next().unwrap(), text::manual(&file(path)));
     }
     for path in SOURCES {
-        let mut sources = files(tree.join(path));
-        let submodules = path.strip_suffix(".rs").map(|module| tree.join(module));
-        sources.extend(
-            submodules
-                .filter(|path| path.is_dir())
-                .into_iter()
-                .flat_map(files),
+        add(path, modules::api(tree, path));
+    }
+    add(
+        "Python",
+        python::stubs(&file("tools/conclave/python/conclave.pyi")),
+    );
+    add(
+        "health check",
+        names::checks(&file("tools/observe/src/health/checks.rs")),
+    );
+    let families = file("tools/exporter/src/metrics/families.rs");
+    add(
+        "metric",
+        names::metrics(&families, &file("docs/monitoring.md")),
+    );
+    for (subject, path) in ENVIRONMENTS {
+        let sources = modules::files(&tree.join(path)).into_iter().map(read);
+        let all = sources.flat_map(|source| names::variables(&source));
+        add(
+            subject,
+            all.filter(|name| name != PRIVATE_VARIABLE).collect(),
         );
-        let texts = sources.into_iter().map(read);
-        add(path, texts.flat_map(|text| rust::items(&text)).collect());
     }
     add("C", rust::exports(&file("kmod/capi.rs")));
     add("netlink", schema::netlink(&file("kmod/uapi/dlm.yaml")));
@@ -100,9 +124,9 @@ fn the_interface_of_every_release_is_still_there() {
     let today = list(Path::new(&tree));
     let text: String = today.iter().map(|fact| format!("{fact}\n")).collect();
     std::fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/interface.txt"), text).unwrap();
-    for release in RELEASES {
+    for release in RELEASES.into_iter().chain(["0.2.0"]) {
         let mut lost = lines(release, "interface.txt");
-        lost.retain(|fact| !today.contains(fact));
+        lost.retain(|fact| !today.contains(rust::without_private_fields(fact)));
         assert!(
             lost.is_empty(),
             "lost since {release}:\n{}",

@@ -7,7 +7,9 @@ pub(super) fn commands(usage: &str) -> Vec<String> {
     let mut command = None;
     for line in usage.lines() {
         if let Some(typed) = line.strip_prefix("$ ") {
-            command = typed.strip_suffix(" --help");
+            command = typed
+                .strip_suffix(" --help")
+                .filter(|words| !words.contains(" -"));
             facts.extend(command.map(str::to_owned));
         }
         let Some(command) = command else { continue };

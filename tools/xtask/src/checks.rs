@@ -40,12 +40,12 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
     let mut report = Report::default();
     form(layout, &mut report);
     if !args.quick {
-        report.part("clippy", |_| clippy(layout, args.full));
+        report.step("clippy", |_| clippy(layout, args.full));
     }
     if args.full {
-        report.part("lints of the scripts", |_| scripts::lint(layout));
-        report.part("lints of the Python module", |_| consumers::lint(layout));
-        report.part("clippy of the modules", |_| {
+        report.step("lints of the scripts", |_| scripts::lint(layout));
+        report.step("lints of the Python module", |_| consumers::lint(layout));
+        report.step("clippy of the modules", |_| {
             clippy_of_modules(layout, &setup::run(layout, setup::Options::default())?)
         });
     }
@@ -54,8 +54,8 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
 
 /// The checks that compile nothing.
 pub(crate) fn form(layout: &Layout, report: &mut Report) {
-    report.part("formatting", |_| formatting(layout));
-    report.part("rules", |_| none_of(rules::violations(layout)?));
+    report.step("formatting", |_| formatting(layout));
+    report.step("rules", |_| none_of(rules::violations(layout)?));
 }
 
 /// Prints the violations, and fails if there are any.

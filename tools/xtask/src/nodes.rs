@@ -54,15 +54,24 @@ impl Runner {
 
     /// The names of the scenarios that these arguments of `vm list` select.
     pub(crate) fn scenarios(&self, selection: &[&str]) -> Result<Vec<String>> {
-        let list = self.list(selection)?;
-        let names = list.lines().filter_map(|line| line.split(' ').next());
-        Ok(names.map(str::to_owned).collect())
+        Ok(first_words(&self.list(selection)?))
+    }
+
+    /// The names of all benches.
+    pub(crate) fn benches(&self) -> Result<Vec<String>> {
+        let list = run::output("listing the benches", self.command("bench").arg("--list"))?;
+        Ok(first_words(&list))
     }
 
     fn list(&self, selection: &[&str]) -> Result<String> {
         let mut command = self.command("vm");
         run::output("listing the scenarios", command.arg("list").args(selection))
     }
+}
+
+fn first_words(list: &str) -> Vec<String> {
+    let names = list.lines().filter_map(|line| line.split(' ').next());
+    names.map(str::to_owned).collect()
 }
 
 /// What nodes need beside Debian's kernel, the node image and the payload.

@@ -84,6 +84,11 @@ impl Layout {
         self.target().join("logs")
     }
 
+    /// The results of the full test tier, one file for each source tree.
+    pub(crate) fn full_results(&self) -> PathBuf {
+        self.target().join("full")
+    }
+
     /// Name of this checkout among those that build in one root.
     pub(crate) fn tag(&self) -> String {
         let path = self.workspace.to_string_lossy();

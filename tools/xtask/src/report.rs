@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The report of a test run: each part with its count and time, and the sum in the last line,
+//! The report of a test run: each step with its count and time, and the sum in the last line,
 //! `N passed, N failed`.
 
 use std::path::Path;
@@ -24,10 +24,18 @@ pub(crate) struct Tally {
     evidence_left: usize,
 }
 
+impl Tally {
+    fn add(&mut self, other: Tally) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.failures.extend(other.failures);
+    }
+}
+
 /// Lines of a failed scenario's evidence that are repeated at the end, where people look first.
 const EVIDENCE_LINES: usize = 20;
 
-/// The parts that ran so far.
+/// The steps that ran so far.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     total: Tally,
@@ -36,9 +44,9 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Runs a part that counts its own tests; one that counts nothing is one test. True if it
+    /// Runs a step that counts its own tests; one that counts nothing is one test. True if it
     /// passed.
-    pub(crate) fn part(&mut self, name: &str, work: impl FnOnce(&mut Tally) -> Result<()>) -> bool {
+    pub(crate) fn step(&mut self, name: &str, work: impl FnOnce(&mut Tally) -> Result<()>) -> bool {
         eprintln!("== {name}");
         let begin = Instant::now();
         let mut tally = Tally::default();
@@ -57,13 +65,33 @@ impl Report {
             seconds(time)
         );
         self.times.push((name.to_owned(), time));
-        self.total.passed += tally.passed;
-        self.total.failed += tally.failed;
-        self.total.failures.extend(tally.failures);
+        self.total.add(tally);
         result.is_ok()
     }
 
-    /// Prints the time of each part, the failed tests and the last line; fails if a part did.
+    /// The numbers of passed and failed tests.
+    pub(crate) fn counts(&self) -> (u64, u64) {
+        (self.total.passed, self.total.failed)
+    }
+
+    /// Whether no step has failed.
+    pub(crate) fn is_passed(&self) -> bool {
+        self.failures.is_empty()
+    }
+
+    /// Counts tests that have passed in an earlier run.
+    pub(crate) fn add_earlier(&mut self, passed: u64) {
+        self.total.passed += passed;
+    }
+
+    /// Appends the steps of another report.
+    pub(crate) fn merge(&mut self, other: Report) {
+        self.total.add(other.total);
+        self.times.extend(other.times);
+        self.failures.extend(other.failures);
+    }
+
+    /// Prints the time of each step, the failed tests and the last line; fails if a step did.
     pub(crate) fn close(self) -> Result<()> {
         let total = (
             "total".to_owned(),
@@ -158,11 +186,11 @@ mod tests {
     }
 
     #[test]
-    fn part_without_a_count_is_one_test() {
+    fn step_without_a_count_is_one_test() {
         let mut report = Report::default();
-        report.part("good", |_| Ok(()));
-        report.part("bad", |_| bail!("no"));
-        report.part("counted", |tally| {
+        report.step("good", |_| Ok(()));
+        report.step("bad", |_| bail!("no"));
+        report.step("counted", |tally| {
             tally.passed = 5;
             bail!("ended badly")
         });

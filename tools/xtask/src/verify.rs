@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `cargo xtask test`: which parts each test tier runs.
+//! `cargo xtask test`: which steps each test tier runs.
 //!
-//! Parts run one after the other, and a failed part does not stop the run. A part that could not
+//! Steps run one after the other, and a failed step does not stop the run. A step that could not
 //! run has failed. The default tier builds the workspace once, in the dev profile, and runs the
-//! simulator, the runner and the daemons of that build by path.
+//! simulator, the runner and the daemons of that build by path. The full tier groups its steps into
+//! [`parts`] that can run on their own.
+
+mod full;
+mod parts;
+mod record;
 
 use std::process::Command;
 use std::thread::Scope;
@@ -12,6 +17,8 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 
+use self::parts::PARTS;
+use self::parts::Work;
 use crate::agents;
 use crate::build;
 use crate::build::Profile;
@@ -53,22 +60,32 @@ const SLOW_TESTS: [&str; 9] = [
 
 /// Arguments of `cargo xtask test`.
 #[derive(Debug, clap::Args)]
-#[group(multiple = false)]
+#[command(group = clap::ArgGroup::new("tier"))]
 pub(crate) struct Args {
     /// Only user space; needs no root, no Debian and no kernel tree.
-    #[arg(long)]
+    #[arg(long, group = "tier")]
     quick: bool,
     /// Also the scenarios, package checks and benches that guard what changed since commit BASE.
-    #[arg(long, value_name = "BASE")]
+    #[arg(long, group = "tier", value_name = "BASE")]
     changed: Option<String>,
-    /// About two hours: release programs, most scenarios, fuzzing, packages, benches.
-    #[arg(long)]
+    /// Release programs, most scenarios, fuzzing, packages, benches: runs the parts that have not
+    /// passed on this source tree.
+    #[arg(long, group = "tier")]
     full: bool,
+    /// With --full: run this part, even if it has passed; may be repeated.
+    #[arg(long, value_name = "NAME", requires = "full", conflicts_with_all = OTHER_TIERS)]
+    part: Vec<String>,
+    /// With --full: run nothing, and list the parts with their results on this source tree.
+    #[arg(long, requires = "full", conflicts_with = "part", conflicts_with_all = OTHER_TIERS)]
+    list: bool,
     /// Hours: more seeds and inputs, faults planted for the fuzzers, all scenarios on every kind
     /// of node.
-    #[arg(long)]
+    #[arg(long, group = "tier")]
     long: bool,
 }
+
+/// clap does not require an option that conflicts with a given one.
+const OTHER_TIERS: [&str; 3] = ["quick", "changed", "long"];
 
 /// How much is tested; each tier covers the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,6 +125,17 @@ const CORES: [(&str, &[&str], &str); 4] = [
     ("sim", &["--test", "groupd", "seeds"], "SEEDS"),
 ];
 
+/// The simulator's classes of seeds, each with its first seed.
+const SEED_CLASSES: [(&str, &str); 7] = [
+    ("simulation", "1"),
+    ("simulation with tokens", "6000000"),
+    ("simulation with a witness", "1000000"),
+    ("simulation with watchdogs", "2000000"),
+    ("simulation with both", "3000000"),
+    ("simulation with deadlocks", "4000000"),
+    ("simulation of the group services", "5000000"),
+];
+
 /// Threads per test program. The daemons' tests mostly wait, so this may exceed the processors.
 const TEST_THREADS: usize = 8;
 
@@ -119,19 +147,28 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
         (.., true) => Tier::Long,
         (false, false, false) => Tier::Default,
     };
+    if args.list {
+        return full::list(layout);
+    }
+    if tier == Tier::Full {
+        return full::run(layout, &args.part, |part| {
+            let mut test = Test::new(layout, tier);
+            test.work(part.work);
+            test.report
+        });
+    }
     let base = args.changed.as_deref();
     let changes = base.map(|base| Changes::since(layout, base)).transpose()?;
-    let mut test = Test {
-        layout,
-        tier,
-        report: Report::default(),
-        prepared: None,
-    };
-    test.run(changes.as_ref());
+    let mut test = Test::new(layout, tier);
+    if tier == Tier::Long {
+        test.long();
+    } else {
+        test.everyday(changes.as_ref());
+    }
     test.report.close()
 }
 
-/// One run of a tier.
+/// One run of a tier, or of a part of the full tier.
 #[derive(Debug)]
 struct Test<'a> {
     layout: &'a Layout,
@@ -139,18 +176,31 @@ struct Test<'a> {
     report: Report,
     /// The result of the setup, if it has succeeded.
     prepared: Option<Prepared>,
+    /// Whether the workspace was built, once that has been tried.
+    is_built: Option<bool>,
+    runner: Runner,
 }
 
-impl Test<'_> {
-    fn run(&mut self, changes: Option<&Changes>) {
+impl<'a> Test<'a> {
+    fn new(layout: &'a Layout, tier: Tier) -> Self {
+        Self {
+            layout,
+            tier,
+            report: Report::default(),
+            prepared: None,
+            is_built: None,
+            runner: Runner::of_workspace(layout),
+        }
+    }
+
+    /// The quick and the default tier.
+    fn everyday(&mut self, changes: Option<&Changes>) {
         let (layout, tier) = (self.layout, self.tier);
         if tier > Tier::Quick {
             self.setup();
         }
-        checks::form(layout, &mut self.report);
-        self.part("clippy", |_| checks::clippy(layout, tier >= Tier::Full));
-        // Without this build, the later parts would test the programs of an older one.
-        if !self.part("build", |_| build::workspace(layout).map(drop)) {
+        self.lints_of_user_space();
+        if !self.build() {
             return;
         }
         let prepared = self.prepared.take();
@@ -158,120 +208,192 @@ impl Test<'_> {
             if let Some(prepared) = &prepared {
                 build_modules_ahead(scope, layout, prepared);
             }
-            self.user_space();
+            self.workspace();
+            self.step("simulation", |_| {
+                let mut command = Command::new(Profile::Dev.dir(layout).join("sim"));
+                run::visible("sim", command.args(["--seeds", tier.seeds()]))
+            });
         });
         self.prepared = prepared;
-        if tier >= Tier::Full {
-            self.more_seeds_and_inputs();
-        }
         if tier == Tier::Quick {
             return;
         }
-        self.part("lints of the scripts", |_| scripts::lint(layout));
-        self.part("lints of the Python module", |_| consumers::lint(layout));
-        if tier >= Tier::Full || changes.is_some_and(Changes::touch_monitoring) {
-            self.part("monitoring", |tally| {
-                counted(&mut monitoring::command(layout)?, tally)
-            });
-        }
-        self.with_setup("clippy of the modules", |prepared, _| {
-            checks::clippy_of_modules(layout, prepared)
-        });
-        let runner = Runner::of_workspace(layout);
-        if tier == Tier::Default {
-            self.scenarios(&runner, "scenarios", &["--tier", "default"], true);
-        } else {
-            self.packages();
-            let all: &[&str] = if tier == Tier::Long {
-                &[]
-            } else {
-                &["--tier", "full"]
-            };
-            self.scenarios(&runner, "scenarios", all, false);
-        }
-        self.part("oracle", |_| {
-            let mut command = runner.command("oracle");
-            run::visible("oracle", command.args(["--seeds", tier.oracle_seeds()]))
-        });
-        if tier >= Tier::Full {
-            self.benches(&runner);
-        }
-        if tier == Tier::Long {
-            self.hours(&runner);
-        }
+        self.other_lints();
+        self.scenarios("scenarios", &["--tier", "default"], &["*"]);
+        self.oracle();
         if let Some(changes) = changes {
-            self.guards_of(changes, &runner);
+            self.guards_of(changes);
         }
     }
 
-    fn setup(&mut self) {
+    /// The work of a part of the full tier, with the setup and the build that it needs.
+    fn work(&mut self, work: Work) {
+        match work {
+            Work::Checks => {
+                self.setup();
+                self.lints_of_user_space();
+                self.other_lints();
+            }
+            Work::Simulation => self.simulation(),
+            Work::CoreSeeds => self.core_seeds(),
+            Work::Fuzzing => self.fuzzing(),
+            Work::Workspace if self.build() => self.workspace(),
+            Work::SlowTests if self.build() => self.cargo_test("slow tests", SLOW_TESTS),
+            Work::Monitoring if self.build() => self.monitoring(),
+            Work::Deb if self.setup() => self.deb(),
+            Work::Rpm if self.setup() => self.rpm(),
+            Work::Oracle if self.setup() && self.build() => self.oracle(),
+            Work::Scenarios(patterns) if self.setup() && self.build() => {
+                self.scenarios("scenarios", &["--tier", "full"], patterns);
+            }
+            Work::Benches(patterns) if self.setup() && self.build() => self.benches(patterns),
+            // The report has the failure of the setup or the build.
+            Work::Workspace
+            | Work::SlowTests
+            | Work::Monitoring
+            | Work::Deb
+            | Work::Rpm
+            | Work::Oracle
+            | Work::Scenarios(_)
+            | Work::Benches(_) => {}
+        }
+    }
+
+    /// The long tier: the parts of the full one with more inputs, all scenarios, and more.
+    fn long(&mut self) {
+        let layout = self.layout;
+        for part in PARTS {
+            if !matches!(part.work, Work::Scenarios(_)) {
+                self.work(part.work);
+            }
+        }
+        if !self.build() {
+            return;
+        }
+        self.scenarios("scenarios", &[], &["*"]);
+        self.step("simulation of 64 nodes", |tally| {
+            let mut command = cargo(layout.workspace());
+            command.args(["test", "--release", "--package", "sim", "--", "--ignored"]);
+            counted(&mut command, tally)
+        });
+        self.with_setup("agents", |prepared, tally| {
+            counted(&mut agents::command(layout, prepared)?, tally)
+        });
+        for (seed, minutes) in [("2", "15"), ("3", "120")] {
+            let mut command = self.runner.command("vm");
+            command.args(["run", "storm", "--seed", seed, "--minutes", minutes]);
+            self.step(&format!("storm of {minutes} minutes"), |tally| {
+                counted(&mut command, tally)
+            });
+        }
+    }
+
+    /// What `--changed` adds to the default tier, run as the full tier runs it.
+    fn guards_of(&mut self, changes: &Changes) {
+        if changes.touch_monitoring() {
+            self.monitoring();
+        }
+        self.tier = Tier::Full;
+        if changes.touch_packages() {
+            self.deb();
+            self.rpm();
+        }
+        let mut selection = vec!["--guarding"];
+        selection.extend(changes.paths());
+        if selection.len() > 1 {
+            self.scenarios("scenarios that guard the change", &selection, &["*"]);
+        }
+        if changes.touch_benches() {
+            self.benches(&["*"]);
+        }
+    }
+
+    /// Runs the setup unless it has succeeded; true if it has.
+    fn setup(&mut self) -> bool {
         let options = setup::Options {
             image: true,
             uml: true,
             kasan: self.tier == Tier::Long,
             ..setup::Options::default()
         };
-        self.report.part("setup", |_| {
-            self.prepared = Some(setup::run(self.layout, options)?);
-            Ok(())
+        self.prepared.is_some()
+            || self.report.step("setup", |_| {
+                self.prepared = Some(setup::run(self.layout, options)?);
+                Ok(())
+            })
+    }
+
+    /// Builds the workspace once. Without that, later steps would test an older build.
+    fn build(&mut self) -> bool {
+        let (layout, report) = (self.layout, &mut self.report);
+        let build = || report.step("build", |_| build::workspace(layout).map(drop));
+        *self.is_built.get_or_insert_with(build)
+    }
+
+    fn lints_of_user_space(&mut self) {
+        let (layout, has_bpf) = (self.layout, self.tier >= Tier::Full);
+        checks::form(layout, &mut self.report);
+        self.step("clippy", |_| checks::clippy(layout, has_bpf));
+    }
+
+    fn other_lints(&mut self) {
+        let layout = self.layout;
+        self.step("lints of the scripts", |_| scripts::lint(layout));
+        self.step("lints of the Python module", |_| consumers::lint(layout));
+        self.with_setup("clippy of the modules", |prepared, _| {
+            checks::clippy_of_modules(layout, prepared)
         });
     }
 
-    fn user_space(&mut self) {
-        let (layout, tier) = (self.layout, self.tier);
-        let programs = Profile::Dev.dir(layout);
-        self.part("cargo test", |tally| {
-            let processors = std::thread::available_parallelism().map_or(1, usize::from);
-            let mut command = cargo(layout.workspace());
-            command.args(["test", "--workspace", "--no-fail-fast", "--"]);
-            if tier < Tier::Full {
-                command.args(SLOW_TESTS.iter().flat_map(|name| ["--skip", name]));
-            }
-            command.env(
-                "RUST_TEST_THREADS",
-                processors.max(TEST_THREADS).to_string(),
-            );
-            counted(&mut command, tally)
+    fn workspace(&mut self) {
+        let (layout, runner) = (self.layout, &self.runner);
+        self.report.step("parts of the full tier", |_| {
+            let scenarios = runner.scenarios(&["--tier", "full"])?;
+            checks::none_of(parts::gaps(&scenarios, &runner.benches()?))
         });
-        self.part("manual pages", |_| {
+        let programs = Profile::Dev.dir(layout);
+        let skipped = SLOW_TESTS.iter().flat_map(|name| ["--skip", name]);
+        self.cargo_test("cargo test", skipped);
+        self.step("manual pages", |_| {
             checks::none_of(manpages::violations(layout, &programs)?)
         });
-        self.part("try", |_| trial::run_with(&programs));
-        self.part("simulation", |_| {
-            let mut command = match tier {
-                Tier::Quick | Tier::Default => Command::new(programs.join("sim")),
-                Tier::Full | Tier::Long => sim(layout)?,
-            };
-            run::visible("sim", command.args(["--seeds", tier.seeds()]))
-        });
-        if matches!(tier, Tier::Full | Tier::Long) {
-            for (name, first) in [
-                ("simulation with tokens", "6000000"),
-                ("simulation with a witness", "1000000"),
-                ("simulation with watchdogs", "2000000"),
-                ("simulation with both", "3000000"),
-                ("simulation with deadlocks", "4000000"),
-                ("simulation of the group services", "5000000"),
-            ] {
-                self.part(name, |_| {
-                    let seeds = ["--first", first, "--seeds", tier.seeds()];
-                    run::visible("sim", sim(layout)?.args(seeds))
-                });
-            }
+        self.step("try", |_| trial::run_with(&programs));
+    }
+
+    fn cargo_test(&mut self, name: &str, filter: impl IntoIterator<Item = &'static str>) {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads = processors.max(TEST_THREADS).to_string();
+        let mut command = cargo(self.layout.workspace());
+        command.args(["test", "--workspace", "--no-fail-fast", "--"]);
+        command.args(filter).env("RUST_TEST_THREADS", threads);
+        self.step(name, |tally| counted(&mut command, tally));
+    }
+
+    fn simulation(&mut self) {
+        let (layout, tier) = (self.layout, self.tier);
+        for (name, first) in SEED_CLASSES {
+            self.step(name, |_| {
+                let seeds = ["--first", first, "--seeds", tier.seeds()];
+                run::visible("sim", sim(layout)?.args(seeds))
+            });
         }
     }
 
-    fn more_seeds_and_inputs(&mut self) {
+    fn core_seeds(&mut self) {
         let (layout, tier) = (self.layout, self.tier);
         for (core, filter, variable) in CORES {
             let name = format!("simulation of {core} {}", filter.join(" "));
-            self.part(&name, |tally| {
+            self.step(&name, |tally| {
                 let mut command = cargo(layout.workspace());
                 command.args(["test", "--quiet", "--release", "--package", core]);
                 counted(command.args(filter).env(variable, tier.seeds()), tally)
             });
         }
-        self.part("fuzzing", |tally| {
+    }
+
+    fn fuzzing(&mut self) {
+        let (layout, tier) = (self.layout, self.tier);
+        self.step("fuzzing", |tally| {
             let runs = if tier == Tier::Long {
                 fuzz::RUNS_LONG
             } else {
@@ -290,116 +412,115 @@ impl Test<'_> {
         });
     }
 
-    /// Prepares and runs the scenarios that these arguments of `vm list` select.
-    fn scenarios(&mut self, runner: &Runner, name: &str, selection: &[&str], is_tolerant: bool) {
-        let (layout, is_long) = (self.layout, self.tier == Tier::Long);
-        let mut names = Vec::new();
-        let is_ready = self.with_setup(&format!("nodes for {name}"), |prepared, _| {
-            names = runner.scenarios(selection)?;
-            if names.is_empty() {
-                return Ok(());
-            }
-            let needs = Needs {
-                uml: true,
-                kasan: is_long,
-                is_tolerant,
-                scenarios: names.clone(),
-                ..Needs::default()
-            };
-            needs.build(layout, prepared)
-        });
-        if !is_ready || names.is_empty() {
-            return;
-        }
-        self.part(name, |tally| {
-            let mut command = runner.command("vm");
-            command.arg("run").args(is_tolerant.then_some("--tolerant"));
-            if is_long {
-                command.arg("--long");
-            } else {
-                command.args(&names);
-            }
-            counted(&mut command, tally)
+    fn monitoring(&mut self) {
+        let layout = self.layout;
+        self.step("monitoring", |tally| {
+            counted(&mut monitoring::command(layout)?, tally)
         });
     }
 
-    fn packages(&mut self) {
+    /// Runs the scenarios that these arguments of `vm list` select, and that match a pattern.
+    fn scenarios(&mut self, name: &str, selection: &[&str], patterns: &[&str]) {
+        let is_long = self.tier == Tier::Long;
+        let names = self.runner.scenarios(selection);
+        let names = match names.map(|names| parts::select(&names, patterns)) {
+            Ok(names) if names.is_empty() => return,
+            Ok(names) => names,
+            Err(error) => {
+                self.step(name, |_| Err(error));
+                return;
+            }
+        };
+        let needs = Needs {
+            kasan: is_long,
+            scenarios: names.clone(),
+            ..self.needs()
+        };
+        let mut command = self.runner.command("vm");
+        command.arg("run");
+        command.args(needs.is_tolerant.then_some("--tolerant"));
+        if is_long {
+            command.arg("--long");
+        } else {
+            command.args(&names);
+        }
+        if self.prepare_nodes(name, &needs) {
+            self.step(name, |tally| counted(&mut command, tally));
+        }
+    }
+
+    fn oracle(&mut self) {
+        let mut command = self.runner.command("oracle");
+        command.args(["--seeds", self.tier.oracle_seeds()]);
+        // In the default tier, the scenarios have prepared the nodes.
+        if self.tier == Tier::Default || self.prepare_nodes("the oracle", &self.needs()) {
+            self.step("oracle", |_| run::visible("oracle", &mut command));
+        }
+    }
+
+    /// Checks that every figure of the matching benches can be measured; the values are not judged.
+    fn benches(&mut self, patterns: &[&str]) {
+        let needs = Needs {
+            etcd: true,
+            ..self.needs()
+        };
+        if self.prepare_nodes("benches", &needs) {
+            let runner = &self.runner;
+            self.report.step("benches", |_| {
+                let names = parts::select(&runner.benches()?, patterns);
+                run::visible("bench", runner.command("bench").arg("--quick").args(names))
+            });
+        }
+    }
+
+    fn needs(&self) -> Needs {
+        Needs {
+            uml: true,
+            is_tolerant: self.tier == Tier::Default,
+            ..Needs::default()
+        }
+    }
+
+    fn prepare_nodes(&mut self, purpose: &str, needs: &Needs) -> bool {
+        let layout = self.layout;
+        self.with_setup(&format!("nodes for {purpose}"), |prepared, _| {
+            needs.build(layout, prepared)
+        })
+    }
+
+    fn deb(&mut self) {
         let layout = self.layout;
         self.with_setup("Debian packages", |prepared, _| {
             deb::build(layout, prepared)?;
             deb::try_packages(layout, prepared)?;
             deb::follow_guide(layout, prepared)
         });
+    }
+
+    fn rpm(&mut self) {
+        let layout = self.layout;
         self.with_setup("RPM package", |prepared, _| rpm::build(layout, prepared));
     }
 
-    /// Checks that every figure can be measured; the values are not judged.
-    fn benches(&mut self, runner: &Runner) {
-        let layout = self.layout;
-        self.with_setup("benches", |prepared, _| {
-            let needs = Needs {
-                etcd: true,
-                uml: true,
-                ..Needs::default()
-            };
-            needs.build(layout, prepared)?;
-            run::visible("bench", runner.command("bench").arg("--quick"))
-        });
+    /// Runs a step; true if it passed.
+    fn step(&mut self, name: &str, work: impl FnOnce(&mut Tally) -> Result<()>) -> bool {
+        self.report.step(name, work)
     }
 
-    /// The parts that only the long tier has.
-    fn hours(&mut self, runner: &Runner) {
-        let layout = self.layout;
-        self.part("simulation of 64 nodes", |tally| {
-            let mut command = cargo(layout.workspace());
-            command.args(["test", "--release", "--package", "sim", "--", "--ignored"]);
-            counted(&mut command, tally)
-        });
-        self.with_setup("agents", |prepared, tally| {
-            counted(&mut agents::command(layout, prepared)?, tally)
-        });
-        for (seed, minutes) in [("2", "15"), ("3", "120")] {
-            self.part(&format!("storm of {minutes} minutes"), |tally| {
-                let args = ["run", "storm", "--seed", seed, "--minutes", minutes];
-                counted(runner.command("vm").args(args), tally)
-            });
-        }
-    }
-
-    /// What `--changed` adds to the default tier, run as the full tier runs it.
-    fn guards_of(&mut self, changes: &Changes, runner: &Runner) {
-        if changes.touch_packages() {
-            self.packages();
-        }
-        let mut selection = vec!["--guarding"];
-        selection.extend(changes.paths());
-        if selection.len() > 1 {
-            self.scenarios(runner, "scenarios that guard the change", &selection, false);
-        }
-        if changes.touch_benches() {
-            self.benches(runner);
-        }
-    }
-
-    /// Runs a part; true if it passed.
-    fn part(&mut self, name: &str, work: impl FnOnce(&mut Tally) -> Result<()>) -> bool {
-        self.report.part(name, work)
-    }
-
-    /// Runs a part that needs the setup; true if it passed.
+    /// Runs a step that needs the setup; true if it passed.
     fn with_setup(
         &mut self,
         name: &str,
         work: impl FnOnce(&Prepared, &mut Tally) -> Result<()>,
     ) -> bool {
         let prepared = self.prepared.as_ref().context("the setup failed");
-        self.report.part(name, |tally| work(prepared?, tally))
+        self.report.step(name, |tally| work(prepared?, tally))
     }
 }
 
 /// Builds and lints the modules in the processor time that waiting tests leave unused.
 ///
-/// Results are ignored: later parts repeat these steps, which is quick if they have succeeded.
+/// Results are ignored: later steps repeat these builds, which is quick if they have succeeded.
 fn build_modules_ahead<'a>(scope: &'a Scope<'a, '_>, layout: &'a Layout, prepared: &'a Prepared) {
     let steps: [fn(&Layout, &Prepared) -> Result<()>; 3] = [
         checks::clippy_of_modules,

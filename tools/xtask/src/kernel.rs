@@ -24,8 +24,9 @@ use crate::series::Series;
 pub(crate) const TREE: &str = include_str!("../kernel/tree.sh");
 
 /// Drivers a virtual machine can have; the others only make the node image larger.
-const USEFUL: &str = "drivers/(acpi|block|char|connector|dca|firmware|md|misc/[^/]*[.]ko|nvme|\
-    net/[^/]*[.]ko|net/bonding|net/team|pps|ptp|rtc|scsi/[^/]*[.]ko|target|vhost|virtio|watchdog)";
+pub(crate) const USEFUL: &str = "drivers/(acpi|block|char|connector|dca|firmware|md|\
+    mfd/intel_pmc_bxt|mfd/lpc_ich|misc/[^/]*[.]ko|nvme|net/[^/]*[.]ko|net/bonding|net/team|pps|\
+    ptp|rtc|scsi/[^/]*[.]ko|target|vhost|virtio|watchdog)";
 
 /// The kernel's parts in one checkout.
 #[derive(Debug)]

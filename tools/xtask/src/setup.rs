@@ -20,6 +20,7 @@ use crate::apt::Kernel;
 use crate::host;
 use crate::image;
 use crate::kernel::Kernels;
+use crate::kernel::USEFUL;
 use crate::paths::Layout;
 use crate::root;
 use crate::root::Recipe;
@@ -418,7 +419,7 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
         "kernel-stock",
         of("stock modules"),
         10,
-        packages.clone(),
+        format!("{packages}\n{USEFUL}"),
         Work::Stock,
     );
     if options.image {
@@ -430,7 +431,7 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
             root.clone(),
             Work::NodeRoot,
         );
-        let key = format!("{root}\n{packages}\n{}", image::key());
+        let key = format!("{root}\n{packages}\n{USEFUL}\n{}", image::key());
         add("node-image", "node image".into(), 10, key, Work::NodeImage);
         let key = format!("{packages}\n{}\n{}", image::key(), init_key(layout)?);
         add(

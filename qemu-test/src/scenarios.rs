@@ -56,6 +56,7 @@ mod quorum_lost;
 mod reconfigure;
 mod registry;
 mod sbd;
+mod shared_vg;
 mod short_memory;
 mod soak;
 mod stable_kernel;

@@ -36,7 +36,7 @@ const DISK_MIB: u64 = 256;
 const VICTIM: u32 = 3;
 
 /// There is no udev on the nodes: the tools make the devices themselves.
-const LVM_CONF: &str = "global { use_lvmlockd = 1\n locking_type = 1 }\n\
+pub(super) const LVM_CONF: &str = "global { use_lvmlockd = 1\n locking_type = 1 }\n\
     devices { use_devicesfile = 0\n obtain_device_list_from_udev = 0\n scan = [ \"/dev\" ] }\n\
     activation { udev_sync = 0\n udev_rules = 0\n monitoring = 0 }\n";
 

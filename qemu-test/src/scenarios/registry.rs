@@ -202,6 +202,7 @@ registry! {
         &["docs/programming.md", "tools/dlm_tool/src/lock"],
         &["tools/packaging/etc/dlm-lockspace@.service"],
         &["tools/cman_tool/src/hooks", "tools/cman_tool/systemd"];
+    Full shared_vg::SCENARIO guards UNITS, &["tools/packaging/etc"];
     Full stable_kernel::LINUX_6_1 guards IN_TREE;
     Full stable_kernel::LINUX_6_12 guards IN_TREE;
     Full deadlock::SCENARIO guards &[

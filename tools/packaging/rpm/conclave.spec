@@ -113,6 +113,7 @@ fi
 %{_unitdir}/dlm_controld.service
 %{_unitdir}/shared-vg@.service
 %{_unitdir}/dlm-lockspace@.service
+%{_unitdir}/lvmlocks.service.d
 %{_udevrulesdir}/51-conclave.rules
 %{_modulesloaddir}/conclave.conf
 %{_mandir}/man8/dlm_*

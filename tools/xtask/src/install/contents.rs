@@ -39,8 +39,12 @@ const SHARED: [(&str, &str); 5] = [
 ];
 
 /// Files of `tools/packaging/etc`, and their places below `lib`.
-const SYSTEM: [(&str, &str); 4] = [
+const SYSTEM: [(&str, &str); 5] = [
     ("shared-vg@.service", "systemd/system/shared-vg@.service"),
+    (
+        "lvmlocks.conf",
+        "systemd/system/lvmlocks.service.d/conclave.conf",
+    ),
     (
         "dlm-lockspace@.service",
         "systemd/system/dlm-lockspace@.service",

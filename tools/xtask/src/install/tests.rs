@@ -79,6 +79,31 @@ fn destdir_alone_gives_the_debian_layout() {
 }
 
 #[test]
+fn nocluster_and_needrestart_cover_every_unit_of_a_node() {
+    let stage = Stage::new("units");
+    stage.install(&[]);
+    let mut count = 0;
+    for entry in fs::read_dir(stage.path("usr/lib/systemd/system")).unwrap() {
+        let path = entry.unwrap().path();
+        // A witness serves other clusters too.
+        if path.is_file() && !path.ends_with("witnessd.service") {
+            let is_template = path.to_str().unwrap().contains('@');
+            let kind = if is_template { "Assert" } else { "Condition" };
+            let line = format!("\n{kind}KernelCommandLine=!nocluster\n");
+            assert!(read(&path).unwrap().contains(&line), "{}", path.display());
+            count += 1;
+        }
+    }
+    assert!(count >= 9, "{count}");
+    let rules = read(&stage.path("etc/needrestart/conf.d/conclave.conf")).unwrap();
+    let spared = Vec::from_iter(rules.split(['(', '|', ')']));
+    let units = "cmand groupd fenced fenced-watchdog dlm_controld corosync pacemaker lvmlockd";
+    for unit in units.split(' ') {
+        assert!(spared.contains(&unit), "{unit}");
+    }
+}
+
+#[test]
 fn a_prefix_gets_no_debian_files() {
     let stage = Stage::new("usr");
     stage.install(&["--prefix", "/usr", "--sbindir", "/usr/bin"]);

@@ -68,7 +68,7 @@ pub(super) const PARTS: &[Part] = &[
         "blockers*", "daemon-death", "deadlock", "interrupted", "main-job*",
     ])),
     part("library", Work::Scenarios(&["consumers", "group-services", "library*", "programs"])),
-    part("storage", Work::Scenarios(&["gfs2*", "lvmlockd", "md-cluster*", "ocfs2*"])),
+    part("storage", Work::Scenarios(&["gfs2*", "lvmlockd", "md-cluster*", "ocfs2*", "shared-vg"])),
     part("upgrade", Work::Scenarios(&["upgrade*"])),
     part("linux-6.1", Work::Scenarios(&["linux-6.1"])),
     part("linux-6.12", Work::Scenarios(&["linux-6.12"])),

@@ -123,8 +123,7 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
         pacemaker::translate(cib, machine, &mut draft, &mut remarks);
     }
     if let Some(sbd) = &sbd {
-        let lists = cib.as_ref().map(pacemaker::sbd_disks).unwrap_or_default();
-        sbd::translate(sbd, &lists, machine, &mut draft, &mut remarks);
+        sbd::translate(sbd, machine, &mut draft, &mut remarks);
     }
     review::nodes(&draft, &mut remarks);
     if cib.is_none() && sbd.is_none() && draft.devices.is_empty() {
@@ -146,7 +145,8 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
     let body = toml::body(&draft);
     review::text(&body, machine, &mut remarks);
     if let Some(cib) = cib.filter(|_| draft.runs_fenced()) {
-        let commands = pacemaker::handover::commands(&cib, &body, machine, &mut remarks);
+        let config = draft.parse(&body);
+        let commands = pacemaker::handover::commands(&cib, config.as_ref(), machine, &mut remarks);
         draft.cib_commands.extend(commands);
     }
     let remarks = remarks.into_sorted();

@@ -123,7 +123,8 @@ fn load(file: &Path) -> Result<String, config::LoadError> {
     }
 }
 
-fn with_any_witness(text: &str) -> Result<Config> {
+/// The configuration as it would be with a witness.
+pub(crate) fn with_any_witness(text: &str) -> Result<Config> {
     let mut edit = Edit::of(text).map_err(anyhow::Error::msg)?;
     edit.set_witness("2001:db8::ffff", config::WITNESS_PORT, 1, &[0; _]);
     parse(&edit)

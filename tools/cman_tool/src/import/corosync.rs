@@ -2,6 +2,7 @@
 //! Translates corosync.conf: the cluster's name, timers and links, and the sections without effect.
 
 mod nodes;
+mod qdevice;
 mod quorum;
 mod syntax;
 

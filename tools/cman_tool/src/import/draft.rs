@@ -2,12 +2,14 @@
 //! The configuration that the translators build, before it is written as TOML.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use cmand_config as config;
 use cmand_config::Action;
 use fence_agent::Kind;
 
 use super::source::Place;
+use crate::witness::with_any_witness;
 
 /// The longest timeout of a fence device or method that cluster.toml accepts.
 pub(super) const TIMEOUT_S_MAX: u32 = 3600;
@@ -29,6 +31,10 @@ pub(super) struct Draft {
     pub(super) watchdog: Table,
     /// Whether the result gets a `[watchdog]` in place of sbd.
     pub(super) replaces_sbd: bool,
+    /// How Pacemaker used sbd. `None` without a CIB.
+    pub(super) sbd: Option<SbdUse>,
+    /// Whether a TO DO asks for a `[witness]` in place of a quorum device.
+    pub(super) awaits_witness: bool,
     /// Shell commands that adapt Pacemaker's CIB to this configuration.
     pub(super) cib_commands: Vec<String>,
     /// `None`: the default.
@@ -39,6 +45,30 @@ pub(super) struct Draft {
     pub(super) devices: Vec<Device>,
     /// The head start that the preferred node had in a fence race, apart from method delays.
     pub(super) head_start_ms: u32,
+}
+
+/// What the CIB says about sbd.
+#[derive(Debug, Default)]
+pub(super) struct SbdUse {
+    /// The disks of each resource that writes pills; none if it takes them from sbd's file.
+    pub(super) pill_resources: Vec<DiskList>,
+    /// How long Pacemaker waited for a node's watchdog, in milliseconds.
+    pub(super) watchdog_wait: Option<(Place, u64)>,
+}
+
+/// The pill disks that one setting names.
+#[derive(Debug, Clone)]
+pub(super) struct DiskList {
+    pub(super) place: Place,
+    pub(super) paths: BTreeSet<String>,
+}
+
+impl DiskList {
+    pub(super) fn new<'a>(place: Place, paths: impl Iterator<Item = &'a str>) -> Self {
+        let paths = paths.map(str::trim).filter(|path| !path.is_empty());
+        let paths = paths.map(str::to_owned).collect();
+        Self { place, paths }
+    }
 }
 
 /// A `[[node]]`.
@@ -56,6 +86,8 @@ pub(super) struct Node {
     pub(super) votes: u32,
     pub(super) weight: Option<u32>,
     pub(super) wins_ties: bool,
+    /// How long Pacemaker waited before it fenced this node through sbd.
+    pub(super) sbd_delay_ms: u32,
     pub(super) methods: Vec<Method>,
 }
 
@@ -95,6 +127,12 @@ pub(super) struct Device {
 }
 
 impl Draft {
+    /// The configuration in `body`, with the witness that it still lacks; `None` if it is invalid.
+    pub(super) fn parse(&self, body: &str) -> Option<config::Config> {
+        let witnessed = self.awaits_witness.then(|| with_any_witness(body).ok());
+        witnessed.flatten().or_else(|| config::parse(body).ok())
+    }
+
     /// Whether an option of `[quorum]` is switched on.
     pub(super) fn has_quorum_option(&self, key: &str) -> bool {
         self.quorum.iter().any(|(name, _)| *name == key)

@@ -17,15 +17,17 @@ mod properties;
 mod references;
 mod removal;
 mod resources;
+mod sbd;
 mod sets;
 mod survey;
 mod topology;
-mod values;
+pub(super) mod values;
 mod xml;
 
 use self::device::Devices;
 use self::fencer::Fencer;
 use self::properties::Properties;
+use self::sbd::Sbd;
 use self::topology::Topology;
 use super::document::Form;
 use super::document::Item;
@@ -85,6 +87,7 @@ pub(super) fn translate(
         let members = members(configuration, draft, remarks);
         let pairs = properties::pairs(configuration, remarks);
         let mut fencer = Fencer::read(&pairs, remarks);
+        let watchdog_timeout = fencer.watchdog;
         fencer.translate(configuration, draft, remarks);
         fencer.translate_tie(configuration, &pairs, draft, remarks);
         properties::quorum_policy(&pairs.settings, draft, remarks);
@@ -97,18 +100,18 @@ pub(super) fn translate(
         let topology = Topology::read(configuration, &members, draft, remarks);
         let devices = Devices::read(configuration, &properties, machine, draft, remarks);
         methods::translate(&devices, &topology, &properties, draft, remarks);
+        if draft.replaces_sbd {
+            let sbd = Sbd {
+                configuration,
+                resources: &devices.replaced,
+                topology: &topology,
+                watchdog_timeout,
+                action: properties.action,
+            };
+            sbd.translate(machine, draft, remarks);
+        }
         dismiss_the_rest(configuration);
     }
-}
-
-/// The parameters in which sbd resources list their disks.
-pub(super) fn sbd_disks(cib: &Item) -> Vec<&Item> {
-    let primitives = cib.named("configuration").flat_map(survey::primitives);
-    let resources = primitives.filter(|it| survey::SBD.contains(&survey::attribute(it, "type")));
-    let items = resources.flat_map(survey::descendants);
-    items
-        .filter(|item| ["devices", "sbd_device"].contains(&item.name.as_str()))
-        .collect()
 }
 
 /// The `node` element of each node of the draft. Nodes without a name get theirs from it.

@@ -23,6 +23,11 @@ use super::source::Place;
 /// Options that select a machine, and take precedence over the name that fenced adds.
 const SELECTORS: [&str; 4] = ["plug", "port", "key", "nodename"];
 
+/// Standard programs that take the place of an agent in clusters that do not fence.
+const IDLE_PROGRAMS: [&str; 8] = [
+    "true", "false", ":", "echo", "printf", "cat", "logger", "sleep",
+];
+
 /// An agent with its options.
 type Call = (String, Options);
 
@@ -40,6 +45,7 @@ pub(super) fn nodes(draft: &Draft, remarks: &mut Remarks) {
 
 /// Removes methods that would fence the wrong node, and checks that every node can be fenced.
 pub(super) fn fencing(draft: &mut Draft, remarks: &mut Remarks) {
+    remove_idle_programs(draft, remarks);
     remove_shared_calls(draft, remarks);
     let is_two_node = draft.has_quorum_option("two_node");
     for node in draft.nodes.iter().filter(|_| !draft.replaces_sbd) {
@@ -61,6 +67,27 @@ pub(super) fn fencing(draft: &mut Draft, remarks: &mut Remarks) {
 fn has_kind(node: &Node, devices: &[Device], kind: Kind) -> bool {
     let mut uses = node.methods.iter().flat_map(|method| &method.uses);
     uses.any(|used| devices[used.device].kind == kind)
+}
+
+/// An agent such as `/bin/true` is a way to switch fencing off, and fenced would believe it.
+fn remove_idle_programs(draft: &mut Draft, remarks: &mut Remarks) {
+    for (index, device) in draft.devices.iter().enumerate() {
+        let program = device.agent.rsplit('/').next().unwrap_or_default();
+        if !IDLE_PROGRAMS.contains(&program) {
+            continue;
+        }
+        let message = format!(
+            "the agent {} does nothing to a node, so the methods that use it were left out. \
+             Recovery always waits for fencing; delete device {}, and give every node a method \
+             that works",
+            device.agent, device.name
+        );
+        remarks.todo(device.place, message);
+        for node in &mut draft.nodes {
+            let methods = &mut node.methods;
+            methods.retain(|method| method.uses.iter().all(|used| used.device != index));
+        }
+    }
 }
 
 /// The call that a use makes, unless the agent tells victims apart by itself or fences nobody.

@@ -1,182 +1,206 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Translates sbd's environment file into `[watchdog]`, with times that fit the disks' msgwait.
+//! Translates sbd's environment file and command line into `[watchdog]`.
+//!
+//! An option in `SBD_OPTS` overrides its variable, and the disks' headers override the timeout.
+//! What Pacemaker did with sbd arrives in [`Draft::sbd`].
 
-use cmand_config as config;
-use pill_disk::format::Header;
-use watchdog_core::Terms;
+mod disks;
+mod options;
+mod syntax;
+mod times;
 
-use super::document::Form;
+pub(super) use self::syntax::parse;
 use super::document::Item;
 use super::document::Settings;
 use super::draft::Draft;
 use super::machine::Machine;
+use super::pacemaker::values;
 use super::remarks::Remarks;
-use super::source;
-use super::source::Malformed;
-use super::source::Origin;
 use super::source::Place;
 use super::toml::text;
 
-/// sbd's default watchdog timeout.
-const TIMEOUT_S: u32 = 5;
+/// The default of both sbd and cluster.toml.
+const DEVICE: &str = "/dev/watchdog";
 
-/// The longest timeout that cluster.toml accepts.
-const TIMEOUT_S_MAX: u32 = 600;
+/// Variables and options without effect, with the reason.
+const WITHOUT_EFFECT: [(&str, &str); 4] = [
+    (
+        "SBD_PACEMAKER SBD_SYNC_RESOURCE_STARTUP -P -c",
+        "the watchdog follows cmand's quorum, not Pacemaker",
+    ),
+    (
+        "SBD_MOVE_TO_ROOT_CGROUP SBD_PIDFILE -p -D -R -v -5",
+        "specific to sbd's process",
+    ),
+    (
+        "-s -t -F",
+        "a missing or failed disk is retried without a limit",
+    ),
+    ("-2 -3 -4", "sbd uses it only to create a disk"),
+];
 
-pub(super) fn parse(bytes: &[u8]) -> Result<Item, Malformed> {
-    let mut root = Item::new(Origin::Sbd.at(1), Form::Section, Origin::Sbd.name(), "");
-    for (index, line) in source::decode(bytes, Origin::Sbd)?.lines().enumerate() {
-        let (place, line) = (Origin::Sbd.at(index + 1), line.trim());
-        if line.is_empty() || line.starts_with(['#', ';']) {
-            continue;
-        }
-        let message = "expected NAME=VALUE on one line, without shell expansions";
-        let (name, value) = assignment(line).ok_or_else(|| place.malformed(message))?;
-        let item = Item::new(place, Form::Setting, name, value);
-        root.children.push(item);
-    }
-    Ok(root)
-}
-
-fn assignment(line: &str) -> Option<(&str, &str)> {
-    let (name, value) = line.split_once('=')?;
-    let (name, value) = (name.trim(), value.trim());
-    let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-    let value = unquote('"').or(unquote('\'')).unwrap_or(value);
-    let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    (is_name && !value.contains(['"', '\'', '\\', '$', '`'])).then_some((name, value))
-}
-
-/// `cib_lists`: the disk lists of the CIB's sbd resources.
 pub(super) fn translate(
     root: &Item,
-    cib_lists: &[&Item],
     machine: &dyn Machine,
     draft: &mut Draft,
     remarks: &mut Remarks,
 ) {
-    let settings = Settings::last_wins(&[root]);
-    let get = |name| settings.get(name).filter(|item| !item.read().is_empty());
-    let device = get("SBD_WATCHDOG_DEV");
-    if let Some(item) = device.filter(|item| item.peek() == "/dev/null") {
-        let message =
-            "sbd ran without a watchdog, but one is needed here; set device in [watchdog]";
-        remarks.todo(item.place, message);
+    syntax::remark_on_shell(root, remarks);
+    if root.children.is_empty() {
+        let message = "the file has no settings, so it is not known whether sbd used disks; import \
+                       the file of a node on which sbd runs";
+        remarks.todo(root.place, message);
     }
-    let device = device.map_or("/dev/watchdog", Item::peek);
-    draft.watchdog.push(("device", text(device)));
-
-    let lists = Vec::from_iter(get("SBD_DEVICE").iter().chain(cib_lists).copied());
-    let headers = disks(&lists, machine, draft, remarks);
-    let timeout_s = get("SBD_WATCHDOG_TIMEOUT").and_then(|item| remarks.number(item));
-    times(timeout_s.unwrap_or(TIMEOUT_S), &headers, draft, remarks);
-
-    if let Some(item) = get("SBD_STARTMODE").filter(|item| item.peek() != "always") {
-        let message = "SBD_STARTMODE: here a node clears its pill and rejoins after a reset; to \
-                       prevent that, do not start cmand at boot";
-        remarks.todo(item.place, message);
+    if draft.sbd.is_none() {
+        let message = "no CIB was read, so sbd's fencing action, delays and hosts are not known; \
+                       if the cluster has Pacemaker, add --cib FILE";
+        remarks.note(Place::NONE, message);
     }
-    if let Some(item) = get("SBD_OPTS") {
-        let message = "SBD_OPTS was left out; check whether it sets a disk, a device or a timeout";
-        remarks.todo(item.place, message);
+    let all = Settings::last_wins(&[root]);
+    // Its options are settings of their own.
+    all.get("SBD_OPTS").map(Item::read);
+    device(&all, draft, remarks);
+    let headers = disks::translate(&all, machine, draft, remarks);
+    times::translate(&all, &headers, draft, remarks);
+    causes_of_a_reset(&all, remarks);
+    action(&all, remarks);
+    startup(&all, remarks);
+    slot_name(&all, draft, remarks);
+    for (names, reason) in WITHOUT_EFFECT {
+        all.dismiss(names, reason);
     }
-    settings.dismiss(
-        "SBD_PACEMAKER SBD_SYNC_RESOURCE_STARTUP SBD_DELAY_START SBD_MOVE_TO_ROOT_CGROUP",
-        "the watchdog follows cmand's quorum, not Pacemaker",
-    );
-    settings.dismiss(
-        "SBD_TIMEOUT_ACTION SBD_WATCHDOG",
-        "the watchdog always resets the node",
-    );
     remarks.note(
         Place::NONE,
-        "[watchdog] replaces sbd: on every node, disable sbd.service and enable \
-         fenced-watchdog.service. Virtual machines also need allow_guest; see docs/watchdog.md",
+        "[watchdog] replaces sbd on every node, so check that the other nodes have the same file. \
+         Disable sbd.service and enable fenced-watchdog.service. Unlike sbd, a node is reset \
+         without a sync. Virtual machines also need allow_guest; see docs/watchdog.md",
     );
 }
 
-/// Writes the disks of the first list, and returns the headers that could be read.
-fn disks(
-    lists: &[&Item],
-    machine: &dyn Machine,
-    draft: &mut Draft,
+/// Reads the setting in effect. sbd ignores an empty variable.
+fn get<'a>(all: &Settings<'a>, names: &[&str]) -> Option<&'a Item> {
+    all.get_any(names).filter(|item| !item.read().is_empty())
+}
+
+/// Reads every use of an option.
+fn repeated<'a>(all: &Settings<'a>, name: &str) -> Vec<&'a Item> {
+    let uses = all.iter().filter(|item| item.name == name);
+    uses.inspect(|item| _ = item.read()).collect()
+}
+
+/// The setting that switches a feature off: an even count of its option, or else its variable.
+fn switched_off<'a>(
+    all: &Settings<'a>,
+    option: &str,
+    variable: &str,
     remarks: &mut Remarks,
-) -> Vec<Header> {
-    let Some(list) = lists.first() else {
-        return Vec::new();
-    };
-    for other in lists.iter().filter(|other| paths(other) != paths(list)) {
-        let message = "this resource names other disks than [watchdog] has; check which are right";
-        remarks.todo(other.place, message);
+) -> Option<&'a Item> {
+    let uses = Vec::from_iter(all.iter().filter(|item| item.name == option));
+    if let Some(first) = uses.first() {
+        return uses.len().is_multiple_of(2).then_some(first);
     }
-    let (mut headers, mut entries) = (Vec::new(), String::new());
-    for path in paths(list) {
-        let mut uuid = String::new();
-        match machine.pill_disk(path) {
-            Ok(table) => {
-                let slots = draft.nodes.iter().map(|node| table.slot(&node.name));
-                for fault in slots.filter_map(Result::err) {
-                    remarks.todo(list.place, format!("pill disk {path}: {fault}"));
-                }
-                uuid = table.header.uuid.to_string();
-                headers.push(table.header);
-            }
-            Err(error) => remarks.todo(
-                list.place,
-                format!("{error}. Its UUID and msgwait are needed; import as root on a node"),
-            ),
+    let item = all.get(variable).filter(|item| !item.peek().is_empty())?;
+    let is_on = values::boolean(item.peek());
+    let is_on = is_on.or_else(|| remarks.parse(item, "yes or no", values::boolean))?;
+    (!is_on).then_some(item)
+}
+
+fn device(all: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
+    let mut device = get(all, &["-w", "SBD_WATCHDOG_DEV"]);
+    let null = device.take_if(|item| item.peek() == "/dev/null");
+    if let Some(item) = switched_off(all, "-W", "SBD_WATCHDOG", remarks).or(null) {
+        let message = "sbd ran without a watchdog, but one is needed here; give every node one, \
+                       and check device in [watchdog]";
+        remarks.todo(item.place, message);
+    }
+    all.dismiss("-W SBD_WATCHDOG", "the watchdog is always used");
+    let is_path = |text: &str| text.starts_with('/') && !text.contains([' ', '\t', ';']);
+    let path = |text: &str| is_path(text).then(|| text.to_owned());
+    let device = device.and_then(|item| remarks.parse(item, "the path of a device", path));
+    let device = device.as_deref().unwrap_or(DEVICE);
+    draft.watchdog.push(("device", text(device)));
+}
+
+fn causes_of_a_reset(all: &Settings<'_>, remarks: &mut Remarks) {
+    let pacemaker = switched_off(all, "-P", "SBD_PACEMAKER", remarks);
+    if let Some(item) = pacemaker.or(switched_off(all, "-c", "", remarks)) {
+        let message = format!(
+            "{}: sbd did not watch the cluster. Here a quorate node survives the loss of its pill \
+             disks, and without disks an inquorate node is reset; check that this is acceptable",
+            item.name
+        );
+        remarks.todo(item.place, message);
+    }
+    for (option, problem) in [
+        (
+            "-z",
+            "sbd reset an inquorate node although it could read the disks. Here that node keeps \
+             running until it is fenced; remove the disks to have it reset",
+        ),
+        (
+            "-Z",
+            "sbd ran in debug mode, which changes or prevents resets. Here nodes are really reset",
+        ),
+    ] {
+        if let Some(item) = repeated(all, option).first() {
+            remarks.todo(item.place, format!("{option}: {problem}"));
         }
-        entries += &format!("  {{ path = {}, uuid = {} }},\n", text(path), text(&uuid));
     }
-    draft.watchdog.push(("disks", format!("[\n{entries}]")));
-    headers
 }
 
-fn paths(list: &Item) -> Vec<&str> {
-    let paths = list.peek().split([';', ',']).map(str::trim);
-    let mut paths = Vec::from_iter(paths.filter(|path| !path.is_empty()));
-    paths.sort_unstable();
-    paths
-}
-
-fn times(timeout_s: u32, headers: &[Header], draft: &mut Draft, remarks: &mut Remarks) {
-    // With disks, sbd takes the timeout from their headers.
-    let old_s = headers.iter().map(|header| header.watchdog_s).min();
-    let mut timeout_s = old_s.unwrap_or(timeout_s).clamp(1, TIMEOUT_S_MAX);
-    if let Some(msgwait_s) = headers.iter().map(|header| header.msgwait_s).min() {
-        let detection_ms = draft.detection_ms.unwrap_or(config::DETECTION_MS);
-        // More than eight nodes send heartbeats less often, so they need a longer lease.
-        let shortest_ms = detection_ms * if draft.nodes.len() > 8 { 2 } else { 1 };
-        if let Some(terms) = fit(timeout_s, shortest_ms.max(1000), msgwait_s) {
-            timeout_s = terms.timeout_ms / 1000;
-            let lease_ms = terms.lease_ms.to_string();
-            draft.watchdog.push(("lease_ms", lease_ms));
-            let message = format!(
-                "the times in [watchdog] fit the disks' msgwait of {msgwait_s} s: {terms}. Check \
-                 the device with `fence_tool watchdog test --seconds {timeout_s}`, which resets \
-                 the node"
-            );
-            remarks.note(Place::NONE, message);
+fn action(all: &Settings<'_>, remarks: &mut Remarks) {
+    if let Some(item) = get(all, &["-r", "SBD_TIMEOUT_ACTION"]) {
+        let is_kept = |word| ["flush", "noflush", "reboot"].contains(&word);
+        let (name, value) = (&item.name, item.peek());
+        if value.split(',').map(str::trim).all(is_kept) {
+            remarks.note(item.place, format!("{name}: the watchdog resets the node"));
         } else {
             let message = format!(
-                "no safe times fit the disks' msgwait of {msgwait_s} s; lower detection_ms, or \
-                 create the disks again with a longer msgwait"
+                "{name} is {value:?}, but here the watchdog always resets the node, without a \
+                 crash dump. To keep a reset node out of the cluster, do not start cmand at boot"
             );
-            remarks.todo(Place::NONE, message);
+            remarks.todo(item.place, message);
         }
     }
-    draft.watchdog.push(("timeout_s", timeout_s.to_string()));
+    if let Some(item) = get(all, &["-C"]).filter(|item| item.peek() != "0") {
+        let message = "-C: the watchdog is not extended for a crash dump, and cuts it short";
+        remarks.todo(item.place, message);
+    }
 }
 
-/// The terms within a msgwait with the timeout closest to sbd's, and then the longest lease.
-fn fit(timeout_s: u32, shortest_ms: u32, msgwait_s: u32) -> Option<Terms> {
-    let mut candidates = (1..=timeout_s).rev().flat_map(|timeout_s| {
-        let leases = (shortest_ms..=3 * shortest_ms).rev().step_by(50);
-        leases.map(move |lease_ms| Terms {
-            lease_ms,
-            timeout_ms: timeout_s * 1000,
-            ..Terms::DEFAULT
-        })
-    });
-    candidates.find(|terms| terms.wait_ms() <= u64::from(msgwait_s) * 1000)
+fn startup(all: &Settings<'_>, remarks: &mut Remarks) {
+    let mode = get(all, &["-S", "SBD_STARTMODE"]);
+    if let Some(item) = mode.filter(|item| !["always", "0"].contains(&item.peek())) {
+        let message = format!(
+            "{}: here a node clears its pill and rejoins after a reset; to prevent that, do not \
+             start cmand at boot",
+            item.name
+        );
+        remarks.todo(item.place, message);
+    }
+    let delay = get(all, &["SBD_DELAY_START"]);
+    if let Some(item) = delay.filter(|item| values::boolean(item.peek()) != Some(false)) {
+        let message = "SBD_DELAY_START: cmand starts without a delay. fenced needs none, but \
+                       Pacemaker can have a node reset again that rejoins very soon. To keep the \
+                       delay, give cmand.service an ExecStartPre that sleeps, and a longer \
+                       TimeoutStartSec";
+        remarks.todo(item.place, message);
+    }
+}
+
+fn slot_name(all: &Settings<'_>, draft: &Draft, remarks: &mut Remarks) {
+    let Some(item) = get(all, &["-n"]) else {
+        return;
+    };
+    let mut names = draft.nodes.iter().map(|node| &node.name);
+    let (name, rule) = (item.peek(), "each node uses the slot with its node name");
+    if names.any(|node| node.eq_ignore_ascii_case(name)) {
+        remarks.note(item.place, format!("-n: {rule}"));
+    } else {
+        let message = format!(
+            "-n: sbd ran as {name:?}, which is not a node's name. Here {rule}; `fence_tool disk \
+             add` creates one"
+        );
+        remarks.todo(item.place, message);
+    }
 }

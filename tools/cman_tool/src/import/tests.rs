@@ -9,6 +9,7 @@ mod corosync_and_dlm;
 mod files;
 mod handover;
 mod pacemaker;
+mod qdevice;
 mod sbd;
 mod topologies;
 
@@ -91,6 +92,16 @@ fn import(corosync: &str, cib: Option<&str>, dlm: Option<&str>) -> Imported {
     convert(inputs, &Lab).unwrap()
 }
 
+fn import_sbd(corosync: &str, sbd: &str, cib: Option<&str>) -> Imported {
+    let inputs = Inputs {
+        corosync: corosync.as_bytes(),
+        cib: cib.map(str::as_bytes),
+        dlm: None,
+        sbd: Some(sbd.as_bytes()),
+    };
+    convert(inputs, &Lab).unwrap()
+}
+
 /// A corosync.conf with the nodes `n1` and so on, and further lines of `quorum`.
 fn corosync_conf(count: usize, quorum: &str) -> String {
     let node = |n| format!("node {{\nname: n{n}\nnodeid: {n}\nring0_addr: 192.0.2.{n}\n}}\n");
@@ -144,6 +155,13 @@ impl Imported {
         };
         let node = |node: &config::Node| Vec::from_iter(node.fence.iter().map(method)).join(" ");
         self.config().nodes.iter().map(node).collect()
+    }
+
+    /// The names of the nodes with the higher `fence_priority`.
+    fn preferred(&self) -> String {
+        let nodes = self.config().nodes.into_iter();
+        let preferred = nodes.filter(|node| node.fence_priority > 0);
+        preferred.map(|node| node.name).collect()
     }
 
     #[track_caller]

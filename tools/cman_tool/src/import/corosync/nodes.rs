@@ -120,6 +120,7 @@ fn with_addresses(
         votes: 1,
         weight: None,
         wins_ties: false,
+        sbd_delay_ms: 0,
         methods: Vec::new(),
     })
 }

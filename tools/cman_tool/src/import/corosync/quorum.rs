@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The `quorum` section of corosync.conf.
 
+use super::qdevice;
 use crate::import::document::Item;
 use crate::import::document::Settings;
 use crate::import::draft::Draft;
@@ -22,14 +23,14 @@ pub(super) fn translate(root: &Item, draft: &mut Draft, remarks: &mut Remarks) {
             "corosync.conf has no quorum provider; here a majority of the votes is always required",
         ),
     }
-    let devices = || sections.iter().flat_map(|section| section.named("device"));
-    if devices().next().is_some() {
+    let devices = Vec::from_iter(sections.iter().flat_map(|section| section.enter("device")));
+    if devices.is_empty() {
+        expected_votes(&quorum, draft, remarks);
+    } else {
         quorum.dismiss(
             "expected_votes",
             "unlike a quorum device, a witness has no vote",
         );
-    } else {
-        expected_votes(&quorum, draft, remarks);
     }
     options(&quorum, draft, remarks);
     quorum.dismiss(
@@ -41,39 +42,7 @@ pub(super) fn translate(root: &Item, draft: &mut Draft, remarks: &mut Remarks) {
         "the option that it belongs to is off",
     );
     quorum.dismiss("votes", "each node has its own votes");
-    for device in devices() {
-        quorum_device(device, remarks);
-    }
-}
-
-/// Enrolment needs the witness's own machine, so the result is a list of steps.
-fn quorum_device(device: &Item, remarks: &mut Remarks) {
-    let setting = |section, name: &str| {
-        let all = device.named(section).flat_map(Item::settings);
-        all.filter(|item| item.name == name).last().map(Item::peek)
-    };
-    // The operator will paste the host into a shell.
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || ".:-_".contains(c);
-    let is_host =
-        |host: &&str| !host.is_empty() && !host.starts_with('-') && host.chars().all(is_plain);
-    let host = setting("net", "host").filter(is_host).unwrap_or("HOST");
-    let mut steps = format!(
-        "replace the quorum device with a witness, or half of the nodes cannot continue alone. \
-         Install conclave-witness on {host}, start witnessd there and open UDP port {}. Create the \
-         cluster key, and run `ssh {host} witnessd enrol CLUSTER | cman_tool witness add {host} \
-         --file FILE` with the names of this cluster and this file",
-        cmand_config::WITNESS_PORT
-    );
-    if setting("net", "algorithm") == Some("lms") {
-        steps += ". Unlike lms, a witness never lets less than half of the votes continue";
-    }
-    if setting("net", "tie_breaker").is_some() {
-        steps += ". For tie_breaker, give the preferred node the highest fence_priority";
-    }
-    if setting("heuristics", "mode").is_some_and(|mode| mode != "off") {
-        steps += ". Put the exec_ commands in one script, and name it as heuristics in [witness]";
-    }
-    remarks.todo(device.cover(), steps);
+    qdevice::translate(&devices, draft, remarks);
 }
 
 fn expected_votes(quorum: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {

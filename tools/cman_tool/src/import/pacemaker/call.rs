@@ -8,6 +8,7 @@ use super::properties::Properties;
 use super::properties::timeout_s;
 use super::values;
 use crate::import::document::Item;
+use crate::import::document::Settings;
 use crate::import::remarks::Remarks;
 
 /// Pacemaker's default for `pcmk_ACTION_retries`, which counts the first attempt too.
@@ -64,7 +65,7 @@ impl Call {
             let count = remarks.number(item)?.max(1);
             Some(remarks.limit(item, count.into(), 1..=ATTEMPTS_MAX, " attempts"))
         });
-        let (delay_base_ms, delay_max_ms) = delay_ms(device, node, remarks);
+        let (delay_base_ms, delay_max_ms) = delay_ms(&device.settings, node, remarks);
         Some(Self {
             action,
             timeout_s,
@@ -126,15 +127,13 @@ fn timeout(
 }
 
 /// The shortest and the longest delay. A maximum below the base limits the base.
-fn delay_ms(device: &Device<'_>, node: &str, remarks: &mut Remarks) -> (u32, u32) {
+pub(super) fn delay_ms(settings: &Settings<'_>, node: &str, remarks: &mut Remarks) -> (u32, u32) {
     let mut read = |item: Option<&Item>, parse: &dyn Fn(&str) -> Option<u64>| {
         let delay_ms = item.and_then(|item| remarks.parse(item, "a delay", parse));
         u32::try_from(delay_ms.unwrap_or(0)).unwrap_or(u32::MAX)
     };
-    let base = read(device.settings.get("pcmk_delay_base"), &|text| {
-        base_ms(text, node)
-    });
-    match read(device.settings.get("pcmk_delay_max"), &values::interval_ms) {
+    let base = read(settings.get("pcmk_delay_base"), &|text| base_ms(text, node));
+    match read(settings.get("pcmk_delay_max"), &values::interval_ms) {
         0 => (base, base),
         max => (base.min(max), max),
     }

@@ -46,8 +46,8 @@ pub(super) struct Devices<'a> {
     pub(super) usable: Vec<Device<'a>>,
     /// The ids of those that Pacemaker did not use either.
     pub(super) disabled: Vec<&'a str>,
-    /// The ids of those that `[watchdog]` replaces.
-    pub(super) replaced: Vec<&'a str>,
+    /// Those that `[watchdog]` replaces.
+    pub(super) replaced: Vec<Resource<'a>>,
 }
 
 impl<'a> Devices<'a> {
@@ -69,12 +69,14 @@ impl<'a> Devices<'a> {
                 remarks.note(cover(&resource), message);
                 devices.disabled.push(primitive.peek());
             } else if draft.replaces_sbd && survey::SBD.contains(&agent) {
-                let message = format!(
-                    "device {id} became [watchdog], the last method of every node. Its hosts, \
-                     delays and action no longer apply; fence_priority decides a fence race"
-                );
-                remarks.note(cover(&resource), message);
-                devices.replaced.push(primitive.peek());
+                if placement.is_banned(&resource, &draft.nodes) {
+                    let message = format!(
+                        "location constraints let no node run device {id}, but [watchdog] fences \
+                         in its place; check that you want that"
+                    );
+                    remarks.todo(primitive.place, message);
+                }
+                devices.replaced.push(resource);
             } else if let Some(problem) = unsupported(agent) {
                 let message = format!("device {id} was left out: its agent {agent:?} {problem}");
                 remarks.todo(cover(&resource), message);
@@ -253,7 +255,7 @@ fn monitor_s(resource: &Resource<'_>, agent: &Agent, remarks: &mut Remarks) -> O
 }
 
 /// Dismisses Pacemaker's own parameters. Methods read those of them that they use afterwards.
-fn dismiss_unused(settings: &Settings<'_>) {
+pub(super) fn dismiss_unused(settings: &Settings<'_>) {
     settings.dismiss(
         "pcmk_reboot_action pcmk_reboot_timeout pcmk_reboot_retries pcmk_off_action \
          pcmk_off_timeout pcmk_off_retries pcmk_on_action pcmk_on_timeout pcmk_delay_base \

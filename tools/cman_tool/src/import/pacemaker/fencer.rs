@@ -22,7 +22,7 @@ pub(super) struct Fencer<'a> {
     /// The property that switches fencing off.
     disabled: Option<&'a Item>,
     /// The property that switches watchdog fencing on.
-    watchdog: Option<&'a Item>,
+    pub(super) watchdog: Option<&'a Item>,
 }
 
 impl<'a> Fencer<'a> {

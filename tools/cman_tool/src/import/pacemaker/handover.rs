@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use cmand_config as config;
 use cmand_config::Config;
 use fence_agent::Course;
 use fence_agent::End;
@@ -29,15 +28,15 @@ const VERIFICATION: Duration = Duration::from_secs(10);
 /// The shortest timeout. It leaves time for a method that the operator has yet to write.
 const TIMEOUT_S_MIN: u64 = 120;
 
-/// `body`: the imported cluster.toml.
+/// `config`: the imported configuration, if it is valid.
 pub(in crate::import) fn commands(
     cib: &Item,
-    body: &str,
+    config: Option<&Config>,
     machine: &dyn Machine,
     remarks: &mut Remarks,
 ) -> Vec<String> {
     let configuration = cib.named("configuration").next();
-    let (Some(configuration), Ok(config)) = (configuration, &config::parse(body)) else {
+    let (Some(configuration), Some(config)) = (configuration, config) else {
         let message = "the result is not valid yet, so it lacks the commands that adapt the CIB; \
                        correct the input and import again, or see docs/pacemaker.md";
         remarks.note(Place::NONE, message);

@@ -131,7 +131,8 @@ fn of_level<'a>(
         remarks.note(level.place, message);
         return None;
     }
-    if matches!(level.devices[..], [id] if devices.replaced.contains(&id)) {
+    let is_replaced = |id: &&str| devices.replaced.iter().any(|sbd| sbd.id() == *id);
+    if level.devices.iter().all(is_replaced) {
         remarks.note(
             level.place,
             "this level became [watchdog], which is tried last",

@@ -118,12 +118,18 @@ fn safeguards(settings: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks)
                        absent node is still running";
         remarks.note(item.place, message);
     }
-    if let Some((item, true)) = switch(settings.get("have-watchdog"), remarks)
-        && !draft.replaces_sbd
-    {
-        let message = "have-watchdog: the cluster runs SBD, which needs Pacemaker and groupd. \
-                       fenced does not rely on it";
-        remarks.note(item.place, message);
+    match switch(settings.get("have-watchdog"), remarks) {
+        Some((item, true)) if !draft.replaces_sbd => remarks.note(
+            item.place,
+            "have-watchdog: the cluster runs SBD, which needs Pacemaker and groupd. fenced does \
+             not rely on it",
+        ),
+        Some((item, false)) if draft.replaces_sbd => remarks.todo(
+            item.place,
+            "have-watchdog is false, so sbd did not run in this cluster; check that its file is \
+             current, or import without --sbd",
+        ),
+        Some(_) | None => {}
     }
 }
 

@@ -4,7 +4,7 @@
 /// The score that stands for "must"; its negative stands for "must not".
 pub(super) const INFINITY: i64 = 1_000_000;
 
-pub(super) fn boolean(text: &str) -> Option<bool> {
+pub(in crate::import) fn boolean(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "on" | "yes" | "y" | "1" => Some(true),
         "false" | "off" | "no" | "n" | "0" => Some(false),
@@ -22,7 +22,7 @@ pub(super) fn score(text: &str) -> Option<i64> {
 
 /// A number with an optional unit, by default seconds. Like Pacemaker, this drops a fraction and
 /// looks only at the first letters of the unit.
-pub(super) fn duration_ms(text: &str) -> Option<u64> {
+pub(in crate::import) fn duration_ms(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase();
     let text = text.strip_prefix('+').unwrap_or(&text);
     let (number, rest) = leading_number(text)?;

@@ -20,25 +20,11 @@ const TOLERABLE_WAIT_S: u32 = 300;
 pub(super) fn translate(draft: &mut Draft, remarks: &mut Remarks) {
     let is_two_node = draft.has_quorum_option("two_node");
     let has_ties = is_two_node || draft.has_quorum_option("last_man_standing");
-    if !has_ties || draft.nodes.iter().all(|node| node.methods.is_empty()) {
+    let has_methods = draft.nodes.iter().any(|node| !node.methods.is_empty());
+    if !has_ties || !(has_methods || draft.replaces_sbd) {
         return;
     }
-    let mut head_start_ms = draft.head_start_ms;
-    let mut voters: Vec<&mut Node> = draft.nodes.iter_mut().filter(|n| n.votes > 0).collect();
-    if let [one, two] = &mut voters[..] {
-        let [one_ms, two_ms] = [&one, &two].map(|node| delay_ms(node, &draft.devices).0);
-        if one_ms != two_ms {
-            let survivor = if one_ms > two_ms { one } else { two };
-            survivor.wins_ties = true;
-            head_start_ms = head_start_ms.max(one_ms.abs_diff(two_ms));
-            let message = format!(
-                "fencing of {} is delayed, so it won fence races. It has the higher \
-                 fence_priority, but a node that uses more lockspaces goes before it",
-                survivor.name
-            );
-            remarks.note(Place::NONE, message);
-        }
-    }
+    let head_start_ms = draft.head_start_ms.max(prefer_delayed_node(draft, remarks));
     let detection_ms = draft.detection_ms.unwrap_or(config::DETECTION_MS);
     if head_start_ms > 0 {
         // The preferred node may notice the tie later, and then serves its own method's delay.
@@ -58,6 +44,9 @@ pub(super) fn translate(draft: &mut Draft, remarks: &mut Remarks) {
         );
         return remarks.note(Place::NONE, message);
     }
+    if !has_methods {
+        return;
+    }
     let limits = draft.nodes.iter().map(|node| {
         let limits = node.methods.iter().map(|one| limit_s(one, &draft.devices));
         limits.fold(detection_ms.div_ceil(1000), u32::saturating_add)
@@ -73,6 +62,35 @@ pub(super) fn translate(draft: &mut Draft, remarks: &mut Remarks) {
     } else {
         remarks.note(Place::NONE, message);
     }
+}
+
+/// Gives the higher priority to the one of two voters whose fencing was delayed longer. Returns
+/// the difference.
+fn prefer_delayed_node(draft: &mut Draft, remarks: &mut Remarks) -> u32 {
+    let mut voters: Vec<&mut Node> = draft.nodes.iter_mut().filter(|n| n.votes > 0).collect();
+    let [one, two] = &mut voters[..] else {
+        return 0;
+    };
+    // How much longer the fencing of the first node was delayed.
+    let lead_ms = |of: &dyn Fn(&Node) -> u32| i64::from(of(one)) - i64::from(of(two));
+    let by_methods = lead_ms(&|node| delay_ms(node, &draft.devices).0);
+    let by_sbd = lead_ms(&|node| node.sbd_delay_ms);
+    if by_methods.signum() * by_sbd.signum() < 0 {
+        let message = "the delays of sbd and of the other fence devices protect different nodes; \
+                       check which one should have the higher fence_priority";
+        remarks.todo(Place::NONE, message);
+    }
+    let lead_ms = if by_methods == 0 { by_sbd } else { by_methods };
+    if lead_ms != 0 {
+        (one.wins_ties, two.wins_ties) = (lead_ms > 0, lead_ms < 0);
+        let message = format!(
+            "fencing of {} is delayed, so it won fence races. It has the higher fence_priority, \
+             but a node that uses more lockspaces goes before it",
+            if one.wins_ties { &one.name } else { &two.name }
+        );
+        remarks.note(Place::NONE, message);
+    }
+    u32::try_from(lead_ms.abs()).unwrap_or(u32::MAX)
 }
 
 /// The shortest and longest delay before a node is fenced, including the agents' `delay` option.

@@ -34,6 +34,18 @@ const PARAMETERS: &str = "username=a/b pcmk_host_argument=plug/vm pcmk_delay_bas
     pcmk_on_timeout=400/500 pcmk_reboot_retries=3/4 pcmk_off_retries=5/6 pcmk_on_retries=1/2 \
     pcmk_monitor_timeout=1/2 pcmk_list_action=a/b pcmk_action_limit=1/2 stonith-timeout=1/2 \
     action=reboot/off";
+const DEVICE: &str = "model=net/disk votes=1/2 timeout=5000/9000 sync_timeout=1000/9000";
+const NET: &str = "host=a/b port=1/2 tls=on/off algorithm=ffsplit/lms tie_breaker=lowest/2 \
+    connect_timeout=1/2 force_ip_version=4/6 keep_active_partition_tie_breaker=on/off";
+const HEURISTICS: &str = "mode=on/off timeout=1/2 sync_timeout=3/4 interval=5/6 exec_a=a/b";
+const SBD: &str = "SBD_PACEMAKER=yes/no SBD_STARTMODE=always/clean SBD_DELAY_START=no/30 \
+    SBD_WATCHDOG=yes/no SBD_WATCHDOG_TIMEOUT=5/15 SBD_TIMEOUT_ACTION=flush/noflush \
+    SBD_MOVE_TO_ROOT_CGROUP=auto/no SBD_SYNC_RESOURCE_STARTUP=yes/no SBD_PIDFILE=a/b \
+    SBD_OPTS=-I2/-I9";
+const SBD_PARAMETERS: &str = "delay=5/9 pcmk_delay_base=1/2 pcmk_delay_max=5/9 crashdump=0/1 \
+    method=cycle/onoff action=reboot/off pcmk_reboot_action=reboot/off pcmk_off_action=reboot/off \
+    pcmk_host_list=n1/n2 pcmk_host_map=n1:n1/n1:a plug=n1/a power_timeout=1/2 timeout_bypass=0/1 \
+    pcmk_reboot_timeout=100/200 pcmk_host_argument=plug/port";
 const META: &str = "target-role=Started/Stopped provides=unfencing/x failure-timeout=1/2";
 
 /// A line of a generated document, and the same line with another value.
@@ -64,7 +76,10 @@ impl Generator {
             let (name, values) = setting.split_once('=').unwrap();
             let mut values = <[&str; 2]>::from(values.split_once('/').unwrap());
             values.rotate_left(self.random.below(2));
-            let [text, other] = values.map(|value| form.replace('N', name).replace('V', value));
+            let [text, other] = values.map(|value| {
+                let (before, after) = form.split_once('V').unwrap();
+                before.replace('N', name) + value + after
+            });
             if self.random.below(3) == 0 {
                 self.lines.push(Line { name, text, other });
             }
@@ -88,10 +103,16 @@ impl Generator {
             self.some((&head, "}"), NODE, FORM);
         }
         self.some(
-            ("}\nquorum {\nprovider: corosync_votequorum", "}"),
+            ("}\nquorum {\nprovider: corosync_votequorum", ""),
             QUORUM,
             FORM,
         );
+        if self.random.coin() {
+            self.some(("device {", ""), DEVICE, FORM);
+            self.some(("net {", "}"), NET, FORM);
+            self.some(("heuristics {", "}\n}"), HEURISTICS, FORM);
+        }
+        self.fixed("}");
         self.some(("logging {", "}"), "debug=on/off to_syslog=yes/no", FORM);
     }
 
@@ -112,6 +133,13 @@ impl Generator {
         );
     }
 
+    fn sbd(&mut self) {
+        self.fixed("SBD_OPTS=\nSBD_WATCHDOG_DEV=/dev/watchdog");
+        self.some(("", ""), "SBD_WATCHDOG_DEV=0/1", "N=/dev/watchdogV");
+        self.some(("", ""), "SBD_DEVICE=30/60", "N=/dev/waitV");
+        self.some(("", ""), SBD, "N=V");
+    }
+
     fn cib(&mut self) {
         const FORM: &str = "<nvpair name='N' value='V'/>";
         let head = "<cib>\n<configuration>\n<crm_config>\n<cluster_property_set>";
@@ -126,6 +154,12 @@ impl Generator {
             self.some(("<meta_attributes>", "</meta_attributes>"), META, FORM);
             let frame = ("<operations>", "</operations>\n</primitive>");
             self.some(frame, "interval=30s/1h", "<op name='monitor' N='V'/>");
+        }
+        if self.random.coin() {
+            let head =
+                "<primitive id='pill' class='stonith' type='fence_sbd'>\n<instance_attributes>";
+            let tail = "</instance_attributes>\n</primitive>";
+            self.some((head, tail), SBD_PARAMETERS, FORM);
         }
         self.fixed("</resources>\n<fencing-topology>");
         let level = format!(
@@ -146,7 +180,7 @@ fn generate(origin: Origin, seed: u64) -> Vec<Line> {
         Origin::Corosync => generator.corosync(),
         Origin::Cib => generator.cib(),
         Origin::Dlm => generator.dlm(),
-        Origin::Sbd => unreachable!("sbd's few settings are not generated"),
+        Origin::Sbd => generator.sbd(),
     }
     generator.lines
 }
@@ -155,9 +189,12 @@ fn import_as(origin: Origin, lines: &[&str]) -> Imported {
     let (text, conf) = (lines.join("\n"), corosync_conf(2, "two_node: 1"));
     match origin {
         Origin::Corosync => import(&text, None, None),
+        Origin::Cib if text.contains("fence_sbd") => {
+            import_sbd(&conf, "SBD_DEVICE=/dev/wait60", Some(&text))
+        }
         Origin::Cib => import(&conf, Some(&text), None),
         Origin::Dlm => import(&conf, None, Some(&text)),
-        Origin::Sbd => unreachable!("sbd's few settings are not generated"),
+        Origin::Sbd => import_sbd(&conf, &text, None),
     }
 }
 
@@ -251,6 +288,6 @@ fn anything_unknown_is_a_todo_with_its_line() {
 }
 
 fn all_seeds() -> impl Iterator<Item = (Origin, u64)> {
-    let origins = [Origin::Corosync, Origin::Cib, Origin::Dlm].into_iter();
+    let origins = [Origin::Corosync, Origin::Cib, Origin::Dlm, Origin::Sbd].into_iter();
     origins.flat_map(|origin| (0..SEEDS).map(move |seed| (origin, seed)))
 }

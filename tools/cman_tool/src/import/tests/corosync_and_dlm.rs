@@ -80,6 +80,19 @@ fn lines_that_dlm_controld_ignores_are_todos() {
 }
 
 #[test]
+fn an_agent_that_always_succeeds_fences_nobody() {
+    for text in [
+        "fence_all /bin/true",
+        "fence_all echo",
+        "device a /usr/bin/true\nconnect a node=1\nconnect a node=2",
+    ] {
+        let imported = with_dlm(text);
+        imported.assert_todo("does nothing to a node");
+        assert_eq!(imported.methods(), ["", ""]);
+    }
+}
+
+#[test]
 fn startup_fencing_stays_on_if_pacemaker_did_it() {
     let clean_start = |text: &str| with_dlm(text).assert_complete().config().fence.clean_start;
     assert!(!clean_start(

@@ -323,6 +323,7 @@ impl Service<'_> {
                 let name = self.subscribers.name(client);
                 self.groups.handle_gone(&self.ports, client, name);
                 self.fencing.handle_gone(&self.ports, client);
+                self.executor.handle_gone(&mut self.changes, client);
                 self.subscribers.remove(client);
             }
         }

@@ -3,6 +3,7 @@
 //! agents' reports, signals and the domain's timer, feeds the domain, and carries out
 //! its effects afterwards, never inside.
 
+mod commands;
 mod ensure;
 mod questions;
 mod requests;
@@ -27,11 +28,11 @@ use cluster_rt::server::Server;
 use cluster_rt::signals::Signals;
 use fence_agent::Progress;
 use fence_agent::Purpose;
-use fenced_client::Reply;
 use fenced_client::Request;
 use fenced_core::Domain;
 use fenced_core::Effect;
 use fenced_core::NodeId;
+use fenced_core::domain::commands::Commands;
 use fenced_core::domain::ensure::Ensure;
 use fenced_core::wire::Message;
 use fenced_core::wire::WireError;
@@ -138,7 +139,8 @@ pub(crate) struct Daemon {
     /// Clients that must not end, why this node is fenced when one does, and how many lockspaces it
     /// has.
     needed: BTreeMap<ClientId, (String, u32)>,
-    /// Clients' requests that wait for the domain, by the number in the message.
+    commands: Commands,
+    /// The client that waits for each command, by the command's number.
     waiting: BTreeMap<u64, (ClientId, u64)>,
     /// Requests that wait until a node is fenced, by the same numbers.
     ensures: BTreeMap<u64, Pending>,
@@ -215,6 +217,7 @@ impl Daemon {
             subscribers: BTreeSet::new(),
             needed: BTreeMap::new(),
             waiting: BTreeMap::new(),
+            commands: Commands::default(),
             ensures: BTreeMap::new(),
             next_request: 1,
             journal: Journal::default(),
@@ -263,6 +266,9 @@ impl Daemon {
                 break Ok(());
             }
             if let Err(error) = self.reconfigure().await {
+                break Err(error);
+            }
+            if let Err(error) = self.advance_commands().await {
                 break Err(error);
             }
             if let Err(error) = self.advance_ensures().await {
@@ -357,7 +363,8 @@ impl Daemon {
     fn timer(&self) -> Duration {
         let ensures = self.ensures.values();
         let deadlines = ensures.filter_map(|pending| pending.request.next_timeout());
-        let due = deadlines.chain(self.domain.next_timeout()).min();
+        let others = [self.domain.next_timeout(), self.commands.next_timeout()];
+        let due = deadlines.chain(others.into_iter().flatten()).min();
         due.map_or(Duration::from_secs(3600), |due| {
             Duration::from_millis(due.0.saturating_sub(self.now().0))
         })
@@ -472,9 +479,7 @@ impl Daemon {
                 if let Some(pending) = self.ensures.get_mut(&request) {
                     pending.request.handle_delivered();
                 }
-                if let Some((client, id)) = self.waiting.remove(&request) {
-                    self.server.reply(client, id, Ok(Reply::Done));
-                }
+                self.commands.handle_delivered(request);
             }
             Effect::Cleared { node, .. } => {
                 if self.agents.spare(Purpose::Victim, node) {
@@ -495,6 +500,7 @@ impl Daemon {
     }
 
     async fn send(&mut self, message: &Message) -> Result<(), DaemonError> {
+        self.commands.note_sent(message);
         match message.encode() {
             Ok(payload) => {
                 let group = GROUP.to_owned();

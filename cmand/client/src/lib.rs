@@ -151,6 +151,7 @@ pub enum Request {
     Config,
     /// Have all members take another configuration. Answered when each of them has looked at it:
     /// done, or refused with what one of them has against it, and then nobody has taken it.
+    /// Closing the connection aborts the push, unless every member has already voted for it.
     PushConfig {
         /// Text of the whole configuration file.
         text: String,

@@ -253,6 +253,13 @@ impl Agreement {
         Some((open.of, missing.collect()))
     }
 
+    /// This node's own proposal, while a no vote can still abort it.
+    #[must_use]
+    pub fn own(&self) -> Option<Proposal> {
+        let open = self.open.as_ref()?;
+        (open.by == self.me && !open.is_agreed).then_some(open.of)
+    }
+
     /// Whether no proposal is open, so that a new one would be looked at.
     #[must_use]
     pub fn is_idle(&self) -> bool {

@@ -118,12 +118,12 @@ pub enum CallError {
         /// Path of the control socket that was tried.
         path: PathBuf,
     },
-    /// The daemon exists but does not answer. A request that changes state may still be carried
-    /// out.
+    /// The daemon exists but does not answer. It discards the request unless it has begun to
+    /// carry it out.
     #[error(
         "{daemon} does not answer ({path}, nothing within {} s); it may be stopped or hung: see \
-         `systemctl status {daemon}`. If it is only waiting for the cluster to agree, the request \
-         will still be carried out; use a longer --timeout to wait for it",
+         `systemctl status {daemon}`. It will not start the request later, but completes one \
+         that it has begun",
         limit.as_secs()
     )]
     NoAnswer {

@@ -281,6 +281,12 @@ impl<Q> Server<Q> {
         Bypass(self.clients.clone())
     }
 
+    /// Whether a client can still receive a reply.
+    #[must_use]
+    pub fn is_connected(&self, client: ClientId) -> bool {
+        locked(&self.clients).contains_key(&client)
+    }
+
     /// Disconnects a client; [`Input::Gone`] follows.
     pub fn close(&self, client: ClientId) {
         locked(&self.clients).remove(&client);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use cluster_rt::config::Config;
 use cluster_rt::config::Witness;
+use cluster_rt::server::ClientId;
 use cmand_client::Refusal;
 use cmand_client::RefusalKind;
 use cmand_client::Reply;
@@ -16,6 +17,7 @@ use cmand_core::changes::ConfigTask;
 use cmand_core::changes::Event;
 use cmand_core::changes::File;
 use cmand_core::changes::KeyTask;
+use cmand_core::changes::Operation;
 use cmand_core::changes::Outcome;
 use cmand_core::changes::Warning;
 use cmand_core::seal::Secret;
@@ -82,6 +84,18 @@ impl Executor {
         changes.rotate(clock(), key).map_err(refusal)?;
         self.rotator = Some(caller);
         Ok(())
+    }
+
+    /// Aborts the changes that a disconnected client has started.
+    pub(super) fn handle_gone(&mut self, changes: &mut Changes<Config>, client: ClientId) {
+        for (caller, operation) in [
+            (&mut self.pusher, Operation::Push),
+            (&mut self.rotator, Operation::Rotation),
+        ] {
+            if caller.take_if(|it| it.client == client).is_some() {
+                changes.abandon(clock(), operation);
+            }
+        }
     }
 
     /// Waits for the next outcome of background work. Safe to cancel.

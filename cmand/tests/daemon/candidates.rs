@@ -2,16 +2,21 @@
 //! A candidate configuration is validated on every member, whether it is pushed or a node starts
 //! with it. Each node has a directory of its own, with a mock fenced where a test needs one.
 
+use std::time::Duration;
+
+use cluster_rt::client::CallError;
 use cluster_rt::config::Edit;
 use cluster_rt::server::Input;
 use cluster_rt::server::Server;
 use fenced_client::Finding;
 use fenced_client::Reply;
 use fenced_client::Request;
+use nix::sys::signal::Signal;
 use tokio::sync::oneshot;
 
 use super::cluster::DETECTION;
 use super::cluster::Daemon;
+use super::cluster::LONGEST_DETECTION;
 use super::cluster::Place;
 use super::cluster::wait_for;
 use super::cluster::with_detection;
@@ -211,4 +216,22 @@ fn a_setting_that_needs_a_restart_stays_on_the_node_that_was_restarted() {
     let trouble = wait_for("the trouble", || n1.status().troubles.pop());
     assert!(trouble.contains("log_debug cannot change"), "{trouble}");
     assert_eq!((present(&n1), present(&n3)), (old, new));
+}
+
+#[test]
+fn a_push_that_timed_out_does_not_take_effect_later() {
+    let place = Place::new();
+    let old = with_detection(&config(&place, 1, GOOD), LONGEST_DETECTION);
+    let [n1, n2, _n3] = cluster(&place, [1, 2, 3], &old);
+    let text = old.replace("config_version = 1", "config_version = 2");
+    n2.signal(Signal::SIGSTOP);
+    let request = cmand_client::Request::PushConfig { text };
+    let socket = place.file("n1/cmand.sock");
+    let error = cmand_client::call_within(&socket, Duration::from_secs(1), &request).unwrap_err();
+    assert!(matches!(error, CallError::NoAnswer { .. }), "{error}");
+    n1.wait_for_log("the command timed out or was interrupted");
+    n2.signal(Signal::SIGCONT);
+    n2.wait_for_log("the command timed out or was interrupted");
+    assert_eq!((present(&n1), present(&n2)), (old.clone(), old));
+    assert_eq!(n1.status().troubles, [""; 0]);
 }

@@ -32,6 +32,10 @@ pub use cluster_rt::client::RefusalKind;
 /// Where fenced listens.
 pub const SOCKET: &str = "/run/cluster/fenced.sock";
 
+/// How [`Why::doing`] begins while a request about the node cannot be withdrawn, and has not taken
+/// effect.
+pub const UNAGREED: &str = "waiting for the fence domain to agree on";
+
 /// A request to fenced.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -72,6 +76,10 @@ pub enum Request {
     /// Make a node a victim although it is a member: something on it failed that only a reset
     /// mends. Answered once the domain agreed on it. The other node of a tie is fenced without such
     /// an agreement, and the answer comes at once.
+    ///
+    /// Refused without quorum, and withdrawn if the connection closes before fenced has sent it to
+    /// the domain. But a request waits for quorum if it comes from a subscriber, names a boot, or
+    /// is against this node.
     Fence {
         /// Id of the node in the configuration.
         node: NodeId,
@@ -96,7 +104,8 @@ pub enum Request {
     GiveWay,
     /// An operator has reset a node that was cut off from storage: have its storage switched on, by
     /// the agents that cut it off, and let it be a member again in another boot. Refused while it
-    /// runs in the boot that was cut off. Answered once the domain agreed on it.
+    /// runs in the boot that was cut off. Answered once the domain agreed on it, or without quorum
+    /// once it has taken effect on this node.
     Unfence {
         /// Id of the node in the configuration.
         node: NodeId,
@@ -105,7 +114,7 @@ pub enum Request {
         by_hand: bool,
     },
     /// An operator has made sure that this victim, or the other node of a tie, is off or was reset.
-    /// Answered once the domain agreed on it.
+    /// Answered once the domain agreed on it. Outside a tie, it is refused without quorum.
     Acknowledge {
         /// Id of the victim, or of the other node of a tie.
         node: NodeId,

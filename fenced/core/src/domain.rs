@@ -7,6 +7,7 @@
 mod agents;
 mod apply;
 mod change;
+pub mod commands;
 mod effect;
 mod effort;
 pub mod ensure;

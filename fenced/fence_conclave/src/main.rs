@@ -97,7 +97,10 @@ fn fence(options: &Options, target: &Node) -> anyhow::Result<()> {
         Ok(Reply::Fenced(true)) => Ok(()),
         Ok(_) => bail!(UNEXPECTED),
         Err(CallError::NoAnswer { .. }) => {
-            bail!("{name} was not fenced within {timeout_s} s; see `fence_tool why {name}`")
+            bail!(
+                "{name} was not fenced within {timeout_s} s; if its fencing has begun, it \
+                 continues: see `fence_tool why {name}`"
+            )
         }
         Err(error) => Err(explain(error)),
     }

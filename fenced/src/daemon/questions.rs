@@ -14,8 +14,11 @@ use fenced_client::Plan;
 use fenced_client::PlannedMethod;
 use fenced_client::PlannedStep;
 use fenced_client::Reply;
+use fenced_client::UNAGREED;
+use fenced_client::Wait;
 use fenced_client::Why;
 use fenced_core::NodeId;
+use fenced_core::domain::commands::Undelivered;
 use fenced_core::past::Entry;
 
 use super::Daemon;
@@ -111,7 +114,7 @@ impl Daemon {
             failure = self.journal.last_failure().to_owned();
         }
         let (wait, wait_ms) = self.wait_of(node);
-        Why {
+        let why = Why {
             node,
             name: self.name(node).to_owned(),
             victim: victim.is_some() || tie.is_some(),
@@ -128,6 +131,20 @@ impl Daemon {
             next_ms: domain.due(node).map(|due| due.since(now)),
             methods: self.tried(node),
             last: last.map(|entry| self.past(entry)),
+        };
+        match self.commands.undelivered(node) {
+            Some(Undelivered::Accusation(reason)) if !why.victim => Why {
+                victim: true,
+                reason: reason.clone(),
+                wait: Wait::Quorum,
+                doing: format!("{UNAGREED} the request to fence it"),
+                ..why
+            },
+            Some(Undelivered::Acknowledgement) if why.victim => Why {
+                doing: format!("{UNAGREED} an operator's acknowledgement"),
+                ..why
+            },
+            Some(_) | None => why,
         }
     }
 

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Handles the requests of the control socket's clients.
 
-use std::time::SystemTime;
-
 use cluster_rt::server::ClientId;
 use cluster_rt::server::Input;
 use cluster_rt::server::Peer;
@@ -13,10 +11,12 @@ use fenced_client::Reply;
 use fenced_client::Request;
 use fenced_core::BootId;
 use fenced_core::NodeId;
+use fenced_core::domain::commands::Command;
 use fenced_core::wire::Message;
 
 use super::Daemon;
 use super::DaemonError;
+use super::commands::acknowledgement;
 use crate::report;
 
 impl Daemon {
@@ -42,7 +42,7 @@ impl Daemon {
             } => self.handle_request(client, peer, id, request).await,
             Input::Gone { client } => {
                 self.subscribers.remove(&client);
-                self.waiting.retain(|_, (waiter, _)| *waiter != client);
+                self.withdraw_commands(client);
                 self.ensures.retain(|_, pending| pending.client != client);
                 match self.needed.remove(&client) {
                     Some((reason, _)) => {
@@ -91,7 +91,7 @@ impl Daemon {
             self.server.reply(client, id, Err::<Reply, _>(refusal));
             return Ok(());
         }
-        let message = match request {
+        let (node, command) = match request {
             Request::Status => {
                 let names = &self.settings.names;
                 let mut status = report::status(&self.domain, names, self.journal.last_failure());
@@ -191,16 +191,14 @@ impl Daemon {
                 boot_id,
                 reason,
             } => {
-                let request = self.next_request;
                 let is_own = node == self.settings.domain.node;
-                let own_boot = self.domain.own_boot().filter(|_| is_own);
-                let boot_id = boot_id.or(own_boot);
-                report::known(node, &self.settings.names).map(|node| Message::Accuse {
-                    node,
-                    boot_id,
-                    reason,
-                    request,
-                })
+                let is_daemon = is_own || boot_id.is_some() || self.subscribers.contains(&client);
+                let boot_id = boot_id.or(self.domain.own_boot().filter(|_| is_own));
+                let command = match is_daemon {
+                    true => Command::Accuse { boot_id, reason },
+                    false => Command::Fence { reason },
+                };
+                (report::known(node, &self.settings.names), command)
             }
             Request::Unfence { node, by_hand } => match report::cut_off(node, &self.domain) {
                 Ok(node) if by_hand => return self.unfence(node, client, id).await,
@@ -218,13 +216,13 @@ impl Daemon {
                     self.agents.unfence((node, boot_id), calls, (client, id));
                     return Ok(());
                 }
-                Err(refusal) => Err(refusal),
+                Err(refusal) => (Err(refusal), Command::Unfence),
             },
             Request::Acknowledge { node, alive } => {
                 let victim = report::victim(node, &self.domain);
                 if alive.as_deref() == Some(self.name(node)) {
                     // The operator has confirmed by name that the node is alive.
-                    victim.map(|node| self.acknowledgement(node))
+                    (victim, acknowledgement())
                 } else {
                     let silent =
                         victim.and_then(|node| report::silent(node, self.name(node), &self.domain));
@@ -235,17 +233,12 @@ impl Daemon {
                         self.agents.look(node, boot_id, (client, id));
                         return Ok(());
                     }
-                    silent.map(|node| self.acknowledgement(node))
+                    (silent, acknowledgement())
                 }
             }
         };
-        match message {
-            Ok(message) => self.send_for(client, id, &message).await,
-            Err(refusal) => {
-                self.server.reply(client, id, Err::<Reply, _>(refusal));
-                Ok(())
-            }
-        }
+        self.begin_command((client, id), node, command);
+        Ok(())
     }
 
     /// An operator says that a victim has stopped, and cmand whether it was heard.
@@ -255,21 +248,17 @@ impl Daemon {
         (client, id): (ClientId, u64),
         lives: &Result<bool, String>,
     ) -> Result<(), DaemonError> {
+        if !self.server.is_connected(client) {
+            // The command has timed out or was interrupted during the probe.
+            return Ok(());
+        }
         if self.domain.is_in_tie(node) {
             return self.acknowledge_in_tie(node, (client, id), lives).await;
         }
         let stopped = report::victim(node, &self.domain)
             .and_then(|node| report::stopped(node, self.name(node), lives));
-        match stopped {
-            Ok(node) => {
-                let message = self.acknowledgement(node);
-                self.send_for(client, id, &message).await
-            }
-            Err(refusal) => {
-                self.server.reply(client, id, Err::<Reply, _>(refusal));
-                Ok(())
-            }
-        }
+        self.begin_command((client, id), stopped, acknowledgement());
+        Ok(())
     }
 
     /// A node's storage is on again.
@@ -281,9 +270,8 @@ impl Daemon {
     ) -> Result<(), DaemonError> {
         self.domain_step(|domain, fx| domain.unfenced_here(node, fx))
             .await?;
-        let request = self.next_request;
-        self.send_for(client, id, &Message::Unfence { node, request })
-            .await
+        self.begin_command((client, id), Ok(node), Command::Unfence);
+        Ok(())
     }
 
     /// The boot in which a node was cut off, and the calls that restore its storage.
@@ -294,26 +282,5 @@ impl Daemon {
         let method = record.and_then(|record| record.method);
         let calls = self.settings.plan.unfencing(node, method);
         (record.and_then(|record| record.boot_id), calls)
-    }
-
-    pub(super) fn acknowledgement(&self, node: NodeId) -> Message {
-        let at = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        Message::Acknowledge {
-            node,
-            at: at.map_or(0, |since| since.as_secs()),
-            request: self.next_request,
-        }
-    }
-
-    /// Says something to the domain that a client waits for.
-    pub(super) async fn send_for(
-        &mut self,
-        client: ClientId,
-        id: u64,
-        message: &Message,
-    ) -> Result<(), DaemonError> {
-        self.waiting.insert(self.next_request, (client, id));
-        self.next_request += 1;
-        self.send(message).await
     }
 }

@@ -134,6 +134,26 @@ impl Cmand {
         }
     }
 
+    /// The delivery of the next group message, which the test makes later.
+    pub(crate) async fn held(&mut self) -> Event {
+        loop {
+            if let Request::GroupSend { group, payload } = self.request().await {
+                let from = NodeId(1);
+                return Event::Message {
+                    group,
+                    from,
+                    payload,
+                };
+            }
+        }
+    }
+
+    /// Delivers the barrier of an operator's command, and then the command, which it returns.
+    pub(crate) async fn relay_command(&mut self) -> String {
+        self.relay().await;
+        self.relay().await
+    }
+
     /// Delivers the next group message back and returns it.
     pub(crate) async fn relay(&mut self) -> String {
         loop {

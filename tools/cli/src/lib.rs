@@ -5,6 +5,7 @@
 //! here, the error names its replacement. A closed or full output never causes a panic.
 
 mod choose;
+pub mod fencing;
 pub mod schema;
 #[cfg(feature = "testing")]
 pub mod testing;

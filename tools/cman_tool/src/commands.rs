@@ -4,6 +4,7 @@
 use std::io::Write;
 use std::path::Path;
 
+use anyhow::Context;
 use anyhow::Result;
 use cluster_cli::Output;
 use cluster_rt::exit;
@@ -127,10 +128,13 @@ pub(crate) fn rotate(options: &Options, file: Option<&Path>) -> Result<u8> {
 pub(crate) fn leave(options: &Options, arguments: &crate::Leave) -> Result<u8> {
     let has_word = |word: &str| arguments.words.iter().any(|given| given == word);
     let force = arguments.force || has_word("force");
+    let leave = || execute(options, &Request::Leave { force });
     if arguments.remove || has_word("remove") {
         expected::remove(options, force)?;
+        leave().context("this node's votes were removed, but it is still a member")?;
+    } else {
+        leave()?;
     }
-    execute(options, &Request::Leave { force })?;
     if arguments.wait {
         return Ok(crate::wait::until_gone(options, arguments.limit));
     }

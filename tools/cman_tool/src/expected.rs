@@ -41,7 +41,8 @@ pub(crate) fn expect(options: &Options, votes: u32) -> anyhow::Result<()> {
     let members = nodes(options)?.into_iter().filter(|node| node.member);
     let members = members.map(|node| node.node.0).collect();
     for step in steps(&push::parse(&present(options)?)?, &members, votes)? {
-        carry_out(options, step)?;
+        let expected = status(options)?.expected_votes;
+        carry_out(options, step).with_context(|| format!("the expected votes are {expected}"))?;
     }
     Ok(())
 }

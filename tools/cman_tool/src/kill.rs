@@ -7,7 +7,6 @@ use anyhow::Context;
 use cluster_cli::complain;
 use cluster_cli::tell;
 use cluster_rt::exit;
-use fenced_client::Request;
 
 use crate::Options;
 use crate::beside;
@@ -36,12 +35,9 @@ pub(crate) fn kill(options: &Options, names: &[String]) -> anyhow::Result<u8> {
 }
 
 fn fence(options: &Options, node: cmand_client::NodeId) -> anyhow::Result<()> {
-    let request = Request::Fence {
-        node,
-        boot_id: None,
-        reason: "an operator ran cman_tool kill".to_owned(),
-    };
-    let limit = Duration::from_secs(options.timeout);
-    fenced_client::call_within(&beside(options, "fenced"), limit, &request)?;
-    Ok(())
+    let (socket, limit) = (
+        beside(options, "fenced"),
+        Duration::from_secs(options.timeout),
+    );
+    cluster_cli::fencing::fence(&socket, limit, node, "an operator ran cman_tool kill")
 }

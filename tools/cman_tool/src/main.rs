@@ -39,6 +39,7 @@ use clap::Subcommand;
 use clap_complete::Shell;
 use cluster_cli::Output;
 use cluster_cli::schema;
+use cluster_rt::client::CallError;
 use cluster_rt::exit;
 use cmand_client::Node;
 use cmand_client::Reply;
@@ -407,7 +408,19 @@ fn execute(options: &Options, request: &Request) -> anyhow::Result<()> {
 
 fn ask(options: &Options, request: &Request) -> anyhow::Result<Reply> {
     let limit = Duration::from_secs(options.timeout);
-    Ok(cmand_client::call_within(&options.socket, limit, request)?)
+    let is_vote = matches!(
+        request,
+        Request::PushConfig { .. } | Request::RotateKey { .. }
+    );
+    match cmand_client::call_within(&options.socket, limit, request) {
+        Err(CallError::NoAnswer { .. }) if is_vote => bail!(
+            "the members did not finish voting within {} s, so the change is withdrawn. It had \
+             begun, and takes effect if every member had already voted for it: `cman_tool status` \
+             shows the result. To wait longer, repeat the command with --timeout",
+            options.timeout
+        ),
+        reply => Ok(reply?),
+    }
 }
 
 fn status(options: &Options) -> anyhow::Result<Status> {

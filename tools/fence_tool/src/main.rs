@@ -19,18 +19,19 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::Context;
 use anyhow::bail;
 use clap::Parser;
 use clap::Subcommand;
 use clap_complete::Shell;
 use cluster_cli::Output;
+use cluster_cli::fencing;
 use cluster_cli::json;
 use cluster_cli::schema;
 use cluster_cli::tell;
 use cluster_cli::troubles;
 use cluster_rt::exit;
 use cluster_rt::local_time::local_time;
-use cmand_client::NodeId;
 use fenced_client::CallError;
 use fenced_client::Plan;
 use fenced_client::PlannedMethod;
@@ -39,6 +40,9 @@ use fenced_client::Reply;
 use fenced_client::Request;
 use fenced_client::Status;
 use fenced_client::Tested;
+use fenced_client::Tie;
+use fenced_client::TieWait;
+use fenced_client::Wait;
 use serde::Serialize;
 
 use crate::metadata::Agent;
@@ -222,7 +226,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
                 bail!(OTHER);
             };
             show(options, out, &why, |out| render::why(out, &why, local_time))?;
-            if !why.victim && why.wait == fenced_client::Wait::Messages {
+            if !why.victim && why.wait == Wait::Messages {
                 return Ok(exit::FAILED);
             }
             return Ok(yes(why.victim));
@@ -279,78 +283,84 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Completions { shell } => cluster_cli::complete::<Options>(out, *shell)?,
         Command::Join(limits) => join::join(options, limits)?,
         Command::Fence { node, yes, wait } => {
-            let node = find(&status(options)?, node)?;
-            if !yes && !doomed(&node)? {
+            let status = status(options)?;
+            let node = find(&status, node)?;
+            let is_alone = |tie: Tie| tie.node == node.node && tie.wait == TieWait::Operator;
+            if !yes && !doomed(&node, status.tie.is_some_and(is_alone))? {
                 bail!("not confirmed; nothing was done");
             }
-            let fence = Request::Fence {
-                node: node.node,
-                boot_id: None,
-                reason: "requested by an operator".to_owned(),
-            };
-            let Some(seconds) = wait else {
-                ask(options, &fence)?;
-                return Ok(exit::OK);
-            };
-            let before = Before::ask(options, node.node, Duration::from_secs(*seconds))?;
-            ask(options, &fence)?;
-            before.until_fenced(options)?;
+            let before = wait.map(|it| Before::ask(options, node.node, Duration::from_secs(it)));
+            let before = before.transpose()?;
+            let reason = "requested by an operator";
+            fencing::fence(&options.socket, limit(options), node.node, reason)?;
+            if let Some(before) = before {
+                before.until_fenced(options)?;
+            }
         }
         Command::Unfence { node, yes, by_hand } => {
             let node = find(&status(options)?, node)?;
             if !yes && !unfenced(&node)? {
                 bail!("not confirmed; nothing was done");
             }
-            let node = node.node;
             let limit = limit(options).max(UNFENCE_LIMIT);
             let request = Request::Unfence {
-                node,
+                node: node.node,
                 by_hand: *by_hand,
             };
-            fenced_client::call_within(&options.socket, limit, &request)?;
+            match fenced_client::call_within(&options.socket, limit, &request) {
+                Err(CallError::NoAnswer { .. }) => bail!(
+                    "unfencing has begun and continues, but did not finish within {} s; \
+                     `fence_tool why {}` shows whether the node is still cut off",
+                    limit.as_secs(),
+                    node.name
+                ),
+                reply => reply?,
+            };
         }
-        Command::Ack { node, yes } => {
-            let status = status(options)?;
-            let victim = find(&status, node)?;
-            let node = victim.node.0;
-            let is_in_tie = status.tie.is_some_and(|tie| tie.node == victim.node);
-            if !victim.victim && !is_in_tie {
-                bail!("node {node} is not a victim; `fence_tool ls -n` lists the victims");
-            }
-            let victim = fenced_client::Node {
-                // In a tie the node is silent, whatever the last view says.
-                member: victim.member && !is_in_tie,
-                ..victim
-            };
-            if !victim.member && !yes && !confirmed(&victim)? {
-                bail!("not confirmed; nothing was done");
-            }
-            let name = &victim.name;
-            let acknowledge = |alive: Option<String>| Request::Acknowledge {
-                node: NodeId(node),
-                alive,
-            };
-            let refusal = if victim.member {
-                format!("node {node} ({name}) is a running member of the cluster")
-            } else {
-                match fenced_client::call_within(
-                    &options.socket,
-                    limit(options),
-                    &acknowledge(None),
-                ) {
-                    Ok(_) => return Ok(exit::OK),
-                    Err(CallError::Refused(refusal)) if refusal.kind == RefusalKind::Busy => {
-                        refusal.message
-                    }
-                    Err(error) => return Err(error.into()),
-                }
-            };
-            // No --yes: whoever writes a script does not know what runs when it is run.
-            let alive = named_alive(&refusal, name)?;
-            ask(options, &acknowledge(Some(alive)))?;
-        }
+        Command::Ack { node, yes } => acknowledge(options, node, *yes)?,
     }
     Ok(exit::OK)
+}
+
+/// Clears a victim, after the confirmations that its state calls for.
+fn acknowledge(options: &Options, node: &str, is_confirmed: bool) -> anyhow::Result<()> {
+    let before = status(options)?;
+    let victim = find(&before, node)?;
+    let (node, name) = (victim.node, &victim.name);
+    let is_in_tie = before.tie.is_some_and(|tie| tie.node == node);
+    if !victim.victim && !is_in_tie {
+        bail!("node {node} is not a victim; `fence_tool ls -n` lists the victims");
+    }
+    let check_quorum = |status: &Status| {
+        let is_possible = is_in_tie || status.wait != Wait::Quorum;
+        let error = "this node is inquorate, so nothing was done; see `cman_tool status`";
+        is_possible.then_some(()).context(error)
+    };
+    check_quorum(&before)?;
+    let send = |alive: Option<String>| {
+        let request = Request::Acknowledge { node, alive };
+        fencing::agree(&options.socket, limit(options), node, &request)
+    };
+    // In a tie the node is silent, whatever the last view says.
+    let objection = if victim.member && !is_in_tie {
+        format!("node {node} ({name}) is a running member of the cluster")
+    } else {
+        if !is_confirmed && !confirmed(&victim)? {
+            bail!("not confirmed; nothing was done");
+        }
+        let Err(error) = send(None) else {
+            return Ok(());
+        };
+        match error.downcast_ref() {
+            Some(CallError::Refused(refusal)) if refusal.kind == RefusalKind::Busy => {
+                check_quorum(&status(options)?)?;
+                refusal.message.clone()
+            }
+            Some(_) | None => return Err(error),
+        }
+    };
+    // No --yes: whoever writes a script does not know what runs when it is run.
+    send(Some(named_alive(&objection, name)?))
 }
 
 /// Prints an answer as it was asked for.
@@ -418,8 +428,14 @@ fn named_alive(why: &str, name: &str) -> anyhow::Result<String> {
 }
 
 /// Asks the operator to type the word, for a node that is to be fenced.
-fn doomed(node: &fenced_client::Node) -> anyhow::Result<bool> {
+fn doomed(node: &fenced_client::Node, is_alone: bool) -> anyhow::Result<bool> {
     let node = &node.name;
+    if is_alone {
+        tell(&format!(
+            "This node has not reached {node} since it booted. If only the network is down,\n\
+             {node} is probably running all services of the cluster.\n"
+        ));
+    }
     tell(&format!(
         "{node} will be reset or cut off from storage, whatever is running on it.\n\
          Data that it has not written yet will be lost. `fence_tool ls` shows the progress.\n\

@@ -112,6 +112,14 @@ impl<S> Changes<S> {
         self.keys.start(now, key)
     }
 
+    /// Aborts the operator's push or rotation, unless every member has already voted for it.
+    pub fn abandon(&mut self, now: Instant, operation: Operation) {
+        match operation {
+            Operation::Push => self.push.abandon(),
+            Operation::Rotation => self.keys.abandon(now),
+        }
+    }
+
     fn check_quorate(&self) -> Result<(), Refusal> {
         self.obstacle.clone().map(Refusal::Busy).map_or(Ok(()), Err)
     }

@@ -14,6 +14,7 @@ use crate::Tie;
 use crate::victim::How;
 use crate::victim::Success;
 
+mod commands;
 mod ensure;
 mod heard;
 mod nonsense;

@@ -8,6 +8,9 @@ use crate::seal::Fingerprint;
 
 pub(super) const NOT_A_MEMBER: &str = "this node is not a cluster member";
 pub(super) const NO_LONGER_A_MEMBER: &str = "this node is no longer a cluster member";
+pub(super) const OUTCOME_UNKNOWN: &str = "this node is no longer a cluster member; the change had \
+    begun, and `cman_tool status` on the other nodes shows whether they have applied it";
+pub(super) const ABANDONED: &str = "the command timed out or was interrupted";
 
 /// Why an operator's request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +70,8 @@ pub enum Warning {
     },
     /// Why the committed configuration may not be in the local file.
     ConfigNotSaved(String),
+    /// The operator's command has ended, and its push is not decided.
+    PushAbandoned,
     /// Why the committed key is not in the key file yet.
     KeyNotSaved(String),
 }
@@ -93,7 +98,8 @@ impl fmt::Display for Warning {
             Self::Outdated(name, reason) => write!(
                 f,
                 "this node's configuration is older than the cluster's, and cannot be replaced: \
-                 {reason}. Copy the file from {name}, and restart the daemons"
+                 {reason}. Copy the file from {name}, stop this node's services, and restart its \
+                 daemons"
             ),
             Self::Refused {
                 version,
@@ -119,6 +125,10 @@ impl fmt::Display for Warning {
                 f,
                 "the new configuration is active, but may not have been saved: {reason}. Copy the \
                  file from another member; the next push clears this warning"
+            ),
+            Self::PushAbandoned => f.write_str(
+                "a configuration push from this node timed out or was interrupted, and is not \
+                 decided yet; it takes effect only if every member had already voted for it",
             ),
             Self::KeyNotSaved(reason) => write!(f, "{reason}; retrying"),
         }

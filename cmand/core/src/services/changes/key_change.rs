@@ -13,8 +13,9 @@ use super::action::Action;
 use super::action::Call;
 use super::action::KeyTask;
 use super::action::Operation;
+use super::event::ABANDONED;
 use super::event::Event;
-use super::event::NO_LONGER_A_MEMBER;
+use super::event::OUTCOME_UNKNOWN;
 use super::event::Refusal;
 use super::event::Warning;
 use super::file::File;
@@ -138,6 +139,13 @@ impl<S> KeyChange<S> {
         Ok(())
     }
 
+    /// Lets the operator's rotation time out at once.
+    pub(super) fn abandon(&mut self, now: Instant) {
+        if let Some(request) = self.request.as_mut().filter(|it| !it.is_aborting) {
+            request.deadline = now;
+        }
+    }
+
     pub(super) fn handle_message(&mut self, from: NodeId, word: Word, config: &File<S>) {
         let steps = self.rotation.handle_word(from, word);
         self.follow(steps, config);
@@ -155,7 +163,7 @@ impl<S> KeyChange<S> {
     pub(super) fn leave(&mut self) {
         self.ephemeral.clear();
         self.rotation.leave();
-        self.refuse(Refusal::Busy(NO_LONGER_A_MEMBER.to_owned()));
+        self.refuse(Refusal::Busy(OUTCOME_UNKNOWN.to_owned()));
         // `ExpectKey` may have reached the core after its new incarnation began.
         if let Some(key) = self.staged.clone() {
             self.call(Call::DoubtKey(key));
@@ -216,6 +224,9 @@ impl<S> KeyChange<S> {
 
     fn stage(&mut self, of: Proposal, by: NodeId, text: &str, config: &File<S>) {
         let private = self.ephemeral.remove(&by);
+        if by == self.me && self.request.is_none() {
+            return self.vote(of, Err(ABANDONED.to_owned()), config);
+        }
         if self.is_committing() {
             let reason = "has not saved the previous new key yet; see `cman_tool status` there";
             return self.vote(of, Err(reason.to_owned()), config);
@@ -317,8 +328,9 @@ impl<S> KeyChange<S> {
             }
             Some(Step::Refuse { reason }) => self.refuse(Refusal::Busy(reason)),
             Some(_) | None => {
-                let reason = "not all members use the new key yet; `cman_tool status` shows the \
-                              active key and the nodes that have not activated it";
+                let reason = "not all members use the new key yet, but the rotation has begun and \
+                              may still complete; `cman_tool status` shows the active key and the \
+                              nodes that have not activated it";
                 self.refuse(Refusal::Busy(reason.to_owned()));
             }
         }

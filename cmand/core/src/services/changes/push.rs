@@ -18,8 +18,10 @@ use super::action::ConfigTask;
 use super::action::Operation;
 use super::action::Purpose;
 use super::action::Validation;
+use super::event::ABANDONED;
 use super::event::Event;
 use super::event::NO_LONGER_A_MEMBER;
+use super::event::OUTCOME_UNKNOWN;
 use super::event::Refusal;
 use super::event::Warning;
 use super::file::Compare;
@@ -45,6 +47,8 @@ use crate::precedence::Response;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Motive {
     Operator,
+    /// The operator no longer waits for the result.
+    Abandoned,
     /// The votes of a node are to count again, or no longer.
     Count(NodeId, bool),
     /// This node has joined with a newer file than the cluster's.
@@ -129,7 +133,8 @@ impl<S> Push<S> {
     }
 
     pub(super) fn warning(&self) -> Option<&Warning> {
-        self.warning.as_ref()
+        let abandoned = (self.motive == Some(Motive::Abandoned)).then_some(&Warning::PushAbandoned);
+        abandoned.or(self.warning.as_ref())
     }
 
     pub(super) fn set_victims(&mut self, victims: &[NodeId]) {
@@ -151,7 +156,9 @@ impl<S> Push<S> {
                 self.parse(text, Source::Local);
                 return Ok(());
             }
-            Some(Motive::Operator) => "another push from this node is in progress",
+            Some(Motive::Operator | Motive::Abandoned) => {
+                "another push from this node is in progress"
+            }
             Some(Motive::Count(..)) => {
                 "a quorum reconfiguration for a node that left or rejoined is in progress; push \
                  again later"
@@ -162,6 +169,16 @@ impl<S> Push<S> {
             }
         };
         Err(Refusal::Busy(reason.to_owned()))
+    }
+
+    /// Votes against the operator's push. That is too late if every member has voted yes.
+    pub(super) fn abandon(&mut self) {
+        if self.motive == Some(Motive::Operator) {
+            self.motive = Some(Motive::Abandoned);
+            if let Some(of) = self.agreement.own() {
+                self.vote(of, Err(ABANDONED.to_owned()));
+            }
+        }
     }
 
     /// Proposes a change of one node's votes, unless this node is busy. The core asks again.
@@ -198,7 +215,7 @@ impl<S> Push<S> {
     }
 
     fn leave(&mut self) {
-        self.conclude(Err(Refusal::Busy(NO_LONGER_A_MEMBER.to_owned())));
+        self.conclude(Err(Refusal::Busy(OUTCOME_UNKNOWN.to_owned())));
         let steps = self.agreement.end(NO_LONGER_A_MEMBER);
         self.follow(steps);
     }
@@ -224,6 +241,12 @@ impl<S> Push<S> {
     fn follow(&mut self, steps: impl IntoIterator<Item = Step>) {
         for step in steps {
             match step {
+                Step::Look { of, .. }
+                    if self.motive == Some(Motive::Abandoned)
+                        && self.agreement.own() == Some(of) =>
+                {
+                    self.vote(of, Err(ABANDONED.to_owned()));
+                }
                 Step::Look { of, text } => self.parse(text, Source::Proposed(of)),
                 Step::Take { by, .. } => self.commit(by),
                 Step::Forget { by, reason } => {
@@ -257,13 +280,13 @@ impl<S> Push<S> {
             (Some(Motive::Dispute), Err(Refusal::Invalid(reason))) => self.lose_dispute(reason),
             // The vote must be repeated, unless it has ended the dispute.
             (Some(Motive::Dispute), _) => self.precedence.interrupt(),
-            (Some(Motive::Count(..)) | None, _) => {}
+            (Some(Motive::Count(..) | Motive::Abandoned) | None, _) => {}
         }
     }
 
     /// Fails the operator's push, if there is one.
     pub(super) fn refuse(&mut self, refusal: Refusal) {
-        if self.motive == Some(Motive::Operator) {
+        if matches!(self.motive, Some(Motive::Operator | Motive::Abandoned)) {
             self.conclude(Err(refusal));
         }
     }

@@ -240,7 +240,8 @@ impl std::fmt::Display for RequestError {
                 );
             }
             Self::GroupsJoined => {
-                "local clients are still members of groups; stop them first, or force the leave"
+                "local clients are still members of groups; stop them first. If the leave is \
+                 forced, a node that has lockspaces is fenced"
             }
         })
     }

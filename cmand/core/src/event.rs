@@ -164,7 +164,8 @@ messages! {
         MismatchExplained { mismatch: Mismatch } => WARN, "{mismatch}";
         QuorumConflict { mismatch: Mismatch } => WARN,
             "{mismatch}; it also has quorum, so both sides are blocked to prevent split brain: \
-             stop one side, or run `cman_tool config accept` on this node";
+             stop one side; only if that side uses no shared storage, run `cman_tool config \
+             accept` on this node instead";
         BootstrapBlocked { cause: BootstrapBlocker } => WARN, "cannot form a new cluster: {cause}";
         ConfigAccepted => WARN, "an operator accepted this node's configuration";
 

@@ -151,7 +151,8 @@ fn reachability(nodes: &[cmand_client::Node]) -> Reachability {
 pub(crate) fn cluster(text: &str) -> Result<Cluster> {
     let config = config::parse(text).map_err(|errors| {
         anyhow!(
-            "cannot parse cmand's configuration: {}; restart groupd after an upgrade",
+            "cannot parse cmand's configuration: {}; after an upgrade, stop Pacemaker on this \
+             node and restart groupd",
             errors[0]
         )
     })?;

@@ -82,7 +82,10 @@ impl Thread {
             // All replicas apply the same input, so an abort would stop Pacemaker on every node.
             let result = log::contain_panic(|| server.run()).context("internal error");
             if let Err(error) = result.flatten() {
-                tracing::error!("the group services have stopped: {error:#}; restart groupd");
+                tracing::error!(
+                    "the group services have stopped: {error:#}; stop Pacemaker on this node if it \
+                     runs, and restart groupd"
+                );
             }
             drop(other_end);
         })?;

@@ -40,8 +40,8 @@ pub enum KeyError {
     },
     /// The key file is too short or too long.
     #[error(
-        "the key file {path} has {length} bytes, but a key must have 32 to 4096; create one with \
-         `cman_tool keygen`"
+        "the key file {path} has {length} bytes, but a key must have 32 to 4096; copy it from \
+         another node, or for a new cluster create one with `cman_tool keygen`"
     )]
     Length {
         /// Path of the key file.
@@ -53,7 +53,7 @@ pub enum KeyError {
 
 fn hint(source: &std::io::Error) -> &'static str {
     if source.kind() == std::io::ErrorKind::NotFound {
-        "; create one with `cman_tool keygen` and copy it to all nodes"
+        "; copy it from another node, or for a new cluster create one with `cman_tool keygen`"
     } else {
         ""
     }

@@ -151,8 +151,8 @@ async fn read(client: &mut UnixStream) -> io::Result<Option<(String, Asked)>> {
         command => {
             tracing::warn!(
                 command,
-                "ignoring an unsupported libdlmcontrol request; to acknowledge a fencing, \
-                 run `fence_tool ack`"
+                "ignoring an unsupported libdlmcontrol request; if it was to confirm that a node \
+                 is off, run `fence_tool ack`"
             );
             Ok(None)
         }

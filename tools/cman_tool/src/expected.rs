@@ -72,7 +72,8 @@ pub(crate) fn remove(options: &Options, force: bool) -> anyhow::Result<()> {
     if !force && !status.groups.is_empty() {
         // cmand would refuse the leave when its votes are gone.
         bail!(
-            "programs on this node are members of groups: {}; stop them first, or use --force",
+            "programs on this node are members of groups: {}; stop them first. With --force, a node \
+             that has lockspaces is fenced",
             status.groups.join(", ")
         );
     }
@@ -120,9 +121,8 @@ fn check_quorate(status: &Status, what: &str) -> anyhow::Result<()> {
     }
     bail!(
         "cannot change {what} while this node is inquorate: {}. Regaining quorum that way would \
-         risk split brain. Start the missing nodes. With two nodes, fence the other one, or run \
-         `fence_tool ack NODE` if it is off. If nodes are lost permanently, see LOST QUORUM in \
-         cman_tool(8)",
+         risk split brain. Start the missing nodes, or repair the network. If they are lost, see \
+         LOST QUORUM in cman_tool(8)",
         status.reason
     )
 }

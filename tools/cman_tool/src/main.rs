@@ -443,7 +443,7 @@ fn beside(options: &Options, daemon: &str) -> PathBuf {
 }
 
 fn wrong_answer<T>() -> anyhow::Result<T> {
-    bail!("the reply of cmand does not fit the request: restart cmand if it was upgraded")
+    bail!("the reply of cmand does not fit the request; finish this node's upgrade")
 }
 
 #[cfg(test)]

@@ -48,7 +48,8 @@ const DEBUGFS: &str = "/sys/kernel/debug/dlm";
 /// Exit status of join and leave that failed.
 const NOT_DONE: u8 = 255;
 
-const WRONG_REPLY: &str = "unexpected reply from dlm_controld; if it was upgraded, restart it";
+const WRONG_REPLY: &str =
+    "unexpected reply from dlm_controld; if it was upgraded, stop its users and restart it";
 
 /// How settings are changed. A restart of the daemons under a lockspace would get the node fenced.
 const PUSH: &str = "edit [dlm] in cluster.toml; `cman_tool config push` applies the settings that \

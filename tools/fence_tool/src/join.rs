@@ -95,7 +95,7 @@ fn cluster(options: &Options) -> anyhow::Result<cmand_client::Status> {
     let request = cmand_client::Request::Status;
     let reply = cmand_client::call_within(&socket, limit(options), &request)?;
     let cmand_client::Reply::Status(status) = reply else {
-        bail!("the reply of cmand does not fit the request: restart cmand if it was upgraded");
+        bail!("the reply of cmand does not fit the request; finish this node's upgrade");
     };
     Ok(*status)
 }

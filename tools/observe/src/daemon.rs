@@ -119,9 +119,10 @@ impl Session {
             }
             CallError::NotRunning { .. } => self.error(Cause::NeverStarted, "is not running"),
             CallError::NoAnswer { .. } => self.error(Cause::Hung, "does not answer"),
-            CallError::Refused(it) if it.kind == RefusalKind::Invalid => {
-                self.error(Cause::Unsupported, "is from an earlier release; restart it")
-            }
+            CallError::Refused(it) if it.kind == RefusalKind::Invalid => self.error(
+                Cause::Unsupported,
+                "is from an earlier release; finish this node's upgrade",
+            ),
             CallError::Refused(_)
             | CallError::Permission { .. }
             | CallError::Broken { .. }

@@ -125,7 +125,7 @@ messages! {
             "{mismatch}, and it is quorate: copy its configuration to this node, and restart cmand";
         InquorateMismatch { mismatch: Mismatch } =>
             "{mismatch}; a new cluster cannot form until the configurations match. If that node is \
-             permanently gone, run `cman_tool config accept`";
+             powered off and stays off, run `cman_tool config accept`";
         UnlistedSender =>
             "receiving packets for this cluster from a node that is not in the local configuration";
     }

@@ -80,7 +80,8 @@ fn missing_votes(state: &State, peers: Peers) -> String {
     )
 }
 
-/// The remedy that restores quorum to one of two nodes, and is safe whatever the other node does.
+/// What one of two nodes waits for. It does not advise fencing: the peer may be the one that runs
+/// the cluster, or be about to win the fence race.
 fn remedy(state: &State, config: &Config) -> String {
     if let Some(wait) = state.petitioner.obstacle() {
         return format!("; {wait}");
@@ -88,13 +89,16 @@ fn remedy(state: &State, config: &Config) -> String {
     let Some(node) = state.tie.awaited() else {
         return String::new();
     };
-    let (name, fence) = (config.name(node), format!("`fence_tool fence {node}`"));
+    let (name, why) = (config.name(node), format!("`fence_tool why {node}`"));
     if !config.has_fencing {
         format!("; fencing is disabled, so this node waits for {name}")
     } else if state.view.is_some() {
-        format!("; this node regains quorum once {name} is fenced; to fence it now, run {fence}")
+        format!("; this node regains quorum once {name} is fenced; {why} shows the progress")
     } else {
-        format!("; start {name}, or fence it to form the cluster without it: {fence}")
+        format!(
+            "; {name} may be running the cluster behind a network partition: restore the network \
+             or start {name}. If it is down and cannot start, see {why}"
+        )
     }
 }
 

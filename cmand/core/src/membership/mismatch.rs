@@ -221,8 +221,8 @@ impl Mismatches {
     }
 
     pub(super) fn explain_conflict(&self, peers: Peers) -> Option<String> {
-        let remedy = "to prevent split brain, both sides are blocked: stop one side, or run \
-                      `cman_tool config accept` on";
+        let remedy = "to prevent split brain, both sides are blocked: stop one side; only if that \
+                      side uses no shared storage, run `cman_tool config accept` on";
         if let Some((id, foreign)) = self.foreign.iter().find(|(_, it)| it.is_conflict) {
             let who = foreign.describe(peers, *id);
             return Some(format!("{who}, and it also has quorum; {remedy} this node"));

@@ -101,7 +101,7 @@ impl Sockets {
         }
         let named = || Some(Group::from_name(name).ok()??.gid.as_raw());
         let gid = name.parse().ok().or_else(named);
-        let gid = gid.context("no such group; create it, and restart groupd")?;
+        let gid = gid.context("no such group; create it before groupd next starts")?;
         std::os::unix::fs::chown(&self.path, None, Some(gid))?;
         self.group = Some(name.to_owned());
         Ok(())

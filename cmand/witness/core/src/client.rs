@@ -48,13 +48,14 @@ impl fmt::Display for Health {
             Self::Unreachable => "is unreachable; check witnessd and its UDP port",
             Self::Unwritable => "cannot write its record; check its disk",
             Self::Rejected(Rejection::NotEnrolled) => {
-                "has no record of this enrolment; check the address, or enrol the cluster again"
+                "has no record of this enrolment; check the address, or enrol the cluster again \
+                 while it is quorate"
             }
             Self::Rejected(Rejection::Unusable) => {
                 "cannot read its record of this enrolment; run `witnessd list` there"
             }
             Self::Rejected(Rejection::WrongKey) => {
-                "has a different key for this enrolment; enrol the cluster again"
+                "has a different key for this enrolment; enrol the cluster again while it is quorate"
             }
         })
     }

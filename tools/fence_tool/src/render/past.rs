@@ -57,8 +57,7 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
     writeln!(out, "reason        {}", reason(&why.reason))?;
     let waits = match (why.tie, why.wait) {
         (Some(TieWait::Operator), _) => {
-            "for an operator, because this node has not been a member since it booted: run \
-             `fence_tool fence`"
+            "for an operator, because this node has not been a member since it booted"
         }
         (Some(TieWait::Delay), _) | (None, Wait::Delay) => "for the delay to expire",
         (Some(TieWait::View), _) => "for the new view; the node is already fenced",
@@ -77,6 +76,18 @@ fn victim(out: &mut impl Write, why: &Why) -> std::io::Result<()> {
         Some(ms) => writeln!(out, "waits         {waits}; at most {} more", seconds(ms))?,
         None if has_no_end => writeln!(out, "waits         {waits}; no timeout")?,
         None => writeln!(out, "waits         {waits}")?,
+    }
+    if why.tie == Some(TieWait::Operator) {
+        let name = &why.name;
+        writeln!(
+            out,
+            "advice        check {name} first: if it is running, repair the network, because \
+             fencing it\n\
+             \x20             stops its services. If it is down, `fence_tool fence {name}` starts \
+             the cluster\n\
+             \x20             without it; if no device can fence it, power it off and run \
+             `fence_tool ack {name}`"
+        )?;
     }
     if !why.by.is_empty() {
         writeln!(out, "handled by    {}", why.by)?;

@@ -79,6 +79,6 @@ checks! {
     FENCE_DEVICE_UNTESTED: Warning, "set monitor_s, or run `fence_tool test NODE`";
     CONFIG_MISMATCH: Warning, "compare the nodes' files with `cman_tool config diff`";
     KEY_MISMATCH: Warning, "compare the key in `cman_tool status` on the nodes";
-    MIXED_RELEASES: Warning, "finish the upgrade, and restart the daemons node by node";
+    MIXED_RELEASES: Warning, "finish the upgrade: on one node at a time, stop its services and restart the daemons";
     OTHER_WARNING: Warning, "follow the message, and read cmand's log";
 }

@@ -82,8 +82,7 @@ fn of_two_nodes_one_goes_on_when_the_other_one_is_fenced() {
         assert_eq!(told.incarnation, Some(incarnation));
         assert!(!quorate(&cluster, survivor));
         let reason = reason(&cluster, survivor);
-        let remedy =
-            format!("once n{victim} is fenced; to fence it now, run `fence_tool fence {victim}`");
+        let remedy = format!("once n{victim} is fenced; `fence_tool why {victim}` shows");
         assert!(reason.contains(&remedy), "{reason}");
         cluster.run(5000);
         assert!(!quorate(&cluster, survivor), "nothing but fencing helps");
@@ -144,8 +143,9 @@ fn both_begin_again_together_and_neither_alone() {
     let status = cluster.core(2).status(cluster.now);
     assert_eq!((status.view, status.quorate), (0, false));
     let reason = &status.reason;
-    let remedy = "start n1, or fence it to form the cluster without it: `fence_tool fence 1`";
-    assert!(reason.contains(remedy), "{reason}");
+    // The loser of a tie is in the same state after its reset.
+    assert!(reason.contains("n1 may be running the cluster"), "{reason}");
+    assert!(!reason.contains("fence_tool fence"), "{reason}");
     cluster.start(NodeId(1));
     assert!(cluster.run_until(3000, Cluster::is_whole).is_some());
 }

@@ -2,10 +2,12 @@
 //! Section `[watchdog]`: watchdog and poison-pill fencing.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use cmand_quorum::Ties;
 use watchdog_core::Armed;
 use watchdog_core::Terms;
+use watchdog_core::pill::DISK_TIMEOUT_S;
 use watchdog_core::pill::DISKS_MAX;
 use watchdog_core::protocol::Disk;
 
@@ -39,6 +41,8 @@ pub struct Watchdog {
     pub allow_guest: bool,
     /// The poison-pill disks, with UUIDs in lower case.
     pub disks: Vec<Disk>,
+    /// How long the fencing node waits for the disks to take a pill, and to show it again.
+    pub disk_timeout: Duration,
 }
 
 impl Watchdog {
@@ -110,6 +114,7 @@ pub(super) fn read(
         terms: terms(&mut section, config, mistakes),
         allow_guest: allow_guest.is_some_and(|it| it.value),
         disks: disks(&mut section, mistakes),
+        disk_timeout: disk_timeout(&mut section, mistakes),
     };
     if let Some(message) = watchdog.conflict(config) {
         mistakes.add(&section.at, message);
@@ -164,6 +169,12 @@ fn disks(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Vec<Disk
         disks.push(Disk { path, uuid });
     }
     disks
+}
+
+fn disk_timeout(section: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Duration {
+    let limits = 1..=TIME_MS_MAX / 1000;
+    let seconds = section.number("disk_timeout_s", limits, DISK_TIMEOUT_S, mistakes);
+    Duration::from_secs(seconds.into())
 }
 
 fn absolute(key: &str, path: At<String>, mistakes: &mut Mistakes<'_>) -> PathBuf {
@@ -232,6 +243,7 @@ mod tests {
             (9, "lease_ms = 1999", "to 2000"),
             (3, "lease_ms = 999", "lease_ms"),
             (3, "timeout_s = 0", "timeout_s"),
+            (3, "disk_timeout_s = 0", "disk_timeout_s"),
             (3, "reset_ms = 0", "reset_ms"),
             (3, "drift_percent = 4", "drift_percent"),
             (3, "device = 'watchdog'", "absolute"),

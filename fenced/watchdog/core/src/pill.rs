@@ -11,6 +11,9 @@ use cmand_view::BootId;
 /// The most disks that a cluster can use.
 pub const DISKS_MAX: usize = 3;
 
+/// The default of `disk_timeout_s`. It is sbd's default I/O timeout.
+pub const DISK_TIMEOUT_S: u32 = 3;
+
 /// The command in a node's mailbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command {

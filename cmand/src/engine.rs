@@ -192,6 +192,10 @@ impl Thread {
         } else if watchdog.as_ref().is_some_and(Watchdog::take_confirmation) {
             core.confirm_lease(now, &mut self.outputs);
         }
+        let exchange = self.outputs.watchdog.as_mut().and_then(Watchdog::exchange);
+        if let Some(marks) = exchange.and_then(|it| it.poll(core, now)) {
+            core.announce_marks(now, marks, &mut self.outputs);
+        }
     }
 
     /// Waits for input or the core's next timer; `turn` is when the last turn of the loop began.

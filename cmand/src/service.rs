@@ -346,6 +346,7 @@ impl Service<'_> {
             | Request::Health
             | Request::RoundTrips
             | Request::AcceptConfig
+            | Request::PillLease { .. }
             | Request::Lease { .. } => {
                 ports.forward(caller, request);
             }

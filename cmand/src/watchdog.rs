@@ -2,6 +2,8 @@
 //! Arms the watchdog, and passes the core's leases to its holder. A thread of its own makes the
 //! calls, because the membership thread must not wait and the service thread writes files.
 
+mod marks;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -25,6 +27,7 @@ use watchdog_core::protocol;
 use watchdog_core::protocol::DAEMON;
 use watchdog_core::protocol::Request;
 
+use self::marks::Exchange;
 use crate::args::Args;
 use crate::args::KernelUse;
 use crate::error::Error;
@@ -50,6 +53,7 @@ pub(crate) struct Watchdog {
     settings: config::Watchdog,
     updates: mpsc::Sender<Update>,
     confirmed: Arc<AtomicBool>,
+    exchange: Option<Exchange>,
 }
 
 impl Watchdog {
@@ -78,6 +82,7 @@ impl Watchdog {
         });
         holder.call(ARM_LIMIT, &arm).map_err(Error::Watchdog)?;
         tracing::info!(wait = %config.terms, "watchdog armed");
+        let exchange = Exchange::start(&holder.socket, config)?;
         let ((updates, queue), confirmed) = (mpsc::channel(), Arc::clone(&holder.confirmed));
         let thread = std::thread::Builder::new().name("lease".to_owned());
         let run = move || {
@@ -94,7 +99,13 @@ impl Watchdog {
             settings: config.clone(),
             updates,
             confirmed,
+            exchange,
         })
+    }
+
+    /// The exchange of marks, if there are pill disks.
+    pub(crate) fn exchange(&mut self) -> Option<&mut Exchange> {
+        self.exchange.as_mut()
     }
 
     pub(crate) fn armed(&self) -> Armed {

@@ -117,7 +117,7 @@ impl Settings {
             let delay = std::mem::take(&mut course.delay);
             let limit = match &course.levels[..] {
                 // A node that has a pill writes none, so a turn need not cover the wait.
-                [only] if only.watchdog.is_some() => Disks::TIMEOUT,
+                [only] if only.watchdog.is_some() => only.disk_timeout.unwrap_or(Disks::TIMEOUT),
                 // The node of a tie is silent already, so the proof of that takes no time.
                 _ => course.limit(Duration::ZERO),
             };

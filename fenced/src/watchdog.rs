@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
+use cluster_rt::client::CallError;
 use cluster_rt::config;
 use cmand_client::Reply;
 use cmand_client::Request;
@@ -19,10 +20,16 @@ use pill_disk::Disks;
 use watchdog_core::Lease;
 use watchdog_core::fencing::Attempt;
 use watchdog_core::fencing::Step;
-use watchdog_core::pill::Command;
+use watchdog_core::marks::Claim;
+use watchdog_core::marks::Marks;
+use watchdog_core::protocol;
 use watchdog_core::protocol::DAEMON;
+use watchdog_core::protocol::DiskStatus;
 
 use crate::witness::Witness;
+
+/// The timeout of a query to fenced-watchdog.
+const HOLDER_LIMIT: Duration = Duration::from_secs(5);
 
 /// The fence method of `[watchdog]`.
 #[derive(Debug)]
@@ -69,33 +76,36 @@ impl Watchdog {
         let now = || fenced_core::Instant(elapsed_ms(begun));
         let mut attempt = Attempt::new(self.config.armed(name).disks);
         let (mut step, mut delivery) = (Step::FIRST, None);
+        let timeout = self.config.disk_timeout;
         loop {
             step = match step {
                 Step::Query { delay_ms, revoke } => {
                     tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-                    let lease = query(&victim.cmand, victim.node, boot, revoke).await?;
-                    tracing::debug!(node = %victim.node, ?lease, "watchdog lease");
-                    attempt.handle_lease(now(), lease)
+                    let (lease, claim) = query(&victim.cmand, victim.node, boot, revoke).await?;
+                    tracing::debug!(node = %victim.node, ?lease, ?claim, "watchdog lease");
+                    attempt.handle_lease(now(), lease, claim)
                 }
-                Step::Deliver => {
+                Step::Deliver(claim) => {
                     let (to, from) = (name.to_owned(), self.sender.clone());
-                    let result = self.on_disks(move |it| it.deliver(&to, &from, Command::Reset));
+                    let result = self.on_disks(move |it| it.deliver((&to, claim), &from, timeout));
                     delivery = Some(result.await?.map_err(|error| error.to_string())?);
                     tracing::info!(node = %victim.node, name, "poison pill written");
                     attempt.handle_delivery(now())
                 }
-                Step::Verify => {
+                Step::Verify(claim) => {
                     let delivery = delivery
                         .take()
                         .expect("a delivery precedes its verification");
-                    Attempt::conclude(self.on_disks(move |it| it.verify(&delivery, boot)).await?)
+                    let outcome = self.on_disks(move |it| it.verify(&delivery, claim, timeout));
+                    Attempt::conclude(outcome.await?)
                 }
                 Step::Done(result) => return result.map_err(|failure| failure.to_string()),
             };
         }
     }
 
-    /// Checks that a node has armed with the configured settings, and that all disks work.
+    /// Checks that a node has armed with the configured settings, and that all disks are shared
+    /// with it and writable.
     pub(crate) async fn test(&self, cmand: &Path, node: NodeId, name: String) -> Tested {
         let begun = Instant::now();
         let failure = self.check(cmand, node, name).await.err();
@@ -111,7 +121,8 @@ impl Watchdog {
     }
 
     async fn check(&self, cmand: &Path, node: NodeId, name: String) -> Result<(), String> {
-        let armed = match query(cmand, node, None, false).await? {
+        let (lease, claim) = query(cmand, node, None, false).await?;
+        let armed = match lease {
             Lease::Unarmed => None,
             Lease::Pending(armed) => armed,
             Lease::Revoked { armed, .. } => Some(armed),
@@ -122,18 +133,34 @@ impl Watchdog {
                  `cman_tool status`"
             ));
         }
-        self.check_disks(name).await
+        self.check_disks(name, claim).await?;
+        if self.disks.is_none() {
+            return Ok(());
+        }
+        // Only the holder writes to the disks all the time.
+        let socket = cmand.with_file_name(format!("{DAEMON}.sock"));
+        let call = cluster_rt::client::call::<_, protocol::Status, ()>;
+        let status =
+            blocking(move || call(DAEMON, &socket, HOLDER_LIMIT, &protocol::Request::Status));
+        let status = status.await?.map_err(|error| error.to_string())?;
+        none_of(status.disks.iter().filter_map(DiskStatus::warning))
     }
 
-    /// Checks that every disk has a slot for this node, and fits the configuration.
-    pub(crate) async fn check_disks(&self, name: String) -> Result<(), String> {
+    /// Checks that every disk has a slot for this node, fits the configuration, and has evidence
+    /// for the claim.
+    pub(crate) async fn check_disks(
+        &self,
+        name: String,
+        claim: Option<Claim>,
+    ) -> Result<(), String> {
         if self.disks.is_none() {
             return Ok(());
         }
         let wait_ms = self.config.terms.wait_ms();
-        let errors = self.on_disks(move |it| it.check(&name, wait_ms)).await?;
-        let text = Vec::from_iter(errors.iter().map(ToString::to_string)).join("; ");
-        errors.is_empty().then_some(()).ok_or(text)
+        let errors = self
+            .on_disks(move |it| it.check(&name, wait_ms, claim))
+            .await?;
+        none_of(errors.iter().map(ToString::to_string))
     }
 
     async fn on_disks<T: Send + 'static>(
@@ -143,6 +170,11 @@ impl Watchdog {
         let disks = self.disks.clone().ok_or("no disks are configured")?;
         blocking(move || job(&disks)).await
     }
+}
+
+fn none_of(errors: impl Iterator<Item = String>) -> Result<(), String> {
+    let text = Vec::from_iter(errors).join("; ");
+    text.is_empty().then_some(()).ok_or(text)
 }
 
 fn elapsed_ms(since: Instant) -> u64 {
@@ -161,17 +193,28 @@ async fn query(
     node: NodeId,
     boot_id: Option<BootId>,
     revoke: bool,
-) -> Result<Lease, String> {
-    let (cmand, request) = (
-        cmand.to_owned(),
-        Request::Lease {
+) -> Result<(Lease, Option<Claim>), String> {
+    let cmand = cmand.to_owned();
+    let reply = blocking(move || {
+        let call = |request| cmand_client::call(&cmand, &request);
+        match call(Request::PillLease {
             node,
             boot_id,
             revoke,
-        },
-    );
-    match blocking(move || cmand_client::call(&cmand, &request)).await? {
-        Ok(Reply::Lease(lease)) => Ok(lease),
+        }) {
+            // cmand is still that of release 0.2.0, and knows no marks.
+            Err(CallError::Refused(_)) => call(Request::Lease {
+                node,
+                boot_id,
+                revoke,
+            }),
+            reply => reply,
+        }
+    });
+    let marks = Marks::default();
+    match reply.await? {
+        Ok(Reply::PillLease(lease, claim)) => Ok((lease, claim)),
+        Ok(Reply::Lease(lease)) => Ok((lease, boot_id.map(|boot| Claim { boot, marks }))),
         Ok(_) => Err("the reply of cmand does not fit the request".to_owned()),
         Err(error) => Err(format!("cannot query the watchdog lease: {error}")),
     }

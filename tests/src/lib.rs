@@ -64,6 +64,10 @@ pub enum Mistake {
     DriftIgnored,
     /// A poison pill counts as delivered without a check.
     PillUnchecked,
+    /// Nobody compares the marks on the pill disks with the announced ones.
+    MarksIgnored,
+    /// A poison pill does not name the victim's boot.
+    PillUnaddressed,
     /// The witness answers before its record is on disk.
     WitnessUnsynced,
     /// The witness records the view, but not the half that it granted.
@@ -114,6 +118,8 @@ impl Mistake {
             ("close-forgotten", Self::CloseForgotten),
             ("drift-ignored", Self::DriftIgnored),
             ("pill-unchecked", Self::PillUnchecked),
+            ("marks-ignored", Self::MarksIgnored),
+            ("pill-unaddressed", Self::PillUnaddressed),
             ("witness-unsynced", Self::WitnessUnsynced),
             ("witness-ignores-half", Self::WitnessIgnoresHalf),
             ("grant-replayed", Self::GrantReplayed),

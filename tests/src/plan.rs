@@ -29,6 +29,9 @@ pub const SERVICE_SEEDS: u64 = 5_000_000;
 /// The first of a million seeds with fencing tokens and power losses of all machines.
 pub const TOKEN_SEEDS: u64 = 6_000_000;
 
+/// The first of a million seeds with copies of the poison-pill disks, and with late writes.
+pub const PILL_SEEDS: u64 = 8_000_000;
+
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -59,6 +62,8 @@ pub struct Plan {
     pub owners: u64,
     /// The number of poison-pill disks.
     pub pill_disks: usize,
+    /// Nodes write marks, disks are copied, and pills are written late.
+    pub pill_copies: bool,
     /// Networks between the machines. Where there are several, some fail all the time.
     pub links: u8,
     /// Resources that clients lock.
@@ -191,7 +196,8 @@ impl Plan {
             _ => {}
         }
         plan.rotates = matches!(seed % 10, 5 | 6);
-        if seed / WATCHDOG_SEEDS == 1 {
+        plan.pill_copies = (PILL_SEEDS..PILL_SEEDS + 1_000_000).contains(&seed);
+        if seed / WATCHDOG_SEEDS == 1 || plan.pill_copies {
             plan.add_watchdog(&mut random);
         }
         if plan.nodes > SMALL {
@@ -244,7 +250,8 @@ impl Plan {
     /// Fences by watchdog or poison pill. Faults are far enough apart for most waits to complete.
     fn add_watchdog(&mut self, random: &mut Random) {
         self.has_watchdog = true;
-        if self.file.two_node || self.file.window_ms.is_some() || random.percent(30) {
+        let needs_disks = self.file.two_node || self.file.window_ms.is_some();
+        if needs_disks || self.pill_copies || random.percent(30) {
             self.pill_disks = random.within(1, 3) as usize;
         }
         (self.lies_in_ties, self.device_outage) = (false, false);
@@ -337,6 +344,7 @@ impl Plan {
             impatient_percent: 0,
             owners: 1,
             pill_disks: 0,
+            pill_copies: false,
             links: if locks.is_multiple_of(3) { 2 } else { 1 },
             resources,
             locks,

@@ -39,6 +39,8 @@
 //! | witness-ignores-half | both halves are granted the same view |
 //! | grant-replayed | a half continues on the grant of an earlier view |
 //! | own-terms, close-forgotten, drift-ignored | a node is fenced before its watchdog resets it |
+//! | marks-ignored | a node is fenced while it reads a copy of the pill disk |
+//! | pill-unaddressed | a late pill resets the victim's next boot |
 //! | pill-unchecked | a node is fenced while it feeds its watchdog under a lease from the disks |
 //! | hangs-ignored | a stopped daemon holds up the cluster for ever |
 //! | one-link | a network that fails costs a view although there is another one |
@@ -51,7 +53,9 @@
 //! | unconfirmed, stamps-ignored, exemptions-ignored | a request outside a cycle gets `EDEADLK` |
 //! | queue-order-ignored | a deadlock is never broken: the cluster never comes to rest |
 
-use sim::plan::{DEADLOCK_SEEDS, SERVICE_SEEDS, TOKEN_SEEDS, WATCHDOG_SEEDS, WITNESS_SEEDS};
+use sim::plan::{
+    DEADLOCK_SEEDS, PILL_SEEDS, SERVICE_SEEDS, TOKEN_SEEDS, WATCHDOG_SEEDS, WITNESS_SEEDS,
+};
 use sim::{Mistake, run, run_sized};
 
 /// Seeds within which a mistake must be found that none of [`FINDERS`] finds.
@@ -172,7 +176,7 @@ fn halves_continue_by_the_witness() {
 
 #[test]
 fn nodes_are_fenced_by_watchdogs_and_pills() {
-    for first in [WATCHDOG_SEEDS, WATCHDOG_SEEDS + WITNESS_SEEDS] {
+    for first in [WATCHDOG_SEEDS, WATCHDOG_SEEDS + WITNESS_SEEDS, PILL_SEEDS] {
         let mut total = sim::Summary::default();
         for seed in first + 20..first + 40 {
             match run(seed, None, false) {
@@ -181,7 +185,7 @@ fn nodes_are_fenced_by_watchdogs_and_pills() {
             }
         }
         assert!(
-            total.watchdog_fenced > 0 && total.pill_fenced > 0,
+            (total.watchdog_fenced > 0 || first == PILL_SEEDS) && total.pill_fenced > 0,
             "{total:?}"
         );
     }

@@ -43,6 +43,7 @@ pub use cmand_view::View;
 pub use watchdog_core::Armed;
 pub use watchdog_core::Lease;
 pub use watchdog_core::Terms;
+pub use watchdog_core::marks::Claim as PillClaim;
 
 /// Where cmand listens.
 pub const SOCKET: &str = "/run/cluster/cmand.sock";
@@ -108,6 +109,15 @@ pub enum Request {
         /// The boot that must end; none: the one in which the node last was a member.
         boot_id: Option<BootId>,
         /// Also revoke the lease of that boot, which resets the node. This cannot be undone.
+        revoke: bool,
+    },
+    /// As [`Request::Lease`], but the reply is [`Reply::PillLease`].
+    PillLease {
+        /// Id of the node in the configuration.
+        node: NodeId,
+        /// The boot that must end; none: the one in which the node last was a member.
+        boot_id: Option<BootId>,
+        /// Also revoke the lease of that boot.
         revoke: bool,
     },
     /// Watch these boots, which were fenced: [`Event::Returned`] tells when one of them is heard
@@ -199,6 +209,7 @@ impl Request {
             | Self::GroupSend { .. }
             | Self::Probe { .. }
             | Self::Lease { .. }
+            | Self::PillLease { .. }
             | Self::WatchEnded { .. }
             | Self::KeepOut { .. }
             | Self::KeepListed { .. }
@@ -264,6 +275,8 @@ pub enum Reply {
     Alive(bool),
     /// The reply to [`Request::Lease`].
     Lease(Lease),
+    /// The reply to [`Request::PillLease`]: the lease, and what the node's pill disks must show.
+    PillLease(Lease, Option<PillClaim>),
     /// The reply to [`Request::Config`].
     Config(String),
     /// The reply to [`Request::RotateKey`].

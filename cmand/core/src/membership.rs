@@ -219,6 +219,7 @@ impl Membership {
             Message::Heartbeat(_)
             | Message::File { .. }
             | Message::Offer { .. }
+            | Message::Marks(_)
             | Message::Lease { .. } => {}
         }
         None

@@ -48,6 +48,8 @@
 //! 20 Run        view id, sequence u64, sender u32, number u64, list chunk, stable u64; from
 //!               protocol 2 on
 //! 30 Lease      view id, node u32, option report (see `lease`)
+//! 31 Lease      the same with a report, and marks; from protocol 4 on
+//! 32 Marks      marks; from protocol 4 on
 //!
 //! chunk = more bool, bytes
 //! entry = sequence u64, sender u32, number u64, chunk
@@ -83,6 +85,7 @@ pub(crate) use health::Health;
 pub(crate) use lease::Grant;
 pub(crate) use lease::LeaseFields;
 pub use lease::LeaseReport;
+pub(crate) use lease::MARKS_PROTOCOL;
 pub(crate) use packing::entries_of_run;
 pub(crate) use packing::pack;
 pub use pieces::Assembly;
@@ -91,6 +94,8 @@ pub use pieces::pieces;
 pub(crate) use stamps::Stamps;
 
 use std::sync::Arc;
+
+use watchdog_core::marks::Marks;
 
 use crate::BootId;
 use crate::Departure;
@@ -103,11 +108,12 @@ use crate::ViewId;
 use crate::endpoint::HeardOn;
 
 /// The highest protocol that this build supports. Protocol 2 adds the message `Run`. Protocol 3
-/// adds the health report in heartbeats, contests, and the wait for the state file.
+/// adds the health report in heartbeats, contests, and the wait for the state file. Protocol 4 adds
+/// the marks of poison-pill disks.
 ///
 /// Heartbeats announce this number, and a view uses the lowest one among its members. Fields that
 /// need no agreement go at the end of the heartbeat, where a receiver ignores unknown ones.
-pub const PROTOCOL: u16 = 3 + cfg!(feature = "next-release") as u16;
+pub const PROTOCOL: u16 = 4 + cfg!(feature = "next-release") as u16;
 
 /// What this build adds to its heartbeats after the health report.
 pub(crate) const LATER_FIELDS: &[u8] = if cfg!(feature = "next-release") {
@@ -551,6 +557,8 @@ pub enum Message {
         /// The answer; `None` in a query.
         report: Option<LeaseReport>,
     },
+    /// The marks that the sender has written to its poison-pill disks.
+    Marks(Marks),
     /// The cluster does not take the receiver.
     Refuse {
         /// Incarnation that is refused; another one of the same node ignores the message.
@@ -583,6 +591,7 @@ impl Message {
             | Self::File { .. }
             | Self::Refuse { .. }
             | Self::Lease { .. }
+            | Self::Marks(_)
             | Self::Offer { .. } => false,
         }
     }
@@ -610,6 +619,7 @@ impl Message {
             | Self::Fetch { .. }
             | Self::Fill { .. }
             | Self::Lease { .. }
+            | Self::Marks(_)
             | Self::Offer { .. } => false,
         }
     }

@@ -35,8 +35,16 @@ pub(super) fn execute(
             boot_id,
             revoke,
         } => {
-            let lease = core.query_lease(now, (node, boot_id), revoke, fx);
+            let (lease, _) = core.query_lease(now, (node, boot_id), revoke, fx);
             return Some(Notice::Reply(caller?, Ok(Reply::Lease(lease))));
+        }
+        Request::PillLease {
+            node,
+            boot_id,
+            revoke,
+        } => {
+            let (lease, claim) = core.query_lease(now, (node, boot_id), revoke, fx);
+            return Some(Notice::Reply(caller?, Ok(Reply::PillLease(lease, claim))));
         }
         Request::GroupJoin { group } => {
             result = core.join_group(now, &group, fx);

@@ -10,6 +10,7 @@ use cluster_rt::config::Action;
 use cluster_rt::config::Watchdog;
 use watchdog_core::Terms;
 use watchdog_core::fencing::PATIENCE_MS;
+use watchdog_core::pill::DISK_TIMEOUT_S;
 
 use crate::metadata::Metadata;
 use crate::method::Delay;
@@ -64,6 +65,8 @@ pub struct Level {
     /// The configured terms, if this is the method of `[watchdog]`. That has no steps: fenced runs
     /// it itself.
     pub watchdog: Option<Terms>,
+    /// The timeout of the pill disks, if the method has any.
+    pub disk_timeout: Option<Duration>,
 }
 
 /// The current step of a method, for display.
@@ -118,6 +121,7 @@ impl Course {
                 timeout: method.timeout,
                 end,
                 watchdog: None,
+                disk_timeout: None,
             }
         });
         Self {
@@ -149,6 +153,7 @@ impl Level {
             timeout: None,
             end: Ok(End::Boot),
             watchdog: Some(watchdog.terms),
+            disk_timeout: (!watchdog.disks.is_empty()).then_some(watchdog.disk_timeout),
         }
     }
 
@@ -156,7 +161,10 @@ impl Level {
     #[must_use]
     pub fn limit(&self) -> Duration {
         if let Some(terms) = self.watchdog {
-            return Duration::from_millis(terms.wait_ms() + PATIENCE_MS);
+            // The default adds nothing, so that release 0.2.0 computes the same turns in a tie.
+            let default = Duration::from_secs(DISK_TIMEOUT_S.into());
+            let extra = self.disk_timeout.unwrap_or(default).saturating_sub(default);
+            return Duration::from_millis(terms.wait_ms() + PATIENCE_MS) + 2 * extra;
         }
         let before = self.steps.iter().filter(|step| !step.is_after);
         let once: Duration = before.map(|step| step.call.timeout).sum();

@@ -33,7 +33,7 @@ pub(super) async fn errors(text: &str, own: NodeId, active: Option<&Watchdog>) -
         && Some(new) != active.map(Watchdog::config)
     {
         let result = match Watchdog::new(new, &own.name) {
-            Ok(watchdog) => watchdog.check_disks(own.name.clone()).await,
+            Ok(watchdog) => watchdog.check_disks(own.name.clone(), None).await,
             Err(error) => Err(error.to_string()),
         };
         if let Err(message) = result {

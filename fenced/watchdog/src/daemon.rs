@@ -192,6 +192,11 @@ impl Daemon {
                 self.release().map_err(busy)?;
                 self.mailboxes = None;
             }
+            Request::Peers(peers) => {
+                if let Some(mailboxes) = &mut self.mailboxes {
+                    mailboxes.set_peers(peers);
+                }
+            }
             Request::Status => {}
         }
         Ok(())
@@ -230,6 +235,8 @@ impl Daemon {
             node: arm.node.clone(),
             boot: boot.context("cannot read the boot id")?.trim().parse()?,
             wait_ms: arm.terms.wait_ms(),
+            uptime_ms: now().0,
+            peers: [].into(),
         };
         let mailboxes = Mailboxes::new(&arm.disks, owner, now(), previous)?;
         let mut attach = pin!(self.mailboxes.insert(mailboxes).attach());
@@ -288,6 +295,7 @@ impl Daemon {
                 .iter()
                 .flat_map(Mailboxes::warnings)
                 .collect(),
+            disks: Vec::from_iter(self.mailboxes.iter().flat_map(Mailboxes::status).cloned()),
         }
     }
 }

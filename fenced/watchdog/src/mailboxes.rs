@@ -9,43 +9,46 @@ use cmand_view::Instant;
 use pill_disk::Disks;
 use pill_disk::Fault;
 use pill_disk::Owner;
+use pill_disk::Reading;
 use pill_disk::format::Message;
 use tokio::sync::mpsc;
+use watchdog_core::marks::Peer;
 use watchdog_core::pill::Command;
 use watchdog_core::protocol::Disk;
+use watchdog_core::protocol::DiskStatus;
 
 /// Results that can wait for the event loop. A dropped one is read again at the next poll.
 const QUEUE: usize = 16;
 
 /// A disk's index, a time before the read was submitted, and the result.
-type Reading<T> = (usize, Instant, T);
+type Polled<T> = (usize, Instant, T);
 
 struct Health {
-    disk: Disk,
+    status: DiskStatus,
     answered: Instant,
-    warning: Option<String>,
 }
 
 impl Health {
     fn set(&mut self, fault: Option<String>) {
-        let path = self.disk.path.display();
-        let warning = fault.map(|fault| format!("pill disk {path}: {fault}"));
-        match &warning {
-            _ if warning == self.warning => {}
-            Some(warning) => tracing::warn!("{warning}"),
-            None => tracing::info!("pill disk {path} is usable again"),
+        if self.status.fault == fault {
+            return;
         }
-        self.warning = warning;
+        self.status.fault = fault;
+        match self.status.warning() {
+            Some(warning) => tracing::warn!("{warning}"),
+            None => tracing::info!("pill disk {} is usable again", self.status.path.display()),
+        }
     }
 }
 
 /// The disks of one arming.
 pub(crate) struct Mailboxes {
+    list: Vec<Disk>,
     disks: Arc<Disks>,
     owner: Owner,
     health: Vec<Health>,
-    sender: mpsc::Sender<Reading<Result<Message, Fault>>>,
-    results: mpsc::Receiver<Reading<Result<Message, Fault>>>,
+    sender: mpsc::Sender<Polled<Result<Reading, Fault>>>,
+    results: mpsc::Receiver<Polled<Result<Reading, Fault>>>,
 }
 
 impl Mailboxes {
@@ -57,16 +60,21 @@ impl Mailboxes {
         previous: Option<Self>,
     ) -> Result<Self> {
         let disks = match previous {
-            Some(old) if old.health.iter().map(|health| &health.disk).eq(list) => old.disks,
+            Some(old) if old.list == list => old.disks,
             Some(_) | None => Arc::new(Disks::new(list)?),
         };
         let health = list.iter().map(|disk| Health {
-            disk: disk.clone(),
+            status: DiskStatus {
+                path: disk.path.clone(),
+                uuid: disk.uuid.to_ascii_lowercase(),
+                mark: 0,
+                fault: None,
+            },
             answered: now,
-            warning: None,
         });
         let (sender, results) = mpsc::channel(QUEUE);
         Ok(Self {
+            list: list.to_vec(),
             disks,
             owner,
             health: health.collect(),
@@ -81,7 +89,12 @@ impl Mailboxes {
         async { Ok(tokio::task::spawn_blocking(move || disks.attach(&owner)).await??) }
     }
 
-    /// Starts a read on each disk.
+    /// Sets the claims for the next polls.
+    pub(crate) fn set_peers(&mut self, peers: Vec<Peer>) {
+        self.owner.peers = peers.into();
+    }
+
+    /// Starts a poll of each disk.
     pub(crate) fn poll(&mut self, now: Instant, interval: Duration) {
         let sender = self.sender.clone();
         self.disks.poll(&self.owner, interval, move |disk, result| {
@@ -94,26 +107,38 @@ impl Mailboxes {
         }
     }
 
-    /// The next successful read. Safe to cancel.
-    pub(crate) async fn next(&mut self) -> Option<Reading<Message>> {
+    /// The next pill, or the next read that can give a lease. Safe to cancel.
+    pub(crate) async fn next(&mut self) -> Option<Polled<Message>> {
         loop {
             let (disk, submitted, result) = self.results.recv().await?;
             let health = &mut self.health[disk];
             health.answered = submitted;
-            health.set(match result.as_ref().map(|message| message.command) {
-                Ok(Command::Unknown(code)) => {
-                    Some(format!("unknown command {code} in the mailbox"))
-                }
-                Ok(_) => None,
-                Err(fault) => Some(fault.to_string()),
-            });
-            if let Ok(message) = result {
-                return Some((disk, submitted, message));
+            health.set(
+                result
+                    .as_ref()
+                    .map_or_else(|it| Some(it.to_string()), fault),
+            );
+            let Ok(reading) = result else { continue };
+            health.status.mark = reading.mark;
+            if reading.message.command.is_pill() || reading.sharing.gives_lease() {
+                return Some((disk, submitted, reading.message));
             }
         }
     }
 
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.health.iter().filter_map(|it| it.warning.clone())
+    pub(crate) fn status(&self) -> impl Iterator<Item = &DiskStatus> {
+        self.health.iter().map(|health| &health.status)
     }
+
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.status().filter_map(DiskStatus::warning)
+    }
+}
+
+fn fault(reading: &Reading) -> Option<String> {
+    if let Command::Unknown(code) = reading.message.command {
+        return Some(format!("unknown command {code} in the mailbox"));
+    }
+    let missing = reading.sharing.missing();
+    (!missing.is_empty()).then(|| Fault::NotShared(missing.join(", ")).to_string())
 }

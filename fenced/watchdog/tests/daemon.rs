@@ -3,20 +3,25 @@
 #![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Child;
 use std::time::Duration;
 use std::time::Instant;
 
 use cluster_rt::client::CallError;
+use cmand_view::BootId;
 use cmand_view::Incarnation;
 use nix::sys::signal::Signal;
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use pill_disk::Disks;
+use pill_disk::format::Message;
 use tempfile::TempDir;
 use watchdog_core::Phase;
 use watchdog_core::Terms;
+use watchdog_core::marks::Claim;
+use watchdog_core::marks::Marks;
+use watchdog_core::marks::Peer;
 use watchdog_core::pill::Command;
 use watchdog_core::protocol::Arm;
 use watchdog_core::protocol::DAEMON;
@@ -101,6 +106,21 @@ impl Node {
         fs::read_to_string(&self.arm.device).unwrap()
     }
 
+    /// Writes to the node's mailbox on the first disk.
+    fn send(&self, command: Command, boot: Option<BootId>) {
+        let message = Message {
+            command,
+            boot,
+            ..Message::CLEAR
+        };
+        let disk = fs::File::options()
+            .write(true)
+            .open(&self.arm.disks[0].path);
+        disk.unwrap()
+            .write_all_at(&message.encode(), 4 * 512)
+            .unwrap();
+    }
+
     fn signal(&self, signal: Signal) {
         nix::sys::signal::kill(Pid::from_raw(self.daemon.id() as i32), signal).unwrap();
     }
@@ -171,20 +191,43 @@ fn two_of_three_disks_give_a_lease_and_one_does_not() {
 }
 
 #[test]
+fn a_disk_that_is_not_shared_gives_no_lease() {
+    let node = Node::start(1);
+    node.arm().unwrap();
+    node.renew();
+    let (boot, marks) = (BootId([1; 16]), Marks::default());
+    let peer = Peer {
+        node: "n1".to_owned(),
+        claim: Claim { boot, marks },
+    };
+    node.call(&Request::Peers(vec![peer])).unwrap();
+    until(|| {
+        node.status()
+            .warnings
+            .concat()
+            .contains("not shared with n1")
+    });
+    until(|| node.status().phase == Phase::Lapsed);
+    node.call(&Request::Peers(Vec::new())).unwrap();
+    until(|| node.status().phase == Phase::Leased && node.status().warnings.is_empty());
+}
+
+#[test]
 fn a_pill_resets_and_other_messages_are_cleared() {
     let mut node = Node::start(1);
-    let disks = Disks::new(&node.arm.disks).unwrap();
-    disks.deliver("n2", "n1", Command::Reset).unwrap();
+    node.send(Command::Reset, None);
     node.arm().unwrap();
     node.renew();
     for command in [Command::Test, Command::Exit] {
-        // The daemon may clear the message before it is read back.
-        let _ = disks.deliver("n2", "n1", command);
+        node.send(command, None);
         let read = || pill_disk::read(&node.arm.disks[0].path).unwrap();
         until(|| read().slots[1].message.command == Command::Clear);
     }
+    node.send(Command::Reset, Some(BootId([1; 16])));
+    let mark = node.status().disks[0].mark;
+    until(|| node.status().disks[0].mark > mark + 2);
     assert!(node.status().lease_left_ms.is_some());
-    disks.deliver("n2", "n1", Command::Reset).unwrap();
+    node.send(Command::Reset, None);
     assert_eq!(node.exit_status(), Some(5));
     assert!(!node.device().contains('V'));
 }

@@ -22,7 +22,7 @@ pub fn run(data: &[u8]) {
     for slot in &table.slots {
         let mut names = slot.node.bytes().chain(slot.message.sender.bytes());
         assert!(names.all(|byte| byte.is_ascii_graphic()));
-        let record = Slot::encode(&slot.node, slot.boot);
+        let record = Slot::encode(&slot.node, slot.trace.as_ref());
         let again = Slot::decode(slot.index, &record, &slot.message.encode());
         assert_eq!(again.as_ref(), Some(slot));
         match table.slot(&slot.node) {

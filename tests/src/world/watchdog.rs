@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 
 use cmand_core::{Core, Incarnation, Instant};
+use watchdog_core::marks::{Claim, Marks, Peer};
 use watchdog_core::pill::Command;
 use watchdog_core::{Armed, Holder, Phase, Terms};
 
-use super::pill::PillDisks;
+use super::pill::{PillDisks, Reader};
 use super::{Event, World, trace};
+use crate::Mistake;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::truth::{Violation, broken};
@@ -29,7 +31,7 @@ impl Watchdogs {
         let nodes = (1..=plan.nodes).filter(|_| plan.has_watchdog);
         Self {
             rates: nodes.map(|node| (node, RATES[random.index(2)])).collect(),
-            disks: PillDisks::new(plan.pill_disks),
+            disks: PillDisks::new(plan),
         }
     }
 }
@@ -38,6 +40,7 @@ impl Watchdogs {
 #[derive(Default)]
 pub(super) struct Watchdog {
     holder: Holder,
+    reader: Reader,
     pub(super) terms: Option<Terms>,
     expires_ms: u64,
     /// The machine has been quorate, and so may write to shared storage.
@@ -77,7 +80,7 @@ impl World {
         (local_ms * 100).div_ceil(self.rate(node))
     }
 
-    fn has_faults(&self) -> bool {
+    pub(super) fn has_faults(&self) -> bool {
         !self.healed && !self.plan.is_calm()
     }
 
@@ -126,7 +129,10 @@ impl World {
         };
         let holder = &mut machine.watchdog.holder;
         match step {
-            Step::Check => self.check_lease(node, terms),
+            Step::Check => {
+                self.read_mailboxes(node)?;
+                self.check_lease(node, terms);
+            }
             Step::Feed => {
                 let has_lapsed = !holder.feeds(now);
                 let timeout_ms = self.feed(node, terms);
@@ -161,7 +167,6 @@ impl World {
 
     fn check_lease(&mut self, node: u32, terms: Terms) {
         let (now, now_ms) = (self.clock(node), self.now_ms);
-        self.read_mailboxes(node);
         let Watchdog {
             holder, expires_ms, ..
         } = &self.machine(node).watchdog;
@@ -175,15 +180,37 @@ impl World {
         self.schedule(node, u64::from(stalls) * longest_ms, Step::Feed);
     }
 
-    fn read_mailboxes(&mut self, node: u32) {
+    /// What a node's cmand has heard about the disks of its peers.
+    pub(super) fn claims(&self, node: u32) -> Vec<(u32, Peer)> {
+        let cmand = self.machines[&node]
+            .cmand
+            .iter()
+            .filter(|_| self.plan.pill_copies);
+        let claims = cmand.flat_map(|it| it.core.pill_claims());
+        Vec::from_iter(claims.map(|(id, _, peer)| (id.0, peer)))
+    }
+
+    pub(super) fn falsify_claim(&self, claim: &mut Claim) {
+        if self.mistake == Some(Mistake::MarksIgnored) {
+            claim.marks = Marks::default();
+        }
+    }
+
+    fn read_mailboxes(&mut self, node: u32) -> Result<(), Violation> {
         if self.machine(node).watchdog.holder.terms().is_none() {
-            return;
+            return Ok(());
         }
         let boot = super::membership::boot(node, self.machine(node).boot);
         let (submitted, has_faults) = (self.clock(node), self.has_faults());
+        let mut peers = self.claims(node);
+        peers
+            .iter_mut()
+            .for_each(|(_, peer)| self.falsify_claim(&mut peer.claim));
+        let mut reader = std::mem::take(&mut self.machine(node).watchdog.reader);
         let disks = &mut self.watchdogs.disks;
+        disks.is_unaddressed = self.mistake == Some(Mistake::PillUnaddressed);
         disks.disturb(node, has_faults, &mut self.random);
-        for (disk, command) in disks.poll(node, boot) {
+        for (disk, command) in disks.poll((node, boot), &mut reader, &peers)? {
             let is_slow = has_faults && self.random.percent(5);
             let delay_ms = self.random.below(if is_slow { 3_000 } else { 10 });
             self.schedule(
@@ -196,6 +223,12 @@ impl World {
                 },
             );
         }
+        let marks = reader.marks;
+        self.machine(node).watchdog.reader = reader;
+        if self.plan.pill_copies {
+            self.member(node, |core, now, fx| core.announce_marks(now, marks, fx))?;
+        }
+        Ok(())
     }
 
     /// Feeds the device unless it has expired, and returns its real timeout.
@@ -225,7 +258,7 @@ impl World {
         Ok(())
     }
 
-    fn reset_itself(&mut self, node: u32) {
+    pub(super) fn reset_itself(&mut self, node: u32) {
         trace!(self, "node {node} is reset by its watchdog or a pill");
         self.power_off(node);
         let pause = self.random.within(500, 5_000) + self.plan.off_ms;

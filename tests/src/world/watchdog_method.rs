@@ -5,6 +5,7 @@ use cmand_core::{BootId, NodeId};
 use fenced_core::{Effect, Success};
 use watchdog_core::Lease;
 use watchdog_core::fencing::{Attempt, Failure, Step};
+use watchdog_core::marks::Claim;
 use watchdog_core::pill::Outcome;
 
 use super::pill::Delivery;
@@ -19,6 +20,8 @@ pub(super) struct Operation {
     is_tie: bool,
     attempt: Attempt,
     delivery: Delivery,
+    /// What the fencing node itself had heard from the victim at its last query.
+    heard: Option<Claim>,
 }
 
 impl World {
@@ -44,7 +47,8 @@ impl World {
                 boot: fenced.domain.boot_of(victim),
                 is_tie,
                 attempt: Attempt::new(disks),
-                delivery: Delivery::new(),
+                delivery: Delivery::default(),
+                heard: None,
             };
             all.insert(run, operation);
         } else if let Effect::Spare { node } | Effect::Cleared { node, .. } = *effect {
@@ -98,25 +102,46 @@ impl World {
         let next = match step {
             Step::Query { revoke, .. } => {
                 let target = (operation.victim, boot);
-                let lease =
+                let answer =
                     self.member(node, |it, now, fx| it.query_lease(now, target, revoke, fx))?;
-                trace!(self, "node {node}: the lease of node {victim} is {lease:?}");
-                let lease = self.falsify(node, lease.unwrap_or(Lease::Pending(None)));
-                operation.attempt.handle_lease(now, lease)
+                trace!(
+                    self,
+                    "node {node}: the lease of node {victim} is {answer:?}"
+                );
+                let (lease, mut claim) = answer.unwrap_or((Lease::Pending(None), None));
+                let own = self.claims(node).into_iter().find(|(id, _)| *id == victim);
+                operation.heard = own.map(|(_, peer)| peer.claim).or(claim);
+                claim.iter_mut().for_each(|it| self.falsify_claim(it));
+                let lease = self.falsify(node, lease);
+                operation.attempt.handle_lease(now, lease, claim)
             }
-            Step::Deliver => match self.watchdogs.disks.deliver(node, victim) {
-                None if !is_unchecked => return self.agent_says(node, process, victim, run, None),
-                delivery => {
-                    operation.delivery = delivery.unwrap_or_default();
-                    operation.attempt.handle_delivery(now)
+            Step::Deliver(claim) => {
+                let can_be_late = self.plan.pill_copies && self.has_faults();
+                let is_late = || can_be_late && self.random.percent(15);
+                match self
+                    .watchdogs
+                    .disks
+                    .deliver((node, victim), &claim, is_late)
+                {
+                    None if self.healed && self.plan.pill_copies => {
+                        // A copy stays a copy, so only an operator can help.
+                        self.run_agent(node, victim, run);
+                        return Ok(());
+                    }
+                    None if !is_unchecked => {
+                        return self.agent_says(node, process, victim, run, None);
+                    }
+                    delivery => {
+                        operation.delivery = delivery.unwrap_or_default();
+                        operation.attempt.handle_delivery(now)
+                    }
                 }
-            },
-            Step::Verify if is_unchecked => Attempt::conclude(Outcome::Held),
-            Step::Verify => Attempt::conclude(self.watchdogs.disks.verify(
-                node,
-                (victim, boot),
-                &operation.delivery,
-            )),
+            }
+            Step::Verify(_) if is_unchecked => Attempt::conclude(Outcome::Held),
+            Step::Verify(claim) => {
+                let disks = &mut self.watchdogs.disks;
+                Attempt::conclude(disks.verify((node, victim), &claim, &operation.delivery))
+            }
             Step::Done(Err(Failure::Unarmed)) if self.healed => {
                 // The agent stands in for an operator who resets the node and acknowledges that.
                 self.run_agent(node, victim, run);
@@ -146,15 +171,23 @@ impl World {
         Ok(())
     }
 
-    /// A fenced boot has ended, unless it never had quorum.
+    /// A fenced boot has ended, unless it never had quorum or the method's assumption is broken.
     fn check_reset(&mut self, node: u32, operation: &Operation) -> Result<(), Violation> {
         let victim = operation.victim.0;
         let machine = self.machine(victim);
         let boot = super::membership::boot(victim, machine.boot);
         if machine.watchdog.was_quorate && operation.boot == Some(boot) {
-            return broken(format!(
-                "node {node} has fenced node {victim}, which can still write"
-            ));
+            let disks = &mut self.watchdogs.disks;
+            if !operation
+                .heard
+                .is_some_and(|it| disks.has_hidden_copy((node, victim), &it))
+            {
+                return broken(format!(
+                    "node {node} has fenced node {victim}, which can still write"
+                ));
+            }
+            // To the fencing node, this run is the same as one in which the victim has lost power.
+            self.reset_itself(victim);
         }
         self.summary.watchdog_fenced += u64::from(operation.delivery.is_empty());
         self.summary.pill_fenced += u64::from(!operation.delivery.is_empty());

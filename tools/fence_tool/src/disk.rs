@@ -9,6 +9,7 @@ use clap::Subcommand;
 use pill_disk::format::Table;
 use schemars::JsonSchema;
 use serde::Serialize;
+use watchdog_core::protocol::DiskStatus;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -63,6 +64,8 @@ pub(crate) struct Listing {
     msgwait_s: u32,
     /// The slots in use.
     slots: Vec<Slot>,
+    /// The fault that this node's fenced-watchdog reports, if it runs and uses the disk.
+    fault: Option<String>,
 }
 
 /// A node's slot and mailbox.
@@ -78,6 +81,10 @@ struct Slot {
     sender: String,
     /// Another slot has the same name, so the disk is refused for this node.
     duplicate: bool,
+    /// The boot in which the node last used the disk.
+    boot_id: Option<String>,
+    /// A number that grows while the node writes to this disk; 0 if it has written none.
+    mark: u64,
 }
 
 impl Listing {
@@ -88,12 +95,21 @@ impl Listing {
             message: slot.message.command.to_string(),
             sender: slot.message.sender.clone(),
             duplicate: table.slot(&slot.node).is_err(),
+            boot_id: slot.boot().map(String::from),
+            mark: slot.trace.as_ref().map_or(0, |trace| trace.mark),
         });
         Self {
             uuid: table.header.uuid.to_string(),
             msgwait_s: table.header.msgwait_s,
             slots: slots.collect(),
+            fault: None,
         }
+    }
+
+    /// Adds what the local holder knows about the disk.
+    pub(crate) fn add_fault(&mut self, armed: Vec<DiskStatus>) {
+        let own = armed.into_iter().find(|disk| disk.uuid == self.uuid);
+        self.fault = own.and_then(|disk| disk.warning());
     }
 
     pub(crate) fn render(&self, out: &mut impl Write) -> io::Result<()> {
@@ -104,18 +120,24 @@ impl Listing {
             if !slot.sender.is_empty() {
                 write!(out, " from {}", slot.sender)?;
             }
+            if let Some(boot_id) = &slot.boot_id {
+                write!(out, ", boot {boot_id}, mark {}", slot.mark)?;
+            }
             if slot.duplicate {
                 write!(out, " (unusable: the node has two slots)")?;
             }
             writeln!(out)?;
         }
-        Ok(())
+        self.fault
+            .iter()
+            .try_for_each(|fault| writeln!(out, "warning   {fault}"))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use pill_disk::format;
+    use watchdog_core::marks::Trace;
 
     use super::*;
 
@@ -131,18 +153,27 @@ mod tests {
         let [n1, n2] = ["n1", "n2"].map(|node| format::Slot::encode(node, None));
         let (clear, mut pill) = ([0; _], n2);
         pill[0] = 2;
-        let table = Table::decode(header, &[n1, pill, n2, clear, clear, clear, n2, clear]);
-        let json = serde_json::to_vec_pretty(&Listing::new(&table)).unwrap();
+        let mut table = Table::decode(header, &[n1, pill, n2, clear, clear, clear, n2, clear]);
+        table.slots[0].trace = Some(Trace::after(None, cmand_client::BootId([1; 16]), 7));
+        let mut listing = Listing::new(&table);
+        listing.add_fault(vec![DiskStatus {
+            path: "/dev/sdb".into(),
+            uuid: listing.uuid.clone(),
+            mark: 7,
+            fault: Some("I/O timed out".to_owned()),
+        }]);
+        let json = serde_json::to_vec_pretty(&listing).unwrap();
         crate::render::tests::is_as_under_review("disk-list.json", &json);
         let mut text = Vec::new();
-        Listing::new(&table).render(&mut text).unwrap();
+        listing.render(&mut text).unwrap();
         assert_eq!(
             String::from_utf8(text).unwrap(),
             "uuid      00000000-0000-0000-0000-000000000000\n\
              msgwait   10 s\n\
-             slot 0    n1 reset from n2\n\
+             slot 0    n1 reset from n2, boot 01010101-0101-0101-0101-010101010101, mark 7\n\
              slot 1    n2 clear (unusable: the node has two slots)\n\
-             slot 3    n2 clear (unusable: the node has two slots)\n"
+             slot 3    n2 clear (unusable: the node has two slots)\n\
+             warning   pill disk /dev/sdb: I/O timed out\n"
         );
     }
 }

@@ -269,7 +269,11 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             }
         }
         Command::Disk(command) => {
-            let listing = command.run()?;
+            let mut listing = command.run()?;
+            // The commands also work without the daemon.
+            if let Ok(status) = watchdog::Holder::beside(&options.socket, limit(options)).status() {
+                listing.add_fault(status.disks);
+            }
             show(options, out, &listing, |out| listing.render(out))?;
         }
         Command::Dump => {

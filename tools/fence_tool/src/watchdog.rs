@@ -149,6 +149,12 @@ mod tests {
             terms: Some(Terms::DEFAULT),
             lease_left_ms: Some(2900),
             warnings: vec!["/dev/sdb: Input/output error".to_owned()],
+            disks: vec![protocol::DiskStatus {
+                path: "/dev/sdb".into(),
+                uuid: "5b1c7a0e-3f42-4d8b-9a66-0c2d9e41f7b3".to_owned(),
+                mark: 7,
+                fault: Some("Input/output error".to_owned()),
+            }],
         };
         let mut text = Vec::new();
         render(&mut text, &status).unwrap();

@@ -59,6 +59,10 @@ impl Core {
                 self.on_lease_message(now, from.node, (view, node), report, out);
                 Ok(Review::Skip)
             }
+            Received::Current(Message::Marks(marks)) => {
+                self.grants.note_marks(from.node, from.incarnation, marks);
+                Ok(Review::Skip)
+            }
             Received::Current(message) => {
                 self.on_config_message(now, from, header.to, &message, out);
                 Ok(self.route(now, from.node, message, out))

@@ -3,6 +3,9 @@
 
 use watchdog_core::Armed;
 use watchdog_core::Lease;
+use watchdog_core::marks::Claim;
+use watchdog_core::marks::Marks;
+use watchdog_core::marks::Peer;
 
 use super::Core;
 use super::Review;
@@ -17,6 +20,7 @@ use crate::env::Output;
 use crate::membership::Standing;
 use crate::services::lease::OwnLease;
 use crate::wire::LeaseReport;
+use crate::wire::MARKS_PROTOCOL;
 use crate::wire::Message;
 
 impl Core {
@@ -49,25 +53,53 @@ impl Core {
         self.lease.is_some() || self.grants.is_used()
     }
 
+    /// Sends the marks that this node has written to its pill disks to the reachable peers.
+    pub fn announce_marks(&mut self, now: Instant, marks: Marks, fx: &mut dyn Sink) {
+        if self.has_stopped() {
+            return;
+        }
+        let peers = self.peers(now).reachable();
+        let peers = peers.filter(|(_, beat)| beat.protocol >= MARKS_PROTOCOL);
+        let nodes = Vec::from_iter(peers.map(|(member, _)| member.node));
+        self.run(fx, |core, out| {
+            for to in nodes {
+                core.transport.send(to, Message::Marks(marks), out);
+            }
+        });
+    }
+
+    /// The settings and the claim of each armed peer. A failed one stays until it rejoins.
+    pub fn pill_claims(&self) -> impl Iterator<Item = (NodeId, Armed, Peer)> {
+        self.grants.claims().map(|(id, armed, claim)| {
+            let node = self.config.name(id).to_owned();
+            (id, armed, Peer { node, claim })
+        })
+    }
+
     /// The state of a victim's lease in one boot, or in its last membership. The caller repeats the
     /// query while that is pending. With `revoke`, the boot gets no further grant from this node,
     /// and is expelled when it learns of that.
+    ///
+    /// The claim has the highest marks that any member has received from that boot.
     pub fn query_lease(
         &mut self,
         now: Instant,
         (node, boot): (NodeId, Option<BootId>),
         revoke: bool,
         fx: &mut dyn Sink,
-    ) -> Lease {
+    ) -> (Lease, Option<Claim>) {
         if node == self.config.node {
-            return Lease::Pending(self.lease.as_ref().map(OwnLease::armed));
+            return (
+                Lease::Pending(self.lease.as_ref().map(OwnLease::armed)),
+                None,
+            );
         }
         let (state, peers) = (self.state(), self.peers(now));
         let Some(view) = state.view_id().filter(|_| self.config.is_peer(node)) else {
-            return Lease::Unarmed;
+            return (Lease::Unarmed, None);
         };
         if !state.is_quorate(peers) && !state.is_tied_with(peers, node) {
-            return Lease::Pending(None);
+            return (Lease::Pending(None), None);
         }
         self.grants.note_query();
         self.run(fx, |core, out| {
@@ -104,7 +136,11 @@ impl Core {
         if let Some(report) = report {
             return self.grants.note_report(now, from, node, report);
         }
-        let report = Some(self.grants.report(now, state, node));
+        let mut report = self.grants.report(now, state, node);
+        if self.peers(now).contact(from).protocol < MARKS_PROTOCOL {
+            report.marks = None;
+        }
+        let report = Some(report);
         self.transport
             .send(from, Message::Lease { view, node, report }, out);
     }

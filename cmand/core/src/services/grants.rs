@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use watchdog_core::Armed;
 use watchdog_core::Lease;
+use watchdog_core::marks::Claim;
+use watchdog_core::marks::Marks;
 
 use crate::BootId;
 use crate::Incarnation;
@@ -44,6 +46,8 @@ pub(super) fn grant(membership: &Membership, node: NodeId, incarnation: Incarnat
 pub(crate) struct Grants {
     /// The last membership of each node, if it was armed and has not ended in a clean leave.
     armed: BTreeMap<NodeId, (Member, Armed)>,
+    /// By node: the highest marks of the incarnation in `armed`, and of the one that sent last.
+    marks: BTreeMap<NodeId, BTreeMap<Incarnation, Marks>>,
     /// By node: the arrival of the newest heartbeat that a grant has echoed.
     granted: BTreeMap<NodeId, Instant>,
     /// When this node joined, or the votes last changed. Earlier leases may have been granted
@@ -67,6 +71,29 @@ impl Grants {
 
     pub(crate) fn armed(&self, node: NodeId) -> Option<Armed> {
         Some(self.armed.get(&node)?.1)
+    }
+
+    pub(crate) fn note_marks(&mut self, node: NodeId, incarnation: Incarnation, marks: Marks) {
+        let armed = self.armed.get(&node).map(|(member, _)| member.incarnation);
+        let known = self.marks.entry(node).or_default();
+        known.retain(|it, _| *it == incarnation || Some(*it) == armed);
+        let highest = known.entry(incarnation).or_default();
+        *highest = highest.merge(marks);
+    }
+
+    fn marks(&self, member: &Member) -> Option<Marks> {
+        self.marks
+            .get(&member.node)?
+            .get(&member.incarnation)
+            .copied()
+    }
+
+    /// What this node itself has heard from each armed peer.
+    pub(crate) fn claims(&self) -> impl Iterator<Item = (NodeId, Armed, Claim)> {
+        self.armed.values().map(|(member, armed)| {
+            let (boot, marks) = (member.boot, self.marks(member).unwrap_or_default());
+            (member.node, *armed, Claim { boot, marks })
+        })
     }
 
     pub(crate) fn note_view(&mut self, peers: Peers, view: &Value) {
@@ -130,6 +157,7 @@ impl Grants {
         LeaseReport {
             age_ms: now.since(granted.max(self.horizon).unwrap_or(now)),
             armed: armed.map(|(member, armed)| (member.boot, *armed)),
+            marks: armed.and_then(|(member, _)| self.marks(member)),
         }
     }
 
@@ -159,18 +187,21 @@ impl Grants {
         state: &State,
         node: NodeId,
         boot: Option<BootId>,
-    ) -> Lease {
+    ) -> (Lease, Option<Claim>) {
         let now = peers.now;
         let others = state
             .members()
             .filter_map(|it| self.reports.get(&(node, it.node)).copied());
         let reports = Vec::from_iter(others.chain([(now, self.report(now, state, node))]));
         let known = reports.iter().find_map(|(_, report)| report.armed);
-        let armed = known
-            .filter(|it| boot.is_none_or(|boot| boot == it.0))
-            .map(|it| it.1);
+        let known = known.filter(|it| boot.is_none_or(|boot| boot == it.0));
+        let armed = known.map(|it| it.1);
+        let of_known = reports.iter().filter(|(_, report)| report.armed == known);
+        let marks = of_known.filter_map(|(_, report)| report.marks);
+        let marks = marks.fold(Marks::default(), Marks::merge);
+        let claim = known.map(|(boot, _)| Claim { boot, marks });
         if !self.awaited(peers.config.node, state, node).is_empty() {
-            return Lease::Pending(armed);
+            return (Lease::Pending(armed), claim);
         }
         let has_ended = match state.member(node) {
             None => state.is_quorate(peers),
@@ -183,10 +214,11 @@ impl Grants {
             .iter()
             .map(|(at, it)| now.since(*at).saturating_add(it.age_ms));
         let elapsed_ms = ages.min().unwrap_or(0);
-        match armed {
+        let lease = match armed {
             None => Lease::Unarmed,
             Some(armed) if has_ended => Lease::Revoked { armed, elapsed_ms },
             Some(_) => Lease::Pending(armed),
-        }
+        };
+        (lease, claim)
     }
 }

@@ -119,6 +119,12 @@ fn read(from: &mut Reader<'_>) -> Result<Message, Malformed> {
             node: node(from)?,
             report: from.option(LeaseReport::decode)?,
         },
+        31 => Message::Lease {
+            view: view(from)?,
+            node: node(from)?,
+            report: Some(LeaseReport::decode_with_marks(from)?),
+        },
+        32 => Message::Marks(super::lease::decode_marks(from)?),
         19 => Message::Offer {
             part: file_part(from)?,
         },

@@ -142,6 +142,7 @@ impl Message {
                 out.u32(node.0);
                 out.option(report.as_ref(), LeaseReport::encode);
             }
+            Self::Marks(marks) => super::lease::encode_marks(&mut out, marks),
             Self::Offer { part } => {
                 out.u64(part.digest);
                 out.u16(part.count);
@@ -185,7 +186,9 @@ impl Message {
             Self::File { .. } => 17,
             Self::Offer { .. } => 19,
             Self::Run { .. } => 20,
+            Self::Lease { report, .. } if report.is_some_and(|it| it.marks.is_some()) => 31,
             Self::Lease { .. } => 30,
+            Self::Marks(_) => 32,
         }
     }
 }

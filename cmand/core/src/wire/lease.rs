@@ -5,17 +5,22 @@
 //! armed  = lease_ms u32, timeout_ms u32, reset_ms u32, drift_percent u8, disks option u64
 //! fields = u8 1, armed option, majority bool, unanimous bool, revoked bool
 //! report = age_ms u64, option (boot 16, armed)
+//! marks  = u64, u64, u64
 //! ```
 //! The fields follow the health report in [`Heartbeat::later`].
 
 use watchdog_core::Armed;
 use watchdog_core::Terms;
+use watchdog_core::marks::Marks;
 
 use super::Heartbeat;
 use super::Malformed;
 use super::Reader;
 use super::Writer;
 use crate::BootId;
+
+/// The first protocol with marks. They need no agreement, so each receiver's own protocol decides.
+pub(crate) const MARKS_PROTOCOL: u16 = 4;
 
 /// The length of the health report.
 const OFFSET: usize = 17;
@@ -47,6 +52,8 @@ pub struct LeaseReport {
     pub age_ms: u64,
     /// What the node had armed when it last was a member, and in which boot.
     pub armed: Option<(BootId, Armed)>,
+    /// The highest marks of that membership, if it has announced any.
+    pub marks: Option<Marks>,
 }
 
 impl LeaseReport {
@@ -56,13 +63,21 @@ impl LeaseReport {
             out.raw(&boot.0);
             encode_armed(out, armed);
         });
+        report.marks.iter().for_each(|it| encode_marks(out, it));
     }
 
     pub(super) fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         Ok(Self {
             age_ms: from.u64()?,
             armed: from.option(|from| Ok((BootId(from.array16()?), decode_armed(from)?)))?,
+            marks: None,
         })
+    }
+
+    pub(super) fn decode_with_marks(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let report = from.option(Self::decode)?.ok_or(Malformed)?;
+        let marks = Some(decode_marks(from)?);
+        Ok(Self { marks, ..report })
     }
 }
 
@@ -110,6 +125,14 @@ fn decode_fields(from: &mut Reader<'_>) -> Result<LeaseFields, Malformed> {
         },
         revoked: from.bool()?,
     })
+}
+
+pub(super) fn encode_marks(out: &mut Writer, marks: &Marks) {
+    marks.0.iter().for_each(|mark| out.u64(*mark));
+}
+
+pub(super) fn decode_marks(from: &mut Reader<'_>) -> Result<Marks, Malformed> {
+    Ok(Marks([from.u64()?, from.u64()?, from.u64()?]))
 }
 
 fn encode_armed(out: &mut Writer, Armed { terms, disks }: &Armed) {

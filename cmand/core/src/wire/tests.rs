@@ -222,8 +222,19 @@ fn messages() -> Vec<Message> {
             report: Some(LeaseReport {
                 age_ms: 9,
                 armed: Some((BootId([5; 16]), ARMED)),
+                marks: None,
             }),
         },
+        Message::Lease {
+            view,
+            node: NodeId(3),
+            report: Some(LeaseReport {
+                age_ms: 9,
+                armed: Some((BootId([5; 16]), ARMED)),
+                marks: Some(Marks([1, 2, 3])),
+            }),
+        },
+        Message::Marks(Marks([1, 2, 3])),
     ]
 }
 

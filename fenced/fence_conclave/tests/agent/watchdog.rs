@@ -99,9 +99,9 @@ fn a_holder_that_restarts_in_standby_is_armed_again() {
     await_log(&cluster, 1, "quorum quorate=yes");
 }
 
-#[test]
-fn a_poison_pill_fences_one_of_two_nodes() {
-    let mut cluster = Cluster::with_watchdog(2, 2, |directory| {
+/// Two nodes with the pill disk `disk` in the cluster's directory.
+fn pill_cluster() -> Cluster {
+    Cluster::with_watchdog(2, 2, |directory| {
         let path = directory.join("disk");
         File::create(&path).unwrap().set_len(4 << 20).unwrap();
         let uuid = pill_disk::create(&path, 10, &["n1", "n2"])
@@ -109,7 +109,35 @@ fn a_poison_pill_fences_one_of_two_nodes() {
             .header
             .uuid;
         Some(section(directory) + &format!("disks = [{{ path = {path:?}, uuid = '{uuid}' }}]\n"))
+    })
+}
+
+#[test]
+fn a_copy_that_is_made_after_arming_is_reported_and_takes_no_pill() {
+    let mut cluster = pill_cluster();
+    (1..=2).for_each(|id| await_log(&cluster, id, "quorum quorate=yes"));
+    // The holders keep the original open, and fenced opens the copy.
+    let (path, copy) = (cluster.path(1, "../disk"), cluster.path(1, "copy"));
+    fs::copy(&path, &copy).unwrap();
+    fs::rename(&copy, &path).unwrap();
+    let node = cmand_client::NodeId(2);
+    wait_until("the failure of the test", || {
+        let reply = ask(&cluster, &Request::Test { node });
+        matches!(reply, Reply::Test(it) if it[0].failure.contains("not shared with n2"))
     });
+    cluster.crash(2);
+    cluster.await_log(1, "too few usable pill disks");
+    assert!(
+        !pill_disk::read(&path).unwrap().slots[1]
+            .message
+            .command
+            .is_pill()
+    );
+}
+
+#[test]
+fn a_poison_pill_fences_one_of_two_nodes() {
+    let mut cluster = pill_cluster();
     fence(&cluster, 2, "poison-pill");
     assert_eq!(cluster.stop(2, "fenced-watchdog"), Some(5));
 }

@@ -11,6 +11,7 @@ use cmand_view::Instant;
 
 use crate::lease::Armed;
 use crate::lease::Lease;
+use crate::marks::Claim;
 use crate::pill::Outcome;
 
 /// How long an attempt waits for a view without the victim, and for the members' reports. A
@@ -31,9 +32,9 @@ pub enum Step {
         revoke: bool,
     },
     /// Write the pill, and call [`Attempt::handle_delivery`]. An error ends the attempt.
-    Deliver,
+    Deliver(Claim),
     /// Read the pill again, and call [`Attempt::conclude`].
-    Verify,
+    Verify(Claim),
     /// The attempt is over.
     Done(Result<(), Failure>),
 }
@@ -77,7 +78,10 @@ impl fmt::Display for Failure {
                 "no quorate membership has confirmed the end of the node's lease; see `cman_tool \
                  status`"
             }
-            Self::PillLost => "the pill was not on a majority of the disks after the wait",
+            Self::PillLost => {
+                "after the wait, too few disks held the pill and showed that the node had stopped; \
+                 see `fence_tool watchdog status`"
+            }
         })
     }
 }
@@ -89,6 +93,7 @@ impl std::error::Error for Failure {}
 pub struct Attempt {
     disks: Option<u64>,
     victim: Option<Armed>,
+    claim: Option<Claim>,
     delivered_at: Option<Instant>,
     pending_since: Option<Instant>,
 }
@@ -100,13 +105,21 @@ impl Attempt {
         Self {
             disks,
             victim: None,
+            claim: None,
             delivered_at: None,
             pending_since: None,
         }
     }
 
-    /// Handles the answer to a [`Step::Query`].
-    pub fn handle_lease(&mut self, now: Instant, lease: Lease) -> Step {
+    /// Handles the answer to a [`Step::Query`], which has a claim if it says what the victim armed.
+    pub fn handle_lease(&mut self, now: Instant, lease: Lease, claim: Option<Claim>) -> Step {
+        if let Some(Claim { boot, marks }) = claim {
+            let known = self.claim.get_or_insert(Claim { boot, marks });
+            if known.boot != boot {
+                return Step::Done(Err(Failure::Rearmed));
+            }
+            known.marks = known.marks.merge(marks);
+        }
         match (self.victim, lease) {
             (_, Lease::Unarmed) => Step::Done(Err(Failure::Unarmed)),
             (None, Lease::Pending(Some(armed)) | Lease::Revoked { armed, .. }) => self.begin(armed),
@@ -127,7 +140,7 @@ impl Attempt {
                     .wait_ms()
                     .saturating_sub(elapsed_ms.min(pill_ms))
                 {
-                    0 if armed.disks.is_some() => Step::Verify,
+                    0 if armed.disks.is_some() => self.on_disks(Step::Verify),
                     0 => Step::Done(Ok(())),
                     left_ms => self.query(left_ms),
                 }
@@ -135,7 +148,7 @@ impl Attempt {
         }
     }
 
-    /// The pill is on a majority of the disks.
+    /// See [`crate::pill::is_delivered`].
     pub fn handle_delivery(&mut self, now: Instant) -> Step {
         self.delivered_at = Some(now);
         self.query(0)
@@ -154,9 +167,13 @@ impl Attempt {
         self.victim = Some(armed);
         match armed.disks {
             None => self.query(0),
-            disks if disks == self.disks => Step::Deliver,
+            disks if disks == self.disks => self.on_disks(Step::Deliver),
             Some(_) => Step::Done(Err(Failure::OtherDisks)),
         }
+    }
+
+    fn on_disks(&self, step: fn(Claim) -> Step) -> Step {
+        self.claim.map_or(Step::Done(Err(Failure::Unarmed)), step)
     }
 
     fn query(&self, delay_ms: u64) -> Step {
@@ -169,6 +186,7 @@ impl Attempt {
 mod tests {
     use super::*;
     use crate::Terms;
+    use crate::marks::Marks;
 
     const WAIT_MS: u64 = 10_279;
 
@@ -176,6 +194,11 @@ mod tests {
         let terms = Terms::DEFAULT;
         let armed = Armed { terms, disks };
         Lease::Revoked { armed, elapsed_ms }
+    }
+
+    fn claim(boot: u8, marks: [u64; 3]) -> Claim {
+        let (boot, marks) = (cmand_view::BootId([boot; 16]), Marks(marks));
+        Claim { boot, marks }
     }
 
     fn revoke_in(delay_ms: u64) -> Step {
@@ -186,7 +209,8 @@ mod tests {
     #[test]
     fn the_wait_counts_from_the_last_grant_and_follows_a_revocation() {
         let mut attempt = Attempt::new(None);
-        let mut answer = |elapsed_ms| attempt.handle_lease(Instant(0), revoked(None, elapsed_ms));
+        let mut answer =
+            |elapsed_ms| attempt.handle_lease(Instant(0), revoked(None, elapsed_ms), None);
         assert_eq!(answer(WAIT_MS), revoke_in(0));
         assert_eq!(answer(WAIT_MS - 1), revoke_in(1));
         assert_eq!(answer(WAIT_MS), Step::Done(Ok(())));
@@ -195,13 +219,16 @@ mod tests {
     #[test]
     fn with_disks_the_wait_also_counts_from_the_pill() {
         let (mut attempt, old) = (Attempt::new(Some(7)), revoked(Some(7), WAIT_MS));
-        assert_eq!(attempt.handle_lease(Instant(0), old), Step::Deliver);
+        let (first, later) = (claim(1, [5, 5, 0]), Some(claim(1, [4, 6, 0])));
+        let step = attempt.handle_lease(Instant(0), old, Some(first));
+        assert_eq!(step, Step::Deliver(first));
         assert_eq!(attempt.handle_delivery(Instant(50)), revoke_in(0));
-        assert_eq!(attempt.handle_lease(Instant(WAIT_MS), old), revoke_in(50));
-        assert_eq!(
-            attempt.handle_lease(Instant(WAIT_MS + 50), old),
-            Step::Verify
-        );
+        let mut answer = |at, claim| attempt.handle_lease(Instant(at), old, claim);
+        assert_eq!(answer(WAIT_MS, later), revoke_in(50));
+        let highest = claim(1, [5, 6, 0]);
+        assert_eq!(answer(WAIT_MS + 50, later), Step::Verify(highest));
+        let step = answer(WAIT_MS + 50, Some(claim(2, [0; 3])));
+        assert_eq!(step, Step::Done(Err(Failure::Rearmed)));
         assert_eq!(
             Attempt::conclude(Outcome::Lost),
             Step::Done(Err(Failure::PillLost))
@@ -222,8 +249,8 @@ mod tests {
             ),
         ] {
             let mut attempt = Attempt::new(Some(7));
-            attempt.handle_lease(Instant(0), first);
-            let step = attempt.handle_lease(Instant(PATIENCE_MS), second);
+            attempt.handle_lease(Instant(0), first, None);
+            let step = attempt.handle_lease(Instant(PATIENCE_MS), second, None);
             assert_eq!(step, Step::Done(Err(failure)));
         }
     }

@@ -8,6 +8,10 @@ use std::fmt;
 
 use cmand_view::BootId;
 
+use crate::marks::Claim;
+use crate::marks::Evidence;
+use crate::marks::Trace;
+
 /// The most disks that a cluster can use.
 pub const DISKS_MAX: usize = 3;
 
@@ -39,6 +43,16 @@ impl Command {
     pub fn is_pill(self) -> bool {
         matches!(self, Self::Reset | Self::Off | Self::Crashdump)
     }
+
+    /// What a message means to the `reader`. A pill of sbd or of release 0.2.0 names no boot, and
+    /// is meant for the one `in_slot`.
+    #[must_use]
+    pub fn meaning(self, named: Option<BootId>, in_slot: Option<BootId>, reader: BootId) -> Self {
+        match named.or(in_slot) == Some(reader) {
+            true => self,
+            false => Self::Clear,
+        }
+    }
 }
 
 impl fmt::Display for Command {
@@ -60,15 +74,58 @@ pub fn lease_quorum(disks: usize) -> usize {
     disks.div_ceil(2).max(1)
 }
 
-/// What a disk that took the pill shows after the wait.
+/// How a disk has served a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Receipt {
+    /// The disk had [`Evidence::Present`], and took the pill.
+    Written {
+        /// The victim's mark, read after the write.
+        mark: u64,
+    },
+    /// The disk had [`Evidence::Ended`], so no pill was needed.
+    Ended,
+}
+
+/// Whether the wait can begin.
+#[must_use]
+pub fn is_delivered(disks: usize, receipts: &[Option<Receipt>]) -> bool {
+    receipts.contains(&Some(Receipt::Ended)) || receipts.iter().flatten().count() >= majority(disks)
+}
+
+/// What a disk shows after the wait.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
+    /// The disk's position in [`crate::marks::Marks`].
+    pub disk: usize,
+    /// Its part in the delivery.
+    pub receipt: Option<Receipt>,
     /// The mailbox holds the very pill that was written, not a later one.
     pub intact: bool,
-    /// The boot that the victim's slot named when the pill was written.
-    pub boot_before: Option<BootId>,
-    /// The boot that it names after the wait.
-    pub boot_after: Option<BootId>,
+    /// The victim's slot.
+    pub trace: Option<Trace>,
+}
+
+impl Finding {
+    fn outcome(&self, claim: &Claim) -> Outcome {
+        let evidence = claim.evidence(self.disk, self.trace.as_ref());
+        let (Some(Receipt::Written { mark }), Some(trace)) = (self.receipt, &self.trace) else {
+            return match evidence {
+                Evidence::Ended => Outcome::Rebooted,
+                Evidence::Present | Evidence::Missing => Outcome::Lost,
+            };
+        };
+        match evidence {
+            Evidence::Ended => Outcome::Rebooted,
+            // One mark can follow a read that preceded the pill. A second one shows that the
+            // victim has read its mailbox without finding the pill.
+            Evidence::Present if self.intact && trace.mark <= mark.saturating_add(1) => {
+                Outcome::Held
+            }
+            // Release 0.2.0 lists no ended boots, but this one has replaced the victim's.
+            Evidence::Missing if trace.mark == 0 && trace.boot != claim.boot => Outcome::Rebooted,
+            Evidence::Present | Evidence::Missing => Outcome::Lost,
+        }
+    }
 }
 
 /// The result of a pill after the wait.
@@ -82,19 +139,18 @@ pub enum Outcome {
     Lost,
 }
 
-/// Judges a pill for the victim's `boot`, from the findings of the disks that can still be read.
+/// Judges a pill, from the findings of the disks that can still be read.
 #[must_use]
-pub fn judge(disks: usize, boot: Option<BootId>, findings: &[Finding]) -> Outcome {
-    // Another boot alone proves nothing: a disk may have missed the victim's boot.
-    let rebooted = |finding: &Finding| {
-        boot.is_some()
-            && finding.boot_before == boot
-            && finding.boot_after.is_some()
-            && finding.boot_after != boot
+pub fn judge(disks: usize, claim: &Claim, findings: &[Finding]) -> Outcome {
+    let count = |outcome| {
+        findings
+            .iter()
+            .filter(|it| it.outcome(claim) == outcome)
+            .count()
     };
-    if findings.iter().filter(|finding| finding.intact).count() >= majority(disks) {
+    if count(Outcome::Held) >= majority(disks) {
         Outcome::Held
-    } else if findings.iter().any(rebooted) {
+    } else if count(Outcome::Rebooted) > 0 {
         Outcome::Rebooted
     } else {
         Outcome::Lost
@@ -104,6 +160,7 @@ pub fn judge(disks: usize, boot: Option<BootId>, findings: &[Finding]) -> Outcom
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::marks::Marks;
 
     #[test]
     fn a_lease_and_a_pill_share_a_disk() {
@@ -113,24 +170,38 @@ mod tests {
     }
 
     #[test]
-    fn a_cleared_pill_counts_only_if_the_victims_boot_was_replaced() {
-        let [old, victim, new] = [1, 2, 3].map(|byte| Some(BootId([byte; 16])));
-        let finding = |intact, boot_before, boot_after| Finding {
+    fn a_pill_counts_if_the_victim_has_stopped_on_this_disk_or_has_rebooted() {
+        let [old, boot, new] = [1, 2, 3].map(|byte| BootId([byte; 16]));
+        let marks = Marks([50; _]);
+        let written = Some(Receipt::Written { mark: 49 });
+        let finding = |receipt, intact, boot, mark, ended: &[BootId]| Finding {
+            disk: 0,
+            receipt,
             intact,
-            boot_before,
-            boot_after,
+            trace: Some(Trace {
+                boot,
+                mark,
+                ended: ended.to_vec(),
+            }),
         };
-        let held = finding(true, victim, victim);
-        for (boot, second, outcome) in [
-            (victim, held, Outcome::Held),
-            (victim, finding(false, victim, new), Outcome::Rebooted),
-            (victim, finding(false, victim, victim), Outcome::Lost),
-            (victim, finding(false, victim, None), Outcome::Lost),
-            (victim, finding(false, old, old), Outcome::Lost),
-            (victim, finding(false, old, victim), Outcome::Lost),
-            (None, finding(false, None, new), Outcome::Lost),
+        let held = finding(written, true, boot, 50, &[old]);
+        for (second, outcome) in [
+            (held.clone(), Outcome::Held),
+            (finding(written, false, boot, 50, &[]), Outcome::Lost),
+            // The victim has announced a mark that is not here, or has not seen the pill.
+            (finding(written, true, boot, 49, &[]), Outcome::Lost),
+            (finding(written, true, boot, 51, &[]), Outcome::Lost),
+            (finding(written, true, old, 50, &[]), Outcome::Lost),
+            (finding(None, true, boot, 50, &[]), Outcome::Lost),
+            (finding(None, false, new, 7, &[boot]), Outcome::Rebooted),
+            (finding(written, false, new, 7, &[boot]), Outcome::Rebooted),
+            // The slots of release 0.2.0.
+            (finding(written, false, new, 0, &[]), Outcome::Rebooted),
+            (finding(None, false, old, 0, &[]), Outcome::Lost),
         ] {
-            assert_eq!(judge(3, boot, &[held, second]), outcome, "{second:?}");
+            let findings = [held.clone(), second];
+            let judged = judge(3, &Claim { boot, marks }, &findings);
+            assert_eq!(judged, outcome, "{:?}", findings[1]);
         }
     }
 }

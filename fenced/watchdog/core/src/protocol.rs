@@ -11,6 +11,8 @@ use serde::Deserialize;
 use serde::Serialize;
 
 use crate::holder::Phase;
+use crate::marks::Marks;
+use crate::marks::Peer;
 use crate::terms::Terms;
 
 /// The name of the daemon and of its unit.
@@ -37,6 +39,8 @@ pub enum Request {
         /// The incarnation that armed.
         incarnation: Incarnation,
     },
+    /// Replaces the claims that the pill disks are compared with.
+    Peers(Vec<Peer>),
     /// Changes nothing.
     Status,
 }
@@ -77,6 +81,44 @@ pub struct Status {
     pub terms: Option<Terms>,
     /// The remaining time of the lease.
     pub lease_left_ms: Option<u64>,
-    /// One message for each disk that gives no lease.
+    /// One message for each disk that has a fault.
     pub warnings: Vec<String>,
+    /// The armed poison-pill disks.
+    #[serde(default)]
+    pub disks: Vec<DiskStatus>,
+}
+
+impl Status {
+    /// The marks that this node can announce.
+    #[must_use]
+    pub fn marks(&self) -> Marks {
+        let mut disks = Vec::from_iter(&self.disks);
+        disks.sort_by_key(|disk| &disk.uuid);
+        Marks(std::array::from_fn(|rank| {
+            disks.get(rank).map_or(0, |disk| disk.mark)
+        }))
+    }
+}
+
+/// The state of a poison-pill disk on this node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct DiskStatus {
+    /// The block device.
+    pub path: PathBuf,
+    /// Its configured UUID.
+    pub uuid: String,
+    /// The last mark that this node has written to the disk, or 0.
+    pub mark: u64,
+    /// Why the disk is unusable, unwritable, stalled or not shared.
+    pub fault: Option<String>,
+}
+
+impl DiskStatus {
+    /// The fault, with the disk's path.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        let fault = self.fault.as_ref()?;
+        Some(format!("pill disk {}: {fault}", self.path.display()))
+    }
 }

@@ -97,7 +97,7 @@ fn allocate(volume: &Volume, mut table: Table, nodes: &[impl AsRef<str>]) -> Res
         table.slots.push(Slot {
             index: index.ok_or(Fault::Full)?,
             node: node.to_owned(),
-            boot: None,
+            trace: None,
             message: Message::CLEAR,
         });
     }

@@ -26,12 +26,14 @@ fn join(errors: &[Error]) -> String {
     messages.join("; ")
 }
 
-/// What is wrong with one disk. Only the first three can follow a write.
+/// What is wrong with one disk. Only the first four can follow a write.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum Fault {
     #[error("{0}")]
     Io(#[from] io::Error),
+    #[error("cannot write: {0}; check its write protection, reservations and paths")]
+    Unwritable(io::Error),
     #[error("I/O timed out")]
     Hung,
     #[error(
@@ -59,7 +61,12 @@ pub enum Fault {
          the watchdog's times, or create the disk with a longer --msgwait"
     )]
     Msgwait { msgwait_s: u32, wait_ms: u64 },
-    #[error("its header or this node's slot changed while it was in use")]
+    #[error(
+        "not shared with {0}, whose latest writes it lacks; check that all nodes use the same LUN, \
+         not a clone, a snapshot or half of a mirror, and that they can write to it"
+    )]
+    NotShared(String),
+    #[error("its header or a slot changed while it was in use")]
     Changed,
     #[error("this node's own mailbox holds a pill")]
     Poisoned,
@@ -75,6 +82,13 @@ pub enum Fault {
 }
 
 impl Fault {
+    pub(crate) fn of_write(self) -> Self {
+        if let Self::Io(error) = self {
+            return Self::Unwritable(error);
+        }
+        self
+    }
+
     pub(crate) fn at(self, path: &Path) -> Error {
         Error::Disk(path.to_owned(), self)
     }

@@ -17,11 +17,16 @@
 //! | 0 | not zero if in use | command |
 //! | 1 | node name, padded with NUL to 64 bytes | sender's name |
 //! | 128 | the node's last armed boot id | random id of the message |
+//! | 144 | its mark, u64 | the boot id that the message is for |
+//! | 152 | its eight previous boot ids | |
 //!
-//! The 16 bytes at offset 128 are an extension that sbd ignores. Zero means none.
+//! The bytes from offset 128 are an extension that sbd ignores, and release 0.2.0 ignores those from
+//! offset 144. Zero means none.
 
 use cmand_view::BootId;
 use uuid::Uuid;
+use watchdog_core::marks::ENDED_MAX;
+use watchdog_core::marks::Trace;
 use watchdog_core::pill::Command;
 
 use crate::error::Fault;
@@ -29,9 +34,12 @@ use crate::error::Fault;
 pub(crate) const MAGIC: &[u8; 8] = b"SBD_SBD_";
 const NAME_LIMIT: usize = 63;
 const EXTENSION: usize = 128;
+const MARK: usize = 144;
+const ENDED: usize = 152;
+const ADDRESSEE: usize = 144;
 
 /// The part of a sector that is used.
-pub type Record = [u8; EXTENSION + 16];
+pub type Record = [u8; ENDED + 16 * ENDED_MAX];
 
 /// The first sector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,8 +101,8 @@ pub struct Slot {
     pub index: usize,
     /// The node's name. Case is ignored.
     pub node: String,
-    /// The boot in which the node last armed.
-    pub boot: Option<BootId>,
+    /// What the node has written since it first armed.
+    pub trace: Option<Trace>,
     /// The content of the mailbox.
     pub message: Message,
 }
@@ -106,15 +114,42 @@ impl Slot {
         (slot[0] != 0).then(|| Self {
             index,
             node: name(slot),
-            boot: Some(BootId(field(slot, EXTENSION))).filter(|boot| boot.0 != [0; 16]),
+            trace: boot(slot, EXTENSION).map(|last| Trace {
+                boot: last,
+                mark: u64::from_be_bytes(field(slot, MARK)),
+                ended: Vec::from_iter((0..ENDED_MAX).map_while(|at| boot(slot, ENDED + 16 * at))),
+            }),
             message: Message::decode(mailbox),
         })
     }
 
     /// Encodes the slot of a node.
     #[must_use]
-    pub fn encode(node: &str, boot: Option<BootId>) -> Record {
-        named_record(1, node, boot.map_or([0; 16], |boot| boot.0))
+    pub fn encode(node: &str, trace: Option<&Trace>) -> Record {
+        let mut record = named_record(1, node, trace.map_or([0; 16], |it| it.boot.0));
+        if let Some(trace) = trace {
+            record[MARK..ENDED].copy_from_slice(&trace.mark.to_be_bytes());
+            let fields = record[ENDED..].as_chunks_mut().0.iter_mut();
+            fields.zip(&trace.ended).for_each(|(to, boot)| *to = boot.0);
+        }
+        record
+    }
+
+    /// The boot in which the node last armed.
+    #[must_use]
+    pub fn boot(&self) -> Option<BootId> {
+        self.trace.as_ref().map(|trace| trace.boot)
+    }
+
+    pub(crate) fn command_for(&self, reader: BootId) -> Command {
+        let Message { command, boot, .. } = self.message;
+        command.meaning(boot, self.boot(), reader)
+    }
+
+    /// Whether the mailbox holds a pill for the boot in the slot.
+    pub(crate) fn is_poisoned(&self) -> bool {
+        self.boot()
+            .is_some_and(|boot| self.command_for(boot).is_pill())
     }
 }
 
@@ -135,6 +170,8 @@ pub struct Message {
     pub sender: String,
     /// Distinguishes a pill that stayed from one that was cleared and written again.
     pub id: Uuid,
+    /// The boot that is to obey. sbd and release 0.2.0 name none.
+    pub boot: Option<BootId>,
 }
 
 impl Message {
@@ -143,6 +180,7 @@ impl Message {
         command: Command::Clear,
         sender: String::new(),
         id: Uuid::nil(),
+        boot: None,
     };
 
     fn decode(record: &Record) -> Self {
@@ -159,6 +197,7 @@ impl Message {
             command,
             sender: name(record),
             id: Uuid::from_bytes(field(record, EXTENSION)),
+            boot: boot(record, ADDRESSEE),
         }
     }
 
@@ -174,7 +213,9 @@ impl Message {
             Command::Crashdump => 5,
             Command::Unknown(code) => code,
         };
-        named_record(code, &self.sender, self.id.into_bytes())
+        let mut record = named_record(code, &self.sender, self.id.into_bytes());
+        record[ADDRESSEE..][..16].copy_from_slice(&self.boot.map_or([0; 16], |boot| boot.0));
+        record
     }
 }
 
@@ -195,6 +236,11 @@ impl Table {
         let slots = pairs.filter_map(|(index, [slot, mailbox])| Slot::decode(index, slot, mailbox));
         let slots = slots.collect();
         Self { header, slots }
+    }
+
+    /// The number of slots up to the last one in use.
+    pub(crate) fn span(&self) -> usize {
+        self.slots.last().map_or(0, |slot| slot.index + 1)
     }
 
     /// The slot of a node.
@@ -223,6 +269,10 @@ fn field<const N: usize>(record: &Record, at: usize) -> [u8; N] {
     std::array::from_fn(|index| record[at + index])
 }
 
+fn boot(record: &Record, at: usize) -> Option<BootId> {
+    Some(BootId(field(record, at))).filter(|boot| boot.0 != [0; 16])
+}
+
 /// The name in a slot or mailbox, safe to print.
 fn name(record: &Record) -> String {
     let bytes = record[1..=NAME_LIMIT].iter().take_while(|byte| **byte != 0);
@@ -238,7 +288,7 @@ fn named_record(first: u8, name: &str, extension: [u8; 16]) -> Record {
     let mut record: Record = [0; _];
     record[0] = first;
     record[1..][..name.len()].copy_from_slice(name);
-    record[EXTENSION..].copy_from_slice(&extension);
+    record[EXTENSION..][..16].copy_from_slice(&extension);
     record
 }
 
@@ -259,6 +309,21 @@ mod tests {
                       \x010123456789abcdef\0";
         assert!(header.encode().starts_with(bytes));
         assert_eq!(Header::decode(&header.encode(), 512).unwrap(), header);
+    }
+
+    #[test]
+    fn the_extension_keeps_the_offsets_of_release_0_2_0() {
+        let [old, boot] = [1, 2].map(|byte| BootId([byte; 16]));
+        let (mark, ended) = (0x0304, vec![old]);
+        let slot = Slot::encode("n1", Some(&Trace { boot, mark, ended }));
+        let expected = [&[2; 16][..], &[0, 0, 0, 0, 0, 0, 3, 4], &[1; 16], &[0]];
+        assert!(slot[128..].starts_with(&expected.concat()));
+        let message = Message {
+            id: Uuid::from_bytes([9; 16]),
+            boot: Some(boot),
+            ..Message::CLEAR
+        };
+        assert_eq!(message.encode()[128..160], [[9; 16], [2; 16]].concat());
     }
 
     #[test]

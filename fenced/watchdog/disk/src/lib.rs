@@ -18,5 +18,6 @@ pub use admin::read;
 pub use disks::Delivery;
 pub use disks::Disks;
 pub use disks::Owner;
+pub use disks::Reading;
 pub use error::Error;
 pub use error::Fault;

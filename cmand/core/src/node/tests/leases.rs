@@ -4,6 +4,8 @@
 use watchdog_core::Armed;
 use watchdog_core::Lease;
 use watchdog_core::Terms;
+use watchdog_core::marks::Claim;
+use watchdog_core::marks::Marks;
 
 use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;
@@ -58,6 +60,10 @@ fn is_leased(cluster: &Cluster, id: u32) -> bool {
 
 /// Revokes a lease, and returns the answer after the members have reported.
 fn revoke(cluster: &mut Cluster, by: u32, victim: u32) -> Lease {
+    revoke_with_claim(cluster, by, victim).0
+}
+
+fn revoke_with_claim(cluster: &mut Cluster, by: u32, victim: u32) -> (Lease, Option<Claim>) {
     let target = (NodeId(victim), Some(cluster.config(NodeId(victim)).boot));
     let query = |it: &mut Cluster| {
         it.with(NodeId(by), |core, now, fx| {
@@ -112,6 +118,44 @@ fn the_wait_covers_the_grants_of_other_members_even_after_their_restart() {
         }
         wait_start(&mut cluster, 1, 3);
     }
+}
+
+fn announce(cluster: &mut Cluster, id: u32, marks: [u64; 3]) {
+    cluster.with(NodeId(id), |core, now, fx| {
+        core.announce_marks(now, Marks(marks), fx)
+    });
+    cluster.run(10);
+}
+
+#[test]
+fn a_claim_has_the_highest_marks_that_any_member_has_received() {
+    let mut cluster = leased(3, Ties::Nobody);
+    announce(&mut cluster, 3, [5, 5, 0]);
+    announce(&mut cluster, 3, [4, 6, 0]);
+    cluster.cut.insert((NodeId(3), NodeId(1)));
+    announce(&mut cluster, 3, [7, 0, 0]);
+    cluster.isolate(3);
+    cluster.run(3 * DETECTION_MS);
+    let own = cluster.core(1).pill_claims().last().unwrap().2.claim;
+    assert_eq!(own.marks, Marks([5, 6, 0]));
+    let (boot, marks) = (cluster.config(NodeId(3)).boot, Marks([7, 6, 0]));
+    let claim = revoke_with_claim(&mut cluster, 1, 3).1;
+    assert_eq!(claim, Some(Claim { boot, marks }));
+}
+
+#[test]
+fn marks_are_not_sent_to_an_earlier_release() {
+    let mut cluster = leased(3, Ties::Nobody);
+    cluster.reset(1);
+    cluster.nodes.get_mut(&NodeId(1)).unwrap().protocol = 3;
+    start(&mut cluster, 1);
+    cluster.run(4 * DETECTION_MS);
+    confirm(&mut cluster, 1);
+    announce(&mut cluster, 3, [5, 0, 0]);
+    cluster.isolate(3);
+    cluster.run(3 * DETECTION_MS);
+    let marks = [1, 2].map(|by| revoke_with_claim(&mut cluster, by, 3).1.unwrap().marks.0[0]);
+    assert_eq!(marks, [0, 5]);
 }
 
 #[test]

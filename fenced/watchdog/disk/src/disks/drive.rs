@@ -2,11 +2,18 @@
 //! The daemons' operations on one configured disk. Each checks the disk's identity first.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Instant;
 
 use cmand_view::BootId;
 use uuid::Uuid;
+use watchdog_core::marks::Claim;
+use watchdog_core::marks::Evidence;
+use watchdog_core::marks::Peer;
+use watchdog_core::marks::Sharing;
+use watchdog_core::marks::Trace;
 use watchdog_core::pill::Command;
+use watchdog_core::pill::Receipt;
 
 use crate::error::Fault;
 use crate::format;
@@ -26,20 +33,45 @@ pub struct Owner {
     pub boot: BootId,
     /// The wait of its terms, which a disk's msgwait must cover.
     pub wait_ms: u64,
+    /// The time since the boot. Marks start from it, and so grow across a restart of the holder.
+    pub uptime_ms: u64,
+    /// The nodes that should share the disks.
+    pub peers: Arc<[Peer]>,
 }
 
-/// What a disk showed when it took a pill.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Receipt {
-    pub(super) boot: Option<BootId>,
+/// The result of a poll.
+#[derive(Debug, Clone)]
+pub struct Reading {
+    /// The message for the owner's boot.
+    pub message: Message,
+    /// The last mark that was written.
+    pub mark: u64,
+    /// The peers that share the disk.
+    pub sharing: Sharing,
 }
 
-/// The place of the owner's mailbox, kept between polls until an error.
+/// The open disk, kept between polls until a read fails.
 #[derive(Debug)]
 struct Attached {
     volume: Volume,
     header: Header,
-    index: usize,
+    /// The number of slots up to the last one in use.
+    span: usize,
+}
+
+impl Attached {
+    /// Reads the slots in use, and the others only if a peer's is not among them.
+    fn table(&mut self, peers: &[Peer]) -> Result<Table, Fault> {
+        let mut table = Table::decode(self.header, &self.volume.records(1, 2 * self.span)?);
+        if peers.iter().any(|peer| table.slot(&peer.node).is_err()) {
+            table = self.volume.table()?;
+            self.span = self.span.max(table.span());
+        }
+        if self.volume.header()? != self.header {
+            return Err(Fault::Changed);
+        }
+        Ok(table)
+    }
 }
 
 /// The state of a disk's thread.
@@ -47,16 +79,22 @@ struct Attached {
 pub(super) struct Drive {
     path: PathBuf,
     uuid: Uuid,
+    /// The disk's position in the order of UUIDs, which selects its mark in a claim.
+    pub(super) rank: usize,
     attached: Option<Attached>,
+    mark: u64,
+    sharing: Sharing,
 }
 
 impl Drive {
-    pub(super) fn new(path: PathBuf, uuid: Uuid) -> Self {
-        let attached = None;
+    pub(super) fn new(path: PathBuf, uuid: Uuid, rank: usize) -> Self {
         Self {
             path,
             uuid,
-            attached,
+            rank,
+            attached: None,
+            mark: 0,
+            sharing: Sharing::default(),
         }
     }
 
@@ -65,24 +103,38 @@ impl Drive {
         self.open(Access::Read, wait_ms)?.1.slot(node).cloned()
     }
 
+    /// Fails unless the slot has evidence for the claim.
+    pub(super) fn evidence(&self, slot: &Slot, claim: &Claim) -> Result<Evidence, Fault> {
+        match claim.evidence(self.rank, slot.trace.as_ref()) {
+            Evidence::Missing => Err(Fault::NotShared(slot.node.clone())),
+            evidence @ (Evidence::Present | Evidence::Ended) => Ok(evidence),
+        }
+    }
+
     pub(super) fn deliver(
         &self,
-        victim: &str,
+        (victim, claim): (&str, &Claim),
         pill: &Message,
         deadline: Instant,
     ) -> Result<Receipt, Fault> {
         let (volume, table) = self.open(Access::Write, 0)?;
         let slot = table.slot(victim)?;
-        let own = table.slot(&pill.sender);
-        if own.is_ok_and(|own| own.message.command.is_pill()) {
+        if self.evidence(slot, claim)? == Evidence::Ended {
+            return Ok(Receipt::Ended);
+        }
+        if table.slot(&pill.sender).is_ok_and(Slot::is_poisoned) {
             return Err(Fault::Poisoned);
         }
-        // After a hung read, the pill could reset a later boot of the victim.
+        // The attempt has failed, and a 0.2.0 victim would obey the pill in any boot.
         if Instant::now() >= deadline {
             return Err(Fault::Hung);
         }
-        volume.write(format::mailbox_sector(slot.index), &pill.encode())?;
-        Ok(Receipt { boot: slot.boot })
+        let written = volume.write(format::mailbox_sector(slot.index), &pill.encode());
+        written.map_err(Fault::of_write)?;
+        let after = volume.records(format::slot_sector(slot.index), 2)?;
+        let after = Slot::decode(slot.index, &after[0], &after[1]).and_then(|slot| slot.trace);
+        let mark = after.ok_or(Fault::Changed)?.mark;
+        Ok(Receipt::Written { mark })
     }
 
     /// Makes the next poll check the whole disk.
@@ -90,44 +142,42 @@ impl Drive {
         self.attached = None;
     }
 
-    /// Reads the owner's mailbox, and clears a message that only needs an answer.
-    ///
-    /// Clearing can overwrite a new pill. Its sender then finds it lost and writes it again.
-    pub(super) fn poll(&mut self, owner: &Owner) -> Result<Message, Fault> {
-        let attached = match self.attached.take() {
+    /// Reads the owner's mailbox and the peers' slots, and writes a mark unless it finds a pill.
+    pub(super) fn poll(&mut self, owner: &Owner) -> Result<Reading, Fault> {
+        let mut attached = match self.attached.take() {
             Some(attached) => attached,
             None => self.attach(owner)?,
         };
-        let (volume, index) = (&attached.volume, attached.index);
-        let records = volume.records(format::slot_sector(index), 2)?;
-        let is_same_disk = volume.header()? == attached.header;
-        let slot = Slot::decode(index, &records[0], &records[1])
-            .filter(|slot| is_same_disk && slot.node.eq_ignore_ascii_case(&owner.node))
-            .ok_or(Fault::Changed)?;
-        if matches!(slot.message.command, Command::Test | Command::Exit) {
-            volume.write(format::mailbox_sector(index), &Message::CLEAR.encode())?;
+        let table = attached.table(&owner.peers)?;
+        let slot = table.slot(&owner.node)?;
+        let volume = &self.attached.insert(attached).volume;
+        let trace = |peer: &Peer| table.slot(&peer.node).ok()?.trace.as_ref();
+        let peers = owner.peers.iter().map(|peer| (peer, trace(peer)));
+        self.sharing.update(self.rank, peers);
+        let message = Message {
+            command: slot.command_for(owner.boot),
+            ..slot.message.clone()
+        };
+        if !message.command.is_pill() {
+            let mark = (self.mark + 1).max(owner.uptime_ms);
+            answer(volume, slot, owner.boot, mark).map_err(Fault::of_write)?;
+            self.mark = mark;
         }
-        self.attached = Some(attached);
-        Ok(slot.message)
+        Ok(Reading {
+            message,
+            mark: self.mark,
+            sharing: self.sharing.clone(),
+        })
     }
 
-    /// At the first contact in a boot, clears the previous boot's pill and records this boot.
     fn attach(&self, owner: &Owner) -> Result<Attached, Fault> {
         // A wrong disk is tried at every poll, and udev rescans a disk after each writable open.
         self.slot(&owner.node, owner.wait_ms)?;
         let (volume, table) = self.open(Access::Write, owner.wait_ms)?;
-        let slot = table.slot(&owner.node)?;
-        if slot.boot != Some(owner.boot) {
-            if slot.message.command != Command::Clear {
-                volume.write(format::mailbox_sector(slot.index), &Message::CLEAR.encode())?;
-            }
-            let record = Slot::encode(&slot.node, Some(owner.boot));
-            volume.write(format::slot_sector(slot.index), &record)?;
-        }
         Ok(Attached {
             volume,
             header: table.header,
-            index: slot.index,
+            span: table.span(),
         })
     }
 
@@ -144,4 +194,22 @@ impl Drive {
         }
         Ok((volume, table))
     }
+}
+
+/// Writes a mark. Before that, it clears a message that asks for it, or that predates this boot's
+/// first mark. A pill for this boot is written only after that mark, so the latter erases none.
+fn answer(volume: &Volume, slot: &Slot, boot: BootId, mark: u64) -> Result<(), Fault> {
+    let clears = match slot.message.command {
+        Command::Clear => false,
+        Command::Test | Command::Exit => true,
+        Command::Reset | Command::Off | Command::Crashdump | Command::Unknown(_) => {
+            slot.boot() != Some(boot)
+        }
+    };
+    if clears {
+        volume.write(format::mailbox_sector(slot.index), &Message::CLEAR.encode())?;
+    }
+    let trace = Trace::after(slot.trace.as_ref(), boot, mark);
+    let record = Slot::encode(&slot.node, Some(&trace));
+    volume.write(format::slot_sector(slot.index), &record)
 }

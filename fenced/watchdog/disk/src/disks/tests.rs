@@ -6,15 +6,28 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use cmand_view::BootId;
 use tempfile::TempDir;
+use watchdog_core::marks::Marks;
+use watchdog_core::marks::Peer;
+use watchdog_core::marks::Trace;
 
 use super::*;
 use crate::format::Record;
-use crate::format::Slot;
 use crate::volume::Access;
 use crate::volume::Volume;
 
-const BOOT: Option<BootId> = Some(BootId([1; 16]));
+/// The first boot of n2, before it has announced a mark.
+const CLAIM: Claim = Claim {
+    boot: BootId([1; 16]),
+    marks: Marks([0; 3]),
+};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// The sectors of n2.
+const SLOT: usize = 3;
+const MAILBOX: usize = 4;
 
 fn blank(path: &Path) -> File {
     let file = File::create(path).unwrap();
@@ -41,7 +54,43 @@ fn n2(boot: u8) -> Owner {
         node: "n2".to_owned(),
         boot: BootId([boot; 16]),
         wait_ms: 11_000,
+        uptime_ms: 1000,
+        peers: [].into(),
     }
+}
+
+fn n1() -> Owner {
+    let node = "n1".to_owned();
+    Owner { node, ..n2(1) }
+}
+
+/// Polls each disk once.
+fn poll(disks: &Disks, owner: Owner) -> Vec<Reading> {
+    let (readings, errors) = disks.on_each(LIMIT, |_| false, move |drive, _| drive.poll(&owner));
+    assert!(errors.is_empty(), "{errors:?}");
+    readings.into_iter().flatten().collect()
+}
+
+/// Disks on which n2 has armed.
+fn armed(count: usize) -> (TempDir, Vec<Disk>, Disks) {
+    let (directory, list, disks) = disks(count);
+    poll(&disks, n2(1));
+    (directory, list, disks)
+}
+
+fn deliver(disks: &Disks) -> Result<Delivery, Error> {
+    disks.deliver(("n2", CLAIM), "n1", LIMIT)
+}
+
+/// The same disks, of which the first `count` are copies.
+fn copies(list: &[Disk], count: usize) -> Disks {
+    let mut list = list.to_vec();
+    for disk in &mut list[..count] {
+        let original = disk.path.clone();
+        disk.path.set_extension("copy");
+        fs::copy(original, &disk.path).unwrap();
+    }
+    Disks::new(&list).unwrap()
 }
 
 fn overwrite(disk: &Disk, sector: usize, record: &Record) {
@@ -55,66 +104,183 @@ fn command(disk: &Disk, node: &str) -> Command {
 }
 
 #[test]
-fn only_a_later_boot_clears_a_pill() {
-    let (_directory, list, disks) = disks(1);
-    disks.attach(&n2(1)).unwrap();
-    let delivery = disks.deliver("n2", "n1", Command::Reset).unwrap();
-    disks.attach(&n2(1)).unwrap();
-    assert_eq!(disks.verify(&delivery, BOOT), Outcome::Held);
-    disks.attach(&n2(2)).unwrap();
+fn only_a_later_boot_clears_a_pill_and_needs_no_other() {
+    let (_directory, list, disks) = armed(1);
+    let delivery = deliver(&disks).unwrap();
+    assert_eq!(poll(&disks, n2(1))[0].message.command, Command::Reset);
+    assert_eq!(disks.verify(&delivery, CLAIM, LIMIT), Outcome::Held);
+    poll(&disks, n2(2));
+    assert_eq!(disks.verify(&delivery, CLAIM, LIMIT), Outcome::Rebooted);
+    poll(&disks, n2(3));
+    let delivery = deliver(&disks).unwrap();
     assert_eq!(command(&list[0], "n2"), Command::Clear);
-    assert_eq!(disks.verify(&delivery, BOOT), Outcome::Rebooted);
+    assert_eq!(disks.verify(&delivery, CLAIM, LIMIT), Outcome::Rebooted);
 }
 
 #[test]
-fn a_pill_that_was_cleared_and_written_again_proves_nothing() {
+fn a_copy_takes_no_pill_whether_it_was_made_before_or_after_arming() {
+    for (count, copied, is_fenced) in [(1, 1, false), (2, 1, false), (3, 1, true), (3, 2, false)] {
+        for polls_before in [0, 1] {
+            let (_directory, list, victims) = disks(count);
+            (0..polls_before).for_each(|_| drop(poll(&victims, n2(1))));
+            let own = copies(&list, copied);
+            poll(&victims, n2(1));
+            let mut claim = CLAIM;
+            claim.marks.0.fill(1001 * polls_before);
+            assert_eq!(own.check("n2", 0, Some(claim)).len(), copied);
+            match own.deliver(("n2", claim), "n1", LIMIT) {
+                Ok(_) => assert!(is_fenced, "{copied} of {count}"),
+                Err(error) => assert!(!is_fenced && error.to_string().contains("not shared")),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_mark_belongs_to_its_disk_in_any_order_of_the_list() {
+    let (_directory, mut list, _) = armed(2);
+    list.sort_by(|a, b| b.uuid.cmp(&a.uuid));
+    let marks = Marks([1000, 1001, 0]);
+    let claim = Some(Claim { marks, ..CLAIM });
+    let errors = Disks::new(&list).unwrap().check("n2", 0, claim);
+    assert!(matches!(&errors[..], [Error::Disk(path, _)] if *path == list[0].path));
+}
+
+#[test]
+fn a_poll_finds_the_slot_of_a_new_peer_and_notices_a_copy() {
+    let (_directory, list, own) = armed(1);
+    crate::add(&list[0].path, &["n3"]).unwrap();
+    let node = "n3".to_owned();
+    let n3 = Owner { node, ..n2(1) };
+    let missing = |readings: Vec<Reading>| {
+        let marks = Marks([readings[0].mark, 0, 0]);
+        let (node, claim) = ("n3".to_owned(), Claim { marks, ..CLAIM });
+        let peers = [Peer { node, claim }].into();
+        poll(&own, Owner { peers, ..n2(1) })[0]
+            .sharing
+            .missing()
+            .len()
+    };
+    assert_eq!(missing(poll(&copies(&list, 0), n3.clone())), 0);
+    let uptime_ms = 2000;
+    assert_eq!(
+        missing(poll(&copies(&list, 1), Owner { uptime_ms, ..n3 })),
+        1
+    );
+}
+
+#[test]
+fn a_late_pill_resets_no_later_boot_and_does_not_pass_for_a_newer_one() {
+    let (_directory, list, disks) = armed(1);
+    let late = deliver(&disks).unwrap().pill.encode();
+    poll(&disks, n2(2));
+    let boot = n2(2).boot;
+    let claim = Claim { boot, ..CLAIM };
+    let newer = disks.deliver(("n2", claim), "n1", LIMIT).unwrap();
+    overwrite(&list[0], MAILBOX, &late);
+    assert_eq!(poll(&disks, n2(2))[0].message.command, Command::Clear);
+    assert_eq!(disks.verify(&newer, claim, LIMIT), Outcome::Lost);
+    poll(&disks, n1());
+    disks.deliver(("n1", CLAIM), "n2", LIMIT).unwrap();
+}
+
+#[test]
+fn a_pill_that_was_absent_for_a_while_proves_nothing() {
+    for is_same_pill in [false, true] {
+        let (_directory, list, disks) = armed(1);
+        let delivery = deliver(&disks).unwrap();
+        overwrite(&list[0], MAILBOX, &Message::CLEAR.encode());
+        if is_same_pill {
+            (0..2).for_each(|_| drop(poll(&disks, n2(1))));
+            overwrite(&list[0], MAILBOX, &delivery.pill.encode());
+        } else {
+            deliver(&disks).unwrap();
+        }
+        assert_eq!(disks.verify(&delivery, CLAIM, LIMIT), Outcome::Lost);
+    }
+}
+
+#[test]
+fn pills_work_to_and_from_release_0_2_0() {
     let (_directory, list, disks) = disks(1);
-    let delivery = disks.deliver("n2", "n1", Command::Reset).unwrap();
-    overwrite(&list[0], 4, &Message::CLEAR.encode());
-    disks.deliver("n2", "n1", Command::Reset).unwrap();
-    assert_eq!(disks.verify(&delivery, BOOT), Outcome::Lost);
+    let old = Trace::after(None, CLAIM.boot, 0);
+    overwrite(&list[0], SLOT, &Slot::encode("n2", Some(&old)));
+    let delivery = deliver(&disks).unwrap();
+    assert_eq!(disks.verify(&delivery, CLAIM, LIMIT), Outcome::Held);
+    let unaddressed = Message {
+        boot: None,
+        ..delivery.pill
+    };
+    overwrite(&list[0], MAILBOX, &unaddressed.encode());
+    assert_eq!(poll(&disks, n2(1))[0].message.command, Command::Reset);
+    assert_eq!(poll(&disks, n2(2))[0].message.command, Command::Clear);
 }
 
 #[test]
 fn a_pill_needs_a_majority_before_and_after_the_wait() {
-    let (_directory, list, disks) = disks(3);
+    let (_directory, list, disks) = armed(3);
     fs::remove_file(&list[0].path).unwrap();
-    let delivery = disks.deliver("n2", "n1", Command::Reset).unwrap();
-    assert_eq!(disks.verify(&delivery, BOOT), Outcome::Held);
+    let delivery = deliver(&disks).unwrap();
+    assert_eq!(disks.verify(&delivery, CLAIM, LIMIT), Outcome::Held);
     fs::remove_file(&list[1].path).unwrap();
-    assert_eq!(disks.verify(&delivery, BOOT), Outcome::Lost);
-    let result = disks.deliver("n2", "n1", Command::Reset);
+    assert_eq!(disks.verify(&delivery, CLAIM, LIMIT), Outcome::Lost);
+    let result = deliver(&disks);
     assert!(matches!(result, Err(Error::TooFew(2, _))), "{result:?}");
 }
 
-#[test]
-fn a_hung_disk_neither_blocks_a_pill_nor_takes_it_later() {
-    let (_directory, list, disks) = disks(3);
+/// Blocks the first disk until the result is dropped.
+fn hang(disks: &Disks) -> impl Send + use<> {
     let (release, hang) = channel::<()>();
-    let deadline = Instant::now() + Duration::from_secs(600);
-    disks.0[0].1.submit(deadline, move |_| hang.recv().unwrap());
-    disks.deliver("n2", "n1", Command::Reset).unwrap();
-    release.send(()).unwrap();
-    assert!(disks.check("n2", 0).is_empty());
-    assert_eq!(command(&list[0], "n2"), Command::Clear);
+    disks.0[0].1.submit(Instant::now() + LIMIT, move |_| {
+        let _ = hang.recv();
+    });
+    release
+}
+
+#[test]
+fn a_hung_disk_does_not_delay_a_pill_for_the_whole_timeout() {
+    let (_directory, _, disks) = armed(3);
+    let (_hung, begun) = (hang(&disks), Instant::now());
+    deliver(&disks).unwrap();
+    assert!(begun.elapsed() < LIMIT);
+}
+
+#[test]
+fn a_disk_takes_a_pill_only_within_the_timeout() {
+    let (_directory, list, disks) = armed(1);
+    let hung = hang(&disks);
+    let result = disks.deliver(("n2", CLAIM), "n1", Duration::from_millis(10));
+    assert!(result.unwrap_err().to_string().contains("timed out"));
+    drop(hung);
+    assert_eq!(poll(&disks, n2(1))[0].message.command, Command::Clear);
+    let hung = hang(&disks);
+    std::thread::spawn(move || {
+        // A path failover that outlasts the default.
+        std::thread::sleep(Disks::TIMEOUT + Duration::from_millis(500));
+        drop(hung);
+    });
+    deliver(&disks).unwrap();
+    assert_eq!(command(&list[0], "n2"), Command::Reset);
 }
 
 #[test]
 fn a_poisoned_node_sends_no_pill() {
-    let (_directory, list, disks) = disks(1);
-    disks.deliver("n2", "n1", Command::Reset).unwrap();
-    let result = disks.deliver("n1", "n2", Command::Reset);
+    let (_directory, list, disks) = armed(1);
+    poll(&disks, n1());
+    deliver(&disks).unwrap();
+    let result = disks.deliver(("n1", CLAIM), "n2", LIMIT);
     assert!(result.unwrap_err().to_string().contains("own mailbox"));
     assert_eq!(command(&list[0], "n1"), Command::Clear);
 }
 
 #[test]
 fn a_stale_pill_for_the_sender_on_one_disk_does_not_prevent_fencing() {
-    let (_directory, list, disks) = disks(3);
+    let (_directory, list, disks) = armed(3);
+    poll(&disks, n1());
     let first = Disks::new(&list[..1]).unwrap();
-    first.deliver("n1", "n2", Command::Reset).unwrap();
-    let delivery = disks.deliver("n2", "n1", Command::Reset).unwrap();
-    assert_eq!(disks.verify(&delivery, BOOT), Outcome::Held);
+    first.deliver(("n1", CLAIM), "n2", LIMIT).unwrap();
+    let delivery = deliver(&disks).unwrap();
+    assert_eq!(disks.verify(&delivery, CLAIM, LIMIT), Outcome::Held);
 }
 
 #[test]
@@ -137,7 +303,7 @@ fn a_wrong_disk_is_refused_and_not_written() {
         let (_directory, list, disks) = disks(1);
         overwrite(&list[0], sector, &record);
         let before = fs::read(&list[0].path).unwrap();
-        let delivery = disks.deliver("n2", "n1", Command::Reset);
+        let delivery = deliver(&disks);
         for error in [delivery.unwrap_err(), disks.attach(&n2(1)).unwrap_err()] {
             assert!(error.to_string().contains(message), "{error}");
         }
@@ -161,7 +327,7 @@ fn a_disk_that_is_formatted_again_gives_no_lease() {
     disks.attach(&n2(1)).unwrap();
     blank(&list[0].path);
     crate::create(&list[0].path, 11, &["n1", "n2"]).unwrap();
-    let (_, errors) = disks.on_each(|drive, _| drive.poll(&n2(1)));
+    let (_, errors) = disks.on_each(LIMIT, |_| false, |drive, _| drive.poll(&n2(1)));
     assert!(matches!(errors[..], [Error::Disk(_, Fault::Changed)]));
 }
 

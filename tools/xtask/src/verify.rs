@@ -126,12 +126,13 @@ const CORES: [(&str, &[&str], &str); 4] = [
 ];
 
 /// The simulator's classes of seeds, each with its first seed.
-const SEED_CLASSES: [(&str, &str); 7] = [
+const SEED_CLASSES: [(&str, &str); 8] = [
     ("simulation", "1"),
     ("simulation with tokens", "6000000"),
     ("simulation with a witness", "1000000"),
     ("simulation with watchdogs", "2000000"),
     ("simulation with both", "3000000"),
+    ("simulation with copied pill disks", "8000000"),
     ("simulation with deadlocks", "4000000"),
     ("simulation of the group services", "5000000"),
 ];

@@ -6,7 +6,7 @@
 use cmand_core::{BootId, GroupView, Incarnation, Instant, Member, NodeId, View};
 use groupd_core::ipc::Fields;
 use groupd_core::wire::{Hello, Packet};
-use groupd_core::{ClientId, Cluster, Effect, Groupd, LocalFiles, Service, TIE_HOLD_MS};
+use groupd_core::{ClientId, Cluster, Effect, Groupd, LocalFiles, Rejected, Service, TIE_HOLD_MS};
 use sim::groupd::host::{self, DETECTION_MS, HOLD_MS, Recorder};
 
 const LOCAL: NodeId = NodeId(2);
@@ -153,6 +153,12 @@ impl Rig {
     }
 }
 
+/// One byte of a message of two.
+fn fragment(position: usize) -> Vec<u8> {
+    let fields = Fields::new().padded(&[], 16).count(2).count(1);
+    fields.count(position).bytes(b"x").request(12)
+}
+
 #[test]
 fn the_winner_of_a_tie_never_appears_inquorate() {
     let mut rig = Rig::in_tie(true, false);
@@ -248,27 +254,79 @@ fn senders_wait_for_the_slowest_node() {
 }
 
 #[test]
-fn a_fragmented_message_passes_its_lagging_sender_and_skips_new_members() {
+fn a_fragmented_message_spans_a_new_ring_and_skips_new_members() {
     let mut rig = Rig::new(true, false);
-    let fragment = |position| {
-        Fields::new()
-            .padded(&[], 16)
-            .count(2)
-            .count(1)
-            .count(position)
-            .bytes(b"x")
-            .request(12)
-    };
     rig.request(1, Service::Cpg, &host::join(b"g", 1));
     rig.request(1, Service::Cpg, &fragment(1));
-    rig.core.set_lagging(ClientId(1), true);
-    rig.after(0);
     rig.form(1, &[2], 0);
     rig.request(2, Service::Cpg, &host::join(b"g", 2));
     rig.request(1, Service::Cpg, &fragment(3));
     rig.deliver();
     let fragments = rig.host.events.iter().filter(|(_, event)| event[0] == 17);
     assert!(fragments.map(|(client, _)| client.0).eq([1, 1]));
+}
+
+#[test]
+fn a_lagging_sender_gets_an_error_and_other_senders_wait() {
+    let mut rig = Rig::new(true, false);
+    for client in [1, 2] {
+        rig.request(client.into(), Service::Cpg, &host::join(b"g", client));
+        rig.request(client.into(), Service::Cpg, &fragment(1));
+    }
+    rig.core.set_lagging(ClientId(1), true);
+    rig.after(0);
+    for request in [fragment(3), Fields::new().count(1).request(11)] {
+        rig.request(1, Service::Cpg, &request);
+        assert_eq!(rig.status(1), Some(6));
+        let other = rig
+            .core
+            .handle_request(ClientId(2), Service::Cpg, &request, &mut rig.host);
+        assert_eq!(other, Err(Rejected::Throttled));
+    }
+    rig.core.set_lagging(ClientId(1), false);
+    rig.after(0);
+    rig.request(2, Service::Cpg, &fragment(3));
+    assert_eq!(rig.status(2), Some(1));
+}
+
+#[test]
+fn handles_and_keys_run_out_late_and_with_an_error() {
+    let mut rig = Rig::new(true, false);
+    rig.request(1, Service::Cpg, &host::join(b"g", 1));
+    rig.request(2, Service::Cpg, &host::join(b"g", 2));
+    let key = |number: usize| Fields::new().name(format!("k{number:05}").as_bytes(), 256);
+    let set = |number, length| {
+        key(number)
+            .count(length)
+            .count(12)
+            .padded(&[], length)
+            .request(0)
+    };
+    let mut count = |service, request: &dyn Fn(usize) -> Vec<u8>| {
+        let count = (0..100_000).position(|number| {
+            rig.request(3, service, &request(number));
+            rig.status(3) != Some(1)
+        });
+        assert_eq!(rig.status(3), Some(18));
+        count.unwrap()
+    };
+    let list = Fields::new().name(b"", 128).count(3).request(5);
+    assert_eq!(count(Service::Cpg, &|_| list.clone()), 65_536 / 2);
+    assert!(count(Service::Cmap, &|number| set(number, 1000)) > 59_000);
+    assert_eq!(count(Service::Cmap, &|_| key(0).request(4)), 65_536);
+    assert_eq!(
+        count(Service::Cmap, &|_| key(0).count(7).count(0).request(7)),
+        65_536
+    );
+    for (service, request) in [
+        (Service::Cpg, Fields::new().count(1).request(7)),
+        (Service::Cpg, list),
+        (Service::Cmap, key(1).request(1)),
+        (Service::Cmap, set(99_999, 1)),
+    ] {
+        rig.request(3, service, &request);
+        assert_eq!(rig.status(3), Some(1));
+    }
 }
 
 #[test]

@@ -17,8 +17,6 @@ use groupd_core::Instant;
 use groupd_core::NodeId;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
-use nix::sys::resource;
-use nix::sys::resource::Resource::RLIMIT_NOFILE;
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 use nix::time::ClockId;
@@ -27,6 +25,7 @@ use crate::Options;
 use crate::cmand;
 use crate::cmand::Cmand;
 use crate::programs;
+use crate::server::Limits;
 use crate::server::Server;
 use crate::server::Source;
 use crate::worker;
@@ -66,10 +65,8 @@ struct Daemon {
 pub(crate) fn run(options: Options) -> Result<()> {
     let signals = SignalFd::new(&(Signal::SIGTERM | Signal::SIGINT))?;
     let manager = Manager::of_this_process()?;
-    // Each connection needs seven descriptors.
-    let (_, most) = resource::getrlimit(RLIMIT_NOFILE)?;
-    resource::setrlimit(RLIMIT_NOFILE, most, most)?;
-    let mut server = Server::bind("", &options.buffers)?;
+    let limits = Limits::claim(options.queue_limit)?;
+    let mut server = Server::bind("", &options.buffers, limits)?;
     server.watch(&signals, Source::Signals)?;
     let Some((node, cluster)) = wait_for_cmand(&options, &signals)? else {
         return Ok(());

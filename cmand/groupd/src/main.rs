@@ -39,6 +39,9 @@ struct Options {
     /// Directory on a tmpfs for the files that are shared with clients
     #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
     buffers: PathBuf,
+    /// Memory for the clients' unread events [default: 1024, or half of the RAM if that is less]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(64..))]
+    queue_limit: Option<u32>,
     /// Generate this corosync.conf, and keep the original as PATH.before-conclave
     #[arg(long, value_name = "PATH")]
     corosync_conf: Option<PathBuf>,

@@ -4,9 +4,11 @@
 mod backlog;
 mod clients;
 mod connection;
+mod limits;
 mod listener;
 mod peer;
 mod ring_buffer;
+mod segment;
 #[cfg(test)]
 mod tests;
 mod zero_copy;
@@ -35,6 +37,7 @@ use nix::sys::epoll::EpollFlags;
 
 pub(crate) use clients::Clients;
 use connection::Connection;
+pub(crate) use limits::Limits;
 pub(crate) use listener::InUse;
 pub(crate) use peer::Peer;
 
@@ -67,7 +70,7 @@ pub(crate) struct Server {
 
 impl Server {
     /// Binds the services' sockets. Only tests use a `prefix`.
-    pub(crate) fn bind(prefix: &str, directory: &Path) -> Result<Self> {
+    pub(crate) fn bind(prefix: &str, directory: &Path, limits: Limits) -> Result<Self> {
         ensure!(
             cfg!(all(
                 target_endian = "little",
@@ -89,7 +92,7 @@ impl Server {
             listeners.push(listener);
         }
         Ok(Self {
-            clients: Clients::default(),
+            clients: Clients::new(limits),
             epoll,
             ready: Vec::new(),
             last_token: listeners.len() as u64,

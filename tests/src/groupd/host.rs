@@ -64,8 +64,13 @@ impl Host for Recorder {
         self.responses.push((client, response.to_vec()));
     }
 
-    fn notify(&mut self, client: ClientId, head: &[u8], payload: &[u8]) {
-        self.events.push((client, [head, payload].concat()));
+    fn notify_all(&mut self, clients: &[ClientId], head: &[u8], payload: &[u8]) {
+        let event = |client: &ClientId| (*client, [head, payload].concat());
+        self.events.extend(clients.iter().map(event));
+    }
+
+    fn message_limit(&self) -> usize {
+        512 << 20
     }
 
     fn multicast(&mut self, message: &[u8]) {
@@ -84,9 +89,7 @@ impl Host for Recorder {
         true
     }
 
-    fn open_buffer(&mut self, _: ClientId, _: &[u8]) -> Option<()> {
-        None
-    }
+    fn open_buffer(&mut self, _: ClientId, _: &[u8]) {}
 
     fn read_buffer(&mut self, _: ClientId, _: u64) -> Option<Vec<u8>> {
         None

@@ -40,8 +40,11 @@ const PREFIX: u32 = 8;
 
 const KEY_ROOM: usize = 256;
 
-/// Clients cannot add keys to a map of this size, which bounds its memory to about 64 MiB.
-const KEY_LIMIT: usize = 4096;
+/// Clients cannot grow the map beyond this. corosync has no limit.
+const BYTES_LIMIT: usize = 64 << 20;
+
+/// The memory of a key in addition to its name and value.
+const KEY_OVERHEAD: usize = 128;
 
 /// Keys with this prefix form the statistics map, which a client selects separately.
 const STATS: &str = "stats.";
@@ -134,6 +137,7 @@ impl Client {
 #[derive(Debug, Default)]
 pub(crate) struct Cmap {
     keys: Keys,
+    bytes: usize,
     clients: BTreeMap<ClientId, Client>,
 }
 
@@ -207,7 +211,7 @@ impl Cmap {
         if !(3..KEY_ROOM).contains(&key.len()) || !key.bytes().all(is_allowed) {
             return Err(Error::NameTooLong);
         }
-        if self.keys.len() >= KEY_LIMIT && !self.keys.contains_key(key) {
+        if self.bytes >= BYTES_LIMIT && size(key, new.as_ref()) > size(key, self.keys.get(key)) {
             return Err(Error::NoResources);
         }
         self.set(key, new, host);
@@ -220,6 +224,7 @@ impl Cmap {
             Some(value) => self.keys.insert(key.to_owned(), value.clone()),
             None => self.keys.remove(key),
         };
+        self.bytes = self.bytes - size(key, old.as_ref()) + size(key, new.as_ref());
         let kind = match (&old, &new) {
             _ if old == new => return,
             (None, _) => ADDED,
@@ -257,4 +262,8 @@ impl Cmap {
             self.set(&key, Some(value), host);
         }
     }
+}
+
+fn size(key: &str, value: Option<&Value>) -> usize {
+    value.map_or(0, |value| KEY_OVERHEAD + key.len() + value.bytes.len())
 }

@@ -44,13 +44,6 @@ const PARTIAL_MCAST: u32 = 12;
 
 const RING_EVENT: u32 = 13;
 
-/// Each iterator holds a snapshot of the table, so a connection gets few.
-const ITERATOR_LIMIT: usize = 16;
-
-/// The largest fragmented message. Its sender reads no events until it has sent all of it, so the
-/// whole message must fit its backlog.
-const TOTAL_LIMIT: u32 = 32 << 20;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Joining { wants_ring: bool },
@@ -131,7 +124,6 @@ impl Cpg {
         outbox: &mut Outbox,
         host: &mut dyn Host,
     ) -> Result<(), Rejected> {
-        const FOREIGN: Rejected = Rejected::Invalid("it named an invalid zero-copy buffer");
         let iterators = self.clients.get_mut(&client);
         let iterators = iterators.ok_or(Rejected::Invalid("it sent a request after finalizing"))?;
         let (id, outcome) = match request.u32(0)? {
@@ -146,31 +138,37 @@ impl Cpg {
             }
             MEMBERSHIP => (3, Ok(self.members(group_name(request)?))),
             LOCAL_GET => (7, Ok(Fields::new().slot(self.local.0))),
-            ITERATION_INITIALIZE if iterators.iter().len() >= ITERATOR_LIMIT => {
-                (9, Err(Error::NoResources))
+            ITERATION_INITIALIZE => {
+                let snapshot = snapshot(&self.groups, request)?;
+                (9, iterators.open_weighing(snapshot.len(), snapshot))
             }
-            ITERATION_INITIALIZE => (9, iterators.open(snapshot(&self.groups, request)?)),
             ITERATION_NEXT => (10, iterators.get(request.u64(16)?).and_then(next_entry)),
             ITERATION_FINALIZE => (11, iterators.close(request.u64(16)?).and(DONE)),
             FINALIZE => {
                 self.disconnect(client, outbox);
                 (12, DONE)
             }
+            // libcpg ignores the status, so a refusal can show only when the buffer is sent.
             ZC_ALLOC => {
                 let path = ipc::until_zero(request.bytes(24, 128)?);
-                host.open_buffer(client, path).ok_or(FOREIGN)?;
+                host.open_buffer(client, path);
                 (0, DONE)
             }
             ZC_FREE => {
                 host.close_buffer(client, request.u64(24)?);
                 (0, DONE)
             }
+            // Only the client itself can end its lag, so it must not wait in a call.
+            ZC_EXECUTE if self.is_lagging(client) => (2, Err(Error::TryAgain)),
+            PARTIAL_MCAST if self.is_lagging(client) => (18, Err(Error::TryAgain)),
             ZC_EXECUTE => {
                 self.check_room(client, outbox)?;
-                let stored = host.read_buffer(client, request.u64(16)?).ok_or(FOREIGN)?;
-                (2, self.send(client, Message(&stored), outbox)?)
+                match host.read_buffer(client, request.u64(16)?) {
+                    Some(stored) => (2, self.send(client, Message(&stored), outbox)?),
+                    None => (2, Err(Error::NoResources)),
+                }
             }
-            PARTIAL_MCAST => (18, self.send_fragment(client, request, outbox)?),
+            PARTIAL_MCAST => (18, self.send_fragment(client, request, outbox, host)?),
             _ => (0, Err(Error::InvalidParam)),
         };
         host.respond(client, &ipc::response(id, outcome));
@@ -187,7 +185,7 @@ impl Cpg {
         let (group, pid) = (group_name(request)?, request.u32(152)?);
         let wants_ring = request.u32(160)? & 1 != 0;
         if !host.is_own_pid(client, pid) {
-            return Err(Rejected::Invalid("it claimed the pid of another process"));
+            return Ok(Err(Error::Access));
         }
         outbox.check_room(client)?;
         let is_same = |other: &Membership| other.pid == pid && other.group == group;
@@ -232,6 +230,12 @@ impl Cpg {
         self.groups.get(&self.memberships.get(&client)?.group)
     }
 
+    fn is_lagging(&self, client: ClientId) -> bool {
+        self.memberships
+            .get(&client)
+            .is_some_and(|own| own.is_lagging)
+    }
+
     fn check_room(&self, client: ClientId, outbox: &Outbox) -> Result<(), Rejected> {
         if self.group_of(client).is_some_and(Group::is_lagging) {
             return Err(Rejected::Throttled);
@@ -261,17 +265,14 @@ impl Cpg {
         client: ClientId,
         request: Message<'_>,
         outbox: &mut Outbox,
+        host: &dyn Host,
     ) -> Result<Outcome, Rejected> {
         let (total, position) = (request.u32(32)?, request.u32(48)?);
         let payload = request.bytes(56, request.u32(40)? as usize)?;
-        if payload.len() > PAYLOAD_LIMIT || total > TOTAL_LIMIT {
+        if payload.len() > PAYLOAD_LIMIT || total as usize > host.message_limit() {
             return Ok(Err(Error::TooBig));
         }
-        // The lagging member may be the sender itself, which libcpg blocks until the last fragment.
-        if position == FIRST {
-            self.check_room(client, outbox)?;
-        }
-        outbox.check_room(client)?;
+        self.check_room(client, outbox)?;
         let changes = self.group_of(client).map(Group::changes);
         Ok(self.joined(client).and_then(|membership| {
             if position == FIRST {
@@ -340,9 +341,8 @@ impl Cpg {
         host: &mut dyn Host,
     ) {
         self.groups.install(transition, host);
-        for client in self.clients.keys() {
-            host.notify(*client, &ring_event(ring), &[]);
-        }
+        let clients: Vec<ClientId> = self.clients.keys().copied().collect();
+        host.notify_all(&clients, &ring_event(ring), &[]);
         // Nodes that have just joined do not know who lags.
         for (client, membership) in self.memberships.iter().filter(|(_, own)| own.is_lagging) {
             outbox.push(*client, membership.record(Operation::Lagging(true)));

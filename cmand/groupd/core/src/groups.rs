@@ -110,10 +110,9 @@ impl Group {
 
     /// Notifies the local members that joined before a count of changes.
     fn notify(&self, before: u64, id: u32, fields: &Fields, payload: &[u8], host: &mut dyn Host) {
-        let head = fields.event(id, payload.len());
-        for (client, _) in self.clients.values().filter(|(_, joined)| *joined < before) {
-            host.notify(*client, &head, payload);
-        }
+        let earlier = self.clients.values().filter(|(_, joined)| *joined < before);
+        let clients: Vec<ClientId> = earlier.map(|(client, _)| *client).collect();
+        host.notify_all(&clients, &fields.event(id, payload.len()), payload);
     }
 
     /// Accounts for a fragment; `None` if it does not continue the sender's message.

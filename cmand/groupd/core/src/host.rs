@@ -41,7 +41,14 @@ pub trait Host {
     /// Queues the response to a client's request.
     fn respond(&mut self, client: ClientId, response: &[u8]);
     /// Queues an event, which consists of `head` followed by `payload`.
-    fn notify(&mut self, client: ClientId, head: &[u8], payload: &[u8]);
+    fn notify(&mut self, client: ClientId, head: &[u8], payload: &[u8]) {
+        self.notify_all(&[client], head, payload);
+    }
+    /// Queues one event for several different clients.
+    fn notify_all(&mut self, clients: &[ClientId], head: &[u8], payload: &[u8]);
+    /// The largest fragmented message. Its sender reads no events until it has sent all of it, so
+    /// the whole message must fit its backlog.
+    fn message_limit(&self) -> usize;
     /// Sends a message to [`crate::GROUP`].
     fn multicast(&mut self, message: &[u8]);
     /// Disconnects a client. A call of [`crate::Groupd::disconnect`] follows.
@@ -50,8 +57,8 @@ pub trait Host {
     fn push(&mut self, effect: Effect);
     /// Whether a client may use this process id.
     fn is_own_pid(&self, client: ClientId, pid: u32) -> bool;
-    /// Opens a zero-copy buffer and writes its token into it; `None` if it is not the client's.
-    fn open_buffer(&mut self, client: ClientId, path: &[u8]) -> Option<()>;
+    /// Opens a zero-copy buffer and writes its token into it, unless it must be refused.
+    fn open_buffer(&mut self, client: ClientId, path: &[u8]);
     /// The request that is stored in a zero-copy buffer.
     fn read_buffer(&mut self, client: ClientId, token: u64) -> Option<Vec<u8>>;
     /// Closes a zero-copy buffer.

@@ -15,23 +15,26 @@ use groupd_core::Host;
 use groupd_core::Instant;
 use groupd_core::Rejected;
 
+use super::backlog::Pool;
 use super::connection::Connection;
+use super::limits::Limits;
 use super::peer::Peer;
+use super::ring_buffer::Batch;
+use super::zero_copy::Buffers;
 
-/// Connections in all, of users other than root, and of one process.
-const CONNECTION_LIMIT: usize = 512;
-const UNPRIVILEGED_LIMIT: usize = 256;
-pub(super) const PROCESS_LIMIT: usize = 128;
+/// Connections in all, of users other than root, and of one process. With systemd's default of 1024
+/// descriptors, corosync accepts fewer than each of these.
+const CONNECTION_LIMIT: usize = 2048;
+const UNPRIVILEGED_LIMIT: usize = 1024;
+const PROCESS_LIMIT: usize = 1024;
 
-/// Unread events of all clients. Beyond this, the client with the most is disconnected.
-const BACKLOG_LIMIT: usize = 128 << 20;
-
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Clients {
     connections: BTreeMap<ClientId, Connection>,
     /// Connections with input or output, in the order of their first event.
     busy: Vec<ClientId>,
-    backlog_bytes: usize,
+    pub(super) pool: Pool,
+    buffers: Buffers,
     /// Closed connections that the core does not know of yet.
     gone: Vec<ClientId>,
     /// Frames for cmand.
@@ -41,6 +44,18 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
+    pub(super) fn new(limits: Limits) -> Self {
+        Self {
+            connections: BTreeMap::new(),
+            busy: Vec::new(),
+            pool: Pool::new(limits.queue_bytes),
+            buffers: Buffers::new(limits.buffers),
+            gone: Vec::new(),
+            frames: Vec::new(),
+            effects: Vec::new(),
+        }
+    }
+
     pub(super) fn has_room(&self, peer: Peer) -> bool {
         let peers = || self.connections.values().map(|connection| connection.peer);
         peers().len() < CONNECTION_LIMIT
@@ -63,8 +78,9 @@ impl Clients {
     }
 
     fn close(&mut self, client: ClientId) -> Option<Peer> {
-        let connection = self.connections.remove(&client)?;
-        self.backlog_bytes -= connection.events.bytes();
+        let mut connection = self.connections.remove(&client)?;
+        self.pool.discard(&mut connection.events);
+        self.buffers.disconnect(client);
         self.gone.push(client);
         Some(connection.peer)
     }
@@ -74,6 +90,20 @@ impl Clients {
             && log::is_due("client disconnected", peer.uid)
         {
             tracing::warn!("disconnecting a client because {reason}: {peer}");
+        }
+    }
+
+    /// The last resort, for events that back-pressure does not stop, such as those of cmap.
+    fn enforce_queue_limit(&mut self) {
+        while self.pool.used() > self.pool.limit() {
+            if self.pool.release() {
+                continue;
+            }
+            let connections = self.connections.iter();
+            let Some((slowest, _)) = connections.max_by_key(|(_, own)| own.events.bytes()) else {
+                return;
+            };
+            self.evict(*slowest, "its unread events exceed --queue-limit");
         }
     }
 
@@ -125,12 +155,15 @@ impl Clients {
             let Some(connection) = self.connections.get_mut(&client) else {
                 continue;
             };
-            let (bytes, was_lagging) = (connection.events.bytes(), connection.events.is_lagging());
-            let result = connection.flush(now);
-            self.backlog_bytes -= bytes - connection.events.bytes();
-            if connection.events.is_lagging() != was_lagging {
+            let was_lagging = connection.is_lagging();
+            let result = connection.flush(now, &mut self.pool);
+            if connection.is_lagging() != was_lagging {
                 core.set_lagging(client, !was_lagging);
                 deadlines.push(now);
+                if !was_lagging && log::is_due("client lags", connection.peer.uid) {
+                    let (mib, peer) = (connection.events.bytes() >> 20, connection.peer);
+                    tracing::warn!("a client lags, with {mib} MiB of unread events: {peer}");
+                }
             }
             let deadline = connection.next_timeout(now);
             deadlines.extend(deadline);
@@ -140,7 +173,7 @@ impl Clients {
                 Ok(()) => {}
             }
         }
-        deadlines.extend((!self.gone.is_empty()).then_some(now));
+        deadlines.extend((self.pool.release() || !self.gone.is_empty()).then_some(now));
         self.report_gone(core);
         deadlines.into_iter().min()
     }
@@ -149,25 +182,27 @@ impl Clients {
 impl Host for Clients {
     fn respond(&mut self, client: ClientId, response: &[u8]) {
         if let Some(connection) = self.touch(client) {
-            connection.responses.push(response, &[]);
+            let mut batch = Batch::default();
+            batch.push(response, &[]);
+            connection.responses.push(batch);
         }
     }
 
-    fn notify(&mut self, client: ClientId, head: &[u8], payload: &[u8]) {
-        let Some(connection) = self.touch(client) else {
-            return;
-        };
-        let before = connection.events.bytes();
-        connection.events.push(head, payload);
-        self.backlog_bytes += connection.events.bytes() - before;
-        if self.backlog_bytes > BACKLOG_LIMIT
-            && let Some((slowest, _)) = self
-                .connections
-                .iter()
-                .max_by_key(|(_, own)| own.events.bytes())
-        {
-            self.evict(*slowest, "its unread events need too much memory");
+    fn notify_all(&mut self, clients: &[ClientId], head: &[u8], payload: &[u8]) {
+        let connections = clients.iter().filter_map(|id| self.connections.get(id));
+        let segment = self.pool.segment_for(connections.map(|own| &own.events));
+        for client in clients {
+            if let Some(connection) = self.touch(*client) {
+                connection.events.follow(&segment);
+            }
         }
+        segment.borrow_mut().push(head, payload);
+        drop(segment);
+        self.enforce_queue_limit();
+    }
+
+    fn message_limit(&self) -> usize {
+        self.pool.limit() / 2
     }
 
     fn multicast(&mut self, message: &[u8]) {
@@ -188,18 +223,23 @@ impl Host for Clients {
             .is_some_and(|connection| connection.peer.may_claim(pid))
     }
 
-    fn open_buffer(&mut self, client: ClientId, path: &[u8]) -> Option<()> {
-        let connection = self.connections.get_mut(&client)?;
-        connection.buffers.open(path, connection.peer.uid)
+    fn open_buffer(&mut self, client: ClientId, path: &[u8]) {
+        if let Some(&Connection { peer, .. }) = self.connections.get(&client)
+            && let Err(error) = self.buffers.open(client, peer, path)
+            && log::is_due("buffer refused", peer.uid)
+        {
+            tracing::warn!("refusing a zero-copy buffer ({error}), so its sends will fail: {peer}");
+        }
     }
 
     fn read_buffer(&mut self, client: ClientId, token: u64) -> Option<Vec<u8>> {
-        self.connections.get(&client)?.buffers.read(token)
+        self.buffers
+            .read(self.connections.get(&client)?.peer, token)
     }
 
     fn close_buffer(&mut self, client: ClientId, token: u64) {
-        if let Some(connection) = self.connections.get_mut(&client) {
-            connection.buffers.close(token);
+        if let Some(connection) = self.connections.get(&client) {
+            self.buffers.close(connection.peer, token);
         }
     }
 }

@@ -18,11 +18,11 @@ use groupd_core::ipc::Fields;
 use groupd_core::ipc::MESSAGE_LIMIT;
 
 use super::backlog::Backlog;
+use super::backlog::Pool;
 use super::peer::Peer;
 use super::ring_buffer::Batch;
 use super::ring_buffer::Names;
 use super::ring_buffer::RingBuffer;
-use super::zero_copy::Buffers;
 
 /// The size of libqb's connection request. It holds nothing that groupd needs, so groupd answers
 /// without waiting for it.
@@ -31,8 +31,9 @@ pub(super) const HANDSHAKE_BYTES: usize = 24;
 /// The message limit of all services but cpg. A cmap event has two values of up to 16 KiB.
 const SMALL_LIMIT: usize = 64 * 1024;
 
-/// A client that lags and reads nothing for this long is disconnected.
-const STALL_MS: u64 = 10_000;
+/// A client that lags and reads nothing for this long is disconnected, so that its group can
+/// continue. pmxcfs gives up a send after 10 s.
+const STALL_MS: u64 = 8000;
 
 /// Nothing announces room in a ring buffer, so a full one is polled, with backoff up to this.
 const POLL_MS_MAX: u64 = 100;
@@ -61,8 +62,7 @@ pub(super) type Requests = (Batch, usize);
 pub(super) struct Connection {
     pub(super) peer: Peer,
     pub(super) service: Service,
-    pub(super) buffers: Buffers,
-    pub(super) responses: Backlog,
+    pub(super) responses: Vec<Batch>,
     pub(super) events: Backlog,
     /// `None` once the client has closed it. Its last requests are still handled.
     socket: Option<UnixStream>,
@@ -75,6 +75,7 @@ pub(super) struct Connection {
     throttled: Option<Requests>,
     unsent_doorbells: usize,
     progress_at: Instant,
+    lagging_since: Option<Instant>,
 }
 
 impl Connection {
@@ -104,8 +105,7 @@ impl Connection {
         Ok(Self {
             peer,
             service,
-            buffers: Buffers::default(),
-            responses: Backlog::default(),
+            responses: Vec::new(),
             events: Backlog::default(),
             socket: Some(socket),
             request_ring,
@@ -116,6 +116,7 @@ impl Connection {
             throttled: None,
             unsent_doorbells: 0,
             progress_at: now,
+            lagging_since: None,
         })
     }
 
@@ -144,6 +145,11 @@ impl Connection {
         self.socket.is_none()
     }
 
+    /// Whether it has so many unread events that senders to its group must wait.
+    pub(super) fn is_lagging(&self) -> bool {
+        self.lagging_since.is_some()
+    }
+
     pub(super) fn take_requests(&mut self) -> io::Result<Requests> {
         if self.throttled.is_some() || self.announced() == 0 {
             return Ok(self.throttled.take().unwrap_or_default());
@@ -161,9 +167,10 @@ impl Connection {
     }
 
     /// Writes events, and then responses: a client may expect a call's events when it returns.
-    pub(super) fn flush(&mut self, now: Instant) -> io::Result<()> {
+    pub(super) fn flush(&mut self, now: Instant, pool: &mut Pool) -> io::Result<()> {
         let Some(socket) = &mut self.socket else {
-            (self.events, self.responses, self.unsent_doorbells) = Default::default();
+            pool.discard(&mut self.events);
+            (self.responses, self.unsent_doorbells, self.lagging_since) = Default::default();
             return Ok(());
         };
         let mut progress = self.events.drain_into(&mut self.event_ring)?;
@@ -179,12 +186,18 @@ impl Connection {
         if progress > 0 {
             self.progress_at = now;
         }
-        if self.events.is_lagging() && now.since(self.progress_at) >= STALL_MS {
+        self.lagging_since = pool
+            .is_lagging(&self.events, self.is_lagging())
+            .then(|| self.lagging_since.unwrap_or(now));
+        if let Some(since) = self.lagging_since
+            && now.since(since.max(self.progress_at)) >= STALL_MS
+        {
             return Err(io::Error::other("it does not read its events"));
         }
-        self.responses.drain_into(&mut self.response_ring)?;
-        if self.responses.bytes() > 0 {
-            return Err(io::Error::other("it does not read its responses"));
+        for response in self.responses.drain(..) {
+            if !self.response_ring.write(&response)? {
+                return Err(io::Error::other("it does not read its responses"));
+            }
         }
         Ok(())
     }
@@ -196,5 +209,11 @@ impl Connection {
         }
         let pause = (now.since(self.progress_at) / 4).clamp(1, POLL_MS_MAX);
         (self.events.bytes() > 0 || self.unsent_doorbells > 0).then(|| now.after(pause))
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.request_ring.close();
     }
 }

@@ -33,7 +33,7 @@ const READ_POSITION: u64 = 4;
 const SIZE: u64 = 8;
 const HEADER_PATH: u64 = 12;
 const DATA_PATH: u64 = 4108;
-const USERS: u64 = 8204;
+pub(super) const USERS: u64 = 8204;
 const SEMAPHORE: u64 = 8208;
 const SEMAPHORE_SCOPE: u64 = 8216;
 const HEADER_SIZE: usize = 8252;
@@ -58,8 +58,9 @@ impl Batch {
     /// A batch of this size has fewer than [`OPERAND_LIMIT`] chunks, and fits every ring buffer.
     const SIZE: usize = 32 * 1024;
 
+    /// An empty batch has room for any message.
     pub(super) fn has_room(&self, length: usize) -> bool {
-        self.bytes.len() + length <= Self::SIZE
+        self.count == 0 || self.bytes.len() + length <= Self::SIZE
     }
 
     pub(super) fn push(&mut self, head: &[u8], payload: &[u8]) {
@@ -232,6 +233,13 @@ impl RingBuffer {
         self.modify(SEMAPHORE, WakeOp::Add, batch.count.wrapping_neg())?;
         self.release(end)?;
         Ok(batch)
+    }
+
+    /// Makes the client's further requests fail. libqb checks the count of users before it looks for
+    /// room, whereas it notices a closed socket only after it has written a request.
+    pub(super) fn close(&self) {
+        // The client may have truncated the header.
+        let _ = self.modify(USERS, WakeOp::Set, 0);
     }
 
     /// Extends `copy`, which starts at this end's position, to at least `length` bytes.

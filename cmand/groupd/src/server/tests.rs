@@ -2,6 +2,8 @@
 //! Clients that misbehave, against the real server and core in a singleton ring. The test drives
 //! the event loop and the clock. The scenario `corosync-oracle` covers the stock libraries.
 
+mod flow_control;
+
 use std::fs::File;
 use std::io::Read;
 use std::io::Write;
@@ -13,11 +15,20 @@ use groupd_core::Cluster;
 use groupd_core::NodeId;
 use groupd_core::ipc::Fields;
 use groupd_core::ipc::Message;
-use nix::sys::resource;
 
 use super::ring_buffer::Batch;
 use super::ring_buffer::RingBuffer;
 use super::*;
+
+/// Values of `cs_error_t`.
+const OK: u8 = 1;
+const TRY_AGAIN: u8 = 6;
+const ACCESS: u8 = 11;
+const NO_RESOURCES: u8 = 18;
+const TOO_BIG: u8 = 26;
+
+/// The queue limit of most tests.
+const QUEUE_MIB: u32 = 64;
 
 struct Rig {
     name: String,
@@ -34,12 +45,14 @@ struct Client {
 
 impl Rig {
     fn new(test: &str) -> Self {
-        let (_, most) = resource::getrlimit(resource::Resource::RLIMIT_NOFILE).unwrap();
-        resource::setrlimit(resource::Resource::RLIMIT_NOFILE, most, most).unwrap();
+        Self::with(test, Limits::claim(Some(QUEUE_MIB)).unwrap())
+    }
+
+    fn with(test: &str, limits: Limits) -> Self {
         let name = format!("groupd-{test}-{}", std::process::id());
         let directory = std::env::temp_dir().join(&name);
         std::fs::create_dir_all(&directory).unwrap();
-        let mut server = Server::bind(&name, &directory).unwrap();
+        let mut server = Server::bind(&name, &directory, limits).unwrap();
         let core = Groupd::new(NodeId(1), Cluster::default(), &mut server.clients);
         Self {
             name,
@@ -90,11 +103,21 @@ impl Rig {
     }
 
     fn member(&mut self, group: &str) -> Client {
+        self.member_as(group, std::process::id())
+    }
+
+    fn member_as(&mut self, group: &str, pid: u32) -> Client {
         let mut client = self.connect("cpg").unwrap();
-        client.send(&join(group, std::process::id()));
-        self.run();
+        assert_eq!(self.call(&mut client, &join(group, pid)), OK);
         assert_eq!(client.event().unwrap()[0], 4);
         client
+    }
+
+    /// Sends a request, and returns the status of its response.
+    fn call(&mut self, client: &mut Client, request: &[u8]) -> u8 {
+        assert!(client.send(request));
+        self.run();
+        client.rings[1].0.read(1).unwrap().get(0).unwrap().0[16]
     }
 
     fn assert_serves(&mut self, client: &mut Client, payload: &[u8]) {
@@ -125,6 +148,15 @@ impl Client {
     fn is_disconnected(&mut self) -> bool {
         self.socket.write(&[]).is_err()
     }
+
+    /// Whether libqb would try to send. It adds itself to the users, which this client does not.
+    fn is_served(&self) -> bool {
+        let (header, mut users) = (&self.rings[0].1[0], [0; 4]);
+        header
+            .read_exact_at(&mut users, ring_buffer::USERS)
+            .unwrap();
+        u32::from_le_bytes(users) == 1
+    }
 }
 
 fn join(group: &str, pid: u32) -> Vec<u8> {
@@ -149,6 +181,10 @@ fn zero_copy(path: &str) -> Vec<u8> {
         .count(64)
         .padded(path.as_bytes(), 128)
         .request(9)
+}
+
+fn send_buffer(token: u64) -> Vec<u8> {
+    Fields::new().slot(token).request(11)
 }
 
 #[test]
@@ -190,22 +226,12 @@ fn damage_to_any_file_costs_only_that_client() {
 #[test]
 fn a_client_that_lies_is_disconnected() {
     let mut rig = Rig::new("lies");
-    let (own, link) = (
-        rig.server.directory.join("own"),
-        format!("/dev/shm/corosync_zerocopy-{}", rig.name),
-    );
-    std::fs::write(&own, [7; 64]).unwrap();
-    std::os::unix::fs::symlink(&own, &link).unwrap();
     let head = || Fields::new().count(0).count(0);
     for request in [
         vec![0; 3],
-        join("g", u32::MAX),
         head().count(100).bytes(b"short").request(2),
         head().count(2).count(4).count(1).bytes(b"long").request(12),
         head().count(9).count(4).count(3).bytes(b"last").request(12),
-        zero_copy(own.to_str().unwrap()),
-        zero_copy(&link),
-        Fields::new().count(1).request(11),
     ] {
         let mut client = rig.member("g");
         client.send(&head().count(9).count(1).count(1).bytes(b"1").request(12));
@@ -213,48 +239,74 @@ fn a_client_that_lies_is_disconnected() {
         rig.run();
         assert!(client.is_disconnected(), "{request:?}");
     }
+}
+
+#[test]
+fn a_foreign_pid_or_file_is_refused_with_an_error() {
+    let mut rig = Rig::new("foreign");
+    let mut client = rig.connect("cpg").unwrap();
+    assert_eq!(rig.call(&mut client, &join("g", u32::MAX)), ACCESS);
+    let (own, link) = (
+        rig.server.directory.join("own"),
+        format!("/dev/shm/corosync_zerocopy-{}", rig.name),
+    );
+    std::fs::write(&own, [7; 64]).unwrap();
+    std::os::unix::fs::symlink(&own, &link).unwrap();
+    for path in [own.to_str().unwrap(), &link] {
+        rig.call(&mut client, &zero_copy(path));
+        assert_eq!(rig.call(&mut client, &send_buffer(1)), NO_RESOURCES);
+    }
     assert_eq!(std::fs::read(own).unwrap(), [7; 64]);
     std::fs::remove_file(link).unwrap();
 }
 
 #[test]
-fn a_buffer_of_another_user_is_refused() {
+fn a_buffer_belongs_to_one_user_and_one_process() {
     let path = format!("/dev/shm/corosync_zerocopy-owner-{}", std::process::id());
     std::fs::write(&path, [0; 64]).unwrap();
-    let (mut buffers, uid) = (
-        zero_copy::Buffers::default(),
-        nix::unistd::geteuid().as_raw(),
+    let (mut buffers, uid) = (zero_copy::Buffers::new(1), nix::unistd::geteuid().as_raw());
+    let peer = |pid, uid| Peer { pid, uid, gid: 1 };
+    assert!(
+        buffers
+            .open(ClientId(1), peer(1, uid + 1), path.as_bytes())
+            .is_err()
     );
-    assert!(buffers.open(path.as_bytes(), uid + 1).is_none());
-    assert!(buffers.open(path.as_bytes(), uid).is_some());
+    assert!(
+        buffers
+            .open(ClientId(1), peer(1, uid), path.as_bytes())
+            .is_ok()
+    );
+    buffers.close(peer(2, uid), 1);
+    assert!(buffers.read(peer(2, uid), 1).is_none() && buffers.read(peer(1, uid), 1).is_some());
 }
 
 #[test]
-fn a_flood_is_throttled_without_loss_until_the_reader_stalls() {
-    let mut rig = Rig::new("flood");
-    let (mut client, mut bystander) = (rig.member("g"), rig.member("other"));
-    let flood = |rig: &mut Rig, client: &mut Client| {
-        (0..200)
-            .take_while(|count| {
-                rig.run();
-                client.send(&mcast(&vec![*count; 500_000]))
-            })
-            .count()
+fn two_thousand_buffers_work_on_any_connection_and_further_ones_fail() {
+    let limits = Limits {
+        buffers: 2000,
+        ..Limits::claim(None).unwrap()
     };
-    let sent = flood(&mut rig, &mut client);
-    assert!((32..45).contains(&sent), "{sent}");
-    rig.assert_serves(&mut bystander, b"x");
-    for count in 0..sent {
-        assert_eq!(usize::from(client.event().unwrap()[184]), count);
-        rig.now = rig.now.after(9_000);
-        rig.run();
-    }
-    flood(&mut rig, &mut client);
-    assert!(!client.is_disconnected());
-    rig.now = rig.now.after(10_000);
+    let mut rig = Rig::with("buffers", limits);
+    let (mut owner, mut client) = (rig.connect("cpg").unwrap(), rig.member("g"));
+    let allocate = |rig: &mut Rig, client: &mut Client, payload: &[u8]| {
+        let (path, mut token) = (format!("/dev/shm/corosync_zerocopy-{}", rig.name), [0; 8]);
+        std::fs::write(&path, [&[0; 16], &mcast(payload)[..]].concat()).unwrap();
+        let file = File::open(&path).unwrap();
+        rig.call(client, &zero_copy(&path));
+        assert!(!Path::new(&path).exists());
+        file.read_exact_at(&mut token, 8).unwrap();
+        send_buffer(u64::from_le_bytes(token))
+    };
+    let sends: Vec<_> = (0..2001_u32)
+        .map(|number| allocate(&mut rig, &mut owner, &number.to_le_bytes()))
+        .collect();
+    assert_eq!(rig.call(&mut client, &sends[1999]), OK);
+    assert_eq!(client.event().unwrap()[184..], 1999_u32.to_le_bytes());
+    assert_eq!(rig.call(&mut owner, &sends[2000]), NO_RESOURCES);
+    drop(owner);
     rig.run();
-    assert!(client.is_disconnected());
-    rig.assert_serves(&mut bystander, b"y");
+    let send = allocate(&mut rig, &mut client, b"x");
+    assert_eq!(rig.call(&mut client, &send), OK);
 }
 
 #[test]
@@ -266,7 +318,7 @@ fn unread_responses_and_tracker_events_are_bounded() {
         tracker.send(&key().count(7).count(0).request(7));
         rig.run();
     }
-    for value in 0..5 {
+    for value in 0..3 {
         assert!(!tracker.is_disconnected());
         writer.send(
             &key()
@@ -286,17 +338,14 @@ fn unread_responses_and_tracker_events_are_bounded() {
 }
 
 #[test]
-fn a_thousand_connections_are_limited() {
+fn a_process_gets_a_thousand_connections() {
     let mut rig = Rig::new("thousand");
     let mut bystander = rig.member("g");
-    let attempts: Vec<_> = (0..1000)
+    let attempts: Vec<_> = (0..1100)
         .map(|_| rig.connect("cfg").map(|client| client.socket))
         .collect();
-    assert_eq!(
-        attempts.iter().flatten().count(),
-        clients::PROCESS_LIMIT - 1
-    );
-    assert_eq!(attempts[999].as_ref().err(), Some(&libc::EAGAIN));
+    assert_eq!(attempts.iter().flatten().count(), 1023);
+    assert_eq!(attempts[1099].as_ref().err(), Some(&libc::EAGAIN));
     rig.assert_serves(&mut bystander, b"x");
     drop(attempts);
     rig.run();
@@ -307,7 +356,8 @@ fn a_thousand_connections_are_limited() {
 #[test]
 fn the_holder_of_a_socket_name_is_named() {
     let rig = Rig::new("holder");
-    let error = Server::bind(&rig.name, &rig.server.directory).unwrap_err();
+    let limits = Limits::claim(None).unwrap();
+    let error = Server::bind(&rig.name, &rig.server.directory, limits).unwrap_err();
     assert!(error.is::<InUse>());
     assert!(
         error

@@ -5,7 +5,7 @@
 
 use cmand_core::{BootId, GroupView, Incarnation, Instant, Member, NodeId, View};
 use groupd_core::ipc::Fields;
-use groupd_core::wire::{Hello, Packet};
+use groupd_core::wire::{Hello, PROTOCOL, Packet};
 use groupd_core::{ClientId, Cluster, Effect, Groupd, LocalFiles, Rejected, Service, TIE_HOLD_MS};
 use sim::groupd::host::{self, DETECTION_MS, HOLD_MS, Recorder};
 
@@ -16,6 +16,8 @@ struct Rig {
     core: Groupd,
     host: Recorder,
     now: Instant,
+    /// The protocol of node 1.
+    protocol: u8,
 }
 
 impl Rig {
@@ -30,6 +32,7 @@ impl Rig {
             core: Groupd::new(LOCAL, cluster, &mut host),
             host,
             now: Instant(0),
+            protocol: PROTOCOL,
         }
     }
 
@@ -75,8 +78,13 @@ impl Rig {
         });
         self.after(0);
         let own = self.host.messages.pop().unwrap();
+        for earlier in std::mem::take(&mut self.host.messages) {
+            self.core
+                .handle_message(self.now, LOCAL, &earlier, &mut self.host);
+        }
         let processes = (0..processes).map(|pid| (pid, b"g".to_vec())).collect();
         let other = Packet::Hello(Hello {
+            protocol: self.protocol,
             ring: 1,
             previous: None,
             processes,
@@ -339,6 +347,35 @@ fn a_group_never_outgrows_the_arrays_of_libcpg() {
     assert_eq!(rig.host.disconnected, [ClientId(2)]);
     rig.request(3, Service::Cpg, &host::join(b"g", 3));
     assert_eq!(rig.status(3), Some(18));
+}
+
+#[test]
+fn a_node_has_more_than_200_members_unless_another_has_protocol_1() {
+    let mut rig = Rig::new(true, false);
+    let join = |rig: &mut Rig, client: u64| {
+        rig.request(
+            client,
+            Service::Cpg,
+            &host::join(format!("{client:0128}").as_bytes(), 1),
+        );
+        rig.status(client) == Some(1)
+    };
+    assert_eq!(
+        (0..2000).position(|client| !join(&mut rig, client)),
+        Some(1024)
+    );
+    rig.form(1, &[1, 2], 0);
+    assert_eq!(rig.host.disconnected, []);
+    rig.protocol = 1;
+    rig.form(2, &[1, 2], 0);
+    assert_eq!(
+        rig.host.disconnected,
+        Vec::from_iter((200..1024).map(ClientId))
+    );
+    (200..1024).for_each(|client| rig.core.disconnect(ClientId(client)));
+    assert!(!join(&mut rig, 2000));
+    rig.form(3, &[2], 0);
+    assert!(join(&mut rig, 2000));
 }
 
 #[test]

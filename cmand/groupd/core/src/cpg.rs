@@ -22,10 +22,10 @@ use crate::ipc::Message;
 use crate::ipc::Outcome;
 use crate::rings::Transition;
 use crate::stream::Outbox;
+use crate::wire::LIST_LIMIT;
 use crate::wire::NAME_LIMIT;
 use crate::wire::Operation;
 use crate::wire::PAYLOAD_LIMIT;
-use crate::wire::PROCESS_LIMIT;
 use crate::wire::Record;
 
 const JOIN: u32 = 0;
@@ -43,6 +43,9 @@ const ZC_EXECUTE: u32 = 11;
 const PARTIAL_MCAST: u32 = 12;
 
 const RING_EVENT: u32 = 13;
+
+/// Group members on one node. The lists of 64 such nodes fit cmand's queue for one client.
+const PROCESS_LIMIT: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -81,6 +84,8 @@ pub(crate) struct Cpg {
     /// All connections, with their iterators.
     clients: BTreeMap<ClientId, Handles<Snapshot>>,
     memberships: BTreeMap<ClientId, Membership>,
+    /// The limit on `memberships` in the present ring.
+    process_limit: usize,
 }
 
 impl Cpg {
@@ -90,6 +95,7 @@ impl Cpg {
             groups: Groups::default(),
             clients: BTreeMap::new(),
             memberships: BTreeMap::new(),
+            process_limit: PROCESS_LIMIT,
         }
     }
 
@@ -194,7 +200,7 @@ impl Cpg {
             Some(own) if own.stage == Stage::Leaving => Err(Error::Busy),
             Some(_) => Err(Error::Exist),
             None if self.memberships.values().any(is_same) => Err(Error::Exist),
-            None if self.memberships.len() >= PROCESS_LIMIT => Err(Error::NoResources),
+            None if self.memberships.len() >= self.process_limit => Err(Error::NoResources),
             None if self.groups.get(group).is_some_and(is_full) => Err(Error::NoResources),
             None => {
                 let stage = Stage::Joining { wants_ring };
@@ -340,6 +346,11 @@ impl Cpg {
         outbox: &mut Outbox,
         host: &mut dyn Host,
     ) {
+        self.process_limit = if transition.has_long_lists() {
+            PROCESS_LIMIT
+        } else {
+            LIST_LIMIT
+        };
         self.groups.install(transition, host);
         let clients: Vec<ClientId> = self.clients.keys().copied().collect();
         host.notify_all(&clients, &ring_event(ring), &[]);

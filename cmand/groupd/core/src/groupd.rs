@@ -237,6 +237,7 @@ impl Groupd {
                 let transition = self.rings.handle_hello(from, hello);
                 self.announce(now, transition.as_ref(), host);
             }
+            Some(Packet::Members(processes)) => self.rings.handle_members(from, processes),
             Some(Packet::Withdraw) => self.rings.handle_withdrawal(),
             Some(Packet::Data(data)) if self.rings.is_active() => self.receive(from, data, host),
             Some(Packet::Receipt) => self.receipts.confirm(from),

@@ -27,6 +27,8 @@ use crate::NodeId;
 use crate::Reachability;
 use crate::wire::Epoch;
 use crate::wire::Hello;
+use crate::wire::LIST_LIMIT;
+use crate::wire::PROTOCOL;
 use crate::wire::Packet;
 
 /// The hold time while fenced decides a tie. Pacemaker's CIB requests time out after 30 s.
@@ -51,6 +53,13 @@ pub(crate) struct Transition {
     pub(crate) joined: Vec<NodeId>,
     /// The state of each node that runs groupd.
     pub(crate) hellos: BTreeMap<NodeId, Hello>,
+}
+
+impl Transition {
+    /// Whether all nodes understand [`Packet::Members`]. If not, all ignore it.
+    pub(crate) fn has_long_lists(&self) -> bool {
+        self.hellos.values().all(|hello| hello.protocol >= 2)
+    }
 }
 
 /// This node's part in the current epoch.
@@ -78,6 +87,8 @@ struct Session {
     epoch: Epoch,
     stage: Stage,
     hellos: BTreeMap<NodeId, Hello>,
+    /// The group members that did not fit those hellos.
+    surplus: BTreeMap<NodeId, Vec<(u32, Vec<u8>)>>,
 }
 
 /// The state of cmand.
@@ -200,6 +211,7 @@ impl Rings {
         };
         self.cmand.stage = Stage::Silent;
         self.cmand.hellos.clear();
+        self.cmand.surplus.clear();
     }
 
     pub(crate) fn handle_quorum(&mut self, is_quorate: bool) {
@@ -220,6 +232,14 @@ impl Rings {
         self.cmand = Session::default();
     }
 
+    pub(crate) fn handle_members(&mut self, from: NodeId, processes: Vec<(u32, Vec<u8>)>) {
+        self.cmand
+            .surplus
+            .entry(from)
+            .or_default()
+            .extend(processes);
+    }
+
     /// Installs the epoch's ring if this hello is the last one.
     pub(crate) fn handle_hello(&mut self, from: NodeId, hello: Hello) -> Option<Transition> {
         let cmand = &mut self.cmand;
@@ -232,7 +252,16 @@ impl Rings {
         let highest = cmand.hellos.values().map(|hello| hello.ring).max()?;
         cmand.stage = Stage::Active;
         let hellos = std::mem::take(&mut cmand.hellos);
-        Some(self.install((highest | 1).wrapping_add(1), members, hellos))
+        let mut surplus = std::mem::take(&mut cmand.surplus);
+        let mut transition = self.install((highest | 1).wrapping_add(1), members, hellos);
+        if transition.has_long_lists() {
+            for (node, hello) in &mut transition.hellos {
+                hello
+                    .processes
+                    .extend(surplus.remove(node).unwrap_or_default());
+            }
+        }
+        Some(transition)
     }
 
     fn install(
@@ -276,6 +305,7 @@ impl Rings {
         let health = self.health(now, cluster);
         let (ring, previous) = (self.ring.number, self.formed_in);
         let hello = || Hello {
+            protocol: PROTOCOL,
             ring,
             previous,
             processes: processes(),
@@ -283,7 +313,14 @@ impl Rings {
         if health == Health::Usable {
             self.holding_since = None;
             if self.cmand.stage == Stage::Silent && self.cmand.peers.contains(&self.local) {
-                host.multicast(&Packet::Hello(hello()).encode(self.epoch()));
+                let mut hello = hello();
+                let surplus = hello
+                    .processes
+                    .split_off(hello.processes.len().min(LIST_LIMIT));
+                for list in surplus.chunks(LIST_LIMIT) {
+                    host.multicast(&Packet::Members(list.to_vec()).encode(self.epoch()));
+                }
+                host.multicast(&Packet::Hello(hello).encode(self.epoch()));
                 self.cmand.stage = Stage::Greeted;
             }
             return None;

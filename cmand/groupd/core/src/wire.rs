@@ -9,6 +9,7 @@
 //! | 2, data | the next bytes of the sender's stream of records |
 //! | 3, withdraw | none |
 //! | 4, receipt | none |
+//! | 5, members (protocol 2) | count u8, that many (pid, name) |
 //!
 //! A [`Record`] is its length (u32), a pid (u32), a group name, its kind (u8) and a body. A name
 //! is its length (u8) and its bytes.
@@ -20,13 +21,13 @@ use crate::NodeId;
 use crate::ipc::MESSAGE_LIMIT;
 
 /// The highest protocol that this release supports.
-const PROTOCOL: u8 = 1;
+pub const PROTOCOL: u8 = 2;
 
 /// `CPG_MAX_NAME_LENGTH`.
 pub(crate) const NAME_LIMIT: usize = 128;
 
-/// Group members on one node. A hello with this many fits one cmand message.
-pub(crate) const PROCESS_LIMIT: usize = 200;
+/// Group members in one packet, so that it fits a cmand message.
+pub(crate) const LIST_LIMIT: usize = 200;
 
 /// The largest payload whose event fits the library's receive buffer.
 pub(crate) const PAYLOAD_LIMIT: usize = MESSAGE_LIMIT - 200;
@@ -48,6 +49,8 @@ pub struct Epoch {
 /// A node's state at the start of an epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
+    /// The highest protocol that it supports.
+    pub protocol: u8,
     /// The number of its current ring.
     pub ring: u64,
     /// The epoch of that ring; `None` for a singleton ring.
@@ -67,6 +70,8 @@ pub enum Packet<'a> {
     Withdraw,
     /// The sender has processed another MiB of data.
     Receipt,
+    /// Group members that do not fit the hello that follows.
+    Members(Vec<(u32, Vec<u8>)>),
 }
 
 impl<'a> Packet<'a> {
@@ -78,18 +83,17 @@ impl<'a> Packet<'a> {
             Self::Data(_) => 2,
             Self::Withdraw => 3,
             Self::Receipt => 4,
+            Self::Members(_) => 5,
         }];
         put_epoch(&mut out, epoch);
         match self {
             Self::Hello(hello) => {
-                out.push(PROTOCOL);
+                out.push(hello.protocol);
                 out.extend(hello.ring.to_le_bytes());
                 put_epoch(&mut out, hello.previous.unwrap_or_default());
-                out.push(hello.processes.len() as u8);
-                for (pid, group) in &hello.processes {
-                    put_process(&mut out, *pid, group);
-                }
+                put_processes(&mut out, &hello.processes);
             }
+            Self::Members(processes) => put_processes(&mut out, processes),
             Self::Data(bytes) => out.extend_from_slice(bytes),
             Self::Withdraw | Self::Receipt => {}
         }
@@ -106,6 +110,7 @@ impl<'a> Packet<'a> {
             2 => Self::Data(reader.0),
             3 => Self::Withdraw,
             4 => Self::Receipt,
+            5 => Self::Members(reader.processes()?),
             _ => return None,
         };
         Some((epoch, packet))
@@ -218,6 +223,13 @@ fn put_epoch(out: &mut Vec<u8>, epoch: Epoch) {
     }
 }
 
+fn put_processes(out: &mut Vec<u8>, processes: &[(u32, Vec<u8>)]) {
+    out.push(processes.len() as u8);
+    for (pid, group) in processes {
+        put_process(out, *pid, group);
+    }
+}
+
 fn put_process(out: &mut Vec<u8>, pid: u32, group: &[u8]) {
     out.extend(pid.to_le_bytes());
     out.push(group.len() as u8);
@@ -252,13 +264,18 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn hello(&mut self) -> Option<Hello> {
-        let (_protocol, ring, previous) = (self.u8()?, self.u64()?, self.epoch()?);
+    fn processes(&mut self) -> Option<Vec<(u32, Vec<u8>)>> {
         let processes = (0..self.u8()?).map(|_| Some((self.u32()?, self.name()?.to_vec())));
+        processes.collect()
+    }
+
+    fn hello(&mut self) -> Option<Hello> {
+        let (protocol, ring, previous) = (self.u8()?, self.u64()?, self.epoch()?);
         Some(Hello {
+            protocol,
             ring,
             previous: (previous != Epoch::default()).then_some(previous),
-            processes: processes.collect::<Option<_>>()?,
+            processes: self.processes()?,
         })
     }
 }
@@ -275,6 +292,7 @@ mod tests {
 
     fn hello(processes: Vec<(u32, Vec<u8>)>) -> Packet<'static> {
         Packet::Hello(Hello {
+            protocol: 1,
             ring: 4,
             previous: Some(EPOCH),
             processes,
@@ -295,6 +313,11 @@ mod tests {
             (Packet::Data(b"xy"), 2, b"xy"),
             (Packet::Withdraw, 3, b""),
             (Packet::Receipt, 4, b""),
+            (
+                Packet::Members(vec![(9, b"g".to_vec())]),
+                5,
+                b"\x01\x09\0\0\0\x01g",
+            ),
         ] {
             let golden = [&[kind][..], epoch, body].concat();
             assert_eq!(packet.encode(EPOCH), golden);
@@ -332,7 +355,7 @@ mod tests {
 
     #[test]
     fn the_largest_packets_fit_a_cmand_message() {
-        let processes = vec![(1, vec![0; NAME_LIMIT]); PROCESS_LIMIT];
+        let processes = vec![(1, vec![0; NAME_LIMIT]); LIST_LIMIT];
         for packet in [hello(processes), Packet::Data(&[0; DATA_LIMIT])] {
             assert!(packet.encode(EPOCH).len() <= cmand_view::PAYLOAD_LIMIT);
         }

@@ -4,6 +4,9 @@
  * the arguments and the cluster, so the outputs of two servers can be compared.
  *
  *   corotest cpg SEED COUNT   one of COUNT processes, on any nodes, that run a script in lockstep
+ *   corotest burst COUNT      one of COUNT processes that send much and dispatch late
+ *   corotest limits           thousands of buffers, handles and keys, and hundreds of connections
+ *   corotest orphan           a sender whose server stops
  *   corotest cmap SEED        a script of changes, queries and trackers
  *   corotest status           quorum, votequorum, cfg and the configuration in cmap
  *   corotest watch            group and quorum events, until the process is killed
@@ -339,7 +342,7 @@ static void cpg_step(struct group *group, int actor)
 	}
 }
 
-static void run_cpg(size_t count)
+static void join_control(size_t count)
 {
 	struct cpg_name name = { 7, "control" };
 	unsigned node;
@@ -351,6 +354,11 @@ static void run_cpg(size_t count)
 	MUST(cpg_local_get(control, &node));
 	own_rank = rank(node, getpid());
 	printf("process %d on node %u\n", own_rank, node);
+}
+
+static void run_cpg(size_t count)
+{
+	join_control(count);
 	for (int step = 0; step < CPG_STEPS; step++) {
 		struct group *group = &PICK(groups);
 		int actor = below(count);
@@ -362,6 +370,80 @@ static void run_cpg(size_t count)
 			join_group(group, actor);
 		barrier();
 	}
+}
+
+/* In each burst, the first `senders` processes send `count` messages of `length` bytes. */
+static const struct burst {
+	size_t senders, count, length;
+} bursts[] = { { 1, 1024, 128 << 10 }, { 3, 24, 1000000 }, { 1, 100000, 64 }, { 1, 1, 40 << 20 } },
+	*burst;
+static size_t received[PROCESSES_MAX], departures;
+static struct cpg_name burst_name = { 5, "burst" };
+static unsigned char *burst_data;
+
+/* A child joins the group and exits. */
+static void visit(void)
+{
+	if (!fork()) {
+		cpg_handle_t handle = connect_cpg(0);
+
+		MUST(cpg_join(handle, &burst_name));
+		_exit(0);
+	}
+	wait(NULL);
+}
+
+/* An empty message starts a burst, which is sent from the callback as pmxcfs does. */
+static void on_burst(cpg_handle_t handle, const struct cpg_name *name, uint32_t node, uint32_t pid,
+		     void *data, size_t length)
+{
+	if (length) {
+		size_t number = received[rank(node, pid)]++;
+
+		if (length != burst->length || memcmp(data, burst_data + number, length))
+			must("checking a message", CS_ERR_MESSAGE_ERROR);
+		events++;
+		return;
+	}
+	for (size_t i = 0; (size_t)own_rank < burst->senders && i < burst->count; i++) {
+		MUST(send_bytes(handle, burst_data + i, burst->length));
+		if (own_rank == 0 && burst->count > 1 && i == burst->count / 2)
+			visit();
+	}
+	/* Nobody reads on until all have sent. */
+	barrier();
+}
+
+static void on_burst_change(cpg_handle_t handle, const struct cpg_name *name,
+			    const struct cpg_address *members, size_t member_count,
+			    const struct cpg_address *left, size_t left_count,
+			    const struct cpg_address *joined, size_t joined_count)
+{
+	departures += left_count && rank(left->nodeid, left->pid) < 0;
+}
+
+static void run_bursts(size_t count)
+{
+	cpg_callbacks_t callbacks = { on_burst, on_burst_change };
+	cpg_handle_t handle;
+
+	burst_data = malloc(41 << 20);
+	for (size_t i = 0; i < 41 << 20; i++)
+		burst_data[i] = below(256);
+	join_control(count);
+	MUST(cpg_initialize(&handle, &callbacks));
+	MUST(cpg_join(handle, &burst_name));
+	for (burst = bursts; burst < bursts + COUNT(bursts); burst++) {
+		memset(received, 0, sizeof(received));
+		events = departures = 0;
+		barrier();
+		if (own_rank == 0)
+			MUST(send_bytes(handle, noise, 0));
+		while ((size_t)events < burst->senders * burst->count || departures < (burst->count > 1))
+			MUST(cpg_dispatch(handle, CS_DISPATCH_ONE));
+		printf("burst: %ld messages of %zu bytes\n", events, burst->length);
+	}
+	barrier();
 }
 
 static void on_key(cmap_handle_t map, cmap_track_handle_t tracker, int32_t event, const char *key,
@@ -461,6 +543,78 @@ static void run_cmap(void)
 		MUST(cmap_dispatch(observer, CS_DISPATCH_ALL));
 		print_sorted();
 	}
+}
+
+/* Makes a call `count` times, and prints how often it succeeded. */
+#define REPEAT(count, call) do { \
+	int successes = 0; \
+	for (int i = 0; i < (count); i++) \
+		successes += CALL(call) == CS_OK; \
+	printf("%s: %d of %d\n", #call, successes, count); \
+} while (0)
+
+static const char *numbered(int number)
+{
+	static char key[16];
+
+	snprintf(key, sizeof(key), "many.%d", number);
+	return key;
+}
+
+static cs_error_t join_numbered(cpg_handle_t handle, int number)
+{
+	struct cpg_name name;
+
+	name.length = strlen(strcpy(name.value, numbered(number)));
+	return cpg_join(handle, &name);
+}
+
+static void run_limits(void)
+{
+	static void *buffers[2000];
+	cpg_handle_t handles[210];
+	cpg_iteration_handle_t list;
+	cmap_track_handle_t tracker;
+	cmap_iter_handle_t cursor;
+	cmap_handle_t map;
+
+	MUST(cmap_initialize(&map));
+	REPEAT(5000, cmap_set_uint8(map, numbered(i), 1));
+	REPEAT(2000, cmap_iter_init(map, "many.", &cursor));
+	REPEAT(2000, cmap_track_add(map, numbered(i), CMAP_TRACK_ADD, on_key, NULL, &tracker));
+	handles[0] = connect_cpg(0);
+	MUST(join_numbered(handles[0], 0));
+	REPEAT(1000, cpg_iteration_initialize(handles[0], CPG_ITERATION_ALL, NULL, &list));
+	REPEAT(209, cpg_initialize(&handles[i + 1], NULL));
+	REPEAT(209, join_numbered(handles[i + 1], i + 1));
+	REPEAT(2000, cpg_zcb_alloc(handles[1], 100, &buffers[i]));
+	/* A buffer also works on another connection of the process. */
+	memcpy(buffers[1999], noise, 100);
+	SHOW(cpg_zcb_mcast_joined(handles[0], CPG_TYPE_AGREED, buffers[1999], 100));
+	for (events = 0; events < 2;)
+		MUST(cpg_dispatch(handles[0], CS_DISPATCH_ONE));
+	REPEAT(2000, cpg_zcb_free(handles[1], buffers[i]));
+}
+
+/* Stops the server as soon as the request ring is full, and keeps sending. */
+static void run_orphan(void)
+{
+	cpg_handle_t handle = connect_cpg(0);
+	corosync_cfg_handle_t cfg;
+	cs_error_t error;
+
+	MUST(corosync_cfg_initialize(&cfg, NULL));
+	MUST(cpg_join(handle, &burst_name));
+	for (int i = 0; i < 50 && send_bytes(handle, noise, 600000) == CS_OK; i++)
+		;
+	if (!fork()) {
+		CALL(corosync_cfg_try_shutdown(cfg, COROSYNC_CFG_SHUTDOWN_FLAG_IMMEDIATE));
+		_exit(0);
+	}
+	while ((error = CALL(send_bytes(handle, noise, 600000))) == CS_OK)
+		;
+	show("the last send", error);
+	wait(NULL);
 }
 
 static void on_quorum_v0(quorum_handle_t handle, uint32_t quorate, uint64_t ring, uint32_t count,
@@ -637,6 +791,12 @@ int main(int argc, char **argv)
 		noise[i] = below(256);
 	if (argc == 4 && !strcmp(argv[1], "cpg")) {
 		run_cpg(atoi(argv[3]));
+	} else if (argc == 3 && !strcmp(argv[1], "burst")) {
+		run_bursts(atoi(argv[2]));
+	} else if (argc == 2 && !strcmp(argv[1], "limits")) {
+		run_limits();
+	} else if (argc == 2 && !strcmp(argv[1], "orphan")) {
+		run_orphan();
 	} else if (argc == 3 && !strcmp(argv[1], "cmap")) {
 		run_cmap();
 	} else if (argc == 2 && !strcmp(argv[1], "status")) {
@@ -648,7 +808,8 @@ int main(int argc, char **argv)
 	} else if (argc == 2 && !strcmp(argv[1], "watch")) {
 		watch();
 	} else {
-		fprintf(stderr, "usage: corotest cpg SEED COUNT | cmap SEED | status | watch\n");
+		fprintf(stderr, "usage: corotest cpg SEED COUNT | burst COUNT | limits | orphan | "
+				"cmap SEED | status | watch\n");
 		return 1;
 	}
 	return 0;

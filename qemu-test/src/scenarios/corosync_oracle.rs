@@ -4,8 +4,10 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
+use anyhow::ensure;
 use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
@@ -24,10 +26,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "corosync-oracle",
     about: "the stock client libraries get the same results from groupd as from corosync",
     rungs: &[Kind::Uml],
-    limit: Duration::from_secs(600),
+    limit: Duration::from_secs(1200),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx)),
 };
+
+/// For one script. The bursts move 250 MiB through the cluster.
+const SCRIPT_LIMIT: Duration = Duration::from_secs(400);
 
 async fn run(ctx: Ctx) -> Result<()> {
     let theirs = transcript(&ctx, "corosync", |cluster| {
@@ -50,20 +55,29 @@ async fn run(ctx: Ctx) -> Result<()> {
 /// Runs all scripts on a new cluster, and saves their output beside its logs.
 async fn transcript(ctx: &Ctx, name: &str, provider: fn(&Cluster) -> Provider) -> Result<String> {
     let spec = ClusterSpec {
-        memory_mib: 512,
+        // /dev/shm gets half, and each cpg connection needs 3 MiB there.
+        memory_mib: 1536,
         cpus: 1,
         ..ClusterSpec::new(ctx.kind(), 3).with_image()
     };
     let cluster = ctx.boot(&spec).await?;
     let scripts = async {
-        provider(&cluster).start(&cluster).await?;
-        let mut outputs = groups(&cluster, ctx.seed()).await?;
+        let provider = provider(&cluster);
+        provider.start(&cluster).await?;
+        let script = format!("cpg {} 6", ctx.seed());
+        let mut outputs = together(&cluster, &[1, 1, 2, 2, 3, 3], &script).await?;
+        outputs.extend(together(&cluster, &[1, 1, 2, 3], "burst 4").await?);
+        if matches!(provider, Provider::Unfenced(_)) {
+            check_memory(cluster.node(1)).await?;
+        }
         for node in cluster.nodes() {
             let seed = ctx.seed().wrapping_mul(3).wrapping_add(node.id().into());
             outputs.push(client(node.clone(), format!("cmap {seed}")).await?);
         }
         outputs.push(client(cluster.node(2).clone(), "status".to_owned()).await?);
+        outputs.push(client(cluster.node(1).clone(), "limits".to_owned()).await?);
         outputs.extend(partitions(&cluster).await?);
+        outputs.push(client(cluster.node(1).clone(), "orphan".to_owned()).await?);
         Ok(outputs.join("\n"))
     };
     let text = ctx.timed(name, scripts).await?;
@@ -76,16 +90,34 @@ async fn client(node: Node, arguments: String) -> Result<String> {
     // Through a file, because each line would be a message on the control channel.
     let script = format!("corotest {arguments} >/tmp/out.$$ && cat /tmp/out.$$");
     let output = node
-        .run(program_of(&["sh", "-c", &script]), 2 * STEP_LIMIT)
+        .run(program_of(&["sh", "-c", &script]), SCRIPT_LIMIT)
         .await?;
     Ok(output.ok()?.text())
 }
 
-/// Runs the cpg script with two processes on each node.
-async fn groups(cluster: &Cluster, seed: u64) -> Result<Vec<String>> {
-    let nodes = cluster.nodes().iter().chain(cluster.nodes());
+/// After the bursts: groupd has held one copy of the largest for its two members, and returned it.
+async fn check_memory(node: &Node) -> Result<()> {
+    let output = node.sh("cat /proc/$(pidof groupd)/status").await?;
+    let status = output.ok()?.text();
+    let mib = |field: &str| -> Option<u64> {
+        let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+        Some(line.split_whitespace().next()?.parse::<u64>().ok()? / 1024)
+    };
+    let (peak, now) = mib("VmHWM:")
+        .zip(mib("VmRSS:"))
+        .context("no memory sizes")?;
+    ensure!(
+        (100..150).contains(&(peak - now)) && now < 64,
+        "groupd needed {peak} MiB for a burst of 128 MiB, and still has {now} MiB"
+    );
+    Ok(())
+}
+
+/// Runs a script with one process for each entry of `nodes`.
+async fn together(cluster: &Cluster, nodes: &[u32], script: &str) -> Result<Vec<String>> {
     let mut clients: JoinSet<_> = nodes
-        .map(|node| client(node.clone(), format!("cpg {seed} 6")))
+        .iter()
+        .map(|id| client(cluster.node(*id).clone(), script.to_owned()))
         .collect();
     let mut outputs = Vec::new();
     while let Some(output) = clients.join_next().await {

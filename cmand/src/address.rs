@@ -127,6 +127,15 @@ impl Sockets {
         ))
     }
 
+    /// Drops the datagrams that have queued up. A core would take old heartbeats for current ones.
+    pub(crate) fn discard_received(&self) {
+        for socket in self.iter() {
+            // Each datagram takes more than 256 bytes of the buffer. The limit ends a flood.
+            let queued = (0..RECEIVE_BUFFER / 128).map_while(|_| socket.recv(&mut [0]).ok());
+            queued.for_each(drop);
+        }
+    }
+
     /// The sockets of all links that are open.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &UdpSocket> {
         self.open.iter().map(|(_, socket)| socket)

@@ -74,7 +74,7 @@ pub(crate) fn start(
     mut sockets: Sockets,
     mut notices: Notices,
     kernel: Option<mpsc::Sender<known::Update>>,
-    watchdog: Option<Watchdog>,
+    mut watchdog: Option<Watchdog>,
     bpf: bool,
 ) -> Result<Commands, Error> {
     let system = |source| Error::System {
@@ -87,11 +87,11 @@ pub(crate) fn start(
         for warning in realtime::enter() {
             tracing::warn!("{warning}");
         }
-        let held = if sockets.iter().next().is_none() {
-            waiting::wait(&mut sockets, &config, &queue, &mut notices)
-        } else {
-            Some(Vec::new())
+        let needs = waiting::Needs {
+            sockets: &mut sockets,
+            watchdog: watchdog.as_mut(),
         };
+        let held = waiting::wait(needs, &config, &queue, &mut notices);
         let Some(held) = held else {
             return;
         };

@@ -88,7 +88,7 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     })?;
     let (kernel, findings) =
         kernel::start(args.kernel, &config, &node, &key, identity.incarnation.0);
-    let lease_warnings = watchdog::Warnings::default();
+    let (condition, watchdog) = tokio::sync::watch::channel(watchdog::Condition::default());
     let setup = service::Setup {
         args,
         me: core.node,
@@ -96,7 +96,7 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         memory,
         manager,
         findings,
-        lease_warnings: lease_warnings.clone(),
+        watchdog,
     };
     describe(&config, &node, &identity, &key);
     let file = config_file::file(text, config.clone());
@@ -104,7 +104,7 @@ pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     let changes = Changes::new(core.node, file, config_file::compare, key, staged_key);
     let (running, disarmed) = std::sync::mpsc::channel();
     let result = runtime.block_on(service::run(setup, changes, blocked, |notices| {
-        let arm = |settings| Watchdog::arm(args, settings, &core, running, lease_warnings);
+        let arm = |settings| Watchdog::start(args, settings, &core, running, condition);
         let watchdog = config.watchdog.as_ref().map(arm).transpose()?;
         let bpf = config.cluster.bpf;
         let commands = engine::start(core, sockets, notices, kernel, watchdog, bpf)?;

@@ -89,7 +89,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) manager: Manager,
     /// Closed when the kernel thread exits.
     pub(crate) findings: UnboundedReceiver<Finding>,
-    pub(crate) lease_warnings: crate::watchdog::Warnings,
+    pub(crate) watchdog: tokio::sync::watch::Receiver<crate::watchdog::Condition>,
 }
 
 struct Service<'a> {
@@ -130,7 +130,8 @@ pub(crate) async fn run(
         what: "cannot set up signal handling",
         source,
     })?;
-    // Even without an address: clients are served, and a start timeout would kill the daemon.
+    // Even without an address or an armed watchdog: clients are served, a start timeout would kill
+    // the daemon, and a failed start would cancel the units that require this one.
     setup.manager.tell(State::Ready);
     let mut service = Service {
         executor: Executor::new(setup.args, setup.me),
@@ -537,9 +538,10 @@ impl Service<'_> {
         if matches!(request, Request::Nodes) {
             return Reply::Nodes(status::nodes(me, core, self.config(), &self.join_times));
         }
-        let mut warnings = health::warnings(core, &self.changes);
+        let watchdog = self.setup.watchdog.borrow();
+        let mut warnings = health::warnings(me, core, &self.changes, watchdog.settings.as_ref());
         warnings.extend(self.witness.warning().map(|it| (Topic::Witness, it)));
-        warnings.extend_from_slice(&self.setup.lease_warnings.borrow());
+        warnings.extend_from_slice(&watchdog.warnings);
         if matches!(request, Request::Health) {
             let witness = self.witness.status().map(|it| it.state);
             let mut health =
@@ -551,6 +553,7 @@ impl Service<'_> {
         let mut status =
             status::status(me, core, &self.changes, &self.subscribers, groups, fencing);
         status.witness = self.witness.status();
+        status.watchdog.clone_from(&watchdog.driver);
         status.troubles = warnings.into_iter().map(|(_, text)| text).collect();
         Reply::Status(Box::new(status))
     }

@@ -1,106 +1,143 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Arms the watchdog, and passes the core's leases to its holder. A thread of its own makes the
 //! calls, because the membership thread must not wait and the service thread writes files.
+//!
+//! At boot, the driver or a disk can appear after cmand. The thread then retries, and the core does
+//! not start before it has succeeded.
 
+mod arming;
 mod marks;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use cluster_rt::client;
 use cluster_rt::client::CallError;
 use cluster_rt::config;
 use cluster_rt::events;
 use cluster_rt::events::Event;
 use cluster_rt::events::Kind;
+use cluster_rt::exit;
 use cluster_rt::realtime;
 use cmand_client::health::Topic;
-use cmand_core::Incarnation;
 use cmand_core::Instant;
+use tokio::sync::watch;
 use watchdog_core::Armed;
+use watchdog_core::Driver;
 use watchdog_core::Phase;
+use watchdog_core::Terms;
 use watchdog_core::protocol;
-use watchdog_core::protocol::DAEMON;
 use watchdog_core::protocol::Request;
 
+use self::arming::Arming;
 use self::marks::Exchange;
 use crate::args::Args;
 use crate::args::KernelUse;
 use crate::error::Error;
 use crate::kernel;
 
-/// Arming includes disk I/O.
-const ARM_LIMIT: Duration = Duration::from_secs(20);
+/// The pause between two attempts to arm.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The timeout of the other calls, and of the wait for the last one when cmand exits.
+/// The timeout of a call, and of the wait for the last one when cmand exits.
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(5);
 
-/// The health warnings from the last renewal. The holder's own socket is for root only.
-pub(crate) type Warnings = tokio::sync::watch::Sender<Vec<(Topic, String)>>;
+/// What the service shows of the watchdog. The holder's own socket is for root only.
+#[derive(Default)]
+pub(crate) struct Condition {
+    /// The settings with which this process arms.
+    pub(crate) settings: Option<config::Watchdog>,
+    pub(crate) driver: Option<Driver>,
+    pub(crate) warnings: Vec<(Topic, String)>,
+}
 
 enum Update {
     Renew(Instant),
     Left,
 }
 
+/// The result of an attempt to arm: the terms to announce.
+type Attempt = Result<Terms, Error>;
+
 /// The membership thread's end.
 pub(crate) struct Watchdog {
-    armed: Armed,
     settings: config::Watchdog,
+    /// The settings to announce, or why the last attempt has failed.
+    state: Result<Armed, String>,
+    /// The digest of this node's slots on the disks.
+    disks: Option<u64>,
+    attempts: mpsc::Receiver<Attempt>,
     updates: mpsc::Sender<Update>,
     confirmed: Arc<AtomicBool>,
     exchange: Option<Exchange>,
 }
 
 impl Watchdog {
-    /// Arms the watchdog and starts the thread, which drops `running` when it exits.
-    pub(crate) fn arm(
+    /// Starts the thread, which drops `running` when it exits, and waits for its first attempt.
+    pub(crate) fn start(
         args: &Args,
         config: &config::Watchdog,
         core: &cmand_core::Config,
         running: mpsc::Sender<()>,
-        warnings: Warnings,
+        condition: watch::Sender<Condition>,
     ) -> Result<Self, Error> {
+        condition.send_modify(|it| it.settings = Some(config.clone()));
         let holder = Holder {
-            socket: args.socket.with_file_name(format!("{DAEMON}.sock")),
-            incarnation: core.incarnation,
+            arming: Arming::new(&args.socket, config, core),
             kernel: args.kernel,
             confirmed: Arc::default(),
-            warnings,
+            condition,
         };
-        let arm = Request::Arm(protocol::Arm {
-            incarnation: core.incarnation,
-            node: core.name(core.node).to_owned(),
-            device: config.device.clone(),
-            terms: config.terms,
-            allow_guest: config.allow_guest,
-            disks: config.disks.clone(),
-        });
-        holder.call(ARM_LIMIT, &arm).map_err(Error::Watchdog)?;
-        tracing::info!(wait = %config.terms, "watchdog armed");
-        let exchange = Exchange::start(&holder.socket, config)?;
+        let exchange = Exchange::start(holder.arming.socket(), config)?;
         let ((updates, queue), confirmed) = (mpsc::channel(), Arc::clone(&holder.confirmed));
+        let (results, attempts) = mpsc::channel();
         let thread = std::thread::Builder::new().name("lease".to_owned());
         let run = move || {
             realtime::enter_below();
-            holder.serve(&queue, &arm);
+            if let Some(terms) = holder.arm(&queue, &results) {
+                holder.serve(&queue, terms);
+            }
             drop(running);
         };
         let what = "cannot start a thread";
         thread
             .spawn(run)
             .map_err(|source| Error::System { what, source })?;
-        Ok(Self {
-            armed: config.armed(core.name(core.node)),
+        let first = attempts.recv().expect("a panic ends the process");
+        let mut watchdog = Self {
             settings: config.clone(),
+            state: Err(String::new()),
+            disks: config.armed(core.name(core.node)).disks,
+            attempts,
             updates,
             confirmed,
             exchange,
-        })
+        };
+        watchdog.note(first)?;
+        Ok(watchdog)
+    }
+
+    /// What arming waits for; `None` once the watchdog is armed.
+    ///
+    /// # Errors
+    /// The watchdog cannot be armed before this node is reset.
+    pub(crate) fn awaited(&mut self) -> Result<Option<String>, Error> {
+        while let Ok(attempt) = self.attempts.try_recv() {
+            self.note(attempt)?;
+        }
+        Ok(self.state.clone().err())
+    }
+
+    fn note(&mut self, attempt: Attempt) -> Result<(), Error> {
+        let disks = self.disks;
+        self.state = match attempt {
+            Ok(terms) => Ok(Armed { terms, disks }),
+            Err(error) if needs_reset(&error) => return Err(error),
+            Err(error) => Err(waiting(&error)),
+        };
+        Ok(())
     }
 
     /// The exchange of marks, if there are pill disks.
@@ -109,7 +146,8 @@ impl Watchdog {
     }
 
     pub(crate) fn armed(&self) -> Armed {
-        self.armed
+        let armed = self.state.as_ref();
+        *armed.expect("the core starts after the watchdog is armed")
     }
 
     /// Why the armed settings do not suit a new configuration.
@@ -132,21 +170,57 @@ impl Watchdog {
     }
 }
 
+fn needs_reset(error: &Error) -> bool {
+    error.status() == exit::RESET
+}
+
+fn waiting(error: &Error) -> String {
+    format!("{error}. cmand keeps trying; restart it if you change its configuration")
+}
+
 struct Holder {
-    socket: PathBuf,
-    /// The first incarnation of this process. Later ones inherit its watchdog.
-    incarnation: Incarnation,
+    arming: Arming,
     kernel: KernelUse,
-    warnings: Warnings,
+    condition: watch::Sender<Condition>,
     confirmed: Arc<AtomicBool>,
 }
 
 impl Holder {
-    fn call(&self, limit: Duration, request: &Request) -> Result<protocol::Status, CallError> {
-        client::call::<_, _, ()>(DAEMON, &self.socket, limit, request)
+    fn call(&self, request: &Request) -> Result<protocol::Status, CallError> {
+        self.arming.call(CALL_LIMIT, request)
     }
 
-    fn serve(&self, queue: &mpsc::Receiver<Update>, arm: &Request) {
+    /// Tries until the watchdog is armed or cmand exits, and returns the terms to announce.
+    fn arm(
+        &self,
+        queue: &mpsc::Receiver<Update>,
+        results: &mpsc::Sender<Attempt>,
+    ) -> Option<Terms> {
+        loop {
+            match self.arming.attempt().map_err(Error::Watchdog) {
+                Ok((terms, status)) => {
+                    let driver = status.driver.as_ref().map(tracing::field::display);
+                    tracing::info!(driver, wait = %terms, "watchdog armed");
+                    for warning in &status.warnings {
+                        tracing::warn!("{warning}");
+                    }
+                    self.report(&Ok(status));
+                    let _ = results.send(Ok(terms));
+                    return Some(terms);
+                }
+                Err(error) => {
+                    self.publish(None, vec![(Topic::Watchdog, waiting(&error))]);
+                    let _ = results.send(Err(error));
+                }
+            }
+            // Without a core there are no updates.
+            if queue.recv_timeout(RETRY_PAUSE).err()? == mpsc::RecvTimeoutError::Disconnected {
+                return None;
+            }
+        }
+    }
+
+    fn serve(&self, queue: &mpsc::Receiver<Update>, announced: Terms) {
         let (mut is_bound, mut is_failing) = (false, false);
         while let Some(first) = self.next_update(queue, is_bound) {
             let Update::Renew(Instant(granted_ms)) = queue.try_iter().last().unwrap_or(first)
@@ -154,15 +228,15 @@ impl Holder {
                 return self.disarm();
             };
             let renew = Request::Renew {
-                incarnation: self.incarnation,
+                incarnation: self.arming.incarnation(),
                 granted_ms,
             };
             let armed = if is_bound {
                 Ok(())
             } else {
-                self.keep_armed(arm)
+                self.arming.maintain(announced)
             };
-            let result = armed.and_then(|()| self.call(CALL_LIMIT, &renew));
+            let result = armed.and_then(|()| self.call(&renew));
             match &result {
                 Ok(_) if !is_bound => self.confirmed.store(true, Ordering::Relaxed),
                 Err(error) if !is_failing => {
@@ -186,7 +260,7 @@ impl Holder {
             match queue.recv_timeout(Duration::from_secs(1)) {
                 Ok(update) => return Some(update),
                 Err(mpsc::RecvTimeoutError::Disconnected) => return None,
-                Err(_) if is_bound => self.report(&self.call(CALL_LIMIT, &Request::Status)),
+                Err(_) if is_bound => self.report(&self.call(&Request::Status)),
                 Err(_) => {}
             }
         }
@@ -211,7 +285,16 @@ impl Holder {
                 format!("cannot renew the watchdog lease: {error}"),
             )),
         }
-        let before = self.warnings.send_replace(warnings.clone());
+        let driver = renewal.as_ref().ok().and_then(|it| it.driver.clone());
+        self.publish(driver, warnings);
+    }
+
+    fn publish(&self, driver: Option<Driver>, warnings: Vec<(Topic, String)>) {
+        let mut before = warnings.clone();
+        self.condition.send_modify(|condition| {
+            condition.driver = driver;
+            std::mem::swap(&mut condition.warnings, &mut before);
+        });
         if warnings.is_empty() && !before.is_empty() {
             events::publish(Event::new(Kind::WarningCleared, "the watchdog works again"));
         }
@@ -220,20 +303,12 @@ impl Holder {
         }
     }
 
-    /// A holder in standby can be restarted, and then knows nothing of this process.
-    fn keep_armed(&self, arm: &Request) -> Result<(), CallError> {
-        if self.call(CALL_LIMIT, &Request::Status)?.phase == Phase::Disarmed {
-            self.call(ARM_LIMIT, arm)?;
-        }
-        Ok(())
-    }
-
     fn disarm(&self) {
         if self.kernel == KernelUse::Auto && kernel::refuse_leftover_lockspaces().is_err() {
             return tracing::error!("the watchdog stays armed, because the kernel has lockspaces");
         }
-        let incarnation = self.incarnation;
-        match self.call(CALL_LIMIT, &Request::Disarm { incarnation }) {
+        let incarnation = self.arming.incarnation();
+        match self.call(&Request::Disarm { incarnation }) {
             Ok(_) => tracing::info!("watchdog disarmed"),
             Err(error) => tracing::error!(%error, "cannot disarm the watchdog"),
         }

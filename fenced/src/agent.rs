@@ -35,9 +35,11 @@ use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
+use watchdog_core::Terms;
 
 use crate::settings::Settings;
 use crate::watchdog::Watchdog;
+use crate::watchdog::armed_terms;
 use crate::witness::Witness;
 
 /// Reports that may wait for the daemon's loop. Agents wait when it is full.
@@ -87,6 +89,12 @@ pub(crate) enum Report {
         /// The client that asked, and the number of the request.
         asker: (ClientId, u64),
         result: Result<(), String>,
+    },
+    /// cmand was asked which watchdog terms a node has armed, for its plan.
+    Planned {
+        node: NodeId,
+        asker: (ClientId, u64),
+        armed: Option<Terms>,
     },
     /// The devices of a node were asked how it is.
     Tested {
@@ -282,6 +290,16 @@ impl Agents {
                     result,
                 })
                 .await;
+        });
+    }
+
+    /// Finds the watchdog terms that a node has armed, for somebody who wants its plan.
+    pub(crate) fn plan(&self, node: NodeId, asker: (ClientId, u64)) {
+        let (cmand, sender) = (self.cmand.clone(), self.sender.clone());
+        tokio::spawn(async move {
+            let armed = armed_terms(&cmand, node).await;
+            // The daemon is gone when nobody receives this.
+            let _ = sender.send(Report::Planned { node, asker, armed }).await;
         });
     }
 
@@ -568,8 +586,11 @@ where
         };
         let mut result = match watchdog.filter(|_| level.watchdog.is_some()) {
             Some(watchdog) => {
+                let mut level = level.clone();
+                let armed = armed_terms(&witness.cmand, witness.node).await;
+                level.watchdog = armed.or(level.watchdog);
                 watchdog
-                    .fence(node, witness, leave(watchdog.progress(level)))
+                    .fence(node, witness, leave(watchdog.progress(&level)))
                     .await
             }
             None => level.run(node, &leave).await,

@@ -17,7 +17,9 @@ use fenced_client::Tested;
 use fenced_core::BootId;
 use fenced_core::NodeId;
 use pill_disk::Disks;
+use watchdog_core::Armed;
 use watchdog_core::Lease;
+use watchdog_core::Terms;
 use watchdog_core::fencing::Attempt;
 use watchdog_core::fencing::Step;
 use watchdog_core::marks::Claim;
@@ -30,6 +32,9 @@ use crate::witness::Witness;
 
 /// The timeout of a query to fenced-watchdog.
 const HOLDER_LIMIT: Duration = Duration::from_secs(5);
+
+/// A cmand that waits for its address or its watchdog holds queries back.
+const TERMS_LIMIT: Duration = Duration::from_secs(2);
 
 /// The fence method of `[watchdog]`.
 #[derive(Debug)]
@@ -58,7 +63,7 @@ impl Watchdog {
     pub(crate) fn progress(&self, level: &Level) -> Progress {
         Progress {
             method: level.name.clone(),
-            device: self.config.device.display().to_string(),
+            device: self.config.device_name(),
             action: config::Action::Reboot,
             limit: level.limit(),
         }
@@ -111,7 +116,7 @@ impl Watchdog {
         let failure = self.check(cmand, node, name).await.err();
         Tested {
             method: self.config.method().to_owned(),
-            device: self.config.device.display().to_string(),
+            device: self.config.device_name(),
             agent: DAEMON.to_owned(),
             action: config::Action::Monitor.name().to_owned(),
             answer: failure.as_ref().map_or(Answer::Answers, |_| Answer::Failed),
@@ -122,12 +127,7 @@ impl Watchdog {
 
     async fn check(&self, cmand: &Path, node: NodeId, name: String) -> Result<(), String> {
         let (lease, claim) = query(cmand, node, None, false).await?;
-        let armed = match lease {
-            Lease::Unarmed => None,
-            Lease::Pending(armed) => armed,
-            Lease::Revoked { armed, .. } => Some(armed),
-        };
-        if armed != Some(self.config.armed(&name)) {
+        if !armed(lease).is_some_and(|it| it.follows(self.config.armed(&name))) {
             return Err(format!(
                 "{name} is not known to have armed its watchdog with the configured settings; see \
                  `cman_tool status`"
@@ -175,6 +175,21 @@ impl Watchdog {
 fn none_of(errors: impl Iterator<Item = String>) -> Result<(), String> {
     let text = Vec::from_iter(errors).join("; ");
     text.is_empty().then_some(()).ok_or(text)
+}
+
+fn armed(lease: Lease) -> Option<Armed> {
+    match lease {
+        Lease::Unarmed => None,
+        Lease::Pending(armed) => armed,
+        Lease::Revoked { armed, .. } => Some(armed),
+    }
+}
+
+/// The terms that a node has armed, if cmand can tell at once. For plans and announcements only.
+pub(crate) async fn armed_terms(cmand: &Path, node: NodeId) -> Option<Terms> {
+    let answer = tokio::time::timeout(TERMS_LIMIT, query(cmand, node, None, false)).await;
+    let (lease, _) = answer.ok()?.ok()?;
+    Some(armed(lease)?.terms)
 }
 
 fn elapsed_ms(since: Instant) -> u64 {

@@ -41,6 +41,7 @@ pub use cmand_view::RoundTrips;
 pub use cmand_view::Tie;
 pub use cmand_view::View;
 pub use watchdog_core::Armed;
+pub use watchdog_core::Driver;
 pub use watchdog_core::Lease;
 pub use watchdog_core::Terms;
 pub use watchdog_core::marks::Claim as PillClaim;
@@ -429,6 +430,9 @@ pub struct Status {
     /// The quorum witness, if one is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub witness: Option<Witness>,
+    /// This node's watchdog device, if it is armed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watchdog: Option<Driver>,
 }
 
 /// The quorum witness, as this node sees it.

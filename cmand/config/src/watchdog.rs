@@ -35,6 +35,8 @@ const SMALL_CLUSTER: usize = 8;
 pub struct Watchdog {
     /// The watchdog device of every node.
     pub device: PathBuf,
+    /// Selects the device by the name that its driver reports, in place of `device`.
+    pub identity: Option<String>,
     /// The times that a node arms when cmand starts.
     pub terms: Terms,
     /// The operator guarantees that no virtual machine is ever paused.
@@ -56,8 +58,15 @@ impl Watchdog {
         }
     }
 
-    /// What the node with this name announces once it has armed with these settings. The name
-    /// selects its slot on the disks.
+    /// The selected device, for messages.
+    #[must_use]
+    pub fn device_name(&self) -> String {
+        let path = || self.device.display().to_string();
+        self.identity.clone().unwrap_or_else(path)
+    }
+
+    /// What the node with this name announces once it has armed with these settings, unless its
+    /// driver needs a longer timeout. The name selects its slot on the disks.
     #[must_use]
     pub fn armed(&self, node: &str) -> Armed {
         let mut uuids = Vec::from_iter(self.disks.iter().map(|disk| disk.uuid.as_str()));
@@ -108,9 +117,19 @@ pub(super) fn read(
     mistakes: &mut Mistakes<'_>,
 ) -> Watchdog {
     let device = section.optional::<String>("device", mistakes);
+    let identity = section.optional::<String>("identity", mistakes);
+    if let Some(At { value, at }) = &identity {
+        if device.is_some() {
+            mistakes.add(at, "set either device or identity, not both");
+        } else if value.is_empty() || value.contains(char::is_control) {
+            let message = "identity must be a name from /sys/class/watchdog/*/identity";
+            mistakes.add(at, message);
+        }
+    }
     let allow_guest = section.optional::<bool>("allow_guest", mistakes);
     let watchdog = Watchdog {
         device: device.map_or_else(|| DEVICE.into(), |it| absolute("device", it, mistakes)),
+        identity: identity.map(|it| it.value),
         terms: terms(&mut section, config, mistakes),
         allow_guest: allow_guest.is_some_and(|it| it.value),
         disks: disks(&mut section, mistakes),
@@ -247,6 +266,8 @@ mod tests {
             (3, "reset_ms = 0", "reset_ms"),
             (3, "drift_percent = 4", "drift_percent"),
             (3, "device = 'watchdog'", "absolute"),
+            (3, "identity = ''", "/sys/class/watchdog"),
+            (3, "identity = 'a'\ndevice = '/dev/watchdog'", "not both"),
             (3, &disks("x"), "UUID"),
             (3, &disks("aA"), "twice"),
             (3, &disks("abcd"), "more than 3"),

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Waits for this node's first address. No core runs meanwhile, because an unreachable node must
-//! not form a view, not even alone. Commands that need a core are held for it.
+//! Waits for this node's first address, and until its watchdog is armed. No core runs meanwhile,
+//! because a node that is unreachable or cannot be fenced must not form a view, not even alone.
+//! Commands that need a core are held for it.
 
 use std::mem::discriminant;
 use std::os::fd::AsFd;
@@ -21,30 +22,62 @@ use crate::address::PAUSE_MS;
 use crate::address::Sockets;
 use crate::clock::clock;
 use crate::commands::Command;
+use crate::error::Error;
 use crate::kernel::Finding;
 use crate::mailbox;
 use crate::notices::Notice;
 use crate::notices::Notices;
+use crate::watchdog::Watchdog;
 
 /// The most held commands: more than all clients of a node send before the first view.
 const HELD_LIMIT: usize = 1024;
 
-/// Returns the held commands in order once a socket is open, or `None` if the daemon exits.
+/// What the core needs before it can start.
+pub(super) struct Needs<'a> {
+    pub(super) sockets: &'a mut Sockets,
+    pub(super) watchdog: Option<&'a mut Watchdog>,
+}
+
+impl Needs<'_> {
+    /// Tries again, and says what is still missing; empty if nothing is.
+    fn missing(&mut self) -> Result<String, Error> {
+        let mut missing = Vec::new();
+        if self.sockets.links().is_empty() {
+            self.sockets.open_missing()?;
+            let first = self.sockets.iter().flat_map(|it| it.local_addr()).next();
+            match first {
+                Some(at) => tracing::info!(address = %at.ip(), "local address is available"),
+                None => missing.extend(self.sockets.missing()),
+            }
+        }
+        if let Some(watchdog) = &mut self.watchdog {
+            missing.extend(watchdog.awaited()?);
+        }
+        Ok(missing.join(". "))
+    }
+}
+
+/// Returns the held commands in order once nothing is missing, or `None` if the daemon exits.
 pub(super) fn wait(
-    sockets: &mut Sockets,
+    mut needs: Needs<'_>,
     config: &Config,
     commands: &mailbox::Receiver<Command>,
     notices: &mut Notices,
 ) -> Option<Vec<Command>> {
-    let missing = sockets.missing().unwrap_or_default();
-    tracing::warn!("{missing}");
-    notices.send(Notice::Waiting(missing.clone()));
     let mut waiting = Waiting {
         idle: Core::new(config.clone(), clock()),
-        missing,
+        missing: String::new(),
         held: Vec::new(),
     };
     loop {
+        match needs.missing() {
+            Ok(missing) if missing.is_empty() => break,
+            Ok(missing) => waiting.announce(missing, notices),
+            Err(error) => {
+                notices.send(Notice::Failed(error));
+                return None;
+            }
+        }
         let mut files = [PollFd::new(commands.as_fd(), PollFlags::POLLIN)];
         match poll(&mut files, PollTimeout::from(PAUSE_MS)) {
             Ok(_) | Err(Errno::EINTR) => {}
@@ -53,17 +86,12 @@ pub(super) fn wait(
         for command in commands.take()? {
             waiting.handle(command, notices);
         }
-        if let Err(error) = sockets.open_missing() {
-            notices.send(Notice::Failed(error));
-            return None;
-        }
-        if let Some(socket) = sockets.iter().next() {
-            let address = socket.local_addr().map(|address| address.ip().to_string());
-            let address = address.unwrap_or_default();
-            tracing::info!(address, "local address is available");
-            return Some(waiting.held);
-        }
     }
+    if !waiting.missing.is_empty() {
+        needs.sockets.discard_received();
+        notices.send(Notice::Waiting("joining".to_owned()));
+    }
+    Some(waiting.held)
 }
 
 struct Waiting {
@@ -74,6 +102,14 @@ struct Waiting {
 }
 
 impl Waiting {
+    fn announce(&mut self, missing: String, notices: &mut Notices) {
+        if missing != self.missing {
+            tracing::warn!("{missing}");
+            notices.send(Notice::Waiting(missing.clone()));
+            self.missing = missing;
+        }
+    }
+
     fn handle(&mut self, command: Command, notices: &mut Notices) {
         match command {
             Command::Turn => notices.send(Notice::Turned),

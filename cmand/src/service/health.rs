@@ -2,6 +2,7 @@
 //! Collects the health warnings, and builds the reply to `health`.
 
 use cluster_rt::config::Config;
+use cluster_rt::config::Watchdog;
 use cmand_client::health::Health;
 use cmand_client::health::Topic;
 use cmand_core::NodeId;
@@ -10,9 +11,16 @@ use cmand_core::changes;
 use cmand_core::changes::Changes;
 use cmand_core::event::Warning;
 
-pub(super) fn warnings(core: &Status, changes: &Changes<Config>) -> Vec<(Topic, String)> {
+/// `armed`: the watchdog settings with which this process has started.
+pub(super) fn warnings(
+    me: NodeId,
+    core: &Status,
+    changes: &Changes<Config>,
+    armed: Option<&Watchdog>,
+) -> Vec<(Topic, String)> {
     let mut all = Vec::from_iter(core.warnings.iter().map(|it| (topic(it), it.to_string())));
-    all.extend(watchdog_warning(core, &changes.active().settings).map(|it| (Topic::Watchdog, it)));
+    let stale = watchdog_warning(me, core, &changes.active().settings, armed);
+    all.extend(stale.map(|it| (Topic::Watchdog, it)));
     for warning in changes.warnings() {
         let is_key = matches!(warning, changes::Warning::KeyNotSaved(_));
         let topic = if is_key { Topic::Key } else { Topic::Config };
@@ -40,13 +48,26 @@ fn topic(warning: &Warning) -> Topic {
     }
 }
 
-/// Names the members whose watchdog differs from the configured one.
-fn watchdog_warning(core: &Status, config: &Config) -> Option<String> {
+/// Names the members whose watchdog differs from the configured one. A peer's longer timeout may be
+/// due to its driver, so only that node itself reports it.
+fn watchdog_warning(
+    me: NodeId,
+    core: &Status,
+    config: &Config,
+    own: Option<&Watchdog>,
+) -> Option<String> {
+    let device = |it: &Watchdog| (it.device_name(), it.terms);
+    let is_own_stale = own.map(device) != config.watchdog.as_ref().map(device);
     let stale = config.nodes.iter().filter(|node| {
-        let wanted = config.watchdog.as_ref().map(|it| it.armed(&node.name));
-        core.nodes
-            .get(&NodeId(node.id))
-            .is_some_and(|it| it.member && it.armed != wanted)
+        let id = NodeId(node.id);
+        let Some(known) = core.nodes.get(&id).filter(|it| it.member) else {
+            return false;
+        };
+        let is_current = match (known.armed, &config.watchdog) {
+            (Some(armed), Some(wanted)) => armed.follows(wanted.armed(&node.name)),
+            (armed, wanted) => armed.is_none() && wanted.is_none(),
+        };
+        !is_current || id == me && is_own_stale
     });
     let names = stale.map(|node| node.name.as_str());
     let names = Vec::from_iter(names).join(", ");

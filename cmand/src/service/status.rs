@@ -81,6 +81,7 @@ pub(super) fn status(
         longest_pause_ms: core.longest_pause_ms,
         counters: counters.map(|(name, n)| (name.to_string(), *n)).collect(),
         witness: None,
+        watchdog: None,
     }
 }
 

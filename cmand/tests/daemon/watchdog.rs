@@ -26,14 +26,14 @@ struct Manager(UnixDatagram);
 
 impl Manager {
     /// Starts a daemon as a service.
-    fn start(place: &Place) -> (Self, Daemon) {
+    fn start(place: &Place, config: &str) -> (Self, Daemon) {
         let path = place.file("notify");
         let manager = Self(UnixDatagram::bind(&path).unwrap());
         let mut command = Command::new(CMAND);
         command
             .env("NOTIFY_SOCKET", &path)
             .env("WATCHDOG_USEC", WATCHDOG.as_micros().to_string());
-        let daemon = place.start_with("n1", "n1", &place.three_config(), command);
+        let daemon = place.start_with("n1", "n1", config, command);
         (manager, daemon)
     }
 
@@ -90,7 +90,7 @@ fn thread(daemon: &Daemon, name: &str) -> Pid {
 #[test]
 fn each_of_the_two_loops_that_is_stuck_stops_the_keep_alive() {
     let place = Place::new();
-    let (manager, daemon) = Manager::start(&place);
+    let (manager, daemon) = Manager::start(&place, &place.three_config());
     assert_eq!(manager.hear(LIMIT).as_deref(), Some("READY=1\n"));
     for name in ["membership", "cmand"] {
         for _ in 0..3 {
@@ -104,5 +104,20 @@ fn each_of_the_two_loops_that_is_stuck_stops_the_keep_alive() {
         assert!(is_silent, "{name}");
         drop(still);
     }
+    manager.wait_for("WATCHDOG=1\n");
+}
+
+#[test]
+fn a_daemon_that_cannot_arm_is_ready_and_says_what_it_waits_for() {
+    let place = Place::new();
+    let config = place.three_config() + "\n[watchdog]\nlease_ms = 60000\n";
+    let (manager, _daemon) = Manager::start(&place, &config);
+    assert_eq!(manager.hear(LIMIT).as_deref(), Some("READY=1\n"));
+    let mut lines = std::iter::from_fn(|| manager.hear(LIMIT));
+    let status = lines.find(|line| line.starts_with("STATUS=")).unwrap();
+    assert!(
+        status.contains("fenced-watchdog is not running"),
+        "{status}"
+    );
     manager.wait_for("WATCHDOG=1\n");
 }

@@ -214,6 +214,7 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
             }
             Report::Device { .. }
             | Report::Looked { .. }
+            | Report::Planned { .. }
             | Report::Probed { .. }
             | Report::Open { .. }
             | Report::Settings { .. }

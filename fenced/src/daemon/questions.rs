@@ -20,6 +20,7 @@ use fenced_client::Why;
 use fenced_core::NodeId;
 use fenced_core::domain::commands::Undelivered;
 use fenced_core::past::Entry;
+use watchdog_core::Terms;
 
 use super::Daemon;
 use crate::report;
@@ -67,8 +68,19 @@ impl Daemon {
         self.settings.plan.course(purpose, node, first)
     }
 
-    pub(super) fn plan(&self, node: NodeId) -> Plan {
-        let course = self.course(node);
+    /// `armed`: the watchdog terms of the node, if they are known.
+    pub(super) fn tell_plan(&mut self, asker: (ClientId, u64), node: NodeId, armed: Option<Terms>) {
+        self.tell_of(asker, node, |daemon, node| {
+            Reply::Plan(daemon.plan(node, armed))
+        });
+    }
+
+    fn plan(&self, node: NodeId, armed: Option<Terms>) -> Plan {
+        let mut course = self.course(node);
+        for terms in course.levels.iter_mut().flat_map(|it| &mut it.watchdog) {
+            *terms = armed.unwrap_or(*terms);
+        }
+        let planned = |level| planned(level, armed.is_some());
         let delay_ms = self.settings.domain.post_fail_delay_ms;
         Plan {
             node,
@@ -177,7 +189,12 @@ fn ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn planned(level: &Level) -> PlannedMethod {
+fn planned(level: &Level, is_armed: bool) -> PlannedMethod {
+    let caveat = if is_armed {
+        ""
+    } else {
+        "; at least, because the node's driver is not known"
+    };
     let steps = level.steps.iter().map(|step| PlannedStep {
         device: step.call.device.clone(),
         agent: step.call.agent.clone(),
@@ -192,6 +209,6 @@ fn planned(level: &Level) -> PlannedMethod {
         ends_boot: level.end == Ok(End::Boot),
         refused: level.end.err().unwrap_or_default().to_owned(),
         steps: steps.collect(),
-        wait: level.watchdog.map(|terms| terms.to_string()),
+        wait: level.watchdog.map(|terms| format!("{terms}{caveat}")),
     }
 }

@@ -109,9 +109,11 @@ impl Daemon {
                 return Ok(());
             }
             Request::Plan { node } => {
-                self.tell_of((client, id), node, |daemon, node| {
-                    Reply::Plan(daemon.plan(node))
-                });
+                if self.settings.watchdog.is_some() {
+                    self.agents.plan(node, (client, id));
+                } else {
+                    self.tell_plan((client, id), node, None);
+                }
                 return Ok(());
             }
             Request::Why { node } => {

@@ -162,6 +162,10 @@ impl Daemon {
                 self.server.reply(client, id, reply);
                 Ok(())
             }
+            Report::Planned { node, asker, armed } => {
+                self.tell_plan(asker, node, armed);
+                Ok(())
+            }
             Report::Validated {
                 asker: (client, id),
                 errors,

@@ -26,6 +26,7 @@ use nix::time::ClockId;
 use pill_disk::Owner;
 use pill_disk::format::Message;
 use tokio::time;
+use watchdog_core::Driver;
 use watchdog_core::Holder;
 use watchdog_core::Phase;
 use watchdog_core::Refused;
@@ -35,11 +36,19 @@ use watchdog_core::protocol::Arm;
 use watchdog_core::protocol::Request;
 use watchdog_core::protocol::Status;
 
+use crate::device::Candidate;
 use crate::device::Device;
 use crate::mailboxes::Mailboxes;
 
 /// The feeding interval of a disarmed device that cannot be stopped.
 const IDLE_INTERVAL_MS: u64 = 250;
+
+/// Which terms the caller of an arming announces to the other nodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Announces {
+    Requested,
+    Armed,
+}
 
 pub(crate) struct Daemon {
     server: Server<Request>,
@@ -122,7 +131,9 @@ impl Daemon {
     }
 
     fn tick(&mut self) {
-        let terms = self.holder.terms();
+        let timeout_ms = self.device.as_ref().and_then(Device::timeout_ms);
+        let terms = self.holder.terms().zip(timeout_ms);
+        let terms = terms.map(|(terms, timeout_ms)| terms.with_timeout(timeout_ms));
         let interval = Duration::from_millis(terms.map_or(IDLE_INTERVAL_MS, Terms::interval_ms));
         self.next_tick = time::Instant::now() + interval;
         if !self.simulate && self.holder.is_overdue(now()) {
@@ -170,15 +181,11 @@ impl Daemon {
     }
 
     async fn handle(&mut self, request: Request) -> Result<(), Refusal> {
-        let busy = |refused: Refused| Refusal::new(RefusalKind::Busy, refused.to_string());
         match request {
-            Request::Arm(arm) => {
-                self.release().map_err(busy)?;
-                if let Err(error) = self.arm(&arm).await {
-                    self.release().map_err(busy)?;
-                    return Err(Refusal::new(RefusalKind::Invalid, format!("{error:#}")));
-                }
-                tracing::info!(device = ?arm.device, "the fencing wait is {}", arm.terms);
+            Request::Arm(arm) => self.rearm(&arm, None, Announces::Requested).await?,
+            Request::ArmDriver { arm, identity } => {
+                let identity = identity.as_deref();
+                self.rearm(&arm, identity, Announces::Armed).await?;
             }
             Request::Renew {
                 incarnation,
@@ -202,21 +209,55 @@ impl Daemon {
         Ok(())
     }
 
-    async fn arm(&mut self, arm: &Arm) -> anyhow::Result<()> {
+    /// Replaces any standby. A failure leaves the watchdog disarmed.
+    async fn rearm(
+        &mut self,
+        arm: &Arm,
+        identity: Option<&str>,
+        announces: Announces,
+    ) -> Result<(), Refusal> {
+        self.release().map_err(busy)?;
+        if let Err(error) = self.arm(arm, identity, announces).await {
+            self.release().map_err(busy)?;
+            return Err(Refusal::new(RefusalKind::Invalid, format!("{error:#}")));
+        }
+        for warning in self.device.iter().flat_map(Device::warnings) {
+            tracing::warn!("{warning}");
+        }
+        Ok(())
+    }
+
+    async fn arm(
+        &mut self,
+        arm: &Arm,
+        identity: Option<&str>,
+        announces: Announces,
+    ) -> anyhow::Result<()> {
         ensure!(
             arm.allow_guest || !cluster_rt::guest::is_this_machine(),
             "this is a virtual machine, whose watchdog stands still while the host pauses it; \
              fence it through its host or its storage, or set allow_guest in [watchdog] if it is \
              never paused"
         );
+        let candidate = Candidate::select(&arm.device, identity, self.simulate)?;
         self.attach_disks(arm).await?;
         let marker = &self.marker;
         fs::write(marker, "").with_context(|| format!("cannot write {}", marker.display()))?;
-        let started = self.start_device(arm);
-        started.with_context(|| format!("watchdog {}", arm.device.display()))?;
-        Ok(self
-            .holder
-            .arm(arm.incarnation, arm.terms, arm.disks.len())?)
+        let started = self.start_device(&candidate, arm.terms.timeout_ms);
+        let driver = started.with_context(|| candidate.name())?;
+        let terms = match announces {
+            Announces::Armed => arm.terms.with_timeout(driver.expiry_ms),
+            Announces::Requested => arm.terms,
+        };
+        ensure!(
+            driver.timeout_ms <= terms.timeout_ms,
+            "{} needs a timeout of {} s; configure that, or upgrade cmand",
+            candidate.name(),
+            driver.timeout_ms / 1000
+        );
+        self.holder.arm(arm.incarnation, terms, arm.disks.len())?;
+        tracing::info!(%driver, "the fencing wait is {terms}");
+        Ok(())
     }
 
     async fn attach_disks(&mut self, arm: &Arm) -> anyhow::Result<()> {
@@ -248,19 +289,20 @@ impl Daemon {
         }
     }
 
-    fn start_device(&mut self, arm: &Arm) -> anyhow::Result<()> {
+    fn start_device(&mut self, candidate: &Candidate, timeout_ms: u32) -> anyhow::Result<Driver> {
         let device = match &mut self.device {
             Some(device) => device,
-            none => none.insert(Device::open(&arm.device, self.simulate)?),
+            none => none.insert(candidate.open()?),
         };
         ensure!(
-            device.path() == arm.device,
+            device.path() == candidate.path(),
             "{} is running and cannot be stopped; reboot to change the device",
             device.path().display()
         );
         self.next_tick = time::Instant::now();
-        device.configure(arm.terms.timeout_ms)?;
-        device.feed().context("cannot feed it")
+        let driver = device.configure(timeout_ms)?;
+        device.feed().context("cannot feed it")?;
+        Ok(driver)
     }
 
     /// Ends any standby and stops the device, unless a lease or a pill forbids that.
@@ -294,10 +336,17 @@ impl Daemon {
                 .mailboxes
                 .iter()
                 .flat_map(Mailboxes::warnings)
+                .chain(self.device.iter().flat_map(Device::warnings))
                 .collect(),
             disks: Vec::from_iter(self.mailboxes.iter().flat_map(Mailboxes::status).cloned()),
+            driver: self.device.as_ref().and_then(Device::driver),
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
         }
     }
+}
+
+fn busy(refused: Refused) -> Refusal {
+    Refusal::new(RefusalKind::Busy, refused.to_string())
 }
 
 /// Resets through SysRq. reboot(2) and a power-off stop many watchdogs, and can then hang.

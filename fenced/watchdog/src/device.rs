@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The watchdog device. Opening it, setting its timeout and closing it all feed it.
 
+mod timer;
+
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -8,87 +10,188 @@ use std::io::Write;
 use std::path::Path;
 use std::path::PathBuf;
 
-use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 use anyhow::ensure;
+use watchdog_core::Driver;
 use watchdog_device::OptionFlags;
 use watchdog_device::Watchdog;
+use watchdog_driver::Found;
+use watchdog_driver::Host;
+use watchdog_driver::Profile;
+
+use self::timer::Times;
 
 /// The timeout of a disarmed device that cannot be stopped: enough for the end of a shutdown.
 const IDLE_TIMEOUT_S: i32 = 120;
 
-/// A running watchdog. Dropping it leaves it running.
-pub(crate) struct Device {
+/// The identity of a simulated device, unless a file beside it has another.
+const SIMULATED: &str = "i6300ESB timer";
+
+/// A device that has been found and judged, but not opened.
+pub(crate) struct Candidate {
     path: PathBuf,
-    driver: Driver,
+    found: Found,
+    simulate: bool,
 }
 
-enum Driver {
-    Kernel {
-        watchdog: Watchdog,
-        nowayout: bool,
-    },
-    /// A regular file, which gets a `.` for each feed and a `V` for a stop.
-    Simulated(File),
-}
-
-impl Device {
-    /// Opens and thereby starts the device.
-    pub(crate) fn open(path: &Path, simulate: bool) -> Result<Self> {
-        let target = path.canonicalize();
-        let target = target.context("no such device; load its driver, or correct the path")?;
-        let driver = if simulate {
-            ensure!(target.is_file(), "--simulate needs a regular file");
-            Driver::Simulated(File::options().append(true).open(target)?)
+impl Candidate {
+    pub(crate) fn select(path: &Path, identity: Option<&str>, simulate: bool) -> Result<Self> {
+        let (path, found) = if simulate {
+            (path.to_owned(), simulated(path)?)
         } else {
-            open_kernel(&target)?
+            let found = Host::local().select(path, identity)?;
+            (found.path(), found)
         };
-        let path = path.to_owned();
-        Ok(Self { path, driver })
+        Ok(Self {
+            path,
+            found,
+            simulate,
+        })
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Sets the timeout, and checks that the driver is fit for fencing.
-    pub(crate) fn configure(&self, timeout_ms: u32) -> Result<()> {
+    /// The name of the device in messages.
+    pub(crate) fn name(&self) -> String {
+        format!("{} ({})", self.found.identity, self.path.display())
+    }
+
+    /// Opens and thereby starts the device.
+    pub(crate) fn open(&self) -> Result<Device> {
+        let handle = if self.simulate {
+            Handle::Simulated(File::options().append(true).open(&self.path)?)
+        } else {
+            match Watchdog::new_by_id(self.found.index) {
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                    bail!("in use; stop sbd or watchdog, or unset RuntimeWatchdogSec= of systemd")
+                }
+                opened => Handle::Kernel(opened?),
+            }
+        };
+        Ok(Device {
+            path: self.path.clone(),
+            found: self.found.clone(),
+            handle,
+            times: None,
+        })
+    }
+}
+
+fn simulated(path: &Path) -> Result<Found> {
+    let name = path.display();
+    ensure!(path.exists(), "{name}: no such device");
+    ensure!(path.is_file(), "{name}: --simulate needs a regular file");
+    let identity = fs::read_to_string(path.with_extension("identity"));
+    let identity = identity.as_deref().map_or(SIMULATED, str::trim);
+    Ok(Found {
+        index: 0,
+        identity: identity.to_owned(),
+        nowayout: false,
+        profile: Profile::of(identity, None),
+    })
+}
+
+/// A running watchdog. Dropping it leaves it running.
+pub(crate) struct Device {
+    path: PathBuf,
+    found: Found,
+    handle: Handle,
+    /// None until the device is configured, and after an attempt to stop it.
+    times: Option<Times>,
+}
+
+enum Handle {
+    Kernel(Watchdog),
+    /// A regular file, which gets a `.` for each feed and a `V` for a stop.
+    Simulated(File),
+}
+
+impl Device {
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Sets at least this timeout, and checks that the driver is fit for fencing.
+    pub(crate) fn configure(&mut self, timeout_ms: u32) -> Result<Driver> {
         ensure!(
             timeout_ms > 0 && timeout_ms.is_multiple_of(1000),
             "the timeout must be a whole number of seconds"
         );
-        let Driver::Kernel { watchdog, nowayout } = &self.driver else {
-            return Ok(());
+        let timeout_s = timeout_ms / 1000;
+        let times = match &mut self.handle {
+            Handle::Kernel(watchdog) => {
+                let has = |option| watchdog.is_option_supported(&option);
+                let properties = Properties {
+                    survives_close: self.found.nowayout || has(OptionFlags::MagicClose)?,
+                    resets: !has(OptionFlags::AlarmOnly)?,
+                };
+                properties.check()?;
+                timer::program(watchdog, timeout_s)?
+            }
+            Handle::Simulated(_) => Times {
+                timeout_s,
+                pretimeout_s: 0,
+            },
         };
-        let wanted_s = i32::try_from(timeout_ms / 1000)?;
-        // A driver may refuse or round the timeout; what it reports afterwards counts.
-        let _ = watchdog.set_timeout(wanted_s);
-        let has = |option| watchdog.is_option_supported(&option);
-        let properties = Properties {
-            survives_close: *nowayout || has(OptionFlags::MagicClose)?,
-            resets: !has(OptionFlags::AlarmOnly)?,
-            timeout_s: watchdog.get_timeout().context("cannot read the timeout")?,
+        self.times = Some(times);
+        Ok(self.describe(times))
+    }
+
+    /// The device as it is configured.
+    pub(crate) fn driver(&self) -> Option<Driver> {
+        self.times.map(|times| self.describe(times))
+    }
+
+    fn describe(&self, times: Times) -> Driver {
+        let timeout_ms = times.timeout_s * 1000;
+        Driver {
+            identity: self.found.identity.clone(),
+            device: self.path.clone(),
+            timeout_ms,
+            expiry_ms: self.found.profile.expiry_ms(timeout_ms),
+        }
+    }
+
+    /// The configured timeout. The device may expire that early, whatever its worst case is.
+    pub(crate) fn timeout_ms(&self) -> Option<u32> {
+        self.times.map(|times| times.timeout_s * 1000)
+    }
+
+    /// The weaknesses of a configured device.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let Some(Times { pretimeout_s, .. }) = self.times else {
+            return Vec::new();
         };
-        properties.check(wanted_s)
+        let early = (pretimeout_s > 0).then(|| {
+            format!(
+                "the watchdog {} keeps a pretimeout, and may panic this node {pretimeout_s} s \
+                 before its timeout",
+                self.found.identity
+            )
+        });
+        Vec::from_iter(self.found.profile.warning().into_iter().chain(early))
     }
 
     pub(crate) fn feed(&mut self) -> io::Result<()> {
-        match &mut self.driver {
-            Driver::Kernel { watchdog, .. } => Ok(watchdog.keep_alive()?),
-            Driver::Simulated(file) => file.write_all(b"."),
+        match &mut self.handle {
+            Handle::Kernel(watchdog) => Ok(watchdog.keep_alive()?),
+            Handle::Simulated(file) => file.write_all(b"."),
         }
     }
 
     /// Stops the device, or returns it if it cannot be stopped and must still be fed.
     pub(crate) fn stop(mut self) -> Option<Self> {
-        let result = match &mut self.driver {
-            Driver::Kernel { watchdog, nowayout } if *nowayout => {
+        let result = match &mut self.handle {
+            Handle::Kernel(watchdog) if self.found.nowayout => {
                 let _ = watchdog.set_timeout(IDLE_TIMEOUT_S);
+                self.times = None;
                 return Some(self);
             }
-            Driver::Kernel { watchdog, .. } => watchdog.magic_close(),
-            Driver::Simulated(file) => file.write_all(b"V"),
+            Handle::Kernel(watchdog) => watchdog.magic_close(),
+            Handle::Simulated(file) => file.write_all(b"V"),
         };
         // Even a failed write may have made the next close stop the device, so never reuse it.
         if let Err(error) = result {
@@ -98,39 +201,14 @@ impl Device {
     }
 }
 
-fn open_kernel(path: &Path) -> Result<Driver> {
-    let suffix = path
-        .to_str()
-        .and_then(|it| it.strip_prefix("/dev/watchdog"));
-    let id = match suffix.map(|suffix| (suffix, suffix.parse())) {
-        Some(("", _)) => 0,
-        Some((_, Ok(id))) => id,
-        _ => bail!("not a watchdog device; use /dev/watchdog or /dev/watchdogN"),
-    };
-    // Without this knowledge, closing a device that is refused or disarmed could reset the node.
-    let attribute = format!("/sys/class/watchdog/watchdog{id}/nowayout");
-    let nowayout = fs::read_to_string(&attribute).with_context(|| {
-        format!("a driver with sysfs support is needed: cannot read {attribute}")
-    })?;
-    let nowayout = nowayout.trim() == "1";
-    let watchdog = match Watchdog::new_by_id(id) {
-        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-            bail!("in use; stop sbd or watchdog, or unset RuntimeWatchdogSec= of systemd")
-        }
-        opened => opened?,
-    };
-    Ok(Driver::Kernel { watchdog, nowayout })
-}
-
 /// What a driver reports about itself.
 struct Properties {
     survives_close: bool,
     resets: bool,
-    timeout_s: i32,
 }
 
 impl Properties {
-    fn check(&self, wanted_s: i32) -> Result<()> {
+    fn check(&self) -> Result<()> {
         ensure!(
             self.survives_close,
             "the driver stops when it is closed, so a crash of this daemon would prevent the \
@@ -139,12 +217,6 @@ impl Properties {
         ensure!(
             self.resets,
             "the device only raises an alarm; use one that resets the machine"
-        );
-        ensure!(
-            self.timeout_s == wanted_s,
-            "the driver does not accept a timeout of {wanted_s} s, and has {} s; configure a \
-             timeout that it supports",
-            self.timeout_s
         );
         Ok(())
     }
@@ -155,18 +227,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_driver_that_may_not_reset_in_time_is_refused() {
-        for (survives_close, resets, timeout_s, message) in [
-            (false, true, 2, "stops when it is closed"),
-            (true, false, 2, "only raises an alarm"),
-            (true, true, 30, "timeout of 2 s, and has 30 s"),
+    fn a_driver_that_may_not_reset_is_refused() {
+        for (survives_close, resets, message) in [
+            (false, true, "stops when it is closed"),
+            (true, false, "only raises an alarm"),
         ] {
             let properties = Properties {
                 survives_close,
                 resets,
-                timeout_s,
             };
-            let error = properties.check(2).unwrap_err().to_string();
+            let error = properties.check().unwrap_err().to_string();
             assert!(error.contains(message), "{error}");
         }
     }

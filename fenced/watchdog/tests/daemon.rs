@@ -252,3 +252,16 @@ fn a_refusal_leaves_the_device_stopped() {
     }
     node.arm().unwrap();
 }
+
+#[test]
+fn the_terms_cover_the_driver_if_the_caller_announces_them() {
+    let node = Node::start(0);
+    fs::write(node.arm.device.with_extension("identity"), "iTCO_wdt").unwrap();
+    let (arm, identity) = (node.arm.clone(), None);
+    let status = node.call(&Request::ArmDriver { arm, identity }).unwrap();
+    let driver = status.driver.unwrap();
+    assert_eq!((&*driver.identity, driver.timeout_ms), ("iTCO_wdt", 2000));
+    assert_eq!(status.terms, Some(Terms::DEFAULT.with_timeout(4600)));
+    // The cmand of 0.2.0 announces what it has asked for.
+    assert_eq!(node.arm().unwrap().terms, Some(Terms::DEFAULT));
+}

@@ -15,6 +15,7 @@ use fence_agent::Plan;
 use fence_agent::Severity;
 use schemars::JsonSchema;
 use serde::Serialize;
+use watchdog_driver::Host;
 
 /// The result of checking a configuration file.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -81,6 +82,19 @@ impl Findings {
             });
         }
         Ok((findings, plan.known.into_keys().collect()))
+    }
+
+    /// Judges this machine's watchdog driver. A missing one may still be loaded before cmand starts.
+    fn judge_driver(&mut self, watchdog: &config::Watchdog) {
+        match Host::local().select(&watchdog.device, watchdog.identity.as_deref()) {
+            Ok(found) => self
+                .warnings
+                .extend(found.profile.warning().map(Mistake::of_file)),
+            Err(error @ watchdog_driver::Error::NeverResets { .. }) => {
+                self.errors.push(Mistake::of_file(error.to_string()));
+            }
+            Err(_) => {}
+        }
     }
 
     pub(crate) fn is_good(&self) -> bool {
@@ -150,6 +164,9 @@ pub(crate) fn check(
     }
     let pauses = guest::warning(&config);
     findings.warnings.extend(pauses.map(Mistake::of_file));
+    if let Some(watchdog) = &config.watchdog {
+        findings.judge_driver(watchdog);
+    }
     Ok(Checked {
         file: file.display().to_string(),
         findings,

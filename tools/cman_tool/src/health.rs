@@ -11,6 +11,7 @@ use cluster_observe::health;
 use cluster_observe::health::Check;
 use cluster_observe::health::Finding;
 use cluster_observe::health::Severity;
+use cmand_client::Driver;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -32,6 +33,9 @@ pub(crate) struct Report {
     status: Severity,
     /// The failed checks, the critical ones first.
     checks: Vec<Finding>,
+    /// This node's watchdog device, if it is armed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    watchdog: Option<Driver>,
 }
 
 pub(crate) fn run(options: &Options, arguments: &Arguments) -> anyhow::Result<u8> {
@@ -39,7 +43,16 @@ pub(crate) fn run(options: &Options, arguments: &Arguments) -> anyhow::Result<u8
     let mut checks = health::check(&snapshot);
     checks.retain(|it| !arguments.ignore.iter().any(|name| name == it.check.name));
     let status = health::severity(&checks);
-    show(options, &Report { status, checks }, render)?;
+    let watchdog = snapshot.cmand.ok().and_then(|it| it.status.watchdog);
+    show(
+        options,
+        &Report {
+            status,
+            checks,
+            watchdog,
+        },
+        render,
+    )?;
     Ok(status as u8)
 }
 
@@ -64,6 +77,9 @@ fn render(out: &mut impl Write, report: &Report) -> std::io::Result<()> {
         }
         writeln!(out, "  Remedy: {}", check.remedy)?;
     }
+    if let Some(driver) = &report.watchdog {
+        writeln!(out, "Watchdog: {driver}")?;
+    }
     Ok(())
 }
 
@@ -80,6 +96,7 @@ mod tests {
                 check: Check::ALL[0],
                 message,
             }],
+            watchdog: None,
         };
         let mut out = Vec::new();
         render(&mut out, &report).unwrap();

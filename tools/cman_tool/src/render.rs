@@ -52,6 +52,9 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> std::io::Result<(
     writeln!(out, "Node votes: {}", status.node_votes)?;
     writeln!(out, "Quorum: {}{blocked}", status.quorum)?;
     witness(out, status.witness.as_ref())?;
+    if let Some(driver) = &status.watchdog {
+        writeln!(out, "Watchdog: {driver}")?;
+    }
     if !status.reason.is_empty() {
         writeln!(out, "Blocked because: {}", status.reason)?;
     }
@@ -168,6 +171,7 @@ mod tests {
             troubles: Vec::new(),
             longest_pause_ms: 3,
             witness: None,
+            watchdog: None,
             counters: [("sent".to_owned(), 7)].into(),
         }
     }

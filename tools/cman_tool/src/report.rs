@@ -45,7 +45,7 @@ const OUTPUT_LIMIT: usize = 64 << 20;
 const LOOK: Duration = Duration::from_millis(20);
 
 /// Each command, and the file its answer goes to. `HOURS` stands for how far logs go back.
-const COMMANDS: [(&str, &[&str]); 28] = [
+const COMMANDS: [(&str, &[&str]); 29] = [
     ("cman_tool/status.json", &["cman_tool", "status", "--json"]),
     ("cman_tool/nodes.json", &["cman_tool", "nodes", "--json"]),
     ("cman_tool/health.txt", &["cman_tool", "health"]),
@@ -59,6 +59,10 @@ const COMMANDS: [(&str, &[&str]); 28] = [
         &["fence_tool", "history", "--json"],
     ),
     ("fence_tool/dump.txt", &["fence_tool", "dump"]),
+    (
+        "fence_tool/watchdog.txt",
+        &["fence_tool", "watchdog", "status"],
+    ),
     ("dlm_tool/ls.json", &["dlm_tool", "ls", "--json"]),
     ("dlm_tool/status.json", &["dlm_tool", "status", "--json"]),
     ("dlm_tool/dump.txt", &["dlm_tool", "dump"]),
@@ -71,6 +75,7 @@ const COMMANDS: [(&str, &[&str]); 28] = [
             "--since=HOURS",
             "--unit=cmand",
             "--unit=fenced",
+            "--unit=fenced-watchdog",
             "--unit=dlm_controld",
         ],
     ),
@@ -93,6 +98,7 @@ const COMMANDS: [(&str, &[&str]); 28] = [
             "status",
             "cmand",
             "fenced",
+            "fenced-watchdog",
             "dlm_controld",
         ],
     ),

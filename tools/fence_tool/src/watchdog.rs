@@ -7,6 +7,7 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 use anyhow::ensure;
@@ -21,9 +22,12 @@ use watchdog_core::protocol::Arm;
 use watchdog_core::protocol::Request;
 use watchdog_core::protocol::Status;
 
+/// The interval at which a test renews its lease, and then counts.
+const STEP: Duration = Duration::from_millis(100);
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show whether the watchdog is armed, its lease and any failed disks
+    /// Show whether the watchdog is armed, its driver, its lease and any failed disks
     Status,
     /// Let the watchdog expire. THIS RESETS THE NODE
     Test(Test),
@@ -34,7 +38,10 @@ pub(crate) struct Test {
     /// Watchdog device
     #[arg(long, value_name = "PATH", default_value = "/dev/watchdog")]
     device: PathBuf,
-    /// Timeout of the device
+    /// Select the device by the name that its driver reports
+    #[arg(long, value_name = "NAME", conflicts_with = "device")]
+    identity: Option<String>,
+    /// Timeout of the device; raised to the driver's minimum
     #[arg(long, value_name = "SECONDS", default_value_t = Terms::DEFAULT.timeout_ms / 1000,
           value_parser = clap::value_parser!(u32).range(1..=600))]
     seconds: u32,
@@ -65,16 +72,22 @@ impl Holder {
         Ok(call(protocol::DAEMON, &self.socket, self.limit, request)?)
     }
 
-    /// Arms the watchdog as cmand does, and lets one lease expire. Returns only with an error.
+    /// Arms and feeds the watchdog as cmand does, and lets the lease expire. Returns only with an
+    /// error.
     pub(crate) fn test(
         &self,
         test: &Test,
         out: &mut impl Write,
         confirm: impl FnOnce() -> Result<bool>,
     ) -> Result<()> {
+        let status = self.status()?;
         ensure!(
-            self.status()?.phase == Phase::Disarmed,
+            status.phase == Phase::Disarmed,
             "the watchdog is in use; stop cmand on this node first"
+        );
+        ensure!(
+            status.version.is_some(),
+            "fenced-watchdog is of an earlier release; restart it first"
         );
         ensure!(test.yes || confirm()?, "not confirmed; nothing was done");
         nix::unistd::sync();
@@ -84,15 +97,17 @@ impl Holder {
             timeout_ms: test.seconds * 1000,
             ..Terms::DEFAULT
         };
-        self.call(&Request::Arm(Arm {
+        let arm = Arm {
             incarnation,
             node: String::new(),
             device: std::path::absolute(&test.device)?,
             terms,
             allow_guest: true,
             disks: Vec::new(),
-        }))?;
-        let survived = self.expire(incarnation, terms, out);
+        };
+        let identity = test.identity.clone();
+        let armed = self.call(&Request::ArmDriver { arm, identity })?;
+        let survived = self.expire(incarnation, &armed, out);
         self.call(&Request::Disarm { incarnation })?;
         bail!(
             "the watchdog did not reset this node within {} ms, and was disarmed; do not use it \
@@ -101,13 +116,39 @@ impl Holder {
         )
     }
 
+    /// Feeds for two timeouts, and returns the start of the last lease. This finds a device that
+    /// resets too early.
+    fn feed(&self, incarnation: Incarnation, terms: Terms, out: &mut impl Write) -> Result<u64> {
+        let feed_ms = 2 * u64::from(terms.timeout_ms);
+        writeln!(
+            out,
+            "feeding for {feed_ms} ms; if the node resets meanwhile, do not use this watchdog"
+        )?;
+        let end_ms = now_ms()? + feed_ms;
+        loop {
+            let granted_ms = now_ms()?;
+            self.call(&Request::Renew {
+                incarnation,
+                granted_ms,
+            })?;
+            if granted_ms >= end_ms {
+                writeln!(out, "feeding ends; the node must reset now")?;
+                return Ok(granted_ms);
+            }
+            std::thread::sleep(STEP);
+        }
+    }
+
     /// Counts aloud, and returns the time without feeding that the node should not have survived.
-    fn expire(&self, incarnation: Incarnation, terms: Terms, out: &mut impl Write) -> Result<u64> {
-        let granted_ms = now_ms()?;
-        self.call(&Request::Renew {
-            incarnation,
-            granted_ms,
-        })?;
+    fn expire(
+        &self,
+        incarnation: Incarnation,
+        armed: &Status,
+        out: &mut impl Write,
+    ) -> Result<u64> {
+        render(out, armed)?;
+        let terms = armed.terms.context("the watchdog is not armed")?;
+        let granted_ms = self.feed(incarnation, terms, out)?;
         let nominal_ms = u64::from(terms.timeout_ms + terms.reset_ms);
         let limit_ms = nominal_ms * (100 + u64::from(terms.drift_percent)) / 100;
         loop {
@@ -116,7 +157,7 @@ impl Holder {
                 Some(unfed_ms) => writeln!(out, "running {unfed_ms} ms after the lease ended")?,
                 None => {}
             }
-            std::thread::sleep(Duration::from_millis(100));
+            std::thread::sleep(STEP);
         }
     }
 }
@@ -127,6 +168,9 @@ fn now_ms() -> Result<u64> {
 
 pub(crate) fn render(out: &mut impl Write, status: &Status) -> io::Result<()> {
     writeln!(out, "watchdog  {}", status.phase)?;
+    if let Some(driver) = &status.driver {
+        writeln!(out, "driver    {driver}")?;
+    }
     if let Some(left_ms) = status.lease_left_ms {
         writeln!(out, "lease     {left_ms} ms left")?;
     }
@@ -146,7 +190,7 @@ mod tests {
     fn the_status_shows_the_lease_the_wait_and_failed_disks() {
         let status = Status {
             phase: Phase::Leased,
-            terms: Some(Terms::DEFAULT),
+            terms: Some(Terms::DEFAULT.with_timeout(6600)),
             lease_left_ms: Some(2900),
             warnings: vec!["/dev/sdb: Input/output error".to_owned()],
             disks: vec![protocol::DiskStatus {
@@ -155,6 +199,13 @@ mod tests {
                 mark: 7,
                 fault: Some("Input/output error".to_owned()),
             }],
+            driver: Some(watchdog_core::Driver {
+                identity: "iTCO_wdt".to_owned(),
+                device: "/dev/watchdog0".into(),
+                timeout_ms: 3000,
+                expiry_ms: 6600,
+            }),
+            version: Some("0.3.0".to_owned()),
         };
         let mut text = Vec::new();
         render(&mut text, &status).unwrap();

@@ -13,6 +13,16 @@ pub struct Armed {
     pub disks: Option<u64>,
 }
 
+impl Armed {
+    /// Whether arming with the `configured` settings can have led to these. A driver can only
+    /// lengthen the timeout.
+    #[must_use]
+    pub fn follows(self, configured: Self) -> bool {
+        let timeout_ms = self.terms.timeout_ms.max(configured.terms.timeout_ms);
+        self.disks == configured.disks && self.terms == configured.terms.with_timeout(timeout_ms)
+    }
+}
+
 /// cmand's answer about the lease of a victim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]

@@ -13,6 +13,7 @@
 //! 4. After a pill has been read, the watchdog is never fed again.
 //! 5. A pill counts only on a disk that has every write that the victim's boot has announced.
 
+mod driver;
 pub mod fencing;
 mod holder;
 mod lease;
@@ -22,6 +23,8 @@ pub mod pill;
 pub mod protocol;
 mod terms;
 
+pub use driver::Driver;
+pub use driver::two_stage_expiry_ms;
 pub use holder::Holder;
 pub use holder::Phase;
 pub use holder::Refused;

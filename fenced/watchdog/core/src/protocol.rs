@@ -10,6 +10,7 @@ use cmand_view::Incarnation;
 use serde::Deserialize;
 use serde::Serialize;
 
+use crate::driver::Driver;
 use crate::holder::Phase;
 use crate::marks::Marks;
 use crate::marks::Peer;
@@ -25,8 +26,17 @@ pub const SOCKET: &str = "/run/cluster/fenced-watchdog.sock";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// Checks the disks, starts the device and calls [`crate::Holder::arm`].
+    /// Checks the disks, starts the device and calls [`crate::Holder::arm`], with exactly the given
+    /// terms. They ignore the driver's worst case, so prefer [`Self::ArmDriver`].
     Arm(Arm),
+    /// Like [`Self::Arm`], but adapts the timeout to the driver. Survivors must wait by the
+    /// [`Status::terms`] of the reply. A daemon without a [`Status::version`] refuses this request.
+    ArmDriver {
+        /// The settings.
+        arm: Arm,
+        /// Selects the device by [`Driver::identity`], in place of [`Arm::device`].
+        identity: Option<String>,
+    },
     /// Calls [`crate::Holder::renew`].
     Renew {
         /// The incarnation that armed.
@@ -54,7 +64,7 @@ pub struct Arm {
     pub node: String,
     /// The watchdog device.
     pub device: PathBuf,
-    /// The terms. A device that cannot keep to the timeout is refused.
+    /// The configured terms.
     pub terms: Terms,
     /// The operator guarantees that this node, if it is a virtual machine, is never paused.
     pub allow_guest: bool,
@@ -81,11 +91,17 @@ pub struct Status {
     pub terms: Option<Terms>,
     /// The remaining time of the lease.
     pub lease_left_ms: Option<u64>,
-    /// One message for each disk that has a fault.
+    /// Warnings about the driver, and one for each disk that has a fault.
     pub warnings: Vec<String>,
     /// The armed poison-pill disks.
     #[serde(default)]
     pub disks: Vec<DiskStatus>,
+    /// The armed device.
+    #[serde(default)]
+    pub driver: Option<Driver>,
+    /// The version of the daemon; none before 0.3.0.
+    #[serde(default)]
+    pub version: Option<String>,
 }
 
 impl Status {

@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use crate::driver::two_stage_expiry_ms;
+
 /// The times that one incarnation has armed. Survivors use the victim's terms, never their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -10,7 +12,8 @@ use std::fmt;
 pub struct Terms {
     /// How long a grant allows feeding.
     pub lease_ms: u32,
-    /// The device's timeout. Linux sets it in whole seconds.
+    /// In a configuration, the timeout to ask of the device, in whole seconds. Once armed, the
+    /// longest time from a feed to the reset: [`crate::Driver::expiry_ms`].
     pub timeout_ms: u32,
     /// The longest time from the device's expiry until the node's last write has ended.
     pub reset_ms: u32,
@@ -41,6 +44,18 @@ impl Terms {
             0 => u64::MAX,
             slowest => (nominal * (100 + drift)).div_ceil(slowest),
         }
+    }
+
+    /// The same terms with another timeout.
+    #[must_use]
+    pub fn with_timeout(self, timeout_ms: u32) -> Self {
+        Self { timeout_ms, ..self }
+    }
+
+    /// The worst case of terms that were armed without regard to the driver.
+    #[must_use]
+    pub fn for_unknown_driver(self) -> Self {
+        self.with_timeout(two_stage_expiry_ms(self.timeout_ms))
     }
 
     /// The interval of feeding and of disk reads.

@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Asks the holder to arm, and derives the terms that this node announces from its reply.
+
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cluster_rt::client;
+use cluster_rt::client::CallError;
+use cluster_rt::client::Refusal;
+use cluster_rt::client::RefusalKind;
+use cluster_rt::config;
+use cmand_core::Incarnation;
+use watchdog_core::Terms;
+use watchdog_core::protocol::Arm;
+use watchdog_core::protocol::DAEMON;
+use watchdog_core::protocol::Request;
+use watchdog_core::protocol::Status;
+
+use super::CALL_LIMIT;
+
+/// Arming includes disk I/O.
+const ARM_LIMIT: Duration = Duration::from_secs(20);
+
+pub(super) struct Arming {
+    socket: PathBuf,
+    arm: Arm,
+    identity: Option<String>,
+}
+
+impl Arming {
+    /// The holder's socket is in the directory of `cmand`, cmand's own.
+    pub(super) fn new(cmand: &Path, config: &config::Watchdog, core: &cmand_core::Config) -> Self {
+        Self {
+            socket: cmand.with_file_name(format!("{DAEMON}.sock")),
+            arm: Arm {
+                incarnation: core.incarnation,
+                node: core.name(core.node).to_owned(),
+                device: config.device.clone(),
+                terms: config.terms,
+                allow_guest: config.allow_guest,
+                disks: config.disks.clone(),
+            },
+            identity: config.identity.clone(),
+        }
+    }
+
+    pub(super) fn socket(&self) -> &Path {
+        &self.socket
+    }
+
+    /// The first incarnation of this process. Later ones inherit its watchdog.
+    pub(super) fn incarnation(&self) -> Incarnation {
+        self.arm.incarnation
+    }
+
+    pub(super) fn call(&self, limit: Duration, request: &Request) -> Result<Status, CallError> {
+        client::call::<_, _, ()>(DAEMON, &self.socket, limit, request)
+    }
+
+    /// Arms, and returns the terms to announce.
+    pub(super) fn attempt(&self) -> Result<(Terms, Status), CallError> {
+        let (arm, identity) = (self.arm.clone(), self.identity.clone());
+        let request = if self.call(CALL_LIMIT, &Request::Status)?.version.is_some() {
+            Request::ArmDriver { arm, identity }
+        } else if identity.is_none() {
+            Request::Arm(arm)
+        } else {
+            return Err(invalid(
+                "fenced-watchdog is of an earlier release, and cannot select a device by \
+                 identity; restart it, or reboot if its driver has nowayout",
+            ));
+        };
+        let status = self.call(ARM_LIMIT, &request)?;
+        let terms = worst_case(&status).ok_or_else(|| invalid("the reply has no terms"))?;
+        Ok((terms, status))
+    }
+
+    /// Arms a holder again that was restarted in standby, and so knows nothing of this process.
+    /// Fails if its device may now reset later than this node has announced.
+    pub(super) fn maintain(&self, announced: Terms) -> Result<(), CallError> {
+        let terms = match worst_case(&self.call(CALL_LIMIT, &Request::Status)?) {
+            Some(terms) => terms,
+            None => self.attempt()?.0,
+        };
+        if terms.wait_ms() > announced.wait_ms() {
+            return Err(invalid(
+                "the device has changed, and needs a longer wait; restart cmand",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The terms that cover an armed holder's driver. The holder of 0.2.0 does not identify it.
+fn worst_case(status: &Status) -> Option<Terms> {
+    let terms = status.terms?;
+    Some(match &status.driver {
+        Some(driver) => terms.with_timeout(driver.expiry_ms),
+        None => terms.for_unknown_driver(),
+    })
+}
+
+fn invalid(message: &str) -> CallError {
+    Refusal::new(RefusalKind::Invalid, message).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_holder_that_names_no_driver_may_have_one_with_two_stages() {
+        let reply = r#"{"phase": "standby", "lease_left_ms": null, "warnings": [], "terms":
+            {"lease_ms": 3000, "timeout_ms": 3000, "reset_ms": 300, "drift_percent": 5}}"#;
+        let terms = worst_case(&serde_json::from_str(reply).unwrap());
+        assert_eq!(terms, Some(Terms::DEFAULT.with_timeout(6600)));
+    }
+}

@@ -78,14 +78,16 @@ fn revoke_with_claim(cluster: &mut Cluster, by: u32, victim: u32) -> (Lease, Opt
 /// The time from which `by` waits, after a check that the victim has no later lease.
 #[track_caller]
 fn wait_start(cluster: &mut Cluster, by: u32, victim: u32) -> Instant {
+    wait_start_under(cluster, by, victim, ARMED.terms)
+}
+
+#[track_caller]
+fn wait_start_under(cluster: &mut Cluster, by: u32, victim: u32, terms: Terms) -> Instant {
     let answer = revoke(cluster, by, victim);
-    let Lease::Revoked {
-        armed: ARMED,
-        elapsed_ms,
-    } = answer
-    else {
+    let Lease::Revoked { armed, elapsed_ms } = answer else {
         panic!("{answer:?}");
     };
+    assert_eq!(armed, Armed { terms, ..ARMED });
     let start = Instant(cluster.now.0 - elapsed_ms);
     assert!(lease(cluster, victim) <= start);
     start
@@ -114,10 +116,24 @@ fn the_wait_covers_the_grants_of_other_members_even_after_their_restart() {
             start(&mut cluster, 2);
             cluster.run(4 * DETECTION_MS);
             confirm(&mut cluster, 2);
-            wait_start(&mut cluster, 2, 3);
+            // A report does not say whether the terms cover the driver.
+            wait_start_under(&mut cluster, 2, 3, ARMED.terms.for_unknown_driver());
         }
         wait_start(&mut cluster, 1, 3);
     }
+}
+
+#[test]
+fn a_victim_of_an_earlier_release_may_have_a_driver_with_two_stages() {
+    let mut cluster = leased(3, Ties::Nobody);
+    cluster.reset(3);
+    cluster.nodes.get_mut(&NodeId(3)).unwrap().protocol = 3;
+    start(&mut cluster, 3);
+    cluster.run(4 * DETECTION_MS);
+    confirm(&mut cluster, 3);
+    cluster.isolate(3);
+    cluster.run(3 * DETECTION_MS);
+    wait_start_under(&mut cluster, 1, 3, ARMED.terms.with_timeout(4600));
 }
 
 fn announce(cluster: &mut Cluster, id: u32, marks: [u64; 3]) {

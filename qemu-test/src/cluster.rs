@@ -377,6 +377,7 @@ fn machine_spec(
         counts_instructions: spec.counts_instructions,
         is_traced: spec.is_traced,
         has_watchdog: spec.has_watchdog,
+        has_tco: spec.has_tco,
         mac: mac(network, id),
         memory_mib: spec.memory_mib,
         cpus: spec.cpus,

@@ -85,6 +85,8 @@ pub(crate) struct MachineSpec {
     pub(crate) is_traced: bool,
     /// See [`ClusterSpec::has_watchdog`](crate::spec::ClusterSpec::has_watchdog).
     pub(crate) has_watchdog: bool,
+    /// See [`ClusterSpec::has_tco`](crate::spec::ClusterSpec::has_tco).
+    pub(crate) has_tco: bool,
     /// The address of the first network interface; the third octet numbers the interfaces.
     pub(crate) mac: Mac,
     pub(crate) memory_mib: u32,

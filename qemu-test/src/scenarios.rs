@@ -67,6 +67,7 @@ mod unshared;
 mod walkthrough;
 mod watchdog;
 mod watchdog_node;
+mod watchdog_tco;
 mod wire_forged;
 mod witness;
 

@@ -100,6 +100,8 @@ pub struct ClusterSpec {
     pub is_traced: bool,
     /// Whether each node has an i6300esb watchdog that resets it. QEMU only.
     pub has_watchdog: bool,
+    /// Whether each node has the q35 chipset, with a TCO watchdog that resets it. QEMU only.
+    pub has_tco: bool,
     /// Whether the daemons and the checks allow for a loaded host; see [`ClusterSpec::tolerant`].
     pub is_tolerant: bool,
     /// Decides which frames lossy links lose.
@@ -130,6 +132,7 @@ impl ClusterSpec {
             counts_instructions: false,
             is_traced: false,
             has_watchdog: false,
+            has_tco: false,
             is_tolerant: false,
             seed: 1,
         }

@@ -81,6 +81,9 @@ pub(super) fn arguments(spec: &MachineSpec, links: usize) -> Result<Vec<String>>
     if spec.has_watchdog {
         line.add(&["-device", "i6300esb"]);
     }
+    if spec.has_tco {
+        line.add(&["-machine", "q35", "-global", "ICH9-LPC.noreboot=false"]);
+    }
     for disk in &spec.disks {
         line.add_disk(disk)?;
     }

@@ -4,6 +4,8 @@
 //! The victim rewrites the last block of a shared disk under an exclusive lock. The heir writes its
 //! mark there once, as soon as it is granted that lock. Any later write destroys the mark.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use anyhow::ensure;
 
@@ -49,7 +51,11 @@ impl Writers {
 
     /// Waits for the grant, and writes the heir's mark.
     pub(super) async fn taken_over(&self) -> Result<()> {
-        self.client.expect("ast a status=0").await?;
+        self.taken_over_within(STEP_LIMIT).await
+    }
+
+    pub(super) async fn taken_over_within(&self, limit: Duration) -> Result<()> {
+        self.client.expect_within("ast a status=0", limit).await?;
         step(&self.heir, &self.write("heir")).await
     }
 

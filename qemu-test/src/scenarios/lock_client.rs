@@ -2,6 +2,8 @@
 //! The lock client `dlmtest` on a node: a program linked to the distribution's libdlm that does as
 //! it is told, line by line.
 
+use std::time::Duration;
+
 use anyhow::Context;
 use anyhow::Result;
 use guest_init::protocol::Run as Program;
@@ -42,12 +44,13 @@ impl Client {
 
     /// Waits for a line with this text that it has written since the last command.
     pub(super) async fn expect(&self, text: &str) -> Result<String> {
+        self.expect_within(text, STEP_LIMIT).await
+    }
+
+    pub(super) async fn expect_within(&self, text: &str, limit: Duration) -> Result<String> {
         let since = *self.since.lock().await;
         let fits = |line: &str| line.contains(text);
-        let line = self
-            .program
-            .wait_for_line_after(since, STEP_LIMIT, fits)
-            .await;
+        let line = self.program.wait_for_line_after(since, limit, fits).await;
         line.with_context(|| format!("expecting {text:?}"))
     }
 

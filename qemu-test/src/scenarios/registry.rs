@@ -156,6 +156,7 @@ registry! {
     Full fence_levels::SCENARIO guards FENCED, AGENTS;
     Full watchdog::SCENARIO guards WATCHDOG, CMAND, FENCED;
     Full watchdog_node::SCENARIO guards WATCHDOG, UNITS, &["tools/fence_tool/src/watchdog"];
+    Full watchdog_tco::SCENARIO guards WATCHDOG;
     Full poison_pill::SCENARIO guards WATCHDOG, FENCED;
     Full witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
     Full consumers::SCENARIO guards &["tools/conclave", "docs/programming.md", "docs/python.md"];

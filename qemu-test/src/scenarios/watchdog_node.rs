@@ -25,7 +25,7 @@ use crate::stack::start_watchdog;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "watchdog-node",
-    about: "fence_tool tests watchdog devices; under systemd a node arms, disarms and takes a pill",
+    about: "fence_tool tests watchdog devices; under systemd a node arms late, and takes a pill",
     rungs: &[Kind::Qemu],
     limit: Duration::from_secs(900),
     expect: Expect::Success,
@@ -43,16 +43,24 @@ async fn run(ctx: Ctx) -> Result<()> {
         .await
 }
 
-/// `fence_tool watchdog test` with a missing device, a busy one, one that never resets and cannot
-/// be stopped, and one that works.
+/// `fence_tool watchdog test` with a missing device, one that never resets and cannot be stopped, a
+/// busy one, and one that works.
 async fn test_devices(node: &Node) -> Result<()> {
     let test = "fence_tool watchdog test --yes --seconds 4";
     let second = format!("{test} --device /dev/watchdog1");
     let daemon = start_watchdog(node).await?;
     refused(node, &second, "no such device").await?;
     step(node, "modprobe softdog soft_noboot=1 nowayout=1").await?;
+    refused(node, &second, "soft_noboot=1").await?;
+    // Without the kernel log, only the trial shows that mode.
+    step(node, "mount --bind /dev/null /dev/kmsg").await?;
     refused(node, &format!("{second} 3>/dev/watchdog1"), "in use").await?;
-    refused(node, &second, "did not reset").await?;
+    step(node, "wdctl --setpretimeout 9 /dev/watchdog1").await?;
+    let pretimeout = "/sys/class/watchdog/watchdog1/pretimeout";
+    step(node, &format!("grep -x 9 {pretimeout}")).await?;
+    let longer = second.replace("--seconds 4", "--seconds 10");
+    refused(node, &longer, "did not reset").await?;
+    step(node, &format!("grep -x 0 {pretimeout}")).await?;
     daemon.kill(15).await?;
     daemon
         .wait_for_line(STEP_LIMIT, |line| line.contains("nowayout"))
@@ -71,29 +79,57 @@ async fn test_unit(stack: Stack) -> Result<()> {
     let node = &stack.node(1).clone();
     let create = format!("fence_tool disk create {DISK} n1 --msgwait 3600 --json");
     let uuid = &json(node, &create).await?["uuid"];
-    let settings = format!("timeout_s = 600\ndisks = [{{ path = {DISK:?}, uuid = {uuid} }}]\n");
+    let settings = format!(
+        "identity = 'i6300ESB timer'\ntimeout_s = 600\n\
+         disks = [{{ path = '/dev/late', uuid = {uuid} }}]\n"
+    );
     let path = "/usr/lib/systemd/system/fenced-watchdog.service";
     node.write_file(path, UNIT, 0o644).await?;
     // `begin` removes the links that `systemctl enable` makes.
     let wants = "/usr/lib/systemd/system/cmand.service.wants";
     step(
         node,
-        &format!("modprobe i6300esb && mkdir {wants} && ln -s {path} {wants}"),
+        &format!("modprobe softdog soft_noboot=1 && mkdir {wants} && ln -s {path} {wants}"),
     )
     .await?;
     systemd::begin(node, &stack.fenced_by_watchdog(&settings)).await?;
+    appear_late(node).await?;
 
     let is_leased = "fence_tool watchdog status | grep 'under a lease'";
     node.wait_for_sh(is_leased, BOOT_LIMIT).await?;
-    step(
-        node,
-        "systemctl start dlm_controld && systemctl stop cmand fenced-watchdog",
-    )
-    .await?;
-    step(node, "grep -x inactive /sys/class/watchdog/watchdog0/state").await?;
+    let has_joined = "fence_tool ls | grep 'member count *1' && dlm_tool ls";
+    node.wait_for_sh(has_joined, STEP_LIMIT).await?;
+    step(node, "systemctl stop cmand fenced-watchdog").await?;
+    step(node, "grep -x inactive /sys/class/watchdog/watchdog1/state").await?;
     step(node, "systemctl start cmand").await?;
     node.wait_for_sh(is_leased, STEP_LIMIT).await?;
     let rebooted = node.next_boot();
     node.spawn_argv("sbd", &["sbd", "-R", "-d", DISK, "message", "n1", "reset"])?;
     rebooted.await
+}
+
+/// All units start without the driver and the disk. cmand waits for both, and ignores softdog.
+async fn appear_late(node: &Node) -> Result<()> {
+    let waits_for = |text| format!("cman_tool health | grep 'cannot arm the watchdog.*{text}'");
+    node.wait_for_sh(&waits_for("no such device"), BOOT_LIMIT)
+        .await?;
+    for unit in ["cmand", "fenced", "dlm_controld"] {
+        let is_active = format!("systemctl is-active {unit}");
+        node.wait_for_sh(&is_active, BOOT_LIMIT).await?;
+    }
+    // The sandbox of the unit must allow reading the kernel log.
+    refused(node, "fence_tool watchdog test --yes", "soft_noboot=1").await?;
+    let copy =
+        "sed /^identity/d /etc/cluster/cluster.toml >/run/soft.toml && chmod 600 /run/soft.toml";
+    step(node, copy).await?;
+    refused(
+        node,
+        "cman_tool config check /run/soft.toml",
+        "soft_noboot=1",
+    )
+    .await?;
+    step(node, "modprobe i6300esb").await?;
+    node.wait_for_sh(&waits_for("/dev/late"), STEP_LIMIT)
+        .await?;
+    step(node, &format!("ln -s {DISK} /dev/late")).await
 }

@@ -14,7 +14,8 @@
 //! because of three rules:
 //!
 //! 1. A participant logs a transaction before it votes, and keeps it until all have finished. So if
-//!    one is in doubt and another has no record, the other never voted: abort.
+//!    one is in doubt and another has no record, the other never voted: abort. A log that has
+//!    replaced a lost one proves nothing ([`Log::may_have_lost`]).
 //! 2. It logs the outcome before it acts. So if all are in doubt, none has acted: abort.
 //! 3. It reports its log when it joins, before any other request. A logged outcome is final.
 

@@ -2,7 +2,8 @@
 //! A participant's log: a locked directory with one file for each transaction.
 //!
 //! The file `owner` names the format, the group and the participant. `ID.tx` is an encoded record
-//! followed by its 64-bit FNV-1a hash, little-endian. Files are replaced by renaming.
+//! followed by its 64-bit FNV-1a hash, little-endian. Files are replaced by renaming. An empty
+//! `ID.lost` marks a transaction that is older than the log.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,6 +29,8 @@ pub(super) struct Directory {
     path: PathBuf,
     handle: File,
     pid: u32,
+    /// The text of `owner`, if no earlier join has written it.
+    new_owner: Option<String>,
 }
 
 fn unusable(path: &Path) -> impl Fn(io::Error) -> GroupError {
@@ -51,10 +54,20 @@ fn parse(id: &str, bytes: &[u8]) -> Option<(TransactionId, Record)> {
 
 impl Directory {
     pub(super) fn open(path: &Path, group: &str, name: &str) -> Result<(Self, Records)> {
-        let log = Self::lock(path).map_err(unusable(path))?;
+        let mut log = Self::lock(path).map_err(unusable(path))?;
         let owner = format!("format 1, group {group:?}, participant {name:?}\n");
-        let records = log.claim(&owner).and_then(|()| log.read());
+        let records = log.check_owner(owner).and_then(|()| log.read());
         Ok((log, records.map_err(unusable(path))?))
+    }
+
+    /// Names the owner of a new log. Call this after the join, so that a failed one leaves it new.
+    pub(super) fn claim(&self) -> Result<()> {
+        let Some(owner) = &self.new_owner else {
+            return Ok(());
+        };
+        let synced = File::open(self.path.join("..")).and_then(|parent| parent.sync_all());
+        let written = synced.and_then(|()| self.write("owner", owner.as_bytes()));
+        written.map_err(unusable(&self.path))
     }
 
     fn lock(path: &Path) -> io::Result<Self> {
@@ -71,10 +84,15 @@ impl Directory {
         })?;
         // The previous user may have died between a rename and its sync.
         handle.sync_all()?;
-        Ok(Self { path, handle, pid })
+        Ok(Self {
+            path,
+            handle,
+            pid,
+            new_owner: None,
+        })
     }
 
-    fn claim(&self, owner: &str) -> io::Result<()> {
+    fn check_owner(&mut self, owner: String) -> io::Result<()> {
         match fs::read_to_string(self.path.join("owner")) {
             Ok(found) if found == owner => Ok(()),
             Ok(found) => Err(io::Error::other(format!(
@@ -82,8 +100,8 @@ impl Directory {
                 found.trim_end()
             ))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                File::open(self.path.join(".."))?.sync_all()?;
-                self.write("owner", owner.as_bytes())
+                self.new_owner = Some(owner);
+                Ok(())
             }
             Err(error) => Err(error),
         }
@@ -122,6 +140,17 @@ impl Log for Directory {
         };
         result.map_err(unusable(&self.path))
     }
+
+    /// An inquiry follows the loss of all replicas, which ends every membership. So in a log's
+    /// first membership it concerns an older transaction, or one whose outcome another log has.
+    fn may_have_lost(&mut self, id: TransactionId) -> Result<bool> {
+        let name = format!("{id}.lost");
+        let result = match self.new_owner {
+            Some(_) => self.write(&name, &[]).map(|()| true),
+            None => self.path.join(name).try_exists(),
+        };
+        result.map_err(unusable(&self.path))
+    }
 }
 
 impl Drop for Directory {
@@ -146,6 +175,7 @@ mod tests {
         let record: Record = decode(golden).unwrap();
         assert!(format!("{record:?}").contains("Some(Commit), is_finished: false"));
         let (mut log, _) = open("a").unwrap();
+        log.claim().unwrap();
         log.store(id, Some(&record)).unwrap();
         assert!(refusal("a").contains("in use"));
         drop(log);
@@ -159,5 +189,27 @@ mod tests {
         bytes[7] = 1;
         fs::write(path, bytes).unwrap();
         assert!(refusal("a").contains("damaged"));
+    }
+
+    #[test]
+    fn a_new_log_does_not_abort_a_transaction_that_a_lost_one_may_have_committed() {
+        use conclave_services::transaction::{Notice, Outcome, Participant};
+
+        let directory = tempfile::tempdir().unwrap();
+        let open = || Directory::open(directory.path(), "g", "a").unwrap();
+        let answers = |id, notice| {
+            let (mut log, records) = open();
+            log.claim().unwrap();
+            let mut participant = Participant::new(records);
+            let notice = (TransactionId(id), notice);
+            participant.handle(notice, &mut log).unwrap();
+            participant.next_request().is_some()
+        };
+        // A join that fails.
+        drop(open());
+        assert!(!answers(7, Notice::Inquire));
+        assert!(!answers(7, Notice::Inquire), "after a restart");
+        assert!(answers(7, Notice::Decided(Outcome::Commit)));
+        assert!(answers(8, Notice::Inquire), "a later transaction");
     }
 }

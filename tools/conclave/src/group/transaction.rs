@@ -49,6 +49,7 @@ impl Participant {
             check_name(&group.name).and(check_name(&name))?;
             let (log, records) = Directory::open(log, &group.name, &name)?;
             let connection = Connection::join(group, name.clone(), wait).await?;
+            log.claim()?;
             let core = transaction::Participant::new(records);
             let mut participant = Self { name, connection, core, log };
             participant.flush(wait).await?;

@@ -32,6 +32,15 @@ pub trait Log {
     /// # Errors
     /// After any error, the [`Participant`] must be dropped.
     fn store(&mut self, id: TransactionId, record: Option<&Record>) -> Result<()>;
+
+    /// Whether a transaction without a record may be older than this log, so that a lost log may
+    /// have held its outcome.
+    ///
+    /// # Errors
+    /// As for [`Self::store`].
+    fn may_have_lost(&mut self, _id: TransactionId) -> Result<bool> {
+        Ok(false)
+    }
 }
 
 /// What a participant's program must do next.
@@ -114,6 +123,8 @@ impl Participant {
                     payload,
                 }));
             }
+            // An answer would abort a transaction that this participant may have committed.
+            (Notice::Inquire, None) if log.may_have_lost(id)? => {}
             (Notice::Decided(_), _) | (Notice::Inquire, None) => {
                 self.requests.push_back((id, Request::Finish))
             }

@@ -489,6 +489,7 @@ impl Daemon {
             }
             Effect::Known => self.reload.look(&self.settings, self.agents.sender()),
             Effect::Accused { .. }
+            | Effect::Unheard { .. }
             | Effect::Announced { .. }
             | Effect::Failed { .. }
             | Effect::TieOpened { .. }

@@ -65,6 +65,10 @@ impl Journal {
                 let members = domain.members().len();
                 tracing::info!(members, "fence domain state synchronized");
             }
+            Effect::Unheard { nodes } => tracing::warn!(
+                nodes = Vec::from_iter(nodes.iter().map(name)).join(","),
+                "continuing without the saved victims of these members; check that fenced runs there"
+            ),
             Effect::GaveUp { heard, bytes } => {
                 let why = "too many messages were buffered during the state transfer";
                 tracing::warn!(heard, bytes, why, "requesting the fence domain state again");

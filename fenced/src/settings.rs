@@ -86,6 +86,8 @@ impl Settings {
                 // After so long cmand has a silent daemon's node put out, if the others can do
                 // without.
                 deputy_ms: config.cluster.answer_ms.into(),
+                recall_ms: u64::from(config.cluster.answer_ms)
+                    .max(config.fence.post_join_delay_ms.into()),
                 limits: fenced_core::domain::LIMITS,
             },
             names: config

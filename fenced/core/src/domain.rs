@@ -18,6 +18,7 @@ mod runs;
 mod sightings;
 mod spared;
 mod tie;
+mod unheard;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -40,6 +41,7 @@ use self::change::Change;
 use self::change::Said;
 use self::runs::Claim;
 use self::sightings::Sightings;
+use self::unheard::Unheard;
 use crate::BootId;
 use crate::Departure;
 use crate::GroupView;
@@ -117,6 +119,8 @@ pub struct Config {
     /// When a victim has been one for so long, the daemon after the master has it fenced, too,
     /// milliseconds.
     pub deputy_ms: u64,
+    /// How long a new domain waits for the saved state of the cluster's members, milliseconds.
+    pub recall_ms: u64,
     /// The limits on buffering during a state transfer; the same at all daemons.
     pub limits: Limits,
 }
@@ -172,6 +176,7 @@ pub struct Domain {
     is_recalling: bool,
     /// Founders that have not yet sent their saved state of earlier domains.
     awaited: BTreeSet<NodeId>,
+    unheard: Unheard,
     /// Whether it was told that the state is known.
     is_told: bool,
     /// Where the group's order is now.
@@ -219,6 +224,7 @@ impl Domain {
             kept: Contents::default(),
             is_recalling: false,
             awaited: BTreeSet::new(),
+            unheard: Unheard::default(),
             is_told: false,
             order: Place::default(),
             place: Place::default(),
@@ -239,7 +245,7 @@ impl Domain {
     #[must_use]
     pub fn state(&self) -> State {
         match &self.view {
-            Some(view) if self.is_known() => State {
+            Some(view) if self.is_complete() => State {
                 view: view.number,
                 victims: self.victims.keys().copied().collect(),
             },
@@ -303,12 +309,17 @@ impl Domain {
         self.transfer.is_known() && self.awaited.is_empty() && !self.is_recalling
     }
 
+    /// Whether the state is known, and no member's saved state is awaited.
+    fn is_complete(&self) -> bool {
+        self.is_known() && self.unheard.nodes().is_empty()
+    }
+
     /// Whether this node is a member of a quorate view, and nobody wants it fenced.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let own = self.config.node;
         self.quorate
-            && self.is_known()
+            && self.is_complete()
             && self.member(own).is_some()
             && !self.victims.contains_key(&own)
     }
@@ -346,7 +357,7 @@ impl Domain {
     /// The condition that the next victim waits for.
     #[must_use]
     pub fn wait(&self) -> Wait {
-        if !self.is_known() {
+        if !self.is_known() || self.victims.is_empty() && !self.is_complete() {
             return Wait::Messages;
         }
         if self.victims.is_empty() {
@@ -367,7 +378,11 @@ impl Domain {
     /// When [`Domain::handle_timeout`] is wanted.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Instant> {
-        let due = [self.next_victim(), self.tie_timeout()];
+        let due = [
+            self.next_victim(),
+            self.tie_timeout(),
+            self.unheard.timeout(),
+        ];
         due.into_iter().flatten().min()
     }
 
@@ -593,6 +608,7 @@ impl Domain {
             past: self.past.entries().cloned().collect(),
             runs: claims.map(|(node, claim)| (*node, claim.run)).collect(),
             awaited: self.awaited.iter().copied().collect(),
+            unheard: self.unheard.nodes().iter().copied().collect(),
         };
         let parts = all.cut();
         let weighed = parts.into_iter().map(|part| {

@@ -27,6 +27,7 @@
 //!    starts an agent against that victim until the timeout expires or the operation ends.
 //! 7. The replicated state survives a restart of all fence daemons. Each daemon saves it, and a
 //!    newly formed domain has no state until all its initial members have sent their saved copies.
+//!    For a limited time it reports none until all cluster members have (`domain/unheard.rs`).
 //! 8. A daemon reports a state ([`Domain::state`] with a view above 0) only after it has received
 //!    the domain's state or has formed the domain.
 

@@ -53,6 +53,9 @@ pub struct Contents {
     /// Founders that have not yet sent their saved state of earlier domains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<NodeId>,
+    /// Cluster members that have not sent theirs. Releases before 0.3.0 ignore this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unheard: Vec<NodeId>,
 }
 
 impl Contents {
@@ -88,6 +91,10 @@ impl Contents {
             let at = part_for(&mut parts, NODE_WEIGHT);
             parts[at].awaited.push(node);
         }
+        for node in self.unheard {
+            let at = part_for(&mut parts, NODE_WEIGHT);
+            parts[at].unheard.push(node);
+        }
         parts
     }
 
@@ -98,7 +105,7 @@ impl Contents {
             + self.past.iter().map(entry_weight).sum::<usize>()
             + self.history.len() * RECORD_WEIGHT
             + self.runs.len() * RUN_WEIGHT
-            + self.awaited.len() * NODE_WEIGHT
+            + (self.awaited.len() + self.unheard.len()) * NODE_WEIGHT
     }
 
     /// Whether there is nothing in any of its lists.
@@ -202,6 +209,7 @@ mod tests {
             past: (0..PAST_LIMIT).map(|_| entry()).collect(),
             runs: ids().map(|node| (node, run)).collect(),
             awaited: ids().collect(),
+            unheard: ids().collect(),
         }
     }
 
@@ -240,6 +248,7 @@ mod tests {
                 all.past.extend(part.past);
                 all.runs.extend(part.runs);
                 all.awaited.extend(part.awaited);
+                all.unheard.extend(part.unheard);
             }
             assert_eq!(all, state(nodes));
         }

@@ -116,6 +116,18 @@ impl Cmand {
             departed: Vec::new(),
             lost: Vec::new(),
         }));
+        // The other members have saved nothing.
+        let recall = fenced_core::wire::Message::Recall {
+            content: fenced_core::snapshot::Contents::default(),
+            is_last: true,
+        };
+        for from in [2, 3].map(NodeId) {
+            self.say(Event::Message {
+                group: "fence:default".into(),
+                from,
+                payload: recall.encode().unwrap(),
+            });
+        }
     }
 
     /// The next request that says something.

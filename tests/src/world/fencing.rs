@@ -109,8 +109,15 @@ impl World {
             detection_ms: self.file_of(node).detection_ms,
             tie: self.tie_times(),
             deputy_ms: self.file_of(node).answer_ms,
+            recall_ms: self.recall_ms(node),
             limits: self.plan.fence_limits,
         }
+    }
+
+    /// Most seeds skip the wait in a machine's first boot, when nobody has saved anything.
+    fn recall_ms(&self, node: u32) -> u64 {
+        let waits = self.plan.loses_state || self.machines[&node].boot > 1;
+        u64::from(waits) * self.file_of(node).answer_ms
     }
 
     fn tie_times(&self) -> TieTimes {
@@ -180,6 +187,7 @@ impl World {
                         machine.lie = Lie::Believed;
                     }
                 }
+                Effect::Unheard { nodes } => trace!(self, "node {node} fenced misses {nodes:?}"),
                 Effect::Known => {
                     trace!(self, "node {node} fenced knows the state");
                     self.forget_lies(node);

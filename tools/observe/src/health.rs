@@ -55,7 +55,8 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
             found.devices(&fenced.status);
             let is_quorate = snapshot.cmand.as_ref().is_ok_and(|it| it.status.quorate);
             if is_quorate && fenced.status.wait == fenced_client::Wait::Messages {
-                let text = "fenced waits for the state of the fence domain";
+                let text = "fenced waits for the state of the fence domain; check that fenced \
+                            runs on every member";
                 found.add(Check::DAEMON_UNRESPONSIVE, text);
             }
         }

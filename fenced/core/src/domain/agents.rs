@@ -212,6 +212,9 @@ impl Domain {
             fx.push(Effect::Known);
             fx.push(Effect::Changed);
         }
+        if let Some(nodes) = self.unheard.expire(now) {
+            fx.extend([Effect::Unheard { nodes }, Effect::Changed]);
+        }
         self.act_on_tie(now, fx);
         while let Some(node) = self.next_due(now) {
             let Some(victim) = self.victims.get(&node).cloned() else {

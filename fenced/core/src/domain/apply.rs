@@ -14,6 +14,7 @@ use super::Effort;
 use super::RETURN_MS;
 use super::RETURNED;
 use super::Said;
+use super::Unheard;
 use crate::BootId;
 use crate::Departed;
 use crate::Incarnation;
@@ -36,6 +37,7 @@ impl Domain {
     pub(super) fn found(&mut self, now: Instant, fx: &mut Vec<Effect>) {
         self.set_aside();
         self.awaited = self.transfer.knowing().collect();
+        self.unheard = Unheard::new(now, self.config.recall_ms, self.cluster_members());
         // That view came before the domain was there; what was said since is later. A node that
         // failed in it was seen, and is not trusted to be off.
         let mut view = self.view.as_deref().cloned();
@@ -87,6 +89,8 @@ impl Domain {
     pub(super) fn adopt(&mut self, now: Instant, parts: Vec<Contents>, fx: &mut Vec<Effect>) {
         self.set_aside();
         self.awaited.clear();
+        let unheard = parts.iter().flat_map(|part| part.unheard.iter().copied());
+        self.unheard = Unheard::new(now, self.config.recall_ms, unheard);
         for part in parts {
             self.history.extend(part.history);
             part.past.into_iter().for_each(|entry| self.past.add(entry));
@@ -279,6 +283,7 @@ impl Domain {
     }
 
     pub(super) fn apply_view(&mut self, now: Instant, view: &View, fx: &mut Vec<Effect>) {
+        self.unheard.note_view(view);
         let fenced = view.departed.iter();
         for (member, fencing) in fenced.filter_map(|gone| Some((&gone.member, gone.fenced?))) {
             self.apply_fencing(member, fencing, fx);

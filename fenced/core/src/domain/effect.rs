@@ -123,6 +123,11 @@ pub enum Effect {
     },
     /// The domain was founded here or its state arrived, and no more saved state is awaited.
     Known,
+    /// The wait for the saved state of cluster members has timed out.
+    Unheard {
+        /// The members whose daemons sent nothing.
+        nodes: Vec<NodeId>,
+    },
     /// Too much was said before the state arrived: it was asked for anew.
     GaveUp {
         /// Changes written down until then.

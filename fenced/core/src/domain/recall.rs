@@ -2,8 +2,9 @@
 //! The state that outlives all fence daemons: victims, and how nodes were fenced.
 //!
 //! Each daemon keeps the state. All founders of a new domain send their saved state, and nothing
-//! counts as known before the last of them has; a joiner sends the entries that the domain lacks.
-//! The later of two entries for the same node wins ([`Place`](crate::victim::Place)).
+//! counts as known before the last of them has; a joiner sends the entries that the domain lacks,
+//! and an empty list if the domain waits for it (`unheard.rs`).
+//! The later of two entries for the same node wins ([`Place`]).
 
 use super::Domain;
 use super::Effect;
@@ -13,6 +14,7 @@ use crate::NodeId;
 use crate::snapshot::Contents;
 use crate::victim::CutOff;
 use crate::victim::How;
+use crate::victim::Place;
 use crate::victim::Reason;
 use crate::victim::Record;
 use crate::victim::Victim;
@@ -60,13 +62,20 @@ impl Domain {
     /// Sends the saved state: all of it, or the entries that the domain lacks, if any.
     pub(super) fn say_kept(&mut self, is_founder: bool, fx: &mut Vec<Effect>) {
         let mut kept = std::mem::take(&mut self.kept);
+        // View numbers start again if a majority loses `cmand.view`. A record from before that must
+        // not pass for the fencing of a present victim.
+        for (_, record) in &mut kept.history {
+            if record.place.view > self.order.view {
+                record.place = Place::default();
+            }
+        }
         if !is_founder {
             kept.victims
                 .retain(|(node, victim)| self.is_news(*node, victim));
             kept.history
                 .retain(|(node, record)| self.is_later(*node, record));
             kept.past.retain(|entry| self.past.lacks(entry));
-            if kept.is_empty() {
+            if kept.is_empty() && !self.unheard.nodes().contains(&self.config.node) {
                 return;
             }
         }
@@ -202,6 +211,7 @@ impl Domain {
         }
         if is_last {
             self.awaited.remove(&from);
+            self.unheard.note_recalled(from);
             self.is_recalling &= from != self.config.node;
         }
         fx.push(Effect::Changed);

@@ -55,6 +55,8 @@ struct Bus {
     /// How many nodes are configured.
     nodes: u32,
     clean_start: bool,
+    /// By default 0, so that a test need not start a daemon on every member.
+    recall_ms: u64,
     undefined: BTreeSet<NodeId>,
     /// By default one for all.
     devices: BTreeMap<NodeId, BTreeSet<u32>>,
@@ -97,6 +99,7 @@ impl Bus {
             runs: BTreeMap::new(),
             nodes: 3,
             clean_start: true,
+            recall_ms: 0,
             undefined: BTreeSet::new(),
             devices: (1..=100)
                 .map(|id| (NodeId(id), BTreeSet::from([0])))
@@ -145,6 +148,7 @@ impl Bus {
                 ..TieTimes::default()
             },
             deputy_ms: 30_000,
+            recall_ms: self.recall_ms,
             limits: self.limits,
         }
     }
@@ -190,6 +194,7 @@ impl Bus {
                 | Effect::Answered { .. }
                 | Effect::Accused { .. }
                 | Effect::Cleared { .. }
+                | Effect::Unheard { .. }
                 | Effect::Known => {}
                 Effect::Spare { node: other } => self.spared.push((node, other)),
                 Effect::TieBroken { tie, fencing } => self.broken.push((node, tie, fencing)),

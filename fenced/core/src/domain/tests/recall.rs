@@ -258,3 +258,62 @@ fn a_boot_that_was_fenced_does_not_stand_for_a_node_that_is_unseen_now() {
     bus.run();
     assert_eq!(bus.victims(N1), [N2], "no agent has ended");
 }
+
+/// Only n1 has saved that n2 is a victim. Then n2's daemon forms a new domain.
+fn forgetful() -> Bus {
+    let mut bus = Bus::three();
+    bus.pending.push_back((N1, accuse(2)));
+    bus.run();
+    bus.kept.retain(|node, _| *node == N1);
+    bus.recall_ms = 30_000;
+    bus.daemons_restart(&[2]);
+    bus.run();
+    bus
+}
+
+#[test]
+fn a_new_domain_reports_no_state_until_all_cluster_members_have_sent_theirs() {
+    for [first, last] in [[3, 1], [1, 3]] {
+        let mut bus = forgetful();
+        bus.daemon_join(first);
+        bus.run();
+        for domain in bus.domains.values() {
+            assert_eq!(domain.state(), State::default());
+            assert!(!domain.is_sound(), "it would unfence itself");
+        }
+        bus.daemon_join(last);
+        bus.run();
+        for domain in bus.domains.values() {
+            assert_eq!(domain.state().victims, [N2]);
+        }
+    }
+}
+
+#[test]
+fn the_wait_for_a_member_ends_when_it_fails_or_at_the_timeout() {
+    let mut bus = forgetful();
+    assert_eq!(bus.domains[&N2].wait(), Wait::Messages);
+    bus.now = bus.domains[&N2].next_timeout().unwrap();
+    bus.one(N2, Domain::handle_timeout);
+    assert_eq!((bus.now.0, bus.domains[&N2].state().view), (30_000, 1));
+
+    let mut bus = forgetful();
+    bus.daemon_join(1);
+    bus.run();
+    let failed = bus.cluster.remove(&N3).unwrap();
+    bus.cluster_view(vec![failed]);
+    assert_eq!(bus.domains[&N2].state().victims, [N2, N3]);
+}
+
+#[test]
+fn a_record_from_before_a_restart_of_view_numbers_prevents_no_startup_fencing() {
+    let mut old = Bus::three();
+    old.view = 50;
+    old.fenced_member();
+    let mut bus = Bus::new();
+    (bus.kept, bus.clean_start) = (old.kept, false);
+    bus.cluster_join(&[1, 3]);
+    bus.daemons_restart(&[1, 3]);
+    bus.run();
+    assert_eq!(bus.victims(N1), [N2]);
+}

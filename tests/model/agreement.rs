@@ -29,6 +29,8 @@ pub(crate) enum Mistake {
     WitnessForgets,
     LeaverContestsTie,
     AnyChangeOfVotes,
+    LostStateTrusted,
+    LostViewsNotSkipped,
 }
 
 #[derive(Debug, Clone)]
@@ -38,12 +40,15 @@ pub(crate) struct Agreement {
     pub(crate) ballots: u8,
     /// The most restarts and leaves.
     pub(crate) events: u8,
+    /// One of the restarts may lose the state file.
+    pub(crate) loses_state: bool,
     pub(crate) mistake: Option<Mistake>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     Restart(usize),
+    LoseState(usize),
     Leave(usize),
     Install(usize, ViewId),
     Ballot {
@@ -126,6 +131,16 @@ impl Agreement {
             if each(members & !continuing).any(is_ahead)
                 && !self.rule(rule).is_majority(ids(members & continuing))
                 && !self.has(Mistake::FloorIgnored)
+            {
+                continue;
+            }
+            let old = Vec::from_iter(ids(view.members));
+            if cluster.has_loss
+                && self.rule(rule).is_majority(ids(members))
+                && !self
+                    .rule(rule)
+                    .is_conclusive(&cluster.informed(members), &old)
+                && !self.has(Mistake::LostStateTrusted)
             {
                 continue;
             }
@@ -213,10 +228,20 @@ impl Agreement {
             return id;
         }
         let starts_alone = base.is_none() && plan.ground == Ground::Fencing;
+        let has_lost_views = base.is_none()
+            && !self
+                .rule(plan.rule)
+                .is_majority(cluster.informed(plan.members))
+            && !self.has(Mistake::LostViewsNotSkipped);
         let floor = promises.map(|node| node.floor).fold(0, u8::max);
         cluster.views[usize::from(ballot)] = View {
             base: plan.base,
-            number: floor + if starts_alone { 2 * BALLOTS } else { 1 },
+            number: floor
+                + if starts_alone || has_lost_views {
+                    2 * BALLOTS
+                } else {
+                    1
+                },
             rule: plan.rule,
             members: plan.members,
             alive: plan.members,
@@ -278,6 +303,7 @@ impl Model for Agreement {
         }
         for node in each(self.all()).filter(|_| cluster.events < self.events) {
             steps.extend([Step::Restart(node), Step::Leave(node)]);
+            steps.extend((self.loses_state && !cluster.has_loss).then_some(Step::LoseState(node)));
         }
         let mut plans = Vec::new();
         self.first_views(cluster, &mut plans);
@@ -307,6 +333,10 @@ impl Model for Agreement {
                 next.events += 1;
                 next.restart(node);
             }
+            Step::LoseState(node) => {
+                next.events += 1;
+                next.lose_state(node);
+            }
             Step::Leave(node) => {
                 next.events += 1;
                 let id = next.nodes[node]
@@ -333,7 +363,9 @@ impl Model for Agreement {
         vec![Property::always(
             "safe",
             |model: &Self, cluster: &Cluster| {
-                !cluster.has_two_successors() && !cluster.has_split_brain(&model.rules)
+                !cluster.has_two_successors()
+                    && !cluster.has_split_brain(&model.rules)
+                    && !(model.loses_state && cluster.repeats_number(&model.rules))
             },
         )]
     }

@@ -37,8 +37,10 @@ pub(crate) struct Node {
     pub(crate) accepted: Option<(u8, ViewId)>,
     pub(crate) is_frozen: bool,
     pub(crate) floor: u8,
-    /// The view number and the rule in the state file. Nothing else survives a restart.
+    /// The view number and the rule in the state file.
     pub(crate) stored: (u8, u8),
+    /// The node has lost its state file, and has installed no quorate view since.
+    pub(crate) is_blank: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -65,6 +67,8 @@ pub(crate) struct Cluster {
     pub(crate) ballots: u8,
     /// The restarts and leaves so far.
     pub(crate) events: u8,
+    /// A node has lost its state file.
+    pub(crate) has_loss: bool,
 }
 
 impl Cluster {
@@ -104,18 +108,44 @@ impl Cluster {
         let node = &mut self.nodes[node];
         (node.view, node.accepted, node.is_frozen) = (Some(id), None, false);
         node.stored.1 = view.rule;
+        node.is_blank &= !view.is_quorate;
     }
 
     pub(crate) fn restart(&mut self, node: usize) {
-        let stored = self.nodes[node].stored;
+        let Node {
+            stored, is_blank, ..
+        } = self.nodes[node];
         self.nodes[node] = Node {
             floor: stored.0,
             stored,
+            is_blank,
             ..Node::default()
         };
         for view in &mut self.views {
             view.alive &= !(1 << node);
         }
+    }
+
+    /// The node restarts without its state file, and keeps its configuration.
+    pub(crate) fn lose_state(&mut self, node: usize) {
+        self.has_loss = true;
+        (self.nodes[node].stored.0, self.nodes[node].is_blank) = (0, true);
+        self.restart(node);
+    }
+
+    /// Those of these nodes that have history.
+    pub(crate) fn informed(&self, nodes: Set) -> Vec<NodeId> {
+        ids(nodes & set_of(|node| !self.nodes[node].is_blank)).collect()
+    }
+
+    /// Whether two quorate views have one number. That is allowed once a node has started alone.
+    pub(crate) fn repeats_number(&self, rules: &[Rule]) -> bool {
+        let views = || self.quorate_views().map(|(_, view)| view);
+        let is_alone = |view: &View| {
+            view.base.is_none() && !rules[usize::from(view.rule)].is_majority(ids(view.members))
+        };
+        views().any(|view| views().filter(|it| it.number == view.number).count() > 1)
+            && !views().skip(1).any(is_alone)
     }
 
     fn quorate_views(&self) -> impl Iterator<Item = (ViewId, &View)> {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A bounded, exhaustive model check of the view agreement: no view has two quorate successors,
-//! and no two views have quorum at once.
+//! and no two views have quorum at once. Where a node loses its state file, no two quorate views
+//! have the same number either.
 //!
 //! The quorum rule and the witness's record are the real code. The ballots are a model of
 //! `cmand/core/src/membership`, whose real code the simulators run.
@@ -27,25 +28,31 @@ const WITNESS: Ties = Ties::Witness(1);
 /// The votes and the tie rule of a cluster, perhaps followed by those of a push.
 type Case<'a> = &'a [(&'a [u32], Ties)];
 
-/// Returns the number of distinct states, or the steps to an unsafe one.
-fn check(
-    case: Case,
-    ballots: u8,
-    events: u8,
-    mistake: Option<Mistake>,
-) -> Result<usize, Vec<Step>> {
+fn model(case: Case, ballots: u8, events: u8, mistake: Option<Mistake>) -> Agreement {
     let rules = case.iter().map(|(votes, ties)| Rule {
         nodes: (1..).map(NodeId).zip(votes.iter().copied()).collect(),
         expected_votes: votes.iter().sum(),
         ties: ties.clone(),
         wait_for_all: false,
     });
-    let model = Agreement {
+    Agreement {
         rules: rules.collect(),
         ballots,
         events,
+        loses_state: false,
         mistake,
-    };
+    }
+}
+
+fn with_lost_state(case: Case, ballots: u8, events: u8, mistake: Option<Mistake>) -> Agreement {
+    Agreement {
+        loses_state: true,
+        ..model(case, ballots, events, mistake)
+    }
+}
+
+/// Returns the number of distinct states, or the steps to an unsafe one.
+fn check(model: Agreement) -> Result<usize, Vec<Step>> {
     let checker = model.checker().spawn_bfs().join();
     match checker.discovery("safe") {
         Some(path) => Err(path.into_actions()),
@@ -55,7 +62,7 @@ fn check(
 
 fn assert_safe(cases: &[Case], ballots: u8, events: u8) {
     let results = cases.iter().map(|case| {
-        let result = check(case, ballots, events, None);
+        let result = check(model(case, ballots, events, None));
         eprintln!("{case:?}: {result:?}");
         result.ok()
     });
@@ -110,10 +117,33 @@ fn mistakes_in_the_agreement_are_found() {
     ];
     for (mistake, case) in cases {
         let ballots = if case[0].0.len() == 2 { 4 } else { 3 };
-        assert!(check(case, ballots, 1, None).is_ok(), "{mistake:?}");
+        assert!(check(model(case, ballots, 1, None)).is_ok(), "{mistake:?}");
         assert!(
-            check(case, ballots, 1, Some(mistake)).is_err(),
+            check(model(case, ballots, 1, Some(mistake))).is_err(),
             "{mistake:?}"
         );
+    }
+}
+
+#[test]
+fn a_lost_state_file_revives_no_view_and_repeats_no_number() {
+    let cases: [(Case, u8); 7] = [
+        (&[(&[1, 1], NOBODY)], 3),
+        (&[(&[1, 1], FENCING)], 3),
+        (&[(&[1, 1], LOWEST)], 3),
+        (&[(&[1, 1], WITNESS)], 3),
+        (&[(&[1, 1, 1], NOBODY)], 3),
+        (&[(&[1, 1, 1, 1], LOWEST)], 2),
+        (&[(&[1, 1, 1, 1], WITNESS)], 2),
+    ];
+    for (case, ballots) in cases {
+        let result = check(with_lost_state(case, ballots, 2, None));
+        eprintln!("{case:?}: {} states", result.expect("the case is safe"));
+    }
+    for mistake in [Mistake::LostStateTrusted, Mistake::LostViewsNotSkipped] {
+        for (case, _) in &cases[2..5] {
+            let result = check(with_lost_state(case, 2, 2, Some(mistake)));
+            assert!(result.is_err(), "{mistake:?}: {case:?}");
+        }
     }
 }

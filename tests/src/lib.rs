@@ -44,6 +44,8 @@ pub enum Mistake {
     MinorityActs,
     /// cmand does not keep which configuration was in force.
     FileForgotten,
+    /// A node that has lost its state file votes as if it had missed all views but the first.
+    LostStateTrusted,
     /// A fence agent says that it has done what it has not.
     AgentLies,
     /// A fence daemon that joins is told of no victim.
@@ -108,6 +110,7 @@ impl Mistake {
             ("fencing-ignored", Self::FencingIgnored),
             ("minority-acts", Self::MinorityActs),
             ("file-forgotten", Self::FileForgotten),
+            ("lost-state-trusted", Self::LostStateTrusted),
             ("agent-lies", Self::AgentLies),
             ("snapshot-short", Self::SnapshotShort),
             ("return-ignored", Self::ReturnIgnored),

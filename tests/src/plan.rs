@@ -32,6 +32,9 @@ pub const TOKEN_SEEDS: u64 = 6_000_000;
 /// The first of a million seeds with copies of the poison-pill disks, and with late writes.
 pub const PILL_SEEDS: u64 = 8_000_000;
 
+/// The first of a million seeds with fencing tokens, in which machines lose their state files.
+pub const LOST_STATE_SEEDS: u64 = 9_000_000;
+
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -52,6 +55,8 @@ pub struct Plan {
     pub device_outage: bool,
     /// Programs request fencing tokens.
     pub has_tokens: bool,
+    /// Machines boot with a missing or damaged state file.
+    pub loses_state: bool,
     /// The machines arm watchdogs, and their clocks drift.
     pub has_watchdog: bool,
     /// The wait after which deadlock detection considers a request; `None` disables it.
@@ -185,6 +190,14 @@ impl Plan {
                 }
                 (plan.has_tokens, plan.client_ms) = (true, 200);
             }
+            digit if (LOST_STATE_SEEDS..LOST_STATE_SEEDS + 1_000_000).contains(&seed) => {
+                match digit {
+                    0 | 1 => plan.choose_options(&mut random),
+                    2..=4 => plan.add_witness(&mut random),
+                    _ => {}
+                }
+                plan.lose_state();
+            }
             // Odd seeds: the checkers of POSIX locks know of no lies.
             1 | 9 if plan.file.two_node => plan.lie_in_ties(),
             3 | 4 if plan.file.two_node => plan.lose_devices(),
@@ -224,6 +237,16 @@ impl Plan {
         self.client_ms = 200;
         (self.off_ms, self.own_file_percent) = (0, 0);
         (self.leaves, self.hangs_for_good) = (false, false);
+    }
+
+    /// Frequent partitions, whose losers keep their stale views because fencing is slow.
+    fn lose_state(&mut self) {
+        (self.loses_state, self.has_tokens, self.client_ms) = (true, true, 200);
+        self.weights.partition += 6;
+        self.weights.crash += 2;
+        (self.disturb_ms, self.agent_fails_percent) = (5_000, 60);
+        // A node with an outdated configuration and no state can complete an outdated majority.
+        (self.own_file_percent, self.file.window_ms) = (0, None);
     }
 
     /// Two nodes are cut off from each other often, and for longer than their agents need.
@@ -340,6 +363,7 @@ impl Plan {
             device_outage: false,
             has_watchdog: false,
             has_tokens: false,
+            loses_state: false,
             deadlock_wait_ms: None,
             impatient_percent: 0,
             owners: 1,

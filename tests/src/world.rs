@@ -16,6 +16,7 @@ mod fencing;
 mod files;
 mod hanging;
 mod keys;
+mod lost_state;
 mod machine;
 mod membership;
 mod network;
@@ -262,6 +263,8 @@ pub struct Summary {
     pub outages: u64,
     /// Fencing tokens that were issued and checked.
     pub tokens: u64,
+    /// Boots with a missing or damaged state file.
+    pub states_lost: u64,
 }
 
 impl Summary {
@@ -302,6 +305,7 @@ impl Summary {
             lies_reported: self.lies_reported + other.lies_reported,
             outages: self.outages + other.outages,
             tokens: self.tokens + other.tokens,
+            states_lost: self.states_lost + other.states_lost,
         }
     }
 }
@@ -611,7 +615,10 @@ impl World {
                 process,
                 view_floor,
             } => self.synced(node, process, view_floor),
-            Event::Ask { node, process } => self.ask(node, process),
+            Event::Ask { node, process } => {
+                self.follow_advice(node)?;
+                self.ask(node, process)
+            }
             Event::Update {
                 node,
                 process,
@@ -741,6 +748,9 @@ impl World {
         self.after(pause, Event::Disturb);
         if self.plan.has_tokens && self.random.percent(10) {
             self.lose_all_power();
+        }
+        if self.plan.loses_state && self.random.percent(25) {
+            self.crash_quorate();
         }
         if self.plan.short_memory && self.random.percent(10) {
             self.short_memory_until = self.now_ms + self.random.below(500);

@@ -30,6 +30,7 @@
 //! | fencing-ignored | a lockspace goes on while somebody who was lost has power and locks |
 //! | minority-acts | two clusters at once |
 //! | file-forgotten | a node alone in its file founds a cluster beside the other |
+//! | lost-state-trusted | a stale view gets a second successor, or a view number repeats |
 //! | agent-lies | the same as fencing-ignored, for all daemons believe it |
 //! | return-ignored | a node that an agent lied about runs on: the cluster never comes to rest |
 //! | kept-in | a view is made with a node that was cut off from storage |
@@ -54,7 +55,8 @@
 //! | queue-order-ignored | a deadlock is never broken: the cluster never comes to rest |
 
 use sim::plan::{
-    DEADLOCK_SEEDS, PILL_SEEDS, SERVICE_SEEDS, TOKEN_SEEDS, WATCHDOG_SEEDS, WITNESS_SEEDS,
+    DEADLOCK_SEEDS, LOST_STATE_SEEDS, PILL_SEEDS, SERVICE_SEEDS, TOKEN_SEEDS, WATCHDOG_SEEDS,
+    WITNESS_SEEDS,
 };
 use sim::{Mistake, run, run_sized};
 
@@ -224,6 +226,16 @@ fn tokens_grow() {
         Err((violation, _)) => panic!("seed {seed}: {violation}"),
     });
     assert!(tokens.sum::<u64>() > 200);
+}
+
+#[test]
+fn state_files_are_lost() {
+    let seeds = LOST_STATE_SEEDS + 2..LOST_STATE_SEEDS + 6;
+    let losses = seeds.map(|seed| match run(seed, None, false) {
+        Ok(summary) => summary.states_lost,
+        Err((violation, _)) => panic!("seed {seed}: {violation}"),
+    });
+    assert!(losses.sum::<u64>() > 2);
 }
 
 #[test]

@@ -238,6 +238,7 @@ impl World {
         }
         let boot = machine.boot + 1;
         *machine = machine.anew(true, boot);
+        self.lose_state(node);
         self.choose_file(node);
         if self.plan.rotates && self.random.percent(70) {
             self.copy_key(node);

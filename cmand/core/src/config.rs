@@ -87,7 +87,7 @@ pub struct Absent {
 /// The configuration by which majorities were counted in this node's last quorate view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RememberedConfig {
-    /// This node has never been in a quorate view.
+    /// This node has never been in a quorate view, or has lost its record of them.
     Nothing,
     /// Digest of the nodes, their votes and the rules for ties.
     Digest(u64),

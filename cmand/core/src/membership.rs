@@ -15,6 +15,7 @@ mod context;
 mod eviction;
 mod evidence;
 pub(crate) mod explain;
+mod history;
 mod learner;
 mod mismatch;
 mod plan;
@@ -62,6 +63,7 @@ use crate::event::ViewSummary;
 use crate::groups::Change;
 use crate::order::Order;
 use crate::wire::Ballot;
+use crate::wire::Health;
 use crate::wire::Heartbeat;
 use crate::wire::LATER_FIELDS;
 use crate::wire::Message;
@@ -182,6 +184,9 @@ impl Membership {
                 floor,
                 pending,
             } => {
+                if floor == 0 {
+                    state.history.note_blank(cx.peers, from);
+                }
                 let promise = Promise {
                     base,
                     received,
@@ -297,7 +302,11 @@ impl Membership {
         let state = &self.state;
         let heard = Vec::from_iter(state.eligible(peers).map(|(member, _)| member.node));
         let (silent, dead) = state.evidence.accusations(peers, state.value(), limits);
-        let health = peers.health(&heard, state.storage.disk(peers.env()));
+        let health = Health {
+            disk: state.storage.disk(peers.env()),
+            is_blank: history::is_blank(state, peers, &peers.config.me()),
+            ..peers.health(&heard)
+        };
         let unanswered_ms = state.evidence.unanswered_ms(peers.now);
         Heartbeat {
             boot: peers.config.boot,
@@ -364,6 +373,9 @@ impl Membership {
     pub(crate) fn install(&mut self, cx: &mut Context, decided: Decided) -> (View, Vec<Change>) {
         let (state, env) = (&mut self.state, cx.peers.env());
         let view = view::public(&decided.value);
+        if view.quorate {
+            state.history.note_quorate(&decided.value);
+        }
         let (installed, changes) = Installed::new(env.config.node, decided, state.view.take());
         state.view = Some(installed);
         if state.standing == Standing::Joining {
@@ -466,9 +478,12 @@ impl Membership {
     pub(crate) fn note_recorded(&mut self, cx: &mut Context, witness: u128, recorded: u64) {
         let state = &mut self.state;
         // The upper limit keeps a faulty witness from exhausting the view numbers.
+        if recorded >= NUMBER_JUMP / 2 || cx.peers.config.ties != Ties::Witness(witness) {
+            return;
+        }
+        state.history.witnessed = recorded;
         if let Some(ViewId { number: view, .. }) = state.view_id()
-            && (view..NUMBER_JUMP / 2).contains(&recorded)
-            && cx.peers.config.ties == Ties::Witness(witness)
+            && view <= recorded
             && state.is_quorate(cx.peers)
         {
             if recorded > state.storage.floor() {
@@ -501,7 +516,12 @@ impl Membership {
     pub(crate) fn accept_config(&mut self, config: &ActiveConfig, out: &mut Output) {
         self.state.mismatches.accept();
         out.report(Event::ConfigAccepted);
-        self.remember_config(config, out);
+        // The operator vouches for the configuration, and not for the votes that were forgotten.
+        if self.state.storage.is_blank() {
+            self.state.storage.start_afresh(out);
+        } else {
+            self.remember_config(config, out);
+        }
     }
 
     fn remember_config(&mut self, config: &ActiveConfig, out: &mut Output) {

@@ -368,6 +368,7 @@ impl Heartbeat {
         about_views(self) == about_views(other)
             && self.heard == other.heard
             && self.health().disk == other.health().disk
+            && self.health().is_blank == other.health().is_blank
     }
 
     /// Makes the body of its packet so long, unless it is longer.

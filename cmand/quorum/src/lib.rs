@@ -60,6 +60,12 @@
 //! The votes of a fenced node are never credited to a partition. If one of three nodes were fenced,
 //! the other two could each count its vote, and both be quorate.
 //!
+//! # Lost state
+//! A node that has lost its stored number remembers nothing, and looks like a new one. A majority
+//! decides the successor of V only if its other nodes alone intersect every set that could have
+//! decided one ([`Rule::is_conclusive`]). That always holds if the continuing members have quorum
+//! in V. The halves of (b) to (e) need no such check, because their voters have not restarted.
+//!
 //! # Changing nodes or votes
 //! A new rule takes effect with a view W that has the same members as its predecessor V. The old
 //! rule decides the successor of V, and the new rule that of W, so the argument above holds for

@@ -125,6 +125,18 @@ impl Rule {
         }
     }
 
+    /// Whether these distinct nodes intersect every set that can decide a first view by a majority,
+    /// or the successor of a view with the members `base`. If none of them has voted on a later
+    /// view, no such view exists.
+    #[must_use]
+    pub fn is_conclusive(&self, nodes: &[NodeId], base: &[NodeId]) -> bool {
+        let others = self.voters().filter(|node| !nodes.contains(node));
+        let others = others.map(|node| (node, if base.contains(&node) { Stays } else { Joins }));
+        let fenced = base.iter().filter(|node| nodes.contains(node));
+        let rival = Proposal::successor(others.chain(fenced.map(|node| (*node, Fenced))));
+        !self.decide(&rival).is_some_and(Ground::is_quorate)
+    }
+
     /// Whether every configured voter has one of these roles.
     fn all_voters(&self, proposal: &Proposal, roles: &[Role]) -> bool {
         let mut voters = self.voters();

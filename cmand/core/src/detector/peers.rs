@@ -13,7 +13,6 @@ use crate::env::Env;
 use crate::transport::Contact;
 use crate::transport::Peer;
 use crate::transport::Transport;
-use crate::wire::Disk;
 use crate::wire::Health;
 use crate::wire::Heartbeat;
 
@@ -143,12 +142,16 @@ impl<'a> Peers<'a> {
     }
 
     /// The report for a heartbeat that lists these nodes as reachable.
-    pub(crate) fn health(self, listed: &[NodeId], disk: Disk) -> Health {
+    pub(crate) fn health(self, listed: &[NodeId]) -> Health {
         let (mut late, mut lossy) = (0, 0);
         for (node, bit) in listed.iter().zip(0..u64::BITS) {
             late |= u64::from(self.silent_ms(*node) >= Some(self.config.late_ms())) << bit;
             lossy |= u64::from(self.has_gaps(*node)) << bit;
         }
-        Health { disk, late, lossy }
+        Health {
+            late,
+            lossy,
+            ..Health::default()
+        }
     }
 }

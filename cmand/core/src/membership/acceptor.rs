@@ -2,6 +2,7 @@
 //! The Paxos acceptor. A promise also freezes the total order, so that the flush is final.
 
 use super::context::Context;
+use super::history::must_refuse;
 use super::state::State;
 use crate::Instant;
 use crate::Member;
@@ -19,6 +20,8 @@ use crate::wire::Value;
 #[derive(Debug, Default)]
 pub(super) struct Acceptor {
     promised: Ballot,
+    /// The nodes of the promised ballot.
+    acceptors: Vec<Member>,
     /// When the promised ballot last made progress.
     progress_at: Instant,
     /// The order is frozen for a successor that is not installed yet.
@@ -88,6 +91,7 @@ impl Acceptor {
             return;
         }
         (self.promised, self.progress_at) = (ballot, cx.peers.now);
+        self.acceptors = members.to_vec();
         if let Some(order) = state.order_mut() {
             order.freeze();
             self.is_blocked = true;
@@ -155,7 +159,8 @@ impl Acceptor {
         let is_next = state.view_id().is_none_or(|own| value.base == Some(own));
         let lacks_flush = value.has(config.node, config.incarnation)
             && state.order().is_some_and(|it| it.received() < value.flush);
-        if !is_next || lacks_flush || !state.is_legal(config, &value) {
+        let refuses = must_refuse(state, cx.peers, &self.acceptors, &value);
+        if !is_next || lacks_flush || refuses || !state.is_legal(config, &value) {
             return;
         }
         self.progress_at = now;

@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use cmand_quorum::Ground;
 
 use super::context::Context;
+use super::history::first_number;
 use super::state::State;
 use super::state::assert_legal;
 use crate::Instant;
 use crate::Member;
 use crate::NodeId;
 use crate::ViewId;
+use crate::detector::Peers;
 use crate::env::ActiveConfig;
 use crate::env::Env;
 use crate::event::Eviction;
@@ -21,10 +23,6 @@ use crate::wire::Ballot;
 use crate::wire::Message;
 use crate::wire::NUMBER_JUMP;
 use crate::wire::Value;
-
-/// The view numbers that one of two voters skips when it forms a cluster alone. The other one may
-/// have continued alone before, in views that this one never saw.
-const UNSEEN_VIEWS: u64 = 1000;
 
 /// The fields of [`Message::Promise`].
 #[derive(Debug)]
@@ -223,7 +221,7 @@ impl Attempt {
         let value = if let Some(pending) = self.pending() {
             pending.clone()
         } else {
-            let value = self.new_value(state, config, tag);
+            let value = self.new_value(state, cx.peers, tag);
             if !state.is_legal(config, &value) {
                 return false;
             }
@@ -235,7 +233,7 @@ impl Attempt {
         true
     }
 
-    fn new_value(&self, state: &State, config: &ActiveConfig, tag: u64) -> Value {
+    fn new_value(&self, state: &State, peers: Peers, tag: u64) -> Value {
         let base = self.base.map_or(0, |base| base.number);
         let own = base.max(state.storage.floor());
         // No node would accept a view based on an implausible floor.
@@ -243,9 +241,12 @@ impl Attempt {
         let floors = floors.filter(|floor| *floor < own.saturating_add(NUMBER_JUMP));
         let flush = self.flush();
         let end = state.view().map(|it| it.preview(flush)).unwrap_or_default();
-        let ground = state.ground(config, &self.targets, &end.leaving);
-        let starts_alone = self.base.is_none() && ground == Some(Ground::Fencing);
-        let number = floors.fold(own, u64::max) + if starts_alone { UNSEEN_VIEWS } else { 1 };
+        let ground = state.ground(peers.config, &self.targets, &end.leaving);
+        let floor = floors.fold(own, u64::max);
+        let number = match self.base {
+            Some(_) => floor + 1,
+            None => first_number(state, peers, &self.targets, floor),
+        };
         Value {
             id: ViewId { number, tag },
             base: self.base,

@@ -2,6 +2,7 @@
 //! Diagnoses for the operator: why this node is inquorate, and why a node is not admitted.
 
 use super::context::Constraints;
+use super::history;
 use super::state::Standing;
 use super::state::State;
 use crate::Config;
@@ -44,7 +45,7 @@ fn member(state: &State, peers: Peers) -> String {
     } else if state.has_votes(peers) {
         state.mismatches.explain_conflict(peers).unwrap_or_default()
     } else {
-        missing_votes(state, peers)
+        missing_votes(state, peers) + &history::advice(state, peers).unwrap_or_default()
     }
 }
 
@@ -128,6 +129,11 @@ fn admission(state: &State, peers: Peers) -> String {
     let mut deciders = Vec::from_iter(peers.reachable().map(|(member, beat)| (member.node, beat)));
     deciders.retain(|(_, beat)| beat.view.is_some() == has_cluster);
     let mut causes = Vec::from_iter(state.storage.warning(peers.env()).map(|it| it.to_string()));
+    if has_cluster && state.storage.is_blank() && deciders.iter().all(|(_, beat)| !beat.quorate) {
+        let text = "this node is new or has lost its state file, so it cannot restore quorum: see \
+                    LOST QUORUM in cman_tool(8)";
+        causes.push(text.to_owned());
+    }
     for node in config.others().filter(|node| !peers.is_reachable(*node)) {
         if let Some((other, _)) = deciders.iter().find(|(_, beat)| beat.heard.contains(&node)) {
             causes.push(format!(

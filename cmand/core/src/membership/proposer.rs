@@ -9,6 +9,7 @@ use super::ballot::Attempt;
 use super::ballot::Promise;
 use super::context::Context;
 use super::context::Transition;
+use super::history::is_inconclusive;
 use super::plan::Plan;
 use super::state::State;
 use crate::Event;
@@ -199,7 +200,10 @@ impl Proposer {
         if let Some(eviction) = attempt.outdated(cx.peers.config) {
             return Some(Transition::Evicted(eviction));
         }
-        if attempt.fill(state, cx) && !attempt.propose_value(state, cx, draw(&mut self.random)) {
+        // A promise may have revealed that its sender has no history.
+        if is_inconclusive(state, cx.peers, &attempt.targets)
+            || attempt.fill(state, cx) && !attempt.propose_value(state, cx, draw(&mut self.random))
+        {
             self.end(cx.peers.now.after(cx.peers.config.short_interval_ms()));
         }
         None

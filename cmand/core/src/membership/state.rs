@@ -14,6 +14,8 @@ use super::announced::Announced;
 use super::barred::Barred;
 use super::context::Context;
 use super::evidence::Evidence;
+use super::history::History;
+use super::history::is_inconclusive;
 use super::mismatch::Mismatches;
 use super::recount::Recount;
 use super::storage::Storage;
@@ -92,6 +94,7 @@ pub(crate) struct State {
     pub(super) tie: TieState,
     pub(super) petitioner: Petitioner,
     pub(super) storage: Storage,
+    pub(super) history: History,
     pub(super) mismatches: Mismatches,
     pub(super) barred: Barred,
     pub(super) evidence: Evidence,
@@ -113,6 +116,7 @@ impl State {
             tie: TieState::default(),
             petitioner: Petitioner::default(),
             storage: Storage::new(env.config),
+            history: History::default(),
             mismatches: Mismatches::default(),
             barred: Barred::default(),
             evidence: Evidence::new(env.now),
@@ -129,6 +133,7 @@ impl State {
             tie: self.tie.successor(),
             storage: self.storage.successor(),
             petitioner: self.petitioner.successor(),
+            history: take(&mut self.history),
             mismatches: take(&mut self.mismatches),
             barred: take(&mut self.barred),
             evidence: take(&mut self.evidence),
@@ -284,7 +289,10 @@ impl State {
     pub(super) fn current_tie(&self, peers: Peers) -> Option<Tie> {
         let node = super::tie::opponent(peers.config)?;
         let survivor = self.tie.falsely_fenced();
-        if survivor.is_none() && self.eligible(peers).any(|(it, _)| it.node == node) {
+        // A node without history cannot end the tie of a view by joining.
+        let ends_tie = |it| !is_inconclusive(self, peers, &[peers.config.me(), it]);
+        let mut eligible = self.eligible(peers);
+        if survivor.is_none() && eligible.any(|(it, _)| it.node == node && ends_tie(it)) {
             return None;
         }
         let has_listened = !peers.env().is_recent(self.started_at);

@@ -66,6 +66,11 @@ impl Storage {
         self.config
     }
 
+    /// Whether this node lacks history. Only a member of a quorate view stores its first digest.
+    pub(super) fn is_blank(&self) -> bool {
+        !matches!(self.config, RememberedConfig::Digest(_))
+    }
+
     pub(super) fn holds(&self, number: u64) -> bool {
         self.durable >= Some(number)
     }
@@ -85,6 +90,12 @@ impl Storage {
 
     pub(super) fn store_config(&mut self, digest: u64, out: &mut Output) {
         self.config = RememberedConfig::Digest(digest);
+        self.write(out);
+    }
+
+    /// Lets a node without history form a new cluster, like a new node.
+    pub(super) fn start_afresh(&mut self, out: &mut Output) {
+        self.config = RememberedConfig::Nothing;
         self.write(out);
     }
 

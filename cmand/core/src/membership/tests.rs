@@ -10,6 +10,10 @@ use crate::wire::NodeIdOrNone;
 
 /// For the tests of whole clusters.
 impl Membership {
+    pub(crate) fn ignore_history(&mut self) {
+        self.state.history.is_ignored = true;
+    }
+
     pub(crate) fn set_protocol(&mut self, protocol: u16) {
         self.state.own_protocol = protocol;
     }

@@ -333,7 +333,8 @@ impl Core {
     }
 
     /// Reports the number of the last view that a witness has granted. It would refuse a tie in a
-    /// view without a higher number, so a quorate cluster replaces such a view.
+    /// view without a higher number, so a quorate cluster replaces such a view, and a new cluster
+    /// starts above it.
     pub fn witness_recorded(&mut self, now: Instant, witness: u128, view: u64, fx: &mut dyn Sink) {
         self.run(fx, |core, out| {
             core.step(now, out, |it, cx| it.note_recorded(cx, witness, view));

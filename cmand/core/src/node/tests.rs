@@ -24,6 +24,7 @@ mod large;
 mod last_words;
 mod leases;
 mod links;
+mod lost_state;
 mod recount;
 mod recount_seeds;
 mod rounds;

@@ -3,6 +3,7 @@
 //!
 //! They are the first bytes of [`Heartbeat::later`], which earlier releases skip: late u64,
 //! lossy u64, disk u8. Bit `i` of a mask refers to entry `i` of [`Heartbeat::heard`].
+//! That list has at most 63 entries, so the top bit of `late` is free for [`Health::is_blank`].
 
 use super::Heartbeat;
 use super::Malformed;
@@ -11,6 +12,9 @@ use crate::NodeId;
 
 /// The first protocol with these fields and the rules that use them.
 pub(crate) const HEALTH_PROTOCOL: u16 = 3;
+
+/// The bit of [`Health::is_blank`].
+const BLANK: u64 = 1 << (super::NODE_LIMIT - 1);
 
 /// Whether a node's state file holds the highest view number that the node has accepted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -32,18 +36,23 @@ pub(crate) struct Health {
     /// Reachable nodes from which consecutive heartbeats were lost recently.
     pub(crate) lossy: u64,
     pub(crate) disk: Disk,
+    /// The sender has no history. Releases before 0.3.0 never report this.
+    pub(crate) is_blank: bool,
 }
 
 impl Health {
     pub(crate) fn encode(self) -> Vec<u8> {
-        let masks = [self.late, self.lossy].map(u64::to_le_bytes);
+        let late = self.late | if self.is_blank { BLANK } else { 0 };
+        let masks = [late, self.lossy].map(u64::to_le_bytes);
         [masks.as_flattened(), &[self.disk as u8]].concat()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = Reader(bytes);
+        let late = from.u64()?;
         Ok(Self {
-            late: from.u64()?,
+            late: late & !BLANK,
+            is_blank: late & BLANK != 0,
             lossy: from.u64()?,
             disk: match from.u8()? {
                 0 => Disk::Current,

@@ -91,7 +91,7 @@ pub(super) struct Node {
     pub(super) paused_until: Option<Instant>,
     pub(super) held: Vec<(Endpoint, Vec<u8>)>,
     pub(super) floor: u64,
-    remembered: RememberedConfig,
+    pub(super) remembered: RememberedConfig,
     /// The nodes in its file; all, unless it has one of its own.
     pub(super) file: BTreeSet<NodeId>,
     /// Whether it joins the group in each incarnation.

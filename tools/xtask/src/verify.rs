@@ -46,11 +46,12 @@ use crate::setup::Prepared;
 use crate::trial;
 
 /// Workspace tests that are slow, and run only with `--full` and `--long`.
-const SLOW_TESTS: [&str; 9] = [
+const SLOW_TESTS: [&str; 10] = [
     "runs_are_worth_their_time",
     "nothing_is_found_where_nothing_is_planted",
     "metadata_that_timed_out_is_fetched_again",
     "three_and_four_nodes_agree",
+    "a_lost_state_file_revives_no_view_and_repeats_no_number",
     "two_parts_never_act_whoever_is_away",
     "keys_change_whatever_fails_and_never_back",
     "every_planted_mistake_is_found",
@@ -129,6 +130,7 @@ const CORES: [(&str, &[&str], &str); 4] = [
 const SEED_CLASSES: [(&str, &str); 8] = [
     ("simulation", "1"),
     ("simulation with tokens", "6000000"),
+    ("simulation with lost state files", "9000000"),
     ("simulation with a witness", "1000000"),
     ("simulation with watchdogs", "2000000"),
     ("simulation with both", "3000000"),

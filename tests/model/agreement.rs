@@ -363,9 +363,9 @@ impl Model for Agreement {
         vec![Property::always(
             "safe",
             |model: &Self, cluster: &Cluster| {
-                !cluster.has_two_successors()
-                    && !cluster.has_split_brain(&model.rules)
-                    && !(model.loses_state && cluster.repeats_number(&model.rules))
+                !(cluster.has_two_successors()
+                    || cluster.has_split_brain(&model.rules)
+                    || model.loses_state && cluster.repeats_number(&model.rules))
             },
         )]
     }

@@ -127,7 +127,7 @@ const CORES: [(&str, &[&str], &str); 4] = [
 ];
 
 /// The simulator's classes of seeds, each with its first seed.
-const SEED_CLASSES: [(&str, &str); 8] = [
+const SEED_CLASSES: [(&str, &str); 9] = [
     ("simulation", "1"),
     ("simulation with tokens", "6000000"),
     ("simulation with lost state files", "9000000"),

@@ -161,7 +161,7 @@ fn with_two_node_the_tie_lasts_until_the_former_boot_is_fenced() {
     cluster.run(WAIT_MS);
     let (tie, reason) = (wait_for_tie(&mut cluster, 2), reason(&cluster, 2));
     assert_eq!(tie.boot_id, Some(boot));
-    assert!(reason.ends_with("run `fence_tool fence 1`"), "{reason}");
+    assert!(reason.ends_with("shows the progress"), "{reason}");
     confirm(&mut cluster, 2, &tie, None);
     becomes_whole(&mut cluster);
 }

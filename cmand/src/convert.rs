@@ -179,6 +179,7 @@ pub(crate) fn refusal(error: &core::RequestError) -> Refusal {
         | core::RequestError::Full
         | core::RequestError::TooManyGroups
         | core::RequestError::Ended
+        | core::RequestError::NotStarted
         | core::RequestError::Armed(_)
         | core::RequestError::GroupsJoined => RefusalKind::Busy,
     };

@@ -33,7 +33,7 @@ use crate::witness::Witness;
 /// The timeout of a query to fenced-watchdog.
 const HOLDER_LIMIT: Duration = Duration::from_secs(5);
 
-/// A cmand that waits for its address or its watchdog holds queries back.
+/// How long a plan waits for cmand; less than the default timeout of `fence_tool`.
 const TERMS_LIMIT: Duration = Duration::from_secs(2);
 
 /// The fence method of `[watchdog]`.

@@ -216,6 +216,8 @@ pub enum RequestError {
     TooManyGroups,
     /// This node is leaving, expelled or refused.
     Ended,
+    /// The daemon waits for its address or its watchdog, and runs no core yet.
+    NotStarted,
     /// Local clients are members of groups.
     GroupsJoined,
     /// The watchdog is armed, and the local member of this group has not left it cleanly.
@@ -232,6 +234,7 @@ impl std::fmt::Display for RequestError {
             Self::Full => "the send queue is full; try again later",
             Self::TooManyGroups => "there are too many groups",
             Self::Ended => "this node is leaving the cluster or was expelled from it",
+            Self::NotStarted => "cmand waits for its address or watchdog; see `cman_tool status`",
             Self::Armed(group) => {
                 return write!(
                     f,

@@ -129,6 +129,11 @@ impl Waiting {
                 }
                 notices.send(Notice::Effect(Effect::Left));
             }
+            // If these were held, they could take effect after their caller has given up.
+            Command::Request(
+                Some(caller),
+                Request::AcceptConfig | Request::Lease { .. } | Request::PillLease { .. },
+            ) => notices.send(Notice::Reply(caller, Err(RequestError::NotStarted))),
             Command::FailGroup(group) => self.held.retain(|held| !is_for_group(held, &group)),
             // These are repeated, or refer to nothing while there is no core.
             Command::ClientAsked(..)

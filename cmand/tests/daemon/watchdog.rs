@@ -111,7 +111,7 @@ fn each_of_the_two_loops_that_is_stuck_stops_the_keep_alive() {
 fn a_daemon_that_cannot_arm_is_ready_and_says_what_it_waits_for() {
     let place = Place::new();
     let config = place.three_config() + "\n[watchdog]\nlease_ms = 60000\n";
-    let (manager, _daemon) = Manager::start(&place, &config);
+    let (manager, daemon) = Manager::start(&place, &config);
     assert_eq!(manager.hear(LIMIT).as_deref(), Some("READY=1\n"));
     let mut lines = std::iter::from_fn(|| manager.hear(LIMIT));
     let status = lines.find(|line| line.starts_with("STATUS=")).unwrap();
@@ -120,4 +120,8 @@ fn a_daemon_that_cannot_arm_is_ready_and_says_what_it_waits_for() {
         "{status}"
     );
     manager.wait_for("WATCHDOG=1\n");
+    let refusal = daemon
+        .call(&cmand_client::Request::AcceptConfig)
+        .unwrap_err();
+    assert!(refusal.to_string().contains("cmand waits"), "{refusal}");
 }

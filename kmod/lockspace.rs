@@ -77,7 +77,8 @@ use kernel::{
             Atomic, //
         },
         Arc,
-        Mutex, //
+        Mutex,
+        SetOnce, //
     }, //
 };
 
@@ -156,6 +157,8 @@ pub(crate) struct Lockspace {
     id: Atomic<u32>,
     /// The last use has ended, the controller is asked to take this node out.
     is_leaving: Atomic<bool>,
+    /// Set when the controller is asked to leave: whether the other members must recover.
+    release_recover: SetOnce<bool>,
     /// A shard found that its state makes no sense: locking stops for good.
     is_broken: Atomic<bool>,
     /// Released: nothing is done for anybody any more.

@@ -30,9 +30,11 @@ use dlm_controld_client::Request;
 use dlm_controld_client::Status;
 use dlm_controld_core::Controld;
 use dlm_controld_core::Effect;
+use dlm_controld_core::Found;
 use dlm_controld_core::GROUP_PREFIX;
 use dlm_controld_core::Module;
 use dlm_controld_core::OWN_GROUP;
+use dlm_controld_core::Phase;
 use dlm_controld_core::plock::desk::Matching;
 use nix::errno::Errno;
 use tokio::sync::Mutex;
@@ -44,7 +46,6 @@ use crate::fenced::Fenced;
 use crate::fenced::News;
 use crate::history::History;
 use crate::kernel::Kernel;
-use crate::kernel::Request as Pending;
 use crate::kernel::choice;
 use crate::kernel::event::KernelEvent;
 use crate::kernel::events::KernelEvents;
@@ -290,7 +291,10 @@ impl Daemon {
                     Ok(())
                 }
                 Ok(Next::Terminate) => break Ok(()),
-                Ok(input) => self.handle(input).await,
+                Ok(input) => match self.handle(input).await {
+                    Ok(()) => self.resync().await,
+                    error => error,
+                },
                 Err(error) => Err(error),
             };
             if let Err(error) = step {
@@ -337,9 +341,8 @@ impl Daemon {
             Next::Kernel(event) => self.handle_kernel(event).await,
             Next::Done(done) => {
                 // Kernel events from before the end of a job are handled first.
-                while let Some(event) = self.events.take()? {
-                    self.handle_kernel(event).await?;
-                }
+                self.drain_kernel().await?;
+                self.resync().await?;
                 self.handle_done(done).await
             }
             Next::Cmand(frame) => self.handle_cmand(frame).await,
@@ -409,7 +412,11 @@ impl Daemon {
 
     /// Sets the timer to when a core wants to be woken, if that has changed.
     fn set_timer(&mut self) {
-        let due = [self.core.next_timeout(), self.locks_due];
+        let due = [
+            self.core.next_timeout(),
+            self.core.next_listing(),
+            self.locks_due,
+        ];
         let due = due.into_iter().flatten().min();
         if due == self.due {
             return;
@@ -587,37 +594,38 @@ impl Daemon {
                 );
                 Ok(())
             }
-            KernelEvent::Lost => self.catch_up().await,
+            KernelEvent::Lost => {
+                tracing::warn!("kernel notifications were lost; rereading the lockspace state");
+                self.core.handle_lost(now);
+                Ok(())
+            }
         }
     }
 
-    /// Looks at the kernel because notifications of it were lost.
-    async fn catch_up(&mut self) -> Result<(), DaemonError> {
-        tracing::warn!("kernel notifications were lost; rereading the lockspace state");
-        let known: BTreeMap<String, bool> = self
+    /// Handles the kernel's events that are already queued. Returns whether there were any.
+    async fn drain_kernel(&mut self) -> Result<bool, DaemonError> {
+        let mut has_any = false;
+        while let Some(event) = self.events.take()? {
+            self.handle_kernel(event).await?;
+            has_any = true;
+        }
+        Ok(has_any)
+    }
+
+    /// Gives the core the kernel's listing when it wants one.
+    async fn resync(&mut self) -> Result<(), DaemonError> {
+        while self
             .core
-            .report()
-            .into_iter()
-            .map(|report| (report.name, report.leaving))
-            .collect();
-        let now = self.now();
-        for found in self.kernel.lockspaces()? {
-            let name = found.name;
-            match (known.get(&name), found.request) {
-                (None, Pending::Join { flags }) => {
-                    self.step(|core, fx| core.handle_join(now, &name, flags, fx))
-                        .await?;
-                }
-                (None, Pending::Unknown) => {
-                    self.step(|core, fx| core.handle_join(now, &name, 0, fx))
-                        .await?;
-                }
-                (Some(false), Pending::Leave) => {
-                    self.step(|core, fx| core.handle_leave(now, &name, false, fx))
-                        .await?;
-                }
-                (None | Some(true), Pending::Leave)
-                | (Some(_), Pending::Join { .. } | Pending::Unknown) => {}
+            .next_listing()
+            .is_some_and(|due| due <= self.now())
+        {
+            // Netlink reports an overflow ahead of the older events, and drops further events
+            // without another report until the socket is empty.
+            self.drain_kernel().await?;
+            let (listing, now) = (self.kernel.survey()?, self.now());
+            if !self.drain_kernel().await? {
+                self.step(|core, fx| core.handle_listing(now, &listing, fx))
+                    .await?;
             }
         }
         Ok(())
@@ -873,8 +881,8 @@ impl Daemon {
         }
         self.waits.stop().await;
         // A task that has asked for a lockspace meanwhile would wait for ever.
-        while let Some(event) = self.events.take()? {
-            if let KernelEvent::Join { name, .. } = event {
+        for Found { name, phase } in self.kernel.survey()? {
+            if let Phase::New { .. } = phase {
                 tracing::info!(lockspace = name, "join refused: dlm_controld is stopping");
                 self.kernel.answer(&name, -(Errno::EUNATCH as i32))?;
             }

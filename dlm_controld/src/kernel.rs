@@ -11,6 +11,7 @@ pub(crate) mod configfs;
 pub(crate) mod event;
 pub(crate) mod events;
 pub(crate) mod files;
+mod kmsg;
 mod listing;
 pub(crate) mod netlink;
 pub(crate) mod uevent;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 
+use dlm_controld_core::Found;
 use dlm_controld_core::Module;
 use dlm_controld_core::Start;
 
@@ -124,8 +126,11 @@ pub(crate) trait Kernel: Send + Sync {
     /// Whether it reports the end of a recovery.
     fn reports_recovery(&self) -> bool;
 
-    /// Lockspaces that are in the kernel now.
-    fn lockspaces(&self) -> Result<Vec<Found>, KernelError>;
+    /// The names of the lockspaces that are in the kernel now.
+    fn lockspaces(&self) -> Result<Vec<String>, KernelError>;
+
+    /// The same with their states, in place of notifications that were lost.
+    fn survey(&self) -> Result<Vec<Found>, KernelError>;
 
     /// Takes over: removes an earlier controller's configuration and sets this node's identity.
     /// Returns what kind of module it found.
@@ -152,22 +157,4 @@ pub(crate) trait Kernel: Send + Sync {
 
     /// Gives up control. Only without lockspaces.
     fn end(&self) -> Result<(), KernelError>;
-}
-
-/// The pending request of a lockspace found in the kernel.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Request {
-    /// Nothing, or it cannot be told.
-    Unknown,
-    /// An answer to its join.
-    Join { flags: u32 },
-    /// An answer to its leave.
-    Leave,
-}
-
-/// A lockspace found in the kernel.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
-    pub(crate) name: String,
-    pub(crate) request: Request,
 }

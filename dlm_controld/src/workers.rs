@@ -251,7 +251,7 @@ fn answer(
     if kernel.answer(name, result)? == Answered::Taken {
         return Ok(None);
     }
-    if kernel.lockspaces()?.iter().any(|found| found.name == name) {
+    if kernel.lockspaces()?.iter().any(|found| found == name) {
         // An answer to a task that was killed came first: this lockspace of the same name took it,
         // or asked when that one had found nobody.
         tracing::info!(

@@ -108,6 +108,9 @@ fn write_info(info: &lockspace::Info, entry: &mut Writer<'_>) -> Result<(), Full
     entry.u64(Attr::Locks, info.locks)?;
     entry.u64(Attr::Resources, info.resources)?;
     entry.u64(Attr::Waits, info.waits)?;
+    if let Some(release_recover) = info.release_recover {
+        entry.u8(Attr::ReleaseRecover, u8::from(release_recover))?;
+    }
     slots(&info.slots, entry)
 }
 

@@ -2,8 +2,8 @@
 //! Events that are sent to listeners.
 //!
 //! A listener that was too slow loses events, and learns that from its socket. It asks for all
-//! lockspaces then: a join that waits shows as new, a leave as leaving. Anybody may listen, so that
-//! an event was heard does not mean that the daemon did, nor that there is one.
+//! lockspaces then: a join that waits shows as new, a leave as leaving, with its flag. Anybody may
+//! listen, so that an event was heard does not mean that the daemon did, nor that there is one.
 
 use kernel::{
     prelude::*, //

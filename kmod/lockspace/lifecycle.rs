@@ -15,7 +15,8 @@ use kernel::{
             ordering,
             Atomic, //
         },
-        Arc, //
+        Arc,
+        SetOnce, //
     }, //
 };
 
@@ -215,6 +216,7 @@ impl Lockspace {
                 is_strict,
                 id: Atomic::new(0),
                 is_leaving: Atomic::new(false),
+                release_recover: SetOnce::new(),
                 is_broken: Atomic::new(false),
                 gone: Atomic::new(false),
                 shards,
@@ -298,6 +300,8 @@ impl Lockspace {
     /// Asks the controller to take this node out. Whatever comes of it, the node goes.
     fn leave(&self, release_recover: bool) {
         self.close_for_good();
+        // A lockspace leaves only once.
+        let _is_first = self.release_recover.populate(release_recover);
         if !(hooks().has_controller)() {
             return;
         }

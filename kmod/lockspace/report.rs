@@ -29,6 +29,8 @@ pub(crate) struct Info {
     pub(crate) flags: u32,
     /// The state that the lockspace is in.
     pub(crate) state: LsState,
+    /// In the state `Leaving`: whether the other members must recover for this node.
+    pub(crate) release_recover: Option<bool>,
     /// The generation of the last recovery that ended well.
     pub(crate) generation: u32,
     /// The sequence number of the last stop or start.
@@ -69,8 +71,11 @@ impl Lockspace {
                 break;
             }
         }
+        // Not `is_leaving`: that is also set during a release that is refused, and is not set
+        // after a failed join.
+        let release_recover = self.release_recover.copy();
         let state = match recovery.state() {
-            _ if self.is_leaving() => LsState::Leaving,
+            _ if release_recover.is_some() => LsState::Leaving,
             _ if self.is_broken.load(ordering::Relaxed) => LsState::Failed,
             State::New => LsState::New,
             State::Stopped => LsState::Stopped,
@@ -82,6 +87,7 @@ impl Lockspace {
             id: self.id(),
             flags: self.flags.raw(),
             state,
+            release_recover,
             generation: recovery.generation(),
             recover_seq: recovery.seq(),
             recover_status: recovery.status_bits(),

@@ -196,13 +196,17 @@ operations:
       do: {request: {attributes: [ls-name, result]}}
     -
       name: ls-get
-      doc: Lockspaces of this node.
+      doc: |
+        Lockspaces of this node. A listener that has lost events asks for
+        these. release-recover is present in the state leaving. A dump can skip
+        a lockspace if another one is released meanwhile.
       attribute-set: dlm
       do:
         request: {attributes: [ls-name]}
         reply: &ls-reply
           attributes: [ls-name, ls-id, ls-flags, ls-state, generation, recover-seq,
-                       recover-status, recover-nodeid, locks, resources, waits, slot]
+                       recover-status, recover-nodeid, locks, resources, waits, slot,
+                       release-recover]
       dump: {reply: *ls-reply}
     -
       name: node-get

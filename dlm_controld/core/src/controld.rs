@@ -8,6 +8,7 @@
 mod commands;
 mod conditions;
 mod nodes;
+mod resync;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -49,6 +50,10 @@ use crate::wire::SAYS_DIRECTORY;
 use crate::wire::WEIGHT_MAX;
 
 use conditions::Step;
+use resync::Resync;
+
+pub use resync::Found;
+pub use resync::Phase;
 
 /// `EACCES`: the result of a join that cmand refuses.
 const EACCES: i32 = 13;
@@ -104,6 +109,7 @@ pub struct Controld {
     joins: u64,
     /// The wait condition last reported for each lockspace.
     told: BTreeMap<String, Wait>,
+    resync: Option<Resync>,
 }
 
 impl Controld {
@@ -122,6 +128,7 @@ impl Controld {
             lockspaces: BTreeMap::new(),
             joins: 0,
             told: BTreeMap::new(),
+            resync: None,
         }
     }
 
@@ -190,7 +197,10 @@ impl Controld {
     /// A program or file system creates a lockspace and waits.
     pub fn handle_join(&mut self, now: Instant, name: &str, flags: u32, fx: &mut Vec<Effect>) {
         if let Some(lockspace) = self.lockspaces.get_mut(name) {
-            if lockspace.join == Join::Open && !lockspace.is_unwanted() {
+            if !lockspace.is_unwanted() {
+                // Either a listing has shown this join already, or the leave before it was lost.
+                // Only the kernel knows which.
+                self.handle_lost(now);
                 return odd(name, OddRequest::SecondJoin, fx);
             }
             // The task that left the lockspace, or waited to join it, was killed, and the kernel

@@ -218,8 +218,8 @@ impl From<WireError> for DropReason {
 /// A request of the kernel that does not fit the state of its lockspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OddRequest {
-    /// Ignored: the first join continues.
-    #[error("second join of a lockspace that is being joined")]
+    /// Ignored; the kernel's listing shows whether it is a new lockspace.
+    #[error("second join of a lockspace")]
     SecondJoin,
     /// Deferred until the leave is complete.
     #[error("join of a lockspace that is still being left")]

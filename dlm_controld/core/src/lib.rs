@@ -82,6 +82,8 @@ pub use cmand_view::NodeId;
 pub use cmand_view::View;
 pub use controld::Config;
 pub use controld::Controld;
+pub use controld::Found;
+pub use controld::Phase;
 pub use effect::Accusation;
 pub use effect::DropReason;
 pub use effect::Effect;

@@ -15,6 +15,7 @@ use dlm_controld_core::Departure;
 use dlm_controld_core::DropReason;
 use dlm_controld_core::Effect;
 use dlm_controld_core::FenceState;
+use dlm_controld_core::Found;
 use dlm_controld_core::GroupView;
 use dlm_controld_core::Incarnation;
 use dlm_controld_core::Instant;
@@ -23,6 +24,7 @@ use dlm_controld_core::Module;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::Notice;
 use dlm_controld_core::OWN_GROUP;
+use dlm_controld_core::Phase;
 use dlm_controld_core::Start;
 use dlm_controld_core::View;
 use dlm_controld_core::wire::Directory;
@@ -111,6 +113,24 @@ fn start(change: &str, mut words: &[&str]) -> Message {
         fresh,
         directory,
     }
+}
+
+/// `NAME=PHASE` as a lockspace in the kernel's listing.
+fn found(word: &&str) -> Found {
+    let (name, phase) = word.split_once('=').expect("NAME=PHASE");
+    let phase = match phase.split_once(':').unwrap_or((phase, "")) {
+        ("new", flags) => Phase::New {
+            flags: flags.parse().expect("flags"),
+        },
+        ("started", "") => Phase::Started,
+        ("recovered", "") => Phase::Recovered,
+        ("leaving", recover) => Phase::Leaving {
+            recover: recover.parse().ok(),
+        },
+        other => panic!("phase {other:?}"),
+    };
+    let name = name.to_owned();
+    Found { name, phase }
 }
 
 struct Player {
@@ -223,6 +243,11 @@ impl Player {
             ["join", name] => core.handle_join(now, name, 0, &mut fx),
             ["leave", name] => core.handle_leave(now, name, false, &mut fx),
             ["leave", name, "recover"] => core.handle_leave(now, name, true, &mut fx),
+            ["lost"] => core.handle_lost(now),
+            ["listing", ref all @ ..] => {
+                assert!(core.next_listing().is_some(), "no listing is wanted");
+                core.handle_listing(now, &Vec::from_iter(all.iter().map(found)), &mut fx);
+            }
             ["stopped", name] => core.handle_stopped(now, name, &mut fx),
             ["started", name] => core.handle_started(now, name, &mut fx),
             ["start-failed", name, errno] => {
@@ -350,6 +375,51 @@ fn every_transcript_is_played_as_written() {
             continue;
         }
         assert_eq!(played, written, "{}", path.display());
+    }
+}
+
+#[test]
+fn a_lost_leave_asks_for_recovery_unless_it_is_known_to_be_clean() {
+    const JOINED: [&str; 13] = [
+        "view 1 1",
+        "quorum yes",
+        "fence 1 -",
+        "group dlm:controld 1 view 1 members 1 joined 1 gone -",
+        "message dlm:controld 1 protocol clean",
+        "lost",
+        "listing web=new:FLAGS",
+        "message dlm:controld 1 holds yes",
+        "group dlm:ls:web 1 view 1 members 1 joined 1 gone -",
+        "message dlm:ls:web 1 start 1 fresh",
+        "started web",
+        "recovered web",
+        "lost",
+    ];
+    let in_tree = |has| format!("config in-tree release_recover {has}");
+    for (config, flags, listing, recover) in [
+        ("begin", "4", "web=leaving:true", true),
+        ("begin", "4", "web=leaving:false", false),
+        ("begin", "4", "web=leaving", true),
+        ("begin", "4", "", true),
+        ("begin", "4", "web=new:4", true),
+        // Neither a program nor an older in-tree module can ask for recovery.
+        ("begin", "0", "web=leaving", false),
+        ("begin", "0", "", false),
+        (&in_tree("no"), "0", "web=leaving", false),
+        (&in_tree("yes"), "0", "web=leaving", true),
+    ] {
+        let mut player = Player::new();
+        player.play(config);
+        for line in JOINED {
+            player.play(&line.replace("FLAGS", flags));
+        }
+        let fx = player.play(&format!("listing {listing}"));
+        let group = || "dlm:ls:web".to_owned();
+        let (leave, message) = (Effect::GroupLeave { group: group() }, Message::Leaving);
+        let group = group();
+        let case = format!("{config}, flags {flags}, {listing:?}: {fx:?}");
+        assert!(fx.contains(&leave), "{case}");
+        assert_eq!(fx[0] == Effect::Send { group, message }, recover, "{case}");
     }
 }
 

@@ -28,11 +28,7 @@ pub(super) async fn refuse_leftovers(
     settings: &Settings,
     sockets: &Sockets,
 ) -> Result<(), DaemonError> {
-    let names: Vec<String> = kernel
-        .lockspaces()?
-        .into_iter()
-        .map(|found| found.name)
-        .collect();
+    let names = kernel.lockspaces()?;
     if names.is_empty() {
         return Ok(());
     }

@@ -26,7 +26,6 @@ use tracing::Level;
 
 use super::*;
 use crate::kernel::Answered;
-use crate::kernel::Found;
 use crate::kernel::Identity;
 use crate::kernel::KernelError;
 use crate::kernel::Members;
@@ -40,6 +39,8 @@ struct FakeKernel {
     calls: Mutex<Vec<String>>,
     called: Condvar,
     there: Mutex<Vec<String>>,
+    /// The phase of those lockspaces, unless they are just started.
+    phase: Mutex<Option<Phase>>,
     /// Whether nobody in the kernel waits for an answer any more.
     is_deaf: AtomicBool,
     shut: Mutex<bool>,
@@ -86,13 +87,15 @@ impl Kernel for FakeKernel {
         true
     }
 
-    fn lockspaces(&self) -> Result<Vec<Found>, KernelError> {
-        let found = |name: &String| Found {
-            name: name.clone(),
-            request: Pending::Unknown,
-        };
+    fn lockspaces(&self) -> Result<Vec<String>, KernelError> {
         self.pass();
-        Ok(self.there.lock().unwrap().iter().map(found).collect())
+        Ok(self.there.lock().unwrap().clone())
+    }
+
+    fn survey(&self) -> Result<Vec<Found>, KernelError> {
+        let phase = self.phase.lock().unwrap().unwrap_or(Phase::Started);
+        let names = self.lockspaces()?.into_iter();
+        Ok(names.map(|name| Found { name, phase }).collect())
     }
 
     fn begin(&self) -> Result<Module, KernelError> {
@@ -510,6 +513,38 @@ async fn a_lockspace_is_joined_recovered_and_left() {
         ["stop web", "stopped web", "forget web", "answer web 0"]
     );
     assert!(world.lockspaces().await.is_empty());
+}
+
+#[tokio::test]
+async fn a_leave_whose_flag_was_lost_has_the_others_recover() {
+    let mut world = World::new(FakeKernel::default()).await;
+    world.join().await;
+    world.wait_for("answer web 0").await;
+    world.kernel.there.lock().unwrap().push("web".to_owned());
+    *world.kernel.phase.lock().unwrap() = Some(Phase::Leaving { recover: None });
+    world.events.send(KernelEvent::Lost).unwrap();
+    let request = world.cmand_request().await;
+    let cmand_client::Request::GroupSend { payload, .. } = request else {
+        panic!("{request:?}");
+    };
+    assert_eq!(payload, wire::Message::Leaving.encode());
+}
+
+/// Netlink reports an overflow ahead of the events that it has kept.
+#[tokio::test]
+async fn an_event_behind_the_report_of_a_loss_counts_before_the_listing() {
+    let mut world = World::new(FakeKernel::default()).await;
+    world.join().await;
+    world.wait_for("answer web 0").await;
+    let clean = KernelEvent::Leave {
+        name: "web".into(),
+        recover: false,
+    };
+    for event in [KernelEvent::Lost, clean] {
+        world.events.send(event).unwrap();
+    }
+    let request = world.cmand_request().await;
+    assert!(matches!(request, cmand_client::Request::GroupLeave { .. }));
 }
 
 fn recovered() -> KernelEvent {

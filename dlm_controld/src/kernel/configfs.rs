@@ -25,18 +25,19 @@ use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
 
+use dlm_controld_core::Found;
 use dlm_controld_core::Module;
 use dlm_controld_core::NodeId;
+use dlm_controld_core::Phase;
 use dlm_controld_core::Start;
 
 use super::Answered;
-use super::Found;
 use super::Identity;
 use super::Kernel;
 use super::KernelError;
 use super::Members;
-use super::Request;
 use super::files::Files;
+use super::kmsg;
 
 /// Where the module's directories are.
 pub(crate) const CONFIGFS: &str = "/sys/kernel/config/dlm";
@@ -223,6 +224,23 @@ impl<F: Files> Configfs<F> {
         }
     }
 
+    /// The kernel log; empty if it may lack the module's latest messages.
+    fn log(&self) -> Result<String, KernelError> {
+        let log_info = self.read(&self.cluster().join("log_info"))?;
+        let log = match log_info.as_deref().map(str::trim) {
+            Some("0") => Err(io::Error::other("the module's log_info is off")),
+            Some(_) | None => self.files.kernel_log(),
+        };
+        Ok(log.unwrap_or_else(|error| {
+            tracing::warn!(
+                %error,
+                "cannot check the kernel log for a lost leave request; if an unmount hangs, \
+                 reset this node"
+            );
+            String::new()
+        }))
+    }
+
     /// Undoes the settings of an earlier controller. With another protocol or port, this node could
     /// not reach a node that has rebooted since.
     fn restore_defaults(&self) -> Result<(), KernelError> {
@@ -305,12 +323,37 @@ impl<F: Files> Kernel for Configfs<F> {
         false
     }
 
-    fn lockspaces(&self) -> Result<Vec<Found>, KernelError> {
-        let found = |name| Found {
-            name,
-            request: Request::Unknown,
+    fn lockspaces(&self) -> Result<Vec<String>, KernelError> {
+        self.list(&self.sysfs)
+    }
+
+    fn survey(&self) -> Result<Vec<Found>, KernelError> {
+        let names = self.lockspaces()?;
+        let log = if names.is_empty() {
+            String::new()
+        } else {
+            self.log()?
         };
-        Ok(self.list(&self.sysfs)?.into_iter().map(found).collect())
+        let mut all = Vec::new();
+        for name in names {
+            let id = match self.read(&self.control(&name, "id")) {
+                Ok(Some(id)) => id,
+                // It was released meanwhile.
+                Ok(None) => continue,
+                Err(error) if error.result() == -nix::libc::ENODEV => continue,
+                Err(error) => return Err(error),
+            };
+            // The id is written before the first start, and the module cannot leave before that.
+            let phase = if id.trim() == "0" {
+                Phase::New { flags: 0 }
+            } else if kmsg::is_leaving(&log, &name) {
+                Phase::Leaving { recover: None }
+            } else {
+                Phase::Started
+            };
+            all.push(Found { name, phase });
+        }
+        Ok(all)
     }
 
     /// The order matters to the module: the monitor is open before there is a

@@ -9,7 +9,9 @@ use std::fs::File;
 use std::fs::OpenOptions;
 use std::fs::Permissions;
 use std::io;
+use std::io::Read;
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -38,7 +40,13 @@ pub(crate) trait Files: Send + Sync {
 
     /// Opens a misc device, for as long as the file lives.
     fn open_device(&self, name: &str) -> Result<File, KernelError>;
+
+    /// All records of the kernel log, in the format of `/dev/kmsg`.
+    fn kernel_log(&self) -> io::Result<String>;
 }
+
+/// The longest record of `/dev/kmsg`; a read with a smaller buffer fails.
+const RECORD_MAX: usize = 8192;
 
 /// Files of this machine; tests keep theirs in memory.
 pub(crate) struct RealFiles;
@@ -87,5 +95,22 @@ impl Files for RealFiles {
 
     fn open_device(&self, name: &str) -> Result<File, KernelError> {
         Ok(device::open(name, OpenOptions::new().read(true))?)
+    }
+
+    fn kernel_log(&self) -> io::Result<String> {
+        let mut options = OpenOptions::new();
+        options.read(true).custom_flags(nix::libc::O_NONBLOCK);
+        let mut file = options.open("/dev/kmsg")?;
+        let (mut log, mut record) = (String::new(), [0; RECORD_MAX]);
+        loop {
+            match file.read(&mut record) {
+                Ok(0) => return Ok(log),
+                Ok(length) => log += &String::from_utf8_lossy(&record[..length]),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(log),
+                // Records were overwritten, and may have superseded those that were read.
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => log.clear(),
+                Err(error) => return Err(error),
+            }
+        }
     }
 }

@@ -19,16 +19,16 @@ use dlm_client::Client;
 use dlm_client::LsState;
 use dlm_client::Member;
 use dlm_client::Role;
+use dlm_controld_core::Found;
 use dlm_controld_core::Module;
+use dlm_controld_core::Phase;
 use dlm_controld_core::Start;
 use nix::errno::Errno;
 
 use super::Answered;
-use super::Found;
 use super::Kernel;
 use super::KernelError;
 use super::Members;
-use super::Request;
 use super::files::RealFiles;
 use super::listing::Listing;
 
@@ -104,6 +104,32 @@ fn missing(known: &[dlm_client::Node], wanted: &Members) -> Vec<u32> {
     missing.map(|(node, _)| *node).collect()
 }
 
+/// Repeats a dump until two agree. A dump counts positions, so it skips a lockspace when an earlier
+/// one is released meanwhile.
+fn until_stable(
+    mut dump: impl FnMut() -> Result<Vec<String>, KernelError>,
+) -> Result<Vec<String>, KernelError> {
+    let mut last = dump()?;
+    loop {
+        let next = dump()?;
+        if next == last {
+            return Ok(next);
+        }
+        last = next;
+    }
+}
+
+fn phase(lockspace: &dlm_client::Lockspace, recover: Option<bool>) -> Phase {
+    match lockspace.state {
+        LsState::Leaving => Phase::Leaving { recover },
+        LsState::New => Phase::New {
+            flags: lockspace.flags,
+        },
+        LsState::Running => Phase::Recovered,
+        LsState::Stopped | LsState::Recovering | LsState::Failed => Phase::Started,
+    }
+}
+
 /// Translates a change into the start request of the netlink family.
 ///
 /// The request cannot express a member that left and is back: such a node's locks of its former
@@ -143,20 +169,28 @@ impl Kernel for Netlink {
         true
     }
 
-    fn lockspaces(&self) -> Result<Vec<Found>, KernelError> {
-        let found = |lockspace: dlm_client::Lockspace| Found {
-            name: lockspace.name,
-            request: match lockspace.state {
-                LsState::New => Request::Join {
-                    flags: lockspace.flags,
-                },
-                LsState::Leaving => Request::Leave,
-                LsState::Stopped | LsState::Recovering | LsState::Running | LsState::Failed => {
-                    Request::Unknown
-                }
-            },
+    fn lockspaces(&self) -> Result<Vec<String>, KernelError> {
+        let mut client = self.client();
+        let names = || {
+            let all = client.lockspaces()?;
+            Ok(all.into_iter().map(|lockspace| lockspace.name).collect())
         };
-        Ok(self.client().lockspaces()?.into_iter().map(found).collect())
+        until_stable(names)
+    }
+
+    fn survey(&self) -> Result<Vec<Found>, KernelError> {
+        let mut all = Vec::new();
+        for name in self.lockspaces()? {
+            match self.client().lockspace_with_leave(&name) {
+                Ok((lockspace, recover)) => {
+                    let phase = phase(&lockspace, recover);
+                    all.push(Found { name, phase });
+                }
+                Err(error) if error.errno() == Some(Errno::ENOENT) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(all)
     }
 
     fn begin(&self) -> Result<Module, KernelError> {
@@ -241,6 +275,14 @@ mod tests {
             acked_ms: None,
             stalled_ms: 0,
         }
+    }
+
+    #[test]
+    fn a_dump_that_skipped_a_lockspace_is_not_used() {
+        let dumps: [&[&str]; 3] = [&["gone", "c"], &["b", "c"], &["b", "c"]];
+        let mut dumps = dumps.into_iter();
+        let dump = || Ok(dumps.next().unwrap().iter().map(|&n| n.into()).collect());
+        assert_eq!(until_stable(dump).unwrap(), ["b", "c"]);
     }
 
     #[test]

@@ -7,16 +7,47 @@
 use netlink_sys::Socket;
 use netlink_sys::SocketAddr;
 use netlink_sys::protocols::NETLINK_KOBJECT_UEVENT;
+use nix::libc::BPF_ABS;
+use nix::libc::BPF_B;
+use nix::libc::BPF_JEQ;
+use nix::libc::BPF_JMP;
+use nix::libc::BPF_K;
+use nix::libc::BPF_LD;
+use nix::libc::BPF_RET;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::RcvBufForce;
+use socket2::SockFilter;
+use socket2::SockRef;
 
 use super::event::KernelEvent;
 
 /// The kernel's own multicast group; udev's is another.
 const GROUP: u32 = 1;
 
-/// Receive buffer: a storm of other devices' events must not push ours out.
+/// The size of the receive buffer. A lockspace has at most one unanswered request, so with the
+/// filter this is enough for thousands of lockspaces.
 const BUFFER: usize = 8 * 1024 * 1024;
+
+/// The first bytes of the datagrams that pass the filter.
+const REQUESTS: [&[u8]; 2] = [b"online@/kernel/dlm/", b"offline@/kernel/dlm/"];
+
+/// A classic BPF program that accepts only [`REQUESTS`], so that a storm of other devices' events
+/// cannot fill the buffer while the daemon is stalled.
+fn filter() -> Vec<SockFilter> {
+    let instruction = |code: u32, skip: usize, k| SockFilter::new(code as u16, 0, skip as u8, k);
+    let mut program = Vec::new();
+    for prefix in REQUESTS {
+        for (at, byte) in prefix.iter().enumerate() {
+            // A mismatch skips the remaining comparisons and the return.
+            let rest = 2 * (prefix.len() - at) - 1;
+            program.push(instruction(BPF_LD | BPF_B | BPF_ABS, 0, at as u32));
+            program.push(instruction(BPF_JMP | BPF_JEQ | BPF_K, rest, (*byte).into()));
+        }
+        program.push(instruction(BPF_RET | BPF_K, 0, u32::MAX));
+    }
+    program.push(instruction(BPF_RET | BPF_K, 0, 0));
+    program
+}
 
 /// Opens the socket.
 ///
@@ -24,8 +55,8 @@ const BUFFER: usize = 8 * 1024 * 1024;
 /// The system's.
 pub(crate) fn listen() -> std::io::Result<Socket> {
     let mut socket = Socket::new(NETLINK_KOBJECT_UEVENT)?;
-    // Not SO_RCVBUF, which ends at the limit for everybody: a request to leave that is lost is
-    // never made again.
+    SockRef::from(&socket).attach_filter(&filter())?;
+    // SO_RCVBUF would be capped at net.core.rmem_max.
     setsockopt(&socket, RcvBufForce, &BUFFER)?;
     socket.bind(&SocketAddr::new(0, GROUP))?;
     socket.set_non_blocking(true)?;
@@ -103,6 +134,27 @@ mod tests {
         let nameless = b"online@/x\0ACTION=online\0DEVPATH=/x\0SUBSYSTEM=dlm\0LOCKSPACE=\0";
         assert_eq!(parse(nameless), None);
         assert_eq!(parse(b""), None);
+    }
+
+    #[test]
+    fn the_filter_passes_only_joins_and_leaves() {
+        let (sender, receiver) = std::os::unix::net::UnixDatagram::pair().unwrap();
+        SockRef::from(&receiver).attach_filter(&filter()).unwrap();
+        let requests = [datagram("online", &[]), datagram("offline", &[])];
+        let others = [
+            datagram("add", &[]),
+            b"online@/devices/system/cpu/cpu1\0ACTION=online\0".to_vec(),
+            b"offline@/kernel/dlm_other\0ACTION=offline\0".to_vec(),
+            b"on".to_vec(),
+        ];
+        for datagram in others.iter().chain(&requests) {
+            sender.send(datagram).unwrap();
+        }
+        for request in requests {
+            let mut bytes = [0; 512];
+            let length = receiver.recv(&mut bytes).unwrap();
+            assert_eq!(bytes[..length], request);
+        }
     }
 
     proptest! {

@@ -7,8 +7,6 @@ use std::sync::mpsc::Sender;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use crate::kernel::Found;
-
 use super::*;
 
 /// Says what it is called for, and waits for leave to go on at each call.
@@ -37,7 +35,11 @@ impl Kernel for Gated {
         false
     }
 
-    fn lockspaces(&self) -> Result<Vec<Found>, KernelError> {
+    fn lockspaces(&self) -> Result<Vec<String>, KernelError> {
+        Ok(Vec::new())
+    }
+
+    fn survey(&self) -> Result<Vec<dlm_controld_core::Found>, KernelError> {
         Ok(Vec::new())
     }
 

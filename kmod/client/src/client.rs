@@ -204,6 +204,24 @@ impl Client {
         )
     }
 
+    /// One lockspace of this node and, if it has asked to leave, whether the other members must
+    /// recover for it. Modules before 0.3.0 never report that.
+    ///
+    /// # Errors
+    /// [`Error::Refused`]: `ENOENT` when there is none of this name.
+    pub fn lockspace_with_leave(
+        &mut self,
+        lockspace: &str,
+    ) -> Result<(Lockspace, Option<bool>), Error> {
+        let all = Attributes::new().string(Attr::LsName, lockspace_name(lockspace)?);
+        let parse = |all: &Attributes| {
+            let recover = all.get_u8(Attr::ReleaseRecover)?.map(|flag| flag != 0);
+            Ok((parse_lockspace(all)?, recover))
+        };
+        let operation = format!("ls-get of {lockspace}");
+        self.get(&operation, Command::LsGet, all, parse)
+    }
+
     /// All lockspaces of this node.
     ///
     /// # Errors

@@ -759,7 +759,22 @@ impl Cluster {
         }
     }
 
+    /// The kernel's users act once, or several times while the daemon's socket overflows.
     fn workload(&mut self, at: usize) -> Result<(), String> {
+        if !self.rng.once_in(8) {
+            return self.use_kernel(at, true);
+        }
+        self.note(format!("node {} loses notifications", self.nodes[at].id));
+        for _ in 0..=self.rng.below(4) {
+            self.use_kernel(at, false)?;
+        }
+        if let Some(daemon) = &mut self.nodes[at].daemon {
+            daemon.core.handle_lost(self.now);
+        }
+        self.timeout(at)
+    }
+
+    fn use_kernel(&mut self, at: usize, is_heard: bool) -> Result<(), String> {
         let name = NAMES[self.rng.below(NAMES.len())];
         let release = self.rng.once_in(3);
         let recover = self.rng.once_in(4);
@@ -779,12 +794,12 @@ impl Cluster {
                 self.checker.left(node.id, name);
             }
             // A leave was asked for already; nobody will wait for its answer.
-            if waited == Pending::Join {
+            if waited == Pending::Join && is_heard {
                 daemon.core.handle_leave(now, name, false, &mut fx);
             }
-        } else if release && node.kernel.release(name) {
+        } else if release && node.kernel.release(name) && is_heard {
             daemon.core.handle_leave(now, name, recover, &mut fx);
-        } else if !release && node.kernel.create(name) {
+        } else if !release && node.kernel.create(name) && is_heard {
             daemon.core.handle_join(now, name, 0, &mut fx);
         }
         self.effects(at, fx)
@@ -872,10 +887,15 @@ impl Cluster {
 
     fn timeout(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
-        let Some(daemon) = &mut self.nodes[at].daemon else {
+        let node = &mut self.nodes[at];
+        let Some(daemon) = &mut node.daemon else {
             return Ok(());
         };
         let mut fx = Vec::new();
+        if daemon.core.next_listing().is_some_and(|due| due <= now) {
+            let listing = node.kernel.listing();
+            daemon.core.handle_listing(now, &listing, &mut fx);
+        }
         if daemon.core.next_timeout().is_some_and(|due| due <= now) {
             daemon.core.handle_timeout(now, &mut fx);
         }

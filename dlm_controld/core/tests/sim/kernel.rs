@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
 
+use dlm_controld_core::Found;
+use dlm_controld_core::Phase;
 use dlm_controld_core::Start;
+use dlm_uapi::lock::LSFL_FS;
 
 /// The state of a lockspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +84,22 @@ impl Kernel {
         self.lockspaces
             .get(name)
             .map_or(State::Absent, |ls| ls.state)
+    }
+
+    /// The listing of a module that does not report the flag of a leave.
+    pub(crate) fn listing(&self) -> Vec<Found> {
+        let found = |(name, lockspace): (&String, &Lockspace)| Found {
+            name: name.clone(),
+            phase: match lockspace.state {
+                _ if lockspace.pending == Pending::Leave => Phase::Leaving { recover: None },
+                _ if !lockspace.begun => Phase::New {
+                    flags: LSFL_FS.raw(),
+                },
+                State::Running(_) if !lockspace.recovering => Phase::Recovered,
+                State::Running(_) | State::Stopped | State::Absent => Phase::Started,
+            },
+        };
+        self.lockspaces.iter().map(found).collect()
     }
 
     /// A program creates a lockspace; false if it exists.

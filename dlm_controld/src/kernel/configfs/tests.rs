@@ -324,11 +324,24 @@ fn it_ends_without_leaving_anything() {
 #[test]
 fn lockspaces_in_the_kernel_are_found() {
     let backend = backend(FakeFiles::new(&["a", "b"]));
-    let names: Vec<_> = backend
-        .lockspaces()
-        .unwrap()
-        .into_iter()
-        .map(|f| f.name)
-        .collect();
-    assert_eq!(names, ["a", "b"]);
+    assert_eq!(backend.lockspaces().unwrap(), ["a", "b"]);
+}
+
+#[test]
+fn lost_requests_are_found_in_sysfs_and_the_kernel_log() {
+    let log = Some("6,7,100,-;dlm: a: leaving the lockspace group...\n");
+    let (new, leaving) = (Phase::New { flags: 0 }, Phase::Leaving { recover: None });
+    for (id, log, log_info, expected) in [
+        (Some("0"), log, "1", &[new, new][..]),
+        (Some("9"), log, "1", &[leaving, Phase::Started]),
+        (Some("9"), log, "0", &[Phase::Started; 2]),
+        (Some("9"), None, "1", &[Phase::Started; 2]),
+        (None, log, "1", &[]),
+    ] {
+        let files = FakeFiles::new(&["a", "b"]).with("id", id).with("kmsg", log);
+        files.add(&Path::new(CONFIGFS).join(CLUSTER));
+        let found = backend(files.with("log_info", Some(log_info))).survey();
+        let phases: Vec<Phase> = found.unwrap().iter().map(|found| found.phase).collect();
+        assert_eq!(phases, expected, "{id:?} {log:?} {log_info}");
+    }
 }

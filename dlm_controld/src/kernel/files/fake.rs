@@ -171,4 +171,9 @@ impl Files for FakeFiles {
         self.note(&format!("open {name}"));
         Ok(File::open("/dev/null").unwrap())
     }
+
+    fn kernel_log(&self) -> io::Result<String> {
+        let log = self.attributes.get("kmsg").copied().flatten();
+        Ok(log.ok_or(io::ErrorKind::PermissionDenied)?.to_owned())
+    }
 }

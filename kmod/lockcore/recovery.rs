@@ -95,6 +95,8 @@ struct Known {
     start: StartMember,
     /// Slot it was last confirmed to have; 0: none yet.
     slot: u16,
+    /// The start names it as failed, although it is a member.
+    has_failed: bool,
     poll: Poll,
     outbox: Outbox,
     /// LOCKs that this member has not answered. It cannot answer for another member.

@@ -132,14 +132,8 @@ fn phase(lockspace: &dlm_client::Lockspace, recover: Option<bool>) -> Phase {
 
 /// Translates a change into the start request of the netlink family.
 ///
-/// The request cannot express a member that left and is back: such a node's locks of its former
-/// incarnation must go, so it is told as failed. That costs a needless `recover_slot` and loses
-/// nothing.
+/// The module recognizes a member that left and is back by itself.
 fn translate(start: &Start) -> dlm_client::Start {
-    let mut failed: Vec<u32> = start.failed.iter().map(|node| node.0).collect();
-    failed.extend(start.renewed.iter().map(|node| node.0));
-    failed.sort_unstable();
-    failed.dedup();
     dlm_client::Start {
         name: start.lockspace.clone(),
         id: start.id,
@@ -151,7 +145,7 @@ fn translate(start: &Start) -> dlm_client::Start {
                 weight: *weight,
             })
             .collect(),
-        failed,
+        failed: start.failed.iter().map(|node| node.0).collect(),
         nodir: start.nodir,
     }
 }
@@ -299,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_back_is_told_as_failed_once() {
+    fn a_member_that_is_back_is_named_only_if_it_failed() {
         let start = Start {
             lockspace: "web".into(),
             id: 9,
@@ -312,7 +306,7 @@ mod tests {
             renewed: vec![NodeId(1), NodeId(3)],
         };
         let told = translate(&start);
-        assert_eq!(told.failed, [1, 2, 3]);
+        assert_eq!(told.failed, [2, 3]);
         let members: Vec<_> = told.members.iter().map(|m| (m.node, m.weight)).collect();
         assert_eq!(members, [(1, 1), (3, 4)]);
         assert!(told.nodir);

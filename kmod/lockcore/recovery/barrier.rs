@@ -93,6 +93,10 @@ impl Recovery {
             let node = known.start.node;
             let renewed = node != own && known.slot != 0 && known.poll.own_slot == 0;
             if renewed {
+                if known.has_failed {
+                    // It withdrew, so its journal needs recovery.
+                    fx.recover_slot(node, u32::from(known.slot));
+                }
                 known.slot = 0;
                 for list in [&mut self.gone, &mut self.unpurged, &mut self.unheard] {
                     // Room was made when the members were compared.

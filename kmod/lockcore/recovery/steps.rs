@@ -265,6 +265,7 @@ impl Recovery {
                 Known {
                     start: *start,
                     slot,
+                    has_failed: args.failed.contains(&start.node),
                     poll: Default::default(),
                     outbox: Outbox::new(self.lvb_len)?,
                     unanswered: 0,

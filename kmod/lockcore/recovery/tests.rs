@@ -27,6 +27,8 @@ struct Fx {
     packets: Vec<(u32, Vec<u8>)>,
     /// Kind and length of every recovery message so far.
     history: Vec<(RcomKind, usize)>,
+    /// The members and slots that the user was told to recover.
+    failed: Vec<(u32, u32)>,
 }
 
 impl Effects for Fx {
@@ -52,7 +54,9 @@ impl RecoveryEffects for Fx {
     fn hold_callbacks(&mut self) {}
     fn release_callbacks(&mut self) {}
     fn recover_prep(&mut self) {}
-    fn recover_slot(&mut self, _node: NodeId, _slot: u32) {}
+    fn recover_slot(&mut self, node: NodeId, slot: u32) {
+        self.failed.push((node.0, slot));
+    }
     fn enabled(&mut self) {}
     fn recover_done(&mut self, _done: &Done<'_>) {}
     fn finished(&mut self, result: i32) {
@@ -115,6 +119,12 @@ impl Node {
     }
 
     fn start(&mut self, members: &[u32]) {
+        self.start_after(members, &[]);
+    }
+
+    fn start_after(&mut self, members: &[u32], failures: &[NodeId]) {
+        let mut failed = KVec::new();
+        failed.extend_from_slice(failures, GFP).unwrap();
         self.stop(Stop::All);
         let mut list = KVec::new();
         for node in members {
@@ -128,7 +138,7 @@ impl Node {
         let args = StartArgs {
             id: 7,
             members: list,
-            failed: KVec::new(),
+            failed,
             nodir: false,
         };
         self.recovery.control_start(0, args).unwrap();
@@ -238,6 +248,24 @@ fn what_a_member_said_before_it_joined_again_is_not_taken_for_its_next_incarnati
         .shards
         .with(0, |_, fx| core::mem::take(&mut fx.messages));
     assert_eq!(sent, [(1, MessageKind::RequestReply)]);
+}
+
+#[test]
+fn a_member_that_withdrew_is_recovered_although_it_is_back() {
+    for (failures, expected) in [(&[NodeId(2)][..], &[(2, 2)][..]), (&[], &[])] {
+        let mut nodes = [1, 2].map(Node::new);
+        nodes.iter_mut().for_each(|node| node.start(&[1, 2]));
+        recover(&mut nodes);
+        nodes[1] = Node::new(2);
+        nodes[1].start(&[1, 2]);
+        // The controller names a failure again until it has heard that a recovery has ended.
+        for _ in 0..2 {
+            nodes[0].start_after(&[1, 2], failures);
+            nodes[1].start(&[1, 2]);
+            recover(&mut nodes);
+            assert_eq!(nodes[0].fx.failed, expected);
+        }
+    }
 }
 
 #[test]

@@ -474,8 +474,7 @@ impl World {
             };
             known &= args.members.push(member, GFP).is_ok();
         }
-        // The family has no word for a member that left and is back.
-        for NodeId(failed) in start.failed.iter().chain(&start.renewed) {
+        for NodeId(failed) in &start.failed {
             known &= args.failed.push(NodeId(*failed), GFP).is_ok();
         }
         for NodeId(renewed) in &start.renewed {

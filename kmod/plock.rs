@@ -198,11 +198,10 @@ impl Plocks {
         if self.requests.lock().give_up(handle) == GivenUp::Gone {
             return Err(EINTR);
         }
-        // Without memory for long the task goes on waiting for the lock.
-        let _sent = memory::persist(|| match self.requests.lock().cancel(handle) {
-            true => Ok(()),
-            false => Err(ENOMEM),
-        });
+        // Without the cancel, even a killed task would wait until the lock is granted.
+        while !self.requests.lock().cancel(handle) {
+            memory::wait_for_some();
+        }
         self.readable.notify_all();
         Ok(())
     }
@@ -339,13 +338,8 @@ pub(crate) fn unlock(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Re
         });
         return Ok(0);
     }
-    let answer = loop {
-        match plocks.ask(record) {
-            // The VFS has forgotten it: nobody would ask again.
-            Err(e) if e == ENOMEM => memory::wait_for_some(),
-            other => break other?,
-        }
-    };
+    // The VFS has forgotten it: nobody would ask again.
+    let answer = memory::insist(|| plocks.ask(record))?;
     match result(&answer) {
         Err(e) if e != ENOENT => Err(e),
         Ok(()) | Err(_) => Ok(0),
@@ -359,7 +353,9 @@ pub(crate) fn cancel(ls: &Lockspace, number: u64, lock: &mut FileLock<'_>) -> Re
     }
     let answer = {
         let _memory = NoReclaim::enter();
-        plocks()?.ask(record(ls, number, lock, CANCEL))?
+        let (plocks, record) = (plocks()?, record(ls, number, lock, CANCEL));
+        // lockd does not repeat a cancel.
+        memory::insist(|| plocks.ask(record))?
     };
     match result(&answer) {
         Ok(()) => Err(EINTR),

@@ -365,13 +365,13 @@ impl Keeper {
         }
     }
 
-    /// After an error that is no answer the kernel may have missed something: it is told all
+    /// Without an answer or without memory the kernel may have missed something: it is told all
     /// again, from the beginning, and on the same socket, whose end would stop its lockspaces.
     fn judge(&mut self, told: Result<(), dlm_client::Error>) {
         match told {
             Ok(()) => {}
             Err(error) => {
-                self.is_behind = error.errno().is_none();
+                self.is_behind = matches!(error.errno(), None | Some(Errno::ENOMEM));
                 self.complain(&error);
                 self.look_whether_gone();
             }

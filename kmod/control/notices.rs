@@ -17,6 +17,7 @@ use super::{
     lockspaces_role, //
 };
 use crate::ffi::errno;
+use crate::ffi::memory::insist;
 use crate::ffi::netlink::notify;
 use crate::lockcore::connection::Suspicion;
 use crate::lockcore::members::NodeId;
@@ -58,15 +59,18 @@ pub(super) fn ask_leave(name: &[u8], release_recover: bool) -> Result {
 
 /// A recovery ended.
 pub(super) fn notify_recovered(how: &Recovered<'_>) {
-    let told = notify(Command::LsRecoveredNtf, |event| {
-        event.text(Attr::LsName, how.name).map_err(full)?;
-        event.i32(Attr::Result, how.result).map_err(full)?;
-        event.u32(Attr::Generation, how.generation).map_err(full)?;
-        event.u64(Attr::RecoverSeq, how.recover_seq).map_err(full)?;
-        event.u32(Attr::RecoverMs, how.duration_ms).map_err(full)?;
-        write_slots(how.slots, event).map_err(full)
-    });
-    log_unsent(told);
+    let send = || {
+        notify(Command::LsRecoveredNtf, |event| {
+            event.text(Attr::LsName, how.name).map_err(full)?;
+            event.i32(Attr::Result, how.result).map_err(full)?;
+            event.u32(Attr::Generation, how.generation).map_err(full)?;
+            event.u64(Attr::RecoverSeq, how.recover_seq).map_err(full)?;
+            event.u32(Attr::RecoverMs, how.duration_ms).map_err(full)?;
+            write_slots(how.slots, event).map_err(full)
+        })
+    };
+    // No overflow would tell the daemon that this event is missing.
+    log_unsent(insist(send));
 }
 
 /// The module doubts a peer, or does not any more.
@@ -78,7 +82,6 @@ pub(crate) fn notify_peer(node: NodeId, suspicion: Suspicion) {
     log_unsent(told);
 }
 
-/// These events only hasten what the daemon would find out by asking.
 fn log_unsent(told: Result) {
     match told {
         Ok(()) => {}

@@ -10,7 +10,10 @@
 use core::marker::PhantomData;
 
 use kernel::{
-    alloc::KVVec,
+    alloc::{
+        flags::__GFP_NOWARN,
+        KVVec, //
+    },
     prelude::*, //
 };
 
@@ -19,12 +22,15 @@ use super::{
     time, //
 };
 
-/// How often one operation waits for memory before it fails for want of it.
+/// How often an operation that may fail waits for memory before it fails for want of it.
 pub(crate) const MEMORY_TRIES: u32 = 100;
 
 /// Memory that is got and given back so that who must not wait finds some: more than the largest
 /// single piece that a lock needs while tables are small.
 const SOME: usize = 64 << 10;
+
+/// The pause before a retry, which lets kswapd and the tasks that free memory run.
+const RETRY_MS: u32 = 1;
 
 /// Pause when even waiting does not bring it.
 const PAUSE_MS: u32 = 10;
@@ -99,11 +105,9 @@ impl Drop for Reserves {
 /// locks that anybody waits for; it starts no I/O.
 pub(crate) fn wait_for_some() {
     let _memory = NoReclaim::enter();
-    match KVVec::<u8>::with_capacity(SOME, GFP_KERNEL) {
-        // Given back at once.
-        Ok(some) => drop(some),
-        Err(_) => time::sleep_ms(PAUSE_MS),
-    }
+    // The allocation reclaims, and is given back at once.
+    let has_some = KVVec::<u8>::with_capacity(SOME, GFP_KERNEL | __GFP_NOWARN).is_ok();
+    time::sleep_ms(if has_some { RETRY_MS } else { PAUSE_MS });
 }
 
 /// Does what needs memory and does not wait for it, until there is enough of it; [`ENOMEM`] if
@@ -116,6 +120,16 @@ pub(crate) fn persist<T>(mut f: impl FnMut() -> Result<T>) -> Result<T> {
         }
     }
     f()
+}
+
+/// The same without a limit: any error but [`ENOMEM`] is returned.
+pub(crate) fn insist<T>(mut f: impl FnMut() -> Result<T>) -> Result<T> {
+    loop {
+        match f() {
+            Err(e) if e == ENOMEM => wait_for_some(),
+            other => return other,
+        }
+    }
 }
 
 /// Does what nobody will ask for again, however long memory takes.

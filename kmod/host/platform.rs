@@ -10,13 +10,14 @@ use std::ops::{Deref, DerefMut};
 
 /// Allocation failures on demand, per thread.
 pub mod fail {
-    use super::{AllocError, Error};
+    use super::{AllocError, Error, Flags};
     use std::cell::Cell;
 
     #[derive(Clone, Copy)]
     enum Plan {
         Never,
         After(u32),
+        Above(usize),
         OneIn { state: u64, chance: u32 },
     }
 
@@ -41,14 +42,20 @@ pub mod fail {
         });
     }
 
+    /// Makes this thread's allocations of more than `bytes` fail, unless they may wait.
+    pub fn above(bytes: usize) {
+        PLAN.set(Plan::Above(bytes));
+    }
+
     /// How many allocations of this thread were made to fail.
     pub fn count() -> u64 {
         FAILED.get()
     }
 
-    pub(super) fn check() -> Result<(), AllocError> {
+    pub(super) fn check(bytes: usize, flags: Flags) -> Result<(), AllocError> {
         let refused = match PLAN.get() {
             Plan::Never => false,
+            Plan::Above(most) => bytes > most && !flags.may_wait,
             Plan::After(0) => true,
             Plan::After(n) => {
                 PLAN.set(Plan::After(n - 1));
@@ -123,13 +130,15 @@ pub mod code {
 
 /// How an allocation may behave.
 #[derive(Clone, Copy, Debug)]
-pub struct Flags(());
+pub struct Flags {
+    may_wait: bool,
+}
 
-/// The one way in which the core allocates: it may sleep, but not call into a file system.
-pub const GFP: Flags = Flags(());
+/// Flags of an allocation that may happen under a mutex: it does not wait.
+pub const GFP: Flags = Flags { may_wait: false };
 
 /// Flags of an allocation that may wait, which none does here.
-pub const GFP_MAY_WAIT: Flags = Flags(());
+pub const GFP_MAY_WAIT: Flags = Flags { may_wait: true };
 
 /// A growing array: derefs to a slice, grows only by fallible calls.
 pub struct KVec<T>(Vec<T>);
@@ -156,9 +165,10 @@ impl<T> KVec<T> {
     }
 
     /// Makes room for `more`.
-    pub fn reserve(&mut self, more: usize, _flags: Flags) -> Result<(), AllocError> {
+    pub fn reserve(&mut self, more: usize, flags: Flags) -> Result<(), AllocError> {
         if self.0.capacity() - self.0.len() < more {
-            fail::check()?;
+            let capacity = self.0.len().saturating_add(more).max(2 * self.0.capacity());
+            fail::check(capacity.saturating_mul(size_of::<T>()), flags)?;
             self.0.try_reserve(more).map_err(|_| AllocError)?;
         }
         Ok(())
@@ -304,8 +314,8 @@ pub struct KBox<T>(Box<T>);
 
 impl<T> KBox<T> {
     /// Moves `value` into memory of its own; fails without memory.
-    pub fn new(value: T, _flags: Flags) -> Result<Self, AllocError> {
-        fail::check()?;
+    pub fn new(value: T, flags: Flags) -> Result<Self, AllocError> {
+        fail::check(size_of::<T>(), flags)?;
         Ok(KBox(Box::new(value)))
     }
 
@@ -334,8 +344,8 @@ pub struct Arc<T>(std::sync::Arc<T>);
 
 impl<T> Arc<T> {
     /// Moves `value` into shared memory; fails without memory.
-    pub fn new(value: T, _flags: Flags) -> Result<Self, AllocError> {
-        fail::check()?;
+    pub fn new(value: T, flags: Flags) -> Result<Self, AllocError> {
+        fail::check(size_of::<T>(), flags)?;
         Ok(Arc(std::sync::Arc::new(value)))
     }
 

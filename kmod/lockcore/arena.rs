@@ -14,6 +14,7 @@
 use core::cell::Cell;
 use core::marker::PhantomData;
 
+use crate::lockcore::room::{grow, Guarded};
 use crate::platform::code::ENOMEM;
 use crate::platform::{KVVec, KVec, Result, GFP};
 
@@ -230,6 +231,15 @@ impl<K: Key, T: Default> Arena<K, T> {
             chunk: 1u64.wrapping_shl(chunk_bit),
             full: Self::FULL,
         })
+    }
+
+    /// Grows the vectors of an arena behind a mutex; see [`grow`].
+    pub fn make_room<S>(guarded: &impl Guarded<S>, arena: fn(&mut S) -> &mut Self) -> Result<bool>
+    where
+        Self: 'static,
+    {
+        let chunks = grow(guarded, |all| &mut arena(all).chunks)?;
+        Ok(chunks | grow(guarded, |all| &mut arena(all).open)?)
     }
 
     fn first_open(&mut self) -> Option<usize> {

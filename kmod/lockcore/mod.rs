@@ -32,6 +32,7 @@ pub mod peer;
 pub mod plock;
 pub mod queue;
 pub mod recovery;
+pub mod room;
 pub mod rsb;
 pub mod secure;
 pub mod shard;

@@ -71,6 +71,7 @@ use crate::lockcore::members::{Members, NodeId};
 use crate::lockcore::mode::Mode;
 use crate::lockcore::name::ResourceName;
 use crate::lockcore::queue::List;
+use crate::lockcore::room::Guarded;
 use crate::lockcore::rsb::{state as rsb_state, Rsb};
 use crate::lockcore::table::Table;
 use crate::platform::{Arc, Result};
@@ -211,6 +212,18 @@ impl<O> Shard<O> {
             waits: 0,
             has_sent_while_blocked: Cell::new(false),
         })
+    }
+
+    /// After something was refused for lack of memory: grows the large vectors that are full, and
+    /// returns whether there were any. Waits for memory, without the mutex.
+    pub fn make_room(shard: &impl Guarded<Self>) -> Result<bool>
+    where
+        O: 'static,
+    {
+        Ok(Arena::make_room(shard, |shard| &mut shard.locks)?
+            | Arena::make_room(shard, |shard| &mut shard.resources)?
+            | Directory::make_room(shard)?
+            | Saved::make_room(shard)?)
     }
 
     /// Whether local operations have to wait, but for those on what this node does not share.

@@ -68,6 +68,7 @@ use crate::ffi::time::{
 };
 use crate::ffi::trace;
 use crate::lockcore::members::NodeId;
+use crate::lockcore::room::Guarded;
 use crate::lockcore::shard::Shard;
 use crate::transport::{
     self,
@@ -190,6 +191,13 @@ impl ShardCell {
         Ok(!has_room)
     }
 
+    /// Grows the shard's large vectors that are full, and returns whether it did. Waits for memory.
+    pub(super) fn grow(&self) -> bool {
+        // The caller may be a file system that frees memory.
+        let _memory = NoReclaim::enter();
+        LocalShard::make_room(self) == Ok(true)
+    }
+
     /// No callback is called from here on, and nobody is inside any more: returns when that is so.
     /// Only who takes the lockspace down may come later.
     pub(super) fn close(&self) {
@@ -248,6 +256,12 @@ impl ShardCell {
             self.teller.store(0, ordering::Relaxed);
         }
         false
+    }
+}
+
+impl Guarded<LocalShard> for ShardCell {
+    fn with<R>(&self, f: impl FnOnce(&mut LocalShard) -> R) -> R {
+        f(&mut self.inner.lock().shard)
     }
 }
 
@@ -569,10 +583,17 @@ impl Lockspace {
     /// After an operation was refused for want of memory: waits until there may be enough.
     #[cold]
     pub(super) fn wait_for_room(&self, index: usize) {
-        match self.shards[index].make_room(GFP_KERNEL) {
-            Ok(true) => {}
-            // It was something else that there was no memory for.
-            Ok(false) | Err(_) => memory::wait_for_some(),
+        let cell = &*self.shards[index];
+        if cell.make_room(GFP_KERNEL) != Ok(true) && !cell.grow() {
+            memory::wait_for_some();
+        }
+    }
+
+    /// After a packet or a step of recovery was refused for want of memory: grows what is full.
+    #[cold]
+    pub(super) fn grow_shards(&self) {
+        for cell in self.shards.iter() {
+            cell.grow();
         }
     }
 }

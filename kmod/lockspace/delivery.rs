@@ -75,7 +75,10 @@ impl Lockspace {
         });
         match received {
             Received::Done | Received::Dropped => Delivered::Done,
-            Received::NoMemory => Delivered::NoMemory,
+            Received::NoMemory => {
+                self.shards[shard].grow();
+                Delivered::NoMemory
+            }
         }
     }
 
@@ -97,7 +100,10 @@ impl Lockspace {
         }
         match delivered {
             Ok(()) => Delivered::Done,
-            Err(e) if e == ENOMEM => Delivered::NoMemory,
+            Err(e) if e == ENOMEM => {
+                self.grow_shards();
+                Delivered::NoMemory
+            }
             Err(_) => Delivered::Malformed,
         }
     }

@@ -315,7 +315,8 @@ impl Lockspace {
             if is_first {
                 pr_info!("{}: leaving the lockspace group...\n", self.display_name());
             }
-            (hooks().ask_leave)(name, release_recover)
+            // Without this request the other members would wait for this node for ever.
+            memory::insist(|| (hooks().ask_leave)(name, release_recover))
         };
         match self.handshake.ask(knows_names_only, told) {
             Ok(result) => pr_info!("{}: group event done {}\n", self.display_name(), result),

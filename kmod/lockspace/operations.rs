@@ -5,10 +5,13 @@
 //! receiver of its callbacks is replaced in the moment it is accepted, so that a refused operation
 //! changes nothing. Nobody waits for memory under the shard's mutex: an operation that was refused
 //! for want of it waits outside and tries again. An operation that a recovery blocks waits at the
-//! gate and tries again: a kernel user for as long as it takes, for it cannot bear an error, a
-//! program until it is killed, and a direct request not at all. A lock id is good only for the
-//! lock's owner: the file of a program, or the kernel as a whole. Only a privileged deadlock cancel
-//! may name another program's lock.
+//! gate and tries again: a program until it is killed, and a direct request not at all.
+//!
+//! A kernel user waits for memory and for recovery until the lockspace is released, because GFS2
+//! and OCFS2 answer an error with `BUG()`.
+//!
+//! A lock id is good only for the lock's owner: the file of a program, or the kernel as a whole.
+//! Only a privileged deadlock cancel may name another program's lock.
 
 use core::ffi::c_void;
 
@@ -36,7 +39,10 @@ use crate::callback::{
     ProgramOwner, //
 };
 use crate::ffi::caller::Caller;
-use crate::ffi::memory::MEMORY_TRIES;
+use crate::ffi::memory::{
+    Reserves,
+    MEMORY_TRIES, //
+};
 use crate::ffi::task;
 use crate::ffi::time::{
     now_ms,
@@ -66,13 +72,17 @@ use crate::uapi::device::{
 /// How a caller waits while a recovery blocks a shard.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
-    /// As long as it takes.
+    /// As long as it takes, also for memory.
     Always,
     /// Until the task is killed.
     Killable,
     /// Not at all: the operation fails with [`EAGAIN`].
     Never,
 }
+
+/// After this many refusals for lack of memory, a kernel user's operation may use the kernel's
+/// reserves: reclaim itself may be waiting for that lock.
+const RESERVES_AFTER: u32 = 2;
 
 fn refused(error: Refused) -> Error {
     Error::from_errno(error.errno())
@@ -112,6 +122,8 @@ impl Lockspace {
                 if self.is_leaving() {
                     return Err(Refused::Blocked);
                 }
+                let is_urgent = wait == Wait::Always && tries >= RESERVES_AFTER;
+                let _reserves = is_urgent.then(Reserves::enter);
                 f(shard, fx)
             });
             match outcome {
@@ -125,8 +137,8 @@ impl Lockspace {
     #[cold]
     fn wait_to_retry(&self, index: usize, wait: Wait, error: Refused, tries: &mut u32) -> Result {
         match error {
-            Refused::NoMemory if *tries < MEMORY_TRIES => {
-                *tries += 1;
+            Refused::NoMemory if wait == Wait::Always || *tries < MEMORY_TRIES => {
+                *tries = tries.saturating_add(1);
                 self.wait_for_room(index);
             }
             Refused::Blocked => match wait {

@@ -152,12 +152,15 @@ impl Lockspace {
         self.stop_if_broken();
         // Whatever comes up from here on and is due earlier than planned wakes the thread.
         self.planned.store(u64::MAX, ordering::Relaxed);
-        let next = {
+        let (next, lacks_memory) = {
             let _memory = NoReclaim::enter();
             let mut recovery = self.recovery.lock();
             recovery.handle_timeout(now, &Reach(self), &mut Outside(self));
-            recovery.next_timeout()
+            (recovery.next_timeout(), recovery.lacks_memory())
         };
+        if lacks_memory {
+            self.grow_shards();
+        }
         if next.is_some_and(|due| due <= now) {
             return Step::Again;
         }

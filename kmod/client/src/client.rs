@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::time::Duration;
+use std::time::Instant;
 
 use dlm_uapi::netlink;
 use dlm_uapi::netlink::Attr;
@@ -17,6 +18,7 @@ use dlm_uapi::netlink::Wire;
 use netlink_packet_core::DecodeError;
 use netlink_packet_core::NLM_F_ACK;
 use netlink_packet_core::NLM_F_DUMP;
+use nix::errno::Errno;
 
 use crate::attributes::Attributes;
 use crate::attributes::Packet;
@@ -35,6 +37,9 @@ use crate::types::Status;
 /// How long an answer may take unless the caller says otherwise. The kernel
 /// answers everything but a stop at once.
 const LIMIT: Duration = Duration::from_secs(5);
+
+/// The pause before a request is repeated for which the module had no memory.
+const MEMORY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Steers and queries the module. A role claimed with it is held until it is
 /// dropped.
@@ -277,7 +282,10 @@ impl Client {
             version: netlink::HEADER_VERSION,
             attributes,
         };
-        self.channel.ask(operation, self.family, packet, flags)
+        retry_without_memory(|| {
+            self.channel
+                .ask(operation, self.family, packet.clone(), flags)
+        })
     }
 
     pub(crate) fn act(
@@ -312,6 +320,20 @@ impl Client {
         let answers = self.ask(operation, command, Attributes::new(), NLM_F_DUMP)?;
         let parsed: Result<_, _> = answers.iter().map(parse).collect();
         parsed.map_err(|error| socket::malformed(operation, &error))
+    }
+}
+
+/// Repeats a request that the module refuses for lack of memory, for up to [`LIMIT`]. A refused
+/// stop or start would end dlm_controld, and get the node fenced.
+fn retry_without_memory<T>(mut ask: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+    let end = Instant::now() + LIMIT;
+    loop {
+        match ask() {
+            Err(error) if error.errno() == Some(Errno::ENOMEM) && Instant::now() < end => {
+                std::thread::sleep(MEMORY_PAUSE);
+            }
+            other => return other,
+        }
     }
 }
 
@@ -432,6 +454,19 @@ mod tests {
                 "{bad:?}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_refusal_for_lack_of_memory_is_repeated() {
+        let mut errors = [Errno::ENOMEM, Errno::EBUSY].into_iter();
+        let result: Result<(), Error> = retry_without_memory(|| {
+            Err(Error::Refused {
+                operation: "ls-start".into(),
+                errno: errors.next().unwrap(),
+                message: String::new(),
+            })
+        });
+        assert_eq!(result.unwrap_err().errno(), Some(Errno::EBUSY));
     }
 
     #[test]

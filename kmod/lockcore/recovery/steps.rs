@@ -77,6 +77,11 @@ impl Recovery {
         }
     }
 
+    /// Whether the last step failed for lack of memory, and will be repeated.
+    pub fn lacks_memory(&self) -> bool {
+        self.retry_ms.is_some()
+    }
+
     /// Takes recovery on by one step, if it can go on.
     pub fn handle_timeout<S: Shards, R: RecoveryEffects>(
         &mut self,

@@ -11,10 +11,12 @@
 
 use core::num::NonZeroU8;
 
+use super::Shard;
 use crate::lockcore::arena::{Arena, Key, RecordIndex};
 use crate::lockcore::hash::name_hash;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::name::{ResourceName, NAME_MAX};
+use crate::lockcore::room::Guarded;
 use crate::lockcore::table::{Named, Table};
 use crate::platform::Result;
 
@@ -142,6 +144,12 @@ impl Directory {
             short: Records::new(shard_bits)?,
             long: Records::new(shard_bits)?,
         })
+    }
+
+    /// See [`Shard::make_room`].
+    pub(super) fn make_room<O>(shard: &impl Guarded<Shard<O>>) -> Result<bool> {
+        let short = Arena::make_room(shard, |shard| &mut shard.directory.short.records)?;
+        Ok(short | Arena::make_room(shard, |shard| &mut shard.directory.long.records)?)
     }
 
     pub(super) fn len(&self) -> u32 {

@@ -7,6 +7,7 @@
 
 use super::{Effects, Gate, Received, Shard};
 use crate::lockcore::members::NodeId;
+use crate::lockcore::room::{grow, Guarded};
 use crate::lockcore::wire::message::{Message, MessageKind};
 use crate::platform::{KVVec, KVec, Result, GFP};
 
@@ -91,6 +92,11 @@ impl Saved {
             messages: KVVec::new(),
             next: 0,
         }
+    }
+
+    /// See [`Shard::make_room`].
+    pub(super) fn make_room<O>(shard: &impl Guarded<Shard<O>>) -> Result<bool> {
+        grow(shard, |shard| &mut shard.saved.messages)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -7,6 +7,7 @@
 //! power under load, is fenced, its journal is replayed and the others go on; it comes back, and a
 //! check finds nothing to repair.
 
+mod faults;
 mod posix_locks;
 mod upgrade;
 
@@ -19,6 +20,7 @@ use anyhow::ensure;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
+pub(super) use self::faults::GFS2_FAULTS;
 pub(super) use self::upgrade::UPGRADE;
 use super::plock_client::PlockClient;
 use crate::any_stack::AnyStack;

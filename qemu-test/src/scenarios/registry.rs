@@ -195,6 +195,7 @@ registry! {
     Full main_job::MIXED guards CONTROLD, MODULE;
     Full directory::SCENARIO guards &["kmod/lockcore"];
     Default file_system::GFS2 guards CONTROLD, MODULE, GFS2;
+    Full file_system::GFS2_FAULTS guards CONTROLD, MODULE;
     Full file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];
     Full file_system::GFS2_STOCK_CONTROL guards STOCK, GFS2;
     Full file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, &["tools/xtask/src/released"];

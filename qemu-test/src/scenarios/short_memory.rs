@@ -9,6 +9,12 @@ use anyhow::Result;
 use anyhow::ensure;
 
 use super::load;
+use crate::bench::load::Bench;
+use crate::bench::load::Create;
+use crate::bench::load::DropAll;
+use crate::bench::load::Mode;
+use crate::bench::load::Take;
+use crate::bench::load::with_module;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::node::Running;
@@ -52,9 +58,25 @@ const TELL_AGAIN: &str = "for device in /sys/class/misc/dlm_*; do echo add >$dev
 /// More often than one of them is refused for want of memory.
 const TRIES: u32 = 300;
 
+/// The next thousand allocations that cannot wait fail, in kernel threads and in new programs.
+const STARVE: &str = "for p in /proc/[0-9]*; do test $(readlink $p/exe) || \
+    echo 1 >$p/make-it-fail; done 2>/dev/null; \
+    for t in /proc/1/task/*; do echo 1 >$t/make-it-fail; done; \
+    cd /sys/kernel/debug/failslab && echo Y >task-filter && echo Y >ignore-gfp-wait \
+    && echo 0 >verbose && echo 1000 >times && echo 100 >probability";
+
+/// Succeeds when all failures of [`starve`] have happened.
+pub(super) const IS_FED: &str = "grep -qx 0 /sys/kernel/debug/failslab/times";
+
+/// Makes far more allocations fail in a row than a program's request would wait for.
+pub(super) async fn starve(node: &Node) -> Result<()> {
+    node.sh(STARVE).await?.ok().map(drop)
+}
+
 async fn run(ctx: Ctx) -> Result<()> {
     let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
-    let cluster = ctx.boot(&spec).await?;
+    let module = ctx.host().assets.uml_bench_module(spec.kind)?;
+    let cluster = ctx.boot(&with_module(spec, module)).await?;
     let stack = Stack::new(&cluster, |_| Module::Ours);
     stack.start().await?;
     for node in cluster.nodes() {
@@ -69,7 +91,41 @@ async fn run(ctx: Ctx) -> Result<()> {
     for node in &cluster.nodes()[..2] {
         node.sh(&format!("echo 0 >{HOW_MANY}")).await?.ok()?;
     }
-    loads_end(&cluster, &[1, 2]).await
+    loads_end(&cluster, &[1, 2]).await?;
+    ctx.timed("kernel", kernel_user(cluster.node(1))).await
+}
+
+/// No call of a kernel user fails, however many allocations do.
+async fn kernel_user(node: &Node) -> Result<()> {
+    let bench = Bench::load(node).await?;
+    let name = || "kernel".to_owned();
+    let create = Create {
+        lockspace: name(),
+        softirq: false,
+        lvb_len: 32,
+    };
+    bench.run(&create, STEP_LIMIT).await?;
+    starve(node).await?;
+    let take = Take {
+        lockspace: name(),
+        tag: name(),
+        count: 2000,
+        first: 0,
+        mode: Mode::Ex,
+        depth: 64,
+    };
+    let taken = bench.run(&take, STEP_LIMIT).await?;
+    ensure!(taken.count == take.count, "{taken:?}");
+    node.sh(IS_FED).await?.ok()?;
+    starve(node).await?;
+    let all = DropAll {
+        lockspace: name(),
+        tag: name(),
+        depth: 64,
+    };
+    let dropped = bench.run(&all, STEP_LIMIT).await?;
+    ensure!(dropped.count == take.count, "{dropped:?}");
+    Ok(())
 }
 
 /// A load whose system calls fail for want of memory, too.

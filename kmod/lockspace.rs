@@ -87,6 +87,7 @@ use crate::ffi::completion::Latch;
 use crate::ffi::workqueue::WorkQueue;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::recovery::Recovery;
+use crate::lockcore::schedule::Schedule;
 use crate::uapi::lock::{
     is_same_lockspace,
     LsFlags,
@@ -191,8 +192,8 @@ pub(crate) struct Lockspace {
     /// Open files, and closed ones whose locks could not be given up yet.
     #[pin]
     files: Mutex<Files>,
-    /// When the recovery thread will look next, at the latest, in milliseconds of its clock.
-    planned: Atomic<u64>,
+    /// When the recovery thread will look next, at the latest.
+    schedule: Schedule,
     /// Where the workers of shards run, which call what no caller does.
     callback_queue: WorkQueue,
 }

@@ -34,6 +34,7 @@ pub mod queue;
 pub mod recovery;
 pub mod room;
 pub mod rsb;
+pub mod schedule;
 pub mod secure;
 pub mod shard;
 pub mod table;

@@ -430,7 +430,7 @@ impl Lockspace {
     /// Something is due, of which the recovery thread may not know.
     #[inline(never)]
     fn plan(&self, due: Option<u64>) {
-        if due.is_some_and(|due| due < self.planned.load(ordering::Relaxed)) {
+        if due.is_some_and(|due| self.schedule.report(due)) {
             self.wake_recoverd();
         }
     }

@@ -243,8 +243,6 @@ impl Lockspace {
                  report this bug\n",
                 self.display_name()
             );
-            // The thread looks at everything at the latest then.
-            self.planned.store(u64::MAX, ordering::Relaxed);
             self.wake_recoverd();
         }
     }

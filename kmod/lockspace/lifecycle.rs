@@ -52,6 +52,7 @@ use crate::ffi::global::global_mutex;
 use crate::ffi::memory;
 use crate::ffi::workqueue::WorkQueue;
 use crate::lockcore::members::Members;
+use crate::lockcore::schedule::Schedule;
 use crate::lockcore::shard::{
     Config,
     Shard, //
@@ -236,7 +237,7 @@ impl Lockspace {
                 handshake <- Handshake::new(),
                 recoverd <- new_mutex!(None, "dlm_recoverd"),
                 files <- new_mutex!(Files::new(), "dlm_files"),
-                planned: Atomic::new(0),
+                schedule: Schedule::default(),
                 callback_queue: WorkQueue::per_cpu(c"dlm_callback")?,
             }),
             GFP_KERNEL,

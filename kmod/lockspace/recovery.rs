@@ -150,8 +150,7 @@ impl Lockspace {
     /// Carries recovery on by one bounded step, and does what has become due in the shards.
     pub(crate) fn recover_step(&self, now: u64) -> Step {
         self.stop_if_broken();
-        // Whatever comes up from here on and is due earlier than planned wakes the thread.
-        self.planned.store(u64::MAX, ordering::Relaxed);
+        self.schedule.begin_pass();
         let (next, lacks_memory) = {
             let _memory = NoReclaim::enter();
             let mut recovery = self.recovery.lock();
@@ -170,8 +169,7 @@ impl Lockspace {
         if !self.drop_closed() {
             next = next.min(now.saturating_add(CLOSED_RETRY_MS));
         }
-        self.planned.store(next, ordering::Relaxed);
-        match next {
+        match self.schedule.end_pass(next) {
             u64::MAX => Step::Idle,
             due => Step::WaitUntil(due),
         }

@@ -17,6 +17,10 @@ const LOAD_MAX: usize = 2;
 /// Buckets that are split for each new name while a table grows.
 const SPLITS: usize = 8;
 
+/// The multiplier of Fibonacci hashing. The names of one table share bits of their hashes: the low
+/// ones select the shard, and those from bit 16 on select the directory node.
+const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
+
 /// An object with a name.
 pub trait Named<K>: Default {
     /// The hash of the name.
@@ -61,25 +65,22 @@ pub struct Table<K> {
     heads: KVVec<K>,
     /// One less than the number of buckets when the table has finished growing.
     mask: usize,
-    /// Low bits of the hash that all names here have in common.
-    shift: u32,
     len: usize,
 }
 
 impl<K: Key> Table<K> {
-    /// Without names. All hashes will have their lowest `shift` bits in common.
-    pub fn new(shift: u32) -> Result<Self> {
+    /// Without names.
+    pub fn new() -> Result<Self> {
         Ok(Self {
             heads: KVVec::from_elem(K::NONE, BUCKETS_MIN, GFP)?,
             mask: BUCKETS_MIN - 1,
-            shift,
             len: 0,
         })
     }
 
     #[inline(always)]
     fn bucket(&self, hash: u32) -> usize {
-        let bucket = hash.wrapping_shr(self.shift) as usize & self.mask;
+        let bucket = (u64::from(hash).wrapping_mul(MIX) >> 32) as usize & self.mask;
         if bucket < self.heads.len() {
             bucket
         } else {
@@ -209,7 +210,7 @@ mod tests {
 
     fn exercise(names: u32) {
         let mut arena = Arena::new(u32::MAX);
-        let mut table = Table::new(3).unwrap();
+        let mut table = Table::new().unwrap();
         let mut keys = Vec::new();
         for n in 0..names {
             let key = arena.reserve().unwrap();
@@ -262,9 +263,23 @@ mod tests {
     }
 
     #[test]
+    fn the_names_of_one_shard_and_directory_node_use_all_buckets() {
+        const BUCKETS: usize = 1 << 14;
+        let mut table = Table::new().unwrap();
+        table.heads = KVVec::from_elem(RecordIndex::NONE, BUCKETS, GFP).unwrap();
+        table.mask = BUCKETS - 1;
+        // One of 128 shards, on one of 16 nodes.
+        let hash = |n: u32| crate::lockcore::hash::name_hash(&n.to_le_bytes()) & !0x000f_007f;
+        let buckets = (0..2 * BUCKETS as u32).map(|n| table.bucket(hash(n)));
+        let used = std::collections::BTreeSet::from_iter(buckets).len();
+        // Random hashes would use 86 %.
+        assert!(used > BUCKETS * 8 / 10, "{used}");
+    }
+
+    #[test]
     fn a_table_that_cannot_grow_still_works() {
         let mut arena: Arena<RecordIndex, Entry> = Arena::new(u32::MAX);
-        let mut table = Table::new(3).unwrap();
+        let mut table = Table::new().unwrap();
         let mut last = RecordIndex::NONE;
         for n in 0..100u32 {
             let key = arena.reserve().unwrap();

@@ -64,15 +64,13 @@ impl<const N: usize> Named<RecordIndex> for Record<N> {
 struct Records<const N: usize> {
     records: Arena<RecordIndex, Record<N>>,
     names: Table<RecordIndex>,
-    shift: u32,
 }
 
 impl<const N: usize> Records<N> {
-    fn new(shift: u32) -> Result<Self> {
+    fn new() -> Result<Self> {
         Ok(Self {
             records: Arena::new(u32::MAX),
-            names: Table::new(shift)?,
-            shift,
+            names: Table::new()?,
         })
     }
 
@@ -114,7 +112,7 @@ impl<const N: usize> Records<N> {
         if self.records.is_empty() {
             return;
         }
-        if let Ok(empty) = Self::new(self.shift) {
+        if let Ok(empty) = Self::new() {
             *self = empty;
             return;
         }
@@ -139,10 +137,10 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    pub(super) fn new(shard_bits: u32) -> Result<Self> {
+    pub(super) fn new() -> Result<Self> {
         Ok(Self {
-            short: Records::new(shard_bits)?,
-            long: Records::new(shard_bits)?,
+            short: Records::new()?,
+            long: Records::new()?,
         })
     }
 
@@ -218,7 +216,7 @@ mod tests {
     /// A shard's share of ten million. Anything quadratic would not end.
     #[test]
     fn very_many_records_come_and_go() {
-        let mut directory = Directory::new(0).unwrap();
+        let mut directory = Directory::new().unwrap();
         let names = (0..625_000u32).map(u32::to_le_bytes);
         // The second time as a recovery builds it anew.
         for _ in 0..2 {
@@ -237,7 +235,7 @@ mod tests {
     #[test]
     fn names_of_every_length_have_a_master_until_they_are_removed() {
         let bytes: Vec<u8> = (1..=64).collect();
-        let mut directory = Directory::new(0).unwrap();
+        let mut directory = Directory::new().unwrap();
         for round in [10, 20] {
             for len in 1..=NAME_MAX {
                 let name = ResourceName::new(&bytes[..len]).unwrap();

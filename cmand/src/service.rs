@@ -15,6 +15,7 @@ mod programs;
 mod status;
 mod subscribers;
 mod timeline;
+mod token_socket;
 mod validator;
 mod witness;
 

@@ -15,12 +15,13 @@ use std::io::Write;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
 use std::os::unix::net::UnixListener;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_rt::client::CallError;
+use cluster_rt::listener::Acceptor;
+use cluster_rt::listener::Socket;
 use dlm_controld_client::Change;
 use dlm_controld_client::Departure;
 use dlm_controld_client::FenceReason;
@@ -32,8 +33,6 @@ use dlm_controld_client::Request;
 use dlm_controld_client::Status;
 use dlm_controld_client::Wait;
 use nix::errno::Errno;
-use nix::sys::socket::getsockopt;
-use nix::sys::socket::sockopt::PeerCredentials;
 
 /// Name of the socket, in the abstract space.
 const NAME: &str = "dlmc_query_sock";
@@ -402,10 +401,11 @@ fn nothing(question: &Question, why: Errno) -> Vec<u8> {
     answer(command, option, name, refused(why), &vec![0; rest])
 }
 
-fn serve(daemon: &Daemon, mut client: UnixStream) -> std::io::Result<()> {
-    if getsockopt(&client, PeerCredentials)?.uid() != 0 {
+fn serve(daemon: &Daemon, client: Socket) -> std::io::Result<()> {
+    let Some(mut client) = client.into_privileged() else {
         return Ok(());
-    }
+    };
+    client.set_nonblocking(false)?;
     client.set_read_timeout(Some(PATIENCE))?;
     client.set_write_timeout(Some(PATIENCE))?;
     let mut header = [0; HEADER_LEN];
@@ -422,30 +422,24 @@ fn serve(daemon: &Daemon, mut client: UnixStream) -> std::io::Result<()> {
 
 /// Answers from now on, in a thread of its own. `socket` is the daemon's control socket.
 pub(crate) fn start(socket: &Path) {
-    let listener =
-        SocketAddr::from_abstract_name(NAME).and_then(|name| UnixListener::bind_addr(&name));
-    let listener = match listener {
-        Ok(listener) => listener,
-        Err(error) => {
-            let text = "cannot listen; libdlmcontrol clients such as lvmlockd will not work; check \
-                        that no other dlm_controld is running";
-            tracing::warn!(%error, socket = NAME, "{text}");
-            return;
-        }
-    };
     let daemon = Daemon {
         socket: socket.to_owned(),
     };
-    let serve_all = move || {
-        for client in listener.incoming().flatten() {
-            // A client that breaks the protocol gets no answer; other clients are not affected.
-            let _ = serve(&daemon, client);
-        }
-    };
-    let thread = std::thread::Builder::new().name("libdlmcontrol".to_owned());
-    if let Err(error) = thread.spawn(serve_all) {
-        tracing::warn!(%error, "cannot start the libdlmcontrol thread; lvmlockd will not work");
+    // A client that breaks the protocol gets no answer; other clients are not affected.
+    if let Err(error) = listen(NAME, move |client| drop(serve(&daemon, client))) {
+        let text = "cannot listen; libdlmcontrol clients such as lvmlockd will not work; check \
+                    that no other dlm_controld is running";
+        tracing::warn!(%error, socket = NAME, "{text}");
     }
+}
+
+/// Handles the connections of an abstract socket on a new thread, until the daemon exits.
+pub(crate) fn listen(
+    name: &str,
+    handle: impl FnMut(Socket) + Send + 'static,
+) -> std::io::Result<()> {
+    let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)?;
+    Acceptor::start(listener, handle).map(Acceptor::detach)
 }
 
 #[cfg(test)]

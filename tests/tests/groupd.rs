@@ -430,7 +430,7 @@ fn files_and_keys_grant_access() {
         },
         &mut rig.host,
     );
-    assert!(rig.core.admits(5, 7) && !rig.core.admits(7, 5));
+    assert!(rig.core.access().admits(5, 7) && !rig.core.access().admits(7, 5));
     rig.core.load(&LocalFiles::default(), &mut rig.host);
     let set = Fields::new()
         .name(b"uidgid.gid.5", 256)
@@ -438,7 +438,7 @@ fn files_and_keys_grant_access() {
         .count(2)
         .bytes(&[1]);
     rig.request(1, Service::Cmap, &set.request(0));
-    assert!(!rig.core.admits(5, 7) && rig.core.admits(7, 5));
+    assert!(!rig.core.access().admits(5, 7) && rig.core.access().admits(7, 5));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 mod backlog;
 mod clients;
 mod connection;
+mod door;
 mod limits;
 mod listener;
 mod peer;
@@ -11,25 +12,25 @@ mod ring_buffer;
 mod segment;
 #[cfg(test)]
 mod tests;
+mod watched;
 mod zero_copy;
 
-use std::collections::VecDeque;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::net::UnixListener;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::Result;
 use anyhow::ensure;
+use cluster_rt::listener::Door as _;
+use cluster_rt::listener::Listener;
 use cluster_rt::log;
 use groupd_core::ClientId;
 use groupd_core::Groupd;
 use groupd_core::Instant;
 use groupd_core::Service;
 use nix::errno::Errno;
-use nix::libc;
 use nix::sys::epoll::Epoll;
 use nix::sys::epoll::EpollCreateFlags;
 use nix::sys::epoll::EpollEvent;
@@ -37,15 +38,11 @@ use nix::sys::epoll::EpollFlags;
 
 pub(crate) use clients::Clients;
 use connection::Connection;
+use door::Door;
 pub(crate) use limits::Limits;
 pub(crate) use listener::InUse;
 pub(crate) use peer::Peer;
-
-/// Refused connections that stay open. libqb reports the reason only while the socket is open.
-const REFUSED_LIMIT: usize = 16;
-
-/// Without a pause, a lack of descriptors would make a real-time thread spin.
-const ACCEPT_PAUSE_MS: u64 = 100;
+use watched::Watched;
 
 /// Descriptors of the event loop. Listeners have the lowest epoll tokens, and clients the next.
 #[derive(Debug, Clone, Copy)]
@@ -58,12 +55,10 @@ pub(crate) enum Source {
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) clients: Clients,
-    epoll: Epoll,
+    epoll: Arc<Epoll>,
     ready: Vec<EpollEvent>,
-    listeners: Vec<UnixListener>,
-    refused: VecDeque<UnixStream>,
-    /// After a failed `accept`, when to watch the listeners again.
-    paused_until: Option<Instant>,
+    listeners: Vec<Listener>,
+    door: Door,
     directory: PathBuf,
     last_token: u64,
 }
@@ -85,20 +80,20 @@ impl Server {
             directory.display()
         );
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
-        let mut listeners = Vec::new();
+        let (mut listeners, door) = (Vec::new(), Door::default());
         for (token, service) in (0..).zip(Service::ALL) {
             let listener = listener::bind(format!("{prefix}{}", service.name()))?;
+            let listener = Listener::start(listener, door.another())?;
             epoll.add(&listener, EpollEvent::new(EpollFlags::EPOLLIN, token))?;
             listeners.push(listener);
         }
         Ok(Self {
             clients: Clients::new(limits),
-            epoll,
+            epoll: Arc::new(epoll),
             ready: Vec::new(),
             last_token: listeners.len() as u64,
             listeners,
-            refused: VecDeque::new(),
-            paused_until: None,
+            door,
             directory: std::path::absolute(directory)?,
         })
     }
@@ -129,9 +124,6 @@ impl Server {
 
     /// Accepts clients and handles requests, after [`Self::wait`].
     pub(crate) fn serve(&mut self, now: Instant, core: &mut Groupd) {
-        if self.paused_until.take_if(|until| *until <= now).is_some() {
-            self.listen_for(EpollFlags::EPOLLIN);
-        }
         for index in 0..self.ready.len() {
             let token = self.ready[index].data();
             if let Some(connection) = self.clients.touch(ClientId(token)) {
@@ -144,30 +136,25 @@ impl Server {
             }
         }
         self.clients.serve(core);
+        // Before the client that has changed the list gets its response.
+        self.door.publish(core.access());
     }
 
     fn accept(&mut self, index: usize, now: Instant, core: &mut Groupd) -> io::Result<()> {
         let service = Service::ALL[index];
-        let (socket, _) = self.listeners[index].accept().inspect_err(|_| {
-            self.paused_until = Some(now.after(ACCEPT_PAUSE_MS));
-            self.listen_for(EpollFlags::empty());
-        })?;
-        socket.set_nonblocking(true)?;
-        let peer = Peer::of(&socket)?;
-        if !core.admits(peer.uid, peer.gid) && peer.uid != nix::unistd::geteuid().as_raw() {
-            self.refuse(
-                socket,
-                peer,
-                libc::EACCES,
-                "/etc/corosync/uidgid.d does not list its user",
-            );
-        } else if !self.clients.has_room(peer) {
-            self.refuse(socket, peer, libc::EAGAIN, "there are too many connections");
+        // The list may have changed while the connection was waiting.
+        self.door.publish(core.access());
+        let waiting = self.listeners[index].accept();
+        let Some(socket) = waiting.and_then(|socket| self.door.screen(socket)) else {
+            return Ok(());
+        };
+        let peer = Peer::of(&socket);
+        if !self.clients.has_room(peer) {
+            self.door.turn_away(socket);
         } else {
             self.last_token += 1;
             let client = ClientId(self.last_token);
-            self.epoll
-                .add(&socket, EpollEvent::new(EpollFlags::EPOLLIN, client.0))?;
+            let socket = Watched::new(socket, &self.epoll, client)?;
             self.clients.insert(
                 client,
                 Connection::open(socket, peer, service, &self.directory, now)?,
@@ -176,22 +163,5 @@ impl Server {
             tracing::debug!(service = service.name(), pid = peer.pid, "client connected");
         }
         Ok(())
-    }
-
-    fn listen_for(&self, flags: EpollFlags) {
-        for (token, listener) in (0..).zip(&self.listeners) {
-            self.epoll
-                .modify(listener, &mut EpollEvent::new(flags, token))
-                .expect("the listeners are registered");
-        }
-    }
-
-    fn refuse(&mut self, socket: UnixStream, peer: Peer, errno: i32, reason: &str) {
-        if log::is_due("client refused", peer.uid) {
-            tracing::warn!("refusing a client because {reason}: {peer}");
-        }
-        connection::refuse(&socket, errno);
-        self.refused.push_front(socket);
-        self.refused.truncate(REFUSED_LIMIT);
     }
 }

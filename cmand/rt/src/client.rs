@@ -13,6 +13,7 @@ use std::io;
 use std::io::Read;
 use std::io::Write;
 use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -202,7 +203,8 @@ where
         CallError::Broken { daemon, source }
     };
     let unframed = |source| CallError::Frame { daemon, source };
-    let mut stream = connect_in_time(path, limit).map_err(|source| {
+    let connected = connect_preferred(path, |path| connect_in_time(path, limit));
+    let mut stream = connected.map_err(|source| {
         if is_late(&source) {
             return late();
         }
@@ -244,20 +246,42 @@ where
     }
 }
 
-/// Whether the error is a socket timeout.
+/// The twin of a daemon's public socket to which only privileged clients can connect, so that no
+/// other user can fill its listen queue.
+#[must_use]
+pub fn privileged_path(public: &Path) -> PathBuf {
+    public.with_added_extension("root")
+}
+
+/// Connects to the [`privileged_path`] if the daemon has one and this user may use it, and
+/// otherwise to the public socket.
+///
+/// # Errors
+/// Those of `connect`.
+pub fn connect_preferred<T>(
+    public: &Path,
+    connect: impl Fn(&Path) -> io::Result<T>,
+) -> io::Result<T> {
+    match connect(&privileged_path(public)) {
+        Err(error) if !is_late(&error) => connect(public),
+        result => result,
+    }
+}
+
+/// Whether the error is a socket timeout, or a full listen queue.
 fn is_late(error: &io::Error) -> bool {
     let kinds = [io::ErrorKind::WouldBlock, io::ErrorKind::TimedOut];
     kinds.contains(&error.kind())
 }
 
+fn stream_socket(flags: SockFlag) -> nix::Result<OwnedFd> {
+    let flags = flags | SockFlag::SOCK_CLOEXEC;
+    socket(AddressFamily::Unix, SockType::Stream, flags, None)
+}
+
 /// Connects, or gives up: the queue of a daemon that is stopped fills, and then waits.
 fn connect_in_time(path: &Path, limit: Duration) -> io::Result<std::os::unix::net::UnixStream> {
-    let socket = socket(
-        AddressFamily::Unix,
-        SockType::Stream,
-        SockFlag::SOCK_CLOEXEC,
-        None,
-    )?;
+    let socket = stream_socket(SockFlag::empty())?;
     let stream = std::os::unix::net::UnixStream::from(socket);
     // Connecting counts as sending.
     stream.set_write_timeout(Some(limit))?;

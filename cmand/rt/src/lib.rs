@@ -15,6 +15,8 @@ pub mod guest;
 #[cfg(feature = "daemon")]
 pub mod keeper;
 pub mod key;
+#[cfg(feature = "daemon")]
+pub mod listener;
 pub mod local_time;
 #[cfg(feature = "daemon")]
 pub mod log;
@@ -26,6 +28,9 @@ pub mod realtime;
 pub mod server;
 #[cfg(feature = "daemon")]
 pub mod signals;
+#[cfg(test)]
+#[path = "../tests/support/stranger.rs"]
+mod stranger;
 #[cfg(feature = "daemon")]
 mod stream;
 pub mod udp;

@@ -19,6 +19,10 @@ use thread_priority::ThreadSchedulePolicy;
 /// the kernel's own watchdogs and migration.
 const PRIORITY: u8 = 80;
 
+/// Nice values on the scale of `thread_priority`.
+const NICE_0: u8 = 48;
+const NICE_MINUS_10: u8 = 73;
+
 /// Locks the memory of the process and gives the calling thread SCHED_RR.
 /// Answers one warning for each of the two that was not possible.
 #[must_use]
@@ -47,11 +51,21 @@ pub fn enter_below() {
 
 /// Returns the calling thread, and so the programs that it starts, to normal scheduling.
 pub fn leave() {
-    let nice_0 = ThreadPriorityValue::try_from(48_u8).expect("the scale is 0 to 99");
+    schedule_normally(NICE_0);
+}
+
+/// Gives the calling thread normal scheduling, with the weight of about nine ordinary threads: for
+/// work that must keep up with other users' programs, and never delay a real-time thread.
+pub(crate) fn prefer() {
+    schedule_normally(NICE_MINUS_10);
+}
+
+fn schedule_normally(priority: u8) {
+    let priority = ThreadPriorityValue::try_from(priority).expect("the scale is 0 to 99");
     // The policy is set first, and needs no privilege. A niceness that is refused does no harm.
     let _ = thread_priority::set_thread_priority_and_policy(
         thread_priority::thread_native_id(),
-        ThreadPriority::Crossplatform(nice_0),
+        ThreadPriority::Crossplatform(priority),
         ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Other),
     );
 }

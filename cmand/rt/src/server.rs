@@ -11,8 +11,9 @@
 //! The daemon decides which client may make which request; the kernel vouches for [`Peer`]. The
 //! memory that a daemon keeps for clients is bounded in total and by class (`budget`). A client
 //! that is not privileged has one request under way: its next one is read a little after the reply
-//! to the last is written.
+//! to the last is written. [`crate::listener`] protects the daemon from such a client's socket.
 
+mod admission;
 mod budget;
 mod connection;
 
@@ -26,7 +27,6 @@ pub use budget::USER_LIMIT;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,19 +37,23 @@ use std::time::Duration;
 
 use nix::fcntl::Flock;
 use nix::fcntl::FlockArg;
+use nix::sys::socket::SockType;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::client::Refusal;
 use crate::client::RefusalKind;
 use crate::client::ServerFrame;
+use crate::client::privileged_path;
 use crate::files;
 use crate::frame;
+use crate::listener;
+use crate::listener::Acceptor;
 use crate::log;
 
+use admission::Admission;
 use budget::Budget;
 use connection::Outbox;
 
@@ -174,13 +178,15 @@ pub struct Server<Q> {
     clients: Clients,
     inbox: mpsc::Receiver<Input<Q>>,
     accepting: JoinHandle<()>,
+    /// Serves the public socket, if there is one.
+    acceptor: Option<Acceptor>,
     /// Held while this instance lives; the file stays, the lock does not.
     _instance: Flock<File>,
 }
 
 impl<Q: DeserializeOwned + Send + 'static> Server<Q> {
-    /// Opens the socket, for everybody to connect to: requests are judged by
-    /// [`Peer`]. A socket file left by a dead instance is replaced.
+    /// Opens the socket, for everybody to connect to, and its twin at the [`privileged_path`].
+    /// Requests are judged by [`Peer`]. A socket file left by a dead instance is replaced.
     ///
     /// # Errors
     /// [`BindError`].
@@ -193,6 +199,18 @@ impl<Q: DeserializeOwned + Send + 'static> Server<Q> {
     /// # Errors
     /// [`BindError`].
     pub fn bind_with(path: &Path, binary: BinaryDecoder<Q>) -> Result<Self, BindError> {
+        Self::open(path, binary, true)
+    }
+
+    /// Opens a socket to which only privileged clients can connect.
+    ///
+    /// # Errors
+    /// [`BindError`].
+    pub fn bind_private(path: &Path) -> Result<Self, BindError> {
+        Self::open(path, |_| None, false)
+    }
+
+    fn open(path: &Path, binary: BinaryDecoder<Q>, is_public: bool) -> Result<Self, BindError> {
         let system = |source| BindError::System {
             path: path.to_owned(),
             source,
@@ -201,17 +219,19 @@ impl<Q: DeserializeOwned + Send + 'static> Server<Q> {
             files::make_directory(directory, files::PUBLIC_DIRECTORY).map_err(system)?;
         }
         let instance = instance_lock(path)?;
-        match std::fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(system(error)),
-            Ok(()) | Err(_) => {}
-        }
-        let listener = UnixListener::bind(path).map_err(system)?;
-        let everybody = std::fs::Permissions::from_mode(0o666);
-        std::fs::set_permissions(path, everybody).map_err(system)?;
+        let bind = |mode| listener::bind(path, SockType::Stream, mode).map_err(system);
+        let (private, public) = if is_public {
+            let private = listener::bind_privileged(path, SockType::Stream);
+            (private, Some(bind(listener::PUBLIC)?))
+        } else {
+            (Some(bind(files::PRIVATE_FILE)?), None)
+        };
         let clients = Clients::default();
         let (inputs, inbox) = mpsc::channel(INBOX_LIMIT);
         let budget = Budget::default();
-        let accept = connection::accept(listener, budget.clone(), clients.clone(), inputs, binary);
+        let (admission, acceptor) =
+            Admission::start(private, public, budget.clone()).map_err(system)?;
+        let accept = connection::accept(admission, clients.clone(), inputs, binary);
         let accepting = tokio::spawn(accept);
         Ok(Self {
             path: path.to_owned(),
@@ -220,6 +240,7 @@ impl<Q: DeserializeOwned + Send + 'static> Server<Q> {
             clients,
             inbox,
             accepting,
+            acceptor,
             _instance: instance,
         })
     }
@@ -295,7 +316,9 @@ impl<Q> Server<Q> {
     /// Ends: no new clients, and a second at most for what is still queued.
     pub async fn shutdown(self) {
         self.accepting.abort();
+        drop(self.acceptor);
         // Best effort: the next instance replaces a file that stays.
+        let _ = std::fs::remove_file(privileged_path(&self.path));
         let _ = std::fs::remove_file(&self.path);
         let outboxes = std::mem::take(&mut *locked(&self.clients));
         let drained = async {

@@ -9,29 +9,32 @@ use std::io;
 use std::io::IoSlice;
 use std::io::Read;
 use std::io::Write;
-use std::net::Shutdown;
-use std::os::unix::net::UnixStream;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
+use nix::sys::socket::Shutdown;
+use nix::sys::socket::shutdown;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
+use crate::listener::Socket;
 use crate::watch::watch;
 
 /// The half that reads.
 #[derive(Debug)]
-pub(crate) struct Incoming(AsyncFd<Arc<UnixStream>>);
+pub(crate) struct Incoming(AsyncFd<Arc<Socket>>);
 
 /// The half that writes. Dropping it tells the other end that nothing more comes.
 #[derive(Debug)]
-pub(crate) struct Outgoing(Arc<UnixStream>);
+pub(crate) struct Outgoing(Arc<Socket>);
 
 /// Splits a connected socket.
 ///
 /// # Errors
 /// The system's.
-pub(crate) fn split(stream: tokio::net::UnixStream) -> io::Result<(Incoming, Outgoing)> {
-    let stream = Arc::new(stream.into_std()?);
+pub(crate) fn split(socket: Socket) -> io::Result<(Incoming, Outgoing)> {
+    let stream = Arc::new(socket);
     let incoming = watch(Arc::clone(&stream), Interest::READABLE)?;
     Ok((Incoming(incoming), Outgoing(stream)))
 }
@@ -59,7 +62,7 @@ impl Incoming {
 
 impl Outgoing {
     /// The socket, which does not block, for a thread that writes while this half does not.
-    pub(crate) fn socket(&self) -> Arc<UnixStream> {
+    pub(crate) fn socket(&self) -> Arc<Socket> {
         Arc::clone(&self.0)
     }
 
@@ -84,7 +87,7 @@ impl Outgoing {
     /// Waits until there is room. Only then is the socket watched for it, by a descriptor of its
     /// own.
     async fn room(&self) -> io::Result<()> {
-        let stream = watch(self.0.try_clone()?, Interest::WRITABLE)?;
+        let stream = watch(self.0.as_fd().try_clone_to_owned()?, Interest::WRITABLE)?;
         stream.writable().await.map(drop)
     }
 }
@@ -92,7 +95,7 @@ impl Outgoing {
 impl Drop for Outgoing {
     fn drop(&mut self) {
         // Fails when the other end is gone.
-        let _ = self.0.shutdown(Shutdown::Write);
+        let _ = shutdown(self.0.as_raw_fd(), Shutdown::Write);
     }
 }
 
@@ -107,6 +110,11 @@ mod tests {
 
     use super::*;
 
+    fn pair() -> (Socket, Socket) {
+        let (one, other) = std::os::unix::net::UnixStream::pair().unwrap();
+        (Socket::new(one).unwrap(), Socket::new(other).unwrap())
+    }
+
     /// Counts how often a task is woken.
     #[derive(Default)]
     struct Woken(AtomicUsize);
@@ -119,7 +127,7 @@ mod tests {
 
     #[tokio::test]
     async fn more_than_there_is_room_for_arrives_whole_and_then_the_end() {
-        let (one, other) = tokio::net::UnixStream::pair().unwrap();
+        let (one, other) = pair();
         let (_, mut outgoing) = split(one).unwrap();
         let (mut incoming, _outgoing) = split(other).unwrap();
         let sent: Vec<u8> = (0..4_000_000_u32).map(|number| number as u8).collect();
@@ -138,7 +146,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_reader_is_not_woken_when_the_other_end_has_read() {
-        let (one, other) = tokio::net::UnixStream::pair().unwrap();
+        let (one, other) = pair();
         let (mut incoming, mut outgoing) = split(one).unwrap();
         let (mut theirs, mut theirs_out) = split(other).unwrap();
         let mut buffer = [0; 16];

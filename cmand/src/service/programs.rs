@@ -9,29 +9,23 @@ use std::fs::Permissions;
 use std::io;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
-use std::time::Duration;
 
+use cluster_rt::listener::Socket;
 use cmand_core::Effect;
 use cmand_core::NodeId;
 use cmand_core::tokens::Claim;
 use cmand_core::tokens::Denial;
 use cmand_core::tokens::Tokens;
 use nix::sys::stat::Mode;
-use tokio::net::UnixListener;
-use tokio::time::Instant;
 
+use super::token_socket::TokenSocket;
 use crate::commands::Command;
 use crate::commands::Commands;
 
-/// The thread has real-time priority, so it accepts at most `BURST` connections in each `PERIOD`.
-const BURST: u32 = 50;
-const PERIOD: Duration = Duration::from_millis(10);
-
 pub(super) struct Programs {
-    tokens: Tokens<UnixStream>,
+    tokens: Tokens<Socket>,
     socket: Option<TokenSocket>,
     fifo: QuorumFifo,
 }
@@ -54,12 +48,12 @@ impl Programs {
     }
 
     /// Waits for a request, if there is room for one. Safe to cancel.
-    pub(super) async fn next(&mut self) -> Option<UnixStream> {
+    pub(super) async fn next(&mut self) -> Option<Socket> {
         let socket = self.socket.as_mut().filter(|_| self.tokens.has_room())?;
         Some(socket.accept().await)
     }
 
-    pub(super) fn handle_request(&mut self, core: &Commands, caller: UnixStream) {
+    pub(super) fn handle_request(&mut self, core: &Commands, caller: Socket) {
         self.tokens.request(caller);
         self.flush(core);
     }
@@ -82,49 +76,13 @@ impl Programs {
     }
 
     fn flush(&mut self, core: &Commands) {
-        for (mut caller, answer) in self.tokens.take_answers() {
+        for (caller, answer) in self.tokens.take_answers() {
             let line = answer.map_or_else(|denial| format!("{denial}\n"), |it| format!("{it}\n"));
             // The socket's buffer is empty, so this fails only if the caller has gone.
-            let _ = caller.write_all(line.as_bytes());
+            let _ = (&caller).write_all(line.as_bytes());
         }
         if let Some(claim) = self.tokens.next_claim() {
             core.put(Command::Claim(claim));
-        }
-    }
-}
-
-struct TokenSocket {
-    listener: UnixListener,
-    period_end: Instant,
-    /// The connections that may be accepted before the period has ended.
-    allowance: u32,
-}
-
-impl TokenSocket {
-    fn bind(path: &Path) -> io::Result<Self> {
-        // If a stale file stays, `bind` reports it.
-        let _ = fs::remove_file(path);
-        let listener = UnixListener::bind(path)?;
-        fs::set_permissions(path, Permissions::from_mode(0o666))?;
-        Ok(Self {
-            listener,
-            period_end: Instant::now(),
-            allowance: BURST,
-        })
-    }
-
-    async fn accept(&mut self) -> UnixStream {
-        loop {
-            if self.allowance == 0 {
-                tokio::time::sleep_until(self.period_end).await;
-                (self.period_end, self.allowance) = (Instant::now() + PERIOD, BURST);
-            }
-            let accepted = self.listener.accept().await;
-            self.allowance -= 1;
-            // After an error such as EMFILE, the caller stays in the backlog.
-            if let Ok(stream) = accepted.and_then(|(stream, _)| stream.into_std()) {
-                return stream;
-            }
         }
     }
 }

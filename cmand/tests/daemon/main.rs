@@ -19,11 +19,14 @@ mod intruders;
 mod keys;
 mod last_words;
 mod links;
+mod local_users;
 mod members;
 mod programs;
 mod signals;
 mod starts;
 mod stateless;
+#[path = "../../rt/tests/support/stranger.rs"]
+mod stranger;
 mod ties;
 mod watchdog;
 mod witness;

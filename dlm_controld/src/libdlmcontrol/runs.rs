@@ -10,10 +10,8 @@
 //! that is not root is disconnected at once.
 
 use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::SocketAddr;
-use std::time::Duration;
 
+use cluster_rt::listener::Socket;
 use dlm_controld_core::Controld;
 use dlm_controld_core::Effect;
 use dlm_controld_core::NodeId;
@@ -22,7 +20,6 @@ use dlm_controld_core::runs::Targets;
 use nix::errno::Errno;
 use tokio::io::AsyncReadExt;
 use tokio::io::AsyncWriteExt;
-use tokio::net::UnixListener;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
@@ -55,9 +52,6 @@ const STATUS_FAILED: u32 = 4;
 
 /// The kernel makes a new UUID for each read of this file.
 const UUID: &str = "/proc/sys/kernel/random/uuid";
-
-/// Pause after a failed `accept`, so that a lack of descriptors does not occupy the loop.
-const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 enum Asked {
@@ -172,31 +166,19 @@ async fn serve(mut client: UnixStream, daemon: mpsc::Sender<Request>) -> io::Res
     Ok(())
 }
 
-fn bind(name: &str) -> io::Result<UnixListener> {
-    let address = SocketAddr::from_abstract_name(name)?;
-    let listener = std::os::unix::net::UnixListener::bind_addr(&address)?;
-    listener.set_nonblocking(true)?;
-    UnixListener::from_std(listener)
-}
-
 /// Passes the requests that the user `uid` makes on the abstract socket `name` to the daemon.
 pub(crate) fn listen(name: &str, uid: u32, daemon: mpsc::Sender<Request>) {
-    let listener = match bind(name) {
-        Ok(listener) => listener,
-        Err(error) => {
-            let text = "cannot listen; lvmlockd cannot refresh volumes on other nodes";
-            return tracing::warn!(%error, socket = name, "{text}");
+    let runtime = tokio::runtime::Handle::current();
+    let handle = move |client: Socket| {
+        if client.peer().uid == uid
+            && let Some(client) = client.into_privileged()
+        {
+            let daemon = daemon.clone();
+            runtime.spawn(async move { serve(UnixStream::from_std(client)?, daemon).await });
         }
     };
-    tokio::spawn(async move {
-        loop {
-            let Ok((client, _)) = listener.accept().await else {
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            };
-            if client.peer_cred().is_ok_and(|peer| peer.uid() == uid) {
-                tokio::spawn(serve(client, daemon.clone()));
-            }
-        }
-    });
+    if let Err(error) = super::listen(name, handle) {
+        let text = "cannot listen; lvmlockd cannot refresh volumes on other nodes";
+        tracing::warn!(%error, socket = name, "{text}");
+    }
 }

@@ -2,7 +2,6 @@
 //! The event loop. It runs in a real-time thread, which never waits for a disk.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -14,7 +13,6 @@ use cluster_rt::client::Refusal;
 use cluster_rt::client::RefusalKind;
 use cluster_rt::daemon::Failure;
 use cluster_rt::exit;
-use cluster_rt::files;
 use cluster_rt::notify::Manager;
 use cluster_rt::notify::State;
 use cluster_rt::server::BindError;
@@ -65,13 +63,11 @@ pub(crate) struct Daemon {
 
 impl Daemon {
     pub(crate) fn start(socket: &Path, simulate: bool) -> Result<Self, Failure> {
-        let server = Server::bind(socket).map_err(|error| match error {
+        // Other users must not be able to keep the feeding thread busy.
+        let server = Server::bind_private(socket).map_err(|error| match error {
             BindError::Running { .. } => (exit::RUNNING, error.into()),
             BindError::System { .. } => (exit::FAILED, error.into()),
         })?;
-        // Other users must not be able to keep the feeding thread busy.
-        fs::set_permissions(socket, fs::Permissions::from_mode(files::PRIVATE_FILE))
-            .map_err(|error| (exit::FAILED, error.into()))?;
         let marker = socket.with_extension("armed");
         if marker.try_exists().unwrap_or(true) {
             let message = "the previous instance exited while the watchdog was armed; this node \

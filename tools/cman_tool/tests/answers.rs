@@ -195,7 +195,9 @@ async fn leaving_waits_for_the_end_of_the_daemon() {
         };
         answer(&mut cmand, &mut say).await;
     }
-    std::fs::remove_file(place.0.join("cmand.sock")).unwrap();
+    for socket in ["cmand.sock", "cmand.sock.root"] {
+        std::fs::remove_file(place.0.join(socket)).unwrap();
+    }
     let (code, _, why) = said(tool.await.unwrap());
     assert_eq!(code, 0, "{why}");
 }

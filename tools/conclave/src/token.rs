@@ -5,7 +5,6 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::io::Read;
 use std::os::fd::AsFd;
-use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -15,11 +14,11 @@ use std::time::Instant;
 use nix::errno::Errno;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
-use nix::sys::socket;
-use nix::sys::socket::SockFlag;
+use nix::sys::socket::SockType;
 
 use crate::Error;
 use crate::Result;
+use crate::paths;
 use crate::paths::runtime_dir;
 
 /// A number that is greater than the tokens of all earlier holders of the lock.
@@ -54,12 +53,7 @@ impl TokenRequest {
 
     pub(crate) fn send_in(directory: &Path) -> Result<Self> {
         let (daemon, path) = ("cmand", directory.join("cmand.tokens"));
-        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let (family, kind) = (socket::AddressFamily::Unix, socket::SockType::Stream);
-        let connected = socket::socket(family, kind, flags, None).and_then(|fd| {
-            socket::connect(fd.as_raw_fd(), &socket::UnixAddr::new(&path)?).map(|()| fd)
-        });
-        match connected {
+        match paths::connect(&path, SockType::Stream) {
             Ok(fd) => Ok(Self(fd.into())),
             Err(Errno::ENOENT | Errno::ECONNREFUSED) => Err(Error::NoDaemon { daemon, path }),
             Err(Errno::EAGAIN) => Err(refused("cmand has too many requests; try again later")),

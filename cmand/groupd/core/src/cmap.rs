@@ -150,6 +150,13 @@ impl Cmap {
         self.keys.get(key)
     }
 
+    /// The keys that start with `prefix`, without it.
+    pub(crate) fn below(&self, prefix: &str) -> impl Iterator<Item = (&str, &Value)> {
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        let keys = self.keys.range::<str, _>(from);
+        keys.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, value)))
+    }
+
     pub(crate) fn handle(
         &mut self,
         client: ClientId,

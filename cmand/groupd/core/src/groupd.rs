@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use cmand_view::GroupView;
 use cmand_view::View;
 
+use crate::Access;
 use crate::ClientId;
 use crate::Cluster;
 use crate::Effect;
@@ -122,10 +123,10 @@ impl Groupd {
         self.cfg.handle_reloaded(host);
     }
 
-    /// Whether a process with these effective ids may connect.
+    /// Who may connect.
     #[must_use]
-    pub fn admits(&self, uid: u32, gid: u32) -> bool {
-        uid == 0 || gid == 0 || keys::admits(&self.cmap, uid, gid)
+    pub fn access(&self) -> Access {
+        keys::access(&self.cmap)
     }
 
     /// A client has connected.

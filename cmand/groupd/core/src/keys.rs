@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The cmap keys that groupd maintains, with the names and types of `cmap_keys(7)`.
 
+use crate::Access;
 use crate::Cluster;
 use crate::Host;
 use crate::LocalFiles;
@@ -138,10 +139,23 @@ pub(crate) fn publish_files(cmap: &mut Cmap, files: &LocalFiles, host: &mut dyn 
     );
 }
 
-/// Whether a key grants access to this user or group.
-pub(crate) fn admits(cmap: &Cmap, uid: u32, gid: u32) -> bool {
-    let is_set = |key: String| cmap.get(&key) == Some(&Value::flag(true));
-    let admits =
-        |prefix| is_set(format!("{prefix}.uid.{uid}")) || is_set(format!("{prefix}.gid.{gid}"));
-    admits("uidgid") || admits("uidgid.config")
+/// The users and groups to which a key grants access.
+pub(crate) fn access(cmap: &Cmap) -> Access {
+    let mut access = Access::default();
+    for (key, value) in cmap.below("uidgid.") {
+        let key = key.strip_prefix("config.").unwrap_or(key);
+        let (ids, id) = match key.split_once('.') {
+            Some(("uid", id)) => (&mut access.uids, id),
+            Some(("gid", id)) => (&mut access.gids, id),
+            Some(_) | None => continue,
+        };
+        if *value == Value::flag(true) {
+            ids.extend(
+                id.parse()
+                    .ok()
+                    .filter(|number: &u32| number.to_string() == id),
+            );
+        }
+    }
+    access
 }

@@ -20,6 +20,7 @@
 //!
 //! `docs/internals/groupd.md` describes the design.
 
+mod access;
 mod cfg;
 mod cluster;
 mod cmap;
@@ -36,6 +37,7 @@ mod rings;
 mod stream;
 pub mod wire;
 
+pub use access::Access;
 pub use cluster::Cluster;
 pub use cluster::LocalFiles;
 pub use cluster::Node;

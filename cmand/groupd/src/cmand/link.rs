@@ -47,7 +47,8 @@ impl Link {
         let (family, flags) = (net::AddressFamily::UNIX, net::SocketFlags::NONBLOCK);
         let socket = net::socket_with(family, net::SocketType::STREAM, flags, None)?;
         net::sockopt::set_socket_send_buffer_size(&socket, BUFFER_BYTES)?;
-        net::connect(&socket, &net::SocketAddrUnix::new(path)?)?;
+        let connect = |path: &Path| Ok(net::connect(&socket, &net::SocketAddrUnix::new(path)?)?);
+        cluster_rt::client::connect_preferred(path, connect)?;
         let mut link = Self {
             group,
             socket: socket.into(),

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The listening socket for programs, and their connections. All are edge-triggered.
+//! The listening sockets for programs, and their connections. All are edge-triggered.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::ErrorKind;
+use std::io::Read;
+use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -10,36 +13,42 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use anyhow::Result;
+use cluster_rt::files::PRIVATE_FILE;
+use cluster_rt::listener;
+use cluster_rt::listener::Door;
+use cluster_rt::listener::Listener;
+use cluster_rt::listener::Socket;
 use cluster_rt::log;
+use conclave_services::GroupError;
 use conclave_services::protocol::PACKET_LIMIT;
+use conclave_services::protocol::ToProgram;
 use conclave_services::protocol::encode;
 use groupd_core::ClientId;
 use groupd_core::programs::Programs;
-use groupd_core::programs::SESSION_LIMIT;
 use nix::sys::epoll::Epoll;
 use nix::sys::epoll::EpollEvent;
 use nix::sys::epoll::EpollFlags;
+use nix::sys::socket::SockType;
 use nix::unistd::Group;
 use rustix::io::Errno;
-use rustix::net;
 use rustix::process;
 
 use crate::server::Peer;
 
-/// The listener's epoll token. A connection's token is its client id, which is never zero.
+/// The listeners' epoll token. A connection's token is its client id, which is never zero.
 const LISTENER: u64 = 0;
 
 /// Added to a connection's token for the exit of its process.
 const EXITED: u64 = 1 << 62;
 
-/// Connections accepted in one turn of the event loop.
+/// Connections accepted from each listener in one turn of the event loop.
 const ACCEPT_LIMIT: usize = 64;
 
 /// Reads for one event: a pending error, a request, and a leave. A further packet is invalid.
 const READ_LIMIT: usize = 3;
 
 struct Connection {
-    socket: OwnedFd,
+    socket: Socket,
     /// A forked child can keep the socket open after the member has died.
     _process: Option<OwnedFd>,
 }
@@ -48,7 +57,8 @@ pub(super) struct Sockets {
     path: PathBuf,
     /// The Unix group that owns the socket. A lookup can block, so it is not repeated.
     group: Option<String>,
-    listener: OwnedFd,
+    /// The privileged twin, and the socket at `path`.
+    listeners: Vec<Listener>,
     has_callers: bool,
     connections: BTreeMap<ClientId, Connection>,
     buffer: Vec<u8>,
@@ -61,18 +71,18 @@ fn edge(flags: EpollFlags, token: u64) -> EpollEvent {
 impl Sockets {
     /// Replaces any old socket. The abstract sockets ensure that no other groupd runs.
     pub(super) fn bind(path: &Path, epoll: &Epoll) -> Result<Self> {
-        let (family, flags) = (net::AddressFamily::UNIX, net::SocketFlags::NONBLOCK);
-        let listener = net::socket_with(family, net::SocketType::SEQPACKET, flags, None)?;
-        // If this fails for an existing file, so does the bind.
-        let _ = fs::remove_file(path);
-        net::bind(&listener, &net::SocketAddrUnix::new(path)?)?;
-        fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
-        net::listen(&listener, SESSION_LIMIT as i32)?;
-        epoll.add(&listener, edge(EpollFlags::EPOLLIN, LISTENER))?;
+        let privileged = listener::bind_privileged(path, SockType::SeqPacket);
+        let public = listener::bind(path, SockType::SeqPacket, PRIVATE_FILE)?;
+        let mut listeners = Vec::new();
+        for socket in privileged.into_iter().chain([public]) {
+            let listener = Listener::start(socket, Busy)?;
+            epoll.add(&listener, edge(EpollFlags::EPOLLIN, LISTENER))?;
+            listeners.push(listener);
+        }
         Ok(Self {
             path: path.to_owned(),
             group: None,
-            listener,
+            listeners,
             has_callers: false,
             connections: BTreeMap::new(),
             // The extra byte shows that a packet is too long.
@@ -109,28 +119,28 @@ impl Sockets {
 
     /// Accepts new programs. Returns false if more may be waiting.
     pub(super) fn accept(&mut self, core: &mut Programs, epoll: &Epoll) -> bool {
-        for _ in 0..ACCEPT_LIMIT {
-            if self.has_callers
-                && let Err(error) = self.accept_one(core, epoll)
+        if !self.has_callers {
+            return true;
+        }
+        let batch = |listener| std::iter::from_fn(move || Listener::accept(listener));
+        let callers = self
+            .listeners
+            .iter()
+            .flat_map(|it| batch(it).take(ACCEPT_LIMIT));
+        let callers: Vec<_> = callers.collect();
+        self.has_callers = callers.len() >= ACCEPT_LIMIT;
+        for socket in callers {
+            if let Err(error) = self.open(socket, core, epoll)
+                && log::is_due("accepting a program", "")
             {
-                if log::is_due("accepting a program", "") {
-                    tracing::warn!(%error, "cannot accept a program");
-                }
-                break;
+                tracing::warn!(%error, "cannot accept a program");
             }
         }
         !self.has_callers
     }
 
-    fn accept_one(&mut self, core: &mut Programs, epoll: &Epoll) -> Result<()> {
-        let socket = match net::accept_with(&self.listener, net::SocketFlags::NONBLOCK) {
-            Err(Errno::AGAIN) => {
-                self.has_callers = false;
-                return Ok(());
-            }
-            result => result?,
-        };
-        let peer = Peer::of(&socket)?;
+    fn open(&mut self, socket: Socket, core: &mut Programs, epoll: &Epoll) -> Result<()> {
+        let peer = Peer::of(&socket);
         // A process outside groupd's pid namespace has no pid, and cannot be watched.
         let pid = process::Pid::from_raw(peer.pid.cast_signed());
         let process = match pid.map(|pid| process::pidfd_open(pid, process::PidfdFlags::empty())) {
@@ -170,8 +180,8 @@ impl Sockets {
         };
         let mut is_gone = event.data() != client.0 || event.events().contains(EpollFlags::EPOLLHUP);
         for _ in 0..READ_LIMIT {
-            match rustix::io::read(socket, &mut self.buffer[..]) {
-                Err(Errno::AGAIN) => break,
+            match (&*socket).read(&mut self.buffer) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 // A program that closes with unread packets causes an error ahead of its leave.
                 Ok(0) | Err(_) => is_gone = true,
                 Ok(length) => core.handle_packet(client, &self.buffer[..length]),
@@ -191,6 +201,18 @@ impl Sockets {
     }
 }
 
-fn write(socket: &OwnedFd, packet: &[u8]) -> bool {
-    net::send(socket, packet, net::SendFlags::NOSIGNAL).is_ok()
+struct Busy;
+
+impl Door for Busy {
+    fn turn_away(&mut self, socket: Socket) {
+        let reason = "groupd has too many new connections; try again later".to_owned();
+        write(
+            &socket,
+            &encode(&ToProgram::Closed(GroupError::Full(reason))),
+        );
+    }
+}
+
+fn write(mut socket: &Socket, packet: &[u8]) -> bool {
+    socket.write(packet).is_ok()
 }

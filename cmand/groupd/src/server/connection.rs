@@ -9,9 +9,9 @@ use std::io;
 use std::io::Read;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use cluster_rt::listener::Socket;
 use groupd_core::Instant;
 use groupd_core::Service;
 use groupd_core::ipc::Fields;
@@ -23,6 +23,7 @@ use super::peer::Peer;
 use super::ring_buffer::Batch;
 use super::ring_buffer::Names;
 use super::ring_buffer::RingBuffer;
+use super::watched::Watched;
 
 /// The size of libqb's connection request. It holds nothing that groupd needs, so groupd answers
 /// without waiting for it.
@@ -50,7 +51,7 @@ fn greeting(errno: i32, limit: usize, bases: [&Path; 3]) -> Vec<u8> {
 }
 
 /// Refuses a connection. The caller keeps the socket open until the client has read this.
-pub(super) fn refuse(mut socket: &UnixStream, errno: i32) {
+pub(super) fn refuse(mut socket: &Socket, errno: i32) {
     // The client may be gone.
     let _ = socket.write(&greeting(errno, 0, [Path::new(""); 3]));
 }
@@ -65,7 +66,7 @@ pub(super) struct Connection {
     pub(super) responses: Vec<Batch>,
     pub(super) events: Backlog,
     /// `None` once the client has closed it. Its last requests are still handled.
-    socket: Option<UnixStream>,
+    socket: Option<Watched>,
     request_ring: RingBuffer,
     response_ring: RingBuffer,
     event_ring: RingBuffer,
@@ -81,7 +82,7 @@ pub(super) struct Connection {
 impl Connection {
     /// Creates the ring buffers and answers the handshake.
     pub(super) fn open(
-        mut socket: UnixStream,
+        mut socket: Watched,
         peer: Peer,
         service: Service,
         directory: &Path,

@@ -9,6 +9,7 @@ use std::os::unix::net::UnixListener;
 
 use anyhow::Context;
 use anyhow::Result;
+use cluster_rt::listener::Socket;
 use rustix::net;
 
 use super::peer::Peer;
@@ -46,15 +47,13 @@ pub(super) fn address(name: &str) -> Vec<u8> {
 }
 
 pub(super) fn bind(name: String) -> Result<UnixListener> {
-    let listener = match UnixListener::bind_addr(&SocketAddr::from_abstract_name(address(&name))?) {
+    match UnixListener::bind_addr(&SocketAddr::from_abstract_name(address(&name))?) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             let holder = holder(&name).ok();
-            return Err(InUse { name, holder }.into());
+            Err(InUse { name, holder }.into())
         }
-        other => other.with_context(|| format!("cannot listen on the socket @{name}"))?,
-    };
-    listener.set_nonblocking(true)?;
-    Ok(listener)
+        other => other.with_context(|| format!("cannot listen on the socket @{name}")),
+    }
 }
 
 fn holder(name: &str) -> io::Result<Peer> {
@@ -64,5 +63,5 @@ fn holder(name: &str) -> io::Result<Peer> {
         &socket,
         &net::SocketAddrUnix::new_abstract_name(&address(name))?,
     )?;
-    Peer::of(&socket)
+    Ok(Peer::of(&Socket::new(socket.into())?))
 }

@@ -2,28 +2,22 @@
 //! The process at the other end of a socket.
 
 use std::fmt;
-use std::io;
-use std::os::fd::AsFd;
 
-use nix::sys::socket::getsockopt;
-use nix::sys::socket::sockopt::PeerCredentials;
+use cluster_rt::listener::Socket;
 
 /// A process's ids at the time of the connection, as the kernel reports them.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Peer {
     pub(crate) pid: u32,
     pub(crate) uid: u32,
-    pub(crate) gid: u32,
 }
 
 impl Peer {
-    pub(crate) fn of(socket: &impl AsFd) -> io::Result<Self> {
-        let ids = getsockopt(socket, PeerCredentials)?;
-        Ok(Self {
-            pid: ids.pid().cast_unsigned(),
-            uid: ids.uid(),
-            gid: ids.gid(),
-        })
+    pub(crate) fn of(socket: &Socket) -> Self {
+        Self {
+            pid: socket.peer().pid.cast_unsigned(),
+            uid: socket.peer().uid,
+        }
     }
 
     /// Whether `getpid` can have returned `pid` to the connection's user: the process itself in any

@@ -10,11 +10,13 @@ use std::io::Write;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::SocketAddr;
+use std::os::unix::net::UnixStream;
 
 use groupd_core::Cluster;
 use groupd_core::NodeId;
 use groupd_core::ipc::Fields;
 use groupd_core::ipc::Message;
+use nix::libc;
 
 use super::ring_buffer::Batch;
 use super::ring_buffer::RingBuffer;
@@ -81,9 +83,13 @@ impl Rig {
             UnixStream::connect_addr(&SocketAddr::from_abstract_name(address).unwrap()).unwrap();
         socket.set_nonblocking(true).unwrap();
         socket.write_all(&[0; connection::HANDSHAKE_BYTES]).unwrap();
-        self.run();
+        // Another thread accepts the connection.
+        self.server.wait(u64::MAX).unwrap();
         let mut greeting = [0; 12328];
-        socket.read_exact(&mut greeting).unwrap();
+        while let Err(error) = socket.read_exact(&mut greeting) {
+            assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+            self.run();
+        }
         let errno = -Message(&greeting).u32(16).unwrap().cast_signed();
         let open = |at: usize| {
             let base = std::ffi::CStr::from_bytes_until_nul(&greeting[at..]).unwrap();
@@ -265,7 +271,7 @@ fn a_buffer_belongs_to_one_user_and_one_process() {
     let path = format!("/dev/shm/corosync_zerocopy-owner-{}", std::process::id());
     std::fs::write(&path, [0; 64]).unwrap();
     let (mut buffers, uid) = (zero_copy::Buffers::new(1), nix::unistd::geteuid().as_raw());
-    let peer = |pid, uid| Peer { pid, uid, gid: 1 };
+    let peer = |pid, uid| Peer { pid, uid };
     assert!(
         buffers
             .open(ClientId(1), peer(1, uid + 1), path.as_bytes())

@@ -13,3 +13,6 @@ macro_rules! assert_fails {
 mod bad_input;
 mod cluster;
 mod failures;
+mod local_users;
+#[path = "../../../rt/tests/support/stranger.rs"]
+mod stranger;

@@ -1,21 +1,34 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The asynchronous client: one connection that carries requests, replies and events.
 
+use std::io;
+use std::os::fd::AsRawFd;
 use std::path::Path;
+use std::time::Duration;
 
+use nix::sys::socket::SockFlag;
+use nix::sys::socket::UnixAddr;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::net::UnixStream;
+use tokio::time::Instant;
 
+use super::CALL_TIMEOUT;
 use super::CallError;
 use super::ClientFrame;
 use super::ServerFrame;
 use super::connect_error;
+use super::connect_preferred;
+use super::is_late;
+use super::stream_socket;
 use crate::frame;
 use crate::frame::Decoder;
+use crate::listener::Socket;
 use crate::stream;
 use crate::stream::Incoming;
 use crate::stream::Outgoing;
+
+/// The kernel does not announce room in a listen queue to a socket that must not block.
+const CONNECT_PAUSE: Duration = Duration::from_millis(1);
 
 /// The sending half of a daemon's connection to another daemon.
 #[derive(Debug)]
@@ -39,14 +52,27 @@ pub struct Receiver<R, E> {
 /// Connects to a daemon's control socket.
 ///
 /// # Errors
-/// [`CallError::NotRunning`] or [`CallError::Permission`].
+/// [`CallError::NotRunning`] or [`CallError::Permission`]; [`CallError::NoAnswer`] if the daemon's
+/// listen queue stays full.
 pub async fn connect<R, E>(
     daemon: &'static str,
     path: &Path,
 ) -> Result<(Sender, Receiver<R, E>), CallError> {
-    let stream = UnixStream::connect(path)
-        .await
-        .map_err(|source| connect_error(daemon, path, source))?;
+    let deadline = Instant::now() + CALL_TIMEOUT;
+    let stream = loop {
+        match connect_preferred(path, connect_now) {
+            Ok(socket) => break socket,
+            Err(source) if !is_late(&source) => return Err(connect_error(daemon, path, source)),
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(CONNECT_PAUSE).await,
+            Err(_) => {
+                return Err(CallError::NoAnswer {
+                    daemon,
+                    path: path.to_owned(),
+                    limit: CALL_TIMEOUT,
+                });
+            }
+        }
+    };
     let (read, write) =
         stream::split(stream).map_err(|source| CallError::Broken { daemon, source })?;
     Ok((
@@ -63,6 +89,12 @@ pub async fn connect<R, E>(
             kind: std::marker::PhantomData,
         },
     ))
+}
+
+fn connect_now(path: &Path) -> io::Result<Socket> {
+    let socket = stream_socket(SockFlag::SOCK_NONBLOCK)?;
+    nix::sys::socket::connect(socket.as_raw_fd(), &UnixAddr::new(path)?)?;
+    Socket::new(socket.into())
 }
 
 impl Sender {

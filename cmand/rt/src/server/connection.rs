@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One task that accepts, and per client one that reads and one that writes.
 
+use std::io;
 use std::io::IoSlice;
 use std::io::Write;
 use std::sync::Arc;
@@ -8,8 +9,6 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::net::UnixListener;
-use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc;
 use tokio::sync::watch;
@@ -23,7 +22,7 @@ use super::Framing;
 use super::Input;
 use super::OTHERS_REQUEST_LIMIT;
 use super::Peer;
-use super::budget::Budget;
+use super::admission::Admission;
 use super::budget::NoRoom;
 use super::budget::Parcel;
 use super::budget::Place;
@@ -35,6 +34,7 @@ use crate::client::ServerFrame;
 use crate::events;
 use crate::frame;
 use crate::frame::Decoder;
+use crate::listener::Socket;
 use crate::log;
 use crate::stream;
 use crate::stream::Incoming;
@@ -56,12 +56,9 @@ const READ_LARGE: usize = 128 * 1024;
 /// with real-time threads leaves the processor to others.
 const OTHERS_PAUSE: Duration = Duration::from_millis(20);
 
-/// Pause after a client was turned away, for the same reason: it may be back at once.
-const REFUSED_PAUSE: Duration = Duration::from_millis(1);
-
-/// Pause after a client could not be accepted: out of descriptors or memory, which
-/// passes, and spinning on it would not help.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Such a client also waits between two parts of a request, or it could wake the daemon for each
+/// byte.
+const PART_PAUSE: Duration = Duration::from_millis(5);
 
 /// The queue of frames to be written to one client. Dropping it disconnects the client once the
 /// queue is written.
@@ -70,7 +67,7 @@ pub(super) struct Outbox {
     pub(super) framing: Framing,
     queue: mpsc::UnboundedSender<Parcel>,
     writing: JoinHandle<()>,
-    socket: Arc<std::os::unix::net::UnixStream>,
+    socket: Arc<Socket>,
     peer: Peer,
     place: Arc<Place>,
     /// Dropped with the outbox, which ends the reader, and soon the writer.
@@ -150,70 +147,32 @@ impl Writer {
 }
 
 pub(super) async fn accept<Q: DeserializeOwned + Send + 'static>(
-    listener: UnixListener,
-    budget: Budget,
+    mut admission: Admission,
     clients: Clients,
     inputs: mpsc::Sender<Input<Q>>,
     binary: BinaryDecoder<Q>,
 ) {
-    let mut last = 0;
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                last += 1;
-                if !admit(ClientId(last), stream, &budget, &clients, &inputs, binary) {
-                    tokio::time::sleep(REFUSED_PAUSE).await;
-                }
-            }
-            Err(error) => {
-                if log::is_due("accepting a client", "") {
-                    tracing::warn!(%error, "cannot accept a client");
-                }
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
+    for client in (1..).map(ClientId) {
+        let (socket, place) = admission.next().await;
+        if let Err(error) = start(client, socket, place, &clients, &inputs, binary)
+            && log::is_due("accepting a client", "")
+        {
+            tracing::warn!(%error, "cannot accept a client");
         }
     }
 }
 
-/// Whether there was a place for the client.
-fn admit<Q: DeserializeOwned + Send + 'static>(
+/// Starts a client's reader and writer.
+fn start<Q: DeserializeOwned + Send + 'static>(
     client: ClientId,
-    stream: UnixStream,
-    budget: &Budget,
+    socket: Socket,
+    place: Arc<Place>,
     clients: &Clients,
     inputs: &mpsc::Sender<Input<Q>>,
     binary: BinaryDecoder<Q>,
-) -> bool {
-    let Ok(credentials) = stream.peer_cred() else {
-        if log::is_due("client without a user", "") {
-            tracing::warn!(%client, "cannot get a client's credentials; connection refused");
-        }
-        return false;
-    };
-    let peer = Peer {
-        uid: credentials.uid(),
-        pid: credentials.pid().unwrap_or(0),
-    };
-    let place = match budget.admit(&peer) {
-        Ok(place) => place,
-        Err(why) => {
-            let Peer { uid, pid } = peer;
-            if log::is_due("client refused", uid) {
-                tracing::warn!(uid, pid, %why, "client refused");
-            }
-            turn_away(&stream, &why);
-            return false;
-        }
-    };
-    let (read_half, write_half) = match stream::split(stream) {
-        Ok(halves) => halves,
-        Err(error) => {
-            if log::is_due("accepting a client", "") {
-                tracing::warn!(%error, "cannot accept a client");
-            }
-            return false;
-        }
-    };
+) -> io::Result<()> {
+    let peer = socket.peer();
+    let (read_half, write_half) = stream::split(socket)?;
     let (queue, queued) = mpsc::unbounded_channel();
     let (open, closed) = watch::channel(());
     // The initial permit is for the first request; each frame that is written makes room for
@@ -247,18 +206,7 @@ fn admit<Q: DeserializeOwned + Send + 'static>(
         place,
     };
     tokio::spawn(reader.run(closed));
-    true
-}
-
-/// Tells a client for which there is no place why, as far as its socket takes that at
-/// once: nothing of it is kept.
-fn turn_away(stream: &UnixStream, why: &NoRoom) {
-    let message = format!("{why}; try again later");
-    let reply = Err(Refusal::new(RefusalKind::Busy, message));
-    let frame = ServerFrame::<(), ()>::Reply { id: 0, reply };
-    if let Ok(bytes) = frame::encode(&frame, frame::REPLY_LIMIT) {
-        let _ = stream.try_write(&bytes);
-    }
+    Ok(())
 }
 
 fn refuse(outbox: &Outbox, id: u64, refusal: Refusal) {
@@ -360,6 +308,9 @@ impl<Q: DeserializeOwned> Reader<Q> {
                 if !self.pass_on(asked).await {
                     return Ok(());
                 }
+            }
+            if decoder.is_partial() && !self.place.is_privileged() {
+                tokio::time::sleep(PART_PAUSE).await;
             }
             let deadline = decoder
                 .is_partial()

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Clients that behave, and clients that do not.
 
+use std::os::unix::fs::PermissionsExt;
 use std::time::Instant;
 
 use tokio::io::AsyncReadExt;
@@ -417,4 +418,19 @@ async fn events_past_the_queue_overtake_nothing_and_arrive_whole() {
     }
     server.event(client, "queued");
     assert!(!send(&["later"]));
+}
+
+#[tokio::test]
+async fn a_full_listen_queue_without_a_twin_is_waited_for() {
+    let place = Place::new("full");
+    files::make_directory(&place.0, files::PUBLIC_DIRECTORY).unwrap();
+    let path = place.socket();
+    // What a later release has left behind, and the daemon of an earlier one.
+    drop(listener::bind_privileged(&path, SockType::Stream));
+    let old = listener::bind(&path, SockType::Stream, listener::PUBLIC).unwrap();
+    rustix::net::listen(&old, 0).unwrap();
+    let _first = UnixStream::connect(&path).await.unwrap();
+    let make_room = async { old.accept().unwrap() };
+    let (connected, _) = tokio::join!(biased; client::connect::<(), ()>("test", &path), make_room);
+    connected.unwrap();
 }

@@ -23,11 +23,11 @@ use conclave_services::protocol::encode;
 use nix::errno::Errno;
 use nix::sys::socket;
 use nix::sys::socket::MsgFlags;
-use nix::sys::socket::SockFlag;
 
 use super::wait::Wait;
 use crate::Error;
 use crate::Result;
+use crate::paths;
 use crate::paths::runtime_dir;
 
 /// A group's name, and the groupd through which to reach it. Any string converts to one.
@@ -76,16 +76,11 @@ pub(super) struct Connection<S> {
 }
 
 fn connect(path: PathBuf) -> Result<OwnedFd> {
-    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-    let (family, kind) = (socket::AddressFamily::Unix, socket::SockType::SeqPacket);
-    let connected = socket::socket(family, kind, flags, None).and_then(|fd| {
-        socket::connect(fd.as_raw_fd(), &socket::UnixAddr::new(&path)?).map(|()| fd)
-    });
     let (daemon, busy) = (
         "groupd",
         "groupd has too many new connections; try again later",
     );
-    match connected {
+    match paths::connect(&path, socket::SockType::SeqPacket) {
         Ok(fd) => Ok(fd),
         Err(Errno::ENOENT | Errno::ECONNREFUSED) => Err(Error::NoDaemon { daemon, path }),
         Err(Errno::EACCES) => Err(GroupError::Denied.into()),

@@ -47,6 +47,7 @@ use crate::mailbox;
 use crate::notices::Notice;
 use crate::notices::Notices;
 use crate::observer::Observer;
+use crate::shield::Shield;
 use crate::watchdog::Watchdog;
 
 /// How often datagrams are taken of a link before the others and the timers are looked at again.
@@ -99,8 +100,12 @@ pub(crate) fn start(
             tracing::warn!("a link is down: {missing}");
         }
         observer.watch(&sockets);
+        let mut shield = Shield::default();
+        let nodes = config.nodes.values();
+        shield.set_nodes(nodes.flat_map(|node| node.addresses.values().copied()));
         let outputs = Outputs {
             sockets,
+            shield,
             notices,
             kernel,
             watchdog,
@@ -139,6 +144,7 @@ struct Thread {
 /// The resources that the thread needs to carry out the effects of the core.
 struct Outputs {
     sockets: Sockets,
+    shield: Shield,
     notices: Notices,
     kernel: Option<mpsc::Sender<known::Update>>,
     watchdog: Option<Watchdog>,
@@ -171,6 +177,7 @@ impl Thread {
             for link in ready.links {
                 self.receive(&mut core, &mut now, link, &mut inbox);
             }
+            self.outputs.shield.update(now, self.outputs.sockets.iter());
             if self.outputs.sockets.look(now) {
                 self.observer.watch(&self.outputs.sockets);
             }
@@ -238,6 +245,7 @@ impl Thread {
                 *now = clock_for(core);
             }
             for (address, datagram) in inbox.iter() {
+                self.outputs.shield.note(*now, address);
                 let from = Endpoint { link, address };
                 core.handle_datagram(*now, from, datagram, &mut self.outputs);
             }
@@ -359,6 +367,9 @@ impl Outputs {
         // Send the datagrams that were queued for the old addresses.
         self.flush();
         self.sockets.change(convert::own_endpoints(config, self.me));
+        let nodes = config.nodes.iter();
+        let endpoints = nodes.flat_map(|node| convert::endpoints(node, config.cluster.port));
+        self.shield.set_nodes(endpoints.map(|at| at.address));
         self.kernel(known::Update::Configured(known::configured(config)));
     }
 

@@ -30,6 +30,7 @@ mod memory;
 mod notices;
 mod observer;
 mod service;
+mod shield;
 mod store;
 mod watchdog;
 

@@ -49,6 +49,17 @@ pub struct ClientFrame<Q> {
     pub request: Q,
 }
 
+/// A [`ClientFrame`] with the field that [`call`] adds. Earlier releases ignore it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Envelope<Q> {
+    pub(crate) id: u64,
+    pub(crate) request: Q,
+    /// The client keeps the connection open until the reply. If it is closed when the daemon gets
+    /// to the request, the client has reported a failure, so the daemon discards the request.
+    #[serde(default)]
+    pub(crate) awaited: bool,
+}
+
 /// A frame that a daemon sends.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -210,8 +221,12 @@ where
         }
         connect_error(daemon, path, source)
     })?;
-    let bytes =
-        frame::encode(&ClientFrame { id: 1, request }, frame::REQUEST_LIMIT).map_err(unframed)?;
+    let envelope = Envelope {
+        id: 1,
+        request,
+        awaited: true,
+    };
+    let bytes = frame::encode(&envelope, frame::REQUEST_LIMIT).map_err(unframed)?;
     // A client that is refused is told before it has said anything, and then cannot.
     let sent = stream.write_all(&bytes);
     let mut decoder = Decoder::new(frame::REPLY_LIMIT);

@@ -169,6 +169,14 @@ fn locked(clients: &Clients) -> MutexGuard<'_, BTreeMap<ClientId, Outbox>> {
     clients.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// An input on its way to the daemon's loop.
+#[derive(Debug)]
+struct Posted<Q> {
+    input: Input<Q>,
+    /// See [`crate::client::Envelope::awaited`].
+    awaited: bool,
+}
+
 /// A listening control socket with its clients. `Q` is what they ask.
 #[derive(Debug)]
 pub struct Server<Q> {
@@ -176,7 +184,7 @@ pub struct Server<Q> {
     #[cfg(test)]
     budget: Budget,
     clients: Clients,
-    inbox: mpsc::Receiver<Input<Q>>,
+    inbox: mpsc::Receiver<Posted<Q>>,
     accepting: JoinHandle<()>,
     /// Serves the public socket, if there is one.
     acceptor: Option<Acceptor>,
@@ -247,16 +255,30 @@ impl<Q: DeserializeOwned + Send + 'static> Server<Q> {
 
     /// The next thing a client did. Safe to cancel.
     pub async fn next(&mut self) -> Input<Q> {
-        match self.inbox.recv().await {
-            Some(input) => input,
-            // The accepting task holds a sender for as long as this server lives.
-            None => std::future::pending().await,
+        while let Some(posted) = self.inbox.recv().await {
+            if !self.is_abandoned(&posted) {
+                return posted.input;
+            }
         }
+        // The accepting task holds a sender for as long as this server lives.
+        std::future::pending().await
     }
 
     /// The next thing a client did, if there is one already.
     pub fn try_next(&mut self) -> Option<Input<Q>> {
-        self.inbox.try_recv().ok()
+        loop {
+            let posted = self.inbox.try_recv().ok()?;
+            if !self.is_abandoned(&posted) {
+                return Some(posted.input);
+            }
+        }
+    }
+
+    fn is_abandoned(&self, posted: &Posted<Q>) -> bool {
+        match posted.input {
+            Input::Request { client, .. } => posted.awaited && !self.is_connected(client),
+            Input::Gone { .. } => false,
+        }
     }
 }
 
@@ -305,7 +327,8 @@ impl<Q> Server<Q> {
     /// Whether a client can still receive a reply.
     #[must_use]
     pub fn is_connected(&self, client: ClientId) -> bool {
-        locked(&self.clients).contains_key(&client)
+        let clients = locked(&self.clients);
+        clients.get(&client).is_some_and(|it| !it.has_hung_up())
     }
 
     /// Disconnects a client; [`Input::Gone`] follows.

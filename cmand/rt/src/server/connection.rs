@@ -4,9 +4,13 @@
 use std::io;
 use std::io::IoSlice;
 use std::io::Write;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
@@ -22,12 +26,13 @@ use super::Framing;
 use super::Input;
 use super::OTHERS_REQUEST_LIMIT;
 use super::Peer;
+use super::Posted;
 use super::admission::Admission;
 use super::budget::NoRoom;
 use super::budget::Parcel;
 use super::budget::Place;
 use super::locked;
-use crate::client::ClientFrame;
+use crate::client::Envelope;
 use crate::client::Refusal;
 use crate::client::RefusalKind;
 use crate::client::ServerFrame;
@@ -87,6 +92,12 @@ impl Outbox {
         // A closed queue: the connection broke, and the reader tells.
         let _ = self.queue.send(parcel);
         Ok(())
+    }
+
+    /// Whether the client has closed its end, even if the reader has not come to that yet.
+    pub(super) fn has_hung_up(&self) -> bool {
+        let mut socket = [PollFd::new(self.socket.as_fd(), PollFlags::empty())];
+        nix::poll::poll(&mut socket, PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
     }
 
     /// Whether a write past the queue is allowed, and would overtake nothing.
@@ -149,7 +160,7 @@ impl Writer {
 pub(super) async fn accept<Q: DeserializeOwned + Send + 'static>(
     mut admission: Admission,
     clients: Clients,
-    inputs: mpsc::Sender<Input<Q>>,
+    inputs: mpsc::Sender<Posted<Q>>,
     binary: BinaryDecoder<Q>,
 ) {
     for client in (1..).map(ClientId) {
@@ -168,7 +179,7 @@ fn start<Q: DeserializeOwned + Send + 'static>(
     socket: Socket,
     place: Arc<Place>,
     clients: &Clients,
-    inputs: &mpsc::Sender<Input<Q>>,
+    inputs: &mpsc::Sender<Posted<Q>>,
     binary: BinaryDecoder<Q>,
 ) -> io::Result<()> {
     let peer = socket.peer();
@@ -230,22 +241,24 @@ enum Asked<Q> {
 fn read<Q: DeserializeOwned>(
     body: &[u8],
     binary: BinaryDecoder<Q>,
-) -> serde_json::Result<ClientFrame<Asked<Q>>> {
-    if let Some(request) = binary(body) {
-        let request = Asked::Daemon(request);
-        return Ok(ClientFrame { id: 0, request });
-    }
-    if let Ok(ClientFrame { id, request }) = serde_json::from_slice(body) {
-        let request = Asked::Daemon(request);
-        return Ok(ClientFrame { id, request });
-    }
-    let ClientFrame { id, request } =
-        serde_json::from_slice::<ClientFrame<serde_json::Value>>(body)?;
-    let request = match events::Query::deserialize(&request) {
-        Ok(query) => Asked::Events(query),
-        Err(_) => serde_json::from_value(request).map_or_else(Asked::Invalid, Asked::Daemon),
+) -> serde_json::Result<Envelope<Asked<Q>>> {
+    let envelope = |id, request, awaited| Envelope {
+        id,
+        request,
+        awaited,
     };
-    Ok(ClientFrame { id, request })
+    if let Some(request) = binary(body) {
+        return Ok(envelope(0, Asked::Daemon(request), false));
+    }
+    if let Ok(known) = serde_json::from_slice::<Envelope<Q>>(body) {
+        return Ok(envelope(known.id, Asked::Daemon(known.request), known.awaited));
+    }
+    let other = serde_json::from_slice::<Envelope<serde_json::Value>>(body)?;
+    let request = match events::Query::deserialize(&other.request) {
+        Ok(query) => Asked::Events(query),
+        Err(_) => serde_json::from_value(other.request).map_or_else(Asked::Invalid, Asked::Daemon),
+    };
+    Ok(envelope(other.id, request, other.awaited))
 }
 
 /// Reads one client until it is gone or has to go.
@@ -254,7 +267,7 @@ struct Reader<Q> {
     peer: Peer,
     stream: Incoming,
     clients: Clients,
-    inputs: mpsc::Sender<Input<Q>>,
+    inputs: mpsc::Sender<Posted<Q>>,
     binary: BinaryDecoder<Q>,
     /// One permit for each request that may be taken; none for a privileged client,
     /// whose requests are taken as they come.
@@ -278,8 +291,9 @@ impl<Q: DeserializeOwned> Reader<Q> {
             }
         }
         locked(&self.clients).remove(&client);
+        let (input, awaited) = (Input::Gone { client }, false);
         // Fails only when the daemon is ending.
-        let _ = self.inputs.send(Input::Gone { client }).await;
+        let _ = self.inputs.send(Posted { input, awaited }).await;
         if !self.place.is_privileged() {
             tokio::time::sleep(OTHERS_PAUSE).await;
         }
@@ -339,8 +353,8 @@ impl<Q: DeserializeOwned> Reader<Q> {
 
     /// A request this daemon does not know is refused and the client stays. `false` when
     /// the daemon is ending.
-    async fn pass_on(&self, asked: ClientFrame<Asked<Q>>) -> bool {
-        let ClientFrame { id, request } = asked;
+    async fn pass_on(&self, asked: Envelope<Asked<Q>>) -> bool {
+        let Envelope { id, request, awaited } = asked;
         if let Some(written) = &self.written {
             match written.acquire().await {
                 Ok(permit) => permit.forget(),
@@ -364,7 +378,7 @@ impl<Q: DeserializeOwned> Reader<Q> {
                     id,
                     request,
                 };
-                self.inputs.send(input).await.is_ok()
+                self.inputs.send(Posted { input, awaited }).await.is_ok()
             }
             Asked::Invalid(error) => {
                 let message = format!("invalid request: {error}");

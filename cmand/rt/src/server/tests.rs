@@ -71,6 +71,22 @@ async fn ask(path: PathBuf, request: u64) -> Result<u64, CallError> {
 }
 
 #[tokio::test]
+async fn a_call_that_timed_out_is_discarded_but_a_message_is_not() {
+    let place = Place::new("late");
+    let mut server = Server::<u64>::bind(&place.socket()).unwrap();
+    // This blocks the runtime, as if the daemon were stopped.
+    let short = Duration::from_millis(10);
+    let late = client::call::<u64, u64, ()>("test", &place.socket(), short, &1);
+    assert!(matches!(late, Err(CallError::NoAnswer { .. })), "{late:?}");
+    let first = within(server.next()).await;
+    assert!(matches!(first, Input::Gone { .. }), "{first:?}");
+    let connection = client::connect::<u64, ()>("test", &place.socket()).await;
+    connection.unwrap().0.send(&2_u64).await.unwrap();
+    let second = within(server.next()).await;
+    assert!(matches!(second, Input::Request { request: 2, .. }));
+}
+
+#[tokio::test]
 async fn requests_are_answered_and_events_keep_their_order() {
     let place = Place::new("order");
     let mut server = Server::<u64>::bind(&place.socket()).unwrap();

@@ -251,7 +251,11 @@ fn read<Q: DeserializeOwned>(
         return Ok(envelope(0, Asked::Daemon(request), false));
     }
     if let Ok(known) = serde_json::from_slice::<Envelope<Q>>(body) {
-        return Ok(envelope(known.id, Asked::Daemon(known.request), known.awaited));
+        return Ok(envelope(
+            known.id,
+            Asked::Daemon(known.request),
+            known.awaited,
+        ));
     }
     let other = serde_json::from_slice::<Envelope<serde_json::Value>>(body)?;
     let request = match events::Query::deserialize(&other.request) {
@@ -354,7 +358,11 @@ impl<Q: DeserializeOwned> Reader<Q> {
     /// A request this daemon does not know is refused and the client stays. `false` when
     /// the daemon is ending.
     async fn pass_on(&self, asked: Envelope<Asked<Q>>) -> bool {
-        let Envelope { id, request, awaited } = asked;
+        let Envelope {
+            id,
+            request,
+            awaited,
+        } = asked;
         if let Some(written) = &self.written {
             match written.acquire().await {
                 Ok(permit) => permit.forget(),

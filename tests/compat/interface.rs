@@ -124,7 +124,7 @@ fn the_interface_of_every_release_is_still_there() {
     let today = list(Path::new(&tree));
     let text: String = today.iter().map(|fact| format!("{fact}\n")).collect();
     std::fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/interface.txt"), text).unwrap();
-    for release in RELEASES.into_iter().chain(["0.2.0"]) {
+    for release in RELEASES {
         let mut lost = lines(release, "interface.txt");
         lost.retain(|fact| !today.contains(rust::without_private_fields(fact)));
         assert!(

@@ -12,12 +12,13 @@ mod node;
 mod stored;
 mod unusable;
 mod v0_1_0;
+mod v0_2_0;
 
 use std::path::Path;
 use std::path::PathBuf;
 
 /// The supported releases, oldest first.
-const RELEASES: [&str; 1] = ["0.1.0"];
+const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
 
 fn fixture(release: &str, name: &str) -> PathBuf {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");

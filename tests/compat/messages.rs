@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use cluster_rt::client::ClientFrame;
 use cluster_rt::client::ServerFrame;
+use cluster_rt::events::Page;
+use cluster_rt::events::Query;
 use cmand_core::LinkId;
 use cmand_core::seal::Keys;
 use cmand_core::wire::Assembly;
@@ -16,6 +18,7 @@ use crate::RELEASES;
 use crate::fixture;
 use crate::json;
 use crate::lines;
+use crate::v0_2_0::PAIR;
 
 /// Reads a frame of a control socket, and returns the request if it is one.
 fn frame<Q, R, E>(frame: &Value) -> Option<Q>
@@ -24,10 +27,16 @@ where
     R: Serialize + DeserializeOwned,
     E: Serialize + DeserializeOwned,
 {
-    if frame.get("request").is_some() {
+    // The query for events is common to all daemons, and not one of their requests.
+    if frame.pointer("/request/events").is_some() {
+        json::read_whole::<ClientFrame<Query>>(frame);
+    } else if frame.pointer("/reply/reply/Ok/records").is_some() {
+        json::read_whole::<ServerFrame<Page, E>>(frame);
+    } else if frame.get("request").is_some() {
         return Some(json::read_whole::<ClientFrame<Q>>(frame).request);
+    } else {
+        json::read_whole::<ServerFrame<R, E>>(frame);
     }
-    json::read_whole::<ServerFrame<R, E>>(frame);
     None
 }
 
@@ -71,7 +80,7 @@ fn group_messages_of_dlm_controld_are_read_whole() {
 
 #[test]
 fn packets_are_decrypted_decoded_and_encoded_to_the_same_bytes() {
-    for release in RELEASES {
+    for release in RELEASES.into_iter().chain([PAIR]) {
         let secret = std::fs::read(fixture(release, "cluster.key")).unwrap();
         let keys = Keys::new("alpha", &secret);
         let mut types = BTreeMap::<u8, u32>::new();

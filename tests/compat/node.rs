@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Runs today's cmand and fenced as node n1 on a copy of the files that a release stored.
+//! Runs today's daemons as node n1 on a copy of the files that a release stored.
 //!
 //! The programs are those beside the test in the target directory. `cargo test --workspace` builds
 //! them; `--test compat` alone does not.
 
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::path::PathBuf;
 use std::process::Child;
 use std::process::Command;
@@ -31,9 +33,18 @@ const STORED: [&str; 5] = [
     "fenced.state",
 ];
 
+fn built(program: &str) -> PathBuf {
+    let test = std::env::current_exe().unwrap();
+    let path = test.ancestors().nth(2).unwrap().join(program);
+    assert!(path.exists(), "no {path:?}; run `cargo build --workspace`");
+    path
+}
+
 /// A directory with a node's files, and its daemons. Dropping it kills them.
 pub(crate) struct Node {
     directory: PathBuf,
+    /// The first three bytes of the cluster's addresses, each with its dot.
+    network: String,
     daemons: Vec<Child>,
 }
 
@@ -55,6 +66,7 @@ impl Node {
         fs::write(&config, read(&config).replace("127.0.0.", &network)).unwrap();
         Self {
             directory,
+            network,
             daemons: Vec::new(),
         }
     }
@@ -63,13 +75,22 @@ impl Node {
         self.directory.join(name)
     }
 
-    fn command(&self, program: &str) -> Command {
-        let test = std::env::current_exe().unwrap();
-        let path = test.ancestors().nth(2).unwrap().join(program);
-        assert!(path.exists(), "no {path:?}; run `cargo build --workspace`");
+    /// Copies one of a release's directories into the node's.
+    pub(crate) fn copy(&self, release: &str, name: &str) {
+        fs::create_dir(self.file(name)).unwrap();
+        for entry in fixture(release, name)
+            .read_dir()
+            .unwrap()
+            .map(Result::unwrap)
+        {
+            fs::copy(entry.path(), self.file(name).join(entry.file_name())).unwrap();
+        }
+    }
+
+    fn command(&self, path: impl AsRef<Path>) -> Command {
         let search = std::env::var("PATH").unwrap();
         let agents = concat!(env!("CARGO_MANIFEST_DIR"), "/agents");
-        let mut command = Command::new(path);
+        let mut command = Command::new(path.as_ref());
         command.current_dir(&self.directory);
         command.env("PATH", format!("{agents}:{search}"));
         command
@@ -81,14 +102,69 @@ impl Node {
             "cmand" => (["--kernel", "off"], "cman_tool status"),
             _ => (["--cmand", "cmand.sock"], "fence_tool ls"),
         };
-        let mut command = self.command(daemon);
+        let mut command = self.command(built(daemon));
         command.args(["--node", "n1", "--config", "cluster.toml"]);
         command.arg("--state").arg(&self.directory).args(options);
         command.arg("--socket");
         command.arg(self.file(&format!("{daemon}.sock")));
+        self.spawn(daemon, &mut command);
+        self.wait_for(daemon, || self.run(question).0 == 0);
+    }
+
+    /// Starts fenced-watchdog, with the regular file `watchdog` as its device.
+    pub(crate) fn start_watchdog(&mut self) {
+        fs::write(self.file("watchdog"), "").unwrap();
+        let mut command = self.command(built("fenced-watchdog"));
+        command
+            .args(["--simulate", "--socket"])
+            .arg(self.file("fenced-watchdog.sock"));
+        self.spawn("fenced-watchdog", &mut command);
+        self.wait_for("fenced-watchdog", || {
+            self.run("fence_tool watchdog status").0 == 0
+        });
+    }
+
+    /// Starts witnessd on the records in the directory `witness`.
+    pub(crate) fn start_witness(&mut self) {
+        let mut command = self.command(built("witnessd"));
+        command.args(["--state", "witness", "serve", "--listen"]);
+        self.spawn(
+            "witnessd",
+            command.arg(format!("{}250:15416", self.network)),
+        );
+        self.wait_for_log("witnessd", "listening");
+    }
+
+    /// Starts groupd, in a network namespace for its abstract sockets. Returns false, and reports
+    /// that the test is skipped, if this user may not create one.
+    pub(crate) fn start_groupd(&mut self) -> bool {
+        let probe = Command::new("unshare").args(["-rn", "true"]).status();
+        if !probe.is_ok_and(|status| status.success()) {
+            // Unlike `eprintln!`, this is not captured by the test harness.
+            let _ = writeln!(
+                std::io::stderr(),
+                "SKIPPED: a test of groupd needs user namespaces"
+            );
+            return false;
+        }
+        let mut command = self.command("unshare");
+        command.arg("-rn").arg(built("groupd"));
+        command.args([
+            "--cmand",
+            "cmand.sock",
+            "--fenced",
+            "fenced.sock",
+            "--buffers",
+            ".",
+        ]);
+        self.spawn("groupd", &mut command);
+        self.wait_for_log("groupd", "group services: starting");
+        true
+    }
+
+    fn spawn(&mut self, daemon: &str, command: &mut Command) {
         command.stderr(fs::File::create(self.file(&format!("{daemon}.log"))).unwrap());
         self.daemons.push(command.spawn().unwrap());
-        self.wait_for(daemon, || self.run(question).0 == 0);
     }
 
     /// Starts both daemons, and waits until the node is quorate and in the fence domain.
@@ -109,16 +185,23 @@ impl Node {
     /// Runs a tool with `--json`. Returns its exit status and its output, which is null if empty.
     pub(crate) fn run(&self, line: &str) -> (i32, Value) {
         let (tool, arguments) = line.split_once(' ').unwrap();
-        let socket = match tool {
-            "cman_tool" => "cmand.sock",
-            _ => "fenced.sock",
+        let options: &[&str] = match tool {
+            "cman_tool" => &["--timeout", "60", "--socket", "cmand.sock"],
+            "fence_tool" => &["--timeout", "60", "--socket", "fenced.sock"],
+            _ => &[],
         };
-        let mut command = self.command(tool);
-        command.args(arguments.split(' '));
-        command.args(["--json", "--timeout", "60", "--socket", socket]);
+        let mut command = self.command(built(tool));
+        command
+            .args(arguments.split(' '))
+            .arg("--json")
+            .args(options);
         let output = command.output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
-        let value = json::parse(if text.is_empty() { "null" } else { &text });
+        let value = match line {
+            "cman_tool events" => text.lines().map(json::parse).collect(),
+            _ if text.is_empty() => Value::Null,
+            _ => json::parse(&text),
+        };
         (output.status.code().unwrap(), value)
     }
 

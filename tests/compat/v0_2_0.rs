@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Programs written against release 0.2.0, the meaning of its configuration keys, and its new stored
+//! formats.
+
+mod clients;
+mod config;
+mod formats;
+
+const RELEASE: &str = "0.2.0";
+
+/// The files of n1 in a two-node cluster with a witness and a poison-pill disk, after it fenced n2.
+pub(crate) const PAIR: &str = "0.2.0/pair";

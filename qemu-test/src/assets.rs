@@ -117,9 +117,10 @@ impl Assets {
         self.find("kmod/planted-uml/planted.ko", command)
     }
 
-    /// The module of the oldest supported release, for User Mode Linux.
-    pub fn uml_released_module(&self) -> Result<PathBuf> {
-        self.find("kmod/released-uml/dlm.ko", "vm run upgrade")
+    /// The module of an earlier release, for User Mode Linux.
+    pub fn uml_released_module(&self, version: &str) -> Result<PathBuf> {
+        let path = format!("kmod/release-{version}-uml/dlm.ko");
+        self.find(&path, "vm run upgrade upgrade-0.2.0")
     }
 
     /// The module that measures lock managers, for User Mode Linux.

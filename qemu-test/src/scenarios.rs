@@ -55,6 +55,7 @@ mod programs;
 mod quorum_lost;
 mod reconfigure;
 mod registry;
+mod release;
 mod sbd;
 mod shared_vg;
 mod short_memory;

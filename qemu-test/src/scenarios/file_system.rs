@@ -10,6 +10,7 @@
 mod faults;
 mod posix_locks;
 mod upgrade;
+mod upgrade_pair;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 
 pub(super) use self::faults::GFS2_FAULTS;
 pub(super) use self::upgrade::UPGRADE;
+pub(super) use self::upgrade_pair::UPGRADE_PAIR;
 use super::plock_client::PlockClient;
 use crate::any_stack::AnyStack;
 use crate::cluster::Cluster;

@@ -83,6 +83,10 @@ const AGENTS: &[&str] = &[
     "qemu-test/src/scenarios/lab",
     "qemu-test/src/scenarios/agents",
 ];
+const RELEASES: &[&str] = &[
+    "qemu-test/src/scenarios/release",
+    "tools/xtask/src/released",
+];
 const WATCHDOG: &[&str] = &[
     "fenced/watchdog",
     "qemu-test/src/scenarios/late_write",
@@ -198,7 +202,9 @@ registry! {
     Full file_system::GFS2_FAULTS guards CONTROLD, MODULE;
     Full file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];
     Full file_system::GFS2_STOCK_CONTROL guards STOCK, GFS2;
-    Full file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, &["tools/xtask/src/released"];
+    Full file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, RELEASES;
+    Full file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
+        &["cmand/witness", "fenced/watchdog"];
     Full lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
     Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"],
         &["docs/programming.md", "tools/dlm_tool/src/lock"],

@@ -17,7 +17,7 @@ use crate::kmod;
 use crate::kmod::Kind;
 use crate::paths::Layout;
 use crate::payload;
-use crate::released;
+use crate::released::RELEASES;
 use crate::run;
 use crate::setup;
 use crate::setup::Prepared;
@@ -130,8 +130,8 @@ impl Needs {
         if runs("consumers") {
             payload::add_consumers(layout, &consumers::build(layout)?)?;
         }
-        if runs("upgrade") {
-            payload::add_released(layout, &released::build(layout, prepared)?)?;
+        for release in RELEASES.iter().filter(|release| runs(release.scenario)) {
+            payload::add_release(layout, prepared, release)?;
         }
         let stable = Stable::needed_by(&self.scenarios);
         for kernel in &stable {
@@ -166,8 +166,8 @@ pub(crate) fn vm(layout: &Layout, args: &[OsString]) -> Result<()> {
             scenarios = runner.scenarios(&["--tier", "full"])?;
         }
         let uml = needs_uml(&list, &args);
-        // Its old module is built for User Mode Linux.
-        scenarios.retain(|name| uml || name != "upgrade");
+        // The modules of earlier releases are built for User Mode Linux.
+        scenarios.retain(|name| uml || RELEASES.iter().all(|release| release.scenario != name));
         let needs = Needs {
             uml,
             kasan: needs_kasan(&args),

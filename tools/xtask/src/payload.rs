@@ -20,13 +20,14 @@ use crate::kmod;
 use crate::kmod::Kind;
 use crate::paths::Layout;
 use crate::paths::inside;
+use crate::released::Release;
 use crate::run::Log;
 use crate::setup::Prepared;
 use crate::step::Turn;
 use crate::step::seconds;
 
 /// Our programs; each is a package of the workspace with a program of the same name. Those after
-/// [`PRODUCT`] are for tests and benches.
+/// [`PRODUCT`] are for tests and benches. An earlier [`Release`] has a prefix of this list.
 const PROGRAMS: [&str; 17] = [
     "cmand",
     "fenced",
@@ -49,9 +50,6 @@ const PROGRAMS: [&str; 17] = [
 
 /// The programs that users get.
 pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(12).0;
-
-/// The programs of the oldest supported release.
-pub(crate) const RELEASED: &[&str] = PROGRAMS.split_at(7).0;
 
 /// The only test client that the demo uses.
 const DEMO_CLIENT: &str = "dlmtest.c";
@@ -137,9 +135,10 @@ pub(crate) fn add_featured(layout: &Layout) -> Result<()> {
     add(layout, &compile(layout, FEATURES)?, "featured", &FEATURED)
 }
 
-/// Adds the programs of the oldest supported release for the next [`build`] to pack.
-pub(crate) fn add_released(layout: &Layout, programs: &Path) -> Result<()> {
-    add(layout, programs, "released", RELEASED)
+/// Builds an earlier release, and adds its programs for the next [`build`] to pack.
+pub(crate) fn add_release(layout: &Layout, prepared: &Prepared, release: &Release) -> Result<()> {
+    let programs = release.build(layout, prepared)?;
+    add(layout, &programs, &release.name(), release.programs)
 }
 
 /// Adds Debian's etcd, the peer of the bench `programs`, for the next [`build`] to pack.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Builds the oldest supported release from git history, for the scenario `upgrade`.
+//! Builds the supported releases from git history, for the scenarios that upgrade from them.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::kmod;
 use crate::kmod::Kind;
 use crate::kmod::Request;
 use crate::paths::Layout;
-use crate::payload::RELEASED;
+use crate::payload::PRODUCT;
 use crate::run::Log;
 use crate::setup::Prepared;
 use crate::step::Ledger;
@@ -24,64 +24,96 @@ use crate::step::Step;
 use crate::step::Turn;
 use crate::uml::Flavour;
 
-/// The commit of the oldest supported release; see docs/compatibility.md.
-const COMMIT: &str = "dfd1a6e830324458a696c96ed2dd322a68101f7b";
-
-/// Builds the release's module for User Mode Linux and its programs; returns their directory.
-pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
-    let place = layout.setup().join("release");
-    let step = Step {
-        name: "release".into(),
-        what: format!("programs of the released commit {}", &COMMIT[..7]),
-        about: Duration::from_secs(120),
-        key: COMMIT.into(),
-    };
-    let _turn = Turn::take(layout, "release")?;
-    Ledger::open(layout)?.ensure(&step, |log| {
-        prepared.rights.remove_tree(&place)?;
-        export(layout, &place, log)?;
-        programs(&place, log)
-    })?;
-    let request = Request {
-        kind: Kind::Uml(Flavour::Smp),
-        source: place.join("released"),
-        clippy: false,
-    };
-    kmod::build(layout, prepared, &request)?;
-    Ok(place.join("bin"))
+/// A supported release; see docs/compatibility.md.
+#[derive(Debug)]
+pub(crate) struct Release {
+    version: &'static str,
+    commit: &'static str,
+    /// The scenario that upgrades from it.
+    pub(crate) scenario: &'static str,
+    /// The programs that the scenario runs.
+    pub(crate) programs: &'static [&'static str],
+    /// A sed script that makes `kmod/dlm_main.rs` compile for today's kernel, with the same meaning.
+    port: &'static str,
 }
 
-/// Unpacks the commit into `place/source`. Its module is for kernel 7.2; one expression is
-/// replaced by an equivalent one that also compiles for 7.3.
-fn export(layout: &Layout, place: &Path, log: &Log) -> Result<()> {
-    let script = "mkdir -p \"$2/source\"; git archive --output=\"$2/source/tar\" \"$1\"
-        cd \"$2/source\"; tar -xf tar
-        sed -i 's/[*]\\(.*extensions.value()\\) != 0/\\1.ne(\\&0)/' kmod/dlm_main.rs";
-    let mut command = Command::new("sh");
-    command.current_dir(layout.workspace());
-    command.args(["-euc", script, "sh", COMMIT]).arg(place);
-    log.run("exporting the commit", &mut command)
-        .context("this needs the git history; in a shallow clone, run: git fetch --unshallow")
-}
+pub(crate) const RELEASES: [Release; 2] = [
+    Release {
+        version: "0.1.0",
+        commit: "dfd1a6e830324458a696c96ed2dd322a68101f7b",
+        scenario: "upgrade",
+        programs: PRODUCT.split_at(7).0,
+        port: r"s/[*]\(.*extensions.value()\) != 0/\1.ne(\&0)/",
+    },
+    Release {
+        version: "0.2.0",
+        commit: "912694695b27f7430f208fdf81676693f28e96fa",
+        scenario: "upgrade-0.2.0",
+        programs: PRODUCT.split_at(10).0,
+        port: "",
+    },
+];
 
-/// Builds the programs into `place/bin`, and keeps the module's sources as `place/released`.
-fn programs(place: &Path, log: &Log) -> Result<()> {
-    let source = place.join("source");
-    let mut command = cargo(&source);
-    command.args(["build", "--locked", "--target-dir=target"]);
-    command.arg("--config=profile.dev.debug=false");
-    command.arg("--config=profile.dev.incremental=false");
-    for name in RELEASED {
-        command.args(["--package", name]);
+impl Release {
+    /// The name of its directories in the setup, in `target/kmod` and in the payload.
+    pub(crate) fn name(&self) -> String {
+        format!("release-{}", self.version)
     }
-    log.run("building the programs", &mut command)?;
-    fs::create_dir(place.join("bin")).context("creating the directory of the programs")?;
-    for name in RELEASED {
-        copy(
-            &source.join("target/debug").join(name),
-            &place.join("bin").join(name),
-        )?;
+
+    /// Builds the module for User Mode Linux and the programs; returns the programs' directory.
+    pub(crate) fn build(&self, layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
+        let place = layout.setup().join(self.name());
+        let step = Step {
+            name: self.name(),
+            what: format!("programs of release {}", self.version),
+            about: Duration::from_secs(120),
+            key: self.commit.into(),
+        };
+        let _turn = Turn::take(layout, &self.name())?;
+        Ledger::open(layout)?.ensure(&step, |log| {
+            prepared.rights.remove_tree(&place)?;
+            self.export(layout, &place, log)?;
+            self.compile(&place, log)
+        })?;
+        let request = Request {
+            kind: Kind::Uml(Flavour::Smp),
+            source: place.join(self.name()),
+            clippy: false,
+        };
+        kmod::build(layout, prepared, &request)?;
+        Ok(place.join("bin"))
     }
-    fs::rename(source.join("kmod"), place.join("released")).context("moving the module")?;
-    fs::remove_dir_all(&source).with_context(|| format!("removing {}", source.display()))
+
+    /// Unpacks the commit into `place/source`.
+    fn export(&self, layout: &Layout, place: &Path, log: &Log) -> Result<()> {
+        let script = r#"mkdir -p "$3/source"; git archive --output="$3/source/tar" "$1"
+            cd "$3/source"; tar -xf tar; sed -i "$2" kmod/dlm_main.rs"#;
+        let mut command = Command::new("sh");
+        command.current_dir(layout.workspace());
+        command.args(["-euc", script, "sh", self.commit, self.port]);
+        log.run("exporting the commit", command.arg(place))
+            .context("this needs the git history; in a shallow clone, run: git fetch --unshallow")
+    }
+
+    /// Builds the programs into `place/bin`, and keeps only the module's sources beside them.
+    fn compile(&self, place: &Path, log: &Log) -> Result<()> {
+        let source = place.join("source");
+        let mut command = cargo(&source);
+        command.args(["build", "--locked", "--target-dir=target"]);
+        command.arg("--config=profile.dev.debug=false");
+        command.arg("--config=profile.dev.incremental=false");
+        for name in self.programs {
+            command.args(["--package", name]);
+        }
+        log.run("building the programs", &mut command)?;
+        fs::create_dir(place.join("bin")).context("creating the directory of the programs")?;
+        for name in self.programs {
+            copy(
+                &source.join("target/debug").join(name),
+                &place.join("bin").join(name),
+            )?;
+        }
+        fs::rename(source.join("kmod"), place.join(self.name())).context("moving the module")?;
+        fs::remove_dir_all(&source).with_context(|| format!("removing {}", source.display()))
+    }
 }

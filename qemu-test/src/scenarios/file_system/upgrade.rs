@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A rolling upgrade from the oldest supported release, and the rollback of one node.
+//! A rolling upgrade from release 0.1.0, and the rollback of one node.
 //!
 //! The release's daemons, tools and module are built from git history. Each node is replaced while
 //! the other two write to a GFS2 and run a lock load. In the mixed cluster, one node of each
@@ -25,17 +25,15 @@ use crate::scenarios::load::no_update_is_lost;
 use crate::scenarios::lock_client::Client;
 use crate::scenarios::next_protocol::lock_all;
 use crate::scenarios::plock_client::PlockClient;
-use crate::shared_fs::DISK_MIB;
+use crate::scenarios::release::CURRENT;
+use crate::scenarios::release::Version;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
 use crate::shared_fs::step;
-use crate::spec::ClusterSpec;
 use crate::spec::Kind;
-use crate::stack::BIN;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
-use crate::stack::json;
 
 pub(in crate::scenarios) const UPGRADE: Scenario = Scenario {
     name: "upgrade",
@@ -48,39 +46,10 @@ pub(in crate::scenarios) const UPGRADE: Scenario = Scenario {
 
 const ALL: [u32; 3] = [1, 2, 3];
 
-/// Where nodes have the programs of the release.
-const RELEASED_PROGRAMS: &str = "/opt/conclave/released";
-
-/// Where nodes have the module of the release.
-const RELEASED_MODULE: &str = "/opt/dlm-released.ko";
-
-/// The software on a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Version {
-    Released,
-    Current,
-}
-
-impl Version {
-    /// The version that the daemons report.
-    fn number(self) -> &'static str {
-        match self {
-            Version::Released => "0.1.0",
-            Version::Current => env!("CARGO_PKG_VERSION"),
-        }
-    }
-}
+const RELEASED: Version = Version("0.1.0");
 
 async fn run(ctx: Ctx) -> Result<()> {
-    let spec = ClusterSpec {
-        // As in the other GFS2 scenarios, so that the module can be unloaded.
-        append: "slab_merge".to_owned(),
-        ..ClusterSpec::new(ctx.kind(), 3)
-            .with_image()
-            .with_shared_disk(DISK_MIB)
-            .with_file(ctx.host().assets.uml_released_module()?, RELEASED_MODULE)
-    };
-    let cluster = ctx.boot(&spec).await?;
+    let cluster = ctx.boot(&RELEASED.spec(&ctx)?).await?;
     let mounted = Mounted {
         ctx: ctx.clone(),
         control: AnyStack::Ours(Stack::new(&cluster, |_| Module::Ours)),
@@ -95,7 +64,7 @@ async fn run(ctx: Ctx) -> Result<()> {
         stack,
     };
     for id in ALL {
-        all.start(id, Version::Released).await?;
+        RELEASED.start(stack, id).await?;
     }
     GFS2_TOOLS.make_on(stack.node(1)).await?;
     for id in ALL {
@@ -103,17 +72,16 @@ async fn run(ctx: Ctx) -> Result<()> {
     }
     let sums = mounted.write_and_compare("released").await?;
 
-    ctx.timed("n3", all.replace(3, Version::Current)).await?;
+    ctx.timed("n3", all.replace(3, CURRENT)).await?;
     // n1 runs the release and fences; its state file then has a history for the upgrade to read.
-    all.fail(3, Version::Current).await?;
-    ctx.timed("n1", all.replace(1, Version::Current)).await?;
-    all.fail(2, Version::Released).await?;
+    all.fail(3, CURRENT).await?;
+    ctx.timed("n1", all.replace(1, CURRENT)).await?;
+    all.fail(2, RELEASED).await?;
     all.expect_lock_command("upgrade them").await?;
-    ctx.timed("n2", all.replace(2, Version::Current)).await?;
+    ctx.timed("n2", all.replace(2, CURRENT)).await?;
     all.expect_lock_command("CONCLAVE_TOKEN=").await?;
     // The release now starts from state files that the current version wrote.
-    ctx.timed("rollback", all.replace(1, Version::Released))
-        .await?;
+    ctx.timed("rollback", all.replace(1, RELEASED)).await?;
 
     let history = stack.tool(1, "fence_tool history").await?.ok()?.text();
     let is_whole = history.contains("n2") && history.contains("n3");
@@ -133,33 +101,13 @@ struct Upgrade<'a> {
 }
 
 impl Upgrade<'_> {
-    /// Installs a version on a node where nothing runs, and starts it.
-    async fn start(&self, id: u32, version: Version) -> Result<()> {
-        let node = self.stack.node(id);
-        step(node, &format!("! mountpoint -q {BIN} || umount {BIN}")).await?;
-        match version {
-            Version::Released => {
-                step(node, &format!("mount --bind {RELEASED_PROGRAMS} {BIN}")).await?;
-                let load = format!("insmod {RELEASED_MODULE}");
-                self.stack.prepare_with(id, &load).await?;
-            }
-            Version::Current => self.stack.prepare(id).await?,
-        }
-        self.stack.start_daemons(id).await?;
-        for command in ["cman_tool status --json", "dlm_tool status --json"] {
-            let status = json(node, command).await?;
-            ensure!(status["version"] == version.number(), "n{id}: {status}");
-        }
-        Ok(())
-    }
-
     async fn mount(&self, id: u32) -> Result<()> {
         self.stack.wait_for_view(id, &ALL, STEP_LIMIT).await?;
         self.stack.wait_for_no_victims(id).await?;
         self.mounted.mount(id).await
     }
 
-    /// Tokens need the current version on all members.
+    /// Tokens need a later release on all members.
     async fn expect_lock_command(&self, words: &str) -> Result<()> {
         let script = "dlm_tool join apps; dlm_tool lock apps a env 2>&1; dlm_tool leave apps";
         let output = self.stack.node(3).sh(script).await?.ok()?.text();
@@ -171,7 +119,7 @@ impl Upgrade<'_> {
     async fn fail(&self, id: u32, version: Version) -> Result<()> {
         let load = self.mounted.fail_under_load(id, false).await?;
         self.stack.node(id).wait_until_up().await?;
-        self.start(id, version).await?;
+        version.start(self.stack, id).await?;
         self.mount(id).await?;
         end_all(load).await
     }
@@ -179,7 +127,7 @@ impl Upgrade<'_> {
     /// Replaces everything on a node that masters resources of the others. Their locks survive.
     async fn replace(&self, id: u32, version: Version) -> Result<()> {
         let others = [id % 3 + 1, (id + 1) % 3 + 1];
-        let space = format!("load-{id}-{}", version.number());
+        let space = format!("load-{id}-{}", version.0);
         let mut clients = Vec::new();
         for (node, mode) in [(id, "NL"), (others[0], "NL"), (others[1], "EX")] {
             let client = Client::start(self.stack.node(node))?;
@@ -193,7 +141,7 @@ impl Upgrade<'_> {
             clients[0].release(&space).await?;
             step(self.stack.node(id), &format!("umount {MOUNT}")).await?;
             self.stack.stop_on(id).await?;
-            self.start(id, version).await?;
+            version.start(self.stack, id).await?;
             self.mount(id).await?;
             let client = Client::start(self.stack.node(id))?;
             client.create(&space).await?;

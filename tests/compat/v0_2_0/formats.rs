@@ -71,9 +71,9 @@ fn the_disk_has_the_boot_in_which_each_node_armed() {
     let fenced = &json::parse(&crate::read(fixture(PAIR, "fenced.state")))["state"];
     let (n1, n2) = (table.slot("n1").unwrap(), table.slot("n2").unwrap());
     // Both ran on one machine.
-    assert_eq!(n1.boot, n2.boot);
+    assert_eq!(n1.boot(), n2.boot());
     assert!(
-        fenced.to_string().contains(&n2.boot.unwrap().to_string()),
+        fenced.to_string().contains(&n2.boot().unwrap().to_string()),
         "{fenced}"
     );
     assert!(!n2.message.id.is_nil());

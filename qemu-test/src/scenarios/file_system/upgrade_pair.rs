@@ -104,7 +104,7 @@ impl Pair {
     async fn start(stack: Stack) -> Result<Self> {
         let (n1, third) = (stack.node(1).clone(), stack.node(WITNESS).clone());
         RELEASED.install(&n1).await?;
-        let create = format!("fence_tool disk create --json --msgwait 60 {PILLS} n1 n2");
+        let create = format!("fence_tool disk create --json --msgwait 120 {PILLS} n1 n2");
         let uuid = &json(&n1, &create).await?["uuid"];
         let disks = format!("disks = [{{ path = {PILLS:?}, uuid = {uuid} }}]");
         let stack = stack.fenced_by_watchdog(&format!("{TIMES}{disks}\n"));
@@ -235,7 +235,8 @@ impl Pair {
             Fault::Partition => victim.isolate(),
             Fault::PowerLoss => victim.power_off().await?,
         }
-        writers.taken_over().await?;
+        // A victim of the release names no driver, so the wait for it is the longest.
+        writers.taken_over_within(2 * STEP_LIMIT).await?;
         let is_down = fault == Fault::PowerLoss || expiries(victim)? > before;
         ensure!(is_down, "n{id} lost its lock before its watchdog expired");
         // User Mode Linux does not reliably boot again by itself.

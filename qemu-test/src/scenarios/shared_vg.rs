@@ -48,7 +48,8 @@ const FILES: [(&str, &str); 3] = [
 const START: &str = "systemctl start shared-vg@data; test -e /dev/data/web -a ! -e /dev/data/own";
 
 /// The commands of lvm2-lockd's postinst.
-const UPGRADE: &str = r#"state() { systemctl show -p InvocationID,ActiveState lvmlockd shared-vg@data; }
+const UPGRADE: &str = r#"
+    state() { systemctl show -p InvocationID,ActiveState lvmlockd shared-vg@data; }
     before=$(state)
     systemctl daemon-reload
     deb-systemd-invoke restart lvmlockd.service lvmlocks.service || true

@@ -209,7 +209,8 @@ impl<'a> Device<'a> {
         let names = nodes.iter().map(|node| node.name.as_str());
         let names = Vec::from_iter(names.filter(|name| hosts.serves(name, false)));
         let message = format!(
-            "device {id}, with the hosts {names:?}, became [watchdog], the last method of every node"
+            "device {id}, with the hosts {names:?}, became [watchdog], the last method of \
+             every node"
         );
         remarks.note(place, message);
         for name in names.into_iter().filter(|_| self.writes_pills) {

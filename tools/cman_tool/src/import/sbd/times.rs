@@ -7,9 +7,9 @@
 //! times in the wait. With disks, the wait must also fit their msgwait.
 
 use cmand_config as config;
-use pill_disk::Disks;
 use pill_disk::format::Header;
 use watchdog_core::Terms;
+use watchdog_core::pill::DISK_TIMEOUT_S;
 
 use super::get;
 use crate::import::document::Settings;
@@ -31,7 +31,7 @@ pub(super) fn translate(
     draft: &mut Draft,
     remarks: &mut Remarks,
 ) {
-    io_timeout(all, remarks);
+    io_timeout(all, draft, remarks);
     let old_ms = old_timeout_ms(all, headers, remarks);
     let detection_ms = draft.detection_ms.unwrap_or(config::DETECTION_MS);
     let default = default_terms(draft, detection_ms);
@@ -63,26 +63,28 @@ pub(super) fn translate(
         }
     }
     let message = format!(
-        "the times in [watchdog] follow from sbd's timeout of {} s, and fencing takes {terms}. \
-         Check the device with `fence_tool watchdog test --seconds {}`, which resets the node",
+        "the times in [watchdog] follow from sbd's timeout of {} s, and fencing takes {terms}; \
+         longer with some drivers. Check the device with `fence_tool watchdog test --seconds {}`, \
+         which resets the node",
         old_ms / 1000,
         terms.timeout_ms / 1000
     );
     remarks.note(Place::NONE, message);
 }
 
-fn io_timeout(all: &Settings<'_>, remarks: &mut Remarks) {
+fn io_timeout(all: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
     let Some(item) = get(all, &["-I"]) else {
         return;
     };
-    let limit_s = Disks::TIMEOUT.as_secs();
-    let message = format!("-I: a read or write of a pill disk may take {limit_s} s here");
-    match remarks.number(item) {
-        Some(old_s) if u64::from(old_s) > limit_s => {
-            let advice = "check that your storage answers that fast, also in a path failover";
-            remarks.todo(item.place, format!("{message}, not {old_s} s; {advice}"));
-        }
-        Some(_) | None => remarks.note(item.place, message),
+    let Some(seconds) = remarks.number(item) else {
+        return;
+    };
+    if seconds > DISK_TIMEOUT_S {
+        let seconds = limit(u64::from(seconds) * 1000, item.place, remarks) / 1000;
+        draft.watchdog.push(("disk_timeout_s", seconds.to_string()));
+    } else {
+        let message = format!("-I: disk_timeout_s keeps its default of {DISK_TIMEOUT_S} s");
+        remarks.note(item.place, message);
     }
 }
 

@@ -9,7 +9,8 @@ use watchdog_core::Terms;
 
 use super::*;
 
-/// The disk `/dev/waitN` has a msgwait of N seconds, half of that as its timeout, and slots for n1 to n3.
+/// The disk `/dev/waitN` has a msgwait of N seconds, half of that as its timeout, and slots for n1
+/// to n3.
 pub(super) fn disk(path: &str) -> Result<Table, pill_disk::Error> {
     let msgwait = path.strip_prefix("/dev/wait");
     let msgwait = msgwait.ok_or_else(|| pill_disk::Error::Disk(path.into(), Fault::Foreign))?;
@@ -71,6 +72,13 @@ fn the_lease_keeps_sbds_timeout() {
         assert_eq!(imported.assert_complete().terms().lease_ms, lease_ms);
         assert!(!imported.body().contains("timeout_s"), "{sbd}");
     }
+}
+
+#[test]
+fn a_longer_io_timeout_is_kept() {
+    let imported = cluster(3, "SBD_DEVICE=/dev/wait60\nSBD_OPTS=-I 20", None);
+    let watchdog = imported.assert_complete().config().watchdog.unwrap();
+    assert_eq!(watchdog.disk_timeout.as_secs(), 20);
 }
 
 #[test]
@@ -224,7 +232,6 @@ fn what_cannot_be_kept_is_a_todo() {
         ("SBD_TIMEOUT_ACTION=flush,crashdump", "always resets"),
         ("SBD_OPTS=-r off", "always resets"),
         ("SBD_OPTS=-C 240", "crash dump"),
-        ("SBD_OPTS=-I 30", "not 30 s"),
         ("SBD_OPTS=-n other", "not a node's name"),
         ("SBD_OPTS=-z", "inquorate"),
         ("SBD_OPTS=-Z", "debug mode"),
@@ -242,7 +249,8 @@ fn the_forms_of_systemd_and_of_the_shell_give_one_result() {
     let plain = "SBD_DEVICE=/dev/wait60;/dev/wait62\nSBD_WATCHDOG_DEV=/dev/dog\n";
     let expected = cluster(3, plain, None);
     for sbd in [
-        "#!/bin/sh\nexport SBD_DEVICE='/dev/wait60;/dev/wait62' # it's two\nSBD_WATCHDOG_DEV=/dev/dog",
+        "#!/bin/sh\nexport SBD_DEVICE='/dev/wait60;/dev/wait62' # it's two\n\
+         SBD_WATCHDOG_DEV=/dev/dog",
         " SBD_DEVICE = \"/dev/wait62; /dev/wait60;\"\r\n; old\r\nSBD_WATCHDOG_DEV = /dev/dog \r\n",
         "SBD_DEVICE=\"/dev/wait60;\\\n/dev/wait62\"; SBD_WATCHDOG_DEV=/dev/dog;\nexport SBD_DEVICE",
         "SBD_DEVICE=\"/dev/wait60;\n  /dev/wait62\" SBD_WATCHDOG_DEV=/dev/'dog'\nSBD_OPTS= # none",

@@ -77,18 +77,20 @@ const LIARS: [u64; 5] = [41, 59, 169, 209, 399];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 20] = [
+const FINDERS: [(&str, u64); 22] = [
     ("close-forgotten", 2_000_022),
     ("drift-ignored", 3_000_044),
     ("exemptions-ignored", 4_000_004),
     ("goes-on-before-repair", 26),
     ("grant-replayed", 1_000_033),
     ("kept-in", 119),
+    ("marks-ignored", 8_000_000),
     ("not-repeated", 32),
     ("not-resent", 24),
     ("one-address", 402),
     ("outcome-unlogged", 5_000_000),
     ("own-terms", 2_000_022),
+    ("pill-unaddressed", 8_000_000),
     ("pill-unchecked", 2_000_038),
     ("queue-order-ignored", 4_000_004),
     ("return-ignored", 355),

@@ -21,7 +21,7 @@ const SHOWN: usize = 40;
 const UNKNOWN: &str = "unknown";
 
 /// What the operator can do about an unusable file.
-const REMEDY: &str = "This node can join a running cluster, but does not form a new one. If no \
+const REMEDY: &str = "This node can join a quorate cluster, but does not form a new one. If no \
                       other node is quorate, check that this node has the latest configuration \
                       and run `cman_tool config accept`";
 

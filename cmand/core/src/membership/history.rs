@@ -114,7 +114,7 @@ pub(super) fn first_number(state: &State, peers: Peers, nodes: &[Member], floor:
 }
 
 /// The end of the reason for lost quorum, if only the lack of history keeps the reachable nodes
-/// from restoring it and no tie is about to be resolved.
+/// from restoring it. It advises a reset unless fencing or the witness may yet resolve a tie.
 ///
 /// The view cannot be continued: a successor may have recovered the locks of its members. After
 /// their reset they hold none, and may form a new cluster.
@@ -124,24 +124,28 @@ pub(super) fn advice(state: &State, peers: Peers) -> Option<String> {
     let joiners = state.eligible(peers).filter(|(_, beat)| beat.joining);
     let joiners = joiners.filter(|(it, _)| !stayers.contains(it));
     let all = Vec::from_iter(joiners.map(|(it, _)| it).chain(stayers.iter().copied()));
-    let ground = state.ground(config, &stayers, state.leaving());
-    let is_refused = state.petitioner.obstacle() == Some(WitnessWait::Refused);
-    let may_continue = ground.is_some_and(Ground::is_quorate) && !is_refused;
-    if may_continue || state.tie.awaited().is_some() || !is_inconclusive(state, peers, &all) {
+    if !is_inconclusive(state, peers, &all) {
         return None;
     }
     let blank = all.iter().filter(|it| is_blank(state, peers, it));
-    let mut voters = config.rule().voters();
-    let lacks_voter = voters.any(|node| all.iter().all(|it| it.node != node));
-    Some(format!(
+    let cause = format!(
         "; the votes of {} do not count (new, or state file lost), because the cluster may have \
-         continued without this node: {}reset {} with `reboot -nf` to form a new cluster",
-        config.names(blank.map(|member| member.node)),
-        if lacks_voter {
-            "start the other nodes or, if that is impossible, "
-        } else {
-            ""
-        },
-        config.names(stayers.iter().map(|member| member.node)),
+         continued without this node",
+        config.names(blank.map(|member| member.node))
+    );
+    let ground = state.ground(config, &stayers, state.leaving());
+    let is_refused = state.petitioner.obstacle() == Some(WitnessWait::Refused);
+    if ground.is_some_and(Ground::is_quorate) && !is_refused || state.tie.awaited().is_some() {
+        return Some(cause);
+    }
+    let mut voters = config.rule().voters();
+    let first = if voters.any(|node| all.iter().all(|it| it.node != node)) {
+        "start the other nodes or, if that is impossible, "
+    } else {
+        ""
+    };
+    let stayers = config.names(stayers.iter().map(|member| member.node));
+    Some(format!(
+        "{cause}: {first}reset {stayers} with `reboot -nf` to form a new cluster"
     ))
 }

@@ -161,7 +161,8 @@ fn with_two_node_the_tie_lasts_until_the_former_boot_is_fenced() {
     cluster.run(WAIT_MS);
     let (tie, reason) = (wait_for_tie(&mut cluster, 2), reason(&cluster, 2));
     assert_eq!(tie.boot_id, Some(boot));
-    assert!(reason.ends_with("shows the progress"), "{reason}");
+    assert!(reason.contains("the votes of n1 do not count"), "{reason}");
+    assert!(!reason.contains("reset"), "{reason}");
     confirm(&mut cluster, 2, &tie, None);
     becomes_whole(&mut cluster);
 }

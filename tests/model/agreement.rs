@@ -349,7 +349,10 @@ impl Model for Agreement {
                     _ => return None,
                 };
             }
-            Step::Install(node, id) => next.install(node, id),
+            Step::Install(node, id) => {
+                next.install(node, id);
+                next.views[usize::from(id)].installed |= Set::from(self.loses_state) << node;
+            }
             Step::Ballot {
                 number,
                 plan,

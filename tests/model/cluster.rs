@@ -51,6 +51,8 @@ pub(crate) struct View {
     pub(crate) members: Set,
     /// The members that still run in the incarnation that the view names.
     pub(crate) alive: Set,
+    /// The members that have installed it. Recorded only where state files can be lost.
+    pub(crate) installed: Set,
     /// The members that have left after one and after two leaves of the total order.
     pub(crate) left: [Set; 2],
     pub(crate) is_quorate: bool,
@@ -138,13 +140,15 @@ impl Cluster {
         ids(nodes & set_of(|node| !self.nodes[node].is_blank)).collect()
     }
 
-    /// Whether two quorate views have one number. That is allowed once a node has started alone.
+    /// Whether two views that can have issued tokens have one number. That needs all their members,
+    /// and is allowed once a node has started alone.
     pub(crate) fn repeats_number(&self, rules: &[Rule]) -> bool {
         let views = || self.quorate_views().map(|(_, view)| view);
         let is_alone = |view: &View| {
             view.base.is_none() && !rules[usize::from(view.rule)].is_majority(ids(view.members))
         };
-        views().any(|view| views().filter(|it| it.number == view.number).count() > 1)
+        let used = || views().filter(|view| view.installed == view.members);
+        used().any(|view| used().filter(|it| it.number == view.number).count() > 1)
             && !views().skip(1).any(is_alone)
     }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A bounded, exhaustive model check of the view agreement: no view has two quorate successors,
-//! and no two views have quorum at once. Where a node loses its state file, no two quorate views
-//! have the same number either.
+//! and no two views have quorum at once. Where a node loses its state file, no two views that can
+//! issue tokens have the same number either.
 //!
 //! The quorum rule and the witness's record are the real code. The ballots are a model of
 //! `cmand/core/src/membership`, whose real code the simulators run.

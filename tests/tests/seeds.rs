@@ -77,7 +77,7 @@ const LIARS: [u64; 5] = [41, 59, 169, 209, 399];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 22] = [
+const FINDERS: [(&str, u64); 23] = [
     ("close-forgotten", 2_000_022),
     ("drift-ignored", 3_000_044),
     ("exemptions-ignored", 4_000_004),
@@ -85,6 +85,7 @@ const FINDERS: [(&str, u64); 22] = [
     ("grant-replayed", 1_000_033),
     ("kept-in", 119),
     ("marks-ignored", 8_000_000),
+    ("lost-state-trusted", 9_000_000),
     ("not-repeated", 32),
     ("not-resent", 24),
     ("one-address", 402),

@@ -42,6 +42,8 @@ pub(crate) struct Cmand {
     lives: Arc<AtomicU32>,
     /// Whether housekeeping is delivered; the test gets it otherwise.
     pub(crate) delivers: Arc<AtomicBool>,
+    /// The number and the members of the view that a joining daemon is given.
+    pub(crate) view: (u64, &'static [u32]),
 }
 
 impl Cmand {
@@ -64,6 +66,7 @@ impl Cmand {
             requests,
             lives,
             delivers,
+            view: (1, &[1, 2, 3]),
         }
     }
 
@@ -102,7 +105,7 @@ impl Cmand {
 
     /// Gives it a view, and the group with this number of its view.
     pub(crate) fn let_in(&self, number: u64) {
-        self.say(view(1, &[1, 2, 3], &[]));
+        self.say(view(self.view.0, self.view.1, &[]));
         self.say(Event::Quorum {
             quorate: true,
             reason: String::new(),
@@ -110,7 +113,7 @@ impl Cmand {
         self.say(Event::Group(GroupView {
             group: "fence:default".into(),
             number,
-            view: 1,
+            view: self.view.0,
             members: vec![NodeId(1)],
             joined: vec![NodeId(1)],
             departed: Vec::new(),

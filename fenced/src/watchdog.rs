@@ -94,7 +94,8 @@ impl Watchdog {
                     let (to, from) = (name.to_owned(), self.sender.clone());
                     let result = self.on_disks(move |it| it.deliver((&to, claim), &from, timeout));
                     delivery = Some(result.await?.map_err(|error| error.to_string())?);
-                    tracing::info!(node = %victim.node, name, "poison pill written");
+                    let text = "poison pill written, unless the node has rebooted";
+                    tracing::info!(node = %victim.node, name, "{text}");
                     attempt.handle_delivery(now())
                 }
                 Step::Verify(claim) => {

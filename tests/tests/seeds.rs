@@ -78,8 +78,8 @@ const LIARS: [u64; 5] = [41, 59, 169, 209, 399];
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
 const FINDERS: [(&str, u64); 23] = [
-    ("close-forgotten", 2_000_022),
-    ("drift-ignored", 3_000_044),
+    ("close-forgotten", 2_000_070),
+    ("drift-ignored", 3_000_141),
     ("exemptions-ignored", 4_000_004),
     ("goes-on-before-repair", 26),
     ("grant-replayed", 1_000_033),
@@ -90,7 +90,7 @@ const FINDERS: [(&str, u64); 23] = [
     ("not-resent", 24),
     ("one-address", 402),
     ("outcome-unlogged", 5_000_000),
-    ("own-terms", 2_000_022),
+    ("own-terms", 2_000_081),
     ("pill-unaddressed", 8_000_005),
     ("pill-unchecked", 8_000_001),
     ("queue-order-ignored", 4_000_004),

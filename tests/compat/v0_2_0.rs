@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Programs written against release 0.2.0, the meaning of its configuration keys, and its new stored
-//! formats.
+//! Programs written against release 0.2.0, the meaning of its configuration keys, and its new
+//! stored formats.
 
 mod clients;
 mod config;

@@ -2,11 +2,11 @@
 //! Unix sockets that unprivileged users can reach. Nothing that such a user does may delay a
 //! daemon's loop or a privileged client.
 //!
-//! | A user can | Defence |
-//! |---|---|
-//! | fill the listen queue | An [`Acceptor`] thread drains it. A socket with a path also has a [privileged twin](bind_privileged), which our clients prefer. |
-//! | crowd out other users | A [`Listener`] hands over the connections of each user in turn. |
-//! | pass a descriptor whose last close blocks | A [`Socket`] never receives or releases one. That is left to a short-lived process (`closer`). |
+//! - Against a full listen queue, an [`Acceptor`] thread drains it. A socket with a path also has a
+//!   [privileged twin](bind_privileged), which our clients prefer.
+//! - So that no user crowds out another, a [`Listener`] hands over each user's connections in turn.
+//! - The last close of a passed descriptor can block, so a [`Socket`] never receives or releases
+//!   one. That is left to a short-lived process (`closer`).
 
 mod acceptor;
 mod closer;

@@ -46,8 +46,8 @@ pub struct PlannedMethod {
     pub refused: String,
     /// Runs of agents in each attempt.
     pub steps: Vec<PlannedStep>,
-    /// For watchdog and poison-pill fencing: the wait as a sum of the times that the node has armed,
-    /// or of the configured ones if those are not known.
+    /// For watchdog and poison-pill fencing: the wait as a sum of the times that the node has
+    /// armed, or of the configured ones if those are not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait: Option<String>,
 }

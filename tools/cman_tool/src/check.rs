@@ -84,7 +84,7 @@ impl Findings {
         Ok((findings, plan.known.into_keys().collect()))
     }
 
-    /// Judges this machine's watchdog driver. A missing one may still be loaded before cmand starts.
+    /// Judges this machine's watchdog driver. A missing one may yet be loaded before cmand starts.
     fn judge_driver(&mut self, watchdog: &config::Watchdog) {
         match Host::local().select(&watchdog.device, watchdog.identity.as_deref()) {
             Ok(found) => self

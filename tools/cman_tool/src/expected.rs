@@ -72,8 +72,8 @@ pub(crate) fn remove(options: &Options, force: bool) -> anyhow::Result<()> {
     if !force && !status.groups.is_empty() {
         // cmand would refuse the leave when its votes are gone.
         bail!(
-            "programs on this node are members of groups: {}; stop them first. With --force, a node \
-             that has lockspaces is fenced",
+            "programs on this node are members of groups: {}; stop them first. With --force, a \
+             node that has lockspaces is fenced",
             status.groups.join(", ")
         );
     }

@@ -33,7 +33,8 @@ pub(crate) struct Release {
     pub(crate) scenario: &'static str,
     /// The programs that the scenario runs.
     pub(crate) programs: &'static [&'static str],
-    /// A sed script that makes `kmod/dlm_main.rs` compile for today's kernel, with the same meaning.
+    /// A sed script that makes `kmod/dlm_main.rs` compile for today's kernel, and keeps its
+    /// meaning.
     port: &'static str,
 }
 

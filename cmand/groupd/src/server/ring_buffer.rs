@@ -235,8 +235,8 @@ impl RingBuffer {
         Ok(batch)
     }
 
-    /// Makes the client's further requests fail. libqb checks the count of users before it looks for
-    /// room, whereas it notices a closed socket only after it has written a request.
+    /// Makes the client's further requests fail. libqb checks the count of users before it looks
+    /// for room, whereas it notices a closed socket only after it has written a request.
     pub(super) fn close(&self) {
         // The client may have truncated the header.
         let _ = self.modify(USERS, WakeOp::Set, 0);

@@ -20,8 +20,8 @@
 //! | 144 | its mark, u64 | the boot id that the message is for |
 //! | 152 | its eight previous boot ids | |
 //!
-//! The bytes from offset 128 are an extension that sbd ignores, and release 0.2.0 ignores those from
-//! offset 144. Zero means none.
+//! The bytes from offset 128 are an extension that sbd ignores, and release 0.2.0 ignores those
+//! from offset 144. Zero means none.
 
 use cmand_view::BootId;
 use uuid::Uuid;

@@ -95,7 +95,7 @@ async fn run(ctx: Ctx) -> Result<()> {
 struct Pair {
     stack: Stack,
     witness: Running,
-    /// How often the nodes have formed a full cluster. The checkpoint and the GFS2 record each time.
+    /// How often the nodes have formed a full cluster. The checkpoint and GFS2 record each time.
     rounds: u32,
 }
 

@@ -54,7 +54,9 @@ pub(super) const PARTS: &[Part] = &[
     part("monitoring", Work::Monitoring),
     part("deb", Work::Deb),
     part("rpm", Work::Rpm),
-    part("rig", Work::Scenarios(&["boot", "control", "isolation", "network", "planted-*", "power"])),
+    part("rig", Work::Scenarios(&[
+        "boot", "control", "isolation", "network", "planted-*", "power",
+    ])),
     part("membership", Work::Scenarios(&[
         "exporter", "links", "quorum-lost", "reconfigure", "systemd", "witness",
     ])),

@@ -17,6 +17,7 @@ mod evidence;
 pub(crate) mod explain;
 mod history;
 mod learner;
+mod lost_state;
 mod mismatch;
 mod plan;
 mod proposer;
@@ -304,7 +305,7 @@ impl Membership {
         let (silent, dead) = state.evidence.accusations(peers, state.value(), limits);
         let health = Health {
             disk: state.storage.disk(peers.env()),
-            is_blank: history::is_blank(state, peers, &peers.config.me()),
+            is_blank: state::is_blank(state, peers, &peers.config.me()),
             ..peers.health(&heard)
         };
         let unanswered_ms = state.evidence.unanswered_ms(peers.now);

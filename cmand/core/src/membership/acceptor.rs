@@ -2,7 +2,7 @@
 //! The Paxos acceptor. A promise also freezes the total order, so that the flush is final.
 
 use super::context::Context;
-use super::history::must_refuse;
+use super::lost_state::must_refuse;
 use super::state::State;
 use crate::Instant;
 use crate::Member;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use cmand_quorum::Ground;
 
 use super::context::Context;
-use super::history::first_number;
+use super::lost_state::first_number;
 use super::state::State;
 use super::state::assert_legal;
 use crate::Instant;

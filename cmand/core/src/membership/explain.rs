@@ -2,7 +2,7 @@
 //! Diagnoses for the operator: why this node is inquorate, and why a node is not admitted.
 
 use super::context::Constraints;
-use super::history;
+use super::lost_state;
 use super::state::Standing;
 use super::state::State;
 use crate::Config;
@@ -45,7 +45,7 @@ fn member(state: &State, peers: Peers) -> String {
     } else if state.has_votes(peers) {
         state.mismatches.explain_conflict(peers).unwrap_or_default()
     } else {
-        missing_votes(state, peers) + &history::advice(state, peers).unwrap_or_default()
+        missing_votes(state, peers) + &lost_state::advice(state, peers).unwrap_or_default()
     }
 }
 

@@ -15,7 +15,6 @@ use super::barred::Barred;
 use super::context::Context;
 use super::evidence::Evidence;
 use super::history::History;
-use super::history::is_inconclusive;
 use super::mismatch::Mismatches;
 use super::recount::Recount;
 use super::storage::Storage;
@@ -520,4 +519,49 @@ pub(super) fn assert_legal(config: &Config, value: &Value) {
             "a view without quorum is its predecessor after clean leaves: {value:?}"
         );
     }
+}
+
+/// Whether a node lacks history.
+pub(super) fn is_blank(state: &State, peers: Peers, member: &Member) -> bool {
+    #[cfg(test)]
+    if state.history.is_ignored {
+        return false;
+    }
+    let (node, incarnation) = (member.node, member.incarnation);
+    if node == peers.config.node {
+        return state.storage.is_blank();
+    }
+    // A member's last heartbeat may be older than the view.
+    let is_admitted = |view: &Value| view.quorate && view.has(node, incarnation);
+    let beat = peers.beat_of(node, incarnation);
+    !state.value().is_some_and(is_admitted)
+        && (beat.is_some_and(|it| it.health().is_blank) || state.history.has_shown_blank(member))
+}
+
+pub(super) fn informed(state: &State, peers: Peers, nodes: &[Member]) -> Vec<NodeId> {
+    let informed = nodes.iter().filter(|it| !is_blank(state, peers, it));
+    informed.map(|member| member.node).collect()
+}
+
+/// Whether a ballot of these nodes has a majority only by votes that must not count. `base` has the
+/// members of the view that it follows.
+pub(super) fn is_inconclusive_after(
+    state: &State,
+    peers: Peers,
+    ballot: &[Member],
+    base: impl Iterator<Item = Member>,
+) -> bool {
+    let rule = peers.config.rule();
+    if !rule.is_majority(ballot.iter().map(|member| member.node)) {
+        return false;
+    }
+    // Without fenced, neither of two nodes can have fenced the other.
+    let has_rival_half = peers.config.has_fencing || rule.ties != Ties::Fencing;
+    let base = Vec::from_iter(base.map(|member| member.node).filter(|_| has_rival_half));
+    !rule.is_conclusive(&informed(state, peers, ballot), &base)
+}
+
+/// Whether these nodes must not decide the successor of this node's view, despite a majority.
+pub(super) fn is_inconclusive(state: &State, peers: Peers, ballot: &[Member]) -> bool {
+    state.view.is_some() && is_inconclusive_after(state, peers, ballot, state.members())
 }

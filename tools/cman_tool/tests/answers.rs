@@ -293,7 +293,7 @@ async fn expected_votes_change_in_the_file_that_is_in_force() {
     );
     let (code, out, said) = pushed(&place, "expected 1", false).await;
     assert_eq!((code, said.len()), (1, 0), "{out}");
-    for part in ["n2 is silent", "fence_tool ack NODE", "LOST QUORUM"] {
+    for part in ["n2 is silent", "repair the network", "LOST QUORUM"] {
         assert!(out.contains(part), "{out}");
     }
 }

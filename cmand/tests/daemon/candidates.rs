@@ -229,9 +229,14 @@ fn a_push_that_timed_out_does_not_take_effect_later() {
     let socket = place.file("n1/cmand.sock");
     let error = cmand_client::call_within(&socket, Duration::from_secs(1), &request).unwrap_err();
     assert!(matches!(error, CallError::NoAnswer { .. }), "{error}");
-    n1.wait_for_log("the command timed out or was interrupted");
+    let is_shown = |trouble: &String| trouble.contains("is not decided yet");
+    wait_for("the warning", || {
+        n1.status().troubles.into_iter().find(is_shown)
+    });
     n2.signal(Signal::SIGCONT);
-    n2.wait_for_log("the command timed out or was interrupted");
+    for node in [&n1, &n2] {
+        node.wait_for_log("the command timed out or was interrupted");
+    }
     assert_eq!((present(&n1), present(&n2)), (old.clone(), old));
-    assert_eq!(n1.status().troubles, [""; 0]);
+    assert!(!n1.status().troubles.iter().any(is_shown));
 }

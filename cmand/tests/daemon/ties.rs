@@ -21,7 +21,7 @@ fn a_node_goes_on_alone_when_its_fence_daemon_says_so() {
     n2.wait_for_members(2);
     n2.signal(Signal::SIGKILL);
     n2.wait();
-    let is_told = |reason: &str| reason.contains("`fence_tool fence 2`");
+    let is_told = |reason: &str| reason.contains("`fence_tool why 2`");
     let status = wait_for("what to do without quorum", || {
         Some(n1.status()).filter(|s| !s.quorate && is_told(&s.reason))
     });

@@ -299,7 +299,7 @@ mod tests {
         assert_eq!(guarding("docs/guide.md"), ["guide", "ocfs2-6.12"]);
         assert_eq!(
             guarding("cmand/systemd/cmand.service"),
-            ["watchdog-node", "systemd", "guide"]
+            ["watchdog-node", "systemd", "shared-vg", "guide"]
         );
         assert_eq!(guarding("qemu-test/src/scenarios/links.rs"), ["links"]);
         assert!(guarding("qemu-test/src/clusters.rs").is_empty());

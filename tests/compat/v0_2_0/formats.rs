@@ -120,7 +120,10 @@ fn transactions_resume_from_their_logs() {
         decided(&mut join("b")),
         ("finished".into(), Outcome::Commit)
     );
-    // c has no record, so it never voted. It answers the inquiry while it waits for a step.
+    // c's log has no record, so it never voted. It answers the inquiry while it waits for a step.
+    let owner = std::fs::read_to_string(node.file("log-b/owner")).unwrap();
+    std::fs::create_dir(node.file("log-c")).unwrap();
+    std::fs::write(node.file("log-c/owner"), owner.replace("\"b\"", "\"c\"")).unwrap();
     let mut c = join("c");
     std::thread::spawn(move || c.receive(LIMIT));
     assert_eq!(decided(&mut a), ("in doubt".into(), Outcome::Abort));

@@ -43,9 +43,11 @@ const IN_TREE: u32 = 3;
 /// Succeeds if a netlink socket has dropped messages.
 const HAS_DROPPED: &str = "awk 'NR > 1 && $9 > 0 { f = 1 } END { exit !f }' /proc/net/netlink";
 
-/// Sends large uevents that look like joins of the mounted file system.
-const REPEAT_JOIN: &str = "x=$(printf %01700d 0); for i in $(seq 500); do echo online \
-    00000000-0000-0000-0000-000000000000 X=$x >/sys/kernel/dlm/shared/uevent || exit; done";
+/// Multicasts large datagrams that pass dlm_controld's filter for uevents. It ignores them, because
+/// they are not from the kernel.
+const FILL_UEVENTS: &str = "python3 -c 'from socket import *
+s = socket(AF_NETLINK, SOCK_DGRAM, 15)
+for _ in range(100): s.sendto(b\"online@/kernel/dlm/shared\" + bytes(60000), (0, 1))'";
 
 async fn run(ctx: Ctx) -> Result<()> {
     let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
@@ -114,7 +116,7 @@ async fn withdraw_unheard(all: &Mounted, stack: &Stack, id: u32) -> Result<()> {
         rounds += 1;
         ensure!(rounds < 100, "the socket does not overflow");
         match id {
-            IN_TREE => step(node, REPEAT_JOIN).await?,
+            IN_TREE => step(node, FILL_UEVENTS).await?,
             _ => abandon_join(node, &format!("filler{rounds}")).await?,
         }
     }

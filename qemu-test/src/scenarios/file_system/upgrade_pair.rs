@@ -126,10 +126,11 @@ impl Pair {
             witness,
             rounds: 0,
         };
-        GFS2_TOOLS.make_on(&n1).await?;
         for id in BOTH {
             pair.boot(id, RELEASED).await?;
         }
+        // Any earlier, this would load the in-tree module.
+        GFS2_TOOLS.make_on(&n1).await?;
         pair.join(&BOTH).await?;
         Ok(pair)
     }

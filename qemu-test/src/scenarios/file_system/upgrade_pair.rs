@@ -51,6 +51,9 @@ const WITNESS: u32 = 3;
 const RECORDS: &str = "/run/witness";
 const PILLS: &str = SHARED_DISKS[1];
 
+/// The reason of softdog's panic.
+const EXPIRY: &str = "Software Watchdog Timer expired";
+
 /// The disk that [`Writers`] write to.
 const RAW: &str = SHARED_DISKS[2];
 
@@ -62,6 +65,7 @@ enum Fault {
 }
 
 async fn run(ctx: Ctx) -> Result<()> {
+    ctx.watchdog().allow(EXPIRY);
     let spec = RELEASED.spec(&ctx)?.tolerant();
     let cluster = ctx
         .boot(&spec.with_shared_disk(4).with_shared_disk(4))
@@ -136,7 +140,8 @@ impl Pair {
     }
 
     async fn boot(&self, id: u32, version: Version) -> Result<()> {
-        step(self.stack.node(id), "modprobe softdog").await?;
+        // softdog expires in an interrupt, where User Mode Linux can panic but not restart.
+        step(self.stack.node(id), "modprobe softdog soft_panic=1").await?;
         version.start(&self.stack, id).await
     }
 
@@ -240,7 +245,6 @@ impl Pair {
         writers.taken_over_within(2 * STEP_LIMIT).await?;
         let is_down = fault == Fault::PowerLoss || expiries(victim)? > before;
         ensure!(is_down, "n{id} lost its lock before its watchdog expired");
-        // User Mode Linux does not reliably boot again by itself.
         victim.reset().await?;
         victim.wait_until_up().await?;
         writers.check().await?;
@@ -254,7 +258,7 @@ impl Pair {
 fn expiries(node: &Node) -> Result<usize> {
     let console = std::fs::read(node.console_log()).context("reading the console's log")?;
     Ok(String::from_utf8_lossy(&console)
-        .matches("softdog: Initiating system reboot")
+        .matches("softdog: Initiating panic")
         .count())
 }
 

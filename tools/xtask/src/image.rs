@@ -45,6 +45,7 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
         "libdlmcontrol3",
         "lvm2-lockd",
         "mdadm",
+        "nfs-kernel-server",
         "ocfs2-tools",
         "open-iscsi",
         "openipmi",

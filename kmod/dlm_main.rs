@@ -20,6 +20,7 @@ mod lockspace;
 #[allow(dead_code, unreachable_pub)]
 mod platform;
 mod plock;
+mod quiet;
 mod transport;
 #[allow(dead_code, unreachable_pub)]
 mod uapi;

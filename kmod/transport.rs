@@ -25,7 +25,6 @@ mod hooks;
 mod link;
 mod listener;
 mod peer;
-mod quiet;
 
 use kernel::{
     prelude::*,

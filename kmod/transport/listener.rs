@@ -24,7 +24,6 @@ use kernel::{
 use super::{
     find_by_address,
     peer::Waker,
-    quiet::Quiet,
     Path,
     Shared, //
 };
@@ -43,6 +42,7 @@ use crate::lockcore::connection::{
     Port,
     ADDRESSES_MAX, //
 };
+use crate::quiet::Quiet;
 
 /// Pause when no connection can be accepted for want of memory.
 const RETRY_MS: u32 = 100;

@@ -50,7 +50,6 @@ use kernel::{
 
 use super::{
     link,
-    quiet::Quiet,
     Flush,
     NodeConfig,
     Path,
@@ -101,6 +100,7 @@ use crate::lockcore::secure::{
     COMPRESSION, //
 };
 use crate::lockcore::wire::options;
+use crate::quiet::Quiet;
 use send::Outbox;
 
 pub(super) use waker::Waker;

@@ -64,7 +64,7 @@ const CMAND: Layered = Layered {
 const STOREYS: [(&str, &[&str]); 5] = [
     (
         "ground",
-        &["lockcore", "ffi", "uapi", "platform", "doorbell"],
+        &["lockcore", "ffi", "uapi", "platform", "doorbell", "quiet"],
     ),
     ("transport and callback", &["transport", "callback"]),
     ("lockspace", &["lockspace"]),

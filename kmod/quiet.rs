@@ -13,14 +13,14 @@ use crate::ffi::time::now_ms;
 const QUIET_MS: u64 = 5000;
 
 /// One kind of line.
-pub(super) struct Quiet {
+pub(crate) struct Quiet {
     until: Atomic<u64>,
     unsaid: Atomic<u64>,
 }
 
 impl Quiet {
     /// Nothing was said yet.
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             until: Atomic::new(0u64),
             unsaid: Atomic::new(0u64),
@@ -28,7 +28,7 @@ impl Quiet {
     }
 
     /// Whether a line may be logged now, and how many were not since the last one.
-    pub(super) fn may_say(&self) -> Option<u64> {
+    pub(crate) fn may_say(&self) -> Option<u64> {
         let now = now_ms();
         if now < self.until.load(ordering::Relaxed) {
             self.unsaid.fetch_add(1, ordering::Relaxed);

@@ -301,16 +301,14 @@ async fn up(args: UpArgs, target: &Path) -> Result<ExitCode> {
     }
     say(&format!("logs: {}", cluster.dir().display()));
     say(&format!("{HOW_TO_TALK}; Ctrl-C ends"));
+    let alarm = async {
+        say(&watchdog.wait().await.to_string());
+        say("the machines go on running until Ctrl-C");
+        std::future::pending().await
+    };
     let served = tokio::select! {
         served = session::serve(Arc::clone(&cluster), host.run.dir()) => served,
-        alarm = watchdog.wait() => {
-            say(&alarm.to_string());
-            say("the machines go on running until Ctrl-C");
-            tokio::select! {
-                served = session::serve(Arc::clone(&cluster), host.run.dir()) => served,
-                () = interrupted() => Ok(()),
-            }
-        }
+        never = alarm => never,
         () = interrupted() => Ok(()),
     };
     cluster.shutdown().await?;

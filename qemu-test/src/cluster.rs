@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::fs::File;
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::path::PathBuf;
@@ -335,6 +336,9 @@ fn make_disk(dir: &Path, name: &str, mib: u64) -> Result<PathBuf> {
     let path = dir.join(format!("{name}.raw"));
     let what = || format!("making the shared disk {}", path.display());
     let file = File::create(&path).with_context(what)?;
+    // If the first block is a hole, QEMU cannot probe the sector size and assumes 4 KiB. It then
+    // rewrites whole blocks, and nodes that write neighbouring sectors undo each other's writes.
+    (&file).write_all(&[0; 4096]).with_context(what)?;
     file.set_len(mib << 20).with_context(what)?;
     Ok(path)
 }

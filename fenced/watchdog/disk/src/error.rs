@@ -37,7 +37,8 @@ pub enum Fault {
     #[error("I/O timed out")]
     Hung,
     #[error(
-        "a write was not read back; the disk is faulty, or another node wrote at the same time"
+        "a write was not read back; the disk is faulty, another node wrote at the same time, or a \
+         hypervisor emulates its sectors on larger ones"
     )]
     Mismatch,
     #[error("not a block device")]

@@ -71,7 +71,7 @@ impl LockOwner {
     pub(crate) fn set_caller(&mut self, caller: Caller) {
         match self {
             LockOwner::Kernel(owner) => owner.set_caller(caller),
-            // Programs have lockspaces of their own.
+            // A kernel user names only its own locks.
             LockOwner::Program(_) => {}
         }
     }

@@ -41,7 +41,8 @@ use crate::lockcore::flags::{
 use crate::lockspace::{
     self,
     CreateArgs,
-    Lockspace, //
+    Lockspace,
+    User, //
 };
 use crate::plock;
 use crate::uapi::lock::{
@@ -171,7 +172,7 @@ pub(crate) unsafe extern "C" fn dlm_new_lockspace(
             flags: LsFlags::from_raw(flags).with(LSFL_FS),
             lvblen: u32::try_from(lvblen).map_err(|_| EINVAL)?,
             ops,
-            device: false,
+            user: User::Kernel,
         })?;
         if !created.ops_used && !ops_result.is_null() {
             // The first creator's are used. Saying so makes the second one do without.
@@ -200,7 +201,7 @@ pub(crate) unsafe extern "C" fn dlm_release_lockspace(
         let option = Release::from_raw(release_option).ok_or(EINVAL)?;
         // SAFETY: by the rule of this function.
         let borrowed: Arc<Lockspace> = unsafe { lockspace_of(lockspace) }?.into();
-        let left = borrowed.release(option)?;
+        let left = borrowed.release(User::Kernel, option)?;
         // The reference of one dlm_new_lockspace() goes.
         // SAFETY: from `Arc::into_raw()` there; each successful release drops one.
         drop(unsafe { Arc::from_raw(lockspace.cast::<Lockspace>().cast_const()) });

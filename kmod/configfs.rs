@@ -12,7 +12,7 @@
 //!
 //! `/sys/kernel/config/dlm/cluster` can be made in every mode of control, for programs that want to
 //! know the cluster's name, or, as lvmlockd, which lockspaces there are. Where our daemons steer by
-//! netlink, it tells what they said, and lockspaces that exist can be listed in it.
+//! netlink, it tells what they said, and nodes and existing lockspaces can be listed in it.
 //!
 //! Lock: `STATE`, taken under the recovery mutex of a lockspace and before the registry's.
 
@@ -177,6 +177,7 @@ fn local() -> Option<Local> {
         node: own.node,
         cluster: ClusterName::new(state.settings.cluster_name()),
         has_callbacks: state.settings.get(Setting::RecoverCallbacks) != 0,
+        relays_withdrawals: false,
         toss_ms: state.settings.get(Setting::TossSecs).saturating_mul(1000),
     })
 }

@@ -257,6 +257,7 @@ fn identity() -> Option<lockspace::Local> {
         node: local.node,
         cluster: Some(local.cluster),
         has_callbacks: true,
+        relays_withdrawals: true,
         toss_ms: TOSS_MS,
     })
 }

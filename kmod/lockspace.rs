@@ -13,6 +13,7 @@
 //!
 //! | # | Lock | Where | Guards |
 //! |---|---|---|---|
+//! | 0 | `Lockspace::has_device`, mutex | here | registration and removal of the device |
 //! | 1 | `TRANSPORT`, mutex | `lifecycle.rs` | start and stop of the transport against the list |
 //! | 2 | `RUNNING`, mutex | `transport.rs` | what runs between start and stop |
 //! | 3 | `Listener::socket`, mutex | `transport/` | the socket that listens |
@@ -64,6 +65,7 @@ mod operations;
 mod quorum;
 mod recoverd;
 mod recovery;
+mod refusal;
 mod registry;
 mod report;
 mod traced;
@@ -123,7 +125,8 @@ pub(crate) use recovery::{
 pub(crate) use registry::{
     count,
     find_by_name,
-    for_each, //
+    for_each,
+    User, //
 };
 pub(crate) use report::Info;
 pub(crate) use waits::Contended;
@@ -149,9 +152,13 @@ pub(crate) struct Lockspace {
     flags: LsFlags,
     lvblen: u32,
     own: NodeId,
-    /// Users are programs, by the device; otherwise file systems.
-    for_programs: bool,
+    /// Read it through [`Lockspace::ops`].
     ops: Option<Ops>,
+    /// The kernel user has released the lockspace. Written under `recovery`.
+    is_detached: Atomic<bool>,
+    /// Whether the device for programs is registered.
+    #[pin]
+    has_device: Mutex<bool>,
     /// Its user relies on the order of recoveries: nothing happens in between.
     is_strict: bool,
     /// Wire id; 0 until the first start.
@@ -255,9 +262,14 @@ impl Lockspace {
         self.own.0
     }
 
-    /// Whether its users are programs.
-    pub(crate) fn is_for_programs(&self) -> bool {
-        self.for_programs
+    /// Whether the kernel user, if there was one, has released the lockspace.
+    fn is_detached(&self) -> bool {
+        self.is_detached.load(ordering::Relaxed)
+    }
+
+    /// The recovery callbacks, while their user exists. Use them only under `recovery`.
+    fn ops(&self) -> Option<&Ops> {
+        self.ops.as_ref().filter(|_| !self.is_detached())
     }
 
     /// Whether the creator of `other`, which has the same name, would be right here.

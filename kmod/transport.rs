@@ -343,6 +343,19 @@ pub(crate) fn set_port(port: u16) {
     with_net(|net| net.shared.port.store(u32::from(port), ordering::Relaxed));
 }
 
+/// The TCP port on which all nodes listen.
+pub(crate) fn port() -> u16 {
+    with_net(|net| net.shared.port()).unwrap_or(DEFAULT_PORT)
+}
+
+/// The first address of this node, or the address in use for a peer.
+pub(crate) fn address_of(node: NodeId) -> Option<Address> {
+    match with_net(|net| net.own).flatten()? {
+        own if own.identity.node == node => Some(own.addresses.first()),
+        _ => peer_info(node).map(|peer| peer.address),
+    }
+}
+
 /// Says which mark packets have, for the packet filter and the rules of routing; 0: none. Sockets
 /// that are there keep theirs.
 pub(crate) fn set_mark(mark: u32) {

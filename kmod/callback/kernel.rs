@@ -159,6 +159,13 @@ impl Calls {
         self.is_held = false;
     }
 
+    /// The user releases the lockspace: of the queued callbacks, it gets only completed unlocks.
+    pub(crate) fn keep_unlocks(&mut self) {
+        let is_unlock = |call: &Call| matches!(call.what, What::Completion(Status::Unlocked, _));
+        self.queue.retain(is_unlock);
+        self.has_untold = false;
+    }
+
     /// Nothing is told any more.
     pub(crate) fn close(&mut self) {
         self.is_closed = true;

@@ -132,6 +132,16 @@ impl<T> Queue<T> {
         Ok(())
     }
 
+    /// Drops the entries that are not wanted, and keeps the order of the others.
+    pub fn retain(&mut self, is_wanted: impl Fn(&T) -> bool) {
+        for _entry in 0..self.len {
+            if let Some(value) = self.pop().filter(&is_wanted) {
+                // The pop has made room.
+                let _ = self.push(value);
+            }
+        }
+    }
+
     /// Takes out what is to be told next.
     pub fn pop(&mut self) -> Option<T> {
         if self.len == 0 {

@@ -58,6 +58,10 @@ const fn file(name: &'static CStr) -> File {
     File { name, mode: 0o644 }
 }
 
+const fn read_only(name: &'static CStr) -> File {
+    File { name, mode: 0o444 }
+}
+
 /// A number that is written, or [`EINVAL`].
 fn word(written: &[u8]) -> Result<u32> {
     unsigned(written).ok_or(EINVAL)
@@ -206,6 +210,9 @@ impl Folder for Comms {
 
     fn make(&self, name: &CStr) -> Result<Loose> {
         let node = node(name)?;
+        if controller::way() == Some(Way::Netlink) && controller::has_controller() {
+            return Loose::new(name, ListedComm(node));
+        }
         let new = Loose::new(name, Comm(node))?;
         note(
             &fmt!("node {}", node.0),
@@ -213,6 +220,26 @@ impl Folder for Comms {
             |cluster| cluster.remove_comm(node),
         )?;
         Ok(new)
+    }
+}
+
+/// A node that a netlink controller lists for lvmlockd and the resource agents. It is read-only.
+struct ListedComm(NodeId);
+
+impl Folder for ListedComm {
+    const FILES: &'static [File] = &[
+        read_only(c"nodeid"),
+        read_only(c"local"),
+        read_only(c"addr_list"),
+    ];
+
+    fn show(&self, file: usize, to: &mut Page<'_>) -> Result {
+        let is_local = || controller::local().is_some_and(|local| local.node == self.0);
+        match file {
+            Comm::NODEID => line(to, self.0 .0),
+            Comm::LOCAL => line(to, u8::from(is_local())),
+            _addr_list => show_addresses(transport::address_of(self.0).as_slice(), to),
+        }
     }
 }
 
@@ -235,10 +262,7 @@ impl Folder for Comm {
             name: c"addr",
             mode: 0o200,
         },
-        File {
-            name: c"addr_list",
-            mode: 0o444,
-        },
+        read_only(c"addr_list"),
         file(c"mark"),
     ];
 
@@ -352,10 +376,7 @@ impl Folder for ListedNodes {
 struct ListedMember(NodeId);
 
 impl Folder for ListedMember {
-    const FILES: &'static [File] = &[File {
-        name: c"nodeid",
-        mode: 0o444,
-    }];
+    const FILES: &'static [File] = &[read_only(c"nodeid")];
 
     fn show(&self, _nodeid: usize, to: &mut Page<'_>) -> Result {
         line(to, self.0 .0)

@@ -361,6 +361,9 @@ fn ls_start(request: &Request<'_>) -> Done {
             Some(nodir) => valid(nodir.u8(), Attr::Nodir)? != 0,
         },
     };
+    if let Some(timeout) = request.attributes.find(Attr::JoinTimeoutMs) {
+        ls.set_join_timeout(valid(timeout.u32(), Attr::JoinTimeoutMs)?);
+    }
     match ls.start(args) {
         Err(e) if e == EBUSY => refuse(EBUSY, c"the lockspace is not stopped", Attr::LsName),
         other => Ok(other?),

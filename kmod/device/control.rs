@@ -29,7 +29,8 @@ use crate::ffi::misc::{
 use crate::ffi::task;
 use crate::lockspace::{
     self,
-    CreateArgs, //
+    CreateArgs,
+    User, //
 };
 use crate::uapi::device::{
     Command,
@@ -100,7 +101,7 @@ fn create(name: &[u8], flags: LsFlags) -> Result<usize> {
         flags,
         lvblen: LVB_LEN as u32,
         ops: None,
-        device: true,
+        user: User::Program,
     })?;
     let minor = lockspaces::minor_of(&created.lockspace).ok_or(ENODEV)?;
     Ok(minor as usize)
@@ -114,6 +115,6 @@ fn remove(minor: u32, flags: u32) -> Result<usize> {
     } else {
         Release::NoLocks
     };
-    ls.release(option)?;
+    ls.release(User::Program, option)?;
     Ok(0)
 }

@@ -21,7 +21,7 @@ struct LockspaceDevice {
 }
 
 global_mutex! {
-    /// The devices of the lockspaces that programs have made.
+    /// The devices of the lockspaces that programs have joined.
     static DEVICES: KVec<LockspaceDevice> = KVec::new();
     /// Makes the table usable; when the module is loaded, before everything else.
     fn init;

@@ -142,7 +142,8 @@ const _: () = assert!(size_of::<LockspaceOps>() == 24);
 ///
 /// # Invariants
 ///
-/// The functions in `table` are safe to call with `arg` until the lockspace is gone.
+/// The functions in `table` are safe to call with `arg` until the last kernel user has released the
+/// lockspace.
 pub(crate) struct Ops {
     table: LockspaceOps,
     arg: *mut c_void,
@@ -158,9 +159,9 @@ impl Ops {
     ///
     /// # Safety
     ///
-    /// Each function in `table` must be safe to call with `arg`, from any task, until the lockspace
-    /// is gone: its creation has failed, or its last release has returned. The functions must not
-    /// keep the slot pointers that they receive.
+    /// Each function in `table` must be safe to call with `arg`, from any task, until the creation
+    /// has failed or the last `dlm_release_lockspace()` has returned. The functions must not keep
+    /// the slot pointers that they receive.
     pub(crate) unsafe fn new(table: LockspaceOps, arg: *mut c_void) -> Self {
         // INVARIANT: by the rule of this function.
         Self { table, arg }

@@ -83,6 +83,16 @@ impl Latch {
         }
     }
 
+    /// Like [`Latch::wait_killable`], and calls `overdue` if the wait exceeds `patience_ms`.
+    pub(crate) fn wait_killable_noting(&self, patience_ms: u32, overdue: impl FnOnce()) -> Result {
+        let (inner, limit) = (self.inner.get(), msecs_to_jiffies(patience_ms));
+        // SAFETY: `inner` is an initialised completion by the invariant; may sleep here.
+        if unsafe { bindings::wait_for_completion_killable_timeout(inner, limit) } == 0 {
+            overdue();
+        }
+        self.wait_killable()
+    }
+
     /// Waits until the latch is open; [`EINTR`] if the task is killed before.
     pub(crate) fn wait_killable(&self) -> Result {
         // SAFETY: initialised by the invariant; may sleep here.

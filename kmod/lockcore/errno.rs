@@ -29,6 +29,8 @@ pub const EPROTO: i32 = -71;
 pub const EOPNOTSUPP: i32 = -95;
 /// This node, or a member, has no address yet.
 pub const ENOTCONN: i32 = -107;
+/// A member did not answer during a join.
+pub const ETIMEDOUT: i32 = -110;
 /// The operation waits in its queue.
 pub const EINPROGRESS: i32 = -115;
 /// The waiting operation was cancelled.

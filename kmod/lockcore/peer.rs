@@ -841,7 +841,8 @@ fn is_of_member(packet: &[u8]) -> bool {
         | RcomKind::Lock
         | RcomKind::LockReply
         | RcomKind::Batch
-        | RcomKind::BatchReply => false,
+        | RcomKind::BatchReply
+        | RcomKind::CleanLeave => false,
     })
 }
 

@@ -30,8 +30,10 @@ use crate::platform::code::{EBUSY, EINVAL};
 use crate::platform::{Arc, KVec, Result, GFP};
 
 mod barrier;
+mod clean_leave;
 mod directory;
 mod effects;
+mod join;
 mod lookups;
 mod names;
 mod outbox;
@@ -46,6 +48,7 @@ mod tests;
 
 pub use effects::{Done, RecoveryEffects, Shards};
 
+use join::Join;
 use outbox::Outbox;
 use phase::{Phase, Status};
 use poll::Poll;
@@ -97,6 +100,8 @@ struct Known {
     slot: u16,
     /// The start names it as failed, although it is a member.
     has_failed: bool,
+    /// Its departure counts as a failure, whatever the controller says; see `clean_leave.rs`.
+    is_dirty: bool,
     poll: Poll,
     outbox: Outbox,
     /// LOCKs that this member has not answered. It cannot answer for another member.
@@ -153,6 +158,8 @@ pub struct Recovery {
     quorate: bool,
     /// Nothing goes on in a stop any more.
     is_closed: bool,
+    /// `None` once a recovery has passed its last barrier.
+    join: Option<Join>,
 }
 
 impl Recovery {
@@ -186,6 +193,7 @@ impl Recovery {
             retry_ms: None,
             quorate: true,
             is_closed: false,
+            join: Some(Join::default()),
         }
     }
 
@@ -374,12 +382,16 @@ impl Recovery {
         fx: &mut R,
     ) -> Result {
         let rcom = Rcom::decode(packet).ok_or(EINVAL)?;
-        if rcom.kind != RcomKind::Status && !self.may_take(from, &rcom) {
+        if !self.may_take(from, &rcom) {
             return Ok(());
         }
         let handled = match rcom.kind {
             RcomKind::Status => self.answer_status(from, &rcom, fx),
             RcomKind::StatusReply => self.take_status(now_ms, from, &rcom, fx),
+            RcomKind::CleanLeave => {
+                self.take_clean_leave(from, &rcom);
+                Ok(())
+            }
             RcomKind::Names => self.answer_names(from, &rcom, shards, fx),
             RcomKind::NamesReply => self.take_names(now_ms, from, &rcom, shards),
             RcomKind::Lookup | RcomKind::LookupReply | RcomKind::Lock | RcomKind::LockReply => {
@@ -393,13 +405,14 @@ impl Recovery {
         handled
     }
 
-    /// Whether a message other than STATUS is for the recovery under way.
+    /// Whether a message is for the recovery under way, or is valid in every state.
     fn may_take(&self, from: NodeId, rcom: &Rcom<'_>) -> bool {
         let under_way = matches!(self.state, State::Recovering | State::Running);
         let current = !rcom.kind.is_reply() || rcom.seq_reply == self.seq;
         let known = self.known(from).is_some();
         let reached = match rcom.kind {
-            RcomKind::Status | RcomKind::StatusReply => true,
+            RcomKind::Status | RcomKind::CleanLeave => return true,
+            RcomKind::StatusReply => true,
             RcomKind::Names | RcomKind::NamesReply => self.status.has(phase::NODES),
             RcomKind::Lookup | RcomKind::LookupReply | RcomKind::Lock | RcomKind::LockReply => {
                 self.status.has(phase::DIR)

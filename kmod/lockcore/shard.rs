@@ -31,6 +31,7 @@ mod at_once;
 mod blocking;
 mod convert;
 mod directory;
+mod disown;
 pub mod dump;
 
 mod effects;

@@ -207,6 +207,15 @@ impl ShardCell {
         }
     }
 
+    /// Whether no task runs callbacks.
+    fn is_silent(&self) -> bool {
+        let _inner = self.inner.lock();
+        let is_free = self.turn.is_free();
+        // The last callback's accesses happen before whatever the caller frees next.
+        core::sync::atomic::fence(core::sync::atomic::Ordering::Acquire);
+        is_free
+    }
+
     /// Wakes the task that closes the shard if the last user has just left.
     fn settle(&self, left: Left) {
         if left == Left::Last {
@@ -577,6 +586,29 @@ impl Lockspace {
             if is_mine {
                 self.queue_work(index);
             }
+        }
+    }
+
+    /// Detaches the kernel user. It gets the completions of its pending unlocks; on return, none of
+    /// its callbacks runs any more. Its locks stay.
+    pub(super) fn detach_kernel_user(&self) {
+        {
+            let _memory = NoReclaim::enter();
+            // Recovery calls the user, and holds its callbacks back, only under this mutex.
+            let _recovery = self.recovery.lock();
+            self.is_detached.store(true, ordering::Relaxed);
+            for (index, cell) in self.shards.iter().enumerate() {
+                self.visit(index, Visitor::Inner, |shard, fx| {
+                    shard.disown(|owner| owner.caller().is_some(), fx);
+                });
+                cell.inner.lock().calls.keep_unlocks();
+            }
+            self.release_callbacks();
+        }
+        self.callback_queue.flush();
+        // With `LSFL_SOFTIRQ`, the task of another operation may be running a callback.
+        while !self.shards.iter().all(|cell| cell.is_silent()) {
+            time::sleep_ms(PAUSE_MS);
         }
     }
 

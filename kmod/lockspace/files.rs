@@ -101,6 +101,11 @@ impl Lockspace {
         }
     }
 
+    /// Whether a program has the device open.
+    pub(super) fn has_open_files(&self) -> bool {
+        !self.files.lock().open.is_empty()
+    }
+
     /// Forgets the closed files: their locks are gone.
     pub(super) fn forget_closed(&self) {
         let closed = core::mem::take(&mut self.files.lock().closed);

@@ -24,6 +24,9 @@ use crate::ffi::completion::Latch;
 /// Between two times that a controller is asked to leave what it may not have joined yet.
 const ASK_AGAIN_MS: u32 = 1_000;
 
+/// A join or leave that takes longer logs what it waits for.
+pub(super) const OVERDUE_MS: u32 = 5_000;
+
 #[derive(Clone, Copy)]
 enum Question {
     /// Nothing was asked.
@@ -66,8 +69,14 @@ impl Handshake {
     }
 
     /// Asks by `tell` and waits. `Ok` is what the controller answered. `until_answered`: killing
-    /// the task does not end the wait. `tell` is told whether this is the first time.
-    pub(super) fn ask(&self, until_answered: bool, tell: impl Fn(bool) -> Result) -> Result<i32> {
+    /// the task does not end the wait. `tell` is told whether this is the first time. `overdue` is
+    /// called once if a killable wait is long.
+    pub(super) fn ask(
+        &self,
+        until_answered: bool,
+        tell: impl Fn(bool) -> Result,
+        overdue: impl FnOnce(),
+    ) -> Result<i32> {
         self.answered.close();
         let was_owed = {
             let mut state = self.state.lock();
@@ -85,7 +94,7 @@ impl Handshake {
                 }
                 Ok(())
             }
-            (Ok(()), false) => self.answered.wait_killable(),
+            (Ok(()), false) => self.answered.wait_killable_noting(OVERDUE_MS, overdue),
             (Err(e), _) => Err(e),
         };
         let mut state = self.state.lock();

@@ -57,6 +57,8 @@ pub(crate) struct Local {
     /// Whether file systems are called in a recovery and must name the cluster. Without, they are
     /// told that there are no callbacks.
     pub(crate) has_callbacks: bool,
+    /// Whether the controller is known to tell the other members of a withdrawal.
+    pub(crate) relays_withdrawals: bool,
     /// How long a resource that nobody has a lock on is remembered, in milliseconds.
     pub(crate) toss_ms: u32,
 }
@@ -110,7 +112,7 @@ pub(crate) struct Hooks {
     pub(crate) entry: Outlet,
     /// The listings of a lockspace: from the first recovery until nothing is left to list.
     pub(crate) listings: Outlet,
-    /// The device of a lockspace for programs: from the first recovery until the last release.
+    /// The device of a lockspace for programs: from the first one's join until the last release.
     pub(crate) device: Outlet,
 }
 

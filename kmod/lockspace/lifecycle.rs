@@ -27,17 +27,23 @@ use super::{
         Visitor, //
     },
     files::Files,
-    handshake::Handshake,
+    handshake::{
+        Handshake,
+        OVERDUE_MS, //
+    },
     hooks::{
         hooks,
         Local, //
     },
     index,
+    quorum::is_quorate,
     recoverd::Recoverd,
+    refusal::Refusal,
     registry::{
         self,
         Found,
-        Left, //
+        Left,
+        User, //
     },
     Lockspace,
     Name,
@@ -47,10 +53,13 @@ use super::{
 };
 use crate::ffi::caller::Ops;
 use crate::ffi::completion::Latch;
-use crate::ffi::errno;
 use crate::ffi::global::global_mutex;
 use crate::ffi::memory;
 use crate::ffi::workqueue::WorkQueue;
+use crate::lockcore::errno::{
+    EPROTO,
+    ETIMEDOUT, //
+};
 use crate::lockcore::members::Members;
 use crate::lockcore::schedule::Schedule;
 use crate::lockcore::shard::{
@@ -65,6 +74,10 @@ use crate::uapi::lock::{
     LSFL_SOFTIRQ, //
 };
 
+/// How long a join waits for a silent member, unless the controller sets a timeout. It is far above
+/// corosync's default detection time, so a member that dies during a join does not fail it.
+const JOIN_TIMEOUT_MS: u64 = 30_000;
+
 /// A request to create a lockspace.
 pub(crate) struct CreateArgs<'a> {
     /// Name of the lockspace, the same on all its members.
@@ -77,8 +90,8 @@ pub(crate) struct CreateArgs<'a> {
     pub(crate) lvblen: u32,
     /// Callbacks to be called in recoveries; `None` if the creator gave none.
     pub(crate) ops: Option<Ops>,
-    /// It is for programs and gets a device.
-    pub(crate) device: bool,
+    /// The kind of creator. A program gets a device.
+    pub(crate) user: User,
 }
 
 /// A lockspace that can be used.
@@ -119,21 +132,32 @@ fn stop_transport() {
     }
 }
 
-/// Joins a lockspace, or counts one more use of one this node is in.
-pub(crate) fn create(mut args: CreateArgs<'_>) -> Result<Created> {
-    let exclusive = args.flags.has(LSFL_NEWEXCL);
+/// Checks that this node can create the lockspace, and returns the node's settings.
+fn check(args: &CreateArgs<'_>) -> Result<Local> {
+    let refuse = |why: Refusal<'_>| Err(why.report(args.name));
     if args.lvblen % 8 != 0 || args.lvblen as usize > LVB_MAX {
-        return Err(EINVAL);
+        return refuse(Refusal::LvbLength(args.lvblen));
     }
-    let local = (hooks().local)().ok_or(errno::ENOTCONN)?;
+    let Some(local) = (hooks().local)() else {
+        return refuse(Refusal::NoMembership);
+    };
     if !(hooks().has_controller)() {
-        return Err(errno::EUNATCH.into());
+        return refuse(Refusal::NoController);
     }
     // A caller that names a cluster must not join a cluster whose name is unknown.
-    let is_in = |wanted: &[u8]| local.cluster.is_some_and(|cluster| &cluster[..] == wanted);
-    if local.has_callbacks && args.cluster.is_some_and(|wanted| !is_in(wanted)) {
-        return Err(errno::EBADR.into());
+    match (args.cluster, local.cluster.as_deref()) {
+        (Some(wanted), own) if local.has_callbacks && own != Some(wanted) => {
+            let own = own.unwrap_or(&[]);
+            refuse(Refusal::OtherCluster { wanted, own })
+        }
+        _ => Ok(local),
     }
+}
+
+/// Joins a lockspace, or counts one more use of one this node is in.
+pub(crate) fn create(mut args: CreateArgs<'_>) -> Result<Created> {
+    let (user, exclusive) = (args.user, args.flags.has(LSFL_NEWEXCL));
+    let local = check(&args)?;
     // The other controller tells file systems of recoveries by itself.
     let is_strict = args.ops.is_some() || !local.has_callbacks;
     if !local.has_callbacks {
@@ -141,19 +165,24 @@ pub(crate) fn create(mut args: CreateArgs<'_>) -> Result<Created> {
     }
     let new = Lockspace::new(args, &local, is_strict)?;
     loop {
-        match registry::enter(&new, exclusive)? {
+        match registry::enter(&new, user, exclusive)? {
             Found::Nothing => break,
             Found::Ready(lockspace) => {
+                if let Err(error) = lockspace.open_device_for(user) {
+                    // It fails only if the lockspace has ended, or other programs have locks.
+                    let _ = lockspace.release(user, Release::NoLocks);
+                    return Err(error);
+                }
                 return Ok(Created {
                     lockspace,
                     ops_used: false,
-                })
+                });
             }
             Found::Busy(other) => other.settled.wait_killable()?,
         }
     }
     new.heed_quorum();
-    let joined = new.come_up();
+    let joined = new.come_up(user);
     match joined {
         Ok(()) => registry::ready(&new),
         Err(_) => new.go_down(),
@@ -205,15 +234,19 @@ impl Lockspace {
         let mut recovery = Recovery::new(own, args.lvblen, args.flags.shared());
         if !(hooks().has_extensions)() {
             recovery = recovery.without_extensions();
+        } else if args.ops.is_some() && !local.relays_withdrawals {
+            recovery = recovery.with_clean_leaves();
         }
+        recovery.set_join_timeout(JOIN_TIMEOUT_MS);
         Arc::pin_init(
             try_pin_init!(Self {
                 name,
                 flags: args.flags,
                 lvblen: args.lvblen,
                 own,
-                for_programs: args.device,
                 ops: args.ops,
+                is_detached: Atomic::new(false),
+                has_device <- new_mutex!(false, "dlm_device"),
                 is_strict,
                 id: Atomic::new(0),
                 is_leaving: Atomic::new(false),
@@ -245,11 +278,11 @@ impl Lockspace {
     }
 
     /// From an entry in the registry to a member that can be used.
-    fn come_up(self: &Arc<Self>) -> Result {
+    fn come_up(self: &Arc<Self>, user: User) -> Result {
         // The controller checks for lockspaces before it changes the node id; it may have done so
         // before this lockspace was in the registry.
         if (hooks().local)().is_none_or(|local| local.node != self.own) {
-            return Err(errno::ENOTCONN.into());
+            return Err(Refusal::NoMembership.report(self.name()));
         }
         start_transport()?;
         (hooks().entry.open)(self)?;
@@ -265,7 +298,8 @@ impl Lockspace {
             }
             Joined::Member => {}
         }
-        if let Err(error) = self.open_outlets() {
+        if let Err(error) = (hooks().listings.open)(self).and_then(|()| self.open_device_for(user))
+        {
             self.leave(false);
             return Err(error);
         }
@@ -281,26 +315,63 @@ impl Lockspace {
             pr_info!("{}: joining the lockspace group...\n", self.display_name());
             (hooks().ask_join)(name, self.flags.raw())
         };
-        match self.handshake.ask(false, told) {
+        match self.handshake.ask(false, told, || self.log_wait("join")) {
             Ok(0..) => pr_info!("{}: group event done 0\n", self.display_name()),
             Ok(error) => {
                 pr_info!("{}: group event done {}\n", self.display_name(), error);
+                self.log_failed_join(fmt!("dlm_controld refused or exited; see its log"));
                 return Joined::Refused(Error::from_errno(error));
             }
             Err(error) => return Joined::Failed(error),
         }
-        if let Err(error) = self.first_recovery.wait_killable() {
+        let overdue = || self.log_wait("join");
+        if let Err(error) = self
+            .first_recovery
+            .wait_killable_noting(OVERDUE_MS, overdue)
+        {
             return Joined::Failed(error);
         }
-        match self.first_result.load(ordering::Relaxed) {
-            0 => Joined::Member,
-            error => Joined::Failed(Error::from_errno(error)),
+        let result = self.first_result.load(ordering::Relaxed);
+        match result {
+            0 => return Joined::Member,
+            ETIMEDOUT => self.log_failed_join(fmt!(
+                "a member does not answer; check that TCP port {} is open in both directions",
+                transport::port()
+            )),
+            EPROTO => self.log_failed_join(fmt!(
+                "another node uses this lockspace with other settings, as a mounted file system \
+                 and its tools do"
+            )),
+            // The cause has been logged.
+            _ => {}
+        }
+        Joined::Failed(Error::from_errno(result))
+    }
+
+    fn log_failed_join(&self, reason: kernel::fmt::Arguments<'_>) {
+        pr_warn!("{}: cannot join: {}\n", self.display_name(), reason);
+    }
+
+    /// Logs what an overdue join or leave waits for.
+    fn log_wait(&self, what: &str) {
+        let name = self.display_name();
+        match self.recovery_status().1 {
+            _ if !is_quorate() => pr_warn!("{}: the {} waits for quorum\n", name, what),
+            node @ 1.. => pr_warn!("{}: the {} waits for node {}\n", name, what, node),
+            _ => pr_warn!(
+                "{}: the {} waits for dlm_controld; `dlm_tool ls` shows why\n",
+                name,
+                what
+            ),
         }
     }
 
     /// Asks the controller to take this node out. Whatever comes of it, the node goes.
     fn leave(&self, release_recover: bool) {
         self.close_for_good();
+        if !release_recover {
+            self.announce_clean_leave();
+        }
         // A lockspace leaves only once.
         let _is_first = self.release_recover.populate(release_recover);
         if !(hooks().has_controller)() {
@@ -319,7 +390,8 @@ impl Lockspace {
             // Without this request the other members would wait for this node for ever.
             memory::insist(|| (hooks().ask_leave)(name, release_recover))
         };
-        match self.handshake.ask(knows_names_only, told) {
+        let overdue = || self.log_wait("leave");
+        match self.handshake.ask(knows_names_only, told, overdue) {
             Ok(result) => pr_info!("{}: group event done {}\n", self.display_name(), result),
             Err(e) => pr_warn!(
                 "{}: left the lockspace without a reply from the controller: error {}\n",
@@ -329,24 +401,36 @@ impl Lockspace {
         }
     }
 
-    fn open_outlets(self: &Arc<Self>) -> Result {
-        (hooks().listings.open)(self)?;
-        if self.for_programs {
+    /// Registers the device when the first program joins.
+    fn open_device_for(self: &Arc<Self>, user: User) -> Result {
+        let mut has_device = self.has_device.lock();
+        // A kernel user's release can end the use of a program that has not opened the device yet.
+        if registry::has_ended(self) {
+            return Err(ENODEV);
+        }
+        if user == User::Program && !*has_device {
             (hooks().device.open)(self)?;
+            *has_device = true;
         }
         Ok(())
     }
 
+    fn close_device(&self) {
+        if core::mem::take(&mut *self.has_device.lock()) {
+            (hooks().device.close)(self);
+        }
+    }
+
     /// Accepts nothing more of programs, for the others may soon give away what this node has.
-    /// False: a release with `option` must be refused, and everything goes on.
-    pub(super) fn begin_to_leave(&self, option: Release) -> bool {
-        if self.is_busy(option) {
+    /// False: the lockspace `is_busy`, and nothing has changed.
+    pub(super) fn begin_to_leave(&self, is_busy: impl Fn() -> bool) -> bool {
+        if is_busy() {
             return false;
         }
         self.is_leaving.store(true, ordering::Relaxed);
         // Operations look at that under the mutex of their shard, which this takes after it, as
         // does `close_for_good`: what came after the first look is seen now, and nothing follows.
-        let is_busy = self.is_busy(option);
+        let is_busy = is_busy();
         if is_busy {
             self.is_leaving.store(false, ordering::Relaxed);
         }
@@ -354,7 +438,7 @@ impl Lockspace {
     }
 
     /// Whether a release with `option` must be refused.
-    fn is_busy(&self, option: Release) -> bool {
+    pub(super) fn is_busy(&self, option: Release) -> bool {
         match option {
             Release::NoLocks => self.any_shard(|shard| shard.counts().locks > 0),
             Release::Unused => self.any_shard(|shard| shard.has_own_granted_here()),
@@ -362,18 +446,29 @@ impl Lockspace {
         }
     }
 
+    /// Whether a program has the device open, or has left locks.
+    pub(super) fn has_programs(&self) -> bool {
+        self.any_shard(LocalShard::has_program_locks) || self.has_open_files()
+    }
+
     fn any_shard(&self, test: impl Fn(&LocalShard) -> bool) -> bool {
         self.shards.iter().any(|cell| cell.look(&test))
     }
 
-    /// Ends one use. Returns how many are left; 0: the lockspace is gone, and no callback of it
-    /// runs any more.
-    pub(crate) fn release(self: &Arc<Self>, option: Release) -> Result<u32> {
-        match registry::end_use(self, option)? {
+    /// Ends one use, and returns how many are left; 0: the lockspace is gone. After the release by
+    /// the last kernel user, none of its callbacks runs any more.
+    pub(crate) fn release(self: &Arc<Self>, user: User, option: Release) -> Result<u32> {
+        match registry::end_use(self, user, option)? {
             Left::Uses(uses) => return Ok(uses),
+            Left::Programs => {
+                pr_info!("{}: programs keep the lockspace\n", self.display_name());
+                self.detach_kernel_user();
+                self.unlock_disowned()?;
+                return self.release(user, Release::Normal);
+            }
             Left::Last => self.settled.close(),
         }
-        (hooks().device.close)(self);
+        self.close_device();
         match option {
             Release::NoEvent => {}
             Release::Recover => self.leave(true),
@@ -386,7 +481,7 @@ impl Lockspace {
 
     /// Takes everything down that came up, and gives the name free.
     fn go_down(self: &Arc<Self>) {
-        (hooks().device.close)(self);
+        self.close_device();
         self.gone.store(true, ordering::Release);
         // Packets do not find it any more.
         self.id.store(0, ordering::Relaxed);
@@ -400,11 +495,10 @@ impl Lockspace {
         let recoverd = self.recoverd.lock().take();
         // Waits for the thread; nothing recovers from here on.
         drop(recoverd);
+        self.detach_kernel_user();
         self.forget_members();
         (hooks().listings.close)(self);
-        // Runs the queued callbacks; then no new ones are queued, and tasks still inside are waited
-        // for.
-        self.callback_queue.flush();
+        // No new callbacks are queued, and tasks still inside are waited for.
         for cell in self.shards.iter() {
             cell.close();
         }

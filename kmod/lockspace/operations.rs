@@ -151,6 +151,15 @@ impl Lockspace {
         Ok(())
     }
 
+    /// Unlocks what a detached kernel user has left. Waits for recovery and for quorum.
+    pub(super) fn unlock_disowned(&self) -> Result {
+        (0..self.shards.len()).try_for_each(|index| {
+            self.run(index, Wait::Always, |shard, fx| {
+                shard.unlock_disowned(now_ms(), fx)
+            })
+        })
+    }
+
     /// A new lock of a kernel user.
     pub(crate) fn request(
         &self,
@@ -291,7 +300,7 @@ impl Lockspace {
                 let call = visit.calls().unlocked(owner, astarg);
                 visit.end(call)
             }
-            // Programs have lockspaces of their own.
+            // A kernel user names only its own locks.
             Some(LockOwner::Program(_)) | None => visit.leave(),
         }
     }

@@ -136,6 +136,11 @@ impl Lockspace {
         Ok(())
     }
 
+    /// See [`Recovery::set_join_timeout`](super::Recovery::set_join_timeout).
+    pub(crate) fn set_join_timeout(&self, timeout_ms: u32) {
+        self.recovery.lock().set_join_timeout(timeout_ms.into());
+    }
+
     /// The controller answers a join or a leave; [`ENOENT`] if none is pending.
     pub(crate) fn answer(&self, result: i32) -> Result {
         self.handshake.answer(result)
@@ -246,6 +251,14 @@ impl Lockspace {
         self.recovery.lock().close_for_good(&Reach(self));
     }
 
+    /// Tells the other members that the leave which follows needs no journal recovery.
+    pub(super) fn announce_clean_leave(&self) {
+        let _memory = NoReclaim::enter();
+        self.recovery
+            .lock()
+            .announce_clean_leave(&mut Outside(self));
+    }
+
     /// This node is no member any more: nothing holds its connections for this lockspace.
     pub(super) fn forget_members(&self) {
         let _memory = NoReclaim::enter();
@@ -290,7 +303,7 @@ impl RecoveryEffects for Outside<'_> {
 
     /// Where operations may go on, so do their completions; those that are older come first.
     fn hold_callbacks(&mut self) {
-        if !self.0.is_strict {
+        if !self.0.is_strict || self.0.is_detached() {
             return;
         }
         for cell in self.0.shards.iter() {
@@ -303,13 +316,13 @@ impl RecoveryEffects for Outside<'_> {
     }
 
     fn recover_prep(&mut self) {
-        if let Some(ops) = &self.0.ops {
+        if let Some(ops) = self.0.ops() {
             ops.recover_prep();
         }
     }
 
     fn recover_slot(&mut self, node: NodeId, slot: u32) {
-        if let Some(ops) = &self.0.ops {
+        if let Some(ops) = self.0.ops() {
             ops.recover_slot(Slot {
                 nodeid: node.0 as i32,
                 slot: slot as i32,
@@ -344,7 +357,7 @@ impl RecoveryEffects for Outside<'_> {
         });
         let old = core::mem::replace(&mut *self.0.progress.lock(), new);
         drop(old);
-        let Some(ops) = &self.0.ops else { return };
+        let Some(ops) = self.0.ops() else { return };
         let mut list = patiently(|| {
             let mut list = KVec::new();
             for slot in done.slots {

@@ -10,7 +10,10 @@ use kernel::{
     sync::Arc, //
 };
 
-use super::Lockspace;
+use super::{
+    refusal::Refusal,
+    Lockspace, //
+};
 use crate::ffi::global::global_mutex;
 use crate::ffi::memory::NoReclaim;
 use crate::ffi::module::ModuleRef;
@@ -27,15 +30,38 @@ enum Phase {
     Leaving,
 }
 
+/// Who creates or releases a lockspace. Each kind can end only its own uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum User {
+    /// A file system or MD, through the C interface.
+    Kernel,
+    /// A program, through `dlm-control`.
+    Program,
+}
+
 struct Entry {
     ls: Arc<Lockspace>,
     phase: Phase,
-    /// How many creates have succeeded and are not yet released.
-    uses: u32,
+    creator: User,
+    /// The creates of kernel users that have succeeded and are not yet released.
+    kernel_uses: u32,
+    /// The same for programs.
+    program_uses: u32,
+    /// The last kernel user is releasing the lockspace or has released it, and programs keep it.
+    is_handed_over: bool,
     /// Larger than that of every lockspace entered before.
     serial: u64,
     /// The module stays loaded as long as a lockspace exists.
     _module: ModuleRef,
+}
+
+impl Entry {
+    fn uses(&mut self, user: User) -> &mut u32 {
+        match user {
+            User::Kernel => &mut self.kernel_uses,
+            User::Program => &mut self.program_uses,
+        }
+    }
 }
 
 global_mutex! {
@@ -56,20 +82,23 @@ pub(super) enum Found {
 }
 
 /// Enters `new`, unless its name is taken. `exclusive`: a name that is taken is an error.
-pub(super) fn enter(new: &Arc<Lockspace>, exclusive: bool) -> Result<Found> {
+pub(super) fn enter(new: &Arc<Lockspace>, user: User, exclusive: bool) -> Result<Found> {
     let module = ModuleRef::get().map_err(|_| EINVAL)?;
     // Recovery starts by name: a task that waits for the mutex may block reclaim.
     let _memory = NoReclaim::enter();
     let mut registry = REGISTRY.lock();
     if let Some(entry) = registry.iter_mut().find(|e| e.ls.name() == new.name()) {
-        return found(entry, new, exclusive);
+        return found(entry, new, user, exclusive);
     }
     let serial = registry.last().map_or(1, |e| e.serial.wrapping_add(1));
     registry.push(
         Entry {
             ls: new.clone(),
             phase: Phase::Joining,
-            uses: 0,
+            creator: user,
+            kernel_uses: 0,
+            program_uses: 0,
+            is_handed_over: false,
             serial,
             _module: module,
         },
@@ -78,19 +107,25 @@ pub(super) fn enter(new: &Arc<Lockspace>, exclusive: bool) -> Result<Found> {
     Ok(Found::Nothing)
 }
 
-fn found(entry: &mut Entry, new: &Lockspace, exclusive: bool) -> Result<Found> {
-    match entry.phase {
-        Phase::Joining | Phase::Ready if exclusive => Err(EEXIST),
-        // Locks of programs and of the kernel in one lockspace could not be told apart by others.
-        Phase::Ready if entry.ls.is_for_programs() != new.is_for_programs() => Err(EEXIST),
-        // Its locks would be written with value blocks of another length, or looked for elsewhere.
-        Phase::Ready if !entry.ls.is_same_as(new) => Err(EINVAL),
-        Phase::Ready => {
-            entry.uses = entry.uses.checked_add(1).ok_or(EMFILE)?;
-            Ok(Found::Ready(entry.ls.clone()))
+fn found(entry: &mut Entry, new: &Lockspace, user: User, exclusive: bool) -> Result<Found> {
+    let has_kernel_user = entry.creator == User::Kernel && !entry.is_handed_over;
+    let refusal = match entry.phase {
+        Phase::Joining | Phase::Ready if exclusive && has_kernel_user => Refusal::UsedByKernel,
+        Phase::Joining | Phase::Ready if exclusive => Refusal::UsedByPrograms,
+        // Only a creator gets recovery callbacks.
+        Phase::Ready if user == User::Kernel && !has_kernel_user => Refusal::UsedByPrograms,
+        // A program cannot state a kernel user's settings, and adopts them.
+        Phase::Ready if user == entry.creator && !entry.ls.is_same_as(new) => {
+            Refusal::OtherSettings
         }
-        Phase::Joining | Phase::Leaving => Ok(Found::Busy(entry.ls.clone())),
-    }
+        Phase::Ready => {
+            let uses = entry.uses(user);
+            *uses = uses.checked_add(1).ok_or(EMFILE)?;
+            return Ok(Found::Ready(entry.ls.clone()));
+        }
+        Phase::Joining | Phase::Leaving => return Ok(Found::Busy(entry.ls.clone())),
+    };
+    Err(refusal.report(new.name()))
 }
 
 /// The creator of `ls` is done: it can be used, once so far.
@@ -98,7 +133,7 @@ pub(super) fn ready(ls: &Lockspace) {
     let mut registry = REGISTRY.lock();
     if let Some(entry) = registry.iter_mut().find(|e| same(e, ls)) {
         entry.phase = Phase::Ready;
-        entry.uses = 1;
+        *entry.uses(entry.creator) = 1;
     }
 }
 
@@ -106,29 +141,36 @@ pub(super) fn ready(ls: &Lockspace) {
 pub(super) enum Left {
     /// Nothing, there are that many other uses.
     Uses(u32),
+    /// Programs keep the lockspace. The kernel user must be detached, and then end its use again.
+    Programs,
     /// Everything: this was the last use.
     Last,
 }
 
-/// Ends one use of `ls`. [`EBUSY`]: the last use may not end by `option`.
-pub(super) fn end_use(ls: &Lockspace, option: Release) -> Result<Left> {
+/// Ends one use of `ls`. [`EBUSY`]: the last use may not end by `option`, or is not one of `user`.
+pub(super) fn end_use(ls: &Lockspace, user: User, option: Release) -> Result<Left> {
     let mut registry = REGISTRY.lock();
-    let entry = registry.iter_mut().find(|e| same(e, ls)).ok_or(EINVAL)?;
-    match (entry.phase, entry.uses) {
-        (Phase::Ready, 1) => {
-            if !ls.begin_to_leave(option) {
-                return Err(EBUSY);
-            }
-            entry.uses = 0;
-            entry.phase = Phase::Leaving;
-            Ok(Left::Last)
+    let entry = registry.iter_mut().find(|e| same(e, ls));
+    let entry = entry.filter(|e| e.phase == Phase::Ready).ok_or(EINVAL)?;
+    let own = entry.uses(user).checked_sub(1).ok_or(EBUSY)?;
+    let all = entry.kernel_uses.saturating_add(entry.program_uses) - 1;
+    if all == 0 {
+        if !ls.begin_to_leave(|| ls.is_busy(option)) {
+            return Err(EBUSY);
         }
-        (Phase::Ready, uses @ 2..) => {
-            entry.uses = uses - 1;
-            Ok(Left::Uses(uses - 1))
+    } else if user == User::Program || own > 0 || entry.is_handed_over {
+        *entry.uses(user) = own;
+        return Ok(Left::Uses(all));
+    } else {
+        // The uses of programs that have exited end with the kernel user's. So do all others after
+        // a withdrawal, because only a leave makes the peers replay the journal.
+        if !ls.begin_to_leave(|| option != Release::Recover && ls.has_programs()) {
+            entry.is_handed_over = true;
+            return Ok(Left::Programs);
         }
-        (Phase::Ready, 0) | (Phase::Joining | Phase::Leaving, _) => Err(EINVAL),
     }
+    entry.phase = Phase::Leaving;
+    Ok(Left::Last)
 }
 
 /// Whether the last use of `ls` has ended. Waits for a release that is being decided on.

@@ -104,6 +104,7 @@ attribute-sets:
       - {name: oldest-wait-ms, type: u64, doc: "Exact for up to 1024 waiting locks in a shard, and a lower bound above that."}
       - {name: wait-bucket, type: u64, multi-attr: true, doc: "Finished waits of up to 0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30 and 100 s, and longer ones; not cumulative."}
       - {name: wait-sum-ms, type: u64, doc: "Total duration of the finished waits."}
+      - {name: join-timeout-ms, type: u32, doc: "How long the first recovery waits for a silent member; 30000 unless given.", checks: {min: 1}}
   -
     name: member
     attributes:
@@ -164,7 +165,7 @@ operations:
       do: {request: {attributes: [node-id]}}
     -
       name: quorum-set
-      doc: Whether the view is quorate.
+      doc: Whether locks may be granted, as in a quorate view or the remnant of a shutdown.
       attribute-set: dlm
       flags: [admin-perm]
       do: {request: {attributes: [quorate]}}
@@ -187,7 +188,7 @@ operations:
         not one of them, or one that node-set never named.
       attribute-set: dlm
       flags: [admin-perm]
-      do: {request: {attributes: [ls-name, ls-id, member, failed, nodir]}}
+      do: {request: {attributes: [ls-name, ls-id, member, failed, nodir, join-timeout-ms]}}
     -
       name: ls-answer
       doc: Answers the pending join or leave request. ENOENT where there is none.

@@ -249,6 +249,8 @@ numbers! {
         WaitBucket = 57 "wait-bucket",
         /// The total duration of the finished waits, in milliseconds.
         WaitSumMs = 58 "wait-sum-ms",
+        /// How long the first recovery waits for a silent member, in milliseconds.
+        JoinTimeoutMs = 59 "join-timeout-ms",
     }
 }
 
@@ -405,7 +407,7 @@ impl Attr {
             | Self::LockId
             | Self::Stamp
             | Self::Wire => policy(Kind::U32),
-            Self::NodeId | Self::Port => Policy {
+            Self::NodeId | Self::Port | Self::JoinTimeoutMs => Policy {
                 kind: Kind::U32,
                 nonzero: true,
             },

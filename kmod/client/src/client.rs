@@ -164,7 +164,29 @@ impl Client {
     /// [`Error::Refused`]: `EBUSY` when it is not stopped, `EINVAL` when this
     /// node is not one of the members.
     pub fn lockspace_start(&mut self, start: &Start) -> Result<(), Error> {
-        let mut all = Attributes::new()
+        self.start_with(start, Attributes::new())
+    }
+
+    /// Like [`Self::lockspace_start`]. If this node is joining, the join fails when the members do
+    /// not answer for `timeout_ms`. A module before release 0.3.0 waits without a timeout.
+    ///
+    /// # Errors
+    /// As for [`Self::lockspace_start`].
+    pub fn lockspace_start_within(&mut self, start: &Start, timeout_ms: u32) -> Result<(), Error> {
+        match self.start_with(
+            start,
+            Attributes::new().u32(Attr::JoinTimeoutMs, timeout_ms),
+        ) {
+            // Netlink rejects an attribute that the module does not know.
+            Err(error) if error.errno() == Some(nix::errno::Errno::EINVAL) => {
+                self.lockspace_start(start)
+            }
+            result => result,
+        }
+    }
+
+    fn start_with(&mut self, start: &Start, options: Attributes) -> Result<(), Error> {
+        let mut all = options
             .string(Attr::LsName, lockspace_name(&start.name)?)
             .u32(Attr::LsId, start.id)
             .u8(Attr::Nodir, start.nodir.into());

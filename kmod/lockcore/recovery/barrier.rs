@@ -64,8 +64,14 @@ impl Recovery {
             known.poll.due_ms = now_ms.saturating_add(LOST_MS);
             match asked {
                 Ok((id, packet)) => {
-                    known.poll.waiting = Some(id);
+                    let is_repeated = known.poll.waiting.replace(id).is_some();
                     fx.send_rcom(node, true, &packet);
+                    // The transport reports a dead connection only for sequenced packets. A joining
+                    // node has no slot yet, and gives up instead of causing an eviction.
+                    if is_repeated && known.slot != 0 && !known.poll.is_tracked {
+                        known.poll.is_tracked = true;
+                        fx.send_rcom(node, false, &packet);
+                    }
                 }
                 // As if it had been lost.
                 Err(_) => known.poll.due_ms = now_ms.saturating_add(DELAY_MAX_MS),
@@ -93,7 +99,7 @@ impl Recovery {
             let node = known.start.node;
             let renewed = node != own && known.slot != 0 && known.poll.own_slot == 0;
             if renewed {
-                if known.has_failed {
+                if known.has_failed || known.is_dirty {
                     // It withdrew, so its journal needs recovery.
                     fx.recover_slot(node, u32::from(known.slot));
                 }
@@ -103,6 +109,7 @@ impl Recovery {
                     let _ = note(list, node);
                 }
             }
+            known.is_dirty = known.poll.extensions & rcom::CLEAN_LEAVES != 0;
         }
         Ok(Step::Next(Phase::Begin(0)))
     }
@@ -183,6 +190,7 @@ impl Recovery {
         let Some(known) = self.known_mut(from) else {
             return Ok(());
         };
+        (known.poll.probes, known.poll.is_tracked) = (0, false);
         if known.poll.waiting != Some(rcom.id) {
             return Ok(());
         }

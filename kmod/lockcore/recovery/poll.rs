@@ -13,6 +13,10 @@ pub(super) struct Poll {
     /// When it is asked, or asked again.
     pub(super) due_ms: u64,
     pub(super) delay_ms: u64,
+    /// Whether an unanswered question was repeated in the sequence.
+    pub(super) is_tracked: bool,
+    /// The probes of a join since the member's last answer.
+    pub(super) probes: u64,
     /// The slot that the member last reported as its own.
     pub(super) own_slot: u16,
     pub(super) generation: u32,

@@ -101,7 +101,8 @@ impl Recovery {
             | RcomKind::Names
             | RcomKind::NamesReply
             | RcomKind::Batch
-            | RcomKind::BatchReply => return Err(EINVAL),
+            | RcomKind::BatchReply
+            | RcomKind::CleanLeave => return Err(EINVAL),
         };
         let reply = Record {
             id: record.id,

@@ -27,7 +27,7 @@
 //! Without quorum nothing of this goes on. `Reopen` is no part of a recovery: it works off the
 //! messages that came meanwhile. It follows each recovery, whose last phases may have been without.
 
-use super::super::errno::EPROTO;
+use super::super::errno::{EPROTO, ETIMEDOUT};
 use super::super::fault::{fault, Fault};
 use super::super::hash::name_hash;
 use super::super::members::sort_by_node;
@@ -55,7 +55,7 @@ impl Recovery {
         if let Some(retry) = self.retry_ms {
             return Some(retry);
         }
-        match &self.phase {
+        let step = match &self.phase {
             Phase::Idle => None,
             Phase::Ping | Phase::Nodes | Phase::Directory | Phase::Locks | Phase::Done => {
                 self.next_poll()
@@ -74,7 +74,8 @@ impl Recovery {
             | Phase::Resend(_)
             | Phase::Grant(_)
             | Phase::Reopen(_) => Some(0),
-        }
+        };
+        step.into_iter().chain(self.next_probe()).min()
     }
 
     /// Whether the last step failed for lack of memory, and will be repeated.
@@ -93,6 +94,10 @@ impl Recovery {
             return;
         }
         self.retry_ms = None;
+        if let Some(node) = self.probe(now_ms, fx) {
+            fx.note(format_args!("node {} does not answer", node.0));
+            return self.fail(ETIMEDOUT, shards, fx);
+        }
         let phase = core::mem::replace(&mut self.phase, Phase::Idle);
         if matches!(phase, Phase::Idle) {
             return;
@@ -103,7 +108,7 @@ impl Recovery {
                 self.enter(now_ms, &phase);
                 self.phase = phase;
             }
-            Err(Mismatch) => self.fail(shards, fx),
+            Err(Mismatch) => self.fail(EPROTO, shards, fx),
         }
         self.flush(fx);
     }
@@ -186,6 +191,7 @@ impl Recovery {
                 let step = self.barrier(now_ms, Phase::Done, Phase::Enable(0), fx)?;
                 if matches!(step, Step::Next(_)) {
                     self.gone.clear();
+                    self.join = None;
                     fx.release_callbacks();
                 }
                 step
@@ -271,6 +277,7 @@ impl Recovery {
                     start: *start,
                     slot,
                     has_failed: args.failed.contains(&start.node),
+                    is_dirty: same.is_some_and(|known| known.is_dirty),
                     poll: Default::default(),
                     outbox: Outbox::new(self.lvb_len)?,
                     unanswered: 0,
@@ -292,7 +299,7 @@ impl Recovery {
             if same_incarnation {
                 continue;
             }
-            let failed = args.failed.contains(&node) || stays.is_some();
+            let failed = args.failed.contains(&node) || stays.is_some() || known.is_dirty;
             fx.note(format_args!("remove member {}", node.0));
             for list in [&mut self.gone, &mut self.unpurged, &mut self.unheard] {
                 note(list, node)?;
@@ -399,13 +406,13 @@ impl Recovery {
         Ok(())
     }
 
-    fn fail<S: Shards, R: RecoveryEffects>(&mut self, shards: &S, fx: &mut R) {
+    fn fail<S: Shards, R: RecoveryEffects>(&mut self, error: i32, shards: &S, fx: &mut R) {
         close(shards);
         self.state = State::Failed;
         self.phase = Phase::Idle;
-        fx.note(format_args!("dlm_recover {} error {}", self.seq, EPROTO));
+        fx.note(format_args!("dlm_recover {} error {}", self.seq, error));
         fx.release_callbacks();
-        fx.finished(EPROTO);
+        fx.finished(error);
     }
 
     pub(super) fn shard_of_name<S: Shards>(&self, name: &ResourceName, shards: &S) -> usize {

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Recoveries of two nodes with each other, step by step; whole stories are the simulator's.
 
+mod departures;
+
 use core::cell::RefCell;
 use core::fmt;
 
@@ -29,6 +31,10 @@ struct Fx {
     history: Vec<(RcomKind, usize)>,
     /// The members and slots that the user was told to recover.
     failed: Vec<(u32, u32)>,
+    /// The receivers of sequenced STATUS requests.
+    tracked: Vec<u32>,
+    /// The result of the last recovery.
+    result: Option<i32>,
 }
 
 impl Effects for Fx {
@@ -44,7 +50,10 @@ impl Effects for Fx {
 }
 
 impl RecoveryEffects for Fx {
-    fn send_rcom(&mut self, to: NodeId, _plain: bool, packet: &[u8]) {
+    fn send_rcom(&mut self, to: NodeId, plain: bool, packet: &[u8]) {
+        if !plain && Rcom::decode(packet).unwrap().kind == RcomKind::Status {
+            self.tracked.push(to.0);
+        }
         self.rcoms.push((to.0, packet.to_vec()));
         self.history
             .push((Rcom::decode(packet).unwrap().kind, packet.len()));
@@ -60,7 +69,7 @@ impl RecoveryEffects for Fx {
     fn enabled(&mut self) {}
     fn recover_done(&mut self, _done: &Done<'_>) {}
     fn finished(&mut self, result: i32) {
-        assert_eq!(result, 0);
+        self.result = Some(result);
     }
     fn note(&mut self, _line: fmt::Arguments<'_>) {}
 }

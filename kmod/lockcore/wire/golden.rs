@@ -140,7 +140,9 @@ fn payload(kind: RcomKind) -> Vec<u8> {
             .concat()
         }
         RcomKind::NamesReply => b"\x00\x03foo\x00\x01x\xff\xff".to_vec(),
-        RcomKind::LookupReply | RcomKind::Batch | RcomKind::BatchReply => Vec::new(),
+        RcomKind::LookupReply | RcomKind::Batch | RcomKind::BatchReply | RcomKind::CleanLeave => {
+            Vec::new()
+        }
         RcomKind::LockReply => rcom_lock(&[]).encode().to_vec(),
     }
 }

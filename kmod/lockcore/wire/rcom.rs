@@ -66,6 +66,10 @@ pub const BATCHES: u32 = 1;
 /// Bit of [`Config::extensions`]: the sender understands FORWARD and FORWARD_REPLY.
 pub const FORWARDS: u32 = 2;
 
+/// Bit of [`Config::extensions`]: the sender understands CLEAN_LEAVE, and has failed if it departs
+/// without sending one.
+pub const CLEAN_LEAVES: u32 = 4;
+
 /// The kind of a recovery message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -91,6 +95,8 @@ pub enum RcomKind {
     Batch = 0x101,
     /// Many of their replies, in the same form.
     BatchReply = 0x102,
+    /// The sender leaves with a clean journal. The result is its slot, and the id its generation.
+    CleanLeave = 0x103,
 }
 
 impl RcomKind {
@@ -108,14 +114,20 @@ impl RcomKind {
 
     /// The kind with this number on the wire.
     pub fn from_raw(raw: u32) -> Option<Self> {
-        let mut kinds = Self::ALL.into_iter().chain([Self::Batch, Self::BatchReply]);
+        let extensions = [Self::Batch, Self::BatchReply, Self::CleanLeave];
+        let mut kinds = Self::ALL.into_iter().chain(extensions);
         kinds.find(|kind| *kind as u32 == raw)
     }
 
     /// Whether it answers another one.
     pub const fn is_reply(self) -> bool {
         match self {
-            Self::Status | Self::Names | Self::Lookup | Self::Lock | Self::Batch => false,
+            Self::Status
+            | Self::Names
+            | Self::Lookup
+            | Self::Lock
+            | Self::Batch
+            | Self::CleanLeave => false,
             Self::StatusReply
             | Self::NamesReply
             | Self::LookupReply
@@ -135,7 +147,8 @@ impl RcomKind {
             | RcomKind::Lock
             | RcomKind::LockReply
             | RcomKind::Batch
-            | RcomKind::BatchReply => false,
+            | RcomKind::BatchReply
+            | RcomKind::CleanLeave => false,
         }
     }
 }

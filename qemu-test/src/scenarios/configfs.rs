@@ -291,7 +291,9 @@ async fn rivals(node: &Node) -> Result<()> {
     sh(
         node,
         "mkdir $c; holds $c/cluster_name beta; holds $c/recover_callbacks 1
-         refused_dir 'resource busy' mkdir $c/comms/5
+         mkdir $c/comms/1 $c/comms/5; holds $c/comms/1/local 1; holds $c/comms/5/local 0
+         holds $c/comms/5/nodeid 5; grep -q AF_INET $c/comms/1/addr_list || wrong address
+         test ! -e $c/comms/5/addr || wrong addr; rmdir $c/comms/*
          refused_dir 'resource busy' mkdir $c/spaces/a
          refused 'resource busy' $c/cluster_name gamma
          holds $c/cluster_name beta; rmdir $c",

@@ -113,6 +113,7 @@ pub(super) const GFS2_STOCK_CONTROL: Scenario = scenario!(
     "the distribution's corosync and dlm_controld steer our dlm.ko under a stock GFS2",
     Plan {
         has_our_daemons: false,
+        withdraws: Some(2),
         ..PLAIN
     }
 );

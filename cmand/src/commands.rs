@@ -37,6 +37,8 @@ pub(crate) enum Command {
     Claim(Claim),
     Kernel(Finding),
     Priorities(Priorities),
+    /// See [`cmand_core::Core::set_startup_fencing`].
+    StartupFencing(bool),
     /// Whether the witness has granted this petition.
     WitnessAnswered(Petition, bool),
     /// The witness's id, and the number of the latest view that it has granted.

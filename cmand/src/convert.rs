@@ -52,6 +52,13 @@ pub(crate) fn core_config(
     }
 }
 
+/// Whether a new cluster fences every absent node.
+pub(crate) fn has_startup_fencing(config: &Config) -> bool {
+    let fence = &config.fence;
+    let is_skipped = |node: &config::Node| fence.skip_undefined && !config.can_fence(node);
+    fence.enabled && !fence.clean_start && !config.nodes.iter().any(is_skipped)
+}
+
 /// Where a node is, on all its links.
 pub(crate) fn endpoints(node: &config::Node, port: u16) -> Vec<core::Endpoint> {
     let addresses = node.addresses();

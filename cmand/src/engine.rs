@@ -302,6 +302,7 @@ impl Thread {
             Command::Kernel(Finding::DeadWires(dead)) => core.report_wires(now, &dead),
             Command::Kernel(Finding::Module { is_lacking }) => core.report_module(is_lacking),
             Command::Priorities(priorities) => core.set_priorities(priorities),
+            Command::StartupFencing(is_complete) => core.set_startup_fencing(is_complete),
             Command::WitnessAnswered(petition, is_granted) => {
                 core.witness_answered(now, &petition, is_granted, outputs);
             }
@@ -453,10 +454,11 @@ impl Sink for Outputs {
             }
             Effect::Quorum {
                 quorate,
+                may_lock,
                 ref reason,
             } => {
                 tracing::info!(quorate, reason, "quorum");
-                self.kernel(known::Update::Quorum(quorate));
+                self.kernel(known::Update::Quorum(may_lock));
                 self.notice(Notice::Effect(effect));
             }
             Effect::Rejoining {

@@ -246,12 +246,14 @@ impl Service<'_> {
         &self.changes.active().settings
     }
 
-    /// Applies the settings that decide how this node asks the witness.
+    /// Applies the settings of the witness and of fencing that the core needs.
     fn follow_config(&mut self) {
         let config = &self.changes.active().settings;
         self.witness.follow(config, self.changes.key());
         let priorities = convert::fence_priorities(config);
         self.ports.core.put(Command::Priorities(priorities));
+        let is_complete = convert::has_startup_fencing(config);
+        self.ports.core.put(Command::StartupFencing(is_complete));
     }
 
     /// Executes the actions of [`Changes`]. This must follow each of its inputs.
@@ -366,6 +368,10 @@ impl Service<'_> {
                     self.groups.enable_pings(caller.client);
                 }
             }
+            Request::WatchRemnant => {
+                ports.done(caller);
+                self.subscribers.watch_remnant(ports, caller.client);
+            }
             Request::Pong => {
                 ports.done(caller);
                 ports.core.put(Command::ClientAnswered(caller.client));
@@ -473,8 +479,13 @@ impl Service<'_> {
                 self.witness.handle_view();
                 self.subscribers.set_view(ports, view);
             }
-            Effect::Quorum { quorate, reason } => {
+            Effect::Quorum {
+                quorate,
+                may_lock,
+                reason,
+            } => {
                 self.subscribers.set_quorum(ports, quorate, reason);
+                self.subscribers.set_remnant(ports, may_lock && !quorate);
             }
             Effect::Group(view) => self.groups.handle_view(ports, self.setup.me, view),
             Effect::Expelled { reason } => {

@@ -45,6 +45,7 @@ use tokio::time::Sleep;
 use crate::fenced::Fenced;
 use crate::fenced::News;
 use crate::history::History;
+use crate::join_log::JoinLog;
 use crate::kernel::Kernel;
 use crate::kernel::choice;
 use crate::kernel::event::KernelEvent;
@@ -64,6 +65,8 @@ use crate::settings::Settings;
 use crate::settings::Sockets;
 use crate::waits;
 use crate::waits::Waits;
+use crate::withdrawals::Withdrawals;
+use crate::withdrawals::has_withdrawn;
 use crate::workers::Done;
 use crate::workers::Job;
 use crate::workers::NodesJob;
@@ -99,6 +102,8 @@ pub(crate) struct Daemon {
     fenced: Fenced,
     kernel: Arc<dyn Kernel>,
     events: KernelEvents,
+    withdrawals: Withdrawals,
+    join_log: JoinLog,
     workers: Workers,
     done: UnboundedReceiver<Done>,
     /// Requests of libdlmcontrol's clients; closed until the daemon listens for them.
@@ -128,6 +133,7 @@ pub(crate) struct Daemon {
 /// The next input for the loop.
 enum Next {
     Kernel(KernelEvent),
+    Withdrawal,
     Done(Done),
     Cmand(CmandFrame),
     Fenced(News),
@@ -148,9 +154,12 @@ impl Daemon {
         let server = Server::bind(&sockets.own)?;
         let chosen = choice::choose(&settings.identity, settings.load)?;
         let mut daemon = Self::with_kernel(settings, sockets, log, server, chosen).await?;
+        let is_in_tree = daemon.kernel.name() == "configfs";
+        daemon.withdrawals = Withdrawals::listen()?;
+        daemon.join_log = JoinLog::open(is_in_tree);
         daemon.waits.start(waits::Local {
             node: daemon.settings.node,
-            is_in_tree: daemon.kernel.name() == "configfs",
+            is_in_tree,
             sockets: sockets.clone(),
             locks: Arc::downgrade(&daemon.locks),
             begun: daemon.begun,
@@ -220,6 +229,8 @@ impl Daemon {
             fenced,
             kernel,
             events,
+            withdrawals: Withdrawals::default(),
+            join_log: JoinLog::default(),
             workers,
             done,
             locks,
@@ -326,6 +337,7 @@ impl Daemon {
             Some(done) = self.done.recv() => Next::Done(done),
             news = self.fenced.next() => Next::Fenced(news?),
             frame = self.cmand.next() => Next::Cmand(frame?),
+            () = self.withdrawals.next() => Next::Withdrawal,
             input = self.server.next() => Next::Client(input),
             Some(ended) = self.lvm.next() => Next::Ran(ended),
             Some(request) = self.run_requests.recv() => Next::Run(request),
@@ -339,6 +351,7 @@ impl Daemon {
     async fn handle(&mut self, input: Next) -> Result<(), DaemonError> {
         match input {
             Next::Kernel(event) => self.handle_kernel(event).await,
+            Next::Withdrawal => self.handle_withdrawals().await,
             Next::Done(done) => {
                 // Kernel events from before the end of a job are handled first.
                 self.drain_kernel().await?;
@@ -459,12 +472,9 @@ impl Daemon {
             crate::events::record(&effect);
             self.carry_out_one(effect).await?;
         }
-        let there: BTreeSet<String> = self
-            .core
-            .report()
-            .into_iter()
-            .map(|report| report.name)
-            .collect();
+        let reports = self.core.report();
+        self.join_log.update(&reports);
+        let there: BTreeSet<String> = reports.into_iter().map(|report| report.name).collect();
         self.workers.keep(|name| there.contains(name));
         self.started.retain(|name| there.contains(name));
         self.tell_need().await;
@@ -530,6 +540,10 @@ impl Daemon {
                 let members = list(&start.members);
                 let failed = list(&start.failed);
                 tracing::info!(lockspace, change, members, failed, "starting");
+                for node in &start.released {
+                    tracing::warn!(lockspace, %node, "the node's file system has withdrawn");
+                }
+                self.kernel.limit_joins(self.settings.answer_ms);
                 // Before it runs.
                 self.started.insert(lockspace.clone());
                 self.tell_need().await;
@@ -600,6 +614,20 @@ impl Daemon {
                 Ok(())
             }
         }
+    }
+
+    async fn handle_withdrawals(&mut self) -> Result<(), DaemonError> {
+        for lockspace in self.started.clone() {
+            if has_withdrawn(&self.settings.identity.cluster, &lockspace) {
+                tracing::error!(
+                    lockspace,
+                    "the file system has withdrawn; see the kernel log"
+                );
+                self.step_locks(|locks| locks.plocks.handle_withdrawal(&lockspace))
+                    .await?;
+            }
+        }
+        Ok(())
     }
 
     /// Handles the kernel's events that are already queued. Returns whether there were any.
@@ -687,7 +715,16 @@ impl Daemon {
                 }
                 self.history
                     .view(moment(), &members, &report::failed(&view));
+                // Not at startup: the refusal of an older cmand would end the daemon then.
+                if !view.quorate && !self.started.is_empty() {
+                    self.ask(cmand_client::Request::WatchRemnant).await?;
+                }
                 self.step(|core, fx| core.handle_view(now, view, fx)).await
+            }
+            cmand_client::Event::Remnant => {
+                self.step_locks(|locks| locks.plocks.handle_quorum(now, true))
+                    .await?;
+                self.step(|core, fx| core.handle_remnant(now, fx)).await
             }
             cmand_client::Event::Quorum { quorate, reason } => {
                 tracing::debug!(quorate, %reason, "quorum");
@@ -841,7 +878,10 @@ impl Daemon {
     }
 
     fn lockspaces(&self) -> Vec<dlm_controld_client::Lockspace> {
-        let reports = self.core.report();
+        let mut reports = self.core.report();
+        for one in reports.iter_mut().filter(|one| !one.stopped) {
+            one.recovering |= self.kernel.is_recovering(&one.name);
+        }
         reports
             .iter()
             .map(|one| report::lockspace(one, &self.history))

@@ -126,6 +126,14 @@ pub(crate) trait Kernel: Send + Sync {
     /// Whether it reports the end of a recovery.
     fn reports_recovery(&self) -> bool;
 
+    /// Whether a started lockspace is in a recovery whose end will not be reported. Does not block.
+    fn is_recovering(&self, _lockspace: &str) -> bool {
+        false
+    }
+
+    /// Makes later joins give up on silent members within this time, if the module can.
+    fn limit_joins(&self, _answer_ms: u32) {}
+
     /// The names of the lockspaces that are in the kernel now.
     fn lockspaces(&self) -> Result<Vec<String>, KernelError>;
 

@@ -137,10 +137,12 @@ fn refused(errno: Errno) -> i32 {
 
 /// `struct dlmc_change`.
 fn change(change: Option<&Change>, wait: (u32, u32)) -> [u32; 8] {
-    let Some(change) = change else {
-        return [0; 8];
-    };
     let (condition, messages) = wait;
+    let Some(change) = change else {
+        // A join can wait before its first change. The stock tool shows nothing without a number.
+        let number = u32::from(condition != 0);
+        return [0, 0, 0, 0, condition, messages, number, number];
+    };
     [
         change.members.len() as u32,
         change.joined as u32,
@@ -164,6 +166,14 @@ fn condition(wait: &Wait) -> (u32, u32) {
     }
 }
 
+/// The pending change. A lockspace that has only lost quorum repeats its last.
+fn next_change(one: &Lockspace) -> &Option<Change> {
+    match one.new_change {
+        None if one.wait == Wait::Quorum => &one.change,
+        None | Some(_) => &one.new_change,
+    }
+}
+
 /// `struct dlmc_lockspace`.
 fn lockspace(one: &Lockspace) -> Vec<u8> {
     let flags = [(one.joining, 1), (one.leaving, 2), (one.stopped, 4)];
@@ -171,7 +181,7 @@ fn lockspace(one: &Lockspace) -> Vec<u8> {
     let flags: u32 = flags.map(|(_, bit)| bit).sum();
     Words::default()
         .put(&change(one.change.as_ref(), (0, 0)))
-        .put(&change(one.new_change.as_ref(), condition(&one.wait)))
+        .put(&change(next_change(one).as_ref(), condition(&one.wait)))
         .put(&[flags, one.id])
         // A zero byte behind the longest name, and three to the next word.
         .put_text(&one.name, NAME_LEN + 4)
@@ -206,7 +216,7 @@ fn node(one: &LockspaceNode) -> Vec<u8> {
 fn nodes(one: &Lockspace, which: u32) -> impl Iterator<Item = &LockspaceNode> {
     let members = match which {
         2 => Some(&one.change),
-        3 => Some(&one.new_change),
+        3 => Some(next_change(one)),
         _ => None,
     };
     one.nodes.iter().filter(move |node| match members {
@@ -382,8 +392,11 @@ fn about(question: &Question, one: &Lockspace) -> Vec<u8> {
         }
         _ => {
             let most = usize::try_from(question.data).unwrap_or(0);
-            let found: Vec<Vec<u8>> = nodes(one, question.option).take(most).map(node).collect();
-            say(found.len() as i32, &found.concat())
+            let found: Vec<Vec<u8>> = nodes(one, question.option).map(node).collect();
+            match found.len() > most {
+                true => say(refused(Errno::E2BIG), &found[..most].concat()),
+                false => say(found.len() as i32, &found.concat()),
+            }
         }
     }
 }

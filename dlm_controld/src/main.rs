@@ -16,6 +16,7 @@ mod daemon;
 mod events;
 mod fenced;
 mod history;
+mod join_log;
 mod kernel;
 mod libdlmcontrol;
 mod lvm;
@@ -23,6 +24,7 @@ mod plock;
 mod report;
 mod settings;
 mod waits;
+mod withdrawals;
 mod workers;
 
 use std::path::PathBuf;

@@ -132,6 +132,11 @@ impl Plocks {
         self.step(|desk, fx| desk.handle_start(lockspace, change, fx))
     }
 
+    /// See [`Desk::handle_withdrawal`].
+    pub(crate) fn handle_withdrawal(&mut self, lockspace: &str) -> Vec<Message> {
+        self.step(|desk, fx| desk.handle_withdrawal(lockspace, fx))
+    }
+
     /// When [`Plocks::handle_timeout`] wants to be called.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         self.desk.next_timeout()

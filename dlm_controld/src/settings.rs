@@ -48,6 +48,8 @@ pub(crate) struct Settings {
     pub(crate) load: bool,
     /// The cluster's detection time, which the watchdog follows.
     pub(crate) detection_ms: u32,
+    /// How long a dead DLM connection may last before cmand evicts a node.
+    pub(crate) answer_ms: u32,
     /// How long fenced may be gone while there are lockspaces.
     pub(crate) fenced_limit: Duration,
     /// How POSIX locks are kept, and how fast requests for them are taken.
@@ -95,12 +97,13 @@ impl Settings {
             load,
             lvm: "lvm".into(),
             detection_ms: config.cluster.detection_ms,
+            answer_ms: config.cluster.answer_ms,
             fenced_limit: GONE_LIMIT,
             plock: plock_settings(NodeId(node), &config.dlm),
         })
     }
 
-    /// Reads the nodes, the detection time, and the pushable settings of `[dlm]` again.
+    /// Reads the nodes, the timeouts, and the pushable settings of `[dlm]` again.
     /// The other settings do not change while the daemon runs.
     ///
     /// # Errors
@@ -111,6 +114,7 @@ impl Settings {
         self.names = names(&config);
         self.public_names = config.dlm.public_names;
         self.detection_ms = config.cluster.detection_ms;
+        self.answer_ms = config.cluster.answer_ms;
         self.identity.addresses.learn(addresses(&config));
         self.plock = plock_settings(self.node, &config.dlm);
         self.deadlock_detection = config.dlm.deadlock_detection;

@@ -579,6 +579,7 @@ impl Daemon {
                 };
                 self.domain_step(step).await
             }
+            cmand_client::Event::Remnant => Ok(()),
             cmand_client::Event::Tie(tie) => {
                 self.domain_step(|domain, fx| domain.handle_tie(now, tie, fx))
                     .await

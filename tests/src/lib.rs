@@ -46,6 +46,8 @@ pub enum Mistake {
     FileForgotten,
     /// A node that has lost its state file votes as if it had missed all views but the first.
     LostStateTrusted,
+    /// A remnant grants locks although a new cluster does not fence absent nodes.
+    RemnantUnfenced,
     /// A fence agent says that it has done what it has not.
     AgentLies,
     /// A fence daemon that joins is told of no victim.
@@ -111,6 +113,7 @@ impl Mistake {
             ("minority-acts", Self::MinorityActs),
             ("file-forgotten", Self::FileForgotten),
             ("lost-state-trusted", Self::LostStateTrusted),
+            ("remnant-unfenced", Self::RemnantUnfenced),
             ("agent-lies", Self::AgentLies),
             ("snapshot-short", Self::SnapshotShort),
             ("return-ignored", Self::ReturnIgnored),

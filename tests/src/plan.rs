@@ -35,6 +35,9 @@ pub const PILL_SEEDS: u64 = 8_000_000;
 /// The first of a million seeds with fencing tokens, in which machines lose their state files.
 pub const LOST_STATE_SEEDS: u64 = 9_000_000;
 
+/// The first of a million seeds in which machines shut down cleanly, until quorum is lost.
+pub const SHUTDOWN_SEEDS: u64 = 10_000_000;
+
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -57,6 +60,8 @@ pub struct Plan {
     pub has_tokens: bool,
     /// Machines boot with a missing or damaged state file.
     pub loses_state: bool,
+    /// Machines shut down cleanly, and boot again together.
+    pub shuts_down: bool,
     /// The machines arm watchdogs, and their clocks drift.
     pub has_watchdog: bool,
     /// The wait after which deadlock detection considers a request; `None` disables it.
@@ -198,6 +203,13 @@ impl Plan {
                 }
                 plan.lose_state();
             }
+            digit if (SHUTDOWN_SEEDS..SHUTDOWN_SEEDS + 1_000_000).contains(&seed) => {
+                plan.shut_down(nodes.unwrap_or(random.within(3, 5) as u32));
+                plan.has_tokens = digit == 9;
+                if digit < 2 {
+                    plan.add_witness(&mut random);
+                }
+            }
             // Odd seeds: the checkers of POSIX locks know of no lies.
             1 | 9 if plan.file.two_node => plan.lie_in_ties(),
             3 | 4 if plan.file.two_node => plan.lose_devices(),
@@ -247,6 +259,16 @@ impl Plan {
         (self.disturb_ms, self.agent_fails_percent) = (5_000, 60);
         // A node with an outdated configuration and no state can complete an outdated majority.
         (self.own_file_percent, self.file.window_ms) = (0, None);
+    }
+
+    /// Quick daemons and few other faults, so that most shutdowns complete.
+    fn shut_down(&mut self, nodes: u32) {
+        (self.nodes, self.file) = (nodes, File::plain(nodes, false));
+        self.shuts_down = true;
+        (self.quiet_ms, self.disturb_ms, self.chaos_ms) = (7_000, 3_000, 45_000);
+        (self.daemon_ms, self.client_ms) = (self.daemon_ms.min(20), 200);
+        (self.own_file_percent, self.agent_lies_percent) = (0, 0);
+        self.weights.partition += 1;
     }
 
     /// Two nodes are cut off from each other often, and for longer than their agents need.
@@ -364,6 +386,7 @@ impl Plan {
             has_watchdog: false,
             has_tokens: false,
             loses_state: false,
+            shuts_down: false,
             deadlock_wait_ms: None,
             impatient_percent: 0,
             owners: 1,

@@ -25,6 +25,7 @@ mod pill;
 mod plock;
 mod process;
 mod program;
+mod shutdown;
 mod tcp;
 mod tokens;
 mod transactions;
@@ -75,6 +76,8 @@ enum Event {
     Timer { node: u32, boot: u32 },
     /// A kernel that was without quorum for a moment has it again.
     Quorate { node: u32, boot: u32 },
+    /// The next step of an orderly shutdown.
+    Shutdown { node: u32, boot: u32 },
     /// A datagram of a cmand arrives.
     Datagram {
         link: LinkId,
@@ -265,6 +268,10 @@ pub struct Summary {
     pub tokens: u64,
     /// Boots with a missing or damaged state file.
     pub states_lost: u64,
+    /// Lock operations that completed in a view without quorum.
+    pub remnant_completions: u64,
+    /// Lockspace starts in such a view.
+    pub remnant_starts: u64,
 }
 
 impl Summary {
@@ -306,6 +313,8 @@ impl Summary {
             outages: self.outages + other.outages,
             tokens: self.tokens + other.tokens,
             states_lost: self.states_lost + other.states_lost,
+            remnant_completions: self.remnant_completions + other.remnant_completions,
+            remnant_starts: self.remnant_starts + other.remnant_starts,
         }
     }
 }
@@ -548,6 +557,7 @@ impl World {
             | Event::Receive { node, .. }
             | Event::Timer { node, .. }
             | Event::Quorate { node, .. }
+            | Event::Shutdown { node, .. }
             | Event::Beat { node, .. }
             | Event::Synced { node, .. }
             | Event::Ask { node, .. }
@@ -603,6 +613,7 @@ impl World {
             Event::Receive { node, boot, with } => self.receive(node, boot, with),
             Event::Timer { node, boot } => self.timer(node, boot),
             Event::Quorate { node, boot } => self.quorate_again(node, boot),
+            Event::Shutdown { node, boot } => self.shut_down(node, boot),
             Event::Datagram {
                 link,
                 from,
@@ -746,6 +757,10 @@ impl World {
         }
         let pause = self.random.within(50, self.plan.disturb_ms);
         self.after(pause, Event::Disturb);
+        if self.plan.shuts_down && self.random.percent(85) {
+            self.cycle_machines();
+            return Ok(());
+        }
         if self.plan.has_tokens && self.random.percent(10) {
             self.lose_all_power();
         }

@@ -31,6 +31,7 @@
 //! | minority-acts | two clusters at once |
 //! | file-forgotten | a node alone in its file founds a cluster beside the other |
 //! | lost-state-trusted | a stale view gets a second successor, or a view number repeats |
+//! | remnant-unfenced | a new majority grants what the last node of a shutdown holds |
 //! | agent-lies | the same as fencing-ignored, for all daemons believe it |
 //! | return-ignored | a node that an agent lied about runs on: the cluster never comes to rest |
 //! | kept-in | a view is made with a node that was cut off from storage |
@@ -55,8 +56,8 @@
 //! | queue-order-ignored | a deadlock is never broken: the cluster never comes to rest |
 
 use sim::plan::{
-    DEADLOCK_SEEDS, LOST_STATE_SEEDS, PILL_SEEDS, SERVICE_SEEDS, TOKEN_SEEDS, WATCHDOG_SEEDS,
-    WITNESS_SEEDS,
+    DEADLOCK_SEEDS, LOST_STATE_SEEDS, PILL_SEEDS, SERVICE_SEEDS, SHUTDOWN_SEEDS, TOKEN_SEEDS,
+    WATCHDOG_SEEDS, WITNESS_SEEDS,
 };
 use sim::{Mistake, run, run_sized};
 
@@ -77,7 +78,7 @@ const LIARS: [u64; 5] = [41, 59, 169, 209, 399];
 
 /// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
 /// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 23] = [
+const FINDERS: [(&str, u64); 24] = [
     ("close-forgotten", 2_000_070),
     ("drift-ignored", 3_000_141),
     ("exemptions-ignored", 4_000_004),
@@ -94,6 +95,7 @@ const FINDERS: [(&str, u64); 23] = [
     ("pill-unaddressed", 8_000_005),
     ("pill-unchecked", 8_000_001),
     ("queue-order-ignored", 4_000_004),
+    ("remnant-unfenced", 10_000_002),
     ("return-ignored", 355),
     ("stamps-ignored", 4_000_041),
     ("turns-too-short", 213),
@@ -239,6 +241,21 @@ fn state_files_are_lost() {
         Err((violation, _)) => panic!("seed {seed}: {violation}"),
     });
     assert!(losses.sum::<u64>() > 2);
+}
+
+#[test]
+fn remnants_grant_locks_and_restart_lockspaces() {
+    let mut total = sim::Summary::default();
+    for seed in SHUTDOWN_SEEDS..SHUTDOWN_SEEDS + 5 {
+        match run(seed, None, false) {
+            Ok(summary) => total = total.plus(&summary),
+            Err((violation, _)) => panic!("seed {seed}: {violation}"),
+        }
+    }
+    assert!(
+        total.remnant_completions > 100 && total.remnant_starts > 0,
+        "{total:?}"
+    );
 }
 
 #[test]

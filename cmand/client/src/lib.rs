@@ -192,6 +192,8 @@ pub enum Request {
     Binary,
     /// The round-trip times of the links to the other nodes. Anybody may ask.
     RoundTrips,
+    /// Send this connection [`Event::Remnant`] from now on. Needs release 0.3.0.
+    WatchRemnant,
 }
 
 impl Request {
@@ -215,6 +217,7 @@ impl Request {
             | Self::KeepOut { .. }
             | Self::KeepListed { .. }
             | Self::WatchTies
+            | Self::WatchRemnant
             | Self::TieBroken { .. }
             | Self::Unblock
             | Self::AcceptConfig
@@ -350,6 +353,9 @@ pub enum Event {
         /// How this node found out, one line for logs.
         reason: String,
     },
+    /// Until the next [`Event::Quorum`]: this node is inquorate only because others left cleanly,
+    /// and its running lockspaces may grant locks. Sent only after [`Request::WatchRemnant`].
+    Remnant,
 }
 
 /// The membership state of this node.

@@ -74,7 +74,10 @@ pub enum Effect {
     Quorum {
         /// Whether this node may act for the cluster.
         quorate: bool,
-        /// Why not, in plain words; empty when quorate.
+        /// Whether running lockspaces may grant locks: this node is quorate, or is in a remnant
+        /// that lost quorum through clean leaves only.
+        may_lock: bool,
+        /// Why this node is inquorate; empty when it is quorate.
         reason: String,
     },
     /// A member of the view can be trusted from now on, or no longer.

@@ -124,6 +124,10 @@ impl Membership {
         self.state.is_standby = is_standby;
     }
 
+    pub(crate) fn set_startup_fencing(&mut self, is_complete: bool) {
+        self.state.has_startup_fencing = is_complete;
+    }
+
     pub(crate) fn evidence_mut(&mut self) -> &mut Evidence {
         &mut self.state.evidence
     }
@@ -374,6 +378,7 @@ impl Membership {
     pub(crate) fn install(&mut self, cx: &mut Context, decided: Decided) -> (View, Vec<Change>) {
         let (state, env) = (&mut self.state, cx.peers.env());
         let view = view::public(&decided.value);
+        state.history.note_departures(env.config.node, &view);
         if view.quorate {
             state.history.note_quorate(&decided.value);
         }
@@ -419,6 +424,7 @@ impl Membership {
         self.state.standing = Standing::Expelled;
         out.push(Effect::Quorum {
             quorate: false,
+            may_lock: false,
             reason: reason.clone(),
         });
         out.push(Effect::Expelled { reason });
@@ -447,12 +453,17 @@ impl Membership {
         if quorate {
             self.learner = Learner::default();
         }
-        if !state.standing.is_end() && state.announced.set_quorum(cx.peers.now, quorate) {
+        let may_lock = quorate || state.is_remnant(cx.peers);
+        if !state.standing.is_end() && state.announced.set_quorum(cx.peers.now, quorate, may_lock) {
             if quorate {
                 state.assert_may_act(cx.peers);
             }
             let reason = explain::inquorate(state, cx.peers);
-            cx.out.push(Effect::Quorum { quorate, reason });
+            cx.out.push(Effect::Quorum {
+                quorate,
+                may_lock,
+                reason,
+            });
         }
     }
 

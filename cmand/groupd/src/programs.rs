@@ -259,7 +259,8 @@ impl Server {
             | Event::Ping
             | Event::Message { .. }
             | Event::Returned { .. }
-            | Event::Tie(_) => {}
+            | Event::Tie(_)
+            | Event::Remnant => {}
         }
         Ok(())
     }

@@ -84,6 +84,7 @@ pub(super) fn execute(
         | Request::Binary
         | Request::Probe { .. }
         | Request::WatchTies
+        | Request::WatchRemnant
         | Request::Config
         | Request::PushConfig { .. }
         | Request::RotateKey { .. } => unreachable!("the service does not forward this request"),

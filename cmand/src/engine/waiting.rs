@@ -150,6 +150,7 @@ impl Waiting {
             Command::Request(None, _)
             | Command::Kernel(_)
             | Command::Change(_)
+            | Command::StartupFencing(_)
             | Command::Priorities(_) => {
                 self.held.retain(|held| !is_same_kind(held, &command));
                 self.held.push(command);

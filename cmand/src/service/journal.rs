@@ -43,7 +43,9 @@ impl Journal {
     pub(super) fn record(&mut self, effect: &Effect, me: NodeId, file: &File<Config>) {
         let (kind, node, text) = match effect {
             Effect::View(view) => return record_view(view, file),
-            Effect::Quorum { quorate, reason } if *quorate != self.is_quorate => {
+            Effect::Quorum {
+                quorate, reason, ..
+            } if *quorate != self.is_quorate => {
                 self.is_quorate = *quorate;
                 match quorate {
                     true => (Kind::QuorumGained, me, "is quorate".to_owned()),

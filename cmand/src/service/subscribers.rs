@@ -2,6 +2,7 @@
 //! The clients that receive events, and the membership state that a new subscriber is sent.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use cluster_rt::server::ClientId;
 use cmand_client::Event;
@@ -14,6 +15,9 @@ pub(super) struct Subscribers {
     names: BTreeMap<ClientId, String>,
     view: Option<View>,
     quorum: Option<(bool, String)>,
+    is_remnant: bool,
+    /// The clients that know [`Event::Remnant`].
+    remnant_watchers: BTreeSet<ClientId>,
     expelled: Option<String>,
 }
 
@@ -35,6 +39,7 @@ impl Subscribers {
 
     pub(super) fn remove(&mut self, client: ClientId) {
         self.names.remove(&client);
+        self.remnant_watchers.remove(&client);
     }
 
     pub(super) fn contains(&self, client: ClientId) -> bool {
@@ -67,6 +72,19 @@ impl Subscribers {
     pub(super) fn set_quorum(&mut self, ports: &Ports, quorate: bool, reason: String) {
         self.quorum = Some((quorate, reason.clone()));
         self.publish(ports, &Event::Quorum { quorate, reason });
+    }
+
+    pub(super) fn watch_remnant(&mut self, ports: &Ports, client: ClientId) {
+        if self.remnant_watchers.insert(client) && self.is_remnant {
+            ports.server.event(client, Event::Remnant);
+        }
+    }
+
+    pub(super) fn set_remnant(&mut self, ports: &Ports, is_remnant: bool) {
+        self.is_remnant = is_remnant;
+        for client in self.remnant_watchers.iter().filter(|_| is_remnant) {
+            ports.server.event(*client, Event::Remnant);
+        }
     }
 
     pub(super) fn set_expelled(&mut self, ports: &Ports, reason: String) {

@@ -252,10 +252,18 @@ pub struct Lockspace {
     pub change: Option<Change>,
     /// A change that was not started yet.
     pub new_change: Option<Change>,
-    /// The condition that the pending change waits for.
+    /// Why requests block, apart from a recovery in the kernel.
     pub wait: Wait,
     /// Current and former members.
     pub nodes: Vec<LockspaceNode>,
+}
+
+impl Lockspace {
+    /// Whether lock requests block. If `wait` names no cause, the kernel is recovering.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.wait != Wait::None || self.recovering
+    }
 }
 
 /// Why a node must be fenced.

@@ -98,6 +98,8 @@ pub struct Controld {
     config: Config,
     view: Option<View>,
     quorate: bool,
+    /// See [`Controld::handle_remnant`].
+    is_remnant: bool,
     halted: bool,
     /// This node cannot write to shared storage yet.
     awaits_unfencing: bool,
@@ -120,6 +122,7 @@ impl Controld {
             config,
             view: None,
             quorate: false,
+            is_remnant: false,
             halted: false,
             awaits_unfencing: false,
             fencing: Fencing::default(),
@@ -149,7 +152,14 @@ impl Controld {
 
     /// The quorum state as this node sees it.
     pub fn handle_quorum(&mut self, now: Instant, quorate: bool, fx: &mut Vec<Effect>) {
-        self.quorate = quorate;
+        (self.quorate, self.is_remnant) = (quorate, false);
+        self.advance(now, fx);
+    }
+
+    /// Until the next [`Self::handle_quorum`], this node is inquorate only because others left
+    /// cleanly. Lockspaces that have run here continue, so that their users can stop.
+    pub fn handle_remnant(&mut self, now: Instant, fx: &mut Vec<Effect>) {
+        self.is_remnant = true;
         self.advance(now, fx);
     }
 
@@ -420,9 +430,7 @@ impl Controld {
     pub fn report(&self) -> Vec<LockspaceReport> {
         self.lockspaces
             .iter()
-            .map(|(name, lockspace)| {
-                lockspace.report(name, self.obstacle(lockspace).unwrap_or(Wait::None))
-            })
+            .map(|(name, lockspace)| self.report_one(name, lockspace))
             .collect()
     }
 
@@ -674,7 +682,7 @@ impl Controld {
 
     /// Joins and leaves the lockspace's group.
     fn advance_group(&mut self, name: &str, fx: &mut Vec<Effect>) {
-        let agreed = self.own.running().is_some();
+        let may_join = self.may_join();
         let Some(lockspace) = self.lockspaces.get_mut(name) else {
             return;
         };
@@ -682,7 +690,7 @@ impl Controld {
         let group = lockspace_group(name);
         match lockspace.stage {
             Stage::Waiting if unwanted => self.finish(name, 0, fx),
-            Stage::Waiting if agreed && !self.halted && !self.awaits_unfencing => {
+            Stage::Waiting if may_join => {
                 lockspace.stage = Stage::Joining;
                 fx.push(Effect::GroupJoin { group });
             }

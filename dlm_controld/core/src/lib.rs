@@ -26,7 +26,8 @@
 //! A member sends START when all of these hold:
 //!
 //! - The kernel has stopped the lockspace.
-//! - The cluster view is quorate and at least as new as the change.
+//! - The cluster view is quorate and at least as new as the change. A *remnant*, which lost quorum
+//!   through clean leaves only, suffices for a lockspace that has run on this node.
 //! - Every member that failed since the last completed start is fenced. A new member does not know
 //!   of earlier failures, so if *all* members are new, they wait until the fence domain has no
 //!   victims.
@@ -43,7 +44,7 @@
 //!
 //! The simulator's checkers test these rules:
 //!
-//! 1. An inquorate node starts no lockspace.
+//! 1. An inquorate node starts no lockspace, except to restart one in a remnant.
 //! 2. A lockspace does not start while a node outside the change may hold locks in it, unless that
 //!    node was fenced or left cleanly.
 //! 3. All members start a change with the same member list.

@@ -88,7 +88,7 @@ pub struct LockspaceReport {
     pub started: Option<ChangeReport>,
     /// The pending change.
     pub pending: Option<ChangeReport>,
-    /// The condition that the next step waits for.
+    /// Why requests block, apart from a recovery in the kernel.
     pub wait: Wait,
     /// Nodes it ever had while this node is in it, by ascending id.
     pub nodes: Vec<NodeReport>,

@@ -172,7 +172,7 @@ impl Player {
                 });
             }
             ["begin"] => core.handle_begin(&mut fx),
-            ["view", n, list] => {
+            [kind @ ("view" | "inquorate-view"), n, list] => {
                 let member = |node: NodeId| Member {
                     node,
                     incarnation: Incarnation(1),
@@ -188,12 +188,13 @@ impl Player {
                         members,
                         joined: vec![],
                         departed: vec![],
-                        quorate: true,
+                        quorate: kind == "view",
                     },
                     &mut fx,
                 );
             }
             ["quorum", yes] => core.handle_quorum(now, yes == "yes", &mut fx),
+            ["remnant"] => core.handle_remnant(now, &mut fx),
             ["unfenced", yes] => core.set_awaits_unfencing(yes != "yes"),
             ["fence", view, victims] => {
                 let victims = nodes(victims).into_iter().collect();

@@ -199,6 +199,7 @@ fn settings() -> Settings {
         load: false,
         fenced_limit: LIMIT,
         detection_ms: 1,
+        answer_ms: 5_000,
         plock: crate::plock::Settings {
             enabled: true,
             rate_limit: 0,

@@ -48,7 +48,7 @@ pub(crate) fn choose(identity: &Identity, load: bool) -> Result<Chosen, KernelEr
 }
 
 fn present(identity: &Identity) -> Result<Option<Chosen>, KernelError> {
-    match Netlink::open() {
+    match Netlink::open(identity.node) {
         Ok(netlink) => return Ok(Some((Arc::new(netlink), KernelEvents::netlink()?))),
         Err(KernelError::Netlink(dlm_client::Error::NotLoaded(_))) => {}
         Err(error) => return Err(error),

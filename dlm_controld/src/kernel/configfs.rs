@@ -323,6 +323,10 @@ impl<F: Files> Kernel for Configfs<F> {
         false
     }
 
+    fn is_recovering(&self, lockspace: &str) -> bool {
+        !has_recovered(lockspace)
+    }
+
     fn lockspaces(&self) -> Result<Vec<String>, KernelError> {
         self.list(&self.sysfs)
     }
@@ -459,6 +463,18 @@ impl<F: Files> Kernel for Configfs<F> {
         *told = Told::default();
         Ok(())
     }
+}
+
+/// `DLM_RS_DONE` in the in-tree module's `recover_status`.
+const RECOVERY_DONE: u32 = 0x40;
+
+/// The in-tree module sends no event at the end of a recovery.
+pub(crate) fn has_recovered(lockspace: &str) -> bool {
+    let status = std::fs::read_to_string(format!("{SYSFS}/{lockspace}/recover_status"));
+    let bits = status
+        .ok()
+        .and_then(|hex| u32::from_str_radix(hex.trim(), 16).ok());
+    bits.is_some_and(|bits| bits & RECOVERY_DONE != 0)
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KernelError {

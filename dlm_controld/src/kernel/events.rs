@@ -39,7 +39,7 @@ impl KernelEvents {
     }
 
     pub(crate) fn uevents() -> Result<Self, KernelError> {
-        let socket = uevent::listen().map_err(failed)?;
+        let socket = uevent::listen(uevent::REQUESTS).map_err(failed)?;
         Ok(Self::Uevents(
             watch(socket, Interest::READABLE).map_err(failed)?,
         ))

@@ -3,6 +3,8 @@
 //! distribution's daemon would have them. The cluster's own module needs none of that; lvmlockd
 //! does:
 //!
+//! - It reads its node id from `comms` to purge orphans. Pacemaker's `controld` agent waits for an
+//!   entry there, too.
 //! - It adopts the lockspaces in `spaces` when it was started again.
 //! - It counts the entries of `spaces/LS/nodes` before a volume group is removed or renamed, or
 //!   gets another kind of locks. One node stands for itself; with more, others have the group
@@ -58,7 +60,9 @@ struct Shared<F> {
 #[derive(Default)]
 struct Wanted {
     spaces: Spaces,
-    /// Something could not be listed: the thread looks at once.
+    /// The members of the cluster.
+    nodes: BTreeSet<u32>,
+    /// Something is not listed yet: the thread looks at once.
     is_late: bool,
     stage: Stage,
 }
@@ -126,6 +130,13 @@ impl<F: Files + 'static> Listing<F> {
         }
     }
 
+    /// Has the thread list these cluster members.
+    pub(super) fn show_nodes(&self, nodes: BTreeSet<u32>) {
+        let mut wanted = self.0.wanted();
+        (wanted.nodes, wanted.is_late) = (nodes, true);
+        self.0.changed.notify_all();
+    }
+
     /// This node has left a lockspace, or was never in it.
     pub(super) fn forget(&self, lockspace: &str) {
         let mut wanted = self.0.wanted();
@@ -165,12 +176,18 @@ impl<F: Files> Shared<F> {
 
     /// The work of the thread, until everything is to go.
     fn keep(&self) {
-        let mut was_listed = true;
+        let (mut was_listed, mut lists_nodes) = (true, true);
         loop {
-            // Any user can hold this up, hence without the mutex.
+            let nodes = self.wanted().nodes.clone();
+            // Any user can hold these up, hence without the mutex.
             let made = self.make_cluster();
+            if lists_nodes && let Err(error) = self.list_nodes(&nodes) {
+                tracing::debug!(%error, "cannot list the nodes in configfs");
+                // A module before release 0.3.0 refuses them, and logs each attempt.
+                lists_nodes = error.kind() != ErrorKind::ResourceBusy;
+            }
             let mut wanted = self.wanted();
-            wanted.is_late = false;
+            wanted.is_late = wanted.nodes != nodes;
             let listed = made.and_then(|()| self.list(&wanted.spaces));
             if let Err(error) = &listed
                 && was_listed
@@ -194,7 +211,9 @@ impl<F: Files> Shared<F> {
     }
 
     fn end(&self) {
-        let removed = self.list(&Spaces::new());
+        let removed = self
+            .list(&Spaces::new())
+            .and(self.list_nodes(&BTreeSet::new()));
         match removed.and_then(|()| self.files.remove_directory(&cluster())) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 tracing::warn!(
@@ -212,6 +231,14 @@ impl<F: Files> Shared<F> {
     fn make_cluster(&self) -> io::Result<()> {
         self.make(&cluster())?;
         self.files.hide_directory(&spaces())
+    }
+
+    fn list_nodes(&self, nodes: &BTreeSet<u32>) -> io::Result<()> {
+        let comms = cluster().join("comms");
+        for node in nodes {
+            self.make(&comms.join(node.to_string()))?;
+        }
+        self.remove_others(&comms, nodes)
     }
 
     /// Makes the directories those of these lockspaces.
@@ -239,9 +266,13 @@ impl<F: Files> Shared<F> {
                 return Err(error);
             }
         }
-        for listed in self.files.directories(&nodes)? {
+        self.remove_others(&nodes, members)
+    }
+
+    fn remove_others(&self, parent: &Path, members: &BTreeSet<u32>) -> io::Result<()> {
+        for listed in self.files.directories(parent)? {
             if !members.iter().any(|member| member.to_string() == listed) {
-                self.remove(&nodes.join(listed))?;
+                self.remove(&parent.join(listed))?;
             }
         }
         Ok(())
@@ -389,6 +420,14 @@ mod tests {
             std::thread::yield_now();
         }
         listing.show("vg", BTreeSet::from([1]));
+        for (nodes, listed) in [([1, 2], ["1", "2"]), ([1, 3], ["1", "3"])] {
+            listing.show_nodes(nodes.into());
+            let begun = std::time::Instant::now();
+            while listing.0.files.children(&cluster().join("comms")) != listed {
+                assert!(begun.elapsed() < 3 * LOOK, "{nodes:?} are not listed");
+                std::thread::yield_now();
+            }
+        }
         listing.end();
         assert_eq!(listing.0.files.children(Path::new(CONFIGFS)), [""; 0]);
     }

@@ -12,6 +12,8 @@
 use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -44,17 +46,21 @@ pub(crate) struct Netlink {
     /// Members of the newest view and their incarnations.
     members: Mutex<Members>,
     listing: Listing<RealFiles>,
+    node: u32,
+    join_timeout_ms: AtomicU32,
 }
 
 impl Netlink {
     /// # Errors
     /// [`dlm_client::Error::NotLoaded`] without the module.
-    pub(crate) fn open() -> Result<Self, KernelError> {
+    pub(crate) fn open(node: u32) -> Result<Self, KernelError> {
         let client = Mutex::new(Client::open()?);
         Ok(Self {
             client,
             members: Mutex::default(),
             listing: Listing::new(RealFiles),
+            node,
+            join_timeout_ms: AtomicU32::new(u32::MAX),
         })
     }
 
@@ -163,6 +169,12 @@ impl Kernel for Netlink {
         true
     }
 
+    fn limit_joins(&self, answer_ms: u32) {
+        // At least two detection times, so a member that dies does not fail a join. The module may
+        // wait half as long again, which leaves a quarter for the leave and the recovery.
+        self.join_timeout_ms.store(answer_ms / 2, Ordering::Relaxed);
+    }
+
     fn lockspaces(&self) -> Result<Vec<String>, KernelError> {
         let mut client = self.client();
         let names = || {
@@ -189,6 +201,7 @@ impl Kernel for Netlink {
 
     fn begin(&self) -> Result<Module, KernelError> {
         self.client().claim(Role::Lockspaces)?;
+        self.listing.show_nodes([self.node].into());
         self.listing.begin();
         Ok(Module::Conclave)
     }
@@ -198,6 +211,7 @@ impl Kernel for Netlink {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone_from(members);
+        self.listing.show_nodes(members.keys().copied().collect());
         Ok(())
     }
 
@@ -218,7 +232,10 @@ impl Kernel for Netlink {
         self.wait_for_members(start)?;
         let members = start.members.iter().map(|member| member.0);
         self.listing.show(&start.lockspace, members.collect());
-        Ok(self.client().lockspace_start(&translate(start))?)
+        let timeout_ms = self.join_timeout_ms.load(Ordering::Relaxed);
+        Ok(self
+            .client()
+            .lockspace_start_within(&translate(start), timeout_ms)?)
     }
 
     fn answer(&self, lockspace: &str, result: i32) -> Result<Answered, KernelError> {

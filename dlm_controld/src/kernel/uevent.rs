@@ -28,15 +28,15 @@ const GROUP: u32 = 1;
 /// filter this is enough for thousands of lockspaces.
 const BUFFER: usize = 8 * 1024 * 1024;
 
-/// The first bytes of the datagrams that pass the filter.
-const REQUESTS: [&[u8]; 2] = [b"online@/kernel/dlm/", b"offline@/kernel/dlm/"];
+/// The first bytes of the in-tree module's joins and leaves.
+pub(crate) const REQUESTS: &[&[u8]] = &[b"online@/kernel/dlm/", b"offline@/kernel/dlm/"];
 
-/// A classic BPF program that accepts only [`REQUESTS`], so that a storm of other devices' events
+/// A classic BPF program that accepts only these prefixes, so that a storm of other devices' events
 /// cannot fill the buffer while the daemon is stalled.
-fn filter() -> Vec<SockFilter> {
+fn filter(prefixes: &[&[u8]]) -> Vec<SockFilter> {
     let instruction = |code: u32, skip: usize, k| SockFilter::new(code as u16, 0, skip as u8, k);
     let mut program = Vec::new();
-    for prefix in REQUESTS {
+    for prefix in prefixes {
         for (at, byte) in prefix.iter().enumerate() {
             // A mismatch skips the remaining comparisons and the return.
             let rest = 2 * (prefix.len() - at) - 1;
@@ -49,13 +49,13 @@ fn filter() -> Vec<SockFilter> {
     program
 }
 
-/// Opens the socket.
+/// Opens a socket for the uevents that begin with one of the prefixes.
 ///
 /// # Errors
 /// The system's.
-pub(crate) fn listen() -> std::io::Result<Socket> {
+pub(crate) fn listen(prefixes: &[&[u8]]) -> std::io::Result<Socket> {
     let mut socket = Socket::new(NETLINK_KOBJECT_UEVENT)?;
-    SockRef::from(&socket).attach_filter(&filter())?;
+    SockRef::from(&socket).attach_filter(&filter(prefixes))?;
     // SO_RCVBUF would be capped at net.core.rmem_max.
     setsockopt(&socket, RcvBufForce, &BUFFER)?;
     socket.bind(&SocketAddr::new(0, GROUP))?;
@@ -139,7 +139,9 @@ mod tests {
     #[test]
     fn the_filter_passes_only_joins_and_leaves() {
         let (sender, receiver) = std::os::unix::net::UnixDatagram::pair().unwrap();
-        SockRef::from(&receiver).attach_filter(&filter()).unwrap();
+        SockRef::from(&receiver)
+            .attach_filter(&filter(REQUESTS))
+            .unwrap();
         let requests = [datagram("online", &[]), datagram("offline", &[])];
         let others = [
             datagram("add", &[]),

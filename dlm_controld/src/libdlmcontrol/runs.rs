@@ -34,6 +34,8 @@ pub(crate) const NAME: &str = "dlmc_sock";
 
 const RUN_START: u32 = 15;
 const RUN_CHECK: u32 = 16;
+const RELOAD_CONFIG: u32 = 18;
+const SET_CONFIG: u32 = 19;
 
 /// Bytes of the command line, with its padding.
 const COMMAND_LEN: usize = 1024;
@@ -142,6 +144,18 @@ async fn read(client: &mut UnixStream) -> io::Result<Option<(String, Asked)>> {
             Ok(Some((id, Asked::Start { line, targets })))
         }
         RUN_CHECK => Ok(Some((question.name, Asked::Check { flags }))),
+        // The library reads no answer to these, so only the log can refuse them.
+        RELOAD_CONFIG | SET_CONFIG => {
+            if question.command == SET_CONFIG {
+                // Otherwise the client would get SIGPIPE.
+                client.read_exact(&mut [0; COMMAND_LEN]).await?;
+            }
+            tracing::warn!(
+                "ignoring a libdlmcontrol request to change settings; edit [dlm] in cluster.toml, \
+                 and run `cman_tool config push`"
+            );
+            Ok(None)
+        }
         command => {
             tracing::warn!(
                 command,

@@ -105,3 +105,13 @@ fn where_there_is_nothing_clients_still_read_whole_structures() {
         assert_eq!(words(&bytes[20..24]), [(-2i32).cast_unsigned()]);
     }
 }
+
+#[test]
+fn an_array_that_is_too_small_for_the_nodes_is_an_error() {
+    for (data, result) in [(3, 3), (2, refused(Errno::E2BIG))] {
+        let asked = answer(LOCKSPACE_NODES, 1, "shared", data, &[]);
+        let question = Question::read(&asked.try_into().unwrap()).unwrap();
+        let bytes = about(&question, &sample());
+        assert_eq!(words(&bytes[20..24]), [result.cast_unsigned()]);
+    }
+}

@@ -57,11 +57,7 @@ impl Local {
         let (Reply::Status(status), Reply::Lockspaces(all)) = replies else {
             return Err("unexpected reply from dlm_controld".to_owned());
         };
-        let spaces = all
-            .into_iter()
-            .map(|one| space(one, status.quorate))
-            .collect();
-        Ok((status, spaces))
+        Ok((status, all.into_iter().map(space).collect()))
     }
 
     /// The answer in the first round.
@@ -72,10 +68,6 @@ impl Local {
             Err(error) => report.problems.push(error),
         }
         for (left, (name, space)) in report.lockspaces.iter_mut().enumerate().rev() {
-            let is_running = space.members.contains(&self.node) && space.stall.is_none();
-            if self.is_in_tree && is_running && !has_recovered(name) {
-                space.stall = Some(Wait::None);
-            }
             // A read would compete with a running recovery for the kernel's locks.
             if space.members.contains(&self.node) && space.stall != Some(Wait::None) {
                 let read = self.contended(name, share(deadline, left + 1), &mut space.resources);
@@ -157,19 +149,15 @@ impl Local {
     }
 }
 
-fn space(lockspace: Lockspace, is_quorate: bool) -> (String, Space) {
-    let is_stalled = lockspace.wait != Wait::None || lockspace.recovering;
+fn space(lockspace: Lockspace) -> (String, Space) {
+    let is_blocked = lockspace.is_blocked();
     let space = Space {
         members: lockspace
             .change
             .into_iter()
             .flat_map(|change| change.members)
             .collect(),
-        stall: if is_quorate {
-            is_stalled.then_some(lockspace.wait)
-        } else {
-            Some(Wait::Quorum)
-        },
+        stall: is_blocked.then_some(lockspace.wait),
         ..Space::default()
     };
     (lockspace.name, space)
@@ -178,16 +166,4 @@ fn space(lockspace: Lockspace, is_quorate: bool) -> (String, Space) {
 pub(super) fn clock_ns(clock: ClockId) -> u64 {
     let time = clock.now().map(Duration::from).unwrap_or_default();
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
-}
-
-/// `DLM_RS_DONE` in the in-tree module's `recover_status`.
-const RECOVERY_DONE: u32 = 0x40;
-
-/// The in-tree module sends no event at the end of a recovery.
-pub(super) fn has_recovered(lockspace: &str) -> bool {
-    let status = std::fs::read_to_string(format!("/sys/kernel/dlm/{lockspace}/recover_status"));
-    let bits = status
-        .ok()
-        .and_then(|hex| u32::from_str_radix(hex.trim(), 16).ok());
-    bits.is_some_and(|bits| bits & RECOVERY_DONE != 0)
 }

@@ -21,7 +21,7 @@ use nix::time::ClockId;
 use super::files::Lines;
 use super::local::Local;
 use super::local::clock_ns;
-use super::local::has_recovered;
+use crate::kernel::configfs::has_recovered;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 

@@ -45,6 +45,7 @@ impl World {
             return Ok(());
         }
         match machine.mount {
+            Mount::Out if machine.is_stopping => {}
             Mount::Out => {
                 if machine.kernel.stop_by.is_some() {
                     // The transport takes leave first.
@@ -62,7 +63,7 @@ impl World {
                     self.after(pause, Event::Mount { node, boot });
                 }
             }
-            Mount::In if !healed && machine.generation > 0 => {
+            Mount::In if (!healed || machine.is_stopping) && machine.generation > 0 => {
                 if !self.programs_end(node)? {
                     self.after(50, Event::Mount { node, boot });
                     return Ok(());

@@ -265,6 +265,7 @@ impl World {
             // The next one is there before its patience ends.
             Line::Gone if from.0 == Who::Fenced => Ok(()),
             Line::Gone | Line::News(News::Refused) => self.daemon_halts(node, End::Failed),
+            Line::News(News::Remnant) => self.decide(node, Controld::handle_remnant),
             Line::News(News::Config) => Ok(()),
             Line::Ask(_) | Line::Plea(_) | Line::Notice(_) | Line::News(News::Ping) => broken(
                 format!("node {node}: {from:?} says {line:?} to dlm_controld"),
@@ -423,13 +424,13 @@ impl World {
         self.settle(node)
     }
 
-    /// Nothing is started without a majority, nor while somebody has locks that the members do
-    /// not know of.
+    /// Nothing is started without a majority or a remnant, nor while somebody has locks that the
+    /// members do not know of.
     fn check_start(&self, node: u32, start: &Start) -> Result<(), Violation> {
         let daemon = self.machines.get(&node).and_then(|m| m.daemon.as_ref());
         let view = daemon.and_then(|daemon| daemon.controld.view());
         // The votes of a quorate view were counted when cmand told of it.
-        if !view.is_some_and(|view| view.quorate) {
+        if !view.is_some_and(|view| view.quorate || self.plan.shuts_down) {
             return broken(format!("node {node} starts in {view:?}"));
         }
         for (other, machine) in &self.machines {
@@ -448,6 +449,7 @@ impl World {
     fn start(&mut self, node: u32, start: &Start) -> Result<(), Violation> {
         trace!(self, "node {node} starts {start:?}");
         self.check_start(node, start)?;
+        self.summary.remnant_starts += u64::from(self.is_remnant(node));
         self.check_may_go_on(node, "starts a recovery")?;
         let now_ms = self.now_ms;
         let machine = self.machine(node);

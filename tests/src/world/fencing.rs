@@ -102,7 +102,7 @@ impl World {
             nodes: (1..=self.plan.nodes).map(NodeId).collect(),
             post_fail_delay_ms: 0,
             post_join_delay_ms: POST_JOIN_MS,
-            clean_start: false,
+            clean_start: self.mistake == Some(Mistake::RemnantUnfenced),
             undefined: BTreeSet::new(),
             devices: self.plan.fence_devices(),
             yields_to: (1..node).map(NodeId).collect(),
@@ -432,6 +432,7 @@ impl World {
             Line::News(News::Tie(tie)) => self.domain(node, |domain, now, fx| {
                 domain.handle_tie(now, tie, fx);
             }),
+            Line::News(News::Remnant) => Ok(()),
             Line::News(News::Config) => {
                 let config = self.fence_config(node);
                 self.domain(node, |domain, now, fx| domain.reconfigure(now, config, fx))

@@ -46,6 +46,7 @@ impl World {
             | Event::Receive { .. }
             | Event::Timer { .. }
             | Event::Quorate { .. }
+            | Event::Shutdown { .. }
             | Event::Datagram { .. }
             | Event::Beat { .. }
             | Event::Synced { .. }

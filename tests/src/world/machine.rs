@@ -91,6 +91,8 @@ pub(super) struct Machine {
     pub(super) fenced: Option<Fenced>,
     pub(super) daemon: Option<Daemon>,
     pub(super) mount: Mount,
+    /// An orderly shutdown has begun.
+    pub(super) is_stopping: bool,
     /// When the last line from one daemon to another arrives.
     pub(super) line_ms: BTreeMap<(Who, Who), u64>,
     pub(super) last_update_ms: u64,
@@ -128,6 +130,7 @@ impl Machine {
             fenced: None,
             daemon: None,
             mount: Mount::Out,
+            is_stopping: false,
             line_ms: BTreeMap::new(),
             last_update_ms: 0,
             last_report_ms: 0,
@@ -170,6 +173,9 @@ impl Machine {
                 )
             });
         };
+        if self.is_stopping {
+            return why(|| "has not shut down".to_owned());
+        }
         if self.lie == Lie::Believed {
             return why(|| "runs on although an agent said that it had ended".to_owned());
         }
@@ -517,6 +523,7 @@ impl World {
                     ));
                 }
                 self.check_may_go_on(node, "completes a lock")?;
+                self.summary.remnant_completions += u64::from(self.is_remnant(node));
                 if uses {
                     let lvb = lvb.as_deref();
                     self.truth.completed(handle, id, status, stale, mode, lvb)?;

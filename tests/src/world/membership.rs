@@ -135,6 +135,7 @@ impl World {
         }
         // Until fenced has spoken, nobody knows who has to be fenced.
         core.keep_listed(0, &[]);
+        core.set_startup_fencing(true);
         let service = self.new_service(node);
         self.machine(node).kernel_key = self.machine(node).key;
         self.machine(node).cmand = Some(Cmand {
@@ -269,14 +270,21 @@ impl World {
                 self.check_kept_out(&view)?;
                 self.tell_subscribers(node, &News::View(view));
             }
-            Effect::Quorum { quorate, reason } => {
+            Effect::Quorum {
+                quorate,
+                may_lock,
+                reason,
+            } => {
                 trace!(self, "node {node} quorate: {quorate} {reason}");
                 if let Some(cmand) = &mut self.machine(node).cmand {
                     cmand.quorate = Some(quorate);
                 }
                 self.machine(node).watchdog.was_quorate |= quorate;
-                self.update(node, Update::Quorum(quorate));
+                self.update(node, Update::Quorum(may_lock));
                 self.tell_subscribers(node, &News::Quorum(quorate));
+                if may_lock && !quorate {
+                    self.tell_subscribers(node, &News::Remnant);
+                }
             }
             Effect::Peer {
                 node: other,
@@ -360,6 +368,7 @@ impl World {
             Effect::Refused { reason } => {
                 return broken(format!("node {node} is refused: {reason}"));
             }
+            Effect::Left if self.machine(node).is_stopping => self.halt(node),
             Effect::Left => return broken(format!("node {node} left unasked")),
             Effect::Tie(tie) => {
                 trace!(self, "node {node} tie: {tie:?}");

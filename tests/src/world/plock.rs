@@ -272,8 +272,8 @@ impl World {
             return Ok(false);
         }
         match line {
-            Line::News(News::Quorum(quorate)) => {
-                let quorate = *quorate;
+            Line::News(news @ (News::Quorum(_) | News::Remnant)) => {
+                let quorate = !matches!(news, News::Quorum(false));
                 if let Some(served) = self.served(node) {
                     served.quorate = quorate;
                 }

@@ -80,6 +80,8 @@ pub(super) enum Ask {
 pub(super) enum News {
     View(cmand_core::View),
     Quorum(bool),
+    /// Running lockspaces may grant locks without quorum.
+    Remnant,
     Group(cmand_core::GroupView),
     Message {
         group: String,
@@ -194,7 +196,9 @@ impl World {
 
     /// The service manager starts a daemon.
     pub(super) fn begin(&mut self, node: u32, who: Who) -> Result<(), Violation> {
-        if self.running(node, who).is_some() {
+        let machine = self.machine(node);
+        let is_stopped = machine.is_stopping && machine.mount == Mount::Out;
+        if is_stopped || self.running(node, who).is_some() {
             return Ok(());
         }
         let has_leftovers = self.machine(node).kernel.space.is_some();

@@ -127,10 +127,11 @@ const CORES: [(&str, &[&str], &str); 4] = [
 ];
 
 /// The simulator's classes of seeds, each with its first seed.
-const SEED_CLASSES: [(&str, &str); 9] = [
+const SEED_CLASSES: [(&str, &str); 10] = [
     ("simulation", "1"),
     ("simulation with tokens", "6000000"),
     ("simulation with lost state files", "9000000"),
+    ("simulation with shutdowns", "10000000"),
     ("simulation with a witness", "1000000"),
     ("simulation with watchdogs", "2000000"),
     ("simulation with both", "3000000"),

@@ -19,6 +19,7 @@ pub(super) struct Announced {
     peers: BTreeMap<NodeId, Incarnation>,
     /// Whether this node is quorate in the current view, and since when.
     quorum: Option<(bool, Instant)>,
+    may_lock: bool,
     blocker: Option<BootstrapBlocker>,
 }
 
@@ -49,12 +50,12 @@ impl Announced {
     }
 
     /// Returns whether the quorum state has to be reported.
-    pub(super) fn set_quorum(&mut self, now: Instant, quorate: bool) -> bool {
+    pub(super) fn set_quorum(&mut self, now: Instant, quorate: bool, may_lock: bool) -> bool {
         let has_changed = self.quorum.is_none_or(|(old, _)| old != quorate);
         if has_changed {
             self.quorum = Some((quorate, now));
         }
-        has_changed
+        std::mem::replace(&mut self.may_lock, may_lock) != may_lock || has_changed
     }
 
     pub(super) fn forget_quorum(&mut self) {

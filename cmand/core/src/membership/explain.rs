@@ -13,7 +13,6 @@ use crate::env::ActiveConfig;
 use crate::event::JoinObstacle;
 use crate::event::Warning;
 use crate::wire::Disk;
-use crate::wire::Fate;
 use crate::wire::Heartbeat;
 
 /// The most causes in one explanation.
@@ -45,7 +44,12 @@ fn member(state: &State, peers: Peers) -> String {
     } else if state.has_votes(peers) {
         state.mismatches.explain_conflict(peers).unwrap_or_default()
     } else {
-        missing_votes(state, peers) + &lost_state::advice(state, peers).unwrap_or_default()
+        let locking = match state.is_remnant(peers) {
+            true => "; running lockspaces still grant locks",
+            false => "",
+        };
+        let advice = lost_state::advice(state, peers).unwrap_or_default();
+        missing_votes(state, peers) + locking + &advice
     }
 }
 
@@ -106,8 +110,7 @@ fn remedy(state: &State, config: &Config) -> String {
 /// Why a peer's votes do not count.
 fn absence(state: &State, peers: Peers, node: NodeId) -> String {
     let is_mismatched = peers.record(node).is_some_and(|it| it.is_mismatched());
-    let mut departed = state.value().into_iter().flat_map(|view| &view.departed);
-    let has_left = departed.any(|(member, fate)| member.node == node && *fate == Fate::Left);
+    let has_left = state.view.is_some() && state.history.has_left(node);
     let age_ms = peers.heartbeat_age_ms(node).unwrap_or(u64::MAX);
     let cause = match (peers.beat(node), peers.silent_ms(node)) {
         _ if is_mismatched => "has a different configuration",

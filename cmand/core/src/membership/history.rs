@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Evidence about the cluster's past, for the rules of [`super::lost_state`].
+//! Evidence about the cluster's past, for the rules of [`super::lost_state`] and for status.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
+use crate::Departure;
 use crate::Incarnation;
 use crate::Member;
 use crate::NodeId;
+use crate::View;
 use crate::detector::Peers;
 use crate::wire::Value;
 
@@ -14,6 +17,8 @@ use crate::wire::Value;
 pub(super) struct History {
     /// The incarnations that promised with a floor of 0. Earlier releases give no other sign.
     blank: BTreeMap<NodeId, Incarnation>,
+    /// The nodes that this incarnation saw leave cleanly, and that have not joined since.
+    left: BTreeSet<NodeId>,
     /// The number of the last view that the witness has granted.
     pub(super) witnessed: u64,
     /// This node behaves like an earlier release, which takes every node to have history.
@@ -28,6 +33,19 @@ impl History {
 
     pub(super) fn has_shown_blank(&self, member: &Member) -> bool {
         self.blank.get(&member.node) == Some(&member.incarnation)
+    }
+
+    pub(super) fn note_departures(&mut self, me: NodeId, view: &View) {
+        if view.joined.contains(&me) {
+            self.left.clear();
+        }
+        let left = view.departed.iter().filter(|it| it.why == Departure::Left);
+        self.left.extend(left.map(|it| it.member.node));
+        self.left.retain(|node| view.member(*node).is_none());
+    }
+
+    pub(super) fn has_left(&self, node: NodeId) -> bool {
+        self.left.contains(&node)
     }
 
     pub(super) fn note_quorate(&mut self, view: &Value) {

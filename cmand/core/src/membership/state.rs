@@ -89,6 +89,8 @@ pub(crate) struct State {
     pub(super) skips_wait: bool,
     /// The watchdog is armed but still fed without a lease, so this node could survive its fencing.
     pub(super) is_standby: bool,
+    /// A new cluster fences every absent node before it starts a lockspace.
+    pub(super) has_startup_fencing: bool,
     pub(super) announced: Announced,
     pub(super) tie: TieState,
     pub(super) petitioner: Petitioner,
@@ -111,6 +113,7 @@ impl State {
             recount: None,
             skips_wait: false,
             is_standby: false,
+            has_startup_fencing: false,
             announced: Announced::default(),
             tie: TieState::default(),
             petitioner: Petitioner::default(),
@@ -138,6 +141,7 @@ impl State {
             evidence: take(&mut self.evidence),
             own_protocol: self.own_protocol,
             is_standby: self.is_standby,
+            has_startup_fencing: self.has_startup_fencing,
             started_at: self.started_at,
             ..Self::new(env)
         }
@@ -481,10 +485,22 @@ impl State {
     }
 
     pub(crate) fn is_quorate(&self, peers: Peers) -> bool {
-        self.has_votes(peers)
-            && !self.is_standby
-            && !self.mismatches.has_conflict()
-            && self.tie.falsely_fenced().is_none()
+        self.has_votes(peers) && !self.is_suspended()
+    }
+
+    /// Whether this node may not act, whatever its votes.
+    fn is_suspended(&self) -> bool {
+        self.is_standby || self.mismatches.has_conflict() || self.tie.falsely_fenced().is_some()
+    }
+
+    /// Whether clean leaves took this view below quorum, and none of its members has failed since.
+    /// Its lockspaces may continue, because any majority must fence it first; see
+    /// docs/internals/quorum.md.
+    pub(super) fn is_remnant(&self, peers: Peers) -> bool {
+        self.has_startup_fencing
+            && !self.is_suspended()
+            && self.value().is_some_and(|view| !view.quorate)
+            && self.members().all(|it| self.counts(peers, it.node))
     }
 
     /// An independent check before clients learn that this node is quorate.

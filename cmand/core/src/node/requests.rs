@@ -306,6 +306,12 @@ impl Core {
     pub fn report_module(&mut self, is_lacking: bool) {
         self.lacks_module = is_lacking;
     }
+
+    /// Sets whether a new cluster fences every absent node before it starts a lockspace. Only then
+    /// may lockspaces continue after clean leaves have cost the quorum. The default is `false`.
+    pub fn set_startup_fencing(&mut self, is_complete: bool) {
+        self.membership.set_startup_fencing(is_complete);
+    }
 }
 
 /// The quorum witness.

@@ -148,7 +148,9 @@ impl<S> Changes<S> {
                 self.push.handle_view(view);
                 self.keys.handle_view(view, self.push.active());
             }
-            Effect::Quorum { quorate, reason } => {
+            Effect::Quorum {
+                quorate, reason, ..
+            } => {
                 self.obstacle = (!quorate).then(|| format!("this node is inquorate: {reason}"));
             }
             Effect::Expelled { .. } => {

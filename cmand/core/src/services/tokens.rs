@@ -218,7 +218,11 @@ mod tests {
             quorate: true,
         }));
         let (quorate, reason) = (true, String::new());
-        tokens.consume(&Effect::Quorum { quorate, reason });
+        tokens.consume(&Effect::Quorum {
+            quorate,
+            may_lock: true,
+            reason,
+        });
     }
 
     fn claiming(view: u64) -> (Tokens<char>, Claim) {

@@ -2,9 +2,11 @@
 //! The conditions under which a lockspace goes on: the rule this crate is for. This module only
 //! reads; the caller acts on the answer.
 
+use crate::in_tree::Module;
 use crate::lockspace::Kernel;
 use crate::lockspace::Lockspace;
 use crate::lockspace::Stage;
+use crate::report::LockspaceReport;
 use crate::report::Wait;
 
 use super::Controld;
@@ -17,6 +19,37 @@ pub(super) enum Step {
 }
 
 impl Controld {
+    /// Whether a new lockspace may join its group. In a view without quorum it could not start, and
+    /// would stop the members that are shutting down.
+    pub(super) fn may_join(&self) -> bool {
+        let has_votes = self.view.as_ref().is_none_or(|view| view.quorate);
+        self.own.running().is_some() && has_votes && !self.halted && !self.awaits_unfencing
+    }
+
+    fn has_quorum(&self, lockspace: &Lockspace) -> bool {
+        self.quorate || self.is_remnant && !lockspace.is_fresh()
+    }
+
+    /// A lockspace with the reason why its requests block, as all tools show it. That is the root
+    /// cause, where [`Self::obstacle`] has the next step.
+    pub(super) fn report_one(&self, name: &str, lockspace: &Lockspace) -> LockspaceReport {
+        let (victims, has_quorum) = (&self.fencing.state().victims, self.has_quorum(lockspace));
+        let wait = match self.obstacle(lockspace) {
+            Some(Wait::Halted) => Wait::Halted,
+            // A partitioned node gets no view, so no change is pending.
+            _ if !has_quorum => Wait::Quorum,
+            // A joining node does not know the failures for which the others wait.
+            Some(Wait::Messages(_)) if lockspace.is_fresh() && !victims.is_empty() => {
+                Wait::Fencing(victims.iter().copied().collect())
+            }
+            wait => wait.unwrap_or(Wait::None),
+        };
+        let mut report = lockspace.report(name, wait);
+        // cmand suspends Conclave's module directly.
+        report.stopped |= !has_quorum && self.config.module == Module::Conclave;
+        report
+    }
+
     pub(super) fn next_step(&self, lockspace: &Lockspace) -> Step {
         match self.obstacle(lockspace) {
             Some(wait) => Step::Wait(wait),
@@ -37,7 +70,7 @@ impl Controld {
             Step::Start => true,
         };
         assert!(
-            self.quorate && !self.halted,
+            self.has_quorum(lockspace) && !self.halted,
             "a lockspace goes on only with quorum"
         );
         assert_eq!(
@@ -66,6 +99,7 @@ impl Controld {
             Stage::Waiting if self.awaits_unfencing && self.quorate => {
                 return Some(Wait::Fencing(Vec::new()));
             }
+            Stage::Waiting if !self.quorate => return Some(Wait::Quorum),
             Stage::Waiting => return Some(Wait::Protocol),
             // Nothing is sent to a group that is being left, and nothing started in it: cmand
             // refuses the one, and the other would be of a membership that is over.
@@ -92,7 +126,7 @@ impl Controld {
         {
             return Some(Wait::View);
         }
-        if !self.quorate {
+        if !self.has_quorum(lockspace) {
             return Some(Wait::Quorum);
         }
         let unfenced = lockspace.unfenced();

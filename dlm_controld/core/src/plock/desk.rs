@@ -39,6 +39,7 @@ pub use record::Record;
 
 const ENOENT: i32 = 2;
 const EINTR: i32 = 4;
+const EIO: i32 = 5;
 const EAGAIN: i32 = 11;
 const EEXIST: i32 = 17;
 const EINVAL: i32 = 22;
@@ -74,6 +75,8 @@ struct Space {
     answers: Answers,
     /// Locks that were given while this node may not act, by ticket. Their programs still wait.
     withheld: Vec<u64>,
+    /// Its file system has withdrawn.
+    is_withdrawn: bool,
 }
 
 /// Takes the kernel's requests for POSIX locks, and sees that each is answered.
@@ -144,6 +147,7 @@ impl Desk {
             _ if !self.enabled => ENOSYS,
             (_, None) => EEXIST,
             (None, Some(_)) => EINVAL,
+            (_, Some(space)) if space.is_withdrawn && record.locks() => EIO,
             (Some(request), Some(space)) => {
                 space.answers.expect(now, ticket, record);
                 let mut said = Vec::new();
@@ -180,6 +184,7 @@ impl Desk {
                 core: Plocks::new(self.config),
                 answers: Answers::new(self.matching),
                 withheld: Vec::new(),
+                is_withdrawn: false,
             };
             self.spaces.insert(id, space);
         }
@@ -211,6 +216,16 @@ impl Desk {
     /// change are fenced.
     pub fn handle_start(&mut self, lockspace: &str, change: u64, fx: &mut Vec<Effect>) {
         self.feed(lockspace, fx, |core, said| core.handle_start(change, said));
+    }
+
+    /// The file system of a lockspace has withdrawn: its pending requests and later locks fail. GFS2
+    /// passes no more unlocks on, and releases the lockspace only when no request waits. The locks
+    /// end with that release.
+    pub fn handle_withdrawal(&mut self, lockspace: &str, fx: &mut Vec<Effect>) {
+        if let Some(space) = self.spaces.get_mut(&global_id(lockspace)) {
+            space.is_withdrawn = true;
+            write(space.answers.give_up(-EIO), fx);
+        }
     }
 
     /// When [`Desk::handle_timeout`] wants to be called.

@@ -247,6 +247,25 @@ fn a_clean_leave_is_no_failure_even_below_quorum() {
 }
 
 #[test]
+fn a_remnant_grants_locks_only_with_startup_fencing_and_until_a_member_fails() {
+    let mut cluster = whole(5);
+    for leaver in [1, 3, 5].map(NodeId) {
+        let left = cluster.with(leaver, |core, now, fx| core.leave(now, true, fx));
+        left.unwrap();
+        cluster.run(1000);
+    }
+    let reason = |cluster: &Cluster| format!("{:?}", cluster.core(2).status(cluster.now));
+    let may_lock = |cluster: &Cluster| reason(cluster).contains("still grant locks");
+    assert!(!reason(&cluster).contains("unreachable"));
+    assert!(!may_lock(&cluster));
+    cluster.with(NodeId(2), |core, _, _| core.set_startup_fencing(true));
+    assert!(may_lock(&cluster));
+    cluster.crash(NodeId(4));
+    assert!(cluster.run_until(3000, |it| !may_lock(it)).is_some());
+    assert_eq!(cluster.run_until(20_000, may_lock), None);
+}
+
+#[test]
 fn an_incarnation_that_was_leaving_does_not_take_the_next_one_with_it() {
     let mut cluster = whole(2);
     // Its leave gets its place, and the node ends before everybody has it.

@@ -91,6 +91,9 @@ impl Control {
         let minor = u32::try_from(device::minor(&device_name(name))?)?;
         let request = request(self.version, REMOVE, FORCE, minor, name);
         let done = self.file.write(&request);
+        if matches!(&done, Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy) {
+            bail!("lockspace {name:?} belongs to a file system or array; unmount or stop that");
+        }
         done.map(|_| ())
             .with_context(|| format!("leaving lockspace {name:?}"))
     }

@@ -152,7 +152,7 @@ impl Common {
             Err(error) => return error.to_string(),
         };
         let found = all.iter().find(|lockspace| lockspace.name == name);
-        let wait = found.and_then(|lockspace| render::wait(&lockspace.wait));
+        let wait = found.and_then(render::wait);
         wait.unwrap_or_else(|| "dlm_controld is not waiting for anything".to_owned())
     }
 }
@@ -166,6 +166,9 @@ enum Command {
         /// Also show the state of each node
         #[arg(short = 'n', long)]
         nodes: bool,
+        /// Ignored, as by the stock tool
+        #[arg(short = 'v', hide = true)]
+        verbose: bool,
     },
     /// Show the state of dlm_controld, the nodes and the DLM connections
     Status,
@@ -175,7 +178,11 @@ enum Command {
         name: Option<String>,
     },
     /// Print the daemon's debug log
-    Dump,
+    Dump {
+        /// Ignored, as by the stock tool
+        #[arg(hide = true)]
+        name: Option<String>,
+    },
     /// Print the JSON schema of a command's output
     Schema {
         /// The command; without one, list the commands that have a schema
@@ -270,7 +277,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
     let out = &mut Output::lock();
     let common = &options.common;
     match &options.command {
-        Command::Ls { name, nodes } => ls(out, common, name.as_deref(), *nodes)?,
+        Command::Ls { name, nodes, .. } => ls(out, common, name.as_deref(), *nodes)?,
         Command::Status => status(out, common)?,
         Command::Blockers { name } => {
             let Reply::Blockers(report) = common.ask(&Request::Blockers)? else {
@@ -278,7 +285,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             };
             blockers::print(out, *report, name.as_deref(), common.json)?;
         }
-        Command::Dump => dump(out, common, &Request::Dump)?,
+        Command::Dump { .. } => dump(out, common, &Request::Dump)?,
         Command::LogPlock => dump(out, common, &Request::PlockLog)?,
         Command::Plocks { name } => plocks(out, common, name)?,
         Command::Schema { command } => schema::print(out, "dlm_tool", SCHEMAS, command)?,
@@ -400,6 +407,9 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
         return json(out, &result);
     }
     render::status(out, &status)?;
+    if let Reply::Lockspaces(all) = common.ask(&Request::Lockspaces)? {
+        render::blocked(out, &all)?;
+    }
     render::wire(out, &peers)?;
     for trouble in troubles {
         writeln!(out, "trouble: {trouble}")?;

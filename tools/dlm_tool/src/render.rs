@@ -75,7 +75,7 @@ fn one(out: &mut impl Write, lockspace: &Lockspace) -> Result<()> {
     if let Some(new) = &lockspace.new_change {
         writeln!(out, "new change    {}", change(Some(new)))?;
     }
-    if let Some(wait) = wait(&lockspace.wait) {
+    if let Some(wait) = wait(lockspace) {
         writeln!(out, "new status    {wait}")?;
     }
     if let Some(new) = &lockspace.new_change {
@@ -105,8 +105,20 @@ fn change(change: Option<&Change>) -> String {
     format!("member {member} joined {joined} remove {removed} failed {failed} seq {first},{number}")
 }
 
-pub(crate) fn wait(wait: &Wait) -> Option<String> {
-    let word = match wait {
+/// The lines of `dlm_tool status` about lockspaces whose requests block.
+pub(crate) fn blocked(out: &mut impl Write, lockspaces: &[Lockspace]) -> Result<()> {
+    for lockspace in lockspaces {
+        if let Some(wait) = wait(lockspace) {
+            writeln!(out, "lockspace {} {wait}", lockspace.name.escape_debug())?;
+        }
+    }
+    Ok(())
+}
+
+/// Why the requests of a lockspace block.
+pub(crate) fn wait(lockspace: &Lockspace) -> Option<String> {
+    let word = match &lockspace.wait {
+        Wait::None if lockspace.is_blocked() => "recovery",
         Wait::None => return None,
         Wait::Messages { nodes } => return Some(format!("wait messages {}", nodes.len())),
         Wait::View => "ringid",

@@ -239,11 +239,15 @@ fn every_wait_has_its_words() {
         (Wait::Quorum, "wait quorum"),
         (Wait::Fencing { nodes: n(&[]) }, "wait fencing"),
         (Wait::Halted, "wait halted"),
+        (Wait::None, "wait recovery"),
     ];
+    let mut lockspace = lockspaces().remove(0);
     for (reason, words) in cases {
-        assert_eq!(wait(&reason).as_deref(), Some(words));
+        (lockspace.wait, lockspace.recovering) = (reason, true);
+        assert_eq!(wait(&lockspace).as_deref(), Some(words));
     }
-    assert_eq!(wait(&Wait::None), None);
+    lockspace.recovering = false;
+    assert_eq!(wait(&lockspace), None);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::daemon::Cause;
 use crate::daemon::Unavailable;
+use crate::file_systems::FileSystems;
 use crate::snapshot::Cmand;
 use crate::snapshot::Fenced;
 use crate::snapshot::Snapshot;
@@ -25,6 +26,9 @@ const SILENCE_MEMORY_MS: u64 = 15 * 60 * 1000;
 
 /// How long a false fencing success is reported.
 const FALSE_SUCCESS_MEMORY_S: u64 = 24 * 60 * 60;
+
+/// A mount that takes longer is reported. Replaying large journals takes seconds.
+const MOUNT_PATIENCE_S: u64 = 30;
 
 /// A failed check. One check can fail several times, for example once for each link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -77,6 +81,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
             }
         }
     }
+    found.file_systems(&snapshot.file_systems);
     found
         .0
         .sort_by_key(|it| Check::ALL.iter().position(|check| *check == it.check));
@@ -94,7 +99,7 @@ pub fn severity(findings: &[Finding]) -> Severity {
 #[must_use]
 pub fn lockspace_problem(lockspace: &Lockspace) -> Option<(Check, &'static str)> {
     Some(match lockspace.wait {
-        Wait::None if !lockspace.recovering => return None,
+        _ if !lockspace.is_blocked() => return None,
         Wait::Quorum => (Check::LOCKSPACE_BLOCKED, "waits for quorum"),
         Wait::Fencing { .. } => (Check::LOCKSPACE_BLOCKED, "waits for fencing"),
         Wait::Halted => (Check::LOCKSPACE_BLOCKED, "waits for a reset of this node"),
@@ -257,6 +262,23 @@ impl Findings {
                 let text = format!("device {name}: {}", device.failure);
                 self.add(Check::FENCE_DEVICE_FAILING, text);
             }
+        }
+    }
+
+    fn file_systems(&mut self, all: &FileSystems) {
+        for table in &all.withdrawn {
+            self.add(Check::FS_WITHDRAWN, format!("GFS2 {table} has withdrawn"));
+        }
+        for mount in all
+            .mounting
+            .iter()
+            .filter(|it| it.age_s >= MOUNT_PATIENCE_S)
+        {
+            let text = format!(
+                "a mount (pid {}) has waited for {} s",
+                mount.pid, mount.age_s
+            );
+            self.add(Check::MOUNT_WAITING, text);
         }
     }
 

@@ -11,6 +11,7 @@ use crate::daemon::Cause;
 use crate::daemon::Daemon;
 use crate::daemon::Session;
 use crate::daemon::Unavailable;
+use crate::file_systems::FileSystems;
 
 /// Sends a request, and unpacks the reply of the same name.
 macro_rules! ask {
@@ -30,6 +31,8 @@ pub struct Snapshot {
     pub time_ms: u64,
     /// Whether the kernel has a `dlm` module.
     pub has_module: bool,
+    /// Withdrawals and unfinished mounts.
+    pub file_systems: FileSystems,
     /// Membership and quorum.
     pub cmand: Result<Cmand, Unavailable>,
     /// Fencing.
@@ -92,6 +95,7 @@ impl Snapshot {
                 time_ms: cluster_rt::events::time_ms(),
                 has_module: Path::new("/sys/kernel/dlm").exists()
                     || Path::new("/sys/module/dlm").exists(),
+                file_systems: FileSystems::read(Path::new("/")),
                 cmand: cmand(&session(Daemon::Cmand)),
                 fenced: fenced.join().expect("a query does not panic"),
                 dlm_controld: dlm_controld.join().expect("a query does not panic"),

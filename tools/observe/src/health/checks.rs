@@ -66,6 +66,8 @@ checks! {
     FENCE_FALSE_SUCCESS: Critical, "correct the node's plug, and check shared storage";
     WATCHDOG_LEASE: Critical, "run `fence_tool watchdog status`; this node may be reset";
     LOCKSPACE_BLOCKED: Critical, "restore quorum or complete the fencing; see `dlm_tool ls`";
+    FS_WITHDRAWN: Critical, "read the kernel log and repair the cause; then unmount and mount again";
+    MOUNT_WAITING: Warning, "read the kernel log, and run `dlm_tool blockers`";
     LOCKSPACE_RECOVERING: Warning, "if this lasts, run `dlm_tool ls -n` on each member";
     NODE_DOWN: Warning, "start the node, or read `cman_tool status` on it";
     QUORUM_MARGIN: Warning, "start the missing nodes, or add a node or a witness";

@@ -5,6 +5,7 @@ use cmand_client::NodeId;
 use cmand_client::health::Silence;
 
 use super::*;
+use crate::file_systems::Mounting;
 use crate::snapshot::DlmControld;
 
 macro_rules! fixture {
@@ -45,6 +46,7 @@ fn healthy() -> Snapshot {
     Snapshot {
         time_ms: 1_800_000_000_000,
         has_module: false,
+        file_systems: FileSystems::default(),
         cmand: Ok(cmand),
         fenced: Ok(Fenced {
             status,
@@ -95,6 +97,14 @@ fn each_fault_fails_its_own_check() {
     fails("FENCE_DEVICE_FAILING", |it| {
         fenced(it).status.devices[0].answers = false
     });
+    fails("FS_WITHDRAWN", |it| {
+        it.file_systems.withdrawn.push("alpha:web".into())
+    });
+    for (expected, age_s) in [("", 1), ("MOUNT_WAITING", MOUNT_PATIENCE_S)] {
+        fails(expected, |it| {
+            it.file_systems.mounting.push(Mounting { pid: 7, age_s })
+        });
+    }
     fails("DAEMON_DOWN MODULE_MISSING", |it| {
         it.dlm_controld = absent(Cause::Down)
     });

@@ -201,7 +201,7 @@ async fn stop_dlm_controld(daemon: &Running) -> Result<()> {
     }
 }
 
-fn dlm_conf(cluster: &Cluster) -> String {
+pub(crate) fn dlm_conf(cluster: &Cluster) -> String {
     let mut text = format!("device vm {BIN}/fence_vm action=reboot\n");
     for node in cluster.nodes() {
         text += &format!("connect vm node={} plug={}\n", node.id(), node.name());

@@ -211,6 +211,9 @@ registry! {
         &["tools/packaging/etc/dlm-lockspace@.service"],
         &["tools/cman_tool/src/hooks", "tools/cman_tool/systemd"];
     Full shared_vg::SCENARIO guards UNITS, &["tools/packaging/etc"];
+    Full storage_operations::SCENARIO guards CONTROLD, GFS2, &["tools/packaging/etc"];
+    Full gfs2_hangs::SCENARIO guards CONTROLD, MODULE, &["tools/observe"];
+    Full ocfs2_sharing::SCENARIO guards CMAND, CONTROLD, &["kmod/device", "kmod/lockspace"];
     Full stable_kernel::LINUX_6_1 guards IN_TREE;
     Full stable_kernel::LINUX_6_12 guards IN_TREE;
     Full deadlock::SCENARIO guards &[

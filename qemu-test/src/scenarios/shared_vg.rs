@@ -32,7 +32,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 /// More time than a boot or one of the scripts takes on a busy host.
 const LIMIT: Duration = Duration::from_secs(240);
 
-const FILES: [(&str, &str); 3] = [
+const UNITS: [(&str, &str); 2] = [
     (
         "/usr/lib/systemd/system/shared-vg@.service",
         include_str!("../../../tools/packaging/etc/shared-vg@.service"),
@@ -41,7 +41,6 @@ const FILES: [(&str, &str); 3] = [
         "/usr/lib/systemd/system/lvmlocks.service.d/conclave.conf",
         include_str!("../../../tools/packaging/etc/lvmlocks.conf"),
     ),
-    ("/etc/lvm/lvm.conf", LVM_CONF),
 ];
 
 /// Another node holds one volume exclusively.
@@ -116,11 +115,19 @@ async fn run(ctx: Ctx) -> Result<()> {
     Ok(())
 }
 
-async fn start_lvm(node: &Node) -> Result<()> {
+/// Installs what Conclave's package adds to LVM's units.
+pub(super) async fn install_units(node: &Node) -> Result<()> {
     sh(node, "mkdir /usr/lib/systemd/system/lvmlocks.service.d").await?;
-    for (path, text) in FILES {
+    for (path, text) in UNITS {
         node.write_file(path, text.as_bytes(), 0o644).await?;
     }
+    Ok(())
+}
+
+async fn start_lvm(node: &Node) -> Result<()> {
+    install_units(node).await?;
+    node.write_file("/etc/lvm/lvm.conf", LVM_CONF.as_bytes(), 0o644)
+        .await?;
     let script = "modprobe dm_mod; mkdir -p /run/lvm /run/lock/lvm; rm -f /usr/sbin/policy-rc.d
         systemctl start dlm_controld; systemctl enable --now lvmlockd lvmlocks";
     sh(node, script).await

@@ -215,22 +215,30 @@ async fn sh(node: &Node, script: &str) -> Result<String> {
 
 /// Puts our units on a node as a package would, enables them, and lets systemd be PID 1.
 pub(super) async fn begin(node: &Node, stack: &Stack) -> Result<()> {
-    stack.prepare(node.id()).await?;
-    for (name, text) in UNITS {
-        let path = format!("{UNIT_DIR}/{name}.service");
-        node.write_file(&path, text.as_bytes(), 0o644).await?;
-    }
-    let names = UNITS.map(|(name, _)| name).join(" ");
+    let enable = install(node, stack).await?;
     let script = format!(
-        "set -e; echo {:032x} >/etc/machine-id; echo {} >/etc/hostname; ln -sf {BIN}/* /usr/sbin/
+        "set -e; echo {:032x} >/etc/machine-id; echo {} >/etc/hostname
          {PRUNE}
-         systemctl --root=/ enable --quiet {names}
+         {enable}
          touch {}",
         node.id(),
         node.name(),
         handover::GO
     );
     sh(node, &script).await.map(drop)
+}
+
+/// Installs the configuration and the units, and returns the script that enables them.
+pub(super) async fn install(node: &Node, stack: &Stack) -> Result<String> {
+    stack.prepare(node.id()).await?;
+    for (name, text) in UNITS {
+        let path = format!("{UNIT_DIR}/{name}.service");
+        node.write_file(&path, text.as_bytes(), 0o644).await?;
+    }
+    let names = UNITS.map(|(name, _)| name).join(" ");
+    Ok(format!(
+        "ln -sf {BIN}/* /usr/sbin/; systemctl --root=/ enable --quiet {names}"
+    ))
 }
 
 async fn boot_all(cluster: &Cluster, stack: &Stack) -> Result<()> {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Notices when a local GFS2 withdraws. A uevent only prompts a look at sysfs, so neither a lost nor
-//! a forged one can mislead the daemon.
+//! Notices when a local GFS2 withdraws. A uevent only prompts a look at sysfs, so neither a lost
+//! nor a forged one can mislead the daemon.
 
 use std::io;
 

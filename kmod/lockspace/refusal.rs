@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Why a lockspace cannot be created. The caller gets only an errno, and mount(8) refers its user to
-//! the kernel log, so each refusal logs its reason there.
+//! Why a lockspace cannot be created. The caller gets only an errno, and mount(8) refers its user
+//! to the kernel log, so each refusal logs its reason there.
 
 use kernel::{
     fmt,

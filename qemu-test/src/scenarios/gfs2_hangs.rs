@@ -33,7 +33,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run: |ctx| Box::pin(run(ctx)),
 };
 
-/// The node that has the file system mounted throughout. Its id is neither the lowest nor the highest.
+/// The node that keeps the file system mounted. Its id is neither the lowest nor the highest.
 const USER: u32 = 2;
 
 /// Interrupts the mount in its arguments during the journal check. Fails if that was too late.

@@ -218,9 +218,9 @@ impl Desk {
         self.feed(lockspace, fx, |core, said| core.handle_start(change, said));
     }
 
-    /// The file system of a lockspace has withdrawn: its pending requests and later locks fail. GFS2
-    /// passes no more unlocks on, and releases the lockspace only when no request waits. The locks
-    /// end with that release.
+    /// The file system of a lockspace has withdrawn: its pending requests and later locks fail.
+    /// GFS2 passes no more unlocks on, and releases the lockspace only when no request waits. The
+    /// locks end with that release.
     pub fn handle_withdrawal(&mut self, lockspace: &str, fx: &mut Vec<Effect>) {
         if let Some(space) = self.spaces.get_mut(&global_id(lockspace)) {
             space.is_withdrawn = true;

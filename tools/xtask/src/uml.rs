@@ -36,6 +36,9 @@ const FAST_PATCH: &str = include_str!("../kernel/04-um-hz.patch");
 /// Like [`FAST_PATCH`], for [`Flavour::Kasan`].
 const KASAN_PATCH: &str = include_str!("../kernel/05-um-kasan-unload.patch");
 
+/// Like [`FAST_PATCH`], for [`Flavour::Smp`].
+const SMP_PATCH: &str = include_str!("../kernel/09-um-lazy-ipi.patch");
+
 /// A way to configure the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flavour {
@@ -94,7 +97,7 @@ impl Flavour {
     /// Everything the kernel depends on beside its source.
     pub(crate) fn key(self, series: Series) -> String {
         let own = match self {
-            Flavour::Smp => "",
+            Flavour::Smp => SMP_PATCH,
             Flavour::Kasan => KASAN_PATCH,
             Flavour::Fast => FAST_PATCH,
         };
@@ -136,8 +139,8 @@ fn patch(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) -> Result<()> {
     let source = inside::source(&kernel.release);
     let pristine = format!("{source}.pristine");
     let file = kernels.in_root(inside::KERNELS).join("um.patch");
-    fs::write(&file, PATCHES.concat() + FAST_PATCH + KASAN_PATCH)
-        .with_context(|| format!("writing {}", file.display()))?;
+    let patches = PATCHES.concat() + FAST_PATCH + KASAN_PATCH + SMP_PATCH;
+    fs::write(&file, patches).with_context(|| format!("writing {}", file.display()))?;
     let script = "cd $1; pristine=$2; patch=$3
         for file in $(sed -n 's,^+++ b/,,p' $patch); do
             mkdir -p $pristine/${file%/*}

@@ -58,8 +58,9 @@ pub(super) const PARTS: &[Part] = &[
         "boot", "control", "isolation", "network", "planted-*", "power",
     ])),
     part("membership", Work::Scenarios(&[
-        "exporter", "links", "quorum-lost", "reconfigure", "systemd", "witness",
+        "exporter", "links", "quorum-lost", "reconfigure", "systemd",
     ])),
+    part("witness", Work::Scenarios(&["witness"])),
     part("fencing", Work::Scenarios(&["fence-*", "unfence"])),
     part("watchdog", Work::Scenarios(&["watchdog*", "poison-pill"])),
     part("module", Work::Scenarios(&[
@@ -75,7 +76,8 @@ pub(super) const PARTS: &[Part] = &[
     part("upgrade", Work::Scenarios(&["upgrade*"])),
     part("linux-6.1", Work::Scenarios(&["linux-6.1"])),
     part("linux-6.12", Work::Scenarios(&["linux-6.12"])),
-    part("pacemaker", Work::Scenarios(&["corosync-*", "pacemaker*", "sbd"])),
+    part("corosync", Work::Scenarios(&["corosync-*"])),
+    part("pacemaker", Work::Scenarios(&["pacemaker*", "sbd"])),
     part("oracle", Work::Oracle),
     part("lock-benches", Work::Benches(&[
         "local", "memory", "million", "observe", "programs", "recovery", "remote", "scale",

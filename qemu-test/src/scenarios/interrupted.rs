@@ -58,7 +58,7 @@ async fn run(ctx: Ctx) -> Result<()> {
         let asked = tool(&cluster, "", "join beta --timeout 2").await?;
         ensure!(asked.exit.code == Some(255), "{asked:?}");
         let said = String::from_utf8_lossy(&asked.stderr).into_owned();
-        ensure!(said.contains("timed out after 2 s (wait group)"), "{said}");
+        ensure!(said.contains("timed out after 2 s (wait quorum)"), "{said}");
         pause(&cluster, &stack, false).await?;
         works(&cluster, "join").await?;
         works(&cluster, "leave").await

@@ -19,6 +19,7 @@ use crate::ViewId;
 use crate::env::Output;
 use crate::membership::Standing;
 use crate::services::lease::OwnLease;
+use crate::wire::Fate;
 use crate::wire::LeaseReport;
 use crate::wire::MARKS_PROTOCOL;
 use crate::wire::Message;
@@ -58,8 +59,12 @@ impl Core {
         if self.has_stopped() {
             return;
         }
+        // A peer counts as reachable for a while after its leave, and may restart meanwhile with an
+        // earlier release.
+        let view = self.state().value();
+        let has_left = |peer| view.is_some_and(|view| view.departed.contains(&(peer, Fate::Left)));
         let peers = self.peers(now).reachable();
-        let peers = peers.filter(|(_, beat)| beat.protocol >= MARKS_PROTOCOL);
+        let peers = peers.filter(|(it, beat)| beat.protocol >= MARKS_PROTOCOL && !has_left(*it));
         let nodes = Vec::from_iter(peers.map(|(member, _)| member.node));
         self.run(fx, |core, out| {
             for to in nodes {

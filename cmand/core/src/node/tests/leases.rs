@@ -175,6 +175,26 @@ fn marks_are_not_sent_to_an_earlier_release() {
 }
 
 #[test]
+fn marks_are_not_sent_to_a_node_that_has_left() {
+    let packets = |cluster: &mut Cluster| {
+        cluster.with(NodeId(3), |core, now, fx| {
+            core.announce_marks(now, Marks([5, 0, 0]), fx);
+            fx.len()
+        })
+    };
+    let mut cluster = leased(3, Ties::Nobody);
+    assert_eq!(packets(&mut cluster), 2);
+    let left = cluster.with(NodeId(1), |core, now, fx| {
+        core.leave_group(now, GROUP, fx)?;
+        core.leave(now, true, fx)
+    });
+    left.unwrap();
+    cluster.run(DETECTION_MS / 4);
+    assert!(cluster.core(3).peers(cluster.now).is_reachable(NodeId(1)));
+    assert_eq!(packets(&mut cluster), 1);
+}
+
+#[test]
 fn a_node_in_standby_has_neither_quorum_nor_a_tie() {
     let mut cluster = standby(2, Ties::Fencing);
     confirm(&mut cluster, 1);

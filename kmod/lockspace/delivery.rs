@@ -18,6 +18,7 @@ use super::{
 };
 use crate::ffi::memory::NoReclaim;
 use crate::ffi::time::{
+    cond_resched,
     now_ms,
     recent_ms, //
 };
@@ -63,6 +64,7 @@ impl Lockspace {
                     if self.receive(shard, from, &message) == Delivered::NoMemory {
                         return Delivered::NoMemory;
                     }
+                    cond_resched();
                 }
                 Delivered::Done
             }

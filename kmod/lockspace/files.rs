@@ -13,6 +13,7 @@ use kernel::{
 
 use super::Lockspace;
 use crate::callback::OpenFile;
+use crate::ffi::time::cond_resched;
 
 /// `closed` always has room for all that are open, so that closing never fails.
 pub(super) struct Files {
@@ -76,6 +77,7 @@ impl Lockspace {
             // One that has to wait stays on the list; the others need not wait for it.
             let _ = self.abandon(file, lkid, even_persistent);
             next = lkid.checked_add(1).and_then(|after| file.owned_from(after));
+            cond_resched();
         }
         file.owned_from(0).is_none()
     }

@@ -55,6 +55,7 @@ use crate::ffi::caller::Ops;
 use crate::ffi::completion::Latch;
 use crate::ffi::global::global_mutex;
 use crate::ffi::memory;
+use crate::ffi::time::cond_resched;
 use crate::ffi::workqueue::WorkQueue;
 use crate::lockcore::errno::{
     EPROTO,
@@ -513,6 +514,7 @@ impl Lockspace {
     fn drop_locks(&self) {
         for index in 0..self.shards.len() {
             self.visit(index, Visitor::Inner, |shard, fx| shard.clear(fx));
+            cond_resched();
         }
         self.forget_closed();
     }

@@ -45,6 +45,7 @@ use crate::ffi::memory::{
 };
 use crate::ffi::task;
 use crate::ffi::time::{
+    cond_resched,
     now_ms,
     recent_ms, //
 };
@@ -154,6 +155,7 @@ impl Lockspace {
     /// Unlocks what a detached kernel user has left. Waits for recovery and for quorum.
     pub(super) fn unlock_disowned(&self) -> Result {
         (0..self.shards.len()).try_for_each(|index| {
+            cond_resched();
             self.run(index, Wait::Always, |shard, fx| {
                 shard.unlock_disowned(now_ms(), fx)
             })
@@ -556,6 +558,7 @@ impl Lockspace {
                     shard.purge(now_ms(), pid, fx);
                     Ok(())
                 })?;
+                cond_resched();
             }
             return Ok(());
         };

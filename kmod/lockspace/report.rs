@@ -12,7 +12,10 @@ use kernel::{
 
 use super::Lockspace;
 use crate::callback::LockOwner;
-use crate::ffi::time::now_ms;
+use crate::ffi::time::{
+    cond_resched,
+    now_ms, //
+};
 use crate::lockcore::members::NodeId;
 use crate::lockcore::recovery::State;
 use crate::lockcore::shard::dump::{
@@ -131,6 +134,8 @@ impl Lockspace {
         if part == 0 {
             out.write_str(header(format))?;
         }
+        // One read may pass over any number of empty parts.
+        cond_resched();
         let (page, cell) = (
             part >> self.shards.len().trailing_zeros(),
             &self.shards[self.shard_of(part as u32)],

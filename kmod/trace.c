@@ -3,9 +3,29 @@
  * The tracepoints of the in-tree lock manager, made by its own header: their names and fields are
  * those of the kernel that this module is built for. ffi/trace.rs decides when they are called.
  */
+#include <linux/types.h>
+
 #define CREATE_TRACE_POINTS
-#define CREATE_RUST_TRACE_POINTS
 #include <trace/events/dlm.h>
+
+static_assert(offsetof(struct static_key, enabled) == 0);
+
+#define EVENT(name, parameters, ...) \
+	void dlm_trace_##name parameters; \
+	void dlm_trace_##name parameters { trace_dlm_##name(__VA_ARGS__); }
+
+EVENT(ast, (u32 ls, u32 lkb, u8 flags, int status, const char *name, size_t len),
+      ls, lkb, flags, status, name, len)
+EVENT(bast, (u32 ls, u32 lkb, int mode, const char *name, size_t len), ls, lkb, mode, name, len)
+EVENT(send_message, (u32 dst, u32 seq, const struct dlm_message *ms, const void *name, int len),
+      dst, seq, ms, name, len)
+EVENT(recv_message, (u32 dst, u32 seq, const struct dlm_message *ms), dst, seq, ms)
+EVENT(send_rcom, (u32 dst, u32 seq, const struct dlm_rcom *rc), dst, seq, rc)
+EVENT(recv_rcom, (u32 dst, u32 seq, const struct dlm_rcom *rc), dst, seq, rc)
+EVENT(plock_read, (const struct dlm_plock_info *info), info)
+EVENT(plock_write, (const struct dlm_plock_info *info), info)
+EVENT(send, (int node, int result), node, result)
+EVENT(recv, (int node, int result), node, result)
 
 void dlm_trace_operation(bool unlocks, bool ended, u32 ls_id, u32 lkb_id, const void *name,
 			 size_t len, int mode, u32 flags, int error);

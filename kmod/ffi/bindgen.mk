@@ -62,7 +62,7 @@ quiet_cmd_own_bindgen = BINDGEN $@
 		-o $@ -- $(own_c_flags) -fno-builtin -D__BINDGEN__ -DMODULE
 
 $(obj)/own_bindings.rs: $(src)/ffi/own_bindings.h $(src)/ffi/own_bindings.params \
-		$(obj)/own_block.txt FORCE
+		$(obj)/own_block.txt $(obj)/own_probes.h FORCE
 	$(call if_changed_dep,own_bindgen)
 
 $(obj)/own_wrap.c: $(obj)/own_bindings.rs ;
@@ -70,6 +70,3 @@ CFLAGS_own_wrap.o := -Wno-missing-prototypes -Wno-missing-declarations
 
 targets += own_bindings.rs own_block.txt
 clean-files += own_bindings.rs own_wrap.c own_block.txt
-
-# Where ffi/own.rs finds the generated file: env!("OWN_OBJ").
-export OWN_OBJ := $(abspath $(obj))

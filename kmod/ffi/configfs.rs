@@ -255,8 +255,8 @@ impl<T: Folder> Table<T> {
     };
     const TYPE: bindings::config_item_type = bindings::config_item_type {
         ct_owner: OWNER,
-        ct_item_ops: &Self::ITEM,
-        ct_group_ops: &Self::GROUP,
+        ct_item_ops: ptr::from_ref(&Self::ITEM).cast_mut(),
+        ct_group_ops: ptr::from_ref(&Self::GROUP).cast_mut(),
         ct_attrs: ptr::from_ref(Self::LIST).cast_mut().cast(),
         ct_bin_attrs: ptr::null_mut(),
     };
@@ -267,8 +267,8 @@ impl<T: Folder> Table<T> {
     };
     const TOP: bindings::config_item_type = bindings::config_item_type {
         ct_owner: OWNER,
-        ct_item_ops: ptr::null(),
-        ct_group_ops: &Self::TOP_GROUP,
+        ct_item_ops: ptr::null_mut(),
+        ct_group_ops: ptr::from_ref(&Self::TOP_GROUP).cast_mut(),
         ct_attrs: ptr::null_mut(),
         ct_bin_attrs: ptr::null_mut(),
     };

@@ -17,17 +17,9 @@ pub(crate) struct Library;
 impl Cipher for Library {
     fn mac(key: &Key, data: &[u8]) -> [u8; 32] {
         let mut out = [0; 32];
-        let key = key.bytes();
+        let key: &[u8; 32] = key.bytes();
         // SAFETY: key, data and output are read and written within their lengths.
-        unsafe {
-            own::hmac_sha256_usingrawkey(
-                key.as_ptr(),
-                key.len(),
-                data.as_ptr(),
-                data.len(),
-                out.as_mut_ptr(),
-            )
-        };
+        unsafe { own::own_hmac_sha256(key.as_ptr(), data.as_ptr(), data.len(), out.as_mut_ptr()) };
         out
     }
 

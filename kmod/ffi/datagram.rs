@@ -47,7 +47,7 @@ impl Datagrams {
     pub(crate) fn send(&self, to: &Address, port: u16, bytes: &[u8]) -> Result {
         let (mut raw, len) = Raw::new(to, port);
         let mut message = bindings::msghdr {
-            msg_name: raw.as_mut_ptr().cast(),
+            msg_name: raw.as_mut_ptr(),
             msg_namelen: len,
             msg_flags: bindings::MSG_NOSIGNAL | bindings::MSG_DONTWAIT,
             ..Default::default()

@@ -96,12 +96,11 @@ impl Dir {
         // SAFETY: the name is copied. The operations take the data for a `T`, which it is, and
         // which goes after the file.
         let dentry = unsafe {
-            bindings::debugfs_create_file_full(
+            super::own::own_debugfs_create_file(
                 name.as_char_ptr(),
                 MODE,
                 self.0.dentry,
                 data.cast_mut().cast(),
-                ptr::null(),
                 &Operations::<T>::TABLE,
             )
         };

@@ -196,7 +196,9 @@ impl<T: Object> Table<T> {
     };
     const GROUP: bindings::attribute_group = {
         let mut group: bindings::attribute_group = pin_init::zeroed();
-        group.__bindgen_anon_2.attrs = (&raw const *Self::LIST_REF).cast_mut().cast();
+        let attrs = (&raw mut group).wrapping_byte_add(super::own::OWN_GROUP_ATTRS_OFFSET as usize);
+        // SAFETY: The field at this offset is a pointer to a list of attributes.
+        unsafe { ptr::write(attrs.cast(), Self::LIST_REF.as_ptr()) };
         group
     };
     const LIST_REF: &'static [*mut bindings::attribute; FILES_MAX + 1] = &Self::LIST;

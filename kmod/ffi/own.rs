@@ -23,4 +23,6 @@ use kernel::ffi;
 // The kernel crate provides the bindings that are not generated here.
 pub(crate) use kernel::bindings::*;
 
+// The own runtime generates all bindings together.
+#[cfg(not(own_runtime))]
 include!(concat!(env!("OWN_OBJ"), "/own_bindings.rs"));

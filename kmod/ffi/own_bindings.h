@@ -6,6 +6,7 @@
 #include <crypto/chacha20poly1305.h>
 #include <crypto/sha2.h>
 #include <linux/configfs.h>
+#include <linux/debugfs.h>
 #include <linux/filelock.h>
 #include <linux/in.h>
 #include <linux/in6.h>
@@ -26,6 +27,8 @@
 #include <net/sock.h>
 #include <net/tcp.h>
 
+#include "own_probes.h"
+
 /* Flags and kinds of locks, of which the headers have expressions that bindgen does not read. */
 enum {
 	OWN_FL_POSIX = FL_POSIX,
@@ -37,6 +40,45 @@ enum {
 	OWN_F_WRLCK = F_WRLCK,
 	OWN_F_UNLCK = F_UNLCK,
 };
+
+enum {
+	/* Some kernels have this field in an anonymous union, which changes its name in Rust. */
+	OWN_GROUP_ATTRS_OFFSET = offsetof(struct attribute_group, attrs),
+#ifdef HAS_WQ_PERCPU
+	OWN_WQ_PERCPU = WQ_PERCPU,
+#else
+	/* Without the flag, per-CPU queues are the default. */
+	OWN_WQ_PERCPU = 0,
+#endif
+};
+
+/* HMAC-SHA256 (RFC 2104) with a key of 32 bytes. */
+static inline void own_hmac_sha256(const u8 *key, const u8 *data, size_t len, u8 *out)
+{
+#ifdef HAS_HMAC_SHA256
+	hmac_sha256_usingrawkey(key, 32, data, len, out);
+#else
+	u8 pad[SHA256_BLOCK_SIZE];
+	struct sha256_state state;
+
+	for (int outer = 0; outer < 2; outer++) {
+		for (size_t i = 0; i < sizeof(pad); i++)
+			pad[i] = (i < 32 ? key[i] : 0) ^ (outer ? 0x5c : 0x36);
+		sha256_init(&state);
+		sha256_update(&state, pad, sizeof(pad));
+		sha256_update(&state, outer ? out : data, outer ? SHA256_DIGEST_SIZE : len);
+		sha256_final(&state, out);
+	}
+	memzero_explicit(pad, sizeof(pad));
+#endif
+}
+
+static inline struct dentry *own_debugfs_create_file(const char *name, umode_t mode,
+						     struct dentry *parent, void *data,
+						     const struct file_operations *operations)
+{
+	return debugfs_create_file(name, mode, parent, data, operations);
+}
 
 static inline int own_record_file_lock(struct file *file, struct file_lock *lock)
 {
@@ -172,6 +214,28 @@ static inline unsigned int own_tcp_retransmits(const struct sock *sk)
 }
 
 /*
+ * Without TCP_RTO_MAX_MS, the retransmission timeout doubles up to two minutes. This moves a
+ * pending retransmission or probe forward to at most `ms` from now.
+ */
+static inline void own_tcp_limit_backoff(struct sock *sk, unsigned int ms)
+{
+#ifndef HAS_TCP_RTO_MAX
+	struct inet_connection_sock *icsk = inet_csk(sk);
+	unsigned long limit = msecs_to_jiffies(ms);
+
+	spin_lock_bh(&sk->sk_lock.slock);
+	if (!sock_owned_by_user(sk) && icsk->icsk_backoff &&
+	    (icsk->icsk_pending == ICSK_TIME_RETRANS || icsk->icsk_pending == ICSK_TIME_PROBE0) &&
+	    time_after(icsk->icsk_retransmit_timer.expires, jiffies + limit)) {
+		/* TCP uses the count for shifts, and expects it to stay small. */
+		icsk->icsk_backoff = min_t(u8, icsk->icsk_backoff, TCP_RETR2);
+		inet_csk_reset_xmit_timer(sk, icsk->icsk_pending, limit, limit);
+	}
+	spin_unlock_bh(&sk->sk_lock.slock);
+#endif
+}
+
+/*
  * What every connection needs: small messages go out at once, silence is tried again at least so
  * often (the socket option TCP_RTO_MAX_MS), and memory is had without file systems, also from work
  * items, whose fragment cache is of their task and not to be used.
@@ -179,7 +243,9 @@ static inline unsigned int own_tcp_retransmits(const struct sock *sk)
 static inline void own_sk_prepare(struct sock *sk, unsigned int rto_max_ms)
 {
 	tcp_sock_set_nodelay(sk);
+#ifdef HAS_TCP_RTO_MAX
 	WRITE_ONCE(inet_csk(sk)->icsk_rto_max, msecs_to_jiffies(rto_max_ms));
+#endif
 	sk->sk_allocation = GFP_NOIO;
 	sk->sk_use_task_frag = false;
 }

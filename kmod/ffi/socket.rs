@@ -168,7 +168,8 @@ impl Raw {
         u16::from_be(unsafe { (*ptr::addr_of!(self.0).cast::<own::sockaddr_in>()).sin_port })
     }
 
-    pub(super) fn as_mut_ptr(&mut self) -> *mut bindings::sockaddr_unsized {
+    /// The address for C, whose name for the type differs between kernels.
+    pub(super) fn as_mut_ptr<T>(&mut self) -> *mut T {
         ptr::addr_of_mut!(self.0).cast()
     }
 }
@@ -337,6 +338,13 @@ impl Socket {
         unsafe { own::own_tcp_retransmits(self.sk()) }
     }
 
+    /// Enforces [`REPEAT_MS_MAX`] on a kernel whose TCP has no such limit. While data is being
+    /// retransmitted, call this twice in that time.
+    pub(crate) fn limit_backoff(&self) {
+        // SAFETY: The socket is a live TCP socket, and no caller holds its lock.
+        unsafe { own::own_tcp_limit_backoff(self.sk(), REPEAT_MS_MAX / 2) };
+    }
+
     /// Sends what fits; [`EAGAIN`] if nothing does, and [`Event::Space`] follows.
     pub(crate) fn send(&self, bytes: &[u8]) -> Result<usize> {
         let mut message = bindings::msghdr {
@@ -397,7 +405,7 @@ pub(crate) enum Event {
 }
 
 /// The receiver of a socket's events.
-pub(crate) trait Events: Send + Sync + 'static {
+pub(crate) trait Events: Sized + Send + Sync + 'static {
     /// Something happened. Must not sleep, and must not take locks that are held where sockets are
     /// used: queue work.
     fn event(this: ArcBorrow<'_, Self>, event: Event);

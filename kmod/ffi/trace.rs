@@ -2,7 +2,7 @@
 //! The tracepoints of the in-tree lock manager, so that tools made for it work on this one.
 //! C: `include/trace/events/dlm.h`, by `trace.c`.
 //!
-//! One that is off costs an instruction that does nothing. Callers ask whether it is on, and only
+//! One that is off costs one or two instructions. Callers ask whether it is on, and only
 //! then gather what it tells. In a kernel without `CONFIG_TRACEPOINTS` none is ever on.
 
 use core::ffi::c_void;
@@ -30,28 +30,7 @@ extern "C" {
         flags: u32,
         error: c_int,
     );
-}
-
-/// Declares the functions that the header makes only where there are tracepoints.
-macro_rules! events {
-    ($(fn $name:ident($($argument:ident: $type:ty),* $(,)?);)*) => {
-        #[cfg(CONFIG_TRACEPOINTS)]
-        extern "C" {
-            $(fn $name($($argument: $type),*);)*
-        }
-        $(
-            /// # Safety
-            ///
-            /// No requirements. This stub is `unsafe` only to match the C function that it
-            /// replaces.
-            #[cfg(not(CONFIG_TRACEPOINTS))]
-            unsafe fn $name($(_: $type),*) {}
-        )*
-    };
-}
-
-events! {
-    fn rust_do_trace_dlm_ast(
+    fn dlm_trace_ast(
         ls_id: u32,
         lkb_id: u32,
         sb_flags: u8,
@@ -59,21 +38,15 @@ events! {
         name: *const u8,
         len: usize,
     );
-    fn rust_do_trace_dlm_bast(ls_id: u32, lkb_id: u32, mode: c_int, name: *const u8, len: usize);
-    fn rust_do_trace_dlm_send_message(
-        dst: u32,
-        seq: u32,
-        message: *const u8,
-        name: *const u8,
-        len: c_int,
-    );
-    fn rust_do_trace_dlm_recv_message(dst: u32, seq: u32, message: *const u8);
-    fn rust_do_trace_dlm_send_rcom(dst: u32, seq: u32, rcom: *const u8);
-    fn rust_do_trace_dlm_recv_rcom(dst: u32, seq: u32, rcom: *const u8);
-    fn rust_do_trace_dlm_plock_read(info: *const PlockInfo);
-    fn rust_do_trace_dlm_plock_write(info: *const PlockInfo);
-    fn rust_do_trace_dlm_send(node: c_int, result: c_int);
-    fn rust_do_trace_dlm_recv(node: c_int, result: c_int);
+    fn dlm_trace_bast(ls_id: u32, lkb_id: u32, mode: c_int, name: *const u8, len: usize);
+    fn dlm_trace_send_message(dst: u32, seq: u32, message: *const u8, name: *const u8, len: c_int);
+    fn dlm_trace_recv_message(dst: u32, seq: u32, message: *const u8);
+    fn dlm_trace_send_rcom(dst: u32, seq: u32, rcom: *const u8);
+    fn dlm_trace_recv_rcom(dst: u32, seq: u32, rcom: *const u8);
+    fn dlm_trace_plock_read(info: *const PlockInfo);
+    fn dlm_trace_plock_write(info: *const PlockInfo);
+    fn dlm_trace_send(node: c_int, result: c_int);
+    fn dlm_trace_recv(node: c_int, result: c_int);
 }
 
 /// A record as tracepoints read it: `struct dlm_plock_info`.
@@ -112,8 +85,9 @@ macro_rules! switches {
                 }
                 #[cfg(not(CONFIG_JUMP_LABEL))]
                 {
-                    // SAFETY: As above. An aligned number that others change is read as a whole.
-                    let on = unsafe { (&raw const $point.key.key.enabled.counter).read_volatile() };
+                    // SAFETY: `trace.c` defines the tracepoint, and asserts that a key starts with
+                    // its counter. An aligned number that others change is read as a whole.
+                    let on = unsafe { (&raw const $point.key).cast::<c_int>().read_volatile() };
                     on > 0
                 }
             }
@@ -197,14 +171,14 @@ impl Operation<'_> {
 #[cold]
 pub(crate) fn tell_ast(ls_id: u32, lkid: u32, flags: u8, status: i32, name: &[u8]) {
     // SAFETY: The name lives longer than the call, and is read only.
-    unsafe { rust_do_trace_dlm_ast(ls_id, lkid, flags, status, name.as_ptr(), name.len()) };
+    unsafe { dlm_trace_ast(ls_id, lkid, flags, status, name.as_ptr(), name.len()) };
 }
 
 /// An owner is told that its lock is in somebody's way.
 #[cold]
 pub(crate) fn tell_bast(ls_id: u32, lkid: u32, mode: i32, name: &[u8]) {
     // SAFETY: The name lives longer than the call, and is read only.
-    unsafe { rust_do_trace_dlm_bast(ls_id, lkid, mode, name.as_ptr(), name.len()) };
+    unsafe { dlm_trace_bast(ls_id, lkid, mode, name.as_ptr(), name.len()) };
 }
 
 /// A packet with this sequence number is sent to node `dst`, without its envelope. The name of the
@@ -214,11 +188,11 @@ pub(crate) fn tell_sent(dst: u32, seq: u32, packet: &[u8]) {
     match kind(packet) {
         Some(Command::Message) if send_message() => {
             // SAFETY: It is a whole lock message, as `kind` has seen, and no name is to be read.
-            unsafe { rust_do_trace_dlm_send_message(dst, seq, packet.as_ptr(), packet.as_ptr(), 0) }
+            unsafe { dlm_trace_send_message(dst, seq, packet.as_ptr(), packet.as_ptr(), 0) }
         }
         Some(Command::Rcom) if send_rcom() => {
             // SAFETY: It is a whole recovery message, as `kind` has seen.
-            unsafe { rust_do_trace_dlm_send_rcom(dst, seq, packet.as_ptr()) }
+            unsafe { dlm_trace_send_rcom(dst, seq, packet.as_ptr()) }
         }
         Some(_) | None => {}
     }
@@ -230,11 +204,11 @@ pub(crate) fn tell_received(dst: u32, seq: u32, packet: &[u8]) {
     match kind(packet) {
         Some(Command::Message) if recv_message() => {
             // SAFETY: It is a whole lock message, as `kind` has seen.
-            unsafe { rust_do_trace_dlm_recv_message(dst, seq, packet.as_ptr()) }
+            unsafe { dlm_trace_recv_message(dst, seq, packet.as_ptr()) }
         }
         Some(Command::Rcom) if recv_rcom() => {
             // SAFETY: It is a whole recovery message, as `kind` has seen.
-            unsafe { rust_do_trace_dlm_recv_rcom(dst, seq, packet.as_ptr()) }
+            unsafe { dlm_trace_recv_rcom(dst, seq, packet.as_ptr()) }
         }
         Some(_) | None => {}
     }
@@ -257,28 +231,28 @@ fn kind(packet: &[u8]) -> Option<Command> {
 #[cold]
 pub(crate) fn tell_plock_read(record: [u8; 64]) {
     // SAFETY: It is as long as what C reads.
-    unsafe { rust_do_trace_dlm_plock_read(&PlockInfo(record)) };
+    unsafe { dlm_trace_plock_read(&PlockInfo(record)) };
 }
 
 /// The daemon has written an answer.
 #[cold]
 pub(crate) fn tell_plock_write(record: [u8; 64]) {
     // SAFETY: It is as long as what C reads.
-    unsafe { rust_do_trace_dlm_plock_write(&PlockInfo(record)) };
+    unsafe { dlm_trace_plock_write(&PlockInfo(record)) };
 }
 
 /// The socket of a peer was written: so many bytes went, or an errno came.
 #[cold]
 pub(crate) fn tell_send(node: u32, result: Result<usize>) {
     // SAFETY: It takes numbers only.
-    unsafe { rust_do_trace_dlm_send(node as c_int, number(result)) };
+    unsafe { dlm_trace_send(node as c_int, number(result)) };
 }
 
 /// The socket of a peer was read.
 #[cold]
 pub(crate) fn tell_recv(node: u32, result: Result<usize>) {
     // SAFETY: It takes numbers only.
-    unsafe { rust_do_trace_dlm_recv(node as c_int, number(result)) };
+    unsafe { dlm_trace_recv(node as c_int, number(result)) };
 }
 
 fn number(result: Result<usize>) -> c_int {

@@ -38,9 +38,8 @@ impl WorkQueue {
     /// Items run on the CPU that queued them, and side by side when one sleeps; goes on when memory
     /// is short. An item that queues another one wakes nobody: its worker takes that next.
     pub(crate) fn per_cpu(name: &CStr) -> Result<Self> {
-        let flags = bindings::wq_flags_WQ_MEM_RECLAIM
-            | bindings::wq_flags_WQ_HIGHPRI
-            | bindings::wq_flags_WQ_PERCPU;
+        let flags =
+            bindings::wq_flags_WQ_MEM_RECLAIM | bindings::wq_flags_WQ_HIGHPRI | own::OWN_WQ_PERCPU;
         // SAFETY: `name` ends with a zero byte.
         Self::take(unsafe { own::own_alloc_workqueue(name.as_char_ptr(), flags, 0) })
     }

@@ -211,7 +211,11 @@ impl PeerNode {
             state.wires.cork.release();
             let seen = state.seen(is_running, outbox.rest().is_empty());
             let (id, later) = state.call(|machine, fx| machine.step(recent_ms(), &seen, fx));
-            (state.link(id).cloned(), later)
+            let link = state.link(id);
+            if let Some(link) = link.filter(|_| seen.retransmits > 0) {
+                link.socket.limit_backoff();
+            }
+            (link.cloned(), later)
         };
         self.settle(later);
         link

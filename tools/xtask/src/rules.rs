@@ -26,8 +26,9 @@ const LINES: usize = 1500;
 
 /// The places of kernel modules that may be unsafe: those of ours, and the part of the bench that
 /// calls C.
-const UNSAFE_PLACES: [&str; 5] = [
+const UNSAFE_PLACES: [&str; 6] = [
     "kmod/ffi/",
+    "kmod/runtime/",
     "kmod/capi.rs",
     "kmod/uapi/",
     "qemu-test/bench/dlm.rs",
@@ -67,11 +68,16 @@ pub(crate) fn files(layout: &Layout) -> Result<BTreeSet<String>> {
     Ok(list.lines().map(str::to_owned).collect())
 }
 
-/// The only C of the module: Rust cannot make tracepoints.
-const TRACEPOINTS: &str = "kmod/trace.c";
+/// The only C of the module: what Rust cannot declare, or cannot ask the C compiler.
+const C_FILES: [&str; 4] = [
+    "kmod/trace.c",
+    "kmod/ffi/build.c",
+    "kmod/ffi/exports.c",
+    "kmod/ffi/probes.c",
+];
 
-/// Most lines that file may have.
-const TRACEPOINTS_LINES: usize = 40;
+/// Most lines that such a file may have.
+const C_LINES: usize = 60;
 
 /// The violations in one file.
 fn check(path: &str, text: &str) -> Vec<String> {
@@ -87,10 +93,10 @@ fn check(path: &str, text: &str) -> Vec<String> {
         found.extend(check_unsafe(path, text));
     }
     if path.starts_with("kmod/") && path.ends_with(".c") {
-        if path != TRACEPOINTS {
+        if !C_FILES.contains(&path) {
             found.push(format!("{path}: C source; the kernel module is Rust"));
-        } else if text.lines().count() > TRACEPOINTS_LINES {
-            found.push(format!("{path}: more than {TRACEPOINTS_LINES} lines of C"));
+        } else if text.lines().count() > C_LINES {
+            found.push(format!("{path}: more than {C_LINES} lines of C"));
         }
     }
     found
@@ -195,11 +201,17 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 
 /// The kernel modules' sources, for the formatter: all but what cargo formats.
 pub(crate) fn kernel_roots(layout: &Layout) -> Vec<std::path::PathBuf> {
-    ["kmod/dlm_main.rs", "qemu-test/bench/dlmbench.rs"]
-        .into_iter()
-        .map(|path| layout.workspace().join(path))
-        .filter(|path| Path::exists(path))
-        .collect()
+    [
+        "kmod/dlm_main.rs",
+        "kmod/runtime/bindings.rs",
+        "kmod/runtime/kernel/lib.rs",
+        "kmod/runtime/macros.rs",
+        "qemu-test/bench/dlmbench.rs",
+    ]
+    .into_iter()
+    .map(|path| layout.workspace().join(path))
+    .filter(|path| Path::exists(path))
+    .collect()
 }
 
 #[cfg(test)]
@@ -256,9 +268,9 @@ mod tests {
     fn c_in_the_module_is_found() {
         let text = "// SPDX-License-Identifier: GPL-2.0-only\n";
         assert_eq!(check("kmod/ffi/wrap.c", text).len(), 1);
-        assert!(check(TRACEPOINTS, text).is_empty());
-        let long = text.repeat(TRACEPOINTS_LINES + 1);
-        assert_eq!(check(TRACEPOINTS, &long).len(), 1);
+        assert!(check(C_FILES[0], text).is_empty());
+        let long = text.repeat(C_LINES + 1);
+        assert_eq!(check(C_FILES[0], &long).len(), 1);
         assert!(check("tests/clients/lock.c", text).is_empty());
     }
 }

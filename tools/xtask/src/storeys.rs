@@ -27,7 +27,7 @@ struct Layered {
 const KMOD: Layered = Layered {
     directory: "kmod/",
     root: MAIN,
-    exempt: &["kmod/host/", "kmod/client/"],
+    exempt: &["kmod/host/", "kmod/client/", "kmod/runtime/"],
     layers: &STOREYS,
     has_facades: false,
 };

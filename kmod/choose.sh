@@ -52,9 +52,6 @@ series=$(echo "${release%%[!0-9.]*}" | cut -d. -f1,2)
 if ! has 'X86_64|ARM64' || has CPU_BIG_ENDIAN; then
 	unsupported "is for an unsupported processor" "an amd64 or arm64 kernel"
 fi
-for option in PREEMPT_RT CFI CFI_CLANG RANDSTRUCT; do
-	! has $option || unsupported "has CONFIG_$option, which is not supported" "a kernel without it"
-done
 ! grep -qx CONFIG_DLM=y "$tree/.config" ||
 	unsupported "has its DLM built in" "a kernel with CONFIG_DLM=m"
 for option in CONFIGFS_FS CRYPTO_LIB_CHACHA20POLY1305; do
@@ -69,6 +66,9 @@ fi
 case ${build:=own-runtime} in
 rust-for-linux) ;;
 own-runtime)
+	for option in PREEMPT_RT CFI CFI_CLANG RANDSTRUCT; do
+		! has $option || unsupported "has CONFIG_$option, which is not supported" "a kernel without it"
+	done
 	library=${RUST_LIB_SRC:-$(${RUSTC:-rustc} --print sysroot)/lib/rustlib/src/rust/library}
 	[ -e "$library/core/src/lib.rs" ] ||
 		missing "the source of Rust's core library is not in $library; install rust-src"

@@ -3,8 +3,8 @@
 //!
 //! Rule: settings that the kernel was told once and keeps must not change. Nor must those that
 //! dlm_controld reads only when it starts: it cannot start again under lockspaces. Whether
-//! members can go over to other nodes, votes and first addresses depends on who they are, and is
-//! for cmand's core to say.
+//! members can go over to other nodes, votes, first addresses and wires depends on who they are,
+//! and is for cmand's core to say.
 
 use std::collections::BTreeSet;
 
@@ -153,7 +153,7 @@ impl Changes {
         self.note(&of("name"), old.name != new.name, Some(IDENTITY));
         self.note(&of("votes"), old.votes != new.votes, None);
         self.note(&of("address"), old.address != new.address, None);
-        self.note(&of("wire"), old.wire != new.wire, Some(KERNEL));
+        self.note(&of("wire"), old.wire != new.wire, None);
         self.note(&of("weight"), old.weight != new.weight, Some(KERNEL));
         let priority = old.fence_priority != new.fence_priority;
         self.note(&of("fence_priority"), priority, None);
@@ -256,7 +256,7 @@ mod tests {
             (
                 "id = 2",
                 "id = 2\nwire = \"in-tree\"",
-                &[("wire of n2", false)],
+                &[("wire of n2", true)],
             ),
             ("id = 2", "id = 2\nweight = 0", &[("weight of n2", false)]),
             (

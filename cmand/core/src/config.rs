@@ -199,6 +199,14 @@ impl Config {
         moved.copied().collect()
     }
 
+    /// The nodes of both configurations that switch between the in-tree module and Conclave's.
+    pub(crate) fn rewired(&self, new: &Self) -> Vec<NodeId> {
+        let is_in_tree = |config: &Self, id| config.nodes[id].locks_on_link_0;
+        let kept = self.nodes.keys().filter(|id| new.nodes.contains_key(id));
+        let rewired = kept.filter(|id| is_in_tree(self, *id) != is_in_tree(new, *id));
+        rewired.copied().collect()
+    }
+
     pub(crate) fn rule(&self) -> Rule {
         Rule {
             nodes: self.nodes.iter().map(|(id, it)| (*id, it.votes)).collect(),

@@ -127,6 +127,25 @@ fn a_fourth_node_comes_and_another_one_goes_while_the_cluster_runs() {
     assert_eq!(n1.status().members, 3);
 }
 
+#[test]
+fn a_wire_changes_only_while_its_node_is_stopped_and_the_node_follows() {
+    let place = Place::new();
+    let [n1, n2, mut n3] = place.three();
+    let new = versioned(&place, 1, &[(1, 1), (2, 2), (3, 3)]);
+    let new = new.replace("name = \"n3\"", "name = \"n3\"\nwire = \"in-tree\"");
+    let refusal = push(&n1, &new).unwrap_err();
+    let expected = "cannot change the wire of n3 while it is a member";
+    assert!(refusal.message.contains(expected), "{refusal}");
+    n3.signal(Signal::SIGTERM);
+    n3.wait();
+    n1.wait_for_members(2);
+    n2.wait_for_members(2);
+    push(&n1, &new).unwrap();
+    let n3 = place.start("n3", "n3", &file(&place, 3));
+    n3.wait_for_members(3);
+    wait_for("the new file", || (present(&n3) == new).then_some(()));
+}
+
 /// A file with a version and these nodes, each with the last part of its address.
 pub(crate) fn versioned(place: &Place, version: u32, nodes: &[(u32, u8)]) -> String {
     let text = place.config("alpha", "key", nodes);

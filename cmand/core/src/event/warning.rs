@@ -50,7 +50,7 @@ messages! {
         InTreeModule { node: Named } => Subject::Module(node.id),
             "{node} runs the in-tree dlm.ko, so nodes with Conclave's module reject its DLM \
              traffic: install Conclave's module for the kernel of {node} and reboot it. To keep \
-             the in-tree module, without authentication, stop the cluster and set wire = \
+             the in-tree module, without authentication, stop its daemons and push wire = \
              \"in-tree\" for that node";
         LinkFaulty { node: Named, link: LinkId, fault: LinkFault, dlm: DlmImpact } =>
             Subject::Link(node.id, *link), "link {link} to {node} {fault}{dlm}";

@@ -34,7 +34,7 @@ use crate::wire::Heartbeat;
 pub(crate) struct Reconfig {
     /// The digest of a configuration that other members may apply first.
     expected: Option<u64>,
-    /// When the vote on a move began.
+    /// When the vote on a new address or wire began.
     moving_since: Option<Instant>,
     rollout: Option<Rollout>,
 }
@@ -86,6 +86,14 @@ impl Reconfig {
             }
             victims.check(config, *node, "its address cannot change until then")?;
         }
+        let rewired = config.rewired(&new);
+        let is_member = |node: &&NodeId| membership.state().member(**node).is_some();
+        if let Some(name) = rewired.iter().find(is_member).map(|it| config.name(*it)) {
+            return Err(format!(
+                "cannot change the wire of {name} while it is a member: stop the daemons on \
+                 {name}, push the configuration from another node, and then switch its module"
+            ));
+        }
         if new.majorities() != config.majorities() {
             let base = check_recount(config, membership.state(), victims, &new.rule())?;
             if !membership.abort_recount(config, out) {
@@ -93,7 +101,7 @@ impl Reconfig {
             }
             membership.prepare_recount(base, new, out);
         }
-        self.moving_since = (!moved.is_empty()).then_some(now);
+        self.moving_since = (!moved.is_empty() || !rewired.is_empty()).then_some(now);
         self.expect(Some(digest));
         Ok(())
     }

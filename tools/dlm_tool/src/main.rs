@@ -402,6 +402,7 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
         let result = results::NodeStatus::Daemon {
             status: &status,
             wire: &peers,
+            module_build: module_build(),
             troubles: &troubles,
         };
         return json(out, &result);
@@ -410,6 +411,7 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
     if let Reply::Lockspaces(all) = common.ask(&Request::Lockspaces)? {
         render::blocked(out, &all)?;
     }
+    render::build(out, module_build().as_deref())?;
     render::wire(out, &peers)?;
     for trouble in troubles {
         writeln!(out, "trouble: {trouble}")?;
@@ -432,10 +434,22 @@ fn status_of_module(
     wire: &[dlm_client::Node],
 ) -> anyhow::Result<()> {
     if common.json {
-        return json(out, &results::NodeStatus::Module { module, wire });
+        let result = results::NodeStatus::Module {
+            module,
+            wire,
+            module_build: module_build(),
+        };
+        return json(out, &result);
     }
     render::module(out, module)?;
+    render::build(out, module_build().as_deref())?;
     Ok(render::wire(out, wire)?)
+}
+
+/// How the loaded module was built. The in-tree module and older releases do not say.
+fn module_build() -> Option<String> {
+    let text = std::fs::read_to_string("/sys/module/dlm/parameters/build").ok()?;
+    Some(text.trim().to_owned())
 }
 
 /// The other nodes as our module knows them; none where another module is loaded, which tells

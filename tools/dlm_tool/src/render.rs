@@ -200,6 +200,11 @@ pub(crate) fn module(out: &mut impl Write, module: &dlm_client::Status) -> Resul
     writeln!(out, "controlled by {controller}")
 }
 
+/// How Conclave's module was built, if that is known.
+pub(crate) fn build(out: &mut impl Write, build: Option<&str>) -> Result<()> {
+    build.map_or(Ok(()), |build| writeln!(out, "module build {build}"))
+}
+
 /// How packets travel between this node and each other one.
 pub(crate) fn wire(out: &mut impl Write, peers: &[dlm_client::Node]) -> Result<()> {
     for peer in peers {

@@ -14,6 +14,9 @@ pub(crate) enum NodeStatus<'a> {
         status: &'a dlm_controld_client::Status,
         /// DLM connections to the other nodes; empty with the in-tree module.
         wire: &'a [dlm_client::Node],
+        /// How Conclave's module was built: `rust-for-linux` or `own-runtime`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        module_build: Option<String>,
         /// Health warnings from cmand.
         troubles: &'a [String],
     },
@@ -23,6 +26,9 @@ pub(crate) enum NodeStatus<'a> {
         module: &'a dlm_client::Status,
         /// DLM connections to the other nodes.
         wire: &'a [dlm_client::Node],
+        /// How the module was built: `rust-for-linux` or `own-runtime`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        module_build: Option<String>,
     },
 }
 

@@ -17,6 +17,9 @@
 //!
 //! The way of an operation through this file is inlined: its instructions are in every figure.
 
+// A link to the file of dlm.ko, so that the own runtime needs no `kernel::miscdevice`.
+#[allow(dead_code)]
+pub(crate) mod misc;
 mod player;
 pub(crate) mod storm;
 

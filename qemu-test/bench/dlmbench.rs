@@ -47,24 +47,24 @@ mod verbs;
 mod window;
 
 use kernel::{
-    fs::{
-        File,
-        Kiocb, //
-    },
-    iov::{
-        IovIterDest,
-        IovIterSource, //
-    },
-    miscdevice::{
-        MiscDevice,
-        MiscDeviceOptions,
-        MiscDeviceRegistration, //
-    },
+    fs::File,
     new_mutex,
     prelude::*,
-    sync::Mutex, //
+    sync::{
+        Arc,
+        ArcBorrow,
+        Mutex, //
+    },
+    uaccess::{
+        UserSliceReader,
+        UserSliceWriter, //
+    }, //
 };
 
+use crate::dlm::misc::{
+    FileOps,
+    Misc, //
+};
 use crate::report::Report;
 
 module! {
@@ -78,83 +78,71 @@ module! {
 /// Longest command line.
 const LINE_LEN_MAX: usize = 1024;
 
-#[pin_data(PinnedDrop)]
 struct Bench {
-    #[pin]
-    device: MiscDeviceRegistration<Open>,
+    _device: Misc<Open>,
 }
 
-impl kernel::InPlaceModule for Bench {
-    fn init(_module: &'static ThisModule) -> impl PinInit<Self, Error> {
+impl kernel::Module for Bench {
+    fn init(_module: &'static ThisModule) -> Result<Self> {
         dlm::init_spaces();
-        try_pin_init!(Self {
-            device <- MiscDeviceRegistration::register(MiscDeviceOptions {
-                name: c"dlmbench",
-            }),
-        })
+        let device = Misc::register(c"dlmbench".try_into()?, ())?;
+        Ok(Self { _device: device })
     }
 }
 
-#[pinned_drop]
-impl PinnedDrop for Bench {
-    fn drop(self: Pin<&mut Self>) {
+impl Drop for Bench {
+    fn drop(&mut self) {
         // Open files and lockspaces hold the module: there are none.
         spaces::end();
     }
 }
 
-/// An open file: the answer to its last command.
-///
-/// The operations that `kernel::miscdevice` makes have no owner, so an open file holds the module
-/// itself. A race remains in the last instructions of the release. They are over when the program
-/// has ended, and whoever unloads a bench has waited for that.
+/// An open file.
 #[pin_data]
 struct Open {
+    /// The answer to the last command, and how many of its bytes have been read.
     #[pin]
-    answer: Mutex<Report>,
-    _module: dlm::ModuleRef,
+    answer: Mutex<(Report, usize)>,
 }
 
-#[vtable]
-impl MiscDevice for Open {
-    type Ptr = Pin<KBox<Self>>;
+impl FileOps for Open {
+    type Device = ();
 
-    fn open(_file: &File, _misc: &MiscDeviceRegistration<Self>) -> Result<Self::Ptr> {
-        let module = dlm::ModuleRef::get()?;
-        KBox::pin_init(
+    fn open((): &()) -> Result<Arc<Self>> {
+        Arc::pin_init(
             pin_init!(Self {
-                answer <- new_mutex!(Report::new(), "bench_answer"),
-                _module: module,
+                answer <- new_mutex!((Report::new(), 0), "bench_answer"),
             }),
             GFP_KERNEL,
         )
     }
 
-    fn write_iter(mut kiocb: Kiocb<'_, Self::Ptr>, iov: &mut IovIterSource<'_>) -> Result<usize> {
+    fn write(this: ArcBorrow<'_, Self>, mut from: UserSliceReader, len: usize) -> Result<usize> {
         let mut line = [0; LINE_LEN_MAX];
-        if iov.len() > line.len() {
-            return Err(E2BIG);
-        }
-        let len = iov.copy_from_iter(&mut line);
-        let line = line.get(..len).ok_or(EFAULT)?;
+        let line = line.get_mut(..len).ok_or(E2BIG)?;
+        from.read_slice(line)?;
         let line = core::str::from_utf8(line).map_err(|_| EINVAL)?;
         // Another command of this file runs: its answer is wanted.
-        let file = kiocb.file();
-        let mut answer = file.answer.try_lock().ok_or(EBUSY)?;
-        *answer = Report::new();
-        if let Err(fault) = verbs::run(line, &mut answer) {
-            answer.fail(&fault);
+        let mut answer = this.answer.try_lock().ok_or(EBUSY)?;
+        *answer = (Report::new(), 0);
+        if let Err(fault) = verbs::run(line, &mut answer.0) {
+            answer.0.fail(&fault);
             return Err(fault.error());
         }
-        drop(answer);
-        // The answer is read from its begin.
-        *kiocb.ki_pos_mut() = 0;
         Ok(len)
     }
 
-    fn read_iter(mut kiocb: Kiocb<'_, Self::Ptr>, iov: &mut IovIterDest<'_>) -> Result<usize> {
-        let file = kiocb.file();
-        let answer = file.answer.lock();
-        iov.simple_read_from_buffer(kiocb.ki_pos_mut(), answer.bytes())
+    fn read(
+        this: ArcBorrow<'_, Self>,
+        _file: &File,
+        to: &mut UserSliceWriter,
+        len: usize,
+    ) -> Result<usize> {
+        let (report, position) = &mut *this.answer.lock();
+        let rest = &report.bytes()[*position..];
+        let count = rest.len().min(len);
+        to.write_slice(&rest[..count])?;
+        *position += count;
+        Ok(count)
     }
 }

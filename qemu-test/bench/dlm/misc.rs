@@ -1,0 +1,1 @@
+../../../kmod/ffi/misc.rs

@@ -39,8 +39,17 @@ struct Rig {
     now: Instant,
 }
 
+/// Disconnects when dropped, even while another test's child has the descriptor before its exec.
+struct ClientSocket(UnixStream);
+
+impl Drop for ClientSocket {
+    fn drop(&mut self) {
+        self.0.shutdown(std::net::Shutdown::Both).unwrap();
+    }
+}
+
 struct Client {
-    socket: UnixStream,
+    socket: ClientSocket,
     /// Requests, responses and events, each with its header and data files.
     rings: [(RingBuffer, [File; 2]); 3],
 }
@@ -102,7 +111,7 @@ impl Rig {
         };
         (errno == 0)
             .then(|| Client {
-                socket,
+                socket: ClientSocket(socket),
                 rings: [40, 4136, 8232].map(open),
             })
             .ok_or(errno)
@@ -143,16 +152,16 @@ impl Client {
     fn send(&mut self, request: &[u8]) -> bool {
         let mut batch = Batch::default();
         batch.push(request, &[]);
-        self.rings[0].0.write(&batch).unwrap() && self.socket.write(&[0]).is_ok()
+        self.rings[0].0.write(&batch).unwrap() && self.socket.0.write(&[0]).is_ok()
     }
 
     fn event(&mut self) -> Option<Vec<u8>> {
-        self.socket.read_exact(&mut [0]).ok()?;
+        self.socket.0.read_exact(&mut [0]).ok()?;
         Some(self.rings[2].0.read(1).unwrap().get(0)?.0.to_vec())
     }
 
     fn is_disconnected(&mut self) -> bool {
-        self.socket.write(&[]).is_err()
+        self.socket.0.write(&[]).is_err()
     }
 
     /// Whether libqb would try to send. It adds itself to the users, which this client does not.

@@ -198,10 +198,15 @@ impl<'a> Graph<'a> {
         let config = self.peers.config;
         let mut half = None;
         let unaided = [false, true].into_iter().find_map(|with_returners| {
-            let members = self.conclusive(self.clique(first, stay, with_returners))?;
+            let mut members = self.conclusive(self.clique(first, stay, with_returners))?;
             let mut nodes = members.iter().map(|member| member.node);
             let proposer = match self.state.ground(config, &members, self.state.leaving())? {
-                Ground::Majority | Ground::Breaker | Ground::Unopposed | Ground::Leaves => first,
+                Ground::Majority | Ground::Breaker | Ground::Unopposed => first,
+                // A second cluster may need the joiners' votes, and views never merge.
+                Ground::Leaves => {
+                    members.retain(|it| self.state.is_member(it.node, it.incarnation));
+                    first
+                }
                 Ground::Witness => {
                     half.get_or_insert((first, members));
                     return None;

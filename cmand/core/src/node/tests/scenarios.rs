@@ -266,6 +266,21 @@ fn a_remnant_grants_locks_only_with_startup_fencing_and_until_a_member_fails() {
 }
 
 #[test]
+fn a_remnant_admits_nodes_only_when_they_restore_quorum() {
+    let mut cluster = whole(4);
+    for leaver in [1, 3, 4].map(NodeId) {
+        let left = cluster.with(leaver, |core, now, fx| core.leave(now, true, fx));
+        left.unwrap();
+        cluster.run(1000);
+    }
+    let members = |cluster: &Cluster| cluster.core(2).status(cluster.now).members;
+    cluster.start(NodeId(3));
+    assert_eq!(cluster.run_until(10_000, |it| members(it) > 1), None);
+    cluster.start(NodeId(1));
+    assert!(cluster.run_until(3000, |it| members(it) == 3).is_some());
+}
+
+#[test]
 fn an_incarnation_that_was_leaving_does_not_take_the_next_one_with_it() {
     let mut cluster = whole(2);
     // Its leave gets its place, and the node ends before everybody has it.

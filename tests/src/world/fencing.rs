@@ -509,6 +509,7 @@ impl World {
     /// A run asks whether it may start its agent.
     fn announce_agent(&mut self, node: u32, victim: NodeId, run: u64) -> Result<(), Violation> {
         let limit_ms = self.connect_ms() + AGENT_MS + self.plan.agent_ms + AFTER_MS;
+        let limit_ms = limit_ms.max(self.watchdog_limit_ms(node, victim)?);
         self.domain(node, |domain, now, fx| {
             domain.handle_begin(now, victim, run, (limit_ms, String::new()), fx);
         })

@@ -4,7 +4,7 @@
 use cmand_core::{BootId, NodeId};
 use fenced_core::{Effect, Success};
 use watchdog_core::Lease;
-use watchdog_core::fencing::{Attempt, Failure, Step};
+use watchdog_core::fencing::{Attempt, Failure, PATIENCE_MS, Step};
 use watchdog_core::marks::Claim;
 use watchdog_core::pill::Outcome;
 
@@ -56,6 +56,26 @@ impl World {
         } else if let Effect::Abandon { run, .. } = effect {
             all.remove(run);
         }
+    }
+
+    /// The time that fenced announces for this method, by the victim's terms. While there are
+    /// faults it is 0, so that operations overrun their announcements and are taken over.
+    pub(super) fn watchdog_limit_ms(
+        &mut self,
+        node: u32,
+        victim: NodeId,
+    ) -> Result<u64, Violation> {
+        if !self.plan.has_watchdog || !self.healed {
+            return Ok(0);
+        }
+        let target = (victim, None);
+        let answer = self.member(node, |it, now, fx| it.query_lease(now, target, false, fx))?;
+        Ok(match answer {
+            Some((Lease::Pending(Some(armed)) | Lease::Revoked { armed, .. }, _)) => {
+                armed.terms.wait_ms() + PATIENCE_MS
+            }
+            Some((Lease::Pending(None) | Lease::Unarmed, _)) | None => 0,
+        })
     }
 
     /// Starts an announced operation. Some use a power method, and some wait for one to fail.

@@ -116,8 +116,10 @@ unsafe fn bytes_of<'a>(string: *const kernel::ffi::c_char, max: usize) -> Result
 /// `handle` must be null or a handle from `dlm_new_lockspace()` that is not released before `'a`
 /// ends.
 unsafe fn lockspace_of<'a>(handle: *mut c_void) -> Result<ArcBorrow<'a, Lockspace>> {
+    // After a withdrawal, the GFS2 of Linux 6.12 unlocks with a null handle. Any other error makes
+    // it leak the glock, and `umount` hangs.
     if handle.is_null() {
-        return Err(EINVAL);
+        return Err(ENODEV);
     }
     // SAFETY: every handle is an `Arc::into_raw()`, whose reference goes with the release.
     Ok(unsafe { ArcBorrow::from_raw(handle.cast::<Lockspace>().cast_const()) })
@@ -215,7 +217,7 @@ pub(crate) unsafe extern "C" fn dlm_release_lockspace(
 /// # Safety
 ///
 /// - `lockspace` must be null or a handle from `dlm_new_lockspace()` that is not released before
-///   this call returns.
+///   this call waits or returns.
 /// - Without `DLM_LKF_CONVERT`, `name` must be null or valid for reads of `namelen` bytes.
 /// - `lksb` must be null or valid for reads and writes. Its `sb_lvbptr` must be null or valid for
 ///   reads and writes of the lockspace's LVB length. Unless the call fails, both must stay valid,
@@ -267,7 +269,7 @@ pub(crate) unsafe extern "C" fn dlm_lock(
 /// # Safety
 ///
 /// - `lockspace` must be null or a handle from `dlm_new_lockspace()` that is not released before
-///   this call returns.
+///   this call waits or returns.
 /// - The status block and LVB buffer of the lock's last accepted `dlm_lock()` must be valid, and
 ///   the caller must not write to them, until the operation completes. The completion writes to
 ///   that status block, not to the one passed here.
@@ -297,7 +299,7 @@ macro_rules! posix {
         /// # Safety
         ///
         /// - `lockspace` must be null or a handle from `dlm_new_lockspace()` that is not released
-        ///   before this call returns.
+        ///   before this call waits or returns.
         /// - `file` and `fl` must meet the requirements of [`FileLock::new`] for the duration of
         ///   the call. If a lock request is deferred, `fl` must stay valid until its `lm_grant` is
         ///   called, which also happens for a cancelled request.
@@ -311,7 +313,7 @@ macro_rules! posix {
         ) -> c_int {
             let call = || -> Result<c_int> {
                 // SAFETY: by the rule of this function.
-                let ls = unsafe { lockspace_of(lockspace) }?;
+                let ls = Arc::<Lockspace>::from(unsafe { lockspace_of(lockspace) }?);
                 // SAFETY: by the rule of this function.
                 let mut lock = unsafe { FileLock::new(file, fl) }?;
                 $what(&ls, number, &mut lock)

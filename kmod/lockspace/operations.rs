@@ -8,7 +8,8 @@
 //! gate and tries again: a program until it is killed, and a direct request not at all.
 //!
 //! A kernel user waits for memory and for recovery until the lockspace is released, because GFS2
-//! and OCFS2 answer an error with `BUG()`.
+//! and OCFS2 answer an error with `BUG()`. Its slow path holds a reference, because the GFS2 of
+//! Linux 6.12 releases the lockspace in a withdrawal without waiting for its own calls.
 //!
 //! A lock id is good only for the lock's owner: the file of a program, or the kernel as a whole.
 //! Only a privileged deadlock cancel may name another program's lock.
@@ -18,7 +19,10 @@ use core::ffi::c_void;
 use kernel::{
     pr_warn_once,
     prelude::*,
-    sync::Arc, //
+    sync::{
+        Arc,
+        ArcBorrow, //
+    }, //
 };
 
 use super::{
@@ -164,7 +168,7 @@ impl Lockspace {
 
     /// A new lock of a kernel user.
     pub(crate) fn request(
-        &self,
+        self: ArcBorrow<'_, Self>,
         name: &[u8],
         mode: i32,
         flags: LockFlags,
@@ -205,13 +209,13 @@ impl Lockspace {
 
     #[inline(never)]
     fn request_generally(
-        &self,
+        self: ArcBorrow<'_, Self>,
         name: HashedName<'_>,
         mode: i32,
         flags: LockFlags,
         caller: Caller,
     ) -> Result {
-        self.run(self.shard_of(name.hash()), Wait::Always, |shard, fx| {
+        Arc::<Self>::from(self).run(self.shard_of(name.hash()), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let args = Request {
                 mode,
@@ -232,7 +236,13 @@ impl Lockspace {
     }
 
     /// A conversion by a kernel user.
-    pub(crate) fn convert(&self, lkid: u32, mode: i32, flags: LockFlags, caller: Caller) -> Result {
+    pub(crate) fn convert(
+        self: ArcBorrow<'_, Self>,
+        lkid: u32,
+        mode: i32,
+        flags: LockFlags,
+        caller: Caller,
+    ) -> Result {
         let id = LockId::from_raw(lkid);
         if may_end_at_once(flags) && self.convert_at_once(id, mode, flags, caller).is_some() {
             return Ok(());
@@ -266,9 +276,15 @@ impl Lockspace {
     }
 
     #[inline(never)]
-    fn convert_generally(&self, id: LockId, mode: i32, flags: LockFlags, caller: Caller) -> Result {
+    fn convert_generally(
+        self: ArcBorrow<'_, Self>,
+        id: LockId,
+        mode: i32,
+        flags: LockFlags,
+        caller: Caller,
+    ) -> Result {
         let lkid = id.raw();
-        self.run(self.shard_of(lkid), Wait::Always, |shard, fx| {
+        Arc::<Self>::from(self).run(self.shard_of(lkid), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let args = Conversion {
                 mode,
@@ -285,7 +301,12 @@ impl Lockspace {
     }
 
     /// An unlock or cancel by a kernel user.
-    pub(crate) fn unlock(&self, lkid: u32, flags: LockFlags, astarg: *mut c_void) -> Result {
+    pub(crate) fn unlock(
+        self: ArcBorrow<'_, Self>,
+        lkid: u32,
+        flags: LockFlags,
+        astarg: *mut c_void,
+    ) -> Result {
         let id = LockId::from_raw(lkid);
         let is_plain = flags.without(flags::FORCEUNLOCK) == LockFlags::NONE;
         if is_plain && self.unlock_at_once(id, astarg).is_some() {
@@ -308,9 +329,14 @@ impl Lockspace {
     }
 
     #[inline(never)]
-    fn unlock_generally(&self, id: LockId, flags: LockFlags, astarg: *mut c_void) -> Result {
+    fn unlock_generally(
+        self: ArcBorrow<'_, Self>,
+        id: LockId,
+        flags: LockFlags,
+        astarg: *mut c_void,
+    ) -> Result {
         let lkid = id.raw();
-        self.run(self.shard_of(lkid), Wait::Always, |shard, fx| {
+        Arc::<Self>::from(self).run(self.shard_of(lkid), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let caller = shard.owner(id).and_then(LockOwner::caller);
             let caller = *caller.ok_or(Refused::NotFound)?;

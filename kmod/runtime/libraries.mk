@@ -37,9 +37,10 @@ quiet_cmd_rt_macros = RUSTC P $@
 $(obj)/libmacros.so: $(rt_src)/macros.rs FORCE
 	$(call if_changed,rt_macros)
 
-# DLM_LINT=y also lints the stand-in.
+# DLM_LINT=y also lints the stand-in. A source tree disallows the methods that it has to wrap.
 rt_clippy := clippy-driver --emit=metadata --out-dir $(obj)/lint -Dclippy::all -Dmissing_docs \
-	-Dclippy::undocumented_unsafe_blocks -Dunsafe_op_in_unsafe_fn -Dunused
+	-Dclippy::undocumented_unsafe_blocks -Dunsafe_op_in_unsafe_fn -Dunused \
+	-Aclippy::disallowed_methods
 quiet_cmd_rt_lint = CLIPPY  $@
       cmd_rt_lint = $(rt_clippy) $(rt_macros); \
 	$(rt_clippy) $(rt-y) --edition=2021 --crate-type rlib $(rt_src)/kernel/lib.rs; touch $@

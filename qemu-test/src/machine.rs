@@ -5,6 +5,7 @@
 //! new one. All channels are socket pairs handed to the process, so none has a name on the host.
 
 mod cpu_time;
+mod inherit;
 mod qemu;
 mod uml;
 
@@ -20,17 +21,15 @@ use std::time::Duration;
 use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
-use command_fds::CommandFdExt;
-use command_fds::FdMapping;
 use nix::sys::signal::Signal;
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 use tokio::net::UnixStream;
 use tokio::process::Child;
-use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio::sync::watch;
 
+use self::inherit::Inherited;
 use crate::qmp::Qmp;
 use crate::qmp::wait_for_event;
 use crate::spec::Kind;
@@ -137,20 +136,15 @@ impl Machine {
         let (power, power_end) = pair()?;
         let (monitor, monitor_end) = pair()?;
         let mut fds = vec![
-            map(control_end, fd::CONTROL),
-            map(console_end, fd::CONSOLE),
-            map(power_end, fd::POWER),
+            (control_end, fd::CONTROL),
+            (console_end, fd::CONSOLE),
+            (power_end, fd::POWER),
         ];
         let links = networks.len();
-        fds.extend(
-            networks
-                .into_iter()
-                .zip(fd::NETWORKS..)
-                .map(|(end, number)| map(end, number)),
-        );
+        fds.extend(networks.into_iter().zip(fd::NETWORKS..));
         let arguments = match spec.kind {
             Kind::Qemu => {
-                fds.push(map(monitor_end, fd::MONITOR));
+                fds.push((monitor_end, fd::MONITOR));
                 qemu::arguments(spec, links)?
             }
             Kind::Uml | Kind::Kasan | Kind::Fast => uml::arguments(spec, links)?,
@@ -281,16 +275,17 @@ impl Process {
     fn start(
         spec: &MachineSpec,
         arguments: &[String],
-        fds: Vec<FdMapping>,
+        fds: Vec<(OwnedFd, i32)>,
         on_end: impl FnOnce(ExitStatus) + Send + 'static,
     ) -> Result<Self> {
         let log = Process::log_path(spec);
         let output = File::options().create(true).append(true).open(&log);
         let output = output.with_context(|| format!("opening {}", log.display()))?;
         // setpriv becomes the machine: should this process die, the kernel ends the machine.
-        let mut command = Command::new("setpriv");
+        let inherited = Inherited::new(&fds).context("passing sockets to a machine")?;
+        let mut command = inherited.command();
         command
-            .args(["--pdeathsig", "KILL", "--"])
+            .args(["setpriv", "--pdeathsig", "KILL", "--"])
             .args(arguments)
             .current_dir(&spec.dir)
             .env("HOME", &spec.dir)
@@ -299,9 +294,6 @@ impl Process {
             .stderr(output)
             .process_group(0)
             .kill_on_drop(true);
-        command
-            .fd_mappings(fds)
-            .context("passing sockets to a machine")?;
         let what = || format!("starting {} for {}", arguments[0], spec.name);
         let child = command.spawn().with_context(what)?;
         let pid = child.id().with_context(what)?;
@@ -365,13 +357,6 @@ fn pair() -> Result<(UnixStream, OwnedFd)> {
     ours.set_nonblocking(true).context("making a socket pair")?;
     let ours = UnixStream::from_std(ours).context("making a socket pair")?;
     Ok((ours, theirs.into()))
-}
-
-fn map(parent_fd: OwnedFd, child_fd: i32) -> FdMapping {
-    FdMapping {
-        parent_fd,
-        child_fd,
-    }
 }
 
 fn mac_text(mut mac: Mac, interface: usize) -> Result<String> {

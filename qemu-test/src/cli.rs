@@ -105,8 +105,8 @@ pub struct RunArgs {
     /// Without names: those on this kind of node only
     #[arg(long, value_name = "KIND", conflicts_with = "names")]
     pub kind: Option<Kind>,
-    /// Without names: the long ones, too, and each on every kind of node it can run on
-    #[arg(long, conflicts_with = "names")]
+    /// Each on every kind of node it can run on; without names, the long ones too
+    #[arg(long)]
     pub long: bool,
     /// Run as the default test tier does: 5 s detection time, one processor per node, dev programs
     #[arg(long)]
@@ -217,11 +217,17 @@ async fn run_command(args: RunArgs, target: &Path) -> Result<ExitCode> {
 
 fn cases(args: &RunArgs) -> Result<Vec<Case>> {
     if !args.names.is_empty() {
-        return args
-            .names
-            .iter()
-            .map(|name| scenarios::find(name))
-            .collect();
+        let mut cases = Vec::new();
+        for name in &args.names {
+            let case = scenarios::find(name)?;
+            let kinds = case
+                .scenario
+                .rungs
+                .iter()
+                .filter(|it| args.long || **it == case.kind);
+            cases.extend(kinds.map(|&kind| Case { kind, ..case }));
+        }
+        return Ok(cases);
     }
     let all = || vec![Kind::Uml, Kind::Kasan, Kind::Qemu];
     let kinds = args.kind.map_or_else(all, |kind| vec![kind]);

@@ -62,6 +62,9 @@ const BLOCK_LIMIT: std::time::Duration = std::time::Duration::from_secs(300);
 /// Arguments of `oracle`.
 #[derive(Clone, Debug, Args)]
 pub struct OracleArgs {
+    /// Kind of node
+    #[arg(long, value_name = "KIND", default_value = "uml")]
+    pub kind: Kind,
     /// How many traces
     #[arg(long, value_name = "N", default_value_t = 5000)]
     pub seeds: u64,
@@ -92,8 +95,10 @@ async fn compare(host: &Host, args: &OracleArgs) -> Result<usize> {
     let (first, count) = args.seed.map_or((args.first, args.seeds), |seed| (seed, 1));
     let mut differences = 0;
     for module in [Module::InTree, Module::Ours] {
-        let spec = ClusterSpec::new(Kind::Uml, 1).with_image();
-        let spec = load::with_module(spec, host.assets.uml_bench_module(Kind::Uml)?);
+        let mut spec = ClusterSpec::new(args.kind, 1).with_image();
+        if args.kind.is_uml() {
+            spec = load::with_module(spec, host.assets.uml_bench_module(args.kind)?);
+        }
         let whose = match module {
             Module::Ours => "our dlm.ko",
             Module::InTree => "the distribution's dlm.ko",

@@ -47,6 +47,7 @@ mod mtu;
 mod network;
 mod next_protocol;
 mod ocfs2_sharing;
+mod outage;
 mod pacemaker;
 mod pacemaker_two_node;
 mod planted;

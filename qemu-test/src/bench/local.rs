@@ -45,6 +45,9 @@ pub(super) const FIGURES: &[Figure] = &[
     Figure::rate("drop", "locks/s"),
 ];
 
+/// The figures that [`instructions`] measures.
+pub(super) const INSTRUCTIONS: &[Figure] = FIGURES.split_at(9).0.split_at(4).1;
+
 /// An operation on an existing resource, in a kind of lockspace, with the names of its figures.
 pub(super) struct Single {
     pub(super) lockspace: &'static str,

@@ -94,6 +94,12 @@ pub const ALL: &[Suite] = &[
         parts: &[Part::Local, Part::TwoProcessors, Part::Instructions],
     },
     Suite {
+        name: "instructions",
+        about: "only the instruction counts of local, for any kernel and either build",
+        figures: local::INSTRUCTIONS,
+        parts: &[Part::Instructions],
+    },
+    Suite {
         name: "programs",
         about: "locks of programs, through libdlm and through our library",
         figures: programs::FIGURES,
@@ -627,9 +633,9 @@ mod tests {
         let error = find("speed").unwrap_err().to_string();
         assert_eq!(
             error,
-            "no bench \"speed\"; there are local, programs, remote, wire-auth, memory, recovery, \
-             million, scale, plock, gfs2, observe, failover, failover-witness, failover-watchdog, \
-             cluster, witness, cpg, pacemaker"
+            "no bench \"speed\"; there are local, instructions, programs, remote, wire-auth, \
+             memory, recovery, million, scale, plock, gfs2, observe, failover, failover-witness, \
+             failover-watchdog, cluster, witness, cpg, pacemaker"
         );
     }
 

@@ -8,6 +8,7 @@
 //! check finds nothing to repair.
 
 mod faults;
+mod module_switch;
 mod posix_locks;
 mod upgrade;
 mod upgrade_pair;
@@ -22,6 +23,7 @@ use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
 pub(super) use self::faults::GFS2_FAULTS;
+pub(super) use self::module_switch::MODULE_SWITCH;
 pub(super) use self::upgrade::UPGRADE;
 pub(super) use self::upgrade_pair::UPGRADE_PAIR;
 use super::plock_client::PlockClient;
@@ -209,6 +211,11 @@ const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
                     dd of=/mnt/shared/load.$(hostname) conv=notrunc,fsync status=none; \
                     do echo wrote $i; done";
 
+/// The GFS2 of Linux 6.12 recovers the journal, and then waits without a timeout for udev's
+/// `gfs2_withdraw_helper`. These nodes have no udev.
+const WITHDRAW: &str = "cd /sys/fs/gfs2/conclave:shared
+    case $(uname -r) in 6.12.*) echo 1 >lock_module/withdraw ;; esac; echo 1 >withdraw";
+
 /// Lines of a load after which it is under way.
 const UNDER_WAY: &str = "wrote 20";
 
@@ -222,8 +229,8 @@ struct Mounted {
 
 async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
     let mut spec = ClusterSpec::new(ctx.kind(), 3).with_image();
-    let plays_lockd = ctx.kind().is_uml() && (plan.module)(1) == Module::Ours;
-    if plays_lockd {
+    let plays_lockd = (plan.module)(1) == Module::Ours;
+    if plays_lockd && ctx.kind().is_uml() {
         let beside = ctx.host().assets.uml_bench_module(spec.kind)?;
         spec = spec.with_file(beside.with_file_name("asynclock.ko"), "/opt/asynclock.ko");
     }
@@ -515,7 +522,7 @@ impl Mounted {
         let load = self.load_all_but(id).await?;
         self.forget_journals(id).await?;
         let node = self.cluster.node(id);
-        step(node, "echo 1 >/sys/fs/gfs2/conclave:shared/withdraw").await?;
+        step(node, WITHDRAW).await?;
         self.is_replayed(id).await?;
         for writer in &load {
             goes_on(writer).await?;

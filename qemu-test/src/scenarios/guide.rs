@@ -24,36 +24,42 @@ use crate::spec::Kind;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "guide",
-    about: "docs/guide.md: packages, IPMI, GFS2, a crash, and the switch to our module",
+    about: "docs/guide.md: packages, IPMI, GFS2, our module on Debian 13's kernel, a crash",
     rungs: &[Kind::Qemu],
     limit: Duration::from_secs(1800),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx, None, GUIDE.to_owned())),
+    run: |ctx| Box::pin(run(ctx, GUIDE.to_owned())),
 };
 
 pub(super) const OCFS2: Scenario = Scenario {
     name: "ocfs2-6.12",
     about: "the guide on Debian 13's kernel, with the file system of docs/ocfs2.md",
-    run: |ctx| Box::pin(run(ctx, Some("6.12"), with_ocfs2())),
+    run: |ctx| Box::pin(run(ctx, with_ocfs2())),
     ..SCENARIO
 };
 
 const GUIDE: &str = include_str!("../../../docs/guide.md");
 
-/// The guide with OCFS2 in place of GFS2, and without the last step.
+/// The nodes have no package archive, so they get the prebuilt module instead of these packages.
+/// `cargo xtask deb --dkms` tests DKMS.
+const DKMS: &str = "linux-headers-amd64 linux-headers-$(uname -r) /root/conclave-dlm-dkms_*.deb";
+
+/// The root of a node does not survive a reset.
+const RESTORE_MODULE: &str = "dpkg -x /root/conclave-dlm-module-*.deb /; depmod";
+
+/// The guide with OCFS2 in place of GFS2.
 fn with_ocfs2() -> String {
     let sections = GUIDE
         .split("\n## ")
-        .filter_map(|section| match section.lines().next() {
-            Some("Create a file system") => Some(include_str!("../../../docs/ocfs2.md")),
-            Some("Switch to Conclave's module") => None,
-            Some(_) | None => Some(section),
+        .map(|section| match section.lines().next() {
+            Some("Create a file system") => include_str!("../../../docs/ocfs2.md"),
+            Some(_) | None => section,
         });
     sections.collect::<Vec<_>>().join("\n")
 }
 
-async fn run(ctx: Ctx, series: Option<&'static str>, page: String) -> Result<()> {
-    let cluster = ctx.boot(&walkthrough::spec(&ctx, series)).await?;
+async fn run(ctx: Ctx, page: String) -> Result<()> {
+    let cluster = ctx.boot(&walkthrough::spec(&ctx, Some("6.12"))).await?;
     let [n1, n2, n3] = [1, 2, 3].map(|id| cluster.node(id));
     let booted = async { tokio::try_join!(boot(&ctx, n1), boot(&ctx, n2), boot(&ctx, n3)) };
     ctx.timed("systemd", booted).await?;
@@ -65,6 +71,7 @@ async fn run(ctx: Ctx, series: Option<&'static str>, page: String) -> Result<()>
     }
     // The rig has other names for the disk and the network, and emulated machines are slow.
     let page = page
+        .replace(DKMS, "/root/conclave-dlm-module-*.deb")
         .replace("virtio-shared", "virtio-shared1")
         .replace("10.77.1.", &format!("10.77.{network}."))
         .replace("[cluster]\n", "[cluster]\ndetection_ms = 5000\n")
@@ -72,7 +79,8 @@ async fn run(ctx: Ctx, series: Option<&'static str>, page: String) -> Result<()>
     let mut crashed: Option<SystemDisk> = None;
     for (who, step) in steps(&page) {
         if let Some(disk) = crashed.take_if(|_| who == "n3") {
-            ctx.timed("back", disk.boot(&ctx, n3, "")).await?;
+            ctx.timed("back", disk.boot(&ctx, n3, RESTORE_MODULE))
+                .await?;
         }
         match step {
             Step::File { path, text } => {

@@ -183,6 +183,7 @@ registry! {
     Full short_memory::SCENARIO guards MODULE;
     Default main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
     Default quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
+    Full outage::SCENARIO guards WIRE, &["kmod/ffi"];
     Full back_pressure::SCENARIO guards MODULE;
     Full programs::SCENARIO guards CMAND, &[
         "kmod/device",
@@ -202,6 +203,7 @@ registry! {
     Full file_system::GFS2_FAULTS guards CONTROLD, MODULE;
     Full file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];
     Full file_system::GFS2_STOCK_CONTROL guards STOCK, GFS2;
+    Full file_system::MODULE_SWITCH guards WIRE, &["cmand/src/known", "cmand/core/src/services"];
     Full file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, RELEASES;
     Full file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];

@@ -63,11 +63,18 @@ dashboard are included.
 
 %build
 cargo build --release --locked --features cmand/bpf,dlm_tool/bpf
+cargo xtask notices >THIRD-PARTY
 
 %install
 cargo xtask install --no-build --destdir %{buildroot} --prefix %{_prefix} --sbindir %{_sbindir}
 install -d %{buildroot}%{_sysconfdir}/cluster
 install -D tools/packaging/debian/deactivate %{buildroot}%{_libexecdir}/%{name}/deactivate
+# The SELinux policy confines regular files with these names in sbin as the daemons of the older
+# cluster suite. In libexec they run unconfined, like cmand.
+for daemon in dlm_controld fenced groupd; do
+    mv %{buildroot}%{_sbindir}/$daemon %{buildroot}%{_libexecdir}/%{name}
+    ln -sr %{buildroot}%{_libexecdir}/%{name}/$daemon %{buildroot}%{_sbindir}
+done
 install -m 0644 CHANGELOG.md %{buildroot}%{_datadir}/doc/%{name}
 
 %check
@@ -110,6 +117,7 @@ fi
 
 %files
 %{_sbindir}/dlm_*
+%{_libexecdir}/%{name}/dlm_controld
 %{_unitdir}/dlm_controld.service
 %{_unitdir}/shared-vg@.service
 %{_unitdir}/dlm-lockspace@.service
@@ -121,12 +129,13 @@ fi
 %{_datadir}/fish/*/dlm_tool.fish
 
 %files base
-%license LICENSE
+%license LICENSE THIRD-PARTY
 %dir %{_sysconfdir}/cluster
 %{_sbindir}/cman*
 %{_sbindir}/fence*
 %{_sbindir}/groupd
 %{_libexecdir}/%{name}
+%exclude %{_libexecdir}/%{name}/dlm_controld
 %{_unitdir}/cman-hooks.service
 %{_unitdir}/cmand.service
 %{_unitdir}/fenced.service
@@ -145,13 +154,13 @@ fi
 %doc %{_datadir}/doc/%{name}
 
 %files witness
-%license LICENSE
+%license LICENSE THIRD-PARTY
 %{_sbindir}/witnessd
 %{_unitdir}/witnessd.service
 %{_mandir}/man8/witnessd.8*
 
 %files exporter
-%license LICENSE
+%license LICENSE THIRD-PARTY
 %{_sbindir}/conclave-exporter
 %{_unitdir}/conclave-exporter.service
 %{_mandir}/man8/conclave-exporter.8*

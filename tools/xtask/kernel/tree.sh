@@ -4,8 +4,7 @@
 # From Debian's packages of a kernel to a module in Rust for it.
 #
 # Debian's headers lack what modules in Rust are built with. So the source of exactly that version
-# is prepared with the configuration and the symbols of the headers. `cargo xtask` and DKMS both
-# call this file, so that there is one way to do it.
+# is prepared with the configuration and the symbols of the headers.
 #
 #   tree.sh config CONFIG RELEASE           can the kernel load what is built here?
 #   tree.sh prepare SOURCE HEADERS TREE RELEASE
@@ -13,7 +12,6 @@
 #   tree.sh sizes TREE DIR RELEASE          is TREE that of the kernel? DIR has sizes.c, Kbuild
 #   tree.sh compare OURS THEIRS RELEASE     the same of two lists: output of nm -S, and of pahole
 #   tree.sh module TREE DIR RELEASE [ARG]   builds the modules of DIR
-#   tree.sh dkms RELEASE                    all of it, in the directory that DKMS has made
 #
 # RELEASE is what `uname -r` says. A refusal is one sentence on standard error.
 
@@ -101,45 +99,9 @@ module() {
 	make -C "$tree" M="$dir" $(make_args "$release") "$@" -j"$(nproc)" modules
 }
 
-# What no module needs of a source, as options of tar: most of its gigabyte and a half. $1 is the
-# directory in the archive.
-unneeded() {
-	echo --anchored
-	for part in drivers sound fs net crypto security block samples; do
-		echo "--exclude=$1/$part/*.c"
-	done
-	for part in 'Documentation/*/*' drivers/gpu/drm/amd/include tools/testing tools/perf; do
-		echo "--exclude=$1/$part"
-	done
-}
-
-dkms() {
-	release=$1
-	version=$(numbers "$release")
-	series=${version%.*}
-	headers=/lib/modules/$release/build
-	tarball=/usr/src/linux-source-$series.tar.xz
-	here=$PWD
-	[ -e "$headers/.config" ] || refuse "the headers of kernel $release are missing;" \
-		"apt install linux-headers-$release"
-	config "$headers/.config" "$release"
-	[ -e "$tarball" ] || refuse "the source of kernel $release is missing;" \
-		"apt install linux-source-$series"
-	trap 'rm -rf "$here/source" "$here/tree"' EXIT
-	mkdir source tree
-	# shellcheck disable=SC2046
-	(set -f && tar -C source --strip-components=1 $(unneeded "linux-source-$series") -xf "$tarball")
-	found=$(make -s -C source kernelversion)
-	[ "$found" = "$version" ] || refuse "linux-source-$series has the source of $found, but the" \
-		"kernel is $version; bring both to one version: apt full-upgrade, then dkms autoinstall"
-	prepare "$here/source" "$headers" "$here/tree" "$release"
-	sizes "$here/tree" "$here/sizes" "$release"
-	module "$here/tree" "$here/kmod" "$release"
-}
-
 verb=$1
 shift
 case $verb in
-config | prepare | sizes | compare | module | dkms) "$verb" "$@" ;;
+config | prepare | sizes | compare | module) "$verb" "$@" ;;
 *) refuse "no such step: $verb" ;;
 esac

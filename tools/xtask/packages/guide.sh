@@ -111,7 +111,7 @@ while read -r who line <&3; do
 	case $line in
 	*mkfs.gfs2*) break ;;
 	# The containers have no package archive and no management controllers.
-	*gfs2-utils* | "fence_tool test "*) continue ;;
+	*gfs2-utils* | *conclave-dlm-* | "fence_tool test "*) continue ;;
 	"<"*)
 		path=${line#<}
 		awk -v want="${path##* }" '

@@ -38,12 +38,13 @@ pack_hooked() {
 	pack "$1" "${2%%+*}-1"
 }
 
-# kernel RELEASE: makes linux-image-RELEASE.deb and linux-headers-RELEASE.deb.
+# kernel RELEASE [OPTION]: makes linux-image-RELEASE.deb and linux-headers-RELEASE.deb.
 kernel() {
 	mkdir -p "linux-image-$1/boot" "linux-headers-$1/usr/lib/modules/$1/build/include"
 	install -D /tmp/dlm.ko "linux-image-$1/usr/lib/modules/$1/kernel/fs/dlm/dlm.ko"
 	: >"linux-image-$1/boot/vmlinuz-$1"
-	echo CONFIG_RUST=y >"linux-headers-$1/usr/lib/modules/$1/build/.config"
+	printf 'CONFIG_%s=y\n' X86_64 CONFIGFS_FS CRYPTO_LIB_CHACHA20POLY1305 ${2:+"$2"} \
+		>"linux-headers-$1/usr/lib/modules/$1/build/.config"
 	pack_hooked "linux-image-$1" "$1" postinst.d
 	pack_hooked "linux-headers-$1" "$1" header_postinst.d
 }
@@ -78,14 +79,16 @@ configure() {
 	sed "/^name = \"$1\"/a wire = 'in-tree' # comment" /tmp/sample.toml >"$config"
 }
 
-next=$series.900+test-amd64 later=$series.901+test-amd64 foreign=99.1.0+test-amd64
-for one in 6.12.1+test-amd64 "$release" "$next" "$later" "$foreign"; do kernel "$one"; done
+next=$series.900+test-amd64 later=$series.901+test-amd64
+old=6.1.0+test-amd64 realtime=$series.902+test-rt-amd64
+for one in "$old" "$release" "$next" "$later"; do kernel "$one"; done
+kernel "$realtime" PREEMPT_RT
 dpkg-deb --fsys-tarfile /mnt/out/conclave-base_*.deb |
 	tar -xO --wildcards '*/examples/cluster.toml' >/tmp/sample.toml
 
 echo "A machine without a configuration, and then the prebuilt module."
 silent install /mnt/out/conclave_*.deb /mnt/out/conclave-base_*.deb \
-	./linux-image-6.12.*.deb "./linux-image-$release.deb"
+	"./linux-image-$old.deb" "./linux-image-$release.deb"
 configure none
 silent install "$module"
 warns "$release" "Install conclave-dlm-module-$release" remove "conclave-dlm-module-$release"
@@ -99,30 +102,43 @@ configure n2
 silent remove "conclave-dlm-module-$release" "linux-image-$release"
 configure none
 
-echo "DKMS: no headers, no source, a failed build, a good build."
-pack compilers 1 "Provides: bc, bindgen, bison, flex, gcc-14, libdw-dev, libelf-dev, libssl-dev, \
-pahole, rust-src (= 1.85), rustc (= 1.85), zlib1g-dev"
-pack "linux-source-$series" "$series.899-1"
-warns "$next" "linux-headers-$next" \
-	install ./compilers.deb "./linux-source-$series.deb" /mnt/out/conclave-dlm-dkms_*.deb
-warns "$next" "linux-source-$series=$series.900-1" install "./linux-headers-$next.deb"
-pack "linux-source-$series" "$series.900-1"
-warns "$next" make.log install "./linux-source-$series.deb"
+# program NAME SCRIPT
+program() {
+	printf '#!/bin/sh\n%s\n' "$2" >"/usr/local/bin/$1"
+	chmod +x "/usr/local/bin/$1"
+}
+
+echo "DKMS: no headers, an old compiler, a failed build, a good build."
+pack compilers 1 "Provides: bindgen (= 0.71), libc6-dev, rust-src (= 1.85), rustc (= 1.85)"
+program bindgen 'echo bindgen 0.71.1'
+program rustc 'echo rustc 1.63.0'
+warns "$next" "linux-headers-$next" install ./compilers.deb /mnt/out/conclave-dlm-dkms_*.deb
+warns "$next" "rustc 1.63.0 is too old" install "./linux-headers-$next.deb"
+program rustc 'case $1 in --version) echo rustc 1.100.0 ;; *) echo /tmp ;; esac'
+warns "$next" "install rust-src" install --fix-broken
+install -D /dev/null /tmp/lib/rustlib/src/rust/library/core/src/lib.rs
+warns "$next" make.log install --fix-broken
 test "$status" != 0
 echo 'MAKE[0]="cp /tmp/dlm.ko kmod/"' >/etc/dkms/conclave-dlm.conf
 silent install --fix-broken
 echo "$next" >/tmp/running
 
-echo "DKMS: a point release, an upgrade of the module before the reboot, a new series."
-pack "linux-source-$series" "$series.901-1"
-silent install "./linux-source-$series.deb" "./linux-image-$later.deb" "./linux-headers-$later.deb"
-warns "$next" "older kernel" install --reinstall /mnt/out/conclave-dlm-dkms_*.deb
+echo "DKMS: a point release, an upgrade of the module, and unsupported kernels."
+silent install "./linux-image-$later.deb" "./linux-headers-$later.deb"
+silent install --reinstall /mnt/out/conclave-dlm-dkms_*.deb
+echo "$old" >/tmp/running
+warns "$old" "is too old" install "./linux-headers-$old.deb"
 test "$status" = 0
 echo "$later" >/tmp/running
-warns "$foreign" "Upgrade Conclave" \
-	install "./linux-image-$foreign.deb" "./linux-headers-$foreign.deb"
+warns "$realtime" CONFIG_PREEMPT_RT \
+	install "./linux-image-$realtime.deb" "./linux-headers-$realtime.deb"
 test "$status" = 0
-silent remove "linux-image-$foreign"
+silent remove "linux-image-$realtime"
+
+echo "Secure Boot with an unsigned module."
+program mokutil 'echo SecureBoot enabled'
+warns "$later" "not signed" install --reinstall ./compilers.deb
+rm /usr/local/bin/mokutil
 warns "$later" "Install conclave-dlm-module" remove conclave-dlm-dkms
 
 echo "The hook is a conffile and outlives the package."

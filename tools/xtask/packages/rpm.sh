@@ -5,14 +5,17 @@
 mkdir -p /build/SOURCES /tmp/bin /mnt/out
 PATH=/tmp/bin:$PATH
 
-# Stands in for the two cargo commands of the spec.
+# Stands in for the cargo commands of the spec.
 cat >/tmp/bin/cargo <<'END'
 #!/bin/sh -eu
 verb=$1
 shift
 case $verb in
 build) mkdir target && cp -r /mnt/release target && strip target/release/* ;;
-xtask) CARGO_MANIFEST_DIR=$PWD/tools/xtask exec /mnt/xtask "$@" ;;
+xtask)
+	[ "$1" != notices ] || exec cat /mnt/THIRD-PARTY
+	CARGO_MANIFEST_DIR=$PWD/tools/xtask exec /mnt/xtask "$@"
+	;;
 *) exit 1 ;;
 esac
 END
@@ -41,6 +44,11 @@ cp /tmp/bin/systemctl /usr/bin/systemctl
 mkdir -p /run/systemd/system
 rpm --install --nodeps /build/RPMS/*/*.rpm
 cman_tool --version
+for daemon in dlm_controld fenced groupd; do
+	test -L /usr/sbin/$daemon
+	$daemon --version
+done
+grep -q '^Copyright.*Tokio' /usr/share/licenses/conclave-base*/THIRD-PARTY
 rpm --reinstall --nodeps /build/RPMS/*/*.rpm
 test ! -e /build/systemctl.log
 rpm --erase conclave-witness

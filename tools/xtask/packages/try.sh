@@ -14,6 +14,7 @@ files >/tmp/before
 # The witness needs no other package.
 dpkg -i /mnt/out/conclave-witness_*.deb
 man --warnings=all --where witnessd
+zgrep -q "^Copyright.*Tokio" /usr/share/doc/conclave-witness/THIRD-PARTY.gz
 witnessd enrol alpha >/dev/null
 (cd /usr/lib/systemd/system && systemd-analyze verify --man=no witnessd.service)
 systemd-analyze security --offline=true --threshold=20 --no-pager witnessd.service

@@ -148,55 +148,56 @@ pub(crate) struct Kernel {
     pub version: String,
     /// The series of the release.
     pub series: Series,
+    /// Whether its source is used, for Rust for Linux and User Mode Linux.
+    pub has_source: bool,
 }
 
 impl Kernel {
     /// Arguments for `apt-get download`.
-    pub(crate) fn packages(&self) -> [String; 3] {
+    pub(crate) fn packages(&self) -> Vec<String> {
         let Kernel {
             release,
             version,
             series,
+            has_source,
         } = self;
-        [
+        let mut packages = vec![
             format!("linux-image-{release}={version}"),
             format!("linux-headers-{release}={version}"),
-            format!("linux-source-{series}={version}"),
-        ]
+        ];
+        packages.extend(has_source.then(|| format!("linux-source-{series}={version}")));
+        packages
     }
 }
 
 /// The newest kernel of the `wanted` series in the output of `apt-cache madison`.
 ///
-/// The default is the newest supported series. If the archive has moved past all of those, it is
-/// the oldest later series, on which the module is most likely to build.
+/// The default is the newest series that builds as Rust for Linux, or else Debian's own.
 pub(crate) fn choose_kernel(madison: &str, wanted: Option<Series>) -> Result<Kernel> {
     let kernels = complete_kernels(madison);
     let offered: BTreeSet<Series> = kernels.iter().map(|kernel| kernel.series).collect();
-    let supported = offered.iter().rfind(|series| series.is_supported());
-    let later = offered.iter().find(|series| **series > series::NEWEST);
-    let chosen = wanted.or(supported.or(later).copied());
-    let newest = kernels
+    let references = kernels.iter().filter(|kernel| kernel.has_source);
+    let reference = references.map(|kernel| kernel.series).max();
+    let chosen = wanted.or(reference).unwrap_or(series::STOCK);
+    let best = kernels
         .into_iter()
-        .filter(|kernel| Some(kernel.series) == chosen)
-        .max_by(|a, b| compare_versions(&a.version, &b.version));
-    if let Some(kernel) = newest {
+        .filter(|kernel| kernel.series == chosen)
+        .max_by(|a, b| {
+            let by_source = a.has_source.cmp(&b.has_source);
+            by_source.then_with(|| compare_versions(&a.version, &b.version))
+        });
+    if let Some(kernel) = best {
         return Ok(kernel);
     }
     let offered: Vec<String> = offered.iter().map(Series::to_string).collect();
-    let remedy = match supported {
-        Some(series) => format!("use --kernel {series}"),
-        None => format!("use a mirror that has {SUITE}-backports (CONCLAVE_MIRROR)"),
-    };
     bail!(
-        "the archive has no kernel {} with matching image, headers and source (it has: {}); \
-         {remedy}, or read the archive's index again with: cargo xtask setup --refresh",
-        wanted.map_or_else(|| series::joined(" or "), |series| series.to_string()),
+        "the archive has no kernel {chosen} with matching image and headers (it has: {}); choose \
+         another with --kernel, or read the archive's index again: cargo xtask setup --refresh",
         offered.join(", ")
     )
 }
 
-/// The standard amd64 kernels whose image, headers and source have the same version.
+/// The standard amd64 kernels whose image and headers have the same version.
 fn complete_kernels(madison: &str) -> Vec<Kernel> {
     let offers: Vec<(&str, &str)> = madison.lines().filter_map(parse_offer).collect();
     let has = |name: &str, version: &str| offers.contains(&(name, version));
@@ -207,7 +208,6 @@ fn complete_kernels(madison: &str) -> Vec<Kernel> {
             let [major, minor, _] = release_numbers(release)?;
             let series = Series::new(major, minor);
             let is_complete = has(&format!("linux-headers-{release}"), version)
-                && has(&format!("linux-source-{series}"), version)
                 && release.ends_with("-amd64")
                 && !["-rt-", "-cloud-"]
                     .iter()
@@ -216,6 +216,8 @@ fn complete_kernels(madison: &str) -> Vec<Kernel> {
                 release: release.to_owned(),
                 version: (*version).to_owned(),
                 series,
+                has_source: series.has_rust_for_linux()
+                    && has(&format!("linux-source-{series}"), version),
             })
         })
         .collect()
@@ -398,11 +400,8 @@ mod tests {
             offer("7.2.12+deb13-amd64", "7.2.12-1~bpo13+1", &["source"]),
         ]
         .concat();
-        let error = choose_kernel(&madison, None).unwrap_err().to_string();
-        assert!(
-            error.contains("--refresh") && error.contains("trixie-backports"),
-            "{error}"
-        );
+        let kernel = choose_kernel(&madison, "7.2".parse().ok()).unwrap();
+        assert!(!kernel.has_source && kernel.packages().len() == 2);
     }
 
     fn chosen(releases: &[&str], wanted: Option<&str>) -> Result<String> {
@@ -414,14 +413,13 @@ mod tests {
     }
 
     #[test]
-    fn the_series_is_the_wanted_one_or_the_newest_supported_or_the_next() {
+    fn the_series_is_the_wanted_one_or_the_newest_reference_or_debians_own() {
         let all = ["6.12.90", "7.2.12", "7.3.8", "7.99.1", "8.0.1"];
         assert_eq!(chosen(&all, None).unwrap(), "7.3.8");
         assert_eq!(chosen(&all, Some("7.2")).unwrap(), "7.2.12");
         assert_eq!(chosen(&all, Some("8.0")).unwrap(), "8.0.1");
         let later = ["6.12.90", "8.0.1", "7.99.1"];
-        assert_eq!(chosen(&later, None).unwrap(), "7.99.1");
-        assert!(chosen(&["6.12.90"], None).is_err());
+        assert_eq!(chosen(&later, None).unwrap(), "6.12.90");
     }
 
     #[test]
@@ -429,7 +427,7 @@ mod tests {
         let error = chosen(&["6.12.90", "7.3.8"], Some("7.2")).unwrap_err();
         let error = error.to_string();
         assert!(
-            error.contains("it has: 6.12, 7.3") && error.contains("--kernel 7.3"),
+            error.contains("it has: 6.12, 7.3") && error.contains("--kernel"),
             "{error}"
         );
     }

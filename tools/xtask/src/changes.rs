@@ -20,15 +20,15 @@ const PACKAGES: [&str; 15] = [
     "docs/guide.md",
     "fenced/systemd/",
     "fenced/watchdog/systemd/",
+    "kmod/choose.sh",
     "tools/exporter/systemd/",
     "tools/packaging/",
-    "tools/xtask/kernel/tree.sh",
     "tools/xtask/packages/",
     "tools/xtask/src/deb",
     "tools/xtask/src/install",
+    "tools/xtask/src/licences.rs",
     "tools/xtask/src/root.rs",
     "tools/xtask/src/rpm",
-    "tools/xtask/src/series.rs",
 ];
 
 /// Prefixes of the paths that the benches guard.

@@ -16,6 +16,7 @@ use crate::host;
 use crate::kmod;
 use crate::kmod::Kind;
 use crate::kmod::Request;
+use crate::licences;
 use crate::paths::Layout;
 use crate::report::Report;
 use crate::rules;
@@ -56,6 +57,7 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
 pub(crate) fn form(layout: &Layout, report: &mut Report) {
     report.step("formatting", |_| formatting(layout));
     report.step("rules", |_| none_of(rules::violations(layout)?));
+    report.step("licences", |_| none_of(licences::violations(layout)?));
 }
 
 /// Prints the violations, and fails if there are any.
@@ -80,6 +82,10 @@ pub(crate) fn clippy(layout: &Layout, with_bpf: bool) -> Result<()> {
 
 /// Lints `dlm.ko` and the benchmark module.
 pub(crate) fn clippy_of_modules(layout: &Layout, prepared: &Prepared) -> Result<()> {
+    if layout.uses_own_runtime(&prepared.kernel) {
+        eprintln!("without Rust for Linux, only the own runtime is linted, as part of its build");
+        return kmod::build_all(layout, prepared, Kind::X86, &["kmod"]);
+    }
     ["kmod", kmod::BENCH].into_iter().try_for_each(|source| {
         let request = Request {
             kind: Kind::X86,

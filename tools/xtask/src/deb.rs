@@ -21,13 +21,13 @@ use crate::install;
 use crate::kmod;
 use crate::kmod::Kind;
 use crate::kmod::Request;
+use crate::licences;
 use crate::paths::Layout;
 use crate::root;
 use crate::root::Recipe;
 use crate::root::Rights;
 use crate::run;
 use crate::run::Log;
-use crate::series;
 use crate::setup::Prepared;
 use crate::step::Ledger;
 use crate::step::Step;
@@ -62,7 +62,7 @@ const KERNELS: &str = include_str!("../packages/kernels.sh");
 /// Follows the guide in three containers, each with a service manager.
 const GUIDE: &str = include_str!("../packages/guide.sh");
 
-/// Builds the module by DKMS, in a copy of the root with compilers.
+/// Installs the DKMS package with its dependencies, and updates the kernel.
 const DKMS: &str = include_str!("../packages/dkms.sh");
 
 /// The maintainer of the packages, unless the variables of Debian's tools name one.
@@ -96,6 +96,7 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
         &tree.join("CHANGELOG.md"),
         0o644,
     )?;
+    install::write(&place.join("work/THIRD-PARTY"), &licences::notices(layout)?)?;
     names.fill(
         &layout.workspace().join("tools/packaging/debian"),
         &place.join("work/debian"),
@@ -140,7 +141,9 @@ pub(crate) fn try_dkms(layout: &Layout, prepared: &Prepared) -> Result<()> {
     let log = Log::create(&layout.logs(), "packages-dkms")?;
     let place = layout.target().join("deb");
     let words = ["sh", "-euc", DKMS, "sh", &prepared.kernel.release];
-    let mut command = prepared.rights.fresh(&layout.root(), Some(&place), &words);
+    let mut command = prepared
+        .rights
+        .fresh(&root_of(layout), Some(&place), &words);
     log.run("building the module by DKMS", &mut command)?;
     let lines = log.lines()?;
     lines
@@ -248,10 +251,6 @@ impl Names {
             ("@VERSION@", self.version.as_str()),
             ("@RELEASE@", &self.release),
             ("@MAINTAINER@", &self.maintainer),
-            ("@SERIES@", &series::joined(" or ")),
-            ("@KERNELS@", &series::pattern()),
-            ("@OLDEST@", &series::SUPPORTED[0].to_string()),
-            ("@SOURCES@", &source_packages()),
         ] {
             text = text.replace(name, value);
         }
@@ -264,13 +263,6 @@ impl Names {
             None => Ok(text),
         }
     }
-}
-
-/// The source packages of the supported series as alternatives of a dependency, newest first.
-fn source_packages() -> String {
-    let mut packages = series::SUPPORTED.map(|series| format!("linux-source-{series}"));
-    packages.reverse();
-    packages.join(" | ")
 }
 
 fn git(layout: &Layout, args: &[&str]) -> Option<String> {

@@ -28,6 +28,9 @@ use crate::manpages::PAGES;
 use crate::paths::Layout;
 use crate::run;
 
+/// The cargo features of the packaged programs.
+pub(crate) const FEATURES: &str = "--features=cmand/bpf,dlm_tool/bpf";
+
 /// Arguments of `cargo xtask install`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -109,7 +112,7 @@ pub(crate) fn packaged_programs(layout: &Layout) -> Result<PathBuf> {
     host::install_for_bpf(&run::Log::create(&layout.own_logs(), "bpf")?)?;
     let programs = names().map(|name| ["--package", name, "--bin", name]);
     let mut selection = programs.concat();
-    selection.push("--features=cmand/bpf,dlm_tool/bpf");
+    selection.push(FEATURES);
     build::targets(layout, Profile::Release, "the programs with BPF", selection)
 }
 

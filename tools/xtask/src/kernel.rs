@@ -20,13 +20,15 @@ use crate::run;
 use crate::run::Log;
 use crate::series::Series;
 
-/// How a tree is prepared, checked and built against; DKMS calls the same file.
+/// How a tree is prepared, checked and built against.
 pub(crate) const TREE: &str = include_str!("../kernel/tree.sh");
 
 /// Drivers a virtual machine can have; the others only make the node image larger.
 pub(crate) const USEFUL: &str = "drivers/(acpi|block|char|connector|dca|firmware|md|\
     mfd/intel_pmc_bxt|mfd/lpc_ich|misc/[^/]*[.]ko|nvme|net/[^/]*[.]ko|net/bonding|net/team|pps|\
     ptp|rtc|scsi/[^/]*[.]ko|target|vhost|virtio|watchdog)";
+
+const DOWNLOAD_REMEDY: &str = "check the network; if the archive no longer has this version, run: cargo xtask setup --refresh";
 
 /// The kernel's parts in one checkout.
 #[derive(Debug)]
@@ -84,7 +86,7 @@ impl Kernels<'_> {
         )
     }
 
-    /// Downloads and unpacks the three packages. apt checks signatures and sizes.
+    /// Downloads and unpacks the packages. apt checks signatures and sizes.
     pub(crate) fn fetch(&self, kernel: &Kernel, log: &Log) -> Result<()> {
         let script = "dir=$1; release=$2; shift 2; rm -rf $dir; mkdir -p $dir/debs; cd $dir/debs
             chown _apt . 2>/dev/null || :
@@ -94,24 +96,29 @@ impl Kernels<'_> {
             for part in image base binary modules; do
                 for deb in linux-$part-*.deb; do [ ! -e $deb ] || dpkg-deb -x $deb $dir/image; done
             done
-            for part in headers source; do dpkg-deb -x linux-$part-*.deb $dir/$part; done
+            for part in headers source; do
+                for deb in linux-$part-*.deb; do [ ! -e $deb ] || dpkg-deb -x $deb $dir/$part; done
+            done
             rm -r $dir/debs";
         let packages = kernel.packages();
         let unpacked = unpacked(kernel.series);
         let mut args = vec![unpacked.as_str(), kernel.release.as_str()];
         args.extend(packages.iter().map(String::as_str));
         self.shell("downloading the kernel packages", script, &args, log)
-            .context(
-                "check the network; if the archive no longer has this version, run: \
-                 cargo xtask setup --refresh",
-            )?;
-        let config = format!("{}/.config", headers(kernel));
-        self.shell(
-            "asking whether it takes modules in Rust",
-            TREE,
-            &["config", &config, &kernel.release],
-            log,
-        )
+            .context(DOWNLOAD_REMEDY)
+    }
+
+    /// Unpacks the headers and their build tools where the packages would install them.
+    pub(crate) fn install_headers(&self, kernel: &Kernel, log: &Log) -> Result<()> {
+        let script = "cd $(mktemp -d); chown _apt . 2>/dev/null || :
+            parts=$(apt-cache depends --important linux-headers-$1=$2 \
+                | grep -oE 'linux-(headers|kbuild)-[0-9].*' | sed \"s/$/=$2/\")
+            apt-get download $parts
+            for deb in *.deb; do dpkg-deb --fsys-tarfile $deb | tar -xC / ./usr; done
+            rm -r $PWD";
+        let args = [kernel.release.as_str(), &kernel.version];
+        self.shell("downloading the headers", script, &args, log)
+            .context(DOWNLOAD_REMEDY)
     }
 
     /// The stock kernel and its modules, decompressed and indexed, for the nodes.

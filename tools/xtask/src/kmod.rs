@@ -24,7 +24,7 @@ use crate::step::Turn;
 use crate::step::seconds;
 use crate::uml::Flavour;
 
-/// Directories of `kmod/` that belong to userspace.
+/// Directories below `kmod/` that belong to userspace.
 const NOT_KERNEL: [&str; 3] = ["host", "client", "target"];
 
 /// The sources of the module that measures lock managers.
@@ -56,8 +56,9 @@ impl Kind {
         }
     }
 
-    fn tree(self, release: &str) -> String {
+    fn tree(self, release: &str, has_own_runtime: bool) -> String {
         match self {
+            Kind::X86 if has_own_runtime => inside::headers(release),
             Kind::X86 => inside::kdir(release),
             Kind::Uml(flavour) => inside::uml(release, flavour.name()),
         }
@@ -108,21 +109,33 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
         rights: prepared.rights,
     };
     let series = prepared.kernel.series;
-    let place = format!("{}/{name}-{series}", own_place(&kernels)?);
+    let is = |source: &str| request.source == layout.workspace().join(source);
+    let has_own_runtime = layout.uses_own_runtime(&prepared.kernel) && (is("kmod") || is(BENCH));
+    let (all, variant) = (
+        own_place(&kernels)?,
+        if has_own_runtime { "-own" } else { "" },
+    );
+    let place = format!("{all}/{name}-{series}{variant}");
     let copy = kernels.in_root(&place);
     sync(&request.source, &copy)?;
     let log = Log::create(&layout.own_logs(), &name)?;
     let release = &prepared.kernel.release;
-    let tree = request.kind.tree(release);
+    let tree = request.kind.tree(release, has_own_runtime);
     let (script, more) = request.kind.make();
     let clippy = request.clippy.then_some("CLIPPY=1");
     let mut args = vec!["module", &tree, &place, release];
     args.extend(more.as_deref().into_iter().chain(clippy));
+    let runtime = format!(
+        "DLM_RUNTIME={all}/kmod-{}-{series}{variant}",
+        request.kind.name()
+    );
+    match has_own_runtime {
+        true if request.clippy => bail!("only the Rust-for-Linux build can lint the modules"),
+        true => args.extend(["DLM_BUILD=own-runtime", "DLM_LINT=y", &runtime]),
+        false => args.push("DLM_BUILD=rust-for-linux"),
+    }
     let made = kernels.shell("make", script, &args, &log);
     if made.is_err() {
-        if let Some(error) = series.unsupported("building the module", log.path()) {
-            return Err(error);
-        }
         print_words(&log.lines()?);
         bail!(
             "{} was not built; all output: {}",
@@ -135,15 +148,13 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
     if is_warned {
         print_words(&lines);
     }
+    // The own runtime chooses the mitigations itself, and only objtool notices a missing one.
+    if is_warned && (request.clippy || has_own_runtime) {
+        // Otherwise the next call would find nothing to do, and would not warn.
+        prepared.rights.remove_tree(&copy)?;
+        bail!("the build has warnings; see {}", log.path().display());
+    }
     if request.clippy {
-        if is_warned {
-            // make takes what was linted for done; without it the next call complains again.
-            prepared.rights.remove_tree(&copy)?;
-            bail!(
-                "clippy has complaints; all of them: {}",
-                log.path().display()
-            );
-        }
         eprintln!(
             "kmod: clippy has no complaints ({})",
             seconds(begin.elapsed())
@@ -151,10 +162,11 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
         return Ok(());
     }
     // Only the module itself goes where nodes get it from.
-    let is_ours = request.source == layout.workspace().join("kmod");
-    let to = layout
-        .kmod()
-        .join(if is_ours { request.kind.name() } else { &name });
+    let to = layout.kmod().join(if is("kmod") {
+        request.kind.name()
+    } else {
+        &name
+    });
     let modules = collect(&copy, &to)?;
     let what = modules.join(" ");
     eprintln!(
@@ -304,8 +316,7 @@ fn list(source: &Path, below: &Path, files: &mut BTreeSet<PathBuf>) -> Result<()
         let entry = entry?;
         let path = below.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            let is_top = below.as_os_str().is_empty();
-            if !(is_top && NOT_KERNEL.iter().any(|name| entry.file_name() == *name)) {
+            if !NOT_KERNEL.iter().any(|name| entry.file_name() == *name) {
                 list(source, &path, files)?;
             }
         } else {
@@ -342,7 +353,7 @@ fn collect(copy: &Path, to: &Path) -> Result<Vec<String>> {
     for object in order.lines().map(Path::new) {
         let module = object.with_extension("ko");
         let name = module.file_name().context("a module without a name")?;
-        update(&copy.join(&module), &to.join(name))?;
+        update(&copy.join(name), &to.join(name))?;
         names.push(name.to_string_lossy().into_owned());
     }
     if names.is_empty() {

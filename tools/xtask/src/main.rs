@@ -31,6 +31,7 @@ mod image;
 mod install;
 mod kernel;
 mod kmod;
+mod licences;
 mod manpages;
 mod monitoring;
 mod nodes;
@@ -58,9 +59,13 @@ mod verify;
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 100)]
 struct Cli {
-    /// The kernel series to build for and boot, such as 7.2; the default is the newest supported.
+    /// The kernel series to build for and boot, such as 6.12. The default is the newest one that
+    /// builds as Rust for Linux, and 6.12 for packages.
     #[arg(long, global = true, value_name = "SERIES")]
     kernel: Option<series::Series>,
+    /// Build the module with its own runtime, even where Rust for Linux is possible.
+    #[arg(long, global = true)]
+    own_runtime: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -110,6 +115,8 @@ enum Command {
     Install(install::Args),
     /// Build an RPM package of the daemons and tools in target/rpm, and check it with rpmlint.
     Rpm,
+    /// Print the licence notices of the crates that the packaged programs link.
+    Notices,
     /// Run a cluster of three nodes on loopback; needs no root and no virtual machine.
     Try(trial::Args),
     /// Make Debian packages, in target/deb/out.
@@ -117,7 +124,7 @@ enum Command {
         /// Install, try and purge them in a root of their own, and follow docs/guide.md with them.
         #[arg(long)]
         test: bool,
-        /// Have DKMS build the module from its package too; loads 400 MB, takes minutes.
+        /// Install the DKMS package and update the kernel; downloads 500 MB, takes minutes.
         #[arg(long)]
         dkms: bool,
     },
@@ -178,7 +185,11 @@ enum Command {
 
 fn main() -> std::process::ExitCode {
     let cli = Cli::parse();
-    match dispatch(Layout::find().for_series(cli.kernel), cli.command) {
+    let is_packaging = matches!(cli.command, Command::Deb { .. } | Command::Rpm);
+    let layout = Layout::find()
+        .for_series(cli.kernel.or(is_packaging.then_some(series::STOCK)))
+        .with_own_runtime(cli.own_runtime);
+    match dispatch(layout, cli.command) {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("cargo xtask: {error:#}");
@@ -252,6 +263,7 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
         }
         Command::Install(args) => install::run(&layout, &args),
         Command::Rpm => rpm::build(&layout, &setup::run(&layout, setup::Options::default())?),
+        Command::Notices => licences::notices(&layout).map(|text| print!("{text}")),
         Command::Try(args) => trial::run(&layout, &args),
         Command::Deb { test, dkms } => {
             let prepared = setup::run(&layout, setup::Options::default())?;

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
+use anyhow::ensure;
 
 use crate::build;
 use crate::build::Profile;
@@ -21,10 +22,19 @@ use crate::released::RELEASES;
 use crate::run;
 use crate::setup;
 use crate::setup::Prepared;
-use crate::stable::Stable;
+use crate::stable;
 
 /// The package and the program of the runner.
 const RUNNER: &str = "qemu-test";
+
+/// The scenarios that install the Debian packages, or boot Debian 13's kernel whichever is chosen.
+const WITH_PACKAGES: [&str; 5] = [
+    "guide",
+    "linux-6.1",
+    "linux-6.12",
+    "migration",
+    "ocfs2-6.12",
+];
 
 /// The built runner.
 #[derive(Debug)]
@@ -57,6 +67,22 @@ impl Runner {
         Ok(first_words(&self.list(selection)?))
     }
 
+    /// These scenarios as cases on QEMU. Those that cannot run there are reported and left out.
+    pub(crate) fn on_qemu(&self, names: &[String]) -> Result<Vec<String>> {
+        let mut cases = Vec::new();
+        for mut words in self.list(&[])?.lines().map(str::split_whitespace) {
+            let name = words
+                .next()
+                .filter(|name| names.iter().any(|it| it == name));
+            match name.zip(words.next()) {
+                Some((name, kinds)) if kinds.contains("qemu") => cases.push(format!("{name}@qemu")),
+                Some((name, _)) => eprintln!("not run: {name} needs User Mode Linux"),
+                None => {}
+            }
+        }
+        Ok(cases)
+    }
+
     /// The names of all benches.
     pub(crate) fn benches(&self) -> Result<Vec<String>> {
         let list = run::output("listing the benches", self.command("bench").arg("--list"))?;
@@ -83,6 +109,8 @@ pub(crate) struct Needs {
     pub(crate) kasan: bool,
     /// User Mode Linux without debugging, for benches.
     pub(crate) fast: bool,
+    /// No QEMU node loads a module of ours.
+    pub(crate) is_uml_only: bool,
     /// Debian's etcd, for the bench `programs`.
     pub(crate) etcd: bool,
     /// The programs of the default tier's build instead of release programs.
@@ -94,6 +122,10 @@ pub(crate) struct Needs {
 impl Needs {
     /// Runs the setup, and then builds.
     fn prepare(&self, layout: &Layout) -> Result<()> {
+        self.build(layout, &self.set_up(layout)?)
+    }
+
+    fn set_up(&self, layout: &Layout) -> Result<Prepared> {
         let options = setup::Options {
             image: true,
             uml: self.uml,
@@ -101,16 +133,23 @@ impl Needs {
             fast: self.fast,
             refresh: false,
         };
-        self.build(layout, &setup::run(layout, options)?)
+        setup::run(layout, options)
     }
 
     /// Builds the modules and the payload.
     pub(crate) fn build(&self, layout: &Layout, prepared: &Prepared) -> Result<()> {
         let runs = |name: &str| self.scenarios.iter().any(|scenario| scenario == name);
+        ensure!(
+            prepared.kernel.has_source || !(self.uml || self.kasan || self.fast),
+            "kernel {} has no User Mode Linux; use NAME@qemu for a scenario, the bench \
+             `instructions`, or --kind qemu for the oracle",
+            prepared.kernel.series
+        );
         if self.uml {
+            let sources: &[&str] = if self.is_uml_only { &[] } else { &["kmod"] };
             // Each build is one rustc, which uses one processor.
             std::thread::scope(|scope| {
-                let stock = scope.spawn(|| kmod::build_all(layout, prepared, Kind::X86, &["kmod"]));
+                let stock = scope.spawn(|| kmod::build_all(layout, prepared, Kind::X86, sources));
                 kmod::build_for_uml(layout, prepared)?;
                 stock.join().expect("a build does not panic")
             })?;
@@ -133,19 +172,20 @@ impl Needs {
         for release in RELEASES.iter().filter(|release| runs(release.scenario)) {
             payload::add_release(layout, prepared, release)?;
         }
-        let stable = Stable::needed_by(&self.scenarios);
-        for kernel in &stable {
-            setup::add_stable(layout, prepared, *kernel)?;
+        if runs("linux-6.1") {
+            setup::add_stable(layout, prepared, stable::BOOKWORM)?;
         }
-        if runs("guide") || runs("migration") || !stable.is_empty() {
-            deb::build(layout, prepared)?;
+        if WITH_PACKAGES.into_iter().any(runs) {
+            let stock = layout.for_stock();
+            deb::build(&stock, &Needs::default().set_up(&stock)?)?;
         }
+        setup::select(layout, prepared)?;
         let profile = if self.is_tolerant {
             Profile::Dev
         } else {
             Profile::Release
         };
-        payload::build(layout, prepared, profile, true)
+        payload::build(layout, prepared, profile, !self.is_uml_only)
     }
 }
 
@@ -172,6 +212,7 @@ pub(crate) fn vm(layout: &Layout, args: &[OsString]) -> Result<()> {
             uml,
             kasan: needs_kasan(&args),
             fast: false,
+            is_uml_only: false,
             etcd: false,
             is_tolerant: args.contains(&"--tolerant"),
             scenarios,
@@ -200,7 +241,7 @@ pub(crate) fn demo(layout: &Layout, shell: bool) -> Result<()> {
 pub(crate) fn bench(layout: &Layout, args: &[OsString]) -> Result<()> {
     let has = |words: &[&str]| args.iter().any(|arg| words.iter().any(|word| arg == word));
     if !has(&["--help", "-h", "--list"]) {
-        let boots = !needs_no_machines(args);
+        let boots = !needs_no_uml(args);
         let needs = Needs {
             uml: boots && has(&["--quick"]),
             fast: boots && !has(&["--quick", "--profile"]),
@@ -216,7 +257,7 @@ pub(crate) fn bench(layout: &Layout, args: &[OsString]) -> Result<()> {
 pub(crate) fn oracle(layout: &Layout, args: &[OsString]) -> Result<()> {
     if !args.iter().any(|arg| arg == "--help" || arg == "-h") {
         let needs = Needs {
-            uml: true,
+            uml: !args.iter().any(|arg| arg == "qemu" || arg == "--kind=qemu"),
             ..Needs::default()
         };
         needs.prepare(layout)?;
@@ -232,11 +273,11 @@ fn bench_names(args: &[OsString]) -> impl Iterator<Item = &str> {
     args.iter().filter_map(|arg| arg.to_str()).filter(is_name)
 }
 
-/// Whether only benches are named that run on this host itself.
-fn needs_no_machines(args: &[OsString]) -> bool {
+/// Whether only benches are named that need no User Mode Linux.
+fn needs_no_uml(args: &[OsString]) -> bool {
     let mut names = bench_names(args);
-    let is_on_host = |name| matches!(name, "cluster" | "cpg" | "witness");
-    names.next().is_some_and(is_on_host) && names.all(is_on_host)
+    let is_without = |name| matches!(name, "cluster" | "cpg" | "instructions" | "witness");
+    names.next().is_some_and(is_without) && names.all(is_without)
 }
 
 /// Whether a command of the runner boots User Mode Linux. `list` is what its `vm list` prints: a
@@ -259,7 +300,9 @@ fn needs_uml(list: &str, args: &[&str]) -> bool {
         return args.iter().any(|arg| *arg == "uml" || *arg == "--kind=uml");
     }
     // Without names, all scenarios run on all kinds.
-    names.peek().is_none() || names.any(|name| name.ends_with("@uml") || default_is_uml(name))
+    names.peek().is_none()
+        || args.contains(&"--long")
+        || names.any(|name| name.ends_with("@uml") || default_is_uml(name))
 }
 
 /// Whether a command of the runner boots User Mode Linux with KASAN.
@@ -277,7 +320,7 @@ mod tests {
     fn a_bench_on_this_host_needs_no_machines() {
         let needs_none = |args: &[&str]| {
             let args: Vec<OsString> = args.iter().map(OsString::from).collect();
-            needs_no_machines(&args)
+            needs_no_uml(&args)
         };
         assert!(needs_none(&["cluster"]) && needs_none(&["--samples", "1", "cluster"]));
         assert!(!needs_none(&[]) && !needs_none(&["cluster", "local"]));

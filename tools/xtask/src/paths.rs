@@ -7,6 +7,8 @@
 use std::path::Path;
 use std::path::PathBuf;
 
+use crate::apt::Kernel;
+use crate::series;
 use crate::series::Series;
 
 /// Paths of one checkout.
@@ -15,6 +17,7 @@ pub(crate) struct Layout {
     workspace: PathBuf,
     target: PathBuf,
     wanted_series: Option<Series>,
+    wants_own_runtime: bool,
 }
 
 impl Layout {
@@ -33,6 +36,7 @@ impl Layout {
             workspace,
             target,
             wanted_series: None,
+            wants_own_runtime: false,
         }
     }
 
@@ -44,6 +48,24 @@ impl Layout {
         }
     }
 
+    /// The same checkout, built for Debian 13's own kernel.
+    pub(crate) fn for_stock(&self) -> Layout {
+        self.clone().for_series(Some(series::STOCK))
+    }
+
+    /// The same checkout; if `wants_own_runtime`, its module is never built as Rust for Linux.
+    pub(crate) fn with_own_runtime(self, wants_own_runtime: bool) -> Layout {
+        Layout {
+            wants_own_runtime,
+            ..self
+        }
+    }
+
+    /// Whether the module for this kernel is built with its own runtime.
+    pub(crate) fn uses_own_runtime(&self, kernel: &Kernel) -> bool {
+        self.wants_own_runtime || !kernel.has_source
+    }
+
     /// A layout below any directory, for tests.
     #[cfg(test)]
     pub(crate) fn below(workspace: &Path) -> Layout {
@@ -51,6 +73,7 @@ impl Layout {
             workspace: workspace.to_path_buf(),
             target: workspace.join("target"),
             wanted_series: None,
+            wants_own_runtime: false,
         }
     }
 
@@ -142,6 +165,11 @@ pub(crate) mod inside {
     /// The prepared tree modules are built against (`KDIR`).
     pub(crate) fn kdir(release: &str) -> String {
         format!("{KERNELS}/{release}")
+    }
+
+    /// The headers as their packages install them.
+    pub(crate) fn headers(release: &str) -> String {
+        format!("/usr/src/linux-headers-{release}")
     }
 
     /// The build tree of a User Mode Linux flavour.

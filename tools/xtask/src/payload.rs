@@ -69,20 +69,17 @@ const FETCH_ETCD: &str = "[ ! -e $1 ] || exit 0; rm -rf $1.part; mkdir -p $1.par
     apt-get -qq update; apt-get -qq download etcd-server
     dpkg-deb -x etcd-server_*.deb .; rm etcd-server_*.deb; mv $1.part $1";
 
-/// Builds everything that goes in, and packs it if something changed. Without `module` the module
-/// is what the last build made, or none: scenarios on the in-tree one do not need ours.
+/// Builds everything that goes in, and packs it if something changed. Without `module` the modules
+/// for QEMU are what the last build made, or none.
 pub(crate) fn build(
     layout: &Layout,
     prepared: &Prepared,
     profile: Profile,
     module: bool,
 ) -> Result<()> {
-    let modules: &[&str] = if module {
-        &["kmod", kmod::BENCH]
-    } else {
-        &[kmod::BENCH]
-    };
-    kmod::build_all(layout, prepared, Kind::X86, modules)?;
+    if module {
+        kmod::build_all(layout, prepared, Kind::X86, &["kmod", kmod::BENCH])?;
+    }
     let programs = match profile {
         Profile::Dev => build::workspace(layout)?,
         Profile::Release => compile(layout, "")?,

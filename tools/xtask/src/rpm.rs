@@ -13,6 +13,7 @@ use anyhow::Result;
 
 use crate::deb;
 use crate::install;
+use crate::licences;
 use crate::paths::Layout;
 use crate::run;
 use crate::setup::Prepared;
@@ -35,6 +36,7 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<()> {
     }
     // This path stays valid when another cargo replaces the running program.
     install::put("/proc/self/exe".as_ref(), &place.join("xtask"), 0o755)?;
+    install::write(&place.join("THIRD-PARTY"), &licences::notices(layout)?)?;
     pack_source(layout, &place)?;
     deb::in_fresh_root(layout, prepared, "packages-rpm", SCRIPT, &place)?;
     eprintln!(

@@ -12,19 +12,17 @@ use crate::rules;
 use crate::run;
 
 /// Scripts that are older than this check. Add no more.
-const EXEMPT: [&str; 15] = [
+const EXEMPT: [&str; 13] = [
     "qemu-test/src/bench/namespaces.sh",
     "qemu-test/src/evidence/processes.sh",
     "qemu-test/src/scenarios/agents/odd.sh",
     "qemu-test/src/scenarios/agents/off.sh",
     "qemu-test/src/scenarios/agents/start.sh",
-    "tools/packaging/debian/conclave-dlm-dkms.postinst",
     "tools/packaging/debian/conclave-dlm-module.postinst",
     "tools/packaging/debian/conclave-dlm-module.postrm",
     "tools/xtask/kernel/tree.sh",
     "tools/xtask/packages/agents.py",
     "tools/xtask/packages/build.sh",
-    "tools/xtask/packages/dkms.sh",
     "tools/xtask/packages/guide.sh",
     "tools/xtask/packages/try.sh",
     "tools/xtask/src/clients.sh",

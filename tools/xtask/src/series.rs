@@ -1,18 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The kernel series that the module supports.
 //!
-//! The kernel's Rust interface changes between series without notice, so a series is listed only
-//! after the tests have passed on it. docs/testing.md has the steps to add one.
+//! With its own runtime, it builds on [`STOCK`] and later. The kernel's Rust interface changes
+//! without notice, so [`RUST_FOR_LINUX`] lists only tested series; see docs/testing.md.
 
 use std::fmt;
-use std::path::Path;
 use std::str::FromStr;
 
-/// The supported series, oldest first.
-pub(crate) const SUPPORTED: [Series; 2] = [Series::new(7, 2), Series::new(7, 3)];
+/// The series of Debian 13, which is the oldest supported one.
+pub(crate) const STOCK: Series = Series::new(6, 12);
 
-/// The newest supported series.
-pub(crate) const NEWEST: Series = SUPPORTED[SUPPORTED.len() - 1];
+/// The series of the reference build, oldest first.
+const RUST_FOR_LINUX: [Series; 2] = [Series::new(7, 2), Series::new(7, 3)];
+
+/// The newest of them.
+pub(crate) const NEWEST: Series = RUST_FOR_LINUX[RUST_FOR_LINUX.len() - 1];
 
 /// A kernel series, such as 7.3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,22 +35,9 @@ impl Series {
         Some(Series::new(numbers.next()?.ok()?, numbers.next()?.ok()?))
     }
 
-    /// Whether the tests have passed on this series.
-    pub(crate) fn is_supported(self) -> bool {
-        SUPPORTED.contains(&self)
-    }
-
-    /// The error for a failed build of `what`, if this series is unsupported.
-    pub(crate) fn unsupported(self, what: &str, log: &Path) -> Option<anyhow::Error> {
-        (!self.is_supported()).then(|| {
-            anyhow::anyhow!(
-                "{what} failed on kernel {self}, which this version of Conclave does not support \
-                 (it supports {}); update Conclave, or port it as docs/testing.md describes, \
-                 starting from the errors in {}",
-                joined(" and "),
-                log.display()
-            )
-        })
+    /// Whether the module builds as Rust for Linux, given the kernel's source.
+    pub(crate) fn has_rust_for_linux(self) -> bool {
+        RUST_FOR_LINUX.contains(&self)
     }
 }
 
@@ -64,23 +53,26 @@ impl FromStr for Series {
     fn from_str(text: &str) -> Result<Series, String> {
         Series::of_release(text)
             .filter(|series| series.to_string() == text)
-            .ok_or_else(|| format!("expected a kernel series, such as {}", joined(" or ")))
+            .ok_or_else(|| format!("expected a kernel series, such as {STOCK} or {NEWEST}"))
     }
 }
 
-/// The supported series with `separator` between them: `7.2 or 7.3`.
+/// [`RUST_FOR_LINUX`] with `separator` between them: `7.2 or 7.3`.
 pub(crate) fn joined(separator: &str) -> String {
-    SUPPORTED.map(|series| series.to_string()).join(separator)
-}
-
-/// A regular expression that matches the releases of the supported series.
-pub(crate) fn pattern() -> String {
-    format!("^({})[.]", joined("|").replace('.', "[.]"))
+    RUST_FOR_LINUX
+        .map(|series| series.to_string())
+        .join(separator)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn kbuild_knows_the_same_series() {
+        let line = format!("rust_for_linux='{}'", joined(" "));
+        assert!(include_str!("../../../kmod/choose.sh").contains(&line));
+    }
 
     #[test]
     fn a_series_is_two_numbers_and_sorts_numerically() {

@@ -112,6 +112,7 @@ pub(crate) struct Options {
 #[derive(Debug, Clone, Copy)]
 enum Work {
     Packages,
+    Headers,
     Source,
     Tree,
     Sizes,
@@ -123,19 +124,49 @@ enum Work {
 }
 
 impl Work {
+    fn needs_source(self) -> bool {
+        matches!(self, Work::Source | Work::Tree | Work::Sizes | Work::Uml(_))
+    }
+
     fn is_long(self) -> bool {
         matches!(self, Work::Uml(_))
     }
+}
 
-    /// Whether it may need porting to a new kernel series.
-    fn compiles_the_kernel(self) -> bool {
-        matches!(self, Work::Tree | Work::Sizes | Work::Uml(_))
+/// Marks the error of a source that cannot be prepared, as when it needs a newer compiler.
+#[derive(Debug)]
+struct NoRustForLinux;
+
+impl std::fmt::Display for NoRustForLinux {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("cannot prepare the kernel for Rust for Linux")
     }
 }
 
 /// Does what is not done yet, and points this checkout at the chosen kernel.
 pub(crate) fn run(layout: &Layout, options: Options) -> Result<Prepared> {
-    let prepared = complete(layout, options)?;
+    let is_default = layout.wanted_series().is_none();
+    let prepared = match complete(layout, options) {
+        Err(error) if is_default && error.is::<NoRustForLinux>() => {
+            eprintln!("setup: {error:#}");
+            complete(&layout.for_stock(), options)?
+        }
+        other => other?,
+    };
+    if is_default && !prepared.kernel.has_source {
+        eprintln!(
+            "setup: no kernel {} of the archive builds as Rust for Linux; using {} and the \
+             module's own runtime, without User Mode Linux",
+            series::joined(" or "),
+            prepared.kernel.series
+        );
+    }
+    select(layout, &prepared)?;
+    Ok(prepared)
+}
+
+/// Makes the runner boot this kernel.
+pub(crate) fn select(layout: &Layout, prepared: &Prepared) -> Result<()> {
     let (link, kernel) = (
         layout.current_kernel(),
         layout.kernel(prepared.kernel.series),
@@ -146,7 +177,7 @@ pub(crate) fn run(layout: &Layout, options: Options) -> Result<Prepared> {
         std::os::unix::fs::symlink(&kernel, &link)
             .with_context(|| format!("creating {}", link.display()))?;
     }
-    Ok(prepared)
+    Ok(())
 }
 
 /// Makes what nodes boot with the kernel of a stable Debian release; after [`run`] with the image.
@@ -207,13 +238,10 @@ fn complete(layout: &Layout, options: Options) -> Result<Prepared> {
                 host::check_space(layout, STEP_GIB)?;
             }
             let result = ledger.ensure(&step, |log| carry_out(work, &kernels, &kernel, log));
-            result.map(drop).map_err(|error| {
-                let log = layout.logs().join(format!("{}.log", step.name));
-                let unsupported = kernel.series.unsupported("preparing the kernel tree", &log);
-                unsupported
-                    .filter(|_| work.compiles_the_kernel())
-                    .unwrap_or(error)
-            })
+            if matches!(work, Work::Tree | Work::Sizes) {
+                return result.map(drop).context(NoRustForLinux);
+            }
+            result.map(drop)
         })
     };
     all(short)?;
@@ -230,10 +258,12 @@ fn complete(layout: &Layout, options: Options) -> Result<Prepared> {
 
 /// Says how much there is to do, before doing it.
 fn announce(layout: &Layout, ledger: &Ledger, options: Options) -> Result<()> {
+    let series = layout.wanted_series().unwrap_or(series::NEWEST);
     let unknown = || Kernel {
         release: String::new(),
         version: String::new(),
-        series: layout.wanted_series().unwrap_or(series::NEWEST),
+        series,
+        has_source: series.has_rust_for_linux(),
     };
     let kernel = read_choice(layout).unwrap_or_else(|_| unknown());
     let mut all = vec![toolchain_step(), choice_step(layout)];
@@ -343,14 +373,6 @@ fn chosen(ledger: &Ledger, kernels: &Kernels<'_>, refresh: bool) -> Result<Kerne
     })?;
     let kernel = read_choice(layout)?;
     eprintln!("setup: kernel {} ({})", kernel.release, kernel.version);
-    if !kernel.series.is_supported() {
-        let supported = series::joined(" or ");
-        let why = match layout.wanted_series() {
-            Some(_) => format!("the module is tested on kernel {supported} only"),
-            None => format!("the archive no longer has kernel {supported}"),
-        };
-        eprintln!("setup: {why}; trying the untested series {}", kernel.series);
-    }
     Ok(kernel)
 }
 
@@ -374,6 +396,7 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
         let name = match work {
             Work::NodeRoot => name.to_owned(),
             Work::Packages
+            | Work::Headers
             | Work::Source
             | Work::Tree
             | Work::Sizes
@@ -388,11 +411,20 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
     let fetched = packages.clone();
     add(
         "kernel-packages",
-        of("image, headers, source"),
+        of("packages"),
         20,
         fetched,
         Work::Packages,
     );
+    if layout.uses_own_runtime(kernel) {
+        add(
+            "kernel-headers",
+            of("headers"),
+            10,
+            tree.clone(),
+            Work::Headers,
+        );
+    }
     add(
         "kernel-source",
         of("unpack"),
@@ -453,12 +485,14 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
         let name = format!("uml-{}", flavour.name());
         add(&name, what, 560, key, Work::Uml(flavour));
     }
+    list.retain(|(_, work)| kernel.has_source || !work.needs_source());
     Ok(list)
 }
 
 fn carry_out(work: Work, kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) -> Result<()> {
     match work {
         Work::Packages => kernels.fetch(kernel, log),
+        Work::Headers => kernels.install_headers(kernel, log),
         Work::Source => kernels.unpack_source(kernel, log),
         Work::Tree => kernels.prepare(kernel, log),
         Work::Sizes => sizes::check(kernels, kernel, log),
@@ -506,6 +540,7 @@ mod tests {
             release: "7.2.1+x-amd64".into(),
             version: "7.2.1-1".into(),
             series: series::Series::new(7, 2),
+            has_source: true,
         }
     }
 

@@ -3,8 +3,7 @@
 //!
 //! Nothing in this kernel detects a module built against a differing tree; it would corrupt memory
 //! instead. Rule: the structures a module of ours touches have the sizes that the kernel's own
-//! type information (BTF) gives them, or there is no build. How they are compared is in `tree.sh`,
-//! as DKMS does it too.
+//! type information (BTF) gives them, or there is no build. How they are compared is in `tree.sh`.
 
 use std::fs;
 use std::path::Path;
@@ -27,7 +26,7 @@ pub(crate) fn key() -> String {
 }
 
 /// Writes the sources of the comparison.
-pub(crate) fn write(dir: &Path) -> Result<()> {
+fn write(dir: &Path) -> Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
     fs::write(dir.join("Kbuild"), KBUILD).context("writing Kbuild")?;
     fs::write(dir.join("sizes.c"), SOURCE).context("writing sizes.c")

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The kernels of Debian's stable releases, for the scenarios that use their in-tree lock manager.
+//! The kernels of Debian's earlier releases, for the scenarios that use their in-tree lock manager.
 //!
 //! Only the image and its modules are downloaded; Conclave's module is not built for them.
 
@@ -36,28 +36,13 @@ pub(crate) struct Stable {
     suite: &'static str,
 }
 
-/// All that are tested. The name of a scenario that boots one ends with `-SERIES`.
-const ALL: [Stable; 2] = [
-    Stable {
-        series: Series::new(6, 1),
-        suite: "bookworm",
-    },
-    Stable {
-        series: Series::new(6, 12),
-        suite: "trixie",
-    },
-];
+/// The kernel of Debian 12.
+pub(crate) const BOOKWORM: Stable = Stable {
+    series: Series::new(6, 1),
+    suite: "bookworm",
+};
 
 impl Stable {
-    /// The kernels that these scenarios boot.
-    pub(crate) fn needed_by(scenarios: &[String]) -> Vec<Stable> {
-        let is_needed = |kernel: &Stable| {
-            let suffix = format!("-{}", kernel.series);
-            scenarios.iter().any(|name| name.ends_with(&suffix))
-        };
-        ALL.into_iter().filter(is_needed).collect()
-    }
-
     /// Downloads the kernel and unpacks its modules.
     pub(crate) fn fetch(self, kernels: &Kernels<'_>, log: &Log) -> Result<()> {
         let args = [&kernel::unpacked(self.series), self.suite, SUITE];
@@ -76,6 +61,7 @@ impl Stable {
             release: release.trim().to_owned(),
             version: String::new(),
             series: self.series,
+            has_source: false,
         })
     }
 }

@@ -16,8 +16,10 @@ use std::thread::Scope;
 use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
+use anyhow::ensure;
 
 use self::parts::PARTS;
+use self::parts::SeedClass;
 use self::parts::Work;
 use crate::agents;
 use crate::build;
@@ -126,19 +128,8 @@ const CORES: [(&str, &[&str], &str); 4] = [
     ("sim", &["--test", "groupd", "seeds"], "SEEDS"),
 ];
 
-/// The simulator's classes of seeds, each with its first seed.
-const SEED_CLASSES: [(&str, &str); 10] = [
-    ("simulation", "1"),
-    ("simulation with tokens", "6000000"),
-    ("simulation with lost state files", "9000000"),
-    ("simulation with shutdowns", "10000000"),
-    ("simulation with a witness", "1000000"),
-    ("simulation with watchdogs", "2000000"),
-    ("simulation with both", "3000000"),
-    ("simulation with copied pill disks", "8000000"),
-    ("simulation with deadlocks", "4000000"),
-    ("simulation of the group services", "5000000"),
-];
+/// The default tier's only QEMU scenario. It tests the own runtime, and the others Rust for Linux.
+const ON_STOCK_KERNEL: &str = "main-job";
 
 /// Threads per test program. The daemons' tests mostly wait, so this may exceed the processors.
 const TEST_THREADS: usize = 8;
@@ -209,7 +200,7 @@ impl<'a> Test<'a> {
         }
         let prepared = self.prepared.take();
         std::thread::scope(|scope| {
-            if let Some(prepared) = &prepared {
+            if let Some(prepared) = prepared.as_ref().filter(|it| it.kernel.has_source) {
                 build_modules_ahead(scope, layout, prepared);
             }
             self.workspace();
@@ -223,8 +214,13 @@ impl<'a> Test<'a> {
             return;
         }
         self.other_lints();
-        self.scenarios("scenarios", &["--tier", "default"], &["*"]);
+        let names = self.select(&["--tier", "default"], &["*"]);
+        let (stock, others) = names.into_iter().partition(|name| name == ON_STOCK_KERNEL);
+        self.run_scenarios("scenarios", others);
         self.oracle();
+        self.variant(&layout.for_stock(), |test| {
+            test.run_scenarios("scenarios on the stock kernel", stock);
+        });
         if let Some(changes) = changes {
             self.guards_of(changes);
         }
@@ -238,14 +234,26 @@ impl<'a> Test<'a> {
                 self.lints_of_user_space();
                 self.other_lints();
             }
-            Work::Simulation => self.simulation(),
+            Work::Simulation(classes) => self.simulation(classes),
             Work::CoreSeeds => self.core_seeds(),
             Work::Fuzzing => self.fuzzing(),
             Work::Workspace if self.build() => self.workspace(),
             Work::SlowTests if self.build() => self.cargo_test("slow tests", SLOW_TESTS),
             Work::Monitoring if self.build() => self.monitoring(),
-            Work::Deb if self.setup() => self.deb(),
-            Work::Rpm if self.setup() => self.rpm(),
+            Work::Deb => self.deb(),
+            Work::Dkms => self.dkms(),
+            Work::Rpm => self.rpm(),
+            Work::StockKernel(patterns) if self.build() => {
+                self.variant(&self.layout.for_stock(), |test| {
+                    test.scenarios("scenarios on the stock kernel", &[], patterns);
+                });
+            }
+            Work::OwnRuntime(patterns) if self.build() => {
+                self.variant(&self.layout.clone().with_own_runtime(true), |test| {
+                    test.scenarios("scenarios with the own runtime", &[], patterns);
+                    test.oracle();
+                });
+            }
             Work::Oracle if self.setup() && self.build() => self.oracle(),
             Work::Scenarios(patterns) if self.setup() && self.build() => {
                 self.scenarios("scenarios", &["--tier", "full"], patterns);
@@ -255,8 +263,8 @@ impl<'a> Test<'a> {
             Work::Workspace
             | Work::SlowTests
             | Work::Monitoring
-            | Work::Deb
-            | Work::Rpm
+            | Work::StockKernel(_)
+            | Work::OwnRuntime(_)
             | Work::Oracle
             | Work::Scenarios(_)
             | Work::Benches(_) => {}
@@ -310,6 +318,15 @@ impl<'a> Test<'a> {
         if changes.touch_benches() {
             self.benches(&["*"]);
         }
+    }
+
+    /// Runs steps for another kernel or another build of the module.
+    fn variant(&mut self, layout: &Layout, work: impl FnOnce(&mut Test<'_>)) {
+        let mut test = Test::new(layout, self.tier);
+        if test.setup() {
+            work(&mut test);
+        }
+        self.report.merge(test.report);
     }
 
     /// Runs the setup unless it has succeeded; true if it has.
@@ -373,9 +390,9 @@ impl<'a> Test<'a> {
         self.step(name, |tally| counted(&mut command, tally));
     }
 
-    fn simulation(&mut self) {
+    fn simulation(&mut self, classes: &[SeedClass]) {
         let (layout, tier) = (self.layout, self.tier);
-        for (name, first) in SEED_CLASSES {
+        for &(name, first) in classes {
             self.step(name, |_| {
                 let seeds = ["--first", first, "--seeds", tier.seeds()];
                 run::visible("sim", sim(layout)?.args(seeds))
@@ -425,37 +442,44 @@ impl<'a> Test<'a> {
 
     /// Runs the scenarios that these arguments of `vm list` select, and that match a pattern.
     fn scenarios(&mut self, name: &str, selection: &[&str], patterns: &[&str]) {
-        let is_long = self.tier == Tier::Long;
-        let names = self.runner.scenarios(selection);
-        let names = match names.map(|names| parts::select(&names, patterns)) {
-            Ok(names) if names.is_empty() => return,
-            Ok(names) => names,
-            Err(error) => {
-                self.step(name, |_| Err(error));
-                return;
-            }
-        };
-        let needs = Needs {
-            kasan: is_long,
-            scenarios: names.clone(),
-            ..self.needs()
-        };
-        let mut command = self.runner.command("vm");
-        command.arg("run");
-        command.args(needs.is_tolerant.then_some("--tolerant"));
-        if is_long {
-            command.arg("--long");
-        } else {
-            command.args(&names);
+        let names = self.select(selection, patterns);
+        self.run_scenarios(name, names);
+    }
+
+    fn select(&mut self, selection: &[&str], patterns: &[&str]) -> Vec<String> {
+        let names = self.runner.scenarios(selection).unwrap_or_else(|error| {
+            self.step("list of scenarios", |_| Err(error));
+            Vec::new()
+        });
+        parts::select(&names, patterns)
+    }
+
+    fn run_scenarios(&mut self, name: &str, scenarios: Vec<String>) {
+        let mut needs = self.needs();
+        needs.kasan = needs.uml && self.tier == Tier::Long;
+        needs.scenarios = scenarios;
+        if needs.scenarios.is_empty() || !self.prepare_nodes(name, &needs) {
+            return;
         }
-        if self.prepare_nodes(name, &needs) {
-            self.step(name, |tally| counted(&mut command, tally));
-        }
+        let runner = &self.runner;
+        self.report.step(name, |tally| {
+            let cases = match needs.uml {
+                true => needs.scenarios,
+                false => runner.on_qemu(&needs.scenarios)?,
+            };
+            ensure!(!cases.is_empty(), "none of them can run on this kernel");
+            let mut command = runner.command("vm");
+            command.arg("run").args(cases);
+            // Emulated nodes miss the default timeouts under the load of a scenario made for UML.
+            command.args((needs.is_tolerant || !needs.uml).then_some("--tolerant"));
+            counted(command.args(needs.kasan.then_some("--long")), tally)
+        });
     }
 
     fn oracle(&mut self) {
         let mut command = self.runner.command("oracle");
         command.args(["--seeds", self.tier.oracle_seeds()]);
+        command.args((!self.needs().uml).then_some("--kind=qemu"));
         // In the default tier, the scenarios have prepared the nodes.
         if self.tier == Tier::Default || self.prepare_nodes("the oracle", &self.needs()) {
             self.step("oracle", |_| run::visible("oracle", &mut command));
@@ -478,8 +502,13 @@ impl<'a> Test<'a> {
     }
 
     fn needs(&self) -> Needs {
+        let uml = self
+            .prepared
+            .as_ref()
+            .is_some_and(|it| it.kernel.has_source);
         Needs {
-            uml: true,
+            uml,
+            is_uml_only: uml && self.tier == Tier::Default,
             is_tolerant: self.tier == Tier::Default,
             ..Needs::default()
         }
@@ -493,17 +522,30 @@ impl<'a> Test<'a> {
     }
 
     fn deb(&mut self) {
-        let layout = self.layout;
-        self.with_setup("Debian packages", |prepared, _| {
+        self.packages("Debian packages", |layout, prepared| {
             deb::build(layout, prepared)?;
             deb::try_packages(layout, prepared)?;
             deb::follow_guide(layout, prepared)
         });
     }
 
+    fn dkms(&mut self) {
+        self.packages("DKMS", |layout, prepared| {
+            deb::build(layout, prepared)?;
+            deb::try_dkms(layout, prepared)
+        });
+    }
+
     fn rpm(&mut self) {
-        let layout = self.layout;
-        self.with_setup("RPM package", |prepared, _| rpm::build(layout, prepared));
+        self.packages("RPM package", rpm::build);
+    }
+
+    /// Packages are built for Debian 13's own kernel.
+    fn packages(&mut self, name: &str, work: fn(&Layout, &Prepared) -> Result<()>) {
+        let stock = self.layout.for_stock();
+        self.step(name, |_| {
+            work(&stock, &setup::run(&stock, setup::Options::default())?)
+        });
     }
 
     /// Runs a step; true if it passed.
@@ -529,7 +571,11 @@ fn build_modules_ahead<'a>(scope: &'a Scope<'a, '_>, layout: &'a Layout, prepare
     let steps: [fn(&Layout, &Prepared) -> Result<()>; 3] = [
         checks::clippy_of_modules,
         kmod::build_for_uml,
-        |layout, prepared| kmod::build_all(layout, prepared, Kind::X86, &["kmod", kmod::BENCH]),
+        |layout, _| {
+            let stock = layout.for_stock();
+            let prepared = setup::run(&stock, setup::Options::default())?;
+            kmod::build_all(&stock, &prepared, Kind::X86, &["kmod", kmod::BENCH])
+        },
     ];
     for step in steps {
         scope.spawn(move || {

@@ -83,7 +83,12 @@ impl Mounted {
 
     /// Locks with a callback are granted, refused, cancelled and given back; see `asynclock.c`.
     pub(super) async fn lock_as_lockd(&self) -> Result<()> {
-        let script = format!("insmod /opt/asynclock.ko path={LOCKED} && dmesg | grep asynclock:");
+        let dir = if self.ctx.kind().is_uml() {
+            "/opt"
+        } else {
+            "/opt/conclave/bench"
+        };
+        let script = format!("insmod {dir}/asynclock.ko path={LOCKED} && dmesg | grep asynclock:");
         let said = self.cluster.node(1).sh(&script).await?.ok()?.text();
         ensure!(said.ends_with("passed"), "{said}");
         Ok(())

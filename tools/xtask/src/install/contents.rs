@@ -17,8 +17,6 @@ use crate::kmod;
 use crate::manpages::PAGES;
 use crate::paths::Layout;
 use crate::run;
-use crate::series;
-use crate::sizes;
 
 /// Files of the checkout, and their places below `share`.
 const SHARED: [(&str, &str); 5] = [
@@ -67,9 +65,6 @@ const DAEMONS: [(&str, &str); 8] = [
 
 /// The programs that generate shell completions and JSON schemas.
 const TOOLS: [&str; 3] = ["cman_tool", "dlm_tool", "fence_tool"];
-
-/// The script that DKMS builds the module with, beside its sources.
-const TREE_SCRIPT: &str = "tools/xtask/kernel/tree.sh";
 
 /// Installs the programs of the directory `built` and all files that belong to them.
 pub(super) fn user_space(layout: &Layout, built: &Path, places: &Places) -> Result<()> {
@@ -139,16 +134,12 @@ fn completions(built: &Path, share: &Path, is_debian: bool) -> Result<()> {
     Ok(())
 }
 
-/// Installs the directory that DKMS builds in. The build works with Debian's kernels only.
+/// Installs the directory that DKMS builds in.
 pub(super) fn module_sources(layout: &Layout, places: &Places, version: &str) -> Result<()> {
     let from = layout.workspace();
     let place = places.staged(format!("/usr/src/conclave-dlm-{version}"));
     kmod::sync(&from.join("kmod"), &place.join("kmod"))?;
     fs::remove_file(place.join("kmod").join(kmod::MANIFEST)).context("removing the manifest")?;
-    sizes::write(&place.join("sizes"))?;
-    put(&from.join(TREE_SCRIPT), &place.join("tree.sh"), 0o755)?;
-    let conf = read(&from.join("tools/packaging/dkms/dkms.conf"))?
-        .replace("@VERSION@", version)
-        .replace("@KERNELS@", &series::pattern());
+    let conf = read(&from.join("tools/packaging/dkms/dkms.conf"))?.replace("@VERSION@", version);
     write(&place.join("dkms.conf"), &conf)
 }

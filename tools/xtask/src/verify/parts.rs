@@ -25,18 +25,26 @@ pub(super) enum Work {
     /// The workspace's tests except the slow ones, the manual pages, and `try`.
     Workspace,
     SlowTests,
-    /// The whole-cluster simulator, on each class of seeds.
-    Simulation,
+    /// The whole-cluster simulator, on these classes of seeds.
+    Simulation(&'static [SeedClass]),
     /// The simulations among the tests of the cores.
     CoreSeeds,
     Fuzzing,
     Monitoring,
     Deb,
+    Dkms,
     Rpm,
     Oracle,
     Scenarios(&'static [&'static str]),
+    /// Scenarios of any tier on Debian 13's own kernel.
+    StockKernel(&'static [&'static str]),
+    /// Scenarios of any tier and the oracle, with the module's own runtime on the default kernel.
+    OwnRuntime(&'static [&'static str]),
     Benches(&'static [&'static str]),
 }
+
+/// The name and the first seed of one of the simulator's classes of seeds.
+pub(super) type SeedClass = (&'static str, &'static str);
 
 const fn part(name: &'static str, work: Work) -> Part {
     Part { name, work }
@@ -48,11 +56,27 @@ pub(super) const PARTS: &[Part] = &[
     part("checks", Work::Checks),
     part("workspace", Work::Workspace),
     part("slow-tests", Work::SlowTests),
-    part("simulation", Work::Simulation),
+    part("simulation", Work::Simulation(&[
+        ("simulation", "1"),
+        ("simulation with lost state files", "9000000"),
+        ("simulation with shutdowns", "10000000"),
+    ])),
+    part("sim-fencing", Work::Simulation(&[
+        ("simulation with a witness", "1000000"),
+        ("simulation with watchdogs", "2000000"),
+        ("simulation with both", "3000000"),
+        ("simulation with copied pill disks", "8000000"),
+    ])),
+    part("sim-services", Work::Simulation(&[
+        ("simulation with tokens", "6000000"),
+        ("simulation with deadlocks", "4000000"),
+        ("simulation of the group services", "5000000"),
+    ])),
     part("core-seeds", Work::CoreSeeds),
     part("fuzzing", Work::Fuzzing),
     part("monitoring", Work::Monitoring),
     part("deb", Work::Deb),
+    part("dkms", Work::Dkms),
     part("rpm", Work::Rpm),
     part("rig", Work::Scenarios(&[
         "boot", "control", "isolation", "network", "planted-*", "power",
@@ -65,7 +89,7 @@ pub(super) const PARTS: &[Part] = &[
     part("watchdog", Work::Scenarios(&["watchdog*", "poison-pill"])),
     part("module", Work::Scenarios(&[
         "back-pressure", "bench-module*", "configfs", "devices", "directory", "load", "module-load",
-        "short-memory", "tracepoints", "unshared", "wire-forged",
+        "outage", "short-memory", "tracepoints", "unshared", "wire-forged",
     ])),
     part("lockspaces", Work::Scenarios(&[
         "blockers*", "daemon-death", "deadlock", "interrupted", "main-job*",
@@ -73,15 +97,23 @@ pub(super) const PARTS: &[Part] = &[
     part("library", Work::Scenarios(&["consumers", "group-services", "library*", "programs"])),
     part("storage", Work::Scenarios(&["gfs2*", "lvmlockd", "md-cluster*", "ocfs2*"])),
     part("administration", Work::Scenarios(&["shared-vg", "storage-operations"])),
-    part("upgrade", Work::Scenarios(&["upgrade*"])),
+    part("upgrade", Work::Scenarios(&["module-switch", "upgrade*"])),
     part("linux-6.1", Work::Scenarios(&["linux-6.1"])),
     part("linux-6.12", Work::Scenarios(&["linux-6.12"])),
+    part("own-runtime", Work::OwnRuntime(&[
+        "back-pressure", "bench-module", "configfs", "devices", "gfs2", "load", "main-job",
+        "module-load", "short-memory", "tracepoints", "wire-forged",
+    ])),
+    part("stock-locks", Work::StockKernel(&[
+        "main-job", "main-job-mixed", "module-load", "module-switch", "outage", "tracepoints",
+    ])),
+    part("stock-storage", Work::StockKernel(&["gfs2", "lvmlockd", "md-cluster-groupd", "ocfs2"])),
     part("corosync", Work::Scenarios(&["corosync-*"])),
     part("pacemaker", Work::Scenarios(&["pacemaker*", "sbd"])),
     part("oracle", Work::Oracle),
     part("lock-benches", Work::Benches(&[
-        "local", "memory", "million", "observe", "programs", "recovery", "remote", "scale",
-        "wire-auth",
+        "instructions", "local", "memory", "million", "observe", "programs", "recovery", "remote",
+        "scale", "wire-auth",
     ])),
     part("cluster-benches", Work::Benches(&[
         "cluster", "cpg", "failover*", "gfs2", "pacemaker", "plock", "witness",

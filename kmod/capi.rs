@@ -261,7 +261,9 @@ pub(crate) unsafe extern "C" fn dlm_lock(
         }
         Ok(0)
     };
-    returned(lock())
+    // The GFS2 of Linux 6.12 expects EINVAL for a released lockspace, and otherwise retries until
+    // its stack overflows. One that expects ENODEV makes no call after the release.
+    returned(lock().map_err(|error| if error == ENODEV { EINVAL } else { error }))
 }
 
 /// Unlocks or cancels; see `dlm_unlock()` in `include/linux/dlm.h`. `lksb` is not used.

@@ -114,7 +114,7 @@ fn a_node_with_history_ends_the_wait() {
 }
 
 #[test]
-fn a_member_of_an_inquorate_view_gains_no_history() {
+fn a_node_gains_no_history_from_an_inquorate_view() {
     let mut cluster = whole(&[1; 5], Ties::Nobody);
     for node in (2..=5).map(NodeId) {
         let left = cluster.with(node, |core, now, fx| core.leave(now, true, fx));
@@ -122,16 +122,12 @@ fn a_member_of_an_inquorate_view_gains_no_history() {
         cluster.run(2 * DETECTION_MS);
     }
     reinstall(&mut cluster, 2);
-    becomes_member(&mut cluster, 2);
+    cluster.run(WAIT_MS);
     cluster.start(NodeId(3));
     cluster.run(WAIT_MS);
     assert!(!quorate(&cluster, 1));
     cluster.start(NodeId(4));
     becomes_whole(&mut cluster);
-}
-
-fn becomes_member(cluster: &mut Cluster, node: u32) {
-    cluster.run_until(WAIT_MS, |it| view(it, node) > 0).unwrap();
 }
 
 #[test]

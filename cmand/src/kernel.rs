@@ -260,6 +260,11 @@ impl Keeper {
                     self.judge(told);
                 }
                 (Some(_), None) => self.look_whether_gone(),
+                // A new `wire` can end the warning about the in-tree module.
+                (None, Some(Update::Configured(_))) => {
+                    self.retry_at = None;
+                    self.connect();
+                }
                 (None, _) => self.connect(),
             }
             if Instant::now() >= self.wires_at {

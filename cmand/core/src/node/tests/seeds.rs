@@ -4,6 +4,7 @@
 
 use crate::LinkId;
 use crate::NodeId;
+use crate::RememberedConfig;
 
 use super::check::Payload;
 use super::cluster::Cluster;
@@ -179,6 +180,21 @@ impl Run {
         }
     }
 
+    /// If a founder crashes before it installs the first view, most nodes may lack history. That
+    /// looks like lost state files, so the members must wait for an operator.
+    fn reset_as_advised(&mut self) -> bool {
+        let cluster = &mut self.cluster;
+        let slots = cluster.nodes.values();
+        let blank = slots.filter(|it| it.remembered == RememberedConfig::Nothing);
+        if blank.count() * 2 < cluster.nodes.len() {
+            return false;
+        }
+        let mut advised = Vec::from_iter(cluster.nodes.keys().map(|node| node.0));
+        advised.retain(|node| super::ties::reason(cluster, *node).contains("`reboot -nf`"));
+        advised.iter().for_each(|node| cluster.reset(*node));
+        !advised.is_empty()
+    }
+
     /// After the faults: an operator starts what ended.
     fn healed(&mut self) {
         self.cluster.heal();
@@ -196,6 +212,9 @@ impl Run {
                 };
                 cluster.is_whole() || !cluster.nodes.values().all(running)
             });
+            if whole.is_none() && self.reset_as_advised() {
+                continue;
+            }
             if whole.is_none() || self.cluster.is_whole() {
                 break whole;
             }

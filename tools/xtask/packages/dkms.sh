@@ -64,7 +64,7 @@ echo "A changed prototype stops the build, and the kernel has its own module aga
 version=$(dpkg-query -Wf '${Version}' conclave-dlm-dkms)
 dkms remove "conclave-dlm/$version" -k "$release"
 sed -i 's/^int dlm_unlock(/&int extra, /' /usr/src/linux-headers-*-common/include/linux/dlm.h
-if dkms install -j1 "conclave-dlm/$version" -k "$release"; then exit 1; fi
+if dkms install -j 1 "conclave-dlm/$version" -k "$release"; then exit 1; fi
 /usr/lib/conclave/check-module | grep 'this kernel has changed dlm_unlock'
 modinfo -k "$release" -n dlm | grep /kernel/fs/dlm/
 

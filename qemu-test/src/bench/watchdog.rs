@@ -54,7 +54,7 @@ pub(super) async fn measure(
 ) -> Result<()> {
     let cluster = &sample.cluster;
     for node in cluster.nodes() {
-        step(node, "modprobe softdog soft_noboot=1").await?;
+        step(node, "modprobe softdog").await?;
     }
     let seconds = match sample.side {
         Module::Ours => {

@@ -47,6 +47,14 @@ impl Assets {
         }
     }
 
+    /// The files of arm64 nodes, whose root image includes the payload.
+    pub fn of_arm64(&self) -> Self {
+        Assets {
+            target: self.target.join("arm64"),
+            kernel: "node".to_owned(),
+        }
+    }
+
     /// The target directory.
     pub fn target(&self) -> &Path {
         &self.target

@@ -111,6 +111,9 @@ impl Cluster {
         }
         let dir = host.run.subdirectory(name)?;
         let files = Files::make(&host.assets, &dir, spec)?;
+        let has_arm64 = !spec.arm64_nodes.is_empty();
+        let arm64 = has_arm64.then(|| Files::of_qemu(&host.assets.of_arm64(), &dir, spec));
+        let arm64 = arm64.transpose()?;
         let network = NEXT_NETWORK.fetch_add(1, Ordering::Relaxed) % 250 + 1;
         let switch = Switch::new(spec.seed);
         let cables = match spec.wiring {
@@ -130,10 +133,11 @@ impl Cluster {
         let is_closed = Arc::new(AtomicBool::new(false));
         let nodes: Vec<Node> = (1..=spec.nodes)
             .map(|id| {
+                let foreign = arm64.as_ref().filter(|_| spec.arm64_nodes.contains(&id));
                 let inner = Arc::new(Inner {
                     id,
                     address: address(network, id),
-                    spec: machine_spec(spec, &files, &dir, network, id),
+                    spec: machine_spec(spec, foreign.unwrap_or(&files), &dir, network, id),
                     run: Arc::clone(&host.run),
                     switch: switch.clone(),
                     second_switch: second_switch.clone(),
@@ -382,6 +386,7 @@ fn machine_spec(
         is_traced: spec.is_traced,
         has_watchdog: spec.has_watchdog,
         has_tco: spec.has_tco,
+        is_arm64: spec.arm64_nodes.contains(&id),
         mac: mac(network, id),
         memory_mib: spec.memory_mib,
         cpus: spec.cpus,

@@ -86,6 +86,8 @@ pub(crate) struct MachineSpec {
     pub(crate) has_watchdog: bool,
     /// See [`ClusterSpec::has_tco`](crate::spec::ClusterSpec::has_tco).
     pub(crate) has_tco: bool,
+    /// See [`ClusterSpec::arm64_nodes`](crate::spec::ClusterSpec::arm64_nodes).
+    pub(crate) is_arm64: bool,
     /// The address of the first network interface; the third octet numbers the interfaces.
     pub(crate) mac: Mac,
     pub(crate) memory_mib: u32,

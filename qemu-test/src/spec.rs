@@ -73,6 +73,8 @@ pub struct ClusterSpec {
     /// The series of a stable Debian kernel, such as `6.1`, in place of the one that Conclave's
     /// module is built for. QEMU only.
     pub series: Option<&'static str>,
+    /// The nodes with an arm64 processor, and only a few of the image's programs. QEMU only.
+    pub arm64_nodes: &'static [u32],
     /// How many; they are called n1, n2, ... and have the addresses 10.77.C.1, 10.77.C.2, ...
     pub nodes: u32,
     /// Memory of each node, MiB.
@@ -120,6 +122,7 @@ impl ClusterSpec {
         ClusterSpec {
             kind,
             series: None,
+            arm64_nodes: &[],
             nodes,
             memory_mib,
             cpus,

@@ -17,7 +17,7 @@ use super::utf8;
 ///
 /// `norandmaps`: QEMU translates a library again for each address, and keeps every translation on
 /// a list for its page. Reusing such pages after a reset can stall a node for minutes.
-const KERNEL_WORDS: &str = "console=ttyS0 quiet loglevel=5 no_timer_check norandmaps \
+const KERNEL_WORDS: &str = "quiet loglevel=5 no_timer_check norandmaps \
     random.trust_cpu=on printk.devkmsg=on node.link=eth0";
 
 /// The clock of a machine that runs with the host.
@@ -33,31 +33,19 @@ const KERNEL_ADDRESSES: &str = "0xffffffff80000000+0x7fffffff";
 /// Program and arguments.
 pub(super) fn arguments(spec: &MachineSpec, links: usize) -> Result<Vec<String>> {
     let mut line = Line::default();
-    line.add(&["qemu-system-x86_64", "-name", &spec.name]);
-    line.add(&["-nodefaults", "-no-user-config", "-display", "none"]);
-    let clock = if spec.counts_instructions {
-        // Round robin is the only way of TCG to count.
-        line.add(&["-accel", "tcg,thread=single", "-icount", "shift=0"]);
-        OWN_CLOCK
-    } else {
-        // QEMU uses the first accelerator that works. Only TCG can trace instructions.
-        if !spec.is_traced && super::kvm().is_ok() {
-            line.add(&["-accel", "kvm"]);
-        }
-        line.add(&["-accel", "tcg,thread=multi"]);
-        HOST_CLOCK
+    let platform = match spec.is_arm64 {
+        true => line.begin_arm64(),
+        false => line.begin_amd64(spec),
     };
-    if spec.is_traced {
-        line.add(&["-dfilter", KERNEL_ADDRESSES]);
-    }
-    line.add(&["-cpu", "max"]);
+    line.add(&["-name", &spec.name]);
+    line.add(&["-nodefaults", "-no-user-config", "-display", "none"]);
     line.add(&["-m", &spec.memory_mib.to_string()]);
     line.add(&["-smp", &spec.cpus.to_string()]);
     line.add(&["-kernel", utf8(&spec.kernel)?]);
     line.add(&["-initrd", utf8(&spec.initramfs)?]);
     line.add(&[
         "-append",
-        &format!("{KERNEL_WORDS} {clock} {}", spec.append),
+        &format!("{platform} {KERNEL_WORDS} {}", spec.append),
     ]);
     line.add_channel("monitor", fd::MONITOR);
     line.add(&["-mon", "chardev=monitor,mode=control"]);
@@ -96,6 +84,35 @@ struct Line {
 }
 
 impl Line {
+    /// Adds the program and the processor, and returns the kernel words that they need.
+    fn begin_amd64(&mut self, spec: &MachineSpec) -> String {
+        self.add(&["qemu-system-x86_64"]);
+        let clock = if spec.counts_instructions {
+            // Round robin is the only way of TCG to count.
+            self.add(&["-accel", "tcg,thread=single", "-icount", "shift=0"]);
+            OWN_CLOCK
+        } else {
+            // QEMU uses the first accelerator that works. Only TCG can trace instructions.
+            if !spec.is_traced && super::kvm().is_ok() {
+                self.add(&["-accel", "kvm"]);
+            }
+            self.add(&["-accel", "tcg,thread=multi"]);
+            HOST_CLOCK
+        };
+        if spec.is_traced {
+            self.add(&["-dfilter", KERNEL_ADDRESSES]);
+        }
+        self.add(&["-cpu", "max"]);
+        format!("console=ttyS0 {clock}")
+    }
+
+    /// The same for arm64. Pointer authentication uses an algorithm that is fast to emulate.
+    fn begin_arm64(&mut self) -> String {
+        self.add(&["qemu-system-aarch64", "-machine", "virt"]);
+        self.add(&["-cpu", "max,pauth-impdef=on,sve=off,sme=off"]);
+        "console=ttyAMA0".to_owned()
+    }
+
     fn add(&mut self, words: &[&str]) {
         self.words
             .extend(words.iter().map(|word| (*word).to_owned()));

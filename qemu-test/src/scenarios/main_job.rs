@@ -70,10 +70,28 @@ pub(super) const MIXED_INTREE: Scenario = Scenario {
     },
 };
 
+pub(super) const ARM64: Scenario = Scenario {
+    name: "arm64",
+    about: "the main job on one amd64 node and two nodes with the arm64 packages",
+    rungs: &[Kind::Qemu],
+    limit: Duration::from_secs(600),
+    expect: Expect::Success,
+    run: |ctx| {
+        let spec = ClusterSpec {
+            arm64_nodes: &[2, 3],
+            ..ClusterSpec::new(ctx.kind(), 3).tolerant()
+        };
+        Box::pin(run_on(ctx, spec, |_| Module::Ours))
+    },
+};
+
 async fn run(ctx: Ctx, module: fn(u32) -> Module) -> Result<()> {
-    let cluster = ctx
-        .boot(&ClusterSpec::new(ctx.kind(), 3).with_image())
-        .await?;
+    let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
+    run_on(ctx, spec, module).await
+}
+
+async fn run_on(ctx: Ctx, spec: ClusterSpec, module: fn(u32) -> Module) -> Result<()> {
+    let cluster = ctx.boot(&spec).await?;
     ctx.tell("three machines are up, with Debian's stock kernel and our dlm.ko");
     let stack = Stack::new(&cluster, module);
     ctx.timed("view", stack.start()).await?;

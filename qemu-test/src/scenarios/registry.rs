@@ -198,6 +198,7 @@ registry! {
     Full links::SCENARIO guards CMAND, WIRE;
     Full reconfigure::SCENARIO guards CMAND, FENCED, CONTROLD, &["tools/cman_tool/src"];
     Full main_job::MIXED guards CONTROLD, MODULE;
+    Full main_job::ARM64 guards &["kmod/runtime", "tools/xtask/arm64", "tools/xtask/src/arm64"];
     Full directory::SCENARIO guards &["kmod/lockcore"];
     Default file_system::GFS2 guards CONTROLD, MODULE, GFS2;
     Full file_system::GFS2_FAULTS guards CONTROLD, MODULE;

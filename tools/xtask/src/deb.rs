@@ -68,8 +68,24 @@ const DKMS: &str = include_str!("../packages/dkms.sh");
 /// The maintainer of the packages, unless the variables of Debian's tools name one.
 const MAINTAINER: (&str, &str) = ("Conclave packagers", "packagers@conclave.invalid");
 
-/// Makes all packages; where they are.
-pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
+/// What differs between the packages of two architectures.
+#[derive(Debug)]
+pub(crate) struct Target<'a> {
+    /// Debian's name of the architecture.
+    pub(crate) architecture: &'a str,
+    /// The kernel that `module` is built for.
+    pub(crate) release: &'a str,
+    pub(crate) module: PathBuf,
+    /// Cross-built programs. The host's still generate the completions and the schemas.
+    pub(crate) programs: Option<PathBuf>,
+    /// A root with debhelper and the architecture's libraries.
+    pub(crate) root: PathBuf,
+    /// The packages go to `out` in this directory.
+    pub(crate) place: PathBuf,
+}
+
+/// Makes all packages for amd64.
+pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<()> {
     let source = layout.workspace().join("kmod");
     let request = Request {
         kind: Kind::X86,
@@ -78,19 +94,36 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
     };
     kmod::build(layout, prepared, &request)?;
     let _turn = Turn::take(layout, "deb")?;
-    let place = layout.target().join("deb");
     make_root(layout, prepared)?;
-    let begin = Instant::now();
-    prepared.rights.remove_tree(&place)?;
-    let names = Names::find(layout, prepared)?;
+    let target = Target {
+        architecture: "amd64",
+        release: &prepared.kernel.release,
+        module: layout.kmod().join("x86/dlm.ko"),
+        programs: None,
+        root: root_of(layout),
+        place: layout.target().join("deb"),
+    };
+    package(layout, prepared, &target)
+}
+
+/// Makes all packages of one architecture.
+pub(crate) fn package(layout: &Layout, prepared: &Prepared, target: &Target<'_>) -> Result<()> {
+    let (begin, place) = (Instant::now(), &target.place);
+    prepared.rights.remove_tree(place)?;
+    let names = Names::find(layout, target.release)?;
     let tree = place.join("work/tree");
     install::debian_tree(layout, &tree, &names.version)?;
+    if let Some(programs) = &target.programs {
+        for name in install::names() {
+            install::put(
+                &programs.join(name),
+                &tree.join("usr/sbin").join(name),
+                0o755,
+            )?;
+        }
+    }
     let updates = format!("usr/lib/modules/{}/updates/dlm.ko", names.release);
-    install::put(
-        &layout.kmod().join("x86/dlm.ko"),
-        &tree.join(updates),
-        0o644,
-    )?;
+    install::put(&target.module, &tree.join(updates), 0o644)?;
     install::put(
         &layout.workspace().join("CHANGELOG.md"),
         &tree.join("CHANGELOG.md"),
@@ -102,14 +135,17 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared) -> Result<PathBuf> {
         &place.join("work/debian"),
     )?;
     fs::create_dir_all(place.join("out")).context("making the place of the packages")?;
-    in_fresh_root(layout, prepared, "packages", BUILD, &place)?;
+    let words = ["sh", "-euc", BUILD, "sh", target.architecture];
+    let mut command = prepared.rights.fresh(&target.root, Some(place), &words);
+    let log = Log::create(&layout.logs(), &format!("packages-{}", target.architecture))?;
+    log.run("making the packages", &mut command)?;
     let out = place.join("out");
     eprintln!(
         "deb: packages in {} ({})",
         out.display(),
         seconds(begin.elapsed())
     );
-    Ok(out)
+    Ok(())
 }
 
 /// Installs the packages in a new root, asks the programs and the service manager what they think
@@ -193,7 +229,7 @@ struct Names {
 }
 
 impl Names {
-    fn find(layout: &Layout, prepared: &Prepared) -> Result<Names> {
+    fn find(layout: &Layout, release: &str) -> Result<Names> {
         let or = |name: &str, other: &str| std::env::var(name).unwrap_or_else(|_| other.to_owned());
         let (name, mail) = MAINTAINER;
         // A build of another day or commit is another version, or nothing would be upgraded.
@@ -212,7 +248,7 @@ impl Names {
         let date = date.map_or_else(|| run::output("date", Command::new("date").arg("-R")), Ok)?;
         Ok(Names {
             version,
-            release: prepared.kernel.release.clone(),
+            release: release.to_owned(),
             maintainer: format!("{} <{}>", or("DEBFULLNAME", name), or("DEBEMAIL", mail)),
             date: date.trim().to_owned(),
         })

@@ -63,7 +63,7 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
 };
 
 /// Drivers from power-on to the root, by module name; some may be part of the kernel.
-const DRIVERS: [&str; 7] = [
+pub(crate) const DRIVERS: [&str; 7] = [
     "virtio_pci",
     "virtio_blk",
     "virtio_net",
@@ -119,7 +119,16 @@ pub(crate) fn pack_initramfs(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) 
     fs::create_dir_all(&image).with_context(|| format!("creating {}", image.display()))?;
     let init = build_init(kernels, log)?;
     copy(&init, &image.join("init"))?;
-    let place = kernels.layout.kernel(kernel.series);
+    pack_initramfs_in(kernels, &kernels.layout.kernel(kernel.series), &init, log)
+}
+
+/// Packs `init` and the drivers from `stock/modules` in `place`.
+pub(crate) fn pack_initramfs_in(
+    kernels: &Kernels<'_>,
+    place: &Path,
+    init: &Path,
+    log: &Log,
+) -> Result<()> {
     let stage = place.join("initramfs");
     kernels.rights.remove_tree(&stage)?;
     for dir in [
@@ -136,7 +145,7 @@ pub(crate) fn pack_initramfs(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) 
         let dir = stage.join(dir);
         fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
     }
-    copy(&init, &stage.join("init"))?;
+    copy(init, &stage.join("init"))?;
     let modules = place.join("stock/modules");
     let read = |name: &str| {
         fs::read_to_string(modules.join(name)).with_context(|| format!("reading {name}"))
@@ -152,7 +161,7 @@ pub(crate) fn pack_initramfs(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) 
     let script = "cd /mnt/initramfs
         find . -mindepth 1 | LC_ALL=C sort | cpio --quiet -R 0:0 -o -H newc >../initramfs.part
         mv ../initramfs.part ../initramfs.cpio";
-    kernels.shell_with(&place, "cpio", script, &[], log)
+    kernels.shell_with(place, "cpio", script, &[], log)
 }
 
 /// Init as a static program; it has a target directory of its own, as its flags differ.

@@ -110,10 +110,14 @@ pub(crate) fn names() -> [&'static str; PAGES.len()] {
 /// Builds the programs of the packages, which include BPF, and returns their directory.
 pub(crate) fn packaged_programs(layout: &Layout) -> Result<PathBuf> {
     host::install_for_bpf(&run::Log::create(&layout.own_logs(), "bpf")?)?;
-    let programs = names().map(|name| ["--package", name, "--bin", name]);
-    let mut selection = programs.concat();
-    selection.push(FEATURES);
+    let selection = packaged_selection();
     build::targets(layout, Profile::Release, "the programs with BPF", selection)
+}
+
+/// The cargo arguments that select the programs of the packages.
+pub(crate) fn packaged_selection() -> Vec<&'static str> {
+    let programs = names().map(|name| ["--package", name, "--bin", name]);
+    [programs.concat(), vec![FEATURES]].concat()
 }
 
 fn already_built(layout: &Layout) -> Result<PathBuf> {

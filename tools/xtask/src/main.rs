@@ -19,6 +19,7 @@ use crate::paths::Layout;
 
 mod agents;
 mod apt;
+mod arm64;
 mod build;
 mod changes;
 mod checks;
@@ -127,6 +128,9 @@ enum Command {
         /// Install the DKMS package and update the kernel; downloads 500 MB, takes minutes.
         #[arg(long)]
         dkms: bool,
+        /// Cross-build the packages for arm64 instead, in target/arm64/deb/out.
+        #[arg(long, conflicts_with_all = ["test", "dkms"])]
+        arm64: bool,
     },
     /// Check formatting, lints and the project's rules; changes no file.
     Check(checks::Args),
@@ -265,8 +269,11 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
         Command::Rpm => rpm::build(&layout, &setup::run(&layout, setup::Options::default())?),
         Command::Notices => licences::notices(&layout).map(|text| print!("{text}")),
         Command::Try(args) => trial::run(&layout, &args),
-        Command::Deb { test, dkms } => {
+        Command::Deb { test, dkms, arm64 } => {
             let prepared = setup::run(&layout, setup::Options::default())?;
+            if arm64 {
+                return arm64::Cross::prepare(&layout, &prepared)?.build_packages();
+            }
             deb::build(&layout, &prepared)?;
             if test {
                 deb::try_packages(&layout, &prepared)?;

@@ -10,6 +10,7 @@ use std::process::Command;
 use anyhow::Result;
 use anyhow::ensure;
 
+use crate::arm64::Cross;
 use crate::build;
 use crate::build::Profile;
 use crate::consumers;
@@ -178,6 +179,10 @@ impl Needs {
         if WITH_PACKAGES.into_iter().any(runs) {
             let stock = layout.for_stock();
             deb::build(&stock, &Needs::default().set_up(&stock)?)?;
+        }
+        if runs("arm64") {
+            let stock = layout.for_stock();
+            Cross::prepare(&stock, &Needs::default().set_up(&stock)?)?.build_node()?;
         }
         setup::select(layout, prepared)?;
         let profile = if self.is_tolerant {

@@ -100,6 +100,7 @@ pub(super) const PARTS: &[Part] = &[
     part("upgrade", Work::Scenarios(&["module-switch", "upgrade*"])),
     part("linux-6.1", Work::Scenarios(&["linux-6.1"])),
     part("linux-6.12", Work::Scenarios(&["linux-6.12"])),
+    part("arm64", Work::Scenarios(&["arm64"])),
     part("own-runtime", Work::OwnRuntime(&[
         "back-pressure", "bench-module", "configfs", "devices", "gfs2", "load", "main-job",
         "module-load", "short-memory", "tracepoints", "wire-forged",

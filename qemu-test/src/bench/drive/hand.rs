@@ -401,7 +401,8 @@ fn members_line(lockspace: &str, id: u32, members: &[u32]) -> String {
          for n in {space}/nodes/*; do test -d $n || continue; \
          case ' {list} ' in *\" ${{n##*/}} \"*) ;; *) rmdir $n;; esac; done; \
          for n in {list}; do test -d {space}/nodes/$n || \
-         {{ mkdir {space}/nodes/$n && echo 1 >{space}/nodes/$n/weight; }}; done; \
+         {{ mkdir {space}/nodes/$n && echo $n >{space}/nodes/$n/nodeid && \
+         echo 1 >{space}/nodes/$n/weight; }}; done; \
          echo {id} >/sys/kernel/dlm/{lockspace}/id"
     )
 }

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-only
 # Makes the kernel and the root image of an arm64 node in /mnt/node. The daemons, the tools and the
 # module come from the packages. $1 is the kernel's release.
+set -eu
 mkdir -p /mnt/node/stock
 cd /node
 mv "boot/vmlinuz-$1" /mnt/node/stock/vmlinuz

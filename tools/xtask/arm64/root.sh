@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-only
 # Adds arm64 libraries and kernel headers to the cross root, and unpacks a node's files in /node.
 # $1 is the kernel's release, $2 its version, and the rest are the modules that a node loads.
+set -eu
 release=$1 version=$2
 shift 2
 dpkg --add-architecture arm64

@@ -174,7 +174,8 @@ pub(super) async fn instructions(sample: &mut Sample<'_>) -> Result<()> {
     form(&mut sample.driver).await?;
     let bench = sample.driver.bench(1)?;
     let (rounds, count) = sample.size.pick((9, 1000), (3, 100));
-    for single in &SINGLES {
+    // The slow operations go first: background work after the start outlasts all fast rounds.
+    for single in SINGLES.iter().rev() {
         let each = instructions_of(&bench, &single.command(count), rounds).await?;
         sample.add(single.instructions, each)?;
     }

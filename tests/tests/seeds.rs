@@ -82,7 +82,7 @@ const FINDERS: [(&str, u64); 24] = [
     ("close-forgotten", 2_000_070),
     ("drift-ignored", 3_000_141),
     ("exemptions-ignored", 4_000_004),
-    ("goes-on-before-repair", 26),
+    ("goes-on-before-repair", 91),
     ("grant-replayed", 1_000_033),
     ("kept-in", 119),
     ("marks-ignored", 8_000_000),
@@ -94,15 +94,15 @@ const FINDERS: [(&str, u64); 24] = [
     ("own-terms", 2_000_081),
     ("pill-unaddressed", 8_000_005),
     ("pill-unchecked", 8_000_001),
-    ("queue-order-ignored", 4_000_004),
-    ("remnant-unfenced", 10_000_002),
+    ("queue-order-ignored", 4_000_005),
+    ("remnant-unfenced", 10_000_004),
     ("return-ignored", 355),
-    ("stamps-ignored", 4_000_041),
+    ("stamps-ignored", 4_000_010),
     ("turns-too-short", 213),
     ("unconfirmed", 4_000_017),
     ("witness-ignores-half", 1_000_001),
     ("witness-unsynced", 1_000_004),
-    ("writer-loss-ignored", 15),
+    ("writer-loss-ignored", 178),
 ];
 
 /// cmand tells that an incarnation is down before it names the next one, and that ends its

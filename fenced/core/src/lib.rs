@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //! The simulator's checkers test these rules. The domain also asserts its part of rules 1, 3, 4
-//! and 6 (`domain/rules.rs`).
+//! and 6.
 //!
 //! 1. A member that a cluster view reports as failed is a victim from that view on, at every
 //!    daemon that has the domain's state.
@@ -17,7 +17,7 @@
 //! 3. A victim is cleared only at a point in the total order: by a group message, or by a view in
 //!    which it has rejoined after a reboot.
 //! 4. The fence master starts the agents, only while it is quorate, and never against itself. The
-//!    next daemon takes over a victim that stays unfenced for long (`domain/runs.rs`). While there
+//!    next daemon takes over a victim that stays unfenced for long. While there
 //!    is quorum and another victim remains, there is a master. The exception is a tie between two
 //!    voters (`domain/tie.rs`), in which the two nodes take [`turns`].
 //! 5. A node that is reachable in a boot that was fenced becomes a victim again, and fencing starts

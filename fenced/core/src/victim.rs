@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde::Serialize;
 
 use crate::BootId;
+use crate::Fencing;
 use crate::Incarnation;
 use crate::Member;
 use crate::NodeId;
@@ -139,6 +140,45 @@ pub struct Record {
 }
 
 impl Record {
+    /// A record that names no incarnation, boot or method.
+    pub(crate) fn new(how: How, by: NodeId, at: u64) -> Self {
+        Self {
+            how,
+            by,
+            at,
+            ended: None,
+            boot_id: None,
+            method: None,
+            cut_off: None,
+            took_ms: None,
+            place: Place::default(),
+        }
+    }
+
+    /// The record of a victim that has rejoined after a reboot.
+    pub(crate) fn of_reboot(node: NodeId, victim: &Victim) -> Self {
+        Self {
+            ended: victim.incarnation,
+            ..Self::new(How::Member, node, 0)
+        }
+    }
+
+    /// The record of the loser of a tie.
+    pub(crate) fn of_tie(
+        fencing: Fencing,
+        ended: Option<Incarnation>,
+        boot_id: Option<BootId>,
+    ) -> Self {
+        let Fencing { by, at, method } = fencing;
+        let how = method.map_or(How::Override, |_| How::Agent);
+        Self {
+            ended,
+            boot_id,
+            method,
+            ..Self::new(how, by, at)
+        }
+    }
+
     /// Whether the power of the node was off: nothing that ran there runs on.
     pub(crate) fn is_of_power(&self) -> bool {
         match self.how {

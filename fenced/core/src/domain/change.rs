@@ -14,10 +14,11 @@ use crate::snapshot::Contents;
 use crate::victim::Place;
 use crate::victim::Record;
 use crate::victim::Victim;
+use crate::wire::Message;
 
-/// A change and when it was said. A joiner writes it down until the state arrives.
+/// A change and its position in the total order. A joiner buffers it until the state arrives.
 #[derive(Debug, Clone)]
-pub(super) struct Said {
+pub(super) struct Ordered {
     pub(super) place: Place,
     /// The cluster view at that place. A joiner may know a later one when it applies the change.
     pub(super) view: Option<Arc<View>>,
@@ -72,7 +73,82 @@ pub(super) enum Change {
     },
 }
 
+/// The longest reason of an accusation that is kept, in bytes.
+pub const REASON_LIMIT: usize = 200;
+
 impl Change {
+    /// The change that a message makes, if any.
+    pub(super) fn of(from: NodeId, message: Message) -> Option<Self> {
+        let id = |number| RunId { by: from, number };
+        Some(match message {
+            Message::Done {
+                node,
+                victim,
+                record,
+            } => Self::Done {
+                from,
+                node,
+                victim,
+                record,
+            },
+            Message::Accuse {
+                node,
+                boot_id,
+                mut reason,
+                ..
+            } => {
+                reason.truncate(reason.floor_char_boundary(REASON_LIMIT));
+                Self::Accuse {
+                    node,
+                    boot_id,
+                    reason,
+                }
+            }
+            Message::Returned {
+                node,
+                incarnation,
+                boot_id,
+            } => Self::Returned {
+                node,
+                incarnation,
+                boot_id,
+            },
+            Message::Begin {
+                node,
+                run,
+                limit_ms,
+                instead_of,
+                doing,
+            } => Self::Begin {
+                node,
+                run: Run {
+                    id: id(run),
+                    limit_ms,
+                },
+                instead_of,
+                doing,
+            },
+            Message::End { node, run, why } => Self::End {
+                node,
+                run: id(run),
+                why,
+            },
+            Message::Recall { content, is_last } => Self::Recall {
+                from,
+                content,
+                is_last,
+            },
+            Message::Unfence { node, .. } => Self::Unfence { node },
+            Message::Acknowledge { node, at, .. } => Self::Acknowledge { node, by: from, at },
+            Message::Snapshot(_)
+            | Message::Part { .. }
+            | Message::Ask {}
+            | Message::Open { .. }
+            | Message::Uses { .. }
+            | Message::Knows { .. } => return None,
+        })
+    }
+
     /// The approximate size in memory, bytes.
     pub(super) fn weight(&self) -> usize {
         let more = match self {

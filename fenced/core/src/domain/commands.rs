@@ -97,8 +97,11 @@ struct Subject {
 impl Subject {
     fn of(node: NodeId, domain: &Domain) -> Self {
         Self {
-            member: domain.member(node).map(|it| (it.incarnation, it.boot)),
-            accused_at: domain.victims.get(&node).map(|victim| victim.place),
+            member: domain
+                .group
+                .member(node)
+                .map(|it| (it.incarnation, it.boot)),
+            accused_at: domain.victim(node).map(|victim| victim.place),
         }
     }
 }
@@ -199,12 +202,16 @@ impl Open {
     fn poll(&mut self, number: u64, now: Instant, domain: &Domain) -> Option<Step> {
         let is_unfence = self.command == Command::Unfence;
         let needs_quorum = !is_unfence && !matches!(self.command, Command::Accuse { .. });
-        self.deadline = self.deadline.filter(|_| !domain.quorate);
+        self.deadline = self.deadline.filter(|_| !domain.group.is_quorate);
         match self.stage {
             Stage::Delivered => Some(Step::Answer(number, Ok(()))),
             // The unfenced node may be the one that restores quorum.
-            Stage::Sent => (is_unfence && !domain.quorate).then_some(Step::Answer(number, Ok(()))),
-            Stage::New | Stage::Checking | Stage::Checked if needs_quorum && !domain.quorate => {
+            Stage::Sent => {
+                (is_unfence && !domain.group.is_quorate).then_some(Step::Answer(number, Ok(())))
+            }
+            Stage::New | Stage::Checking | Stage::Checked
+                if needs_quorum && !domain.group.is_quorate =>
+            {
                 let deadline = *self.deadline.get_or_insert(now.after(QUORUM_GRACE_MS));
                 (now >= deadline).then_some(Step::Answer(number, Err(Failure::Inquorate)))
             }
@@ -229,7 +236,7 @@ impl Open {
             Command::Fence { reason } => {
                 // With the boot, a late accusation does not hit the next one. Without it, an
                 // operator can have a boot fenced again that was reported as fenced.
-                let fenced = domain.history.get(&node).and_then(|record| record.boot_id);
+                let fenced = domain.record(node).and_then(|record| record.boot_id);
                 let boot_id = self.subject.member.map(|(_, boot)| boot);
                 Ok(Message::Accuse {
                     node,

@@ -11,6 +11,12 @@ use crate::victim::Reason;
 use crate::victim::Record;
 use crate::wire::Message;
 
+/// Times a failure is logged in full; after that once in [`LOG_EVERY`].
+pub const LOG_FULL: u32 = 3;
+
+/// See [`LOG_FULL`].
+pub const LOG_EVERY: u32 = 600;
+
 /// An action that the domain asks its caller to carry out, or a fact that it reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
@@ -137,4 +143,18 @@ pub enum Effect {
     },
     /// The state is too large to be sent to those who joined: they will not know it.
     Unsent(TooLarge),
+}
+
+impl Effect {
+    pub(super) fn fence(node: NodeId, run: u64, attempt: u32, first: u32, is_tie: bool) -> Self {
+        let verbose = attempt <= LOG_FULL || attempt.is_multiple_of(LOG_EVERY);
+        Self::Fence {
+            node,
+            run,
+            attempt,
+            first,
+            verbose,
+            is_tie,
+        }
+    }
 }

@@ -122,9 +122,9 @@ impl Ensure {
     pub fn poll(&mut self, now: Instant, domain: &Domain) -> Option<Step> {
         // Only an operator resolves the tie of a node that has never been in a view.
         let tie = domain.tie().filter(|(_, wait)| *wait != TieWait::Operator);
-        if !domain.quorate && tie.is_none() {
+        if !domain.group.is_quorate && tie.is_none() {
             // Quorum and ties arrive in separate events, so each tie starts and ends in this state.
-            let grace_ms = domain.config.detection_ms;
+            let grace_ms = domain.group.config.detection_ms;
             let deadline = *self.deadline.get_or_insert(now.after(grace_ms));
             return (now >= deadline).then_some(Step::Answer(Err(Failure::Inquorate)));
         }
@@ -145,12 +145,12 @@ impl Ensure {
 
     fn decide(&mut self, domain: &Domain) -> Option<Step> {
         let reason = self.reason.take();
-        if domain.victims.contains_key(&self.node) {
+        if domain.group.replica().is_victim(self.node) {
             return None;
         }
         match (domain.current_record(self.node), reason) {
             // Either a view removes it, or it answers a heartbeat and is a victim again.
-            (Some(_), _) if domain.member(self.node).is_some() => None,
+            (Some(_), _) if domain.group.member(self.node).is_some() => None,
             (Some(record), _) => Some(self.verify(*record)),
             (None, Some(reason)) => Some(self.accuse(domain, reason)),
             (None, None) => Some(Step::Answer(Err(Failure::Running))),
@@ -170,7 +170,7 @@ impl Ensure {
     }
 
     fn accuse(&mut self, domain: &Domain, reason: String) -> Step {
-        if domain.victims.contains_key(&domain.config.node) {
+        if domain.group.replica().is_victim(domain.group.config.node) {
             return Step::Answer(Err(Failure::Victim));
         }
         if domain.members() == [self.node] {
@@ -188,21 +188,5 @@ impl Ensure {
     fn send(&mut self, message: Message) -> Step {
         self.stage = Stage::Sending;
         Step::Send(Box::new(message))
-    }
-}
-
-impl Domain {
-    /// Whether this daemon knows that the node was power-fenced and has not been a member since.
-    /// The answer can be out of date; [`Ensure`] gives one that is safe to act on.
-    #[must_use]
-    pub fn is_fenced(&self, node: NodeId) -> bool {
-        let is_gone = self.member(node).is_none() && !self.victims.contains_key(&node);
-        let record = self.current_record(node);
-        self.is_sound() && is_gone && record.is_some_and(|record| record.cut_off.is_none())
-    }
-
-    fn current_record(&self, node: NodeId) -> Option<&Record> {
-        let record = self.history.get(&node)?;
-        self.sightings.is_current(node, record).then_some(record)
     }
 }

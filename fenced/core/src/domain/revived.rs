@@ -12,64 +12,43 @@
 //! Both lead to an ordinary accusation, which daemons of all releases apply alike. Once the boot is
 //! fenced, it is the one that the record names.
 
-use super::Domain;
-use super::Effect;
+use super::effect::Effect;
 use crate::BootId;
 use crate::Member;
 use crate::NodeId;
 use crate::past::Entry;
+use crate::past::Past;
+use crate::victim::Record;
 use crate::wire::Message;
 
 /// Why such a node is a victim.
 const REVIVED: &str = "runs in an earlier boot that had ended; was it reverted to a snapshot?";
 
-impl Domain {
-    /// A boot that is no member runs, and still has the cluster view with number `stale_view`.
-    pub fn handle_stale(
-        &mut self,
-        node: NodeId,
-        boot_id: BootId,
-        stale_view: u64,
-        fx: &mut Vec<Effect>,
-    ) {
-        let Some(record) = self.history.get(&node) else {
-            return;
-        };
-        // View numbers start again if all nodes lose `cmand.view`; older records then say nothing.
-        let is_later =
-            (stale_view.saturating_add(1)..=self.order.view).contains(&record.place.view);
-        let is_other_boot = match record.boot_id {
-            // That boot is judged by whether it answers after its fencing (`handle_returned`).
-            Some(last) => last != boot_id,
-            // A node that is only cut off from storage may run, in a boot that nobody has seen.
+/// Whether a record has ended a boot that still has the view with the number `stale`.
+pub(super) fn is_ended_by(record: &Record, boot: BootId, stale: u64, current: u64) -> bool {
+    // View numbers start again if all nodes lose `cmand.view`; older records then prove nothing.
+    let is_later = (stale.saturating_add(1)..=current).contains(&record.place.view);
+    is_later
+        && match record.boot_id {
+            // That boot is judged by whether it answers after its fencing.
+            Some(last) => last != boot,
+            // A fabric-fenced node may run, in a boot that nobody has seen.
             None => record.cut_off.is_none(),
-        };
-        // Power fencing cannot be aimed at a boot, and would hit the member.
-        let is_absent = self.member(node).is_none();
-        if is_later && is_other_boot && is_absent && self.transfer.is_known() {
-            self.accuse_revived(node, boot_id, fx);
         }
-    }
+}
 
-    /// A node has joined the cluster view.
-    pub(super) fn check_joiner(&self, member: &Member, fx: &mut Vec<Effect>) {
-        let has_ended_it = |entry: &Entry| {
-            let record = &entry.record;
-            entry.node == member.node && record.boot_id == Some(member.boot) && record.is_of_power()
-        };
-        if self.past.entries().any(has_ended_it) {
-            self.accuse_revived(member.node, member.boot, fx);
-        }
-    }
+/// Whether a joining node's boot was power-fenced.
+pub(super) fn is_in_past(past: &Past, joiner: &Member) -> bool {
+    past.entries().any(|Entry { node, record, .. }| {
+        *node == joiner.node && record.boot_id == Some(joiner.boot) && record.is_of_power()
+    })
+}
 
-    fn accuse_revived(&self, node: NodeId, boot_id: BootId, fx: &mut Vec<Effect>) {
-        if !self.victims.contains_key(&node) {
-            fx.push(Effect::Send(Message::Accuse {
-                node,
-                boot_id: Some(boot_id),
-                reason: REVIVED.to_owned(),
-                request: 0,
-            }));
-        }
-    }
+pub(super) fn accusation(node: NodeId, boot: BootId) -> Effect {
+    Effect::Send(Message::Accuse {
+        node,
+        boot_id: Some(boot),
+        reason: REVIVED.to_owned(),
+        request: 0,
+    })
 }

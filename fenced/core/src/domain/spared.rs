@@ -8,40 +8,51 @@
 //! links fail may have both take the same turns: that can cost both their power, and never
 //! exclusion.
 
-use super::Domain;
-use super::Effect;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use super::config::Config;
+use super::effect::Effect;
+use crate::GroupView;
 use crate::NodeId;
 use crate::wire::Message;
 
-impl Domain {
-    /// This node uses so many lockspaces now.
-    pub fn use_lockspaces(&mut self, count: u32, fx: &mut Vec<Effect>) {
-        if std::mem::replace(&mut self.own_lockspaces, count) != count
-            && self.members().contains(&self.config.node)
-        {
-            fx.push(Effect::Send(Message::Uses { lockspaces: count }));
-        }
-    }
+#[derive(Debug, Default)]
+pub(super) struct Lockspaces {
+    /// As delivered.
+    counts: BTreeMap<NodeId, u32>,
+    /// As the local clients report it.
+    own: u32,
+}
 
-    /// Tells joiners how many lockspaces this node uses; a count of 0 needs no message.
-    pub(super) fn say_lockspaces(&self, fx: &mut Vec<Effect>) {
-        let lockspaces = self.own_lockspaces;
-        if lockspaces > 0 {
+impl Lockspaces {
+    pub(super) fn set_own(&mut self, lockspaces: u32, is_member: bool, fx: &mut Vec<Effect>) {
+        if std::mem::replace(&mut self.own, lockspaces) != lockspaces && is_member {
             fx.push(Effect::Send(Message::Uses { lockspaces }));
         }
     }
 
-    pub(super) fn note_lockspaces(&mut self, node: NodeId, count: u32) {
-        self.lockspaces.insert(node, count);
+    /// Repeats this node's count for joining daemons; 0 needs no message.
+    pub(super) fn handle_group(&mut self, group: &GroupView, fx: &mut Vec<Effect>) {
+        let stays = |node: &NodeId| group.members.contains(node) && !group.joined.contains(node);
+        self.counts.retain(|node, _| stays(node));
+        let lockspaces = self.own;
+        if lockspaces > 0 && !group.joined.is_empty() {
+            fx.push(Effect::Send(Message::Uses { lockspaces }));
+        }
     }
 
-    /// Whether this node lets the other one go first in a tie.
-    pub(super) fn yields_to(&self, other: NodeId) -> bool {
-        let of = |node: &NodeId| self.lockspaces.get(node).copied().unwrap_or(0);
-        match of(&self.config.node).cmp(&of(&other)) {
-            std::cmp::Ordering::Less => true,
-            std::cmp::Ordering::Equal => self.config.yields_to.contains(&other),
-            std::cmp::Ordering::Greater => false,
+    pub(super) fn note(&mut self, node: NodeId, count: u32) {
+        self.counts.insert(node, count);
+    }
+
+    /// Whether the other node goes first in a tie.
+    pub(super) fn yields_to(&self, config: &Config, other: NodeId) -> bool {
+        let of = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
+        match of(config.node).cmp(&of(other)) {
+            Ordering::Less => true,
+            Ordering::Equal => config.yields_to.contains(&other),
+            Ordering::Greater => false,
         }
     }
 }

@@ -5,7 +5,15 @@
 mod ties;
 
 use crate::Departed;
+use crate::run::Run;
+use crate::run::RunId;
+use crate::turns::TieTimes;
+use crate::victim::CutOff;
+use crate::victim::Place;
+use crate::victim::Record;
+use crate::victim::Victim;
 use cmand_view::Departure;
+use std::collections::BTreeMap;
 
 use super::*;
 use crate::Fencing;

@@ -6,35 +6,47 @@
 //! protocol falls to the first at each join, for all members at the same place in the group's
 //! order, and rises with the last [`Message::Knows`].
 
-use super::Domain;
-use super::Effect;
+use std::collections::BTreeMap;
+
+use super::effect::Effect;
 use crate::GroupView;
 use crate::NodeId;
 use crate::wire::FIRST_PROTOCOL;
 use crate::wire::Message;
+use crate::wire::PROTOCOL;
 
-impl Domain {
-    /// The highest protocol that all members know.
-    #[must_use]
-    pub fn protocol(&self) -> u32 {
-        let known = |node| self.protocols.get(node).copied().unwrap_or(FIRST_PROTOCOL);
-        let lowest = self.members().iter().map(known).min();
-        lowest.unwrap_or(FIRST_PROTOCOL)
+#[derive(Debug)]
+pub(super) struct Protocols {
+    /// As announced since the last join.
+    highest: BTreeMap<NodeId, u32>,
+    pub(super) own: u32,
+}
+
+impl Protocols {
+    pub(super) fn new() -> Self {
+        Self {
+            highest: BTreeMap::new(),
+            own: PROTOCOL,
+        }
     }
 
-    /// A joiner has not heard what was said before, so all members say their protocols anew.
-    pub(super) fn say_protocol(&mut self, group: &GroupView, fx: &mut Vec<Effect>) {
+    pub(super) fn common(&self, members: &[NodeId]) -> u32 {
+        let of = |node| self.highest.get(node).copied().unwrap_or(FIRST_PROTOCOL);
+        members.iter().map(of).min().unwrap_or(FIRST_PROTOCOL)
+    }
+
+    /// A joining daemon has missed the announcements, so all members repeat them.
+    pub(super) fn handle_group(&mut self, me: NodeId, group: &GroupView, fx: &mut Vec<Effect>) {
         if group.joined.is_empty() {
             return;
         }
-        self.protocols.clear();
-        let protocol = self.own_protocol;
-        if protocol > FIRST_PROTOCOL && group.members.contains(&self.config.node) {
-            fx.push(Effect::Send(Message::Knows { protocol }));
+        self.highest.clear();
+        if self.own > FIRST_PROTOCOL && group.members.contains(&me) {
+            fx.push(Effect::Send(Message::Knows { protocol: self.own }));
         }
     }
 
-    pub(super) fn note_protocol(&mut self, node: NodeId, protocol: u32) {
-        self.protocols.insert(node, protocol.max(FIRST_PROTOCOL));
+    pub(super) fn note(&mut self, node: NodeId, protocol: u32) {
+        self.highest.insert(node, protocol.max(FIRST_PROTOCOL));
     }
 }

@@ -154,7 +154,7 @@ fn a_record_does_not_count_after_a_rejoin_and_a_clean_leave() {
 #[test]
 fn a_repeated_report_about_an_old_boot_does_not_renew_its_record() {
     let mut bus = fenced();
-    let boot_id = bus.domains[&N1].history[&N3].boot_id;
+    let boot_id = bus.domains[&N1].record(N3).unwrap().boot_id;
     bus.cluster_join(&[3]);
     leave(&mut bus);
     let late = Message::Accuse {

@@ -252,7 +252,7 @@ fn a_joiner_applies_each_change_in_the_view_in_which_it_was_said() {
     bus.cluster_view(Vec::new());
     bus.run();
     for node in [N1, N2] {
-        let victim = &bus.domains[&node].victims[&N3];
+        let victim = bus.domains[&node].victim(N3).unwrap();
         assert_eq!(victim.incarnation, Some(accused.incarnation), "{node}");
     }
 }

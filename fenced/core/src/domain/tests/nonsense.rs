@@ -153,7 +153,7 @@ fn no_input_trips_an_assertion() {
         let (mut now, mut said) = (Instant(0), Vec::new());
         for _ in 0..200 {
             now = now.after(dice.below(2000));
-            let (node, run, mut all) = (dice.node(), domain.runs, Vec::new());
+            let (node, run, mut all) = (dice.node(), domain.operations.last_number, Vec::new());
             let fx = &mut all;
             match dice.below(12) {
                 0 => domain.handle_view(now, dice.view(), fx),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Several victims at once, and nodes that nobody can fence.
 
-use super::agents::PARALLEL_LIMIT;
+use super::operations::PARALLEL_LIMIT;
 use super::*;
 
 const N4: NodeId = NodeId(4);

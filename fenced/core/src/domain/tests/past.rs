@@ -132,7 +132,7 @@ fn a_pause_and_an_announced_agent_have_known_ends() {
     bus.kill(2);
     bus.asks(N1, N2);
     bus.run();
-    let until = bus.domains[&N3].claims[&N2].until;
+    let until = bus.domains[&N3].group.replica().claims()[&N2].until;
     assert_eq!(
         bus.domains[&N3].timed_wait(N2),
         Some((Wait::Fencing, until))

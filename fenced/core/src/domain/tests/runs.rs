@@ -249,7 +249,10 @@ fn all_members_report_the_same_steps_and_failures() {
     bus.agent(N2, N3, false);
     bus.run();
     let (node, step) = (N3, "off".to_owned());
-    let run = bus.domains[&N2].run_id(bus.runs[&(N2, N3)]);
+    let run = RunId {
+        by: N2,
+        number: bus.runs[&(N2, N3)],
+    };
     let error = bus.domains[&N2].effort(N3).unwrap().failure.clone();
     let expected = [
         Effect::Announced { node, run, step },

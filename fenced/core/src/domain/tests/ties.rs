@@ -83,7 +83,7 @@ fn who_is_spared_is_said_by_the_configuration() {
     let mut bus = two();
     for (node, yields_to) in [(N1, vec![N2]), (N2, vec![])] {
         let domain = bus.domains.get_mut(&node).unwrap();
-        domain.config.yields_to = yields_to.into_iter().collect();
+        domain.group.config.yields_to = yields_to.into_iter().collect();
     }
     for (node, other) in [(N1, N2), (N2, N1)] {
         let tie = tie_with(&bus, other);
@@ -370,8 +370,8 @@ fn attempts_in_an_outage(late_ms: u64, fails_ms: [u64; 2]) -> Vec<(u64, NodeId)>
         ..Attempt::default()
     };
     for domain in bus.domains.values_mut() {
-        domain.config.tie.head_start_ms = None;
-        domain.config.tie.attempts = [(N1, attempt), (N2, attempt)].into();
+        domain.group.config.tie.head_start_ms = None;
+        domain.group.config.tie.attempts = [(N1, attempt), (N2, attempt)].into();
     }
     let mut starts: Vec<(u64, NodeId)> = Vec::new();
     for ms in (0..120_000).step_by(100) {

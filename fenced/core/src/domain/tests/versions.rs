@@ -8,7 +8,7 @@ impl Bus {
     fn replace_daemon(&mut self, node: NodeId, protocol: u32) {
         self.kill_daemon(node);
         self.daemon_start(node.0);
-        self.domains.get_mut(&node).unwrap().own_protocol = protocol;
+        self.domains.get_mut(&node).unwrap().protocols.own = protocol;
         self.group.insert(node);
         self.group_event(vec![node]);
     }

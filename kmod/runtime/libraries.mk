@@ -68,6 +68,8 @@ $(obj)/rt_bindings.rs: $(rt_src)/bindings.h $(rt_params) $(rt_src)/layouts.sh \
 	$(call if_changed_dep,rt_bindgen)
 $(obj)/rt_wrap.c: $(obj)/rt_bindings.rs ;
 CFLAGS_rt_wrap.o := -Wno-missing-prototypes -Wno-missing-declarations
+# clang reports this in the headers of User Mode Linux.
+CFLAGS_rt_wrap.o += $(call cc-disable-warning,null-pointer-arithmetic)
 CFLAGS_REMOVE_rt_wrap.o := $(CC_FLAGS_FTRACE)
 
 targets += libcore.rlib libcompiler_builtins.rlib libbindings.rlib libkernel.rlib libmacros.so \

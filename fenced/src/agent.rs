@@ -37,16 +37,14 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use watchdog_core::Terms;
 
+use crate::liveness::Probe;
+use crate::operations::Operations;
 use crate::settings::Settings;
 use crate::watchdog::Watchdog;
 use crate::watchdog::armed_terms;
-use crate::witness::Witness;
 
 /// Reports that may wait for the daemon's loop. Agents wait when it is full.
 const REPORTS: usize = 64;
-
-/// A digest of the agents to call and their options, since some options are secret.
-pub(crate) type Calls = [u8; 32];
 
 /// A report from the agents to the daemon's loop.
 #[derive(Debug)]
@@ -56,7 +54,7 @@ pub(crate) enum Report {
         node: NodeId,
         run: u64,
         progress: Progress,
-        leave: Leave,
+        permit: Permit,
     },
     /// A run against a node has ended: the method that succeeded, or why none did.
     Ended {
@@ -71,25 +69,10 @@ pub(crate) enum Report {
         at: u64,
         result: Result<(), String>,
     },
-    /// This node's own way to storage is about to be opened, and that waits until it may.
-    Open {
-        /// Digest of the agent calls that are to open it.
-        calls: Calls,
-        leave: Leave,
-    },
-    /// This node's own way to storage was to be opened.
-    Storage {
-        /// Digest of the agent calls that were to open it.
-        calls: Calls,
-        result: Result<(), String>,
-    },
-    /// The storage of a node that was cut off was to be switched on again.
-    Unfenced {
-        node: NodeId,
-        /// The client that asked, and the number of the request.
-        asker: (ClientId, u64),
-        result: Result<(), String>,
-    },
+    /// The result of an attempt to unfence this node.
+    Unfenced(u64, Result<(), String>),
+    /// The result of restoring another node's storage access, for the request with this number.
+    Restored(u64, Result<(), String>),
     /// cmand was asked which watchdog terms a node has armed, for its plan.
     Planned {
         node: NodeId,
@@ -110,17 +93,10 @@ pub(crate) enum Report {
         asker: (ClientId, u64),
         errors: Vec<Finding>,
     },
-    /// The result of checking whether a victim that was reported as stopped is still alive.
-    Looked {
-        node: NodeId,
-        /// The client that asked, and the number of the request.
-        asker: (ClientId, u64),
-        /// Or why nobody can tell.
-        lives: Result<bool, String>,
-    },
-    /// The same for the `EnsureFenced` request with this number.
+    /// The result of a liveness probe for a client's request.
     Probed {
-        request: u64,
+        number: u64,
+        client: ClientId,
         lives: Result<bool, String>,
     },
     /// Another configuration can be taken: its agents have given their metadata.
@@ -133,9 +109,9 @@ pub(crate) enum Report {
 
 /// Lets a run go on; dropped, the run ends.
 #[derive(Debug)]
-pub(crate) struct Leave(oneshot::Sender<Instant>);
+pub(crate) struct Permit(oneshot::Sender<Instant>);
 
-/// Waits for a [`Leave`].
+/// Waits for a [`Permit`].
 #[derive(Debug)]
 pub(crate) struct Waiter(oneshot::Receiver<Instant>);
 
@@ -143,11 +119,11 @@ impl Waiter {
     /// Whether it was given just now; an old one counts for nothing. None: it will not be given.
     pub(crate) async fn wait(self) -> Option<bool> {
         let heard = self.0.await.ok()?;
-        Some(heard.elapsed() < LEAVE_AGE)
+        Some(heard.elapsed() < PERMIT_AGE)
     }
 }
 
-impl Leave {
+impl Permit {
     /// Creates a permission that is yet to be given, and its waiter.
     pub(crate) fn new() -> (Self, Waiter) {
         let (giver, taker) = oneshot::channel();
@@ -180,8 +156,7 @@ pub(crate) struct Agents {
     receiver: mpsc::Receiver<Report>,
     cmand: PathBuf,
     watchdog: Option<Arc<Watchdog>>,
-    /// Runs against nodes, by what they are for, until their ends are heard of.
-    against: BTreeMap<(Purpose, NodeId), (u64, AbortHandle)>,
+    pub(crate) operations: Operations,
     /// Runs that ask devices.
     watches: Vec<AbortHandle>,
     /// Counts runs against nodes; an operator's device test gives way to the next run.
@@ -197,7 +172,7 @@ impl Agents {
             receiver,
             cmand: cmand.to_owned(),
             watchdog: None,
-            against: BTreeMap::new(),
+            operations: Operations::default(),
             watches: Vec::new(),
             begun: watch::Sender::new(0),
         }
@@ -214,12 +189,7 @@ impl Agents {
 
     /// Waits for the next report.
     pub(crate) async fn next(&mut self) -> Option<Report> {
-        let report = self.receiver.recv().await;
-        if let Some(Report::Ended { node, run, .. }) = &report {
-            self.against
-                .retain(|(_, victim), (number, _)| (*victim, *number) != (*node, *run));
-        }
-        report
+        self.receiver.recv().await
     }
 
     /// Begins a run against a node after a delay. One against it for the same purpose that is under
@@ -232,9 +202,8 @@ impl Agents {
         run: u64,
         (delay, course): (Duration, Course),
     ) {
-        self.stop(purpose, node);
         self.begun.send_modify(|count| *count += 1);
-        let witness = Witness {
+        let probe = Probe {
             cmand: self.cmand.clone(),
             node,
             boot_id,
@@ -242,13 +211,13 @@ impl Agents {
         let (sender, watchdog) = (self.sender.clone(), self.watchdog.clone());
         let task = tokio::spawn(async move {
             tokio::time::sleep(delay).await;
-            let leave = |progress| leave(sender.clone(), (node, run), progress);
-            let result = fence(&name, &course, &witness, watchdog.as_deref(), leave).await;
+            let permit = |progress| permit(sender.clone(), (node, run), progress);
+            let result = fence(&name, &course, &probe, watchdog.as_deref(), permit).await;
             // The daemon is gone when nobody receives this.
             let _ = sender.send(Report::Ended { node, run, result }).await;
         });
         let task = task.abort_handle();
-        self.against.insert((purpose, node), (run, task));
+        self.operations.add(run, (purpose, node), delay, task);
     }
 
     /// Asks devices about a node, one after the other, for somebody who wants to know whether they
@@ -261,7 +230,7 @@ impl Agents {
         asker: (ClientId, u64),
     ) {
         let (mut begun, sender) = (self.begun.subscribe(), self.sender.clone());
-        let is_busy = !self.against.is_empty();
+        let is_busy = !self.operations.is_empty();
         let (cmand, watchdog) = (self.cmand.clone(), self.watchdog.clone());
         let all = async move {
             let mut answers = test(questions).await;
@@ -313,117 +282,50 @@ impl Agents {
         });
     }
 
-    /// Asks whether a victim lives, for somebody who says that it has stopped.
-    pub(crate) fn look(&self, node: NodeId, boot_id: Option<BootId>, asker: (ClientId, u64)) {
-        self.report_liveness(node, boot_id, move |lives| Report::Looked {
-            node,
-            asker,
-            lives,
-        });
-    }
-
-    /// Asks whether a fenced node lives, for the `EnsureFenced` request with this number.
-    pub(crate) fn probe(&self, node: NodeId, boot_id: Option<BootId>, request: u64) {
-        self.report_liveness(node, boot_id, move |lives| Report::Probed {
-            request,
-            lives,
-        });
-    }
-
-    fn report_liveness(
+    /// Checks whether a node is running, for a client's request.
+    pub(crate) fn probe(
         &self,
         node: NodeId,
         boot_id: Option<BootId>,
-        report: impl FnOnce(Result<bool, String>) -> Report + Send + 'static,
+        client: ClientId,
+        number: u64,
     ) {
-        let witness = Witness {
-            cmand: self.cmand.clone(),
-            node,
-            boot_id,
-        };
-        let sender = self.sender.clone();
+        let (cmand, sender) = (self.cmand.clone(), self.sender.clone());
         tokio::spawn(async move {
-            let lives = witness.lives().await;
-            // The daemon is gone when nobody receives this.
-            let _ = sender.send(report(lives)).await;
+            let probe = Probe {
+                cmand,
+                node,
+                boot_id,
+            };
+            let lives = probe.lives().await;
+            // Sending fails only while the daemon exits.
+            let _ = sender
+                .send(Report::Probed {
+                    number,
+                    client,
+                    lives,
+                })
+                .await;
         });
     }
 
-    /// Has the storage of a node switched on that was cut off in this boot, unless it still runs in
-    /// it.
-    pub(crate) fn unfence(
-        &self,
-        (node, boot_id): (NodeId, Option<BootId>),
-        calls: Vec<Call>,
-        asker: (ClientId, u64),
-    ) {
-        let witness = Witness {
-            cmand: self.cmand.clone(),
-            node,
-            boot_id,
-        };
+    /// Restores another node's storage access, for the request with this number.
+    pub(crate) fn restore(&self, number: u64, calls: Vec<Call>) {
         let sender = self.sender.clone();
         tokio::spawn(async move {
-            // A boot that was never seen cannot be checked.
-            let lives = match boot_id {
-                Some(_) => witness.lives().await,
-                None => Ok(false),
+            let result = if calls.is_empty() {
+                Err("no configured agent can unfence it from this node".to_owned())
+            } else {
+                switch_on(&calls).await
             };
-            let result = match lives {
-                Ok(true) => Err(format!(
-                    "node {node} is still running in the boot that was fenced, and would resume \
-                     its writes; reset it first"
-                )),
-                Ok(false) => switch_on(&calls).await,
-                Err(why) => Err(format!("{why}; cannot verify that node {node} was reset")),
-            };
-            // The daemon is gone when nobody receives this.
-            let _ = sender
-                .send(Report::Unfenced {
-                    node,
-                    asker,
-                    result,
-                })
-                .await;
+            // Sending fails only while the daemon exits.
+            let _ = sender.send(Report::Restored(number, result)).await;
         });
     }
 
     /// The channel for reports, for callers that run their own agents.
     pub(crate) fn sender(&self) -> &mpsc::Sender<Report> {
         &self.sender
-    }
-
-    /// Whether this run is under way.
-    pub(crate) fn is_against(&self, node: NodeId, run: u64) -> bool {
-        let mut against = self.against.iter();
-        against.any(|((_, victim), (known, _))| (*victim, *known) == (node, run))
-    }
-
-    /// The node is no victim any more, or the tie with it is over: a run against it for that must
-    /// do nothing further.
-    pub(crate) fn spare(&mut self, purpose: Purpose, node: NodeId) -> bool {
-        self.stop(purpose, node)
-    }
-
-    /// Ends this run if it is under way; whether it was.
-    pub(crate) fn abandon(&mut self, node: NodeId, run: u64) -> bool {
-        let mut against = self.against.iter();
-        let is_meant = |(victim, known): (NodeId, u64)| (victim, known) == (node, run);
-        let found = against.find(|((_, victim), (known, _))| is_meant((*victim, *known)));
-        let purpose = found.map(|((purpose, _), _)| *purpose);
-        purpose.is_some_and(|purpose| self.stop(purpose, node))
-    }
-
-    /// Ends all runs against nodes.
-    pub(crate) fn stop_all(&mut self) {
-        let against = std::mem::take(&mut self.against);
-        against.into_values().for_each(|(_, task)| task.abort());
-    }
-
-    /// Ends a run; whether there was one.
-    fn stop(&mut self, purpose: Purpose, node: NodeId) -> bool {
-        let under_way = self.against.remove(&(purpose, node));
-        under_way.inspect(|(_, task)| task.abort()).is_some()
     }
 
     /// Asks the devices of this plan again and again, each at its interval, whether they answer;
@@ -474,7 +376,6 @@ impl Agents {
 
 impl Drop for Agents {
     fn drop(&mut self) {
-        self.stop_all();
         self.watches.iter().for_each(AbortHandle::abort);
     }
 }
@@ -531,21 +432,21 @@ async fn test(questions: Vec<Question>) -> Vec<Tested> {
 
 /// The maximum age of a permission to start an agent. A daemon that was stopped meanwhile asks
 /// again, and so hears the messages of the others.
-const LEAVE_AGE: Duration = Duration::from_secs(1);
+pub(crate) const PERMIT_AGE: Duration = Duration::from_secs(1);
 
 /// Asks the daemon whether a run may start an agent, and waits.
-async fn leave(
+async fn permit(
     sender: mpsc::Sender<Report>,
     (node, run): (NodeId, u64),
     progress: Progress,
 ) -> Result<(), String> {
     loop {
-        let (leave, waiter) = Leave::new();
+        let (permit, waiter) = Permit::new();
         let begin = Report::Begin {
             node,
             run,
             progress: progress.clone(),
-            leave,
+            permit,
         };
         let is_heard = sender.send(begin).await.is_ok();
         match waiter.wait().await {
@@ -561,9 +462,9 @@ async fn leave(
 async fn fence<F>(
     node: &str,
     course: &Course,
-    witness: &Witness,
+    probe: &Probe,
     watchdog: Option<&Watchdog>,
-    leave: impl Fn(Progress) -> F,
+    permit: impl Fn(Progress) -> F,
 ) -> Result<Done, String>
 where
     F: Future<Output = Result<(), String>>,
@@ -587,16 +488,16 @@ where
         let mut result = match watchdog.filter(|_| level.watchdog.is_some()) {
             Some(watchdog) => {
                 let mut level = level.clone();
-                let armed = armed_terms(&witness.cmand, witness.node).await;
+                let armed = armed_terms(&probe.cmand, probe.node).await;
                 level.watchdog = armed.or(level.watchdog);
                 watchdog
-                    .fence(node, witness, leave(watchdog.progress(&level)))
+                    .fence(node, probe, permit(watchdog.progress(&level)))
                     .await
             }
-            None => level.run(node, &leave).await,
+            None => level.run(node, &permit).await,
         };
         if result.is_ok() && end == End::Boot {
-            result = witness.has_stopped().await;
+            result = probe.has_stopped().await;
         }
         match result {
             Ok(()) => {
@@ -609,7 +510,7 @@ where
                 });
             }
             Err(why) => {
-                crate::events::method_failure(witness.node, node, name, &why);
+                crate::events::method_failure(probe.node, node, name, &why);
                 failures.push(format!("method {name}: {why}"));
             }
         }

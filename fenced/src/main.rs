@@ -7,30 +7,33 @@
 //!
 //! - `daemon`: the event loop and client requests. Start reading here.
 //! - `settings`, `reload`: the active configuration and its replacement.
-//! - `agent`: fencing operations and device monitors, as cancellable tasks.
-//! - `witness`: the liveness probe, which checks that a node no longer answers heartbeats.
-//! - `storage`: unfencing of this node, which `readiness` waits for before it notifies systemd.
-//! - `memory`, `tie_mark`: the state that survives a restart.
+//! - `agent`, `operations`, `devices`: fencing operations and device monitors, as cancellable tasks.
+//! - `liveness`: the liveness probe, which checks that a node no longer answers heartbeats.
+//! - `unfencing`: the agents for this node, which `readiness` waits for.
+//! - `state_file`, `tie_mark`: the state that survives a restart.
 //! - `journal`: the log lines and the last failure, derived from the core's effects.
-//! - `report`: conversions from the core's types to those of the control socket.
+//! - `report`, `replies`: conversions from the core's types to those of the control socket.
 //!
 //! `docs/internals/fencing.md` describes the design.
 
 mod agent;
 mod daemon;
+mod devices;
 mod events;
 mod failed_tests;
 mod journal;
-mod memory;
+mod liveness;
+mod operations;
 mod readiness;
 mod reload;
+mod replies;
 mod report;
 mod settings;
-mod storage;
+mod state_file;
 mod successor;
 mod tie_mark;
+mod unfencing;
 mod watchdog;
-mod witness;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -2,26 +2,14 @@
 //! Reloads the configuration without leaving the fence domain. If all daemons restarted instead,
 //! they would forget which nodes left cleanly, and fence them as unseen.
 //!
-//! Pending victims do not defer a reload, because the new file may fix their fencing. A running
-//! operation keeps its old settings. A reload does wait for:
-//!
-//! - a tie, because the two nodes' turns must not change during it;
-//! - a victim whose unfencing changes, because an agent would not find the new key on the disks
-//!   and would report the node as fenced;
-//! - a victim that the file removes, because the file has no methods for it.
-//!
-//! A later file may reuse an id for a different node. Nobody is fenced under that id until that
-//! file is active, because the old methods would act on the previous machine.
-//!
-//! A file that fenced could not start with is ignored.
+//! A file that fenced could not start with is ignored. The core decides when any other applies.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use cluster_rt::config;
 use fence_agent::MetadataError;
-use fenced_core::Domain;
-use fenced_core::NodeId;
+use fenced_core::node::Input;
+use fenced_core::node::Obstacle;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -37,8 +25,8 @@ pub(crate) struct Reload {
     task: Option<(u32, AbortHandle)>,
     /// The result of that task.
     next: Option<(u32, Box<Settings>)>,
-    /// Ids that belong to different nodes in the file that was read last.
-    pub(crate) renamed: BTreeSet<NodeId>,
+    /// What the core has yet to learn about the file that was read last.
+    pub(crate) news: Option<Input>,
 }
 
 impl Reload {
@@ -48,7 +36,7 @@ impl Reload {
             node,
             task: None,
             next: None,
-            renamed: BTreeSet::new(),
+            news: None,
         }
     }
 
@@ -57,8 +45,9 @@ impl Reload {
         let config = config::load(&self.file).map_err(|error| error.to_string())?;
         let settings = Settings::new(&config, self.node.as_deref(), credentials.as_deref())
             .map_err(|error| error.to_string())?;
-        self.renamed = settings.renamed(now);
-        if settings.is_of_same_cluster(now) {
+        let (renamed, is_usable) = (settings.renamed(now), settings.is_of_same_cluster(now));
+        self.news = Some(Input::ConfigRead { renamed, is_usable });
+        if is_usable {
             return Ok(settings);
         }
         let file = self.file.display();
@@ -114,42 +103,29 @@ impl Reload {
         self.next = None;
     }
 
-    /// Takes settings whose agents have given their metadata, unless a newer file has followed.
-    pub(crate) fn prepared(&mut self, version: u32, settings: Box<Settings>) {
-        if self.task.take_if(|(last, _)| *last == version).is_some() {
-            self.next = Some((version, settings));
-        }
+    /// Keeps settings whose agents have given their metadata, unless a newer file has followed.
+    pub(crate) fn prepared(&mut self, version: u32, settings: Box<Settings>) -> Option<Input> {
+        self.task.take_if(|(last, _)| *last == version)?;
+        let input = Input::ConfigPrepared(Box::new(settings.for_core()));
+        self.next = Some((version, settings));
+        Some(input)
     }
 
-    /// The condition that a new configuration has to wait for.
-    pub(crate) fn obstacle(&self, domain: &Domain, active: &Settings) -> Option<&'static str> {
-        if domain.tie().is_some() {
-            return Some("the tie is resolved");
-        }
-        let (_, next) = self.next.as_ref()?;
-        let opens = |settings: &Settings, node| settings.plan.unfencing_at_start(node);
-        let mut victims = domain.victims();
-        let is_changed = victims.any(|(node, _)| {
-            // Only a newer file says how a new node is fenced.
-            let is_new = self.renamed.contains(&node);
-            let is_known = active.names.contains_key(&node) && !is_new;
-            let is_gone = !next.names.contains_key(&node);
-            is_known && (is_gone || opens(active, node) != opens(next, node))
-        });
-        is_changed.then_some(
-            "fencing has finished for victims that it removes, or whose unfencing devices or \
-             keys it changes",
-        )
+    pub(crate) fn log_deferral(&self, obstacle: Obstacle) {
+        let version = self.next.as_ref().map(|(version, _)| *version);
+        let end = match obstacle {
+            Obstacle::Tie => "the tie is resolved",
+            Obstacle::Victim => {
+                "fencing has finished for victims that it removes, or whose unfencing devices or \
+                 keys it changes"
+            }
+        };
+        tracing::warn!(version, "the new configuration is deferred until {end}");
     }
 
-    /// Takes the prepared settings and their version, unless they have to wait.
-    pub(crate) fn take(
-        &mut self,
-        domain: &Domain,
-        active: &Settings,
-    ) -> Option<(u32, Box<Settings>)> {
-        let is_deferred = self.obstacle(domain, active).is_some();
-        self.next.take_if(|_| !is_deferred)
+    /// Takes the prepared settings and their version.
+    pub(crate) fn take(&mut self) -> Option<(u32, Box<Settings>)> {
+        self.next.take()
     }
 }
 

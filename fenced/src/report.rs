@@ -6,8 +6,6 @@ use std::collections::BTreeMap;
 use fence_agent::Progress;
 use fenced_client::How;
 use fenced_client::Node;
-use fenced_client::Refusal;
-use fenced_client::RefusalKind;
 use fenced_client::Status;
 use fenced_client::Wait;
 use fenced_core::Domain;
@@ -20,19 +18,6 @@ pub(crate) fn how(how: victim::How) -> How {
         victim::How::Agent => How::Agent,
         victim::How::Member => How::Member,
         victim::How::Override => How::Override,
-    }
-}
-
-/// The state as subscribers receive it.
-pub(crate) fn state(state: &fenced_core::State) -> fenced_client::State {
-    fenced_client::State {
-        view: state.view,
-        victims: state
-            .victims
-            .iter()
-            .map(|node| cmand_client::NodeId(node.0))
-            .collect(),
-        awaits_unfencing: false,
     }
 }
 
@@ -89,7 +74,7 @@ pub(crate) fn status(
             how: record.map(|record| how(record.how)),
             by: record.map_or(0, |record| record.by.0),
             at: record.map_or(0, |record| record.at),
-            cut_off: is_cut_off(node, domain),
+            cut_off: domain.is_cut_off(node),
         }
     };
     Status {
@@ -134,82 +119,5 @@ pub(crate) fn tie_wait(wait: fenced_core::TieWait) -> fenced_client::TieWait {
         fenced_core::TieWait::Delay => fenced_client::TieWait::Delay,
         fenced_core::TieWait::Fencing => fenced_client::TieWait::Fencing,
         fenced_core::TieWait::View => fenced_client::TieWait::View,
-    }
-}
-
-/// The node, if it is configured.
-pub(crate) fn known(node: NodeId, names: &BTreeMap<NodeId, String>) -> Result<NodeId, Refusal> {
-    if names.contains_key(&node) {
-        return Ok(node);
-    }
-    let message = format!("node {node} is not in cluster.toml");
-    Err(Refusal::new(RefusalKind::NotFound, message))
-}
-
-/// Whether a node is kept out until it is unfenced.
-pub(crate) fn is_cut_off(node: NodeId, domain: &Domain) -> bool {
-    domain.kept_out().any(|kept| kept == (node, None))
-}
-
-/// The node, if its storage is off.
-pub(crate) fn cut_off(node: NodeId, domain: &Domain) -> Result<NodeId, Refusal> {
-    if is_cut_off(node, domain) {
-        return Ok(node);
-    }
-    let message =
-        format!("node {node} is not fabric-fenced; `fence_tool ls -n` shows which nodes are");
-    Err(Refusal::new(RefusalKind::NotFound, message))
-}
-
-/// Why a node that was cut off stays so.
-pub(crate) fn still_cut_off(node: NodeId, why: &str) -> Refusal {
-    let message = format!(
-        "node {node} is still fabric-fenced: {why}; if you have reset it and restored its \
-         storage access yourself, use --by-hand"
-    );
-    Refusal::new(RefusalKind::Busy, message)
-}
-
-/// The node, if it is a victim.
-pub(crate) fn victim(node: NodeId, domain: &Domain) -> Result<NodeId, Refusal> {
-    if domain.victims().any(|(victim, _)| victim == node) {
-        return Ok(node);
-    }
-    let message = format!("node {node} is not a victim; `fence_tool ls -n` lists the victims");
-    Err(Refusal::new(RefusalKind::NotFound, message))
-}
-
-/// The node, if it is no member.
-pub(crate) fn silent(node: NodeId, name: &str, domain: &Domain) -> Result<NodeId, Refusal> {
-    if domain.cluster_members().all(|member| member != node) {
-        return Ok(node);
-    }
-    let message = format!(
-        "node {node} ({name}) is a running member of the cluster: its locks would be granted to \
-         other nodes while it still writes; reset it, or fence it"
-    );
-    Err(Refusal::new(RefusalKind::Busy, message))
-}
-
-/// The node, if it does not answer heartbeats: whatever the operator has seen, a node that runs
-/// must not be taken for one that was switched off.
-pub(crate) fn stopped(
-    node: NodeId,
-    name: &str,
-    lives: &Result<bool, String>,
-) -> Result<NodeId, Refusal> {
-    match lives {
-        Ok(false) => Ok(node),
-        Ok(true) => {
-            let message = format!(
-                "node {node} ({name}) answers heartbeats, so it is running: its locks would be \
-                 granted to other nodes while it still writes; reset it, or fence it"
-            );
-            Err(Refusal::new(RefusalKind::Busy, message))
-        }
-        Err(why) => {
-            let message = format!("{why}; node {node} ({name}) may still be running");
-            Err(Refusal::new(RefusalKind::Busy, message))
-        }
     }
 }

@@ -101,6 +101,17 @@ impl Settings {
         })
     }
 
+    pub(crate) fn for_core(&self) -> fenced_core::node::Settings {
+        let unfencing = self.domain.nodes.iter().filter_map(|node| {
+            let calls = self.plan.unfencing_at_start(*node);
+            (!calls.is_empty()).then(|| (*node, crate::unfencing::digest(&calls)))
+        });
+        fenced_core::node::Settings {
+            domain: self.domain.clone(),
+            unfencing: unfencing.collect(),
+        }
+    }
+
     pub(crate) fn name(&self, node: NodeId) -> &str {
         self.names.get(&node).map_or("?", String::as_str)
     }

@@ -28,7 +28,7 @@ use watchdog_core::protocol;
 use watchdog_core::protocol::DAEMON;
 use watchdog_core::protocol::DiskStatus;
 
-use crate::witness::Witness;
+use crate::liveness::Probe;
 
 /// The timeout of a query to fenced-watchdog.
 const HOLDER_LIMIT: Duration = Duration::from_secs(5);
@@ -73,7 +73,7 @@ impl Watchdog {
     pub(crate) async fn fence(
         &self,
         name: &str,
-        victim: &Witness,
+        victim: &Probe,
         announced: impl Future<Output = Result<(), String>>,
     ) -> Result<(), String> {
         announced.await?;

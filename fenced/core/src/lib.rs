@@ -2,10 +2,9 @@
 //! The fence domain as a replicated state machine: which nodes must be fenced, which daemon fences
 //! them, and when all members can rely on the result.
 //!
-//! The inputs of [`Domain`] are cmand's events (views, quorum changes, group views and totally
-//! ordered group messages, all in the order of one connection), the results of agents, and the
-//! time. Its outputs are [`Effect`]s. It does no I/O and reads no clock, so the daemon and the
-//! simulator run the same code.
+//! A [`Node`] takes cmand's events, the clients' requests, the results of agents, and the time. It
+//! does no I/O and reads no clock, so the daemon and the simulator run the same code. Its largest
+//! part is the [`Domain`].
 //!
 //! # Invariants
 //! The simulator's checkers test these rules. The domain also asserts its part of rules 1, 3, 4
@@ -32,6 +31,7 @@
 //!    the domain's state or has formed the domain.
 
 pub mod domain;
+pub mod node;
 pub mod past;
 pub mod run;
 pub mod snapshot;
@@ -57,5 +57,6 @@ pub use domain::Effort;
 pub use domain::State;
 pub use domain::TieWait;
 pub use domain::Wait;
+pub use node::Node;
 pub use run::RunId;
 pub use victim::Success;

@@ -39,13 +39,13 @@ async fn run(
     purpose: Purpose,
     first: u32,
     methods: &[Method],
-    witness: &Witness,
+    probe: &Probe,
 ) -> Result<Done, String> {
     let san = "<resource-agent><actions><action name=\"off\"/><action name=\"on\"/></actions>\
                </resource-agent>";
     let known = BTreeMap::from([("echo".to_owned(), Metadata::parse(san).unwrap())]);
     let course = Course::new(purpose, first, methods, &known);
-    fence("n2", &course, witness, None, async |_| Ok(())).await
+    fence("n2", &course, probe, None, async |_| Ok(())).await
 }
 
 fn done(name: &str, method: u32) -> Done {
@@ -81,8 +81,8 @@ fn cmand(name: &str, alive: &[bool]) -> PathBuf {
     path
 }
 
-fn witness(cmand: PathBuf) -> Witness {
-    Witness {
+fn probe(cmand: PathBuf) -> Probe {
+    Probe {
         cmand,
         node: NodeId(2),
         boot_id: None,
@@ -92,7 +92,7 @@ fn witness(cmand: PathBuf) -> Witness {
 #[tokio::test]
 async fn an_agent_is_not_believed_while_the_node_lives() {
     let both = [method("first", "true"), method("second", "true")];
-    let one_lie = witness(cmand("one", &[true]));
+    let one_lie = probe(cmand("one", &[true]));
     let result = run(Purpose::Victim, 0, &both, &one_lie).await;
     let said = &result.as_ref().unwrap().failures;
     assert!(
@@ -100,13 +100,13 @@ async fn an_agent_is_not_believed_while_the_node_lives() {
         "{said:?}"
     );
     assert_eq!(bare(result), Ok(done("second", 1)));
-    let lies = witness(cmand("both", &[true, true]));
+    let lies = probe(cmand("both", &[true, true]));
     let error = run(Purpose::Victim, 0, &both, &lies).await.unwrap_err();
     assert!(
         error.contains("method second: the agent reported success, but"),
         "{error}"
     );
-    let gone = witness(PathBuf::from("/nonexistent"));
+    let gone = probe(PathBuf::from("/nonexistent"));
     let error = run(Purpose::Victim, 0, &both, &gone).await.unwrap_err();
     assert!(
         error.contains("the liveness probe through cmand failed"),
@@ -116,7 +116,7 @@ async fn an_agent_is_not_believed_while_the_node_lives() {
 
 #[tokio::test]
 async fn the_next_method_is_tried_and_every_failure_told() {
-    let silent = witness(cmand("next", &[]));
+    let silent = probe(cmand("next", &[]));
     let (bad, good) = (method("first", "false"), method("second", "true"));
     let both = [bad.clone(), good];
     assert_eq!(
@@ -134,7 +134,7 @@ async fn the_next_method_is_tried_and_every_failure_told() {
 
 #[tokio::test]
 async fn the_method_after_the_one_that_lied_comes_first_and_that_one_last() {
-    let silent = witness(cmand("lied", &[]));
+    let silent = probe(cmand("lied", &[]));
     let all = [
         method("a", "true"),
         method("b", "false"),
@@ -151,7 +151,7 @@ async fn the_method_after_the_one_that_lied_comes_first_and_that_one_last() {
 
 #[tokio::test]
 async fn only_power_decides_a_tie() {
-    let silent = witness(cmand("power", &[]));
+    let silent = probe(cmand("power", &[]));
     let both = [method("san", "echo"), method("power", "true")];
     let result = run(Purpose::Victim, 0, &both, &silent).await;
     assert_eq!(result.map(|done| done.name), Ok("san".to_owned()));
@@ -175,9 +175,14 @@ async fn a_run_for_a_tie_leaves_that_against_a_victim_alone() {
             at_once(&methods),
         );
     }
-    assert!(agents.is_against(NodeId(2), 1) && agents.is_against(NodeId(3), 2));
-    assert!(!agents.spare(Purpose::Tie, NodeId(2)));
-    assert!(agents.spare(Purpose::Tie, NodeId(3)) && agents.is_against(NodeId(2), 1));
+    assert!(
+        agents.operations.wait(NodeId(2)).is_some() && agents.operations.wait(NodeId(3)).is_some()
+    );
+    assert!(!agents.operations.cancel(Purpose::Tie, NodeId(2)));
+    assert!(
+        agents.operations.cancel(Purpose::Tie, NodeId(3))
+            && agents.operations.wait(NodeId(2)).is_some()
+    );
 }
 
 #[tokio::test]
@@ -190,10 +195,13 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
         1,
         at_once(&[method("m", "cat")]),
     );
-    assert!(!agents.spare(Purpose::Victim, NodeId(3)));
-    assert!(agents.is_against(NodeId(2), 1) && !agents.is_against(NodeId(2), 2));
-    assert!(agents.spare(Purpose::Victim, NodeId(2)) && !agents.spare(Purpose::Victim, NodeId(2)));
-    assert!(!agents.is_against(NodeId(2), 1));
+    assert!(!agents.operations.cancel(Purpose::Victim, NodeId(3)));
+    assert!(agents.operations.wait(NodeId(2)).is_some() && agents.operations.remove(2).is_none());
+    assert!(
+        agents.operations.cancel(Purpose::Victim, NodeId(2))
+            && !agents.operations.cancel(Purpose::Victim, NodeId(2))
+    );
+    assert!(agents.operations.is_empty());
     agents.fence(
         Purpose::Victim,
         (NodeId(3), None),
@@ -203,9 +211,9 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
     );
     loop {
         match agents.next().await.unwrap() {
-            Report::Begin { node, leave, .. } => {
+            Report::Begin { node, permit, .. } => {
                 if node == NodeId(3) {
-                    leave.give(Instant::now());
+                    permit.give(Instant::now());
                 }
             }
             Report::Ended { node, run, result } => {
@@ -213,14 +221,12 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
                 break;
             }
             Report::Device { .. }
-            | Report::Looked { .. }
+            | Report::Restored { .. }
             | Report::Planned { .. }
             | Report::Probed { .. }
-            | Report::Open { .. }
             | Report::Settings { .. }
             | Report::Tested { .. }
             | Report::Validated { .. }
-            | Report::Storage { .. }
             | Report::Unfenced { .. } => {
                 panic!("no device is watched, and nobody asks")
             }
@@ -230,27 +236,27 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
 
 #[tokio::test]
 async fn an_agent_starts_when_it_may_and_not_on_an_old_word() {
-    let mut agents = Agents::new(&cmand("leave", &[]));
+    let mut agents = Agents::new(&cmand("permit", &[]));
     let methods = vec![method("m", "true")];
     let victim = (NodeId(2), None);
     agents.fence(Purpose::Victim, victim, "n2".into(), 1, at_once(&methods));
     let mut next = async || match agents.next().await {
-        Some(Report::Begin { leave, .. }) => Ok(leave),
+        Some(Report::Begin { permit, .. }) => Ok(permit),
         Some(Report::Ended { result, .. }) => Err(result),
         other => panic!("{other:?}"),
     };
     // It was stopped for long between the word and the start.
-    let old = Instant::now().checked_sub(LEAVE_AGE).unwrap();
+    let old = Instant::now().checked_sub(PERMIT_AGE).unwrap();
     next().await.unwrap().give(old);
     // A time in the future stays fresh however long the host stalls.
     let fresh = Instant::now() + Duration::from_secs(3600);
     next().await.unwrap().give(fresh);
     assert_eq!(next().await.unwrap_err(), Ok(done("m", 0)));
     agents.fence(Purpose::Victim, victim, "n2".into(), 2, at_once(&methods));
-    let Some(Report::Begin { leave, .. }) = agents.next().await else {
+    let Some(Report::Begin { permit, .. }) = agents.next().await else {
         panic!("it asks")
     };
-    drop(leave);
+    drop(permit);
     let Some(Report::Ended { result, .. }) = agents.next().await else {
         panic!("it ends")
     };

@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Operators' queries beyond the status: plan, reason, history, and whether devices answer. Nothing
-//! here changes anything.
+//! Operators' queries: status, plan, reason and history.
 
 use std::time::Duration;
 
-use cluster_rt::server::ClientId;
 use fence_agent::Course;
 use fence_agent::End;
 use fence_agent::Level;
@@ -13,7 +11,6 @@ use fenced_client::Past;
 use fenced_client::Plan;
 use fenced_client::PlannedMethod;
 use fenced_client::PlannedStep;
-use fenced_client::Reply;
 use fenced_client::UNAGREED;
 use fenced_client::Wait;
 use fenced_client::Why;
@@ -23,43 +20,53 @@ use fenced_core::past::Entry;
 use watchdog_core::Terms;
 
 use super::Daemon;
+use crate::liveness::PROBE_LIMIT;
 use crate::report;
-use crate::witness::WITNESS_LIMIT;
 
 impl Daemon {
-    /// Answers a query about a node.
-    pub(super) fn tell_of(
-        &mut self,
-        (client, id): (ClientId, u64),
-        node: NodeId,
-        answer: impl FnOnce(&Self, NodeId) -> Reply,
-    ) {
-        let known = report::known(node, &self.settings.names);
-        let reply = known.map(|node| answer(self, node));
-        self.server.reply(client, id, reply);
+    pub(super) fn status(&self) -> fenced_client::Status {
+        let (domain, names) = (self.node.domain(), &self.settings.names);
+        let mut status = report::status(domain, names, self.journal.last_failure());
+        (status.doing, status.devices) = (self.doing(None), self.devices.all());
+        status.complaints = Vec::from_iter(self.settings.plan.errors().map(ToString::to_string));
+        if self.node.awaits_unfencing() && !status.last_failure.is_empty() {
+            let text = "this node is not unfenced yet; see `fence_tool ls`";
+            status.complaints.push(text.to_owned());
+        }
+        status
     }
 
-    /// Has the devices of a node asked; the answer comes as a report.
-    pub(super) fn test(&mut self, (client, id): (ClientId, u64), node: NodeId) {
-        match report::known(node, &self.settings.names) {
-            Ok(node) => {
-                let questions = self.settings.plan.questions(node);
-                let name = self.name(node).to_owned();
-                self.agents.test((node, name), questions, (client, id));
-            }
-            Err(refusal) => self.server.reply(client, id, Err::<Reply, _>(refusal)),
+    /// The steps of this daemon's operations against one node, or against all.
+    fn doing(&self, only: Option<NodeId>) -> String {
+        let steps = self.agents.operations.steps();
+        let steps = steps.filter(|(node, _)| only.is_none_or(|it| it == *node));
+        let texts = steps.map(|(node, it)| format!("{}: {}", self.name(node), report::doing(it)));
+        Vec::from_iter(texts).join("; ")
+    }
+
+    /// What the fencing of a node waits for, and the most milliseconds left, if that is known.
+    fn wait_of(&self, node: NodeId) -> (fenced_core::Wait, Option<u64>) {
+        let (domain, now) = (self.node.domain(), self.now());
+        let local = self
+            .agents
+            .operations
+            .wait(node)
+            .map(|(wait, left)| (wait, now.after(ms(left))));
+        match local.or_else(|| domain.timed_wait(node)) {
+            Some((wait, end)) if end > now => (wait, Some(end.since(now))),
+            Some(_) | None => (domain.wait(), None),
         }
     }
 
     pub(super) fn history(&self) -> Vec<Past> {
-        let past = self.domain.past();
+        let past = self.node.domain().past();
         past.map(|entry| self.past(entry)).collect()
     }
 
     /// The course of the next run against a node.
     fn course(&self, node: NodeId) -> Course {
-        let first = self.domain.next_method(node);
-        let is_in_tie = self.domain.is_in_tie(node);
+        let first = self.node.domain().next_method(node);
+        let is_in_tie = self.node.domain().is_in_tie(node);
         let purpose = if is_in_tie {
             Purpose::Tie
         } else {
@@ -68,14 +75,8 @@ impl Daemon {
         self.settings.plan.course(purpose, node, first)
     }
 
-    /// `armed`: the watchdog terms of the node, if they are known.
-    pub(super) fn tell_plan(&mut self, asker: (ClientId, u64), node: NodeId, armed: Option<Terms>) {
-        self.tell_of(asker, node, |daemon, node| {
-            Reply::Plan(daemon.plan(node, armed))
-        });
-    }
-
-    fn plan(&self, node: NodeId, armed: Option<Terms>) -> Plan {
+    /// `armed` has the watchdog terms of the node, if they are known.
+    pub(super) fn plan(&self, node: NodeId, armed: Option<Terms>) -> Plan {
         let mut course = self.course(node);
         for terms in course.levels.iter_mut().flat_map(|it| &mut it.watchdog) {
             *terms = armed.unwrap_or(*terms);
@@ -87,13 +88,13 @@ impl Daemon {
             name: self.name(node).to_owned(),
             delay_ms: delay_ms.saturating_add(ms(course.delay.least)),
             delay_max_ms: delay_ms.saturating_add(ms(course.delay.most)),
-            limit_ms: delay_ms.saturating_add(ms(course.limit(WITNESS_LIMIT))),
+            limit_ms: delay_ms.saturating_add(ms(course.limit(PROBE_LIMIT))),
             methods: course.levels.iter().map(planned).collect(),
         }
     }
 
     pub(super) fn why(&self, node: NodeId) -> Why {
-        let domain = &self.domain;
+        let domain = self.node.domain();
         let now = self.now();
         let victim = domain.victims().find(|(victim, _)| *victim == node);
         let tie = domain.tie().filter(|(silent, _)| *silent == node);
@@ -122,7 +123,7 @@ impl Daemon {
             .to_owned();
         if tie.is_some() {
             // Nobody else hears of it, and it is all that this daemon does.
-            doing = self.doing.get(&node).cloned().unwrap_or_default();
+            doing = self.doing(Some(node));
             failure = self.journal.last_failure().to_owned();
         }
         let (wait, wait_ms) = self.wait_of(node);
@@ -133,7 +134,7 @@ impl Daemon {
             reason,
             since_ms: effort.map_or(0, |effort| now.since(effort.since)),
             member: domain.cluster_members().any(|member| member == node),
-            cut_off: report::is_cut_off(node, domain),
+            cut_off: domain.is_cut_off(node),
             wait: report::wait(wait),
             wait_ms,
             tie: tie.map(|(_, wait)| report::tie_wait(wait)),
@@ -144,7 +145,7 @@ impl Daemon {
             methods: self.tried(node),
             last: last.map(|entry| self.past(entry)),
         };
-        match self.commands.undelivered(node) {
+        match self.node.undelivered(node) {
             Some(Undelivered::Accusation(reason)) if !why.victim => Why {
                 victim: true,
                 reason: reason.clone(),

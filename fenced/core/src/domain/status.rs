@@ -2,6 +2,7 @@
 //! Queries of the fence domain.
 
 use super::Domain;
+use super::config::Config;
 use super::effort::Effort;
 use super::operations::Wait;
 use super::tie::TieWait;
@@ -25,6 +26,16 @@ pub struct State {
 }
 
 impl Domain {
+    pub(crate) fn config(&self) -> &Config {
+        &self.group.config
+    }
+
+    /// Whether a node is barred until it is unfenced.
+    #[must_use]
+    pub fn is_cut_off(&self, node: NodeId) -> bool {
+        self.kept_out().any(|kept| kept == (node, None))
+    }
+
     /// The state that may be reported to clients that wait for fencing.
     #[must_use]
     pub fn state(&self) -> State {

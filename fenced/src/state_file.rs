@@ -16,7 +16,7 @@ use serde::Serialize;
 /// Version of the file.
 const VERSION: u32 = 1;
 
-/// Name of the file in the directory that [`Memory::open`] is given.
+/// Name of the file in the directory that [`StateFile::open`] is given.
 const FILE: &str = "fenced.state";
 
 /// What the operator can do about an unusable file.
@@ -40,7 +40,7 @@ struct Kept {
 
 /// The file, and what is in it or on its way there.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct StateFile {
     last: Contents,
     /// Whether the file is unusable, so that even an empty state has to be written.
     is_unusable: bool,
@@ -48,7 +48,7 @@ pub(crate) struct Memory {
     keeper: Keeper,
 }
 
-impl Memory {
+impl StateFile {
     /// Reads what an earlier daemon of this cluster kept in this directory.
     ///
     /// # Errors
@@ -137,17 +137,17 @@ mod tests {
     #[test]
     fn the_last_state_comes_back_and_nonsense_is_nothing() {
         let directory = std::env::temp_dir().join(format!("fenced-memory-{}", std::process::id()));
-        let kept = || Memory::open(&directory, "alpha").unwrap().last().clone();
+        let kept = || StateFile::open(&directory, "alpha").unwrap().last().clone();
         assert!(kept().is_empty());
         let state = |node| Contents {
             awaited: vec![NodeId(node)],
             ..Contents::default()
         };
-        let mut memory = Memory::open(&directory, "alpha").unwrap();
+        let mut memory = StateFile::open(&directory, "alpha").unwrap();
         (1..=9).for_each(|node| memory.keep(state(node)));
         drop(memory);
         assert_eq!(kept(), state(9));
-        let of_another = Memory::open(&directory, "beta").unwrap();
+        let of_another = StateFile::open(&directory, "beta").unwrap();
         assert!(of_another.last().is_empty());
         drop(of_another);
         assert!(directory.join("fenced.unread").exists());
@@ -161,7 +161,7 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             assert!(read(&path, "alpha").unwrap_err().contains(cause), "{text}");
             assert!(kept().is_empty(), "{text}");
-            let mut memory = Memory::open(&directory, "alpha").unwrap();
+            let mut memory = StateFile::open(&directory, "alpha").unwrap();
             memory.keep(Contents::default());
             drop(memory);
             assert_eq!(read(&path, "alpha"), Ok(Contents::default()), "{text}");

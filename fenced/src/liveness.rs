@@ -12,7 +12,7 @@ use fenced_core::NodeId;
 
 /// The means to ask cmand whether a victim is still alive.
 #[derive(Debug, Clone)]
-pub(crate) struct Witness {
+pub(crate) struct Probe {
     pub(crate) cmand: PathBuf,
     pub(crate) node: NodeId,
     /// The boot that must have ended; any, if the node was never seen.
@@ -20,9 +20,9 @@ pub(crate) struct Witness {
 }
 
 /// How long cmand may take to say whether a node is silent: some heartbeats of the longest kind.
-pub(crate) const WITNESS_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const PROBE_LIMIT: Duration = Duration::from_secs(10);
 
-impl Witness {
+impl Probe {
     /// Whether the victim is silent now. An agent that says it has switched off a node that still
     /// answers has switched off something else, or nothing.
     ///
@@ -55,7 +55,7 @@ impl Witness {
                 }
             }
         };
-        match tokio::time::timeout(WITNESS_LIMIT, ask).await {
+        match tokio::time::timeout(PROBE_LIMIT, ask).await {
             Ok(Ok(Ok(cmand_client::Reply::Alive(alive)))) => Ok(alive),
             Ok(Ok(Ok(_))) => Err(
                 "the reply of cmand does not fit the request: restart cmand if it was upgraded"

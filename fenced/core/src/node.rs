@@ -1,0 +1,246 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! One fence daemon without I/O. [`Node`] takes every input and emits every action; the daemon and
+//! the simulator only carry them.
+
+mod clients;
+mod context;
+mod io;
+mod published;
+mod reload;
+mod requests;
+mod unfencing;
+
+pub use io::Caller;
+pub use io::Digest;
+pub use io::Input;
+pub use io::Obstacle;
+pub use io::Output;
+pub use io::Refusal;
+pub use io::Reply;
+pub use io::Request;
+pub use io::Settings;
+pub use io::Stored;
+
+use self::clients::Clients;
+use self::context::Context;
+use self::published::Published;
+use self::reload::Reload;
+use self::requests::Requests;
+use self::unfencing::Unfencing;
+use crate::Instant;
+use crate::NodeId;
+use crate::domain::Domain;
+use crate::domain::Effect;
+use crate::domain::commands::Undelivered;
+
+/// The group that all fence daemons join.
+pub const GROUP: &str = "fence:default";
+
+/// The error of an operation against a renamed node.
+const RENAMED: &str = "the node's id belongs to another machine in the new configuration, and \
+                       no fence method is configured for that one yet; restart fenced";
+
+/// A fence daemon.
+#[derive(Debug)]
+pub struct Node {
+    domain: Domain,
+    parts: Parts,
+}
+
+/// The state that only this daemon has.
+#[derive(Debug)]
+struct Parts {
+    requests: Requests,
+    clients: Clients,
+    unfencing: Unfencing,
+    reload: Reload,
+    published: Published,
+}
+
+impl Node {
+    /// A daemon that is about to join [`GROUP`].
+    #[must_use]
+    pub fn new(settings: Settings, stored: Stored) -> Self {
+        let mut domain = Domain::new(settings.domain.clone());
+        domain.remember(stored.state);
+        domain.resume_tie(stored.tie);
+        let reload = Reload::new(settings);
+        let parts = Parts {
+            requests: Requests::default(),
+            clients: Clients::default(),
+            unfencing: Unfencing::new(reload.own_unfencing(), stored.unfencing),
+            reload,
+            published: Published::default(),
+        };
+        Self { domain, parts }
+    }
+
+    /// Handles one input, and appends the resulting actions to `out`.
+    pub fn handle(&mut self, now: Instant, input: Input, out: &mut Vec<Output>) {
+        let mut cx = Context {
+            now,
+            domain: &mut self.domain,
+            effects: Vec::new(),
+            out,
+        };
+        self.parts.route(&mut cx, input);
+        self.parts.settle(&mut cx);
+    }
+
+    /// When [`Input::Timeout`] is due.
+    #[must_use]
+    pub fn next_timeout(&self) -> Option<Instant> {
+        let all = [
+            self.domain.next_timeout(),
+            self.parts.requests.next_timeout(),
+            self.parts.unfencing.next_timeout(),
+        ];
+        all.into_iter().flatten().min()
+    }
+
+    /// The domain, for queries.
+    #[must_use]
+    pub fn domain(&self) -> &Domain {
+        &self.domain
+    }
+
+    /// Whether this node has yet to unfence itself.
+    #[must_use]
+    pub fn awaits_unfencing(&self) -> bool {
+        self.parts.unfencing.is_pending()
+    }
+
+    /// The failure of a client for which this daemon must keep running, if there is one.
+    #[must_use]
+    pub fn guarded_failure(&self) -> Option<&str> {
+        self.parts.clients.critical_reason()
+    }
+
+    /// The clients that have subscribed.
+    pub fn subscribers(&self) -> impl Iterator<Item = u64> {
+        self.parts.clients.subscribers().iter().copied()
+    }
+
+    /// The latest request about a node that waits in the total order.
+    #[must_use]
+    pub fn undelivered(&self, node: NodeId) -> Option<&Undelivered> {
+        self.parts.requests.commands().undelivered(node)
+    }
+}
+
+impl Parts {
+    fn route(&mut self, cx: &mut Context, input: Input) {
+        let (now, domain, fx) = (cx.now, &mut *cx.domain, &mut cx.effects);
+        match input {
+            Input::View(view) => domain.handle_view(now, view, fx),
+            Input::Quorum(is_quorate) => domain.handle_quorum(now, is_quorate, fx),
+            Input::Group(group) => domain.handle_group(now, &group, fx),
+            Input::Message(from, message) => domain.handle_message(now, from, *message, fx),
+            Input::Returned {
+                node,
+                incarnation,
+                boot_id,
+                stale_view,
+            } => match stale_view {
+                None => domain.handle_returned(node, incarnation, boot_id, fx),
+                Some(view) => domain.handle_stale(node, boot_id, view, fx),
+            },
+            Input::Tie(tie) => domain.handle_tie(now, tie, fx),
+            Input::Timeout => domain.handle_timeout(now, fx),
+            Input::AgentReady { node, run, .. } if self.reload.is_renamed(node) => {
+                fx.push(Effect::Abandon { node, run });
+                domain.handle_agent(now, node, run, Err(RENAMED.to_owned()), 0, fx);
+            }
+            Input::AgentReady {
+                node,
+                run,
+                limit_ms,
+                step,
+            } => domain.handle_begin(now, node, run, (limit_ms, step), fx),
+            Input::Fenced {
+                node,
+                run,
+                result,
+                at,
+            } => domain.handle_agent(now, node, run, result, at, fx),
+            Input::Request(caller, request) => self.route_request(cx, caller, request),
+            Input::ClientGone(client) => {
+                self.requests.withdraw(client);
+                if let Some(reason) = self.clients.reason_of(client) {
+                    self.requests.accuse_self(cx, reason);
+                }
+                self.clients.remove(cx, client);
+            }
+            Input::Probed(number, result) => self.requests.handle_probed(cx, number, result),
+            Input::Restored(number, result) => self.requests.handle_restored(cx, number, result),
+            Input::Unfenced(attempt, is_ok) => self.unfencing.handle_result(cx, attempt, is_ok),
+            Input::ConfigRead { renamed, is_usable } => self.reload.note_read(renamed, is_usable),
+            Input::ConfigPrepared(settings) => {
+                self.reload.prepare(*settings);
+                cx.out
+                    .extend(self.reload.obstacle(domain).map(Output::Deferred));
+            }
+        }
+    }
+
+    fn route_request(&mut self, cx: &mut Context, caller: Caller, request: Request) {
+        let (requests, clients) = (&mut self.requests, &mut self.clients);
+        match request {
+            Request::Subscribe => {
+                clients.publish(cx, self.unfencing.is_pending());
+                cx.out.push(Output::Reply(caller, Reply::Done));
+                clients.subscribe(cx, caller.client);
+            }
+            Request::FenceWhenGone { reason, lockspaces } => {
+                clients.set_critical(cx, caller.client, reason.map(|it| (it, lockspaces)));
+                cx.out.push(Output::Reply(caller, Reply::Done));
+            }
+            Request::Fence {
+                node,
+                boot_id,
+                reason,
+            } => {
+                let is_subscriber = clients.subscribers().contains(&caller.client);
+                requests.fence(cx, (caller, node), boot_id, reason, is_subscriber);
+            }
+            Request::Acknowledge { node, is_alive, at } => {
+                requests.acknowledge(cx, (caller, node), is_alive, at)
+            }
+            Request::Unfence { node, by_hand } => requests.unfence(cx, (caller, node), by_hand),
+            Request::Ensure {
+                node,
+                accept_fabric,
+                reason,
+            } => requests.ensure(cx, (caller, node), accept_fabric, reason),
+        }
+    }
+
+    /// Carries out the consequences of an input. A reply follows the state that it has produced.
+    fn settle(&mut self, cx: &mut Context) {
+        self.route_effects(cx);
+        if let Some(settings) = self.reload.poll(cx.domain) {
+            cx.out.push(Output::Reconfigured);
+            cx.domain
+                .reconfigure(cx.now, settings.domain.clone(), &mut cx.effects);
+            self.unfencing.reconfigure(cx, self.reload.own_unfencing());
+        }
+        self.unfencing.poll(cx);
+        self.clients.publish(cx, self.unfencing.is_pending());
+        self.published.update(cx);
+        self.requests.poll(cx, &self.reload);
+        self.route_effects(cx);
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the driver gets the rest")]
+    fn route_effects(&mut self, cx: &mut Context) {
+        for effect in std::mem::take(&mut cx.effects) {
+            match &effect {
+                Effect::Send(message) => self.requests.note_sent(message),
+                Effect::Answered { request } => self.requests.handle_delivered(*request),
+                Effect::Open { number } => self.unfencing.handle_delivered(cx, *number),
+                _ => {}
+            }
+            cx.out.push(Output::Domain(Box::new(effect)));
+        }
+    }
+}

@@ -1,0 +1,203 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Carries out the core's outputs.
+
+use std::hash::BuildHasher;
+use std::hash::Hasher;
+use std::hash::RandomState;
+use std::time::Duration;
+
+use cluster_rt::server::ClientId;
+use cmand_client::Ended;
+use cmand_client::Kept;
+use cmand_client::Request;
+use fence_agent::Purpose;
+use fenced_core::Effect;
+use fenced_core::NodeId;
+use fenced_core::node::GROUP;
+use fenced_core::node::Input;
+use fenced_core::node::Output;
+
+use super::Daemon;
+use super::DaemonError;
+use crate::devices::Devices;
+use crate::events;
+use crate::replies;
+use crate::report;
+
+impl Daemon {
+    pub(super) async fn feed(&mut self, mut next: Option<Input>) -> Result<(), DaemonError> {
+        while let Some(input) = next {
+            let (mut outputs, mut checks_file) = (Vec::new(), false);
+            self.node.handle(self.now(), input, &mut outputs);
+            for output in outputs {
+                // The file may have changed before cmand could report it, or have conflicted only
+                // with the previous settings.
+                checks_file |= matches!(&output, Output::Domain(it) if **it == Effect::Known)
+                    || matches!(output, Output::Reconfigured);
+                if let Some(request) = self.execute(output) {
+                    self.cmand.0.send(&request).await?;
+                }
+            }
+            if checks_file {
+                self.reload.look(&self.settings, self.agents.sender());
+            }
+            next = self.reload.news.take();
+        }
+        Ok(())
+    }
+
+    /// Returns the request to cmand, if the output needs one.
+    fn execute(&mut self, output: Output) -> Option<Request> {
+        let plan = &self.settings.plan;
+        match output {
+            Output::Domain(effect) => return self.execute_effect(*effect),
+            Output::WatchEnded(all) => {
+                let ended = Vec::from_iter(
+                    all.into_iter()
+                        .map(|(node, boot_id)| Ended { node, boot_id }),
+                );
+                return Some(Request::WatchEnded { ended });
+            }
+            Output::KeepOut(all) => {
+                let nodes = Vec::from_iter(
+                    all.into_iter()
+                        .map(|(node, boot_id)| Kept { node, boot_id }),
+                );
+                return Some(Request::KeepOut { nodes });
+            }
+            Output::KeepListed(state) => {
+                let (view, nodes) = (state.view, state.victims);
+                return Some(Request::KeepListed { view, nodes });
+            }
+            Output::State {
+                client,
+                state,
+                awaits_unfencing,
+            } => {
+                let state = fenced_client::State {
+                    view: state.view,
+                    victims: state.victims,
+                    awaits_unfencing,
+                };
+                self.server
+                    .event(ClientId(client), fenced_client::Event::State(state));
+            }
+            Output::Reply(caller, reply) => {
+                let reply = replies::convert(reply, &self.settings);
+                self.server.reply(ClientId(caller.client), caller.id, reply);
+            }
+            Output::Probe {
+                number,
+                client,
+                node,
+                boot_id,
+            } => self.agents.probe(node, boot_id, ClientId(client), number),
+            Output::Restore {
+                number,
+                node,
+                method,
+            } => self.agents.restore(number, plan.unfencing(node, method)),
+            Output::Unfence(attempt) => {
+                let calls = plan.unfencing_at_start(self.settings.domain.node);
+                self.unfencing
+                    .start(attempt, calls, self.agents.sender().clone());
+            }
+            Output::CancelUnfencing => self.unfencing.cancel(),
+            Output::Save(state) => self.state_file.keep(state),
+            Output::SaveTie(start) => self.tie_mark.keep(start),
+            Output::SaveUnfencing(done) => self.unfencing.save(done),
+            Output::Reconfigured => return self.activate_settings(),
+            Output::Deferred(obstacle) => self.reload.log_deferral(obstacle),
+            Output::SelfAccused(reason) => tracing::error!(%reason, "this node must be fenced"),
+        }
+        None
+    }
+
+    fn activate_settings(&mut self) -> Option<Request> {
+        let (version, settings) = self.reload.take().expect("the core has them too");
+        tracing::info!(version, "new configuration applied");
+        settings.complain();
+        self.agents.watch(&settings.plan);
+        self.agents.set_watchdog(settings.watchdog.clone());
+        self.devices = Devices::new(&settings.plan);
+        let previous = std::mem::replace(&mut self.settings, *settings);
+        (self.settings.two_node && !previous.two_node).then_some(Request::WatchTies)
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the rest is only logged")]
+    fn execute_effect(&mut self, effect: Effect) -> Option<Request> {
+        self.journal
+            .record(&effect, self.node.domain(), &self.settings);
+        events::record(&effect, &self.settings);
+        let operations = &mut self.agents.operations;
+        let log = |node, text| tracing::info!(%node, name = self.settings.name(node), "{text}");
+        match effect {
+            Effect::Send(message) => match message.encode() {
+                Ok(payload) => {
+                    let group = GROUP.to_owned();
+                    return Some(Request::GroupSend { group, payload });
+                }
+                Err(error) => tracing::error!(%error, "cannot encode a group message"),
+            },
+            Effect::TieBroken { tie, fencing } => return Some(Request::TieBroken { tie, fencing }),
+            Effect::Fence {
+                node,
+                run,
+                attempt,
+                first,
+                is_tie,
+                ..
+            } => self.start_operation(node, run, is_tie, (first, attempt)),
+            Effect::Begin { node, run } => self.start_agent(node, run),
+            Effect::Spare { node } if operations.cancel(Purpose::Tie, node) => {
+                log(node, "tie ended: fencing operation cancelled")
+            }
+            Effect::Cleared { node, .. } if operations.cancel(Purpose::Victim, node) => {
+                log(node, "fencing operation cancelled")
+            }
+            Effect::Abandon { node, run } if operations.remove(run).is_some() => log(
+                node,
+                "fencing operation cancelled, or taken over by another node",
+            ),
+            _ => {}
+        }
+        None
+    }
+
+    fn start_operation(
+        &mut self,
+        node: NodeId,
+        run: u64,
+        is_tie: bool,
+        (first, attempt): (u32, u32),
+    ) {
+        let purpose = if is_tie {
+            Purpose::Tie
+        } else {
+            Purpose::Victim
+        };
+        let course = self.settings.plan.course(purpose, node, first);
+        // In a tie, the delay is part of the domain's timetable.
+        let delay = match (purpose, attempt) {
+            (Purpose::Victim, 1) => course.delay.at(RandomState::new().build_hasher().finish()),
+            (Purpose::Victim | Purpose::Tie, _) => Duration::ZERO,
+        };
+        let (name, boot_id) = (self.name(node).to_owned(), self.node.domain().boot_of(node));
+        self.agents
+            .fence(purpose, (node, boot_id), name, run, (delay, course));
+    }
+
+    fn start_agent(&mut self, node: NodeId, run: u64) {
+        let Some((purpose, progress)) = self.agents.operations.release(run) else {
+            return;
+        };
+        let (name, limit_s) = (self.settings.name(node), progress.limit.as_secs());
+        let (method, device, action) = (&progress.method, &progress.device, progress.action);
+        tracing::debug!(%node, name, run, method, device, %action, limit_s, "starting agent");
+        // The domain announces all other attempts.
+        if purpose == Purpose::Tie {
+            let own = self.settings.domain.node;
+            events::attempt(node, own, &report::doing(progress), &self.settings);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Turns the reports of background tasks into inputs of the core, or into replies.
+
+use std::time::Duration;
+
+use cluster_rt::server::ClientId;
+use fence_agent::Purpose;
+use fenced_client::Device;
+use fenced_client::Event;
+use fenced_client::Refusal;
+use fenced_client::RefusalKind;
+use fenced_client::Reply;
+use fenced_core::NodeId;
+use fenced_core::node::Input;
+
+use super::Daemon;
+use crate::agent::Done;
+use crate::agent::Report;
+use crate::events;
+use crate::liveness::PROBE_LIMIT;
+use crate::report;
+
+/// How long after its time limit an agent may still count as running: until it is ended with all it
+/// started, cmand was asked whether the victim is silent, and the others have heard of the end.
+const AFTER_LIMIT: Duration = PROBE_LIMIT.saturating_add(Duration::from_secs(5));
+
+impl Daemon {
+    pub(super) fn handle_report(&mut self, report: Report) -> Option<Input> {
+        match report {
+            Report::Begin {
+                node,
+                run,
+                progress,
+                permit,
+            } => {
+                let limit = progress.limit.saturating_add(AFTER_LIMIT).as_millis();
+                let (limit_ms, step) = (
+                    u64::try_from(limit).unwrap_or(u64::MAX),
+                    report::doing(&progress),
+                );
+                self.agents.operations.hold(run, progress, permit);
+                return Some(Input::AgentReady {
+                    node,
+                    run,
+                    limit_ms,
+                    step,
+                });
+            }
+            Report::Ended { node, run, result } => {
+                return Some(self.end_operation(node, run, result));
+            }
+            Report::Unfenced(attempt, result) => {
+                let result = result.map_err(|why| self.journal.record_unfencing_error(why));
+                return Some(Input::Unfenced(attempt, result.is_ok()));
+            }
+            Report::Restored(number, result) => return Some(Input::Restored(number, result)),
+            Report::Probed {
+                number,
+                client,
+                lives,
+            } => {
+                // The disconnect of an interrupted command may still be queued.
+                return self
+                    .server
+                    .is_connected(client)
+                    .then_some(Input::Probed(number, lives));
+            }
+            Report::Settings { version, settings } => {
+                return self.reload.prepared(version, settings);
+            }
+            Report::Device { device, at, result } => {
+                let changed = self.devices.record(&device, at, result)?;
+                self.publish_device(&changed);
+            }
+            Report::Tested {
+                node,
+                asker,
+                result,
+            } => {
+                if let Ok(tests) = &result {
+                    for changed in self.devices.record_tests(node, tests) {
+                        self.publish_device(&changed);
+                    }
+                }
+                let busy = |why| Refusal::new(RefusalKind::Busy, why);
+                self.reply(asker, result.map(Reply::Test).map_err(busy));
+            }
+            Report::Planned { node, asker, armed } => {
+                self.reply(asker, Ok(Reply::Plan(self.plan(node, armed))))
+            }
+            Report::Validated { asker, errors } => self.reply(asker, Ok(Reply::Validated(errors))),
+        }
+        None
+    }
+
+    fn publish_device(&self, device: &Device) {
+        for client in self.node.subscribers() {
+            self.server
+                .event(ClientId(client), Event::Device(device.clone()));
+        }
+    }
+
+    fn end_operation(&mut self, node: NodeId, run: u64, result: Result<Done, String>) -> Input {
+        self.journal.record_result(node, &result, &self.settings);
+        if let (Some(Purpose::Tie), Err(error)) = (self.agents.operations.remove(run), &result) {
+            events::failure(node, self.settings.domain.node, error, &self.settings);
+        }
+        Input::Fenced {
+            node,
+            run,
+            result: result.map(|done| done.success),
+            at: cluster_rt::events::time_ms() / 1000,
+        }
+    }
+}

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_rt::client::ServerFrame;
+use dlm_controld_core::node::EXIT_REASON;
 use fenced_client::CallError;
 use fenced_client::Connection;
 use fenced_client::Event;
@@ -43,8 +44,8 @@ pub(crate) struct Fenced {
     /// The time since which no fenced has known the state of the domain. A fenced that dies again
     /// and again counts as absent.
     gone: Option<Instant>,
-    /// How many lockspaces run here, with which this daemon must not end.
-    lockspaces: u32,
+    /// The fence master and its current victim, by the last status; 0 for none.
+    pub(crate) activity: (u32, u32),
 }
 
 impl Fenced {
@@ -59,7 +60,7 @@ impl Fenced {
             connection: None,
             limit,
             gone: None,
-            lockspaces: 0,
+            activity: (0, 0),
         };
         fenced.welcome(connection).await;
         Ok(fenced)
@@ -70,17 +71,12 @@ impl Fenced {
         self.connection = Some(connection);
         let client = "dlm_controld".to_owned();
         self.send(&Request::Subscribe { client }).await;
-        if self.lockspaces > 0 {
-            self.fence_when_gone(self.lockspaces).await;
-        }
     }
 
     /// From now on this node is to be fenced when this daemon ends, as so many lockspaces run here;
     /// with none no longer.
     pub(crate) async fn fence_when_gone(&mut self, lockspaces: u32) {
-        self.lockspaces = lockspaces;
-        let reason =
-            (lockspaces > 0).then(|| "dlm_controld exited with active lockspaces".to_owned());
+        let reason = (lockspaces > 0).then(|| EXIT_REASON.to_owned());
         self.send(&Request::FenceWhenGone { reason, lockspaces })
             .await;
     }

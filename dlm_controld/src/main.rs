@@ -93,7 +93,7 @@ fn main() -> ExitCode {
         let failure = |error: DaemonError| (error.status(), error.into());
         let started = async {
             let daemon = Daemon::start(settings, &sockets, log).await?;
-            Ok::<Daemon, DaemonError>(daemon.be_found(&sockets.own).await)
+            Ok::<Daemon, DaemonError>(daemon.serve_stock_clients(&sockets.own).await)
         };
         let daemon = tokio::select! {
             daemon = started => daemon.map_err(failure)?,

@@ -52,7 +52,7 @@ pub(crate) type Message = (String, Vec<u8>);
 
 /// The daemon's side of POSIX locks: the device, the cores and their messages.
 pub(crate) struct Plocks {
-    rate_limit: u32,
+    pub(crate) rate_limit: u32,
     desk: Desk,
     /// None until the kernel's was there.
     device: Option<Device>,
@@ -71,23 +71,6 @@ impl Plocks {
             history: History::default(),
             now: Instant(0),
         }
-    }
-
-    /// Takes the settings that can change while locks are held: the rate and the drop rules.
-    pub(crate) fn reconfigure(&mut self, now: Instant, settings: &Settings) {
-        self.rate_limit = settings.rate_limit;
-        self.desk.take_drop_rules(now, &settings.core);
-    }
-
-    /// The daemons have agreed on this version of their protocol; no lockspace is joined before.
-    pub(crate) fn follow(&mut self, protocol: Option<u16>) {
-        self.desk.follow(protocol);
-    }
-
-    /// Whether this node may act for the cluster.
-    pub(crate) fn handle_quorum(&mut self, now: Instant, quorate: bool) -> Vec<Message> {
-        self.now = now;
-        self.step(|desk, fx| desk.handle_quorum(quorate, fx))
     }
 
     /// Handles the kernel's requests. Those that this node decides alone are answered at once;
@@ -109,58 +92,28 @@ impl Plocks {
         messages
     }
 
-    /// A view of any group.
-    pub(crate) fn handle_group(&mut self, now: Instant, view: &GroupView) -> Vec<Message> {
+    /// The core, for a step at this time.
+    pub(crate) fn desk(&mut self, now: Instant) -> &mut Desk {
         self.now = now;
-        self.step(|desk, fx| desk.handle_group(now, view, fx))
+        &mut self.desk
     }
 
-    /// A message of a lockspace's group for which [`is_about_locks`] holds.
-    pub(crate) fn handle_message(
-        &mut self,
-        now: Instant,
-        group: &str,
-        from: NodeId,
-        payload: &[u8],
-    ) -> Vec<Message> {
-        self.now = now;
-        self.step(|desk, fx| desk.handle_message(now, group, from, payload, fx))
-    }
-
-    /// A lockspace is started: the nodes that failed in that change are fenced.
-    pub(crate) fn handle_start(&mut self, lockspace: &str, change: u64) -> Vec<Message> {
-        self.step(|desk, fx| desk.handle_start(lockspace, change, fx))
-    }
-
-    /// See [`Desk::handle_withdrawal`].
-    pub(crate) fn handle_withdrawal(&mut self, lockspace: &str) -> Vec<Message> {
-        self.step(|desk, fx| desk.handle_withdrawal(lockspace, fx))
-    }
-
-    /// When [`Plocks::handle_timeout`] wants to be called.
-    pub(crate) fn next_timeout(&self) -> Option<Instant> {
-        self.desk.next_timeout()
-    }
-
-    /// The time has come.
-    pub(crate) fn handle_timeout(&mut self, now: Instant) -> Vec<Message> {
-        self.now = now;
-        self.step(|desk, fx| desk.handle_timeout(now, fx))
-    }
-
-    /// Lets the desk take a step, answers the kernel, and returns what is to be sent.
+    /// Runs one step of the core, answers the kernel, and returns the messages to send.
     fn step(&mut self, step: impl FnOnce(&mut Desk, &mut Vec<Effect>)) -> Vec<Message> {
         let mut effects = Vec::new();
         step(&mut self.desk, &mut effects);
-        let mut messages = Vec::new();
-        for effect in effects {
-            match effect {
-                Effect::Send { group, payload } => messages.push((group, payload)),
-                Effect::Write(answer) => self.write(&answer),
-                Effect::Notice { lockspace, notice } => tell(&lockspace, notice),
-            }
+        let messages = effects.into_iter().filter_map(|it| self.execute(it));
+        messages.collect()
+    }
+
+    /// Executes an effect, or returns it if it is a message.
+    pub(crate) fn execute(&mut self, effect: Effect) -> Option<Message> {
+        match effect {
+            Effect::Send { group, payload } => return Some((group, payload)),
+            Effect::Write(answer) => self.write(&answer),
+            Effect::Notice { lockspace, notice } => tell(&lockspace, notice),
         }
-        messages
+        None
     }
 
     fn write(&mut self, answer: &Record) {
@@ -205,11 +158,6 @@ impl Plocks {
     pub(crate) fn log(&self, now: Instant) -> String {
         self.history.text(now, |fsid| self.desk.name(fsid))
     }
-}
-
-/// Whether a message of a group is for [`Plocks::handle_message`].
-pub(crate) fn is_about_locks(group: &str, payload: &[u8]) -> bool {
-    group.starts_with(GROUP_PREFIX) && plock::is_plock_message(payload)
 }
 
 fn tell(lockspace: &str, notice: plock::Notice) {

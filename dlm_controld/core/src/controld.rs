@@ -390,6 +390,12 @@ impl Controld {
         !self.lockspaces.is_empty()
     }
 
+    /// Whether this lockspace exists, in any state.
+    #[must_use]
+    pub fn has_lockspace(&self, name: &str) -> bool {
+        self.lockspaces.contains_key(name)
+    }
+
     /// The agreed protocol.
     #[must_use]
     pub fn protocol(&self) -> Option<u16> {

@@ -65,6 +65,7 @@ mod fencing;
 mod id;
 mod in_tree;
 mod lockspace;
+pub mod node;
 mod own_group;
 pub mod plock;
 pub mod report;
@@ -94,6 +95,7 @@ pub use effect::Start;
 pub use fencing::FenceState;
 pub use id::global_id;
 pub use in_tree::Module;
+pub use node::Node;
 pub use own_group::OWN_GROUP;
 
 /// Start of the name of each lockspace's group.

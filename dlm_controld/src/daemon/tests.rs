@@ -12,6 +12,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering;
 
 use cluster_rt::server::ClientId;
+use cluster_rt::server::Input;
 use cluster_rt::signals::Signals;
 use cmand_client::Event;
 use cmand_client::NodeId;

@@ -14,7 +14,9 @@ use std::io;
 use cluster_rt::listener::Socket;
 use dlm_controld_core::Controld;
 use dlm_controld_core::Effect;
+use dlm_controld_core::Node;
 use dlm_controld_core::NodeId;
+use dlm_controld_core::node::Output;
 use dlm_controld_core::runs::RunError;
 use dlm_controld_core::runs::Targets;
 use nix::errno::Errno;
@@ -71,7 +73,7 @@ pub(crate) struct Request {
 
 impl Request {
     /// Lets the core decide, and answers the client.
-    pub(crate) fn serve(self, core: &mut Controld, fx: &mut Vec<Effect>) {
+    pub(crate) fn serve(self, core: &mut Node, fx: &mut Vec<Output>) {
         let id = &self.id;
         let bytes = match self.asked {
             Asked::Start { line, targets } => {
@@ -88,7 +90,7 @@ impl Request {
     }
 }
 
-fn start(core: &mut Controld, id: &str, line: &str, targets: Targets, fx: &mut Vec<Effect>) -> i32 {
+fn start(core: &mut Node, id: &str, line: &str, targets: Targets, fx: &mut Vec<Output>) -> i32 {
     let Err(error) = core.start_run(id, line, targets, fx) else {
         tracing::info!(run = id, command = line, "asking nodes to run a command");
         return 0;
@@ -101,9 +103,9 @@ fn start(core: &mut Controld, id: &str, line: &str, targets: Targets, fx: &mut V
     })
 }
 
-fn check(core: &mut Controld, id: &str, flags: u32) -> u32 {
+fn check(core: &mut Node, id: &str, flags: u32) -> u32 {
     // The library ignores an errno here, and lvmlockd asks again until it sees STATUS_DONE.
-    let Some(progress) = core.run_progress(id) else {
+    let Some(progress) = core.lockspaces().run_progress(id) else {
         return STATUS_DONE | STATUS_FAILED;
     };
     let (is_done, has_failed) = (progress.waiting.is_empty(), !progress.failed.is_empty());

@@ -9,7 +9,10 @@ use std::sync::Arc;
 
 use cluster_rt::server::Input;
 use cluster_rt::server::Server;
+use dlm_controld_core::GroupView;
+use dlm_controld_core::NodeId;
 use dlm_controld_core::global_id;
+use dlm_controld_core::node::is_posix_message;
 use dlm_uapi::plock::CANCEL;
 use dlm_uapi::plock::FLAG_CLOSE;
 use dlm_uapi::plock::GET;
@@ -84,8 +87,10 @@ impl World {
             kernel: File::from(kernel),
             now: Instant(0),
         };
-        world.plocks.handle_quorum(world.now, true);
-        let messages = world.plocks.handle_group(world.now, &view(1, &[OWN]));
+        world.plocks.step(|desk, fx| desk.handle_quorum(true, fx));
+        let messages = world
+            .plocks
+            .step(|desk, fx| desk.handle_group(world.now, &view(1, &[OWN]), fx));
         world.deliver(messages);
         world
     }
@@ -93,8 +98,10 @@ impl World {
     fn deliver(&mut self, messages: Vec<Message>) {
         let mut messages = std::collections::VecDeque::from(messages);
         while let Some((group, payload)) = messages.pop_front() {
-            assert!(is_about_locks(&group, &payload));
-            let more = self.plocks.handle_message(self.now, &group, OWN, &payload);
+            assert!(is_posix_message(&group, &payload));
+            let more = self
+                .plocks
+                .step(|desk, fx| desk.handle_message(self.now, &group, OWN, &payload, fx));
             messages.extend(more);
         }
     }
@@ -327,7 +334,7 @@ fn without_quorum_nobody_is_given_a_lock_even_in_a_file_that_is_kept_here() {
         world.ask(waiting(record(LOCK, 5, 2)));
         world.turn();
 
-        world.plocks.handle_quorum(world.now, false);
+        world.plocks.step(|desk, fx| desk.handle_quorum(false, fx));
         world.ask(record(UNLOCK, 5, 1));
         world.ask(waiting(record(LOCK, 6, 3)));
         world.turn();
@@ -335,9 +342,9 @@ fn without_quorum_nobody_is_given_a_lock_even_in_a_file_that_is_kept_here() {
         let unlocked: Vec<u8> = answers.iter().map(|answer| answer.optype).collect();
         assert_eq!(unlocked, [UNLOCK], "ownership {ownership}");
 
-        world.plocks.handle_quorum(world.now, true);
+        world.plocks.step(|desk, fx| desk.handle_quorum(true, fx));
         assert_eq!(world.results(), [(5, 0), (6, 0)]);
-        world.plocks.handle_quorum(world.now, true);
+        world.plocks.step(|desk, fx| desk.handle_quorum(true, fx));
         assert_eq!(world.results(), [], "once");
     }
 }
@@ -348,7 +355,9 @@ fn nobody_waits_for_a_lockspace_that_is_gone() {
     world.ask(record(LOCK, 1, 1));
     world.ask(waiting(record(LOCK, 2, 1)));
     let _undelivered = world.take();
-    world.plocks.handle_group(world.now, &view(2, &[]));
+    world
+        .plocks
+        .step(|desk, fx| desk.handle_group(world.now, &view(2, &[]), fx));
     let gone = -(Errno::EEXIST as i32);
     assert_eq!(world.results(), [(1, gone), (2, gone)]);
     assert_eq!(world.plocks.list("web", 0), None);
@@ -380,12 +389,12 @@ async fn a_thread_takes_requests_to_the_group_until_the_daemon_ends() {
     let cmand_client::Request::GroupSend { group, payload } = request else {
         panic!("{request:?}");
     };
-    assert!(is_about_locks(&group, &payload));
+    assert!(is_posix_message(&group, &payload));
     locks
         .lock()
         .await
         .plocks
-        .handle_message(Instant(1), &group, OWN, &payload);
+        .step(|desk, fx| desk.handle_message(Instant(1), &group, OWN, &payload, fx));
     let mut bytes = [0; RECORD_LEN];
     kernel.read_exact(&mut bytes).unwrap();
     assert_eq!(Fields::decode(&bytes).unwrap().rv, 0);
@@ -406,17 +415,15 @@ fn other_drop_rules_apply_to_a_file_that_is_cached_already() {
         let messages = world.take();
         world.deliver(messages);
     }
-    assert_eq!(world.plocks.next_timeout(), Some(Instant(10_000)));
+    assert_eq!(world.plocks.desk.next_timeout(), Some(Instant(10_000)));
     (core.drop_time_ms, core.drop_age_ms) = (100, 50);
-    let settings = Settings {
-        enabled: true,
-        rate_limit: 9,
-        core,
-    };
-    world.plocks.reconfigure(world.now, &settings);
-    assert_eq!(world.plocks.rate_limit, 9);
-    assert_eq!(world.plocks.next_timeout(), Some(Instant(100)));
-    let messages = world.plocks.handle_timeout(Instant(100));
+
+    world.plocks.desk.take_drop_rules(world.now, &core);
+
+    assert_eq!(world.plocks.desk.next_timeout(), Some(Instant(100)));
+    let messages = world
+        .plocks
+        .step(|desk, fx| desk.handle_timeout(Instant(100), fx));
     world.deliver(messages);
     assert!(world.plocks.list("web", 0).unwrap().locks.is_empty());
 }

@@ -18,6 +18,7 @@
 //!
 //! [`groupd`] is a separate simulation, of groupd on cmand.
 
+pub mod features;
 pub mod file;
 pub mod groupd;
 pub mod kernel;
@@ -30,8 +31,40 @@ pub mod world;
 
 use dlm_core::lockcore::fault::Fault;
 
+pub use features::Feature;
 pub use truth::Violation;
-pub use world::{Summary, run, run_sized};
+pub use world::{Summary, run};
+
+/// What overrides the choices of a seed.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct Options {
+    /// This many nodes, instead of 2 to 5.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(2..=64))]
+    pub nodes: Option<u32>,
+    /// Features that every run has.
+    #[arg(long, value_delimiter = ',', value_name = "FEATURES")]
+    pub with: Vec<Feature>,
+    /// Features that no seed draws.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        value_name = "FEATURES",
+        hide_possible_values = true
+    )]
+    pub without: Vec<Feature>,
+    /// Plant a mistake, to see it found.
+    #[arg(long, value_parser = by_name)]
+    pub fault: Option<Mistake>,
+}
+
+fn by_name(name: &str) -> Result<Mistake, String> {
+    let mut known = Mistake::all().into_iter();
+    let found = known.find(|(other, _)| *other == name);
+    found.map(|(_, mistake)| mistake).ok_or_else(|| {
+        let names: Vec<&str> = Mistake::all().into_iter().map(|(name, _)| name).collect();
+        format!("the mistakes are {}", names.join(", "))
+    })
+}
 
 /// A mistake that is planted, to see it found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +73,12 @@ pub enum Mistake {
     Locking(Fault),
     /// dlm_controld is told that nobody needs to be fenced.
     FencingIgnored,
+    /// dlm_controld does not learn that its node has yet to unfence itself.
+    UnfencingIgnored,
+    /// dlm_controld does not learn that kernel events were lost.
+    LossIgnored,
+    /// A request to make sure that a node is fenced succeeds on any earlier record.
+    OldRecordTrusted,
     /// One vote is a quorum.
     MinorityActs,
     /// cmand does not keep which configuration was in force.
@@ -110,6 +149,9 @@ impl Mistake {
         let locking = locking.map(|(name, fault)| (name, Self::Locking(fault)));
         let around = [
             ("fencing-ignored", Self::FencingIgnored),
+            ("unfencing-ignored", Self::UnfencingIgnored),
+            ("loss-ignored", Self::LossIgnored),
+            ("old-record-trusted", Self::OldRecordTrusted),
             ("minority-acts", Self::MinorityActs),
             ("file-forgotten", Self::FileForgotten),
             ("lost-state-trusted", Self::LostStateTrusted),

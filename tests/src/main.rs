@@ -7,6 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use clap::Parser;
+use clap::ValueEnum;
+use sim::Options;
 use sim::{Mistake, Summary, Violation};
 
 /// Simulate clusters, one per seed, and check that no rule is broken.
@@ -21,24 +23,14 @@ struct Arguments {
     /// Run this seed only, and print what happened.
     #[arg(long)]
     seed: Option<u64>,
-    /// So many nodes, instead of 2 to 5.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(2..=64))]
-    nodes: Option<u32>,
     /// How many to run at once.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Plant a mistake, to see it found.
-    #[arg(long, value_parser = by_name)]
-    fault: Option<Mistake>,
-}
-
-fn by_name(name: &str) -> Result<Mistake, String> {
-    let mut known = Mistake::all().into_iter();
-    let found = known.find(|(other, _)| *other == name);
-    found.map(|(_, mistake)| mistake).ok_or_else(|| {
-        let names: Vec<&str> = Mistake::all().into_iter().map(|(name, _)| name).collect();
-        format!("the mistakes are {}", names.join(", "))
-    })
+    /// Run all seeds, and list each one that fails.
+    #[arg(long)]
+    keep_going: bool,
+    #[command(flatten)]
+    options: Options,
 }
 
 fn name_of(mistake: Mistake) -> Option<&'static str> {
@@ -46,6 +38,21 @@ fn name_of(mistake: Mistake) -> Option<&'static str> {
     known
         .find(|(_, other)| *other == mistake)
         .map(|(name, _)| name)
+}
+
+fn arguments_for(options: &Options) -> String {
+    let mut words = Vec::from_iter(options.nodes.map(|it| format!(" --nodes {it}")));
+    words.extend(
+        options
+            .fault
+            .and_then(name_of)
+            .map(|it| format!(" --fault {it}")),
+    );
+    for (flag, features) in [("with", &options.with), ("without", &options.without)] {
+        let values = features.iter().filter_map(ValueEnum::to_possible_value);
+        words.extend(values.map(|it| format!(" --{flag} {}", it.get_name())));
+    }
+    words.concat()
 }
 
 fn main() -> ExitCode {
@@ -58,7 +65,7 @@ fn main() -> ExitCode {
 
 #[expect(clippy::print_stdout, reason = "the verdict is the output")]
 fn one(seed: u64, arguments: &Arguments) -> ExitCode {
-    match sim::run_sized(seed, arguments.nodes, arguments.fault, true) {
+    match sim::run(seed, &arguments.options, true) {
         Ok(summary) => {
             println!("seed {seed}: good, {summary:?}");
             ExitCode::SUCCESS
@@ -100,12 +107,8 @@ fn many(arguments: &Arguments) -> ExitCode {
         }
         Some((seed, violation)) => {
             println!("seed {seed}: VIOLATION: {violation}");
-            let name = arguments.fault.and_then(name_of);
-            let planted = name.map_or(String::new(), |name| format!(" --fault {name}"));
-            let nodes = arguments
-                .nodes
-                .map_or(String::new(), |nodes| format!(" --nodes {nodes}"));
-            println!("again: cargo run --release -p sim -- --seed {seed}{planted}{nodes}");
+            let options = arguments_for(&arguments.options);
+            println!("again: cargo run --release -p sim -- --seed {seed}{options}");
             ExitCode::FAILURE
         }
     }
@@ -124,12 +127,15 @@ fn work(next: &AtomicU64, end: u64, arguments: &Arguments, worst: &Worst, total:
                 *total = total.plus(&summary);
             }
             Err(violation) => {
-                next.store(end, Ordering::Relaxed);
+                if arguments.keep_going {
+                    eprintln!("seed {seed}: {violation}");
+                } else {
+                    next.store(end, Ordering::Relaxed);
+                }
                 let mut worst = worst.lock().unwrap_or_else(PoisonError::into_inner);
                 if worst.as_ref().is_none_or(|(other, _)| seed < *other) {
                     *worst = Some((seed, violation));
                 }
-                return;
             }
         }
     }
@@ -137,8 +143,7 @@ fn work(next: &AtomicU64, end: u64, arguments: &Arguments, worst: &Worst, total:
 
 /// A panic breaks a rule, too.
 fn run_caught(seed: u64, arguments: &Arguments) -> Result<Summary, Violation> {
-    let run =
-        std::panic::catch_unwind(|| sim::run_sized(seed, arguments.nodes, arguments.fault, false));
+    let run = std::panic::catch_unwind(|| sim::run(seed, &arguments.options, false));
     match run {
         Ok(Ok(summary)) => Ok(summary),
         Ok(Err((violation, _))) => Err(violation),

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use fenced_core::NodeId;
 use fenced_core::domain::{LIMITS, Limits};
 
+use crate::features::Feature;
+use crate::features::Features;
 use crate::file::File;
 use crate::random::Random;
 use crate::world::OUTAGE_MS;
@@ -14,54 +16,20 @@ use crate::world::OUTAGE_MS;
 /// A cluster with more nodes gets a short plan: see [`Plan::fit_to_size`].
 const SMALL: u32 = 8;
 
-/// The first of a million seeds whose clusters have a quorum witness.
-pub const WITNESS_SEEDS: u64 = 1_000_000;
-
-/// The first of two million seeds with watchdogs. The second million also has a witness.
-pub const WATCHDOG_SEEDS: u64 = 2_000_000;
-
-/// The first of a million seeds with deadlock detection, and with clients that need it.
-pub const DEADLOCK_SEEDS: u64 = 4_000_000;
-
-/// The first of a million seeds that run [`crate::groupd::services`] instead of a plan.
-pub const SERVICE_SEEDS: u64 = 5_000_000;
-
-/// The first of a million seeds with fencing tokens and power losses of all machines.
-pub const TOKEN_SEEDS: u64 = 6_000_000;
-
-/// The first of a million seeds with copies of the poison-pill disks, and with late writes.
-pub const PILL_SEEDS: u64 = 8_000_000;
-
-/// The first of a million seeds with fencing tokens, in which machines lose their state files.
-pub const LOST_STATE_SEEDS: u64 = 9_000_000;
-
-/// The first of a million seeds in which machines shut down cleanly, until quorum is lost.
-pub const SHUTDOWN_SEEDS: u64 = 10_000_000;
-
 /// The plan of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
+    /// What the seed has drawn.
+    pub features: Features,
     /// Machines: 2 to 5, unless more are asked for.
     pub nodes: u32,
     /// The configuration file that all machines have at first.
     pub file: File,
-    /// An operator pushes other files while things go wrong.
-    pub pushes: bool,
-    /// An operator rotates the key while faults are injected.
-    pub rotates: bool,
     /// A machine that was fenced needs so much longer to boot, ms.
     pub off_ms: u64,
     /// In a tie of two nodes the one with the higher id gives the other one so much time, ms;
     /// none: as much as fenced gives by default.
     pub tie_delay_ms: Option<u64>,
-    /// The only fault is a partition of two nodes during an outage of their fence devices.
-    pub device_outage: bool,
-    /// Programs request fencing tokens.
-    pub has_tokens: bool,
-    /// Machines boot with a missing or damaged state file.
-    pub loses_state: bool,
-    /// Machines shut down cleanly, and boot again together.
-    pub shuts_down: bool,
     /// The machines arm watchdogs, and their clocks drift.
     pub has_watchdog: bool,
     /// The wait after which deadlock detection considers a request; `None` disables it.
@@ -72,8 +40,6 @@ pub struct Plan {
     pub owners: u64,
     /// The number of poison-pill disks.
     pub pill_disks: usize,
-    /// Nodes write marks, disks are copied, and pills are written late.
-    pub pill_copies: bool,
     /// Networks between the machines. Where there are several, some fail all the time.
     pub links: u8,
     /// Resources that clients lock.
@@ -120,8 +86,6 @@ pub struct Plan {
     /// Fence agents that say they have done what they have not, percent of those against a node
     /// that holds nothing: others would be given it.
     pub agent_lies_percent: u64,
-    /// Fence agents say so in a tie of two nodes, whatever the other node holds.
-    pub lies_in_ties: bool,
     /// Boots with a configuration file in which there is only the node itself, percent.
     pub own_file_percent: u64,
     /// Nodes with an odd id want the lockspace without directory: it loses it when the first of
@@ -172,63 +136,73 @@ impl Plan {
         nodes.map(|node| (NodeId(node), device(node))).collect()
     }
 
-    /// All of it from a seed, but for the number of nodes if that is given.
-    pub fn new(seed: u64, random: &mut Random, nodes: Option<u32>) -> Self {
-        let mut plan = Self::plain(random, nodes);
-        // A separate generator and some seeds only, so that the other seeds stay what they are.
-        let mut random = Random::new(seed.rotate_left(32));
-        match seed % 10 {
-            digit if matches!(seed / WITNESS_SEEDS, 1 | 3) => {
-                // Most clusters with a witness have two nodes or two equal sites.
-                plan.nodes = nodes.or(random.pick(&[2, 2, 2, 3, 4, 4])).unwrap_or(2);
-                plan.pushes = digit >= 6;
-                plan.add_witness(&mut random);
-            }
-            _ if (DEADLOCK_SEEDS..DEADLOCK_SEEDS + 1_000_000).contains(&seed) => {
-                plan.add_deadlocks(&mut random);
-            }
-            digit if (TOKEN_SEEDS..TOKEN_SEEDS + 1_000_000).contains(&seed) => {
-                match digit {
-                    0 | 1 => plan.choose_options(&mut random),
-                    2 | 3 => plan.add_witness(&mut random),
-                    _ => {}
-                }
-                (plan.has_tokens, plan.client_ms) = (true, 200);
-            }
-            digit if (LOST_STATE_SEEDS..LOST_STATE_SEEDS + 1_000_000).contains(&seed) => {
-                match digit {
-                    0 | 1 => plan.choose_options(&mut random),
-                    2..=4 => plan.add_witness(&mut random),
-                    _ => {}
-                }
-                plan.lose_state();
-            }
-            digit if (SHUTDOWN_SEEDS..SHUTDOWN_SEEDS + 1_000_000).contains(&seed) => {
-                plan.shut_down(nodes.unwrap_or(random.within(3, 5) as u32));
-                plan.has_tokens = digit == 9;
-                if digit < 2 {
-                    plan.add_witness(&mut random);
-                }
-            }
-            // Odd seeds: the checkers of POSIX locks know of no lies.
-            1 | 9 if plan.file.two_node => plan.lie_in_ties(),
-            3 | 4 if plan.file.two_node => plan.lose_devices(),
-            0 | 1 => plan.choose_options(&mut random),
-            6 | 7 => {
-                plan.pushes = true;
-                plan.choose_options(&mut random);
-            }
-            _ => {}
+    /// Draws the parameters that suit these features.
+    pub fn new(features: Features, random: &mut Random, nodes: Option<u32>) -> Self {
+        let has = |feature| features.has(feature);
+        let is_pair = has(Feature::LyingTies) || has(Feature::DeviceOutage);
+        let sizes: &[u32] = if has(Feature::Shutdowns) {
+            &[3, 4, 4, 5]
+        } else if has(Feature::Witness) {
+            // Most clusters with a witness have two nodes or two equal sites.
+            &[2, 2, 2, 3, 4, 4]
+        } else {
+            &[2, 3, 4, 5]
+        };
+        let nodes = nodes.or(random.pick(sizes)).filter(|_| !is_pair);
+        let mut plan = Self::plain(features.clone(), random, nodes.unwrap_or(2));
+        plan.file.two_node |= is_pair;
+        if has(Feature::Votes) {
+            plan.choose_options(random);
         }
-        plan.rotates = matches!(seed % 10, 5 | 6);
-        plan.pill_copies = (PILL_SEEDS..PILL_SEEDS + 1_000_000).contains(&seed);
-        if seed / WATCHDOG_SEEDS == 1 || plan.pill_copies {
-            plan.add_watchdog(&mut random);
+        if has(Feature::Witness) {
+            plan.add_witness(random);
+        }
+        if has(Feature::LostState) {
+            plan.lose_state();
+        }
+        if has(Feature::Shutdowns) {
+            plan.shut_down();
+        }
+        if has(Feature::LyingTies) {
+            plan.lie_in_ties();
+        }
+        if has(Feature::DeviceOutage) {
+            plan.lose_devices();
+        }
+        if has(Feature::Watchdog) || has(Feature::Pill) || has(Feature::PillCopies) {
+            plan.add_watchdog(random);
+        }
+        if has(Feature::Deadlocks) {
+            plan.add_deadlocks(random);
+        }
+        // A false success in a tie has its own checker. A push may enable `two_node`.
+        if plan.file.two_node
+            || plan.file.window_ms.is_some()
+            || has(Feature::Witness) && (has(Feature::Pushes) || has(Feature::Commands))
+        {
+            plan.agent_lies_percent = 0;
         }
         if plan.nodes > SMALL {
             plan.fit_to_size();
         }
+        if has(Feature::SingleFault) {
+            plan.remove_random_faults();
+        }
         plan
+    }
+
+    /// Whether the run has this feature.
+    #[must_use]
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.has(feature)
+    }
+
+    fn remove_random_faults(&mut self) {
+        (self.lost_percent, self.own_file_percent, self.links) = (0, 0, 1);
+        (self.agent_fails_percent, self.agent_ms) = (0, self.agent_ms.min(300));
+        (self.leaves, self.hangs_for_good) = (false, false);
+        (self.quiet_ms, self.disturb_ms, self.chaos_ms) = (5_000, 1_500, 60_000);
+        (self.daemon_ms, self.client_ms) = (self.daemon_ms.min(20), 200);
     }
 
     /// Makes the run of a large cluster short, and still worth its time. Every node sends
@@ -253,7 +227,7 @@ impl Plan {
 
     /// Frequent partitions, whose losers keep their stale views because fencing is slow.
     fn lose_state(&mut self) {
-        (self.loses_state, self.has_tokens, self.client_ms) = (true, true, 200);
+        self.client_ms = 200;
         self.weights.partition += 6;
         self.weights.crash += 2;
         (self.disturb_ms, self.agent_fails_percent) = (5_000, 60);
@@ -262,18 +236,15 @@ impl Plan {
     }
 
     /// Quick daemons and few other faults, so that most shutdowns complete.
-    fn shut_down(&mut self, nodes: u32) {
-        (self.nodes, self.file) = (nodes, File::plain(nodes, false));
-        self.shuts_down = true;
+    fn shut_down(&mut self) {
         (self.quiet_ms, self.disturb_ms, self.chaos_ms) = (7_000, 3_000, 45_000);
         (self.daemon_ms, self.client_ms) = (self.daemon_ms.min(20), 200);
-        (self.own_file_percent, self.agent_lies_percent) = (0, 0);
+        self.own_file_percent = 0;
         self.weights.partition += 1;
     }
 
     /// Two nodes are cut off from each other often, and for longer than their agents need.
     fn lie_in_ties(&mut self) {
-        self.lies_in_ties = true;
         self.agent_ms = self.agent_ms.min(300);
         self.disturb_ms = self.disturb_ms.max(5_000);
         self.weights.partition += 8;
@@ -281,14 +252,13 @@ impl Plan {
 
     /// Two nodes are partitioned once, for longer than their fence devices are out of reach.
     fn lose_devices(&mut self) {
-        self.device_outage = true;
         self.tie_delay_ms = None;
         self.agent_ms = self.agent_ms.min(300);
         // Nothing else may begin a tie, or delay the news of one by more than the margin.
         (self.lost_percent, self.own_file_percent, self.links) = (0, 0, 1);
         (self.quiet_ms, self.disturb_ms) = (8_000, 1_500);
         self.chaos_ms = self.quiet_ms + OUTAGE_MS + 15_000;
-        self.cut_off_percent = 0;
+
         self.client_ms = 200;
     }
 
@@ -296,11 +266,10 @@ impl Plan {
     fn add_watchdog(&mut self, random: &mut Random) {
         self.has_watchdog = true;
         let needs_disks = self.file.two_node || self.file.window_ms.is_some();
-        if needs_disks || self.pill_copies || random.percent(30) {
+        if needs_disks || self.has(Feature::PillCopies) || self.has(Feature::Pill) {
             self.pill_disks = random.within(1, 3) as usize;
         }
-        (self.lies_in_ties, self.device_outage) = (false, false);
-        (self.agent_lies_percent, self.cut_off_percent) = (0, 0);
+
         self.agent_ms = self.agent_ms.min(300);
         self.off_ms = random.pick(&[0, 12_000, 12_000]).unwrap_or(0);
         self.disturb_ms *= 2;
@@ -326,23 +295,28 @@ impl Plan {
 
     /// A witness, an even number of votes, and frequent partitions.
     fn add_witness(&mut self, random: &mut Random) {
-        self.file = File::plain(self.nodes, false);
+        (self.file.two_node, self.file.breaker, self.file.window_ms) = (false, None, None);
         self.file.witness = Some(0);
-        if self.nodes % 2 == 1 {
+        if self.file.expected_votes() % 2 == 1 {
             let node = NodeId(random.within(1, self.nodes.into()) as u32);
-            self.file.votes.insert(node, 2 * random.below(2) as u32);
+            let may_lower = self.file.votes[&node] > 0 && self.file.expected_votes() > 1;
+            let change = if may_lower && random.percent(50) {
+                -1
+            } else {
+                1
+            };
+            self.file
+                .votes
+                .entry(node)
+                .and_modify(|it| *it = it.saturating_add_signed(change));
         }
         self.weights.partition += 6;
-        // A push may enable `two_node`, whose lies have a checker of their own.
-        if self.pushes {
-            self.agent_lies_percent = 0;
-        }
     }
 
     /// Chooses votes, quorum options and more links.
     fn choose_options(&mut self, random: &mut Random) {
-        if !self.file.two_node || self.pushes {
-            self.file = File::any(random, self.nodes, self.pushes);
+        if !self.file.two_node || self.has(Feature::Pushes) {
+            self.file = File::any(random, self.nodes, self.has(Feature::Pushes));
         }
         if random.percent(15) {
             self.links = random.pick(&[3, 3, 8]).unwrap_or(3);
@@ -360,39 +334,27 @@ impl Plan {
         if self.file.breaker.is_some() && !self.is_calm() {
             self.weights.partition += 4;
         }
-        // Lies in ties have seeds and a checker of their own.
-        if self.file.two_node || self.file.window_ms.is_some() {
-            self.agent_lies_percent = 0;
-        }
     }
 
     /// A plan with one vote for each node and a file that never changes.
-    fn plain(random: &mut Random, nodes: Option<u32>) -> Self {
+    fn plain(features: Features, random: &mut Random, nodes: u32) -> Self {
         let calm = random.percent(10);
-        let nodes = nodes.unwrap_or(random.within(2, 5) as u32);
+
         let resources = random.within(1, 12);
         let locks = random.within(1, 6) as usize;
-        // From what is drawn anyhow, so that other seeds stay what they are.
-        let two_node = nodes == 2 && !resources.is_multiple_of(4);
+        let two_node = nodes == 2 && random.percent(75);
         Self {
             nodes,
             file: File::plain(nodes, two_node),
-            pushes: false,
-            rotates: false,
             off_ms: 0,
             quiet_ms: 3_000,
-            tie_delay_ms: Some(if locks.is_multiple_of(2) { 0 } else { 5_000 }),
-            device_outage: false,
+            tie_delay_ms: Some(if random.percent(50) { 0 } else { 5_000 }),
             has_watchdog: false,
-            has_tokens: false,
-            loses_state: false,
-            shuts_down: false,
             deadlock_wait_ms: None,
             impatient_percent: 0,
             owners: 1,
             pill_disks: 0,
-            pill_copies: false,
-            links: if locks.is_multiple_of(3) { 2 } else { 1 },
+            links: if random.percent(33) { 2 } else { 1 },
             resources,
             locks,
             shard_bits: random.below(3) as u32,
@@ -400,7 +362,7 @@ impl Plan {
             send_buffer: random.pick(&[5_000, 20_000, 200_000]).unwrap_or(5_000),
             wire_ms: random.pick(&[1, 3, 10, 60]).unwrap_or(1),
             daemon_ms: random.pick(&[2, 20, 300]).unwrap_or(2),
-            sync_ms: [0, 10, 100, 600][locks % 4],
+            sync_ms: [0, 10, 100, 600][random.index(4)],
             client_ms: random.pick(&[15, 60, 200]).unwrap_or(60),
             chaos_ms: random.within(15_000, 45_000),
             disturb_ms: random.pick(&[1_500, 5_000, 12_000]).unwrap_or(1_500),
@@ -409,15 +371,14 @@ impl Plan {
             doubled_percent: random.pick(&[0, 5]).unwrap_or(0),
             agent_ms: random.pick(&[10, 300, 15_000]).unwrap_or(10),
             agent_fails_percent: random.pick(&[0, 30]).unwrap_or(0),
-            lies_in_ties: false,
-            agent_lies_percent: random.pick(&[0, 50]).filter(|_| !two_node).unwrap_or(0),
-            cut_off_percent: random.pick(&[0, 50]).unwrap_or(0),
+            agent_lies_percent: 50 * u64::from(features.has(Feature::FalseSuccess)),
+            cut_off_percent: 50 * u64::from(features.has(Feature::Fabric)),
             fence_limits: Limits {
                 heard: random.pick(&[LIMITS.heard, 0]).unwrap_or(0),
                 ..LIMITS
             },
-            nodir: (resources + locks as u64).is_multiple_of(4),
-            fenced_together: [1, 2, 100][resources as usize % 3],
+            nodir: random.percent(25),
+            fenced_together: [1, 2, 100][random.index(3)],
             own_file_percent: random.pick(&[0, 0, 30]).unwrap_or(0),
             clear_wire: random.percent(20),
             short_memory: random.percent(25),
@@ -443,13 +404,14 @@ impl Plan {
             },
             hang_ms: random.pick(&[2_000, 8_000, 30_000]).unwrap_or(2_000),
             hangs_for_good: random.percent(30),
+            features,
         }
     }
 
     /// Whether the configuration or the key changes during the run.
     #[must_use]
     pub fn has_changes(&self) -> bool {
-        self.pushes || self.rotates
+        self.has(Feature::Pushes) || self.has(Feature::Rotation)
     }
 
     /// Whether no machine, daemon or network fails as a whole.
@@ -463,6 +425,12 @@ impl Plan {
             hang,
             pause,
         } = self.weights;
-        crash + partition + daemon + hang + pause == 0
+        let others = [
+            Feature::Commands,
+            Feature::Disks,
+            Feature::SingleFault,
+            Feature::Tokens,
+        ];
+        crash + partition + daemon + hang + pause == 0 && !others.iter().any(|it| self.has(*it))
     }
 }

@@ -6,8 +6,10 @@
 //! a while, then everything is healed and must come to rest: every operation completed, every lock
 //! given up, nothing left behind.
 
+mod agents;
 mod changes;
 mod client;
+mod commands;
 mod daemon;
 mod deadlock;
 mod deceit;
@@ -20,12 +22,14 @@ mod lost_state;
 mod machine;
 mod membership;
 mod network;
+mod operator;
 mod outage;
 mod pill;
 mod plock;
 mod process;
 mod program;
 mod shutdown;
+mod single_fault;
 mod tcp;
 mod tokens;
 mod transactions;
@@ -41,10 +45,12 @@ use cmand_core::LinkId;
 use dlm_core::lockcore::shard::dump::Format;
 use dlm_core::platform::{fail, planted};
 
+use crate::Feature;
 use crate::Mistake;
+use crate::Options;
+use crate::features::Features;
 use crate::file::File;
 use crate::plan::Plan;
-use crate::plan::SERVICE_SEEDS;
 use crate::random::Random;
 use crate::truth::{Truth, Violation, broken};
 use crate::views::Views;
@@ -157,11 +163,11 @@ enum Event {
     DaemonTimer { node: u32, process: u64 },
     /// The deadlock detector of a dlm_controld runs.
     Search { node: u32, process: u64 },
-    /// The lock daemon hears of its kernel.
+    /// dlm_controld reads its kernel's events, and then the result of a job, if any.
     Report {
         node: u32,
         process: u64,
-        report: daemon::Report,
+        report: Option<Box<dlm_controld_core::node::Input>>,
     },
     /// The kernel carries out what its lock daemon wants.
     Control { node: u32, process: u64 },
@@ -183,6 +189,8 @@ enum Event {
     Correct { node: u32, boot: u32 },
     /// An operator pushes a configuration file.
     Push,
+    /// An operator or Pacemaker makes a request.
+    Command,
     /// An operator rotates the key.
     Rotate,
     /// An operator looks for files that only a person can mend.
@@ -272,6 +280,12 @@ pub struct Summary {
     pub remnant_completions: u64,
     /// Lockspace starts in such a view.
     pub remnant_starts: u64,
+    /// Single faults that the other nodes had to survive.
+    pub single_faults: u64,
+    /// Fence requests that were confirmed and checked.
+    pub ensured: u64,
+    /// Resets by an operator, each under a documented exception.
+    pub manual_resets: u64,
 }
 
 impl Summary {
@@ -315,6 +329,9 @@ impl Summary {
             states_lost: self.states_lost + other.states_lost,
             remnant_completions: self.remnant_completions + other.remnant_completions,
             remnant_starts: self.remnant_starts + other.remnant_starts,
+            single_faults: self.single_faults + other.single_faults,
+            ensured: self.ensured + other.ensured,
+            manual_resets: self.manual_resets + other.manual_resets,
         }
     }
 }
@@ -350,6 +367,7 @@ pub struct World {
     watchdogs: watchdog::Watchdogs,
     deceit: Deceit,
     outage: Outage,
+    single_fault: single_fault::SingleFault,
     tokens: tokens::Issued,
     trace: Option<VecDeque<String>>,
 }
@@ -367,30 +385,18 @@ macro_rules! trace {
 }
 pub(crate) use trace;
 
-/// Runs a seed, with a mistake planted or none. With `keep_trace`, what happened last is told
-/// with a violation.
+/// Runs a seed. With `keep_trace`, a violation comes with the last events.
 ///
 /// # Errors
 /// The first rule that was broken, and the trace.
 pub fn run(
     seed: u64,
-    mistake: Option<Mistake>,
+    options: &Options,
     keep_trace: bool,
 ) -> Result<Summary, (Violation, Vec<String>)> {
-    run_sized(seed, None, mistake, keep_trace)
-}
-
-/// The same with so many nodes, instead of the few that the seed decides on.
-///
-/// # Errors
-/// The first rule that was broken, and the trace.
-pub fn run_sized(
-    seed: u64,
-    nodes: Option<u32>,
-    mistake: Option<Mistake>,
-    keep_trace: bool,
-) -> Result<Summary, (Violation, Vec<String>)> {
-    if (SERVICE_SEEDS..SERVICE_SEEDS + 1_000_000).contains(&seed) {
+    let (nodes, mistake) = (options.nodes, options.fault);
+    let features = Features::draw(seed, &options.with, &options.without);
+    if features.has(Feature::Services) {
         return crate::groupd::services::run(seed, nodes, mistake, keep_trace);
     }
     fail::after(None);
@@ -398,7 +404,7 @@ pub fn run_sized(
         Some(Mistake::Locking(fault)) => Some(fault as u32),
         Some(_) | None => None,
     });
-    let mut world = World::new(seed, nodes, mistake, keep_trace);
+    let mut world = World::new(seed, features, nodes, mistake, keep_trace);
     let result = world.run();
     planted::set(None);
     fail::after(None);
@@ -408,6 +414,7 @@ pub fn run_sized(
             let mut trace: Vec<String> = world.trace.take().unwrap_or_default().into();
             if keep_trace {
                 trace.extend(world.dump());
+                trace.push(format!("{:?}", world.plan));
             }
             Err((violation, trace))
         }
@@ -415,9 +422,15 @@ pub fn run_sized(
 }
 
 impl World {
-    fn new(seed: u64, nodes: Option<u32>, mistake: Option<Mistake>, keep_trace: bool) -> Self {
+    fn new(
+        seed: u64,
+        features: Features,
+        nodes: Option<u32>,
+        mistake: Option<Mistake>,
+        keep_trace: bool,
+    ) -> Self {
         let mut random = Random::new(seed);
-        let plan = Plan::new(seed, &mut random, nodes);
+        let plan = Plan::new(features, &mut random, nodes);
         let mut world = Self {
             random,
             now_ms: 1_000,
@@ -438,11 +451,12 @@ impl World {
             short_memory_until: 0,
             network: Network::new(seed),
             witnesses: witness::Witnesses::new(seed),
-            posix: Posix::new(seed),
+            posix: Posix::new(seed, plan.has(Feature::Posix)),
             transactions: transactions::Transactions::default(),
             watchdogs: watchdog::Watchdogs::new(seed, &plan),
             deceit: Deceit::default(),
             outage: Outage::default(),
+            single_fault: single_fault::SingleFault::default(),
             tokens: tokens::Issued::new(),
             trace: keep_trace.then(VecDeque::new),
             plan,
@@ -460,10 +474,13 @@ impl World {
         if world.plan.file.witness.is_some() {
             world.after(0, Event::Witness(witness::Step::Disturb));
         }
-        if world.plan.rotates {
+        if world.plan.has(Feature::Commands) {
+            world.after(4_000, Event::Command);
+        }
+        if world.plan.has(Feature::Rotation) {
             world.after(3_000, Event::Rotate);
         }
-        if world.plan.pushes {
+        if world.plan.has(Feature::Pushes) {
             world.after(3_000, Event::Push);
         }
         world
@@ -516,6 +533,7 @@ impl World {
         while let Some(((at_ms, number), event)) = self.events.pop_first() {
             self.now_ms = at_ms;
             if !self.healed && at_ms >= chaos_end {
+                self.check_survivors()?;
                 self.heal();
             }
             if self.healed && at_ms > chaos_end + rest_ms {
@@ -529,6 +547,7 @@ impl World {
             }
             self.summary.events += 1;
             self.happen(event)?;
+            self.single_fault.check()?;
             if self.healed && self.unrest().next().is_none() && !self.hang_for_good() {
                 break;
             }
@@ -585,6 +604,7 @@ impl World {
             | Event::Boot { .. }
             | Event::Push
             | Event::Rotate
+            | Event::Command
             | Event::MendFiles
             | Event::Mend
             | Event::Links
@@ -661,7 +681,7 @@ impl World {
             }
             Event::Operator { node, boot } => {
                 if self.is_current_boot(node, boot) {
-                    self.operator(node);
+                    self.reset_by_hand(node);
                 }
                 Ok(())
             }
@@ -673,7 +693,10 @@ impl World {
                 run,
                 step,
             } => self.fence_step(node, process, run, step),
-            Event::Unfence { node } => self.unfence(node),
+            Event::Unfence { node } => {
+                self.unfence(node);
+                Ok(())
+            }
             Event::FenceTimer { node, process } => self.fence_timer(node, process),
             Event::Agent { node, victim } => self.agent_acts(node, victim),
             Event::AgentConnects {
@@ -730,6 +753,7 @@ impl World {
             }
             Event::Witness(step) => self.witness_step(step),
             Event::Push => self.push_file(),
+            Event::Command => self.run_command(),
             Event::Rotate => self.rotate_key(),
             Event::MendFiles => self.mend_files(),
             Event::Disturb => self.disturb(),
@@ -751,21 +775,28 @@ impl World {
         if self.healed {
             return Ok(());
         }
-        if self.plan.device_outage {
+        if self.plan.has(Feature::SingleFault) {
+            self.inject_single_fault();
+            return Ok(());
+        }
+        if self.plan.has(Feature::DeviceOutage) {
             self.begin_outage();
             return Ok(());
         }
         let pause = self.random.within(50, self.plan.disturb_ms);
         self.after(pause, Event::Disturb);
-        if self.plan.shuts_down && self.random.percent(85) {
+        if self.plan.has(Feature::Shutdowns) && self.random.percent(85) {
             self.cycle_machines();
             return Ok(());
         }
-        if self.plan.has_tokens && self.random.percent(10) {
+        if self.plan.has(Feature::Tokens) && self.random.percent(10) {
             self.lose_all_power();
         }
-        if self.plan.loses_state && self.random.percent(25) {
+        if self.plan.has(Feature::LostState) && self.random.percent(25) {
             self.crash_quorate();
+        }
+        if self.plan.has(Feature::Disks) && self.random.percent(40) {
+            self.disturb_disk();
         }
         if self.plan.short_memory && self.random.percent(10) {
             self.short_memory_until = self.now_ms + self.random.below(500);
@@ -841,6 +872,7 @@ impl World {
             self.after(files::LOOK_MS, Event::MendFiles);
         }
         for node in 1..=self.plan.nodes {
+            self.machine(node).disk.repair();
             self.after(4_000, Event::Boot { node });
         }
     }

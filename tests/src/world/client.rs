@@ -2,6 +2,7 @@
 //! Clients: programs that lock, convert, give up and take back what they asked for, and that make
 //! room when they are told that they are in the way.
 
+use dlm_controld_core::node::Input;
 use dlm_core::lockcore::flags::{self, LockFlags};
 use dlm_core::lockcore::hash::name_hash;
 use dlm_core::lockcore::mode::{Change, Mode};
@@ -10,7 +11,7 @@ use dlm_core::lockcore::recovery::State;
 use dlm_core::lockcore::shard::{Conversion, Refused, Request};
 use dlm_core::platform::fail;
 
-use super::daemon::Report;
+use super::daemon::LOCKSPACE;
 use super::machine::Mount;
 use super::transactions::Claim;
 use super::{Event, World, trace};
@@ -58,7 +59,8 @@ impl World {
                 machine.kernel.space = Some(space);
                 trace!(self, "node {node} wants the lockspace");
                 self.start_transport(node);
-                self.say(node, Report::Join);
+                let name = LOCKSPACE.to_owned();
+                self.notify_daemon(node, Input::Join { name, flags: 0 });
                 if leaves {
                     self.after(pause, Event::Mount { node, boot });
                 }
@@ -76,7 +78,8 @@ impl World {
                     space.close_for_good();
                 }
                 let recover = self.random.percent(20);
-                self.say(node, Report::Leave(recover));
+                let name = LOCKSPACE.to_owned();
+                self.notify_daemon(node, Input::Leave { name, recover });
             }
             Mount::In | Mount::Joining | Mount::Leaving => {}
         }

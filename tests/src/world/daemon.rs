@@ -4,15 +4,27 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use dlm_controld_core::{Config, Controld, Effect, Instant, NodeId, Notice, Start};
+use dlm_controld_core::Found;
+use dlm_controld_core::Node;
+use dlm_controld_core::Phase;
+use dlm_controld_core::node::EXIT_REASON;
+use dlm_controld_core::node::Input;
+use dlm_controld_core::node::Output;
+use dlm_controld_core::node::is_posix_message;
+use dlm_controld_core::{Config, Effect, Instant, NodeId, Notice, Start};
+use dlm_core::lockcore::recovery::State;
 use dlm_core::lockcore::recovery::{StartArgs, StartMember};
 use dlm_core::lockcore::shard::Stop;
 use dlm_core::platform::{GFP, KVec};
+use fenced_core::node::Request;
 
 use super::deadlock::Searcher;
 use super::machine::Mount;
-use super::process::{Ask, End, Line, News, Plea, Process, Who};
+use super::plock::Served;
+use super::process::{Ask, End, Line, News, Process, Who};
 use super::{Event, World, trace};
+use crate::Feature;
+use crate::Mistake;
 use crate::truth::{Violation, broken};
 
 /// Name of the lockspace.
@@ -29,7 +41,8 @@ pub(super) struct Daemon {
     pub(super) process: u64,
     pub(super) cmand: Process,
     pub(super) fenced: Process,
-    pub(super) controld: Controld,
+    pub(super) core: Node,
+    pub(super) posix: Served,
     pub(super) searcher: Option<Searcher>,
     /// For the kernel, in order.
     queue: VecDeque<Effect>,
@@ -39,52 +52,16 @@ pub(super) struct Daemon {
     waits_until: Option<u64>,
     /// Incarnations of the members of the view.
     members: BTreeMap<u32, u64>,
-    /// A lockspace was started and is not left.
-    started: bool,
-    /// Whether fenced was told to have this node fenced if this daemon ends.
-    needed: bool,
+    /// The kernel's unread events.
+    events: VecDeque<Input>,
+    /// The kernel has accepted a start of its present lockspace.
+    has_started: bool,
     timer_ms: Option<u64>,
-}
-
-impl Daemon {
-    pub(super) fn new(config: Config, process: u64, cmand: Process, fenced: Process) -> Self {
-        Self {
-            process,
-            cmand,
-            fenced,
-            controld: Controld::new(config),
-            searcher: None,
-            queue: VecDeque::new(),
-            busy: false,
-            waits_until: None,
-            members: BTreeMap::new(),
-            started: false,
-            needed: false,
-            timer_ms: None,
-        }
-    }
-}
-
-/// A message from the kernel to its lock daemon.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Report {
-    /// A client creates the lockspace, and waits for the daemon.
-    Join,
-    /// Nobody wants it any more; with the wish that others recover.
-    Leave(bool),
-    /// Locking has stopped, as the daemon asked.
-    Stopped,
-    /// A start was accepted.
-    Started,
-    /// A start was refused.
-    StartFailed(i32),
-    /// A recovery ended well.
-    Recovered,
 }
 
 impl World {
     /// The lock daemon's configuration, as the node's files give it.
-    pub(super) fn daemon_config(&self, node: u32) -> Config {
+    fn daemon_config(&self, node: u32) -> Config {
         let wants_nodir = self.plan.nodir && node % 2 == 1;
         Config {
             weight: self.plan.weight(node),
@@ -93,41 +70,98 @@ impl World {
         }
     }
 
-    /// Calls a lock daemon, and carries out what it wants done.
-    pub(super) fn decide(
+    pub(super) fn start_controld(
         &mut self,
         node: u32,
-        f: impl FnOnce(&mut Controld, Instant, &mut Vec<Effect>),
+        own: Process,
+        cmand: Process,
+        fenced: Process,
     ) -> Result<(), Violation> {
-        let now = Instant(self.now_ms);
+        self.machine(node).daemon = Some(Daemon {
+            process: own.1,
+            cmand,
+            fenced,
+            core: Node::new(self.daemon_config(node)),
+            posix: self.posix.serve(node),
+            searcher: None,
+            queue: VecDeque::new(),
+            busy: false,
+            waits_until: None,
+            members: BTreeMap::new(),
+            events: VecDeque::new(),
+            has_started: false,
+            timer_ms: None,
+        });
+        self.say_to(node, own, cmand, Line::Ask(Ask::Subscribe));
+        self.say_to(node, own, fenced, Line::Request(Request::Subscribe));
+        self.start_searcher(node, own.1);
+        self.feed_controld(node, Input::Begin)
+    }
+
+    fn feed_controld(&mut self, node: u32, input: Input) -> Result<(), Violation> {
+        if !matches!(
+            input,
+            Input::Timeout | Input::Message { .. } | Input::View(_)
+        ) {
+            trace!(self, "node {node} dlm_controld gets {input:?}");
+        }
+        let (now, mut outputs) = (Instant(self.now_ms), Vec::new());
         let Some(daemon) = &mut self.machine(node).daemon else {
             return Ok(());
         };
-        let mut effects = Vec::new();
-        f(&mut daemon.controld, now, &mut effects);
-        for effect in effects {
-            self.do_effect(node, effect)?;
+        let (own, cmand, fenced) = ((Who::Controld, daemon.process), daemon.cmand, daemon.fenced);
+        let is_ordered = daemon.posix.observe(&input);
+        daemon
+            .core
+            .handle(now, input, &mut daemon.posix.desk, &mut outputs);
+        for output in outputs {
+            match output {
+                Output::Lockspace(effect) => self.do_effect(node, effect)?,
+                Output::Posix(effect) => self.do_for_desk(node, own, cmand, effect)?,
+                Output::Running(lockspaces) => {
+                    let reason = (lockspaces > 0).then(|| EXIT_REASON.to_owned());
+                    let request = Request::FenceWhenGone { reason, lockspaces };
+                    self.say_to(node, own, fenced, Line::Request(request));
+                }
+                // The simulated cmand reports remnants to all subscribers.
+                Output::WatchRemnant => {}
+            }
         }
-        if let Some(daemon) = &mut self.machine(node).daemon
-            && daemon.controld.report().is_empty()
-        {
-            daemon.started = false;
+        if is_ordered {
+            self.compare_tables(node)?;
         }
-        self.tell_need(node);
         self.set_daemon_timer(node);
         Ok(())
     }
 
-    /// Tells fenced whether this daemon may end.
-    fn tell_need(&mut self, node: u32) {
-        let Some(daemon) = &mut self.machine(node).daemon else {
-            return;
-        };
-        let needed = daemon.started;
-        if std::mem::replace(&mut daemon.needed, needed) != needed {
-            let (own, fenced) = ((Who::Controld, daemon.process), daemon.fenced);
-            self.say_to(node, own, fenced, Line::Plea(Plea::Needed(needed)));
+    /// Passes the kernel's queued events to the core, and then a listing if it needs one.
+    fn read_kernel(&mut self, node: u32) -> Result<(), Violation> {
+        while let Some(daemon) = &mut self.machine(node).daemon
+            && let Some(event) = daemon.events.pop_front()
+        {
+            self.feed_controld(node, event)?;
         }
+        let machine = &self.machines[&node];
+        let Some(daemon) = machine
+            .daemon
+            .as_ref()
+            .filter(|it| it.core.needs_listing(Instant(self.now_ms)))
+        else {
+            return Ok(());
+        };
+        let found = machine.kernel.space.iter().map(|space| Found {
+            name: LOCKSPACE.to_owned(),
+            phase: if machine.mount == Mount::Leaving {
+                Phase::Leaving { recover: None }
+            } else if space.recovery.state() == State::Running {
+                Phase::Recovered
+            } else if daemon.has_started {
+                Phase::Started
+            } else {
+                Phase::New { flags: 0 }
+            },
+        });
+        self.feed_controld(node, Input::Listing(found.collect()))
     }
 
     fn set_daemon_timer(&mut self, node: u32) {
@@ -135,7 +169,7 @@ impl World {
         let Some(daemon) = &mut self.machine(node).daemon else {
             return;
         };
-        let Some(Instant(due)) = daemon.controld.next_timeout() else {
+        let Some(Instant(due)) = daemon.core.next_timeout() else {
             return;
         };
         let due = due.max(now_ms);
@@ -154,7 +188,8 @@ impl World {
         if let Some(daemon) = &mut self.machine(node).daemon {
             daemon.timer_ms = None;
         }
-        self.decide(node, |controld, now, fx| controld.handle_timeout(now, fx))
+        self.read_kernel(node)?;
+        self.feed_controld(node, Input::Timeout)
     }
 
     fn do_effect(&mut self, node: u32, effect: Effect) -> Result<(), Violation> {
@@ -178,18 +213,16 @@ impl World {
                 boot_id,
                 reason,
             } => {
-                let fence = Plea::Fence {
-                    node: victim.0,
+                let fence = Request::Fence {
+                    node: victim,
                     boot_id,
                     reason: reason.to_string(),
                 };
-                self.say_to(node, own, fenced, Line::Plea(fence));
+                self.say_to(node, own, fenced, Line::Request(fence));
             }
             Effect::Start(start) => {
-                daemon.started = true;
-                self.tell_need(node);
                 self.order(node, Effect::Start(start.clone()));
-                self.start_desk(node, &start)?;
+                self.check_purge(node, &start)?;
             }
             Effect::Stop { .. } | Effect::Answer { .. } | Effect::Forget { .. } => {
                 self.order(node, effect);
@@ -209,79 +242,79 @@ impl World {
         Ok(())
     }
 
-    /// Another daemon says something to dlm_controld.
     pub(super) fn tell_controld(
         &mut self,
         node: u32,
         from: Process,
         line: Line,
     ) -> Result<(), Violation> {
-        if self.tell_searcher(node, &line) || self.tell_desk(node, &line)? {
+        if self.tell_searcher(node, &line) {
             return Ok(());
         }
-        match line {
-            Line::News(News::View(told)) => {
-                if let Some(daemon) = &mut self.machine(node).daemon {
-                    let told_members = told.members.iter();
-                    daemon.members = told_members.map(|m| (m.node.0, m.incarnation.0)).collect();
-                }
-                self.decide(node, |controld, now, fx| {
-                    controld.handle_view(now, told, fx)
-                })
+        let is_early = self.mistake == Some(Mistake::AnsweredEarly);
+        let Some(daemon) = &mut self.machine(node).daemon else {
+            return Ok(());
+        };
+        let input = match line {
+            Line::News(News::View(view)) => {
+                daemon.members = view
+                    .members
+                    .iter()
+                    .map(|it| (it.node.0, it.incarnation.0))
+                    .collect();
+                Input::View(view)
             }
-            Line::News(News::Quorum(quorate)) => self.decide(node, |controld, now, fx| {
-                controld.handle_quorum(now, quorate, fx);
-            }),
+            Line::News(News::Quorum(is_quorate)) => Input::Quorum(is_quorate),
+            Line::News(News::Remnant) => Input::Remnant,
             Line::News(News::Group(group)) => {
-                trace!(
-                    self,
-                    "node {node} hears group {} {} {:?} departed {:?}",
-                    group.group,
-                    group.number,
-                    group.members,
-                    group.departed
-                );
-                self.decide(node, |controld, now, fx| {
-                    controld.handle_group(now, &group, fx)
-                })
+                self.feed_controld(node, Input::Group(group.clone()))?;
+                return self.mislead_desk(node, group);
             }
             Line::News(News::Message {
                 group,
                 from,
                 payload,
-            }) => self.decide(node, |controld, now, fx| {
-                controld.handle_message(now, &group, NodeId(from), &payload, fx);
-            }),
-            Line::State(state) => {
-                trace!(self, "node {node} hears {state:?}");
-                self.decide(node, |controld, now, fx| {
-                    controld.handle_fence(now, state, fx)
-                })
+            }) => {
+                if is_early && from == node && is_posix_message(&group, &payload) {
+                    return Ok(());
+                }
+                Input::Message {
+                    group,
+                    from: NodeId(from),
+                    payload,
+                }
             }
-            Line::News(News::Returned { .. } | News::Tie(_)) => {
-                broken(format!("node {node}: dlm_controld watches nobody"))
+            Line::State(state, awaits_unfencing) => Input::Fencing {
+                state,
+                awaits_unfencing,
+            },
+            Line::News(News::Config) => Input::Reconfigured(self.posix.config(node)),
+            Line::News(News::Expelled) => return self.daemon_halts(node, End::Reset),
+            // The next fenced starts within the timeout.
+            Line::Gone if from.0 == Who::Fenced => return Ok(()),
+            Line::News(News::Refused) if daemon.core.survives_refusal() => return Ok(()),
+            Line::Gone | Line::News(News::Refused) => return self.daemon_halts(node, End::Failed),
+            Line::Ask(_)
+            | Line::Request(_)
+            | Line::Fenced(_)
+            | Line::Notice(_)
+            | Line::News(News::Ping | News::Tie(_)) => {
+                return broken(format!(
+                    "node {node}: {from:?} says {line:?} to dlm_controld"
+                ));
             }
-            Line::News(News::Expelled) => self.daemon_halts(node, End::Reset),
-            // The next one is there before its patience ends.
-            Line::Gone if from.0 == Who::Fenced => Ok(()),
-            Line::Gone | Line::News(News::Refused) => self.daemon_halts(node, End::Failed),
-            Line::News(News::Remnant) => self.decide(node, Controld::handle_remnant),
-            Line::News(News::Config) => Ok(()),
-            Line::Ask(_) | Line::Plea(_) | Line::Notice(_) | Line::News(News::Ping) => broken(
-                format!("node {node}: {from:?} says {line:?} to dlm_controld"),
-            ),
-        }
+        };
+        self.feed_controld(node, input)
     }
 
-    /// There is another fenced: dlm_controld makes itself known to it.
-    pub(super) fn find_fenced(&mut self, node: u32, fenced: Process) {
-        let Some(daemon) = &mut self.machine(node).daemon else {
-            return;
-        };
-        daemon.fenced = fenced;
-        let (own, needed) = ((Who::Controld, daemon.process), daemon.needed);
-        self.say_to(node, own, fenced, Line::Plea(Plea::Watch));
-        self.say_to(node, own, fenced, Line::Plea(Plea::Needed(needed)));
+    /// dlm_controld connects to a new fenced.
+    pub(super) fn find_fenced(&mut self, node: u32, fenced: Process) -> Result<(), Violation> {
+        if let Some(daemon) = &mut self.machine(node).daemon {
+            daemon.fenced = fenced;
+            let own = (Who::Controld, daemon.process);
+            self.say_to(node, own, fenced, Line::Request(Request::Subscribe));
+        }
+        self.feed_controld(node, Input::FencedReconnected)
     }
 
     /// A lock daemon in trouble stops its lockspaces itself, and ends.
@@ -291,8 +324,21 @@ impl World {
         Ok(())
     }
 
+    /// Queues an event of the kernel, which may be lost.
+    pub(super) fn notify_daemon(&mut self, node: u32, event: Input) {
+        let is_lost = self.plan.has(Feature::LostEvents) && !self.healed && self.random.percent(20);
+        if !(is_lost && self.mistake == Some(Mistake::LossIgnored))
+            && let Some(daemon) = &mut self.machine(node).daemon
+        {
+            daemon
+                .events
+                .push_back(if is_lost { Input::EventsLost } else { event });
+            self.wake_daemon(node, None);
+        }
+    }
+
     /// Tells the lock daemon what the kernel did, behind what it was told before.
-    pub(super) fn say(&mut self, node: u32, report: Report) {
+    fn wake_daemon(&mut self, node: u32, result: Option<Input>) {
         let Some((_, process)) = self.running(node, Who::Controld) else {
             return;
         };
@@ -306,7 +352,7 @@ impl World {
             Event::Report {
                 node,
                 process,
-                report,
+                report: result.map(Box::new),
             },
         );
     }
@@ -315,21 +361,13 @@ impl World {
         &mut self,
         node: u32,
         process: u64,
-        report: Report,
+        result: Option<Box<Input>>,
     ) -> Result<(), Violation> {
         if self.running(node, Who::Controld) != Some((Who::Controld, process)) {
             return Ok(());
         }
-        self.decide(node, |controld, now, fx| match report {
-            Report::Join => controld.handle_join(now, LOCKSPACE, 0, fx),
-            Report::Leave(recover) => controld.handle_leave(now, LOCKSPACE, recover, fx),
-            Report::Stopped => controld.handle_stopped(now, LOCKSPACE, fx),
-            Report::Started => controld.handle_started(now, LOCKSPACE, fx),
-            Report::StartFailed(result) => {
-                controld.handle_start_failed(now, LOCKSPACE, result, fx);
-            }
-            Report::Recovered => controld.handle_recovered(LOCKSPACE),
-        })
+        self.read_kernel(node)?;
+        result.map_or(Ok(()), |input| self.feed_controld(node, *input))
     }
 
     /// Gives the kernel something to do, behind what it was given before.
@@ -368,7 +406,7 @@ impl World {
         match effect {
             Effect::Stop { stays, .. } => {
                 self.stop(node, if stays { Stop::Shared } else { Stop::All })?;
-                self.say(node, Report::Stopped);
+                self.wake_daemon(node, Some(Input::Stopped(LOCKSPACE.into())));
             }
             Effect::Start(start) => self.start(node, &start)?,
             Effect::Answer { result, .. } => self.answered(node, result)?,
@@ -428,9 +466,12 @@ impl World {
     /// members do not know of.
     fn check_start(&self, node: u32, start: &Start) -> Result<(), Violation> {
         let daemon = self.machines.get(&node).and_then(|m| m.daemon.as_ref());
-        let view = daemon.and_then(|daemon| daemon.controld.view());
+        let view = daemon.and_then(|daemon| daemon.core.lockspaces().view());
+        if self.plan.has(Feature::Unfencing) && !self.machines[&node].is_unfenced {
+            return broken(format!("node {node} starts before it is unfenced"));
+        }
         // The votes of a quorate view were counted when cmand told of it.
-        if !view.is_some_and(|view| view.quorate || self.plan.shuts_down) {
+        if !view.is_some_and(|view| view.quorate || self.plan.has(Feature::Shutdowns)) {
             return broken(format!("node {node} starts in {view:?}"));
         }
         for (other, machine) in &self.machines {
@@ -486,16 +527,29 @@ impl World {
         let Some(space) = machine.kernel.space.as_mut() else {
             return Ok(());
         };
+        let failed = |result| Input::StartFailed {
+            name: LOCKSPACE.to_owned(),
+            result,
+        };
         if !known {
-            self.say(node, Report::StartFailed(-22));
+            self.wake_daemon(node, Some(failed(-22)));
             return Ok(());
         }
         space.set_id(start.id);
         let report = match space.recovery.control_start(now_ms, args) {
-            Ok(()) => Report::Started,
-            Err(error) => Report::StartFailed(error.to_errno()),
+            Ok(()) => {
+                machine
+                    .daemon
+                    .iter_mut()
+                    .for_each(|it| it.has_started = true);
+                Input::Started {
+                    name: LOCKSPACE.to_owned(),
+                    reports_recovery: true,
+                }
+            }
+            Err(error) => failed(error.to_errno()),
         };
-        self.say(node, report);
+        self.wake_daemon(node, Some(report));
         self.settle(node)
     }
 
@@ -520,6 +574,10 @@ impl World {
         self.settle(node)?;
         let machine = self.machine(node);
         machine.kernel.space = None;
+        machine
+            .daemon
+            .iter_mut()
+            .for_each(|it| it.has_started = false);
         machine.mount = Mount::Out;
         machine.generation = 0;
         machine.slots.clear();

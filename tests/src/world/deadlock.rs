@@ -78,7 +78,7 @@ impl deadlock::Kernel for Module<'_> {
 impl World {
     fn epoch(&self, node: u32) -> Option<Epoch> {
         let daemon = self.machines[&node].daemon.as_ref()?;
-        Epoch::of(daemon.controld.report().first()?)
+        Epoch::of(daemon.core.lockspaces().report().first()?)
     }
 
     fn searcher(&mut self, node: u32) -> Option<&mut Searcher> {

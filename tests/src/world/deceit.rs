@@ -16,6 +16,7 @@ use cmand_core::{BootId, LinkId, View};
 use super::keys::{FIRST_KEY, secret};
 use super::membership::{CLUSTER, boot};
 use super::{World, trace};
+use crate::Feature;
 use crate::file::DETECTION_MS;
 use crate::truth::{Violation, broken};
 
@@ -54,7 +55,7 @@ fn heartbeat_in(link: LinkId, datagram: &[u8]) -> Option<Heartbeat> {
 impl World {
     /// Whether the agent of a node lies about the other node of its tie.
     pub(super) fn lies_in_tie(&mut self, node: u32, victim: u32) -> bool {
-        let may_lie = self.plan.lies_in_ties && !self.healed && self.machine(victim).up;
+        let may_lie = self.plan.has(Feature::LyingTies) && !self.healed && self.machine(victim).up;
         let fenced = self.machine(node).fenced.as_ref();
         if !may_lie || !fenced.is_some_and(|fenced| fenced.is_in_tie(victim)) {
             return false;

@@ -6,9 +6,43 @@ use cmand_core::RememberedConfig;
 
 use super::process::Who;
 use super::{Event, World, trace};
+use crate::file::ANSWER_MS;
 use crate::truth::Violation;
 
+/// The faults of a machine's disk, which outlast a reboot.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Disk {
+    /// No write completes before this time.
+    busy_until_ms: u64,
+    read_only_until_ms: u64,
+}
+
+impl Disk {
+    pub(super) fn stall(&mut self, until_ms: u64) {
+        self.busy_until_ms = self.busy_until_ms.max(until_ms);
+    }
+
+    pub(super) fn fail(&mut self, until_ms: u64) {
+        self.read_only_until_ms = until_ms;
+    }
+
+    pub(super) fn repair(&mut self) {
+        self.read_only_until_ms = 0;
+    }
+}
+
 impl World {
+    pub(super) fn disturb_disk(&mut self) {
+        let node = self.random.within(1, self.plan.nodes.into()) as u32;
+        let until_ms = self.now_ms + self.random.below(ANSWER_MS * 3 / 2);
+        if self.random.percent(50) {
+            self.machine(node).disk.stall(until_ms);
+        } else {
+            self.machine(node).disk.fail(until_ms);
+        }
+        trace!(self, "node {node}: {:?}", self.machines[&node].disk);
+    }
+
     /// cmand starts a write. The configuration digest is stored at once, because the simulator
     /// completes `Action::SyncState` without waiting for this write.
     pub(super) fn begin_write(&mut self, node: u32, view_floor: u64, config: RememberedConfig) {
@@ -20,7 +54,9 @@ impl World {
                 process,
                 view_floor,
             };
-            self.after(delay, synced);
+            let (at_ms, disk) = (self.now_ms + delay, &mut self.machine(node).disk);
+            disk.stall(at_ms);
+            self.at(self.machines[&node].disk.busy_until_ms, synced);
         }
     }
 
@@ -33,6 +69,12 @@ impl World {
         if self.running(node, Who::Cmand) != Some((Who::Cmand, process)) {
             trace!(self, "node {node}: the write of view {view_floor} is lost");
             return Ok(());
+        }
+        if self.now_ms < self.machine(node).disk.read_only_until_ms {
+            let error = Err("read-only file system".to_owned());
+            return self
+                .member(node, |core, now, fx| core.stored(now, error, fx))
+                .map(drop);
         }
         let stored = &mut self.machine(node).memory.0;
         *stored = view_floor.max(*stored);

@@ -37,7 +37,7 @@ impl World {
             | Event::Control { node, .. }
             | Event::Plock {
                 node,
-                step: Step::Read | Step::Look,
+                step: Step::Read,
                 ..
             } => (node, Who::Controld),
             Event::Arrive { .. }
@@ -67,6 +67,7 @@ impl World {
             | Event::Correct { .. }
             | Event::Push
             | Event::Rotate
+            | Event::Command
             | Event::MendFiles
             | Event::Mend
             | Event::Links

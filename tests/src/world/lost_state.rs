@@ -6,6 +6,7 @@ use cmand_core::{NodeId, RememberedConfig};
 use fenced_core::snapshot::Contents;
 
 use super::{Event, World, trace};
+use crate::Feature;
 use crate::Mistake;
 use crate::truth::Violation;
 
@@ -15,7 +16,7 @@ const SKIPPED_VIEWS: u64 = 500;
 impl World {
     /// Perhaps a machine that is about to boot has lost its state.
     pub(super) fn lose_state(&mut self, node: u32) {
-        if !self.plan.loses_state || self.healed || !self.may_lose_state(node) {
+        if !self.plan.has(Feature::LostState) || self.healed || !self.may_lose_state(node) {
             return;
         }
         let (kind, mistake) = (self.random.below(4), self.mistake);
@@ -30,7 +31,7 @@ impl World {
         let floor = u64::from(matches!(config, RememberedConfig::Digest(_)));
         machine.memory = (floor, config);
         if kind == 3 {
-            machine.fence_memory = Contents::default();
+            machine.fence_files.state = Contents::default();
         }
         trace!(self, "node {node} has lost its state: {config:?}");
         self.summary.states_lost += 1;
@@ -68,9 +69,7 @@ impl World {
         if reason.contains("cmand.view is unusable") {
             self.member(node, |core, now, fx| core.accept_config(now, fx))?;
         } else if reason.contains("`reboot -nf`") && !reason.contains("start the other nodes") {
-            trace!(self, "node {node} is reset as advised: {reason}");
-            self.power_off(node);
-            self.after(1_000, Event::Boot { node });
+            self.press_reset(node, &reason);
         }
         Ok(())
     }

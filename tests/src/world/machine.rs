@@ -12,15 +12,17 @@ use dlm_core::lockcore::wire::header::{Command, Header};
 use dlm_core::lockcore::wire::message::{Message, Route};
 use dlm_core::lockcore::wire::rcom::{self, Rcom, RcomKind};
 use dlm_core::platform::{code, fail};
-use fenced_core::snapshot::Contents;
+use fenced_core::node::Stored;
 
-use super::daemon::{Daemon, Report};
+use super::daemon::{Daemon, LOCKSPACE};
+use super::disk::Disk;
 use super::fencing::Fenced;
 use super::keys::FIRST_KEY;
 use super::membership::Cmand;
 use super::process::{Process, Who};
 use super::watchdog::Watchdog;
 use super::{Event, World, trace};
+use crate::Feature;
 use crate::kernel::{Effect, Kernel, Link};
 use crate::truth::{Truth, Violation, broken};
 
@@ -81,7 +83,15 @@ pub(super) struct Machine {
     /// The state that cmand keeps on disk.
     pub(super) memory: (u64, RememberedConfig),
     /// The state that fenced keeps on disk.
-    pub(super) fence_memory: Contents,
+    pub(super) fence_files: Stored,
+    pub(super) disk: Disk,
+    /// An agent has reported success, and left this boot running.
+    pub(super) is_spared: bool,
+    /// When the domain recorded this boot as fabric-fenced.
+    pub(super) cut_off_ms: Option<u64>,
+    pub(super) is_unfenced: bool,
+    /// The operator knows that it was fabric-fenced in some boot.
+    pub(super) is_watched: bool,
     /// Nothing runs until then, as on a virtual machine that gets no time.
     pub(super) paused_until: u64,
     /// Daemons that are stopped, and until when.
@@ -122,7 +132,12 @@ impl Machine {
             staged_key: None,
             kernel_key: FIRST_KEY,
             memory: (0, RememberedConfig::Nothing),
-            fence_memory: Contents::default(),
+            fence_files: Stored::default(),
+            disk: Disk::default(),
+            is_spared: false,
+            cut_off_ms: None,
+            is_unfenced: false,
+            is_watched: false,
             paused_until: 0,
             hangs: BTreeMap::new(),
             kernel: Kernel::default(),
@@ -155,16 +170,38 @@ impl Machine {
             key: self.key,
             staged_key: self.staged_key,
             memory: self.memory,
-            fence_memory: self.fence_memory.clone(),
+            fence_files: Stored {
+                state: self.fence_files.state.clone(),
+                ..Stored::default()
+            },
+            disk: self.disk,
+            is_watched: self.is_watched,
             ..Self::off()
         }
+    }
+
+    /// Whether it is quorate, knows of no victim, and has a running lockspace.
+    pub(super) fn is_locking(&self) -> bool {
+        self.kernel.quorate
+            && self
+                .fenced
+                .as_ref()
+                .is_some_and(|it| it.victims().is_empty())
+            && self
+                .kernel
+                .space
+                .as_ref()
+                .is_some_and(|it| it.recovery.state() == State::Running)
     }
 
     /// A problem that remains at the end of a run.
     pub(super) fn unrest(&self) -> Option<Unrest<'_>> {
         let Some(space) = self.kernel.space.as_ref().filter(|_| self.up) else {
             return why(move || {
-                let controld = self.daemon.as_ref().map(|daemon| daemon.controld.report());
+                let controld = self
+                    .daemon
+                    .as_ref()
+                    .map(|daemon| daemon.core.lockspaces().report());
                 format!(
                     "up: {} has no lockspace, {:?}, {:?}, {controld:?}",
                     self.up,
@@ -193,7 +230,9 @@ impl Machine {
                     space.recovery.waits_for(),
                     self.mount,
                     self.links(),
-                    self.daemon.as_ref().map(|daemon| daemon.controld.report())
+                    self.daemon
+                        .as_ref()
+                        .map(|daemon| daemon.core.lockspaces().report())
                 )
             });
         }
@@ -238,6 +277,9 @@ impl World {
 
     /// Power, and a new incarnation.
     pub(super) fn boot(&mut self, node: u32) {
+        if self.is_kept_off(node) {
+            return self.after(1_000, Event::Boot { node });
+        }
         let machine = self.machine(node);
         if machine.up {
             return;
@@ -246,7 +288,7 @@ impl World {
         *machine = machine.anew(true, boot);
         self.lose_state(node);
         self.choose_file(node);
-        if self.plan.rotates && self.random.percent(70) {
+        if self.plan.has(Feature::Rotation) && self.random.percent(70) {
             self.copy_key(node);
         }
         trace!(self, "node {node} boots, boot {boot}");
@@ -308,6 +350,7 @@ impl World {
             machine.mourned.extend(&lost);
         }
         self.summary.crashes += 1;
+        self.single_fault.note_power_off(node);
         self.truth.forget_node(node);
         self.posix.forget_node(node);
         self.truth.disturb();
@@ -579,7 +622,10 @@ impl World {
             } => self.check_done(node, slots, own_slot, generation)?,
             Effect::Finished(0) => {
                 self.summary.recoveries += 1;
-                self.say(node, Report::Recovered);
+                self.notify_daemon(
+                    node,
+                    dlm_controld_core::node::Input::Recovered(LOCKSPACE.into()),
+                );
             }
             Effect::Finished(error) => {
                 return broken(format!("node {node}: recovery failed with {error}"));

@@ -7,12 +7,14 @@ use cmand_core::{
     Absent, BootId, Config, Core, Departure, Effect, Incarnation, Instant, LinkId, NodeId,
     Petition, RememberedConfig, Tie,
 };
+use fenced_core::node::Input;
 
 use super::changes::Service;
 use super::hanging::ASK_MS;
 use super::keys::secret;
 use super::process::{Ask, End, Line, News, Process, Who};
 use super::{Event, World, trace};
+use crate::Feature;
 use crate::Mistake;
 use crate::file::DETECTION_MS;
 use crate::truth::{Violation, broken};
@@ -37,7 +39,7 @@ pub(super) struct Cmand {
     tie_breaker: Option<Process>,
     pub(super) tie: Option<Tie>,
     /// The unanswered petition to the witness.
-    pub(super) petition: Option<Petition>,
+    pub(super) petition: Option<(Petition, witness_core::Client)>,
     /// The nodes that cmand was told to keep out, and when.
     kept_out: Vec<(NodeId, Option<BootId>, u64)>,
     pub(super) view: Option<cmand_core::View>,
@@ -224,14 +226,14 @@ impl World {
             cmand.timer_ms = None;
         }
         self.member(node, |core, now, fx| core.handle_timeout(now, fx))?;
-        if self.plan.has_tokens {
+        if self.plan.has(Feature::Tokens) {
             self.request_tokens(node)?;
         }
         Ok(())
     }
 
     fn do_membership(&mut self, node: u32, effect: Effect) -> Result<(), Violation> {
-        if self.plan.has_tokens && self.issue_tokens(node, &effect)? {
+        if self.plan.has(Feature::Tokens) && self.issue_tokens(node, &effect)? {
             return Ok(());
         }
         if let Effect::View(_)
@@ -322,7 +324,7 @@ impl World {
                 };
                 self.tell_owner(node, &name, message);
             }
-            Effect::Key(_) if !self.plan.rotates => {
+            Effect::Key(_) if !self.plan.has(Feature::Rotation) => {
                 return broken(format!("node {node} has another key"));
             }
             // A node with a file of its own is behind, too.
@@ -360,7 +362,9 @@ impl World {
                 let other = other.0;
                 self.update(node, Update::BestLink { other, link });
             }
-            Effect::Refused { reason } if self.plan.rotates && reason.contains("the key file") => {
+            Effect::Refused { reason }
+                if self.plan.has(Feature::Rotation) && reason.contains("the key file") =>
+            {
                 trace!(self, "node {node} is refused: {reason}");
                 self.end(node, Who::Cmand, End::Failed);
                 self.copy_key(node);
@@ -392,25 +396,31 @@ impl World {
                 if let Some((own, watcher)) = told
                     && self.mistake != Some(Mistake::ReturnIgnored)
                 {
-                    let returned = News::Returned {
+                    let returned = Input::Returned {
                         node: other,
                         incarnation,
-                        boot,
+                        boot_id: boot,
                         stale_view,
                     };
-                    self.say_to(node, own, watcher, Line::News(returned));
+                    self.say_to(node, own, watcher, Line::Fenced(returned));
                 }
             }
             Effect::Lease(start) => self.pass_lease(node, start),
-            Effect::Probed { .. } => {
-                return broken(format!("node {node}: a probe nobody asked for"));
-            }
+            Effect::Probed { token, alive } => self.answer_probe(node, token, Ok(alive)),
             Effect::Event(event @ cmand_core::Event::GroupTableDiffers { .. }) => {
                 return broken(format!("node {node}: {event}"));
             }
             Effect::Event(event) => trace!(self, "node {node} cmand: {event}"),
         }
         Ok(())
+    }
+
+    /// A token has the client's process in its upper half, and the client's number in the lower.
+    fn answer_probe(&mut self, node: u32, token: u64, result: Result<bool, String>) {
+        if let Some(own) = self.running(node, Who::Cmand) {
+            let answer = Line::Fenced(Input::Probed(token & 0xffff_ffff, result));
+            self.say_to(node, own, (Who::Fenced, token >> 32), answer);
+        }
     }
 
     fn tell_tie(&mut self, node: u32) {
@@ -524,7 +534,7 @@ impl World {
             return Ok(());
         };
         let own = (Who::Cmand, cmand.process);
-        let is_noted = Self::is_refusal_noted(&line, from);
+
         let result = match line {
             Line::Ask(Ask::Subscribe) => {
                 cmand.subscribers.push(from);
@@ -556,6 +566,15 @@ impl World {
                 self.member(node, |core, now, _| core.watch_ended(now, &ended))?;
                 return Ok(());
             }
+            Line::Ask(Ask::Probe(number, other, boot)) => {
+                let token = from.1 << 32 | number;
+                if let Some(Err(error)) =
+                    self.member(node, |it, now, fx| it.probe(now, token, other, boot, fx))?
+                {
+                    self.answer_probe(node, token, Err(error.to_string()));
+                }
+                return Ok(());
+            }
             Line::Ask(Ask::WatchTies) => {
                 cmand.tie_breaker = Some(from);
                 self.tell_tie(node);
@@ -582,14 +601,13 @@ impl World {
                 self.member(node, |core, now, fx| core.send(now, &group, &payload, fx))?
             }
             Line::Gone => return self.client_gone(node, from),
-            Line::News(_) | Line::Plea(_) | Line::State(_) => {
+            Line::News(_) | Line::Request(_) | Line::Fenced(_) | Line::State(..) => {
                 return broken(format!("node {node}: {from:?} says {line:?} to cmand"));
             }
         };
         match result {
             None | Some(Ok(())) => {}
-            Some(Err(cmand_core::RequestError::Ended | cmand_core::RequestError::NotMember))
-                if is_noted => {}
+
             // The membership that the request is about has ended meanwhile.
             Some(Err(
                 cmand_core::RequestError::Ended

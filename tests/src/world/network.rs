@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use cmand_core::{Endpoint, LinkId};
 
 use super::{Event, World, trace};
+use crate::Feature;
 use crate::Mistake;
 use crate::random::Random;
 use crate::truth::Violation;
@@ -44,6 +45,14 @@ impl Network {
     /// All links work from now on.
     pub(super) fn heal(&mut self) {
         self.cut.clear();
+    }
+
+    /// Makes a node deaf or mute towards all others.
+    pub(super) fn cut_node(&mut self, node: u32, nodes: u32, is_deaf: bool, is_mute: bool) {
+        for other in (1..=nodes).filter(|other| *other != node) {
+            self.one_way.extend(is_deaf.then_some((other, node)));
+            self.one_way.extend(is_mute.then_some((node, other)));
+        }
     }
 
     pub(super) fn passes(&self, link: LinkId, from: u32, to: u32) -> bool {
@@ -101,7 +110,7 @@ impl World {
 
     pub(super) fn fall_apart(&mut self) {
         let lonely = self.random.within(1, u64::from(self.plan.nodes)) as u32;
-        if self.plan.nodes > 2 && self.random.percent(30) {
+        if !self.plan.has(Feature::LyingTies) && self.random.percent(30) {
             return self.cut_one_way(lonely);
         }
         let has_sites = self.plan.file.witness.is_some() && self.plan.nodes > 2;
@@ -116,7 +125,8 @@ impl World {
         }
         let sides: Vec<u32> = self.machines.values().map(|machine| machine.side).collect();
         trace!(self, "network falls apart: {sides:?}");
-        let pause = self.random.within(50, 6_000) + u64::from(self.plan.lies_in_ties) * 4_000;
+        let pause =
+            self.random.within(50, 6_000) + u64::from(self.plan.has(Feature::LyingTies)) * 4_000;
         let pause = if self.plan.has_watchdog {
             pause * 4
         } else {

@@ -10,6 +10,7 @@ use cmand_core::BootId;
 use watchdog_core::marks::{Claim, Evidence, Marks, Peer, Sharing, Trace};
 use watchdog_core::pill::{self, Command, Finding, Outcome, Receipt};
 
+use crate::Feature;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::truth::{Violation, broken};
@@ -68,7 +69,7 @@ impl PillDisks {
     pub(super) fn new(plan: &Plan) -> Self {
         Self {
             count: plan.pill_disks,
-            has_copies: plan.pill_copies,
+            has_copies: plan.has(Feature::PillCopies),
             ..Self::default()
         }
     }

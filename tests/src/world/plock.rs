@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! POSIX locks on each machine: the kernel's requests, and what dlm_controld does with them.
 //!
-//! Both are the source that runs there: `lockcore/plock.rs` and `plock/desk.rs`. The desk's
-//! messages go to the lockspace's group by way of cmand, and the desk hears of quorum, of the group
-//! and of starts when dlm_controld does. The requesting programs are in `program.rs`. There are
-//! POSIX locks in runs of an even seed; other runs are not affected.
+//! Both are the real code: `lockcore/plock.rs` and `plock/desk.rs`. The requesting programs are in
+//! `program.rs`.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use dlm_controld_core::node::Input;
 use dlm_controld_core::plock::desk::{Desk, Effect, Matching, Record};
 use dlm_controld_core::plock::{Config, Listed, Notice, Plocks, Standing, is_plock_message};
 use dlm_controld_core::{GroupView, Instant, NodeId, Start, lockspace_group};
@@ -17,7 +16,7 @@ use dlm_core::uapi::plock::{CANCEL, FLAG_CLOSE, GET, LOCK, Record as Fields};
 
 use super::daemon::LOCKSPACE;
 use super::machine::{Mount, Unrest};
-use super::process::{Ask, Line, News, Process, Who};
+use super::process::{Ask, Line, Process, Who};
 use super::program::{PROGRAMS, Program};
 use super::{Event, World, trace};
 use crate::Mistake;
@@ -32,22 +31,34 @@ pub(super) enum Step {
     Program,
     /// dlm_controld reads the device.
     Read,
-    /// dlm_controld looks for files that nobody uses.
-    Look,
 }
 
 /// A place in the group's order: the cluster view and the group view, and messages since.
 type Place = (u64, u64, u64);
 
 /// The part of a running dlm_controld.
-struct Served {
-    process: u64,
-    cmand: Process,
-    desk: Desk,
-    /// Whether this node may act, as cmand said last.
+pub(super) struct Served {
+    pub(super) desk: Desk,
+    /// Whether this node may grant locks, by cmand's last report.
     quorate: bool,
     place: Place,
-    timer_ms: Option<u64>,
+}
+
+impl Served {
+    /// Follows the daemon's inputs for the checkers. Returns whether the table may change.
+    pub(super) fn observe(&mut self, input: &Input) -> bool {
+        let before = self.place;
+        if let Input::Quorum(_) | Input::Remnant = input {
+            self.quorate = !matches!(input, Input::Quorum(false));
+        } else if let Input::Group(it) = input
+            && it.group == lockspace_group(LOCKSPACE)
+        {
+            self.place = (it.view, it.number, 0);
+        } else if let Input::Message { payload, .. } = input {
+            self.place.2 += u64::from(is_plock_message(payload));
+        }
+        self.place != before
+    }
 }
 
 /// The POSIX locks of a machine in one incarnation.
@@ -57,7 +68,7 @@ pub(super) struct Node {
     pub(super) requests: Requests<usize>,
     /// The requests that dlm_controld has read and owes an answer to.
     owed: Vec<Fields>,
-    served: Option<Served>,
+
     pub(super) programs: [Program; PROGRAMS],
     /// No program begins anything until then.
     pub(super) quiet_until: u64,
@@ -76,10 +87,10 @@ pub(super) struct Posix {
 }
 
 impl Posix {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, enabled: bool) -> Self {
         Self {
             random: Random::new(seed.rotate_left(32)),
-            enabled: seed.is_multiple_of(2),
+            enabled,
             seed,
             nodes: BTreeMap::new(),
             truth: plocks::Plocks::default(),
@@ -88,10 +99,10 @@ impl Posix {
     }
 
     /// Nodes keep files alone everywhere, nowhere, or one in two nodes does.
-    fn config(&self, node: u32) -> Config {
-        let ownership = match self.seed % 8 {
+    pub(super) fn config(&self, node: u32) -> Config {
+        let ownership = match self.seed % 4 {
             0 => true,
-            4 => node.is_multiple_of(2),
+            1 => node.is_multiple_of(2),
             _ => false,
         };
         let mut config = Config {
@@ -106,6 +117,14 @@ impl Posix {
             config.limits.heard = 6;
         }
         config
+    }
+
+    pub(super) fn serve(&self, node: u32) -> Served {
+        Served {
+            desk: Desk::new(true, self.config(node), Matching::Fields),
+            quorate: false,
+            place: (0, 0, 0),
+        }
     }
 
     /// A machine has no power any more.
@@ -164,60 +183,34 @@ impl World {
         match step {
             Step::Program => self.programs_act(node),
             Step::Read => self.read_requests(node),
-            Step::Look => {
-                let served = self.posix_of(node).served.as_mut();
-                if let Some(served) = served {
-                    served.timer_ms = None;
-                }
-                self.serve(node, |desk, now, fx| desk.handle_timeout(now, fx))
-            }
         }
     }
 
-    /// The plock part of the running dlm_controld. If a daemon ends while it has a lockspace, its
-    /// machine is reset, so no daemon has to read its predecessor's requests again.
-    fn served(&mut self, node: u32) -> Option<&mut Served> {
-        let daemon = self.machine(node).daemon.as_ref()?;
-        let (process, cmand) = (daemon.process, daemon.cmand);
-        let config = self.posix.config(node);
-        let served = &mut self.posix_of(node).served;
-        if served
-            .as_ref()
-            .is_none_or(|served| served.process != process)
-        {
-            *served = Some(Served {
-                process,
-                cmand,
-                desk: Desk::new(true, config, Matching::Fields),
-                quorate: false,
-                place: (0, 0, 0),
-                timer_ms: None,
-            });
-        }
-        served.as_mut()
+    fn served(&self, node: u32) -> Option<&Served> {
+        Some(&self.machines[&node].daemon.as_ref()?.posix)
     }
 
-    /// Lets the part of dlm_controld take a step, and does what it wants.
+    /// Calls the desk directly, as dlm_controld's reader thread does.
     fn serve(
         &mut self,
         node: u32,
         step: impl FnOnce(&mut Desk, Instant, &mut Vec<Effect>),
     ) -> Result<(), Violation> {
         let now = Instant(self.now_ms);
-        let Some(served) = self.served(node) else {
+        let Some(daemon) = &mut self.machine(node).daemon else {
             return Ok(());
         };
-        let (own, cmand) = ((Who::Controld, served.process), served.cmand);
+        let (own, cmand) = ((Who::Controld, daemon.process), daemon.cmand);
         let mut effects = Vec::new();
-        step(&mut served.desk, now, &mut effects);
+        step(&mut daemon.posix.desk, now, &mut effects);
         for effect in effects {
             self.do_for_desk(node, own, cmand, effect)?;
         }
-        self.look_for_unused(node);
+
         Ok(())
     }
 
-    fn do_for_desk(
+    pub(super) fn do_for_desk(
         &mut self,
         node: u32,
         own: Process,
@@ -251,91 +244,26 @@ impl World {
         }
     }
 
-    fn look_for_unused(&mut self, node: u32) {
-        let boot = self.machine(node).boot;
-        let Some(served) = &mut self.posix_of(node).served else {
-            return;
-        };
-        let Some(Instant(due)) = served.desk.next_timeout() else {
-            return;
-        };
-        if served.timer_ms.is_none_or(|at| at > due) {
-            served.timer_ms = Some(due);
-            let step = Step::Look;
-            self.at(due, Event::Plock { node, boot, step });
-        }
-    }
-
-    /// cmand says something to dlm_controld. Whether it is for nobody else there.
-    pub(super) fn tell_desk(&mut self, node: u32, line: &Line) -> Result<bool, Violation> {
-        if !self.posix.enabled {
-            return Ok(false);
-        }
-        match line {
-            Line::News(news @ (News::Quorum(_) | News::Remnant)) => {
-                let quorate = !matches!(news, News::Quorum(false));
-                if let Some(served) = self.served(node) {
-                    served.quorate = quorate;
-                }
-                self.serve(node, |desk, _, fx| desk.handle_quorum(quorate, fx))?;
-                Ok(false)
-            }
-            Line::News(News::Group(group)) if group.group == lockspace_group(LOCKSPACE) => {
-                self.hear_group(node, group)?;
-                Ok(false)
-            }
-            Line::News(News::Message {
-                group,
-                from,
-                payload,
-            }) if is_plock_message(payload) => {
-                if self.mistake == Some(Mistake::AnsweredEarly) && *from == node {
-                    return Ok(true);
-                }
-                self.serve(node, |desk, now, fx| {
-                    desk.handle_message(now, group, NodeId(*from), payload, fx);
-                })?;
-                if let Some(served) = &mut self.posix_of(node).served {
-                    served.place.2 += 1;
-                }
-                self.compare_tables(node)?;
-                Ok(true)
-            }
-            Line::News(_)
-            | Line::Ask(_)
-            | Line::Plea(_)
-            | Line::State(_)
-            | Line::Notice(_)
-            | Line::Gone => Ok(false),
-        }
-    }
-
-    fn hear_group(&mut self, node: u32, group: &GroupView) -> Result<(), Violation> {
-        let daemon = self.machine(node).daemon.as_ref();
-        let protocol = daemon.and_then(|daemon| daemon.controld.protocol());
-        let mut heard = group.clone();
-        let joins = group.joined.contains(&NodeId(node));
-        if joins && self.mistake == Some(Mistake::JoinedBlind) {
-            heard.members = vec![NodeId(node)];
-        }
-        self.serve(node, |desk, now, fx| {
-            desk.follow(protocol);
-            desk.handle_group(now, &heard, fx);
-        })?;
-        if let Some(served) = &mut self.posix_of(node).served {
-            served.place = (group.view, group.number, 0);
-        }
-        self.compare_tables(node)?;
-        if !group.departed.is_empty() && self.mistake == Some(Mistake::PurgedEarly) {
-            let number = group.number;
-            self.serve(node, |desk, _, fx| desk.handle_start(LOCKSPACE, number, fx))?;
+    /// Plants the mistakes that follow a group view.
+    pub(super) fn mislead_desk(
+        &mut self,
+        node: u32,
+        mut group: GroupView,
+    ) -> Result<(), Violation> {
+        if self.mistake == Some(Mistake::JoinedBlind) && group.joined.contains(&NodeId(node)) {
+            group.members = vec![NodeId(node)];
+            self.serve(node, |desk, now, fx| desk.handle_group(now, &group, fx))?;
+        } else if self.mistake == Some(Mistake::PurgedEarly) && !group.departed.is_empty() {
+            self.serve(node, |desk, _, fx| {
+                desk.handle_start(LOCKSPACE, group.number, fx)
+            })?;
         }
         Ok(())
     }
 
     /// Members that have heard the same and know the state have the same locks, also who joined.
-    fn compare_tables(&mut self, node: u32) -> Result<(), Violation> {
-        let Some(served) = &self.posix_of(node).served else {
+    pub(super) fn compare_tables(&mut self, node: u32) -> Result<(), Violation> {
+        let Some(served) = self.served(node).filter(|_| self.posix.enabled) else {
             return Ok(());
         };
         let (place, plocks) = (served.place, served.desk.lockspace(LOCKSPACE));
@@ -347,7 +275,7 @@ impl World {
         if known == table {
             return Ok(());
         }
-        let served = self.posix_of(node).served.as_ref();
+        let served = self.served(node);
         let own = served.and_then(|served| served.desk.report(LOCKSPACE));
         broken(format!(
             "POSIX locks differ at {place:?}: node {other} had others than node {node}: {own:?}"
@@ -355,7 +283,7 @@ impl World {
     }
 
     /// The lockspace is started: the locks of failed nodes may go, so nobody may rely on them.
-    pub(super) fn start_desk(&mut self, node: u32, start: &Start) -> Result<(), Violation> {
+    pub(super) fn check_purge(&self, node: u32, start: &Start) -> Result<(), Violation> {
         if !self.posix.enabled {
             return Ok(());
         }
@@ -368,8 +296,7 @@ impl World {
                 ));
             }
         }
-        let change = start.change;
-        self.serve(node, |desk, _, fx| desk.handle_start(LOCKSPACE, change, fx))
+        Ok(())
     }
 
     /// There is something to read at the device.
@@ -411,8 +338,8 @@ impl World {
     fn answer_program(&mut self, node: u32, answer: &Record) -> Result<(), Violation> {
         let answer = answer.fields();
         trace!(self, "node {node} writes {answer:?}");
+        let quorate = self.served(node).is_some_and(|served| served.quorate);
         let posix = self.posix_of(node);
-        let quorate = posix.served.as_ref().is_some_and(|served| served.quorate);
         let mut owed = posix.owed.iter();
         let Some(at) = owed.position(|request| is_answer_to(answer, request)) else {
             return broken(format!("node {node}: {answer:?} answers nothing, or again"));
@@ -441,23 +368,16 @@ impl World {
         Ok(())
     }
 
-    /// A request to cmand was refused: of what is said about POSIX locks dlm_controld only notes
-    /// that it is not under way any more. It may have left the group meanwhile.
-    pub(super) fn is_refusal_noted(line: &Line, client: Process) -> bool {
-        let is_ours = matches!(line, Line::Ask(Ask::Send(_, payload)) if is_plock_message(payload));
-        is_ours && client.0 == Who::Controld
-    }
-
     /// The POSIX lock state that remains at the end of a run.
     pub(super) fn posix_unrest(&self) -> Option<Unrest<'_>> {
         if !self.posix.enabled {
             return None;
         }
-        for (node, posix) in &self.posix.nodes {
+        for node in self.posix.nodes.keys() {
             if let Some(what) = self.posix.truth.of_node(*node) {
                 return Some(Box::new(move || format!("POSIX locks: {what}")));
             }
-            let served = posix.served.as_ref();
+            let served = self.served(*node);
             let table = served.and_then(|served| served.desk.report(LOCKSPACE));
             let mut listed = table.into_iter().flatten();
             let lock = listed.find(|listed| matches!(listed, Listed::Lock { .. }));

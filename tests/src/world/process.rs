@@ -5,12 +5,9 @@
 //! with dlm_controld. A daemon's messages arrive in order and late, and the notice of its end
 //! follows them. A service manager starts daemons again, unless the cause is permanent.
 
-use fenced_core::Domain;
+use fenced_core::node::Request;
 
-use super::daemon::Daemon;
-use super::fencing::Fenced;
-use super::machine::{Machine, Mount};
-use super::membership::Cmand;
+use super::machine::{Mount};
 use super::{Event, World, trace};
 use crate::truth::Violation;
 use dlm_controld_core::FenceState;
@@ -18,9 +15,6 @@ use dlm_core::lockcore::shard::Stop;
 
 /// Longest pause before a service manager starts a daemon again, ms.
 const RESTART_MS: u64 = 1_500;
-
-/// Pause after which an operator resets a machine that says it must be reset, ms.
-const OPERATOR_MS: u64 = 20_000;
 
 /// How long the kernel takes to notice that a socket was closed, ms.
 const CLOSE_MS: u64 = 50;
@@ -37,16 +31,18 @@ pub(super) enum Who {
 pub(super) type Process = (Who, u64);
 
 /// A message from one daemon to another.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) enum Line {
     /// From a client to cmand.
     Ask(Ask),
     /// From cmand to a client.
     News(News),
     /// From a client to fenced.
-    Plea(Plea),
-    /// From fenced to a client: who must still be fenced.
-    State(FenceState),
+    Request(Request),
+    /// Any other input of fenced.
+    Fenced(fenced_core::node::Input),
+    /// From fenced to a client: the victims, and whether unfencing is pending.
+    State(FenceState, bool),
     /// To cmand's service thread.
     Notice(super::changes::Input),
     /// The other end is no more.
@@ -63,6 +59,8 @@ pub(super) enum Ask {
     Send(String, Vec<u8>),
     /// These boots were fenced: tell the client if one of them is heard.
     WatchEnded(Vec<(cmand_core::NodeId, cmand_core::BootId)>),
+    /// A liveness probe with this number.
+    Probe(u64, cmand_core::NodeId, Option<cmand_core::BootId>),
     /// Tell the client of ties from now on.
     WatchTies,
     /// The other node of a tie was fenced.
@@ -88,13 +86,6 @@ pub(super) enum News {
         from: u32,
         payload: Vec<u8>,
     },
-    /// A boot is heard that was fenced.
-    Returned {
-        node: cmand_core::NodeId,
-        incarnation: cmand_core::Incarnation,
-        boot: cmand_core::BootId,
-        stale_view: Option<u64>,
-    },
     /// The other one of two nodes is silent, or no longer.
     Tie(Option<cmand_core::Tie>),
     /// The configuration file is another one now.
@@ -105,20 +96,6 @@ pub(super) enum News {
     Expelled,
     /// A request came at a time when it cannot be granted.
     Refused,
-}
-
-/// A request from dlm_controld to fenced.
-#[derive(Debug, Clone)]
-pub(super) enum Plea {
-    /// The state from now on.
-    Watch,
-    /// Have this node fenced if I end, or not any more.
-    Needed(bool),
-    Fence {
-        node: u32,
-        boot_id: Option<cmand_core::BootId>,
-        reason: String,
-    },
 }
 
 /// Why a daemon ends.
@@ -219,15 +196,8 @@ impl World {
             }
             (Who::Fenced, Some(cmand), _) => {
                 let process = (Who::Fenced, self.fresh_process());
-                let mut domain = Domain::new(self.fence_config(node));
-                domain.remember(self.machine(node).fence_memory.clone());
-                self.machine(node).fenced = Some(Fenced::new(process.1, cmand, domain));
-                self.say_to(node, process, cmand, Line::Ask(Ask::Subscribe));
-                let group = super::fencing::GROUP.to_owned();
-                self.say_to(node, process, cmand, Line::Ask(Ask::Join(group)));
-                self.say_to(node, process, cmand, Line::Ask(Ask::WatchTies));
-                self.find_fenced(node, process);
-                Ok(())
+                self.start_fenced(node, process.1, cmand);
+                self.find_fenced(node, process)
             }
             (Who::Controld, _, Some(fenced)) if has_leftovers => {
                 trace!(
@@ -235,23 +205,18 @@ impl World {
                     "node {node}: dlm_controld finds lockspaces nobody controls"
                 );
                 let process = (Who::Controld, self.fresh_process());
-                let fence = Plea::Fence {
-                    node,
+                let fence = Request::Fence {
+                    node: cmand_core::NodeId(node),
                     boot_id: None,
                     reason: "leftovers".into(),
                 };
-                self.say_to(node, process, fenced, Line::Plea(fence));
+                self.say_to(node, process, fenced, Line::Request(fence));
                 self.need_reset(node);
                 Ok(())
             }
             (Who::Controld, Some(cmand), Some(fenced)) => {
                 let process = (Who::Controld, self.fresh_process());
-                let config = self.daemon_config(node);
-                self.machine(node).daemon = Some(Daemon::new(config, process.1, cmand, fenced));
-                self.say_to(node, process, cmand, Line::Ask(Ask::Subscribe));
-                self.say_to(node, process, fenced, Line::Plea(Plea::Watch));
-                self.start_searcher(node, process.1);
-                self.decide(node, |controld, _, fx| controld.handle_begin(fx))
+                self.start_controld(node, process, cmand, fenced)
             }
             (Who::Fenced | Who::Controld, ..) => {
                 self.begin_later(node, who, RESTART_MS);
@@ -260,30 +225,9 @@ impl World {
         }
     }
 
-    fn fresh_process(&mut self) -> u64 {
+    pub(super) fn fresh_process(&mut self) -> u64 {
         self.next_process += 1;
         self.next_process
-    }
-
-    /// Only a reset helps this machine.
-    pub(super) fn need_reset(&mut self, node: u32) {
-        let boot = self.machine(node).boot;
-        self.after(OPERATOR_MS, Event::Operator { node, boot });
-    }
-
-    /// An operator resets a machine that said so, unless the cluster is about to do it.
-    pub(super) fn operator(&mut self, node: u32) {
-        let sees_to_it = |machine: &Machine| {
-            let quorate = machine.cmand.as_ref().is_some_and(Cmand::is_quorate);
-            let fenced = machine.fenced.as_ref();
-            quorate && fenced.is_some_and(|fenced| fenced.victims().contains(&node))
-        };
-        if self.machines.values().any(sees_to_it) {
-            return self.need_reset(node);
-        }
-        trace!(self, "node {node} is reset by its operator");
-        self.power_off(node);
-        self.after(1_000, Event::Boot { node });
     }
 
     /// A daemon ends; those that it talked with hear of it.
@@ -302,7 +246,7 @@ impl World {
             Who::Fenced => {
                 if let Some(fenced) = machine.fenced.take() {
                     others.push(fenced.cmand);
-                    others.extend(fenced.watchers);
+                    others.extend(fenced.core.subscribers().map(|it| (Who::Controld, it)));
                 }
             }
             Who::Controld => {

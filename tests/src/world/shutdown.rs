@@ -32,12 +32,17 @@ impl World {
             .machines
             .iter()
             .filter(|(_, it)| it.generation > 0 && !it.is_stopping);
-        let running = Vec::from_iter(running.map(|(node, it)| (*node, it.boot)));
-        if let Some((node, boot)) = self.random.pick(&running).filter(|_| running.len() > 1) {
-            trace!(self, "node {node} shuts down");
-            self.machine(node).is_stopping = true;
-            self.after(0, Event::Shutdown { node, boot });
+        let running = Vec::from_iter(running.map(|(node, _)| *node));
+        if let Some(node) = self.random.pick(&running).filter(|_| running.len() > 1) {
+            self.begin_shutdown(node);
         }
+    }
+
+    pub(super) fn begin_shutdown(&mut self, node: u32) {
+        trace!(self, "node {node} shuts down");
+        let boot = self.machine(node).boot;
+        self.machine(node).is_stopping = true;
+        self.after(0, Event::Shutdown { node, boot });
     }
 
     /// Takes the next step of a shutdown, in the order of the units.
@@ -55,15 +60,18 @@ impl World {
         };
         let groups = cmand.core.groups();
         for (who, group) in [
-            (Who::Controld, OWN_GROUP),
-            (Who::Fenced, super::fencing::GROUP),
+            (None, dlm_controld_core::waits::exchange::GROUP),
+            (Some(Who::Controld), OWN_GROUP),
+            (Some(Who::Fenced), fenced_core::node::GROUP),
         ] {
             if groups.iter().any(|it| it == group) {
                 // It is refused while the leave is under way.
                 let _ = self.member(node, |core, now, fx| core.leave_group(now, group, fx))?;
                 return Ok(());
             }
-            self.end(node, who, End::Failed);
+            if let Some(who) = who {
+                self.end(node, who, End::Failed);
+            }
         }
         let _ = self.member(node, |core, now, fx| core.leave(now, false, fx))?;
         Ok(())

@@ -10,6 +10,7 @@ use watchdog_core::{Armed, Holder, Phase, Terms};
 
 use super::pill::{PillDisks, Reader};
 use super::{Event, World, trace};
+use crate::Feature;
 use crate::Mistake;
 use crate::plan::Plan;
 use crate::random::Random;
@@ -81,7 +82,7 @@ impl World {
     }
 
     pub(super) fn has_faults(&self) -> bool {
-        !self.healed && !self.plan.is_calm()
+        !self.healed && !self.plan.is_calm() && !self.plan.has(Feature::SingleFault)
     }
 
     fn schedule(&mut self, node: u32, delay_ms: u64, step: Step) {
@@ -185,7 +186,7 @@ impl World {
         let cmand = self.machines[&node]
             .cmand
             .iter()
-            .filter(|_| self.plan.pill_copies);
+            .filter(|_| self.plan.has(Feature::PillCopies));
         let claims = cmand.flat_map(|it| it.core.pill_claims());
         Vec::from_iter(claims.map(|(id, _, peer)| (id.0, peer)))
     }
@@ -225,7 +226,7 @@ impl World {
         }
         let marks = reader.marks;
         self.machine(node).watchdog.reader = reader;
-        if self.plan.pill_copies {
+        if self.plan.has(Feature::PillCopies) {
             self.member(node, |core, now, fx| core.announce_marks(now, marks, fx))?;
         }
         Ok(())

@@ -10,6 +10,7 @@ use watchdog_core::pill::Outcome;
 
 use super::pill::Delivery;
 use super::{Event, World, trace};
+use crate::Feature;
 use crate::Mistake;
 use crate::truth::{Violation, broken};
 
@@ -44,7 +45,7 @@ impl World {
             end(victim, is_tie);
             let operation = Operation {
                 victim,
-                boot: fenced.domain.boot_of(victim),
+                boot: fenced.core.domain().boot_of(victim),
                 is_tie,
                 attempt: Attempt::new(disks),
                 delivery: Delivery::default(),
@@ -65,7 +66,7 @@ impl World {
         node: u32,
         victim: NodeId,
     ) -> Result<u64, Violation> {
-        if !self.plan.has_watchdog || !self.healed {
+        if !self.plan.has_watchdog || self.has_faults() {
             return Ok(0);
         }
         let target = (victim, None);
@@ -136,14 +137,14 @@ impl World {
                 operation.attempt.handle_lease(now, lease, claim)
             }
             Step::Deliver(claim) => {
-                let can_be_late = self.plan.pill_copies && self.has_faults();
+                let can_be_late = self.plan.has(Feature::PillCopies) && self.has_faults();
                 let is_late = || can_be_late && self.random.percent(15);
                 match self
                     .watchdogs
                     .disks
                     .deliver((node, victim), &claim, is_late)
                 {
-                    None if self.healed && self.plan.pill_copies => {
+                    None if self.healed && self.plan.has(Feature::PillCopies) => {
                         // A copy stays a copy, so only an operator can help.
                         self.run_agent(node, victim, run);
                         return Ok(());

@@ -1,28 +1,37 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Quorum witnesses that run the real [`Record`], with their disks and their network, and cmand's
-//! retransmission of petitions.
+//! Quorum witnesses with their disks and their network. They run the real [`Record`], and each cmand
+//! runs the real [`Client`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cmand_core::{Departure, Petition, Ties, View};
+use witness_core::Client;
+use witness_core::EnrolmentId;
+use witness_core::Instant;
+use witness_core::Key;
+use witness_core::Outcome;
+use witness_core::wire::Nonces;
+use witness_core::wire::Query;
+use witness_core::wire::Reply;
 use witness_core::{Answer, Record, Request};
 
 use super::{Event, World, trace};
+use crate::Feature;
 use crate::Mistake;
 use crate::random::Random;
 use crate::truth::{Violation, broken};
 
-const RESEND_MS: u64 = 200;
+const KEY: Key = Key([7; 32]);
 
 /// Something that happens between the nodes and the witnesses.
 #[derive(Debug, Clone)]
 pub(super) enum Step {
-    /// A cmand sends its petition, unless that is answered or withdrawn.
-    Send(u32, Petition),
+    /// The timeout of a node's client.
+    Send(u32),
     /// A node's petition reaches the witness.
-    Request(u32, Petition),
-    /// A grant or a refusal reaches a node.
-    Reply(u32, Petition, bool),
+    Request(u32, Vec<u8>),
+    /// A reply reaches a node. The flag says whether it is a grant.
+    Reply(u32, Vec<u8>, bool),
     /// The faults of the witnesses change.
     Disturb,
 }
@@ -31,7 +40,7 @@ impl Step {
     /// The machine on which it happens.
     pub(super) fn node(&self) -> Option<u32> {
         match self {
-            Self::Send(node, _) | Self::Reply(node, ..) => Some(*node),
+            Self::Send(node) | Self::Reply(node, ..) => Some(*node),
             Self::Request(..) | Self::Disturb => None,
         }
     }
@@ -49,7 +58,10 @@ struct Host {
 struct Faults {
     /// The side of a partition on which the witnesses are, unless both sides reach them.
     side: Option<u32>,
-    unreachable_from: BTreeSet<u32>,
+    /// The nodes whose requests are lost.
+    mute: BTreeSet<u32>,
+    /// The nodes whose replies are lost.
+    deaf: BTreeSet<u32>,
     delay_ms: u64,
     /// The share of requests that follow a restart, and of syncs that fail.
     failure_percent: u64,
@@ -59,7 +71,7 @@ pub(super) struct Witnesses {
     random: Random,
     hosts: BTreeMap<u128, Host>,
     faults: Faults,
-    granted: Vec<Petition>,
+    granted: Vec<(u128, Request)>,
 }
 
 impl Witnesses {
@@ -72,8 +84,17 @@ impl Witnesses {
         }
     }
 
-    fn answer(&mut self, petition: &Petition, mistake: Option<Mistake>) -> Answer {
-        let host = self.hosts.entry(petition.witness).or_default();
+    pub(super) fn cut_node(&mut self, node: u32, is_deaf: bool, is_mute: bool) {
+        self.faults.deaf.extend(is_deaf.then_some(node));
+        self.faults.mute.extend(is_mute.then_some(node));
+    }
+
+    fn nonces(&mut self) -> Nonces {
+        Nonces::new(u128::from(self.random.next_u64()).to_le_bytes())
+    }
+
+    fn answer(&mut self, witness: u128, asked: &Request, mistake: Option<Mistake>) -> Answer {
+        let host = self.hosts.entry(witness).or_default();
         if self.random.percent(self.faults.failure_percent) {
             host.daemon = None;
             // The machine lost power, or only the daemon crashed.
@@ -81,11 +102,7 @@ impl Witnesses {
                 host.page_cache.clone_from(&host.disk);
             }
         }
-        let mut request = Request {
-            number: petition.view.number,
-            tag: petition.view.tag,
-            nodes: petition.nodes.clone(),
-        };
+        let mut request = asked.clone();
         if mistake == Some(Mistake::WitnessIgnoresHalf) {
             request.nodes.clear();
         }
@@ -102,7 +119,7 @@ impl Witnesses {
                 is_synced
             });
         if answer == Answer::Granted {
-            self.granted.push(petition.clone());
+            self.granted.push((witness, asked.clone()));
         }
         answer
     }
@@ -110,47 +127,75 @@ impl Witnesses {
 
 impl World {
     pub(super) fn set_petition(&mut self, node: u32, petition: Option<Petition>) {
+        let open = petition.map(|it| {
+            let mut client = Client::new(EnrolmentId(it.witness), KEY, self.witnesses.nonces());
+            let (number, tag, nodes) = (it.view.number, it.view.tag, it.nodes.clone());
+            client.ask(Instant(self.now_ms), Some(Request { number, tag, nodes }));
+            (it, client)
+        });
         if let Some(cmand) = &mut self.machine(node).cmand {
-            cmand.petition.clone_from(&petition);
+            cmand.petition = open;
         }
-        if let Some(petition) = petition {
-            self.after(0, Event::Witness(Step::Send(node, petition)));
-        }
+        self.poll_client(node);
     }
 
-    fn open_petition(&self, node: u32) -> Option<&Petition> {
-        let cmand = self.machines[&node].cmand.as_ref();
-        cmand.filter(|it| !it.expelled)?.petition.as_ref()
+    fn open_petition(&mut self, node: u32) -> Option<&mut (Petition, Client)> {
+        let cmand = self.machine(node).cmand.as_mut();
+        cmand.filter(|it| !it.expelled)?.petition.as_mut()
+    }
+
+    fn poll_client(&mut self, node: u32) {
+        let now = Instant(self.now_ms);
+        if let Some((_, client)) = self.open_petition(node)
+            && let Some(datagram) = client.handle_timeout(now)
+        {
+            let (request, Instant(due)) = (
+                Step::Request(node, datagram.to_vec()),
+                client.next_timeout(),
+            );
+            self.post(node, &request);
+            self.at(due, Event::Witness(Step::Send(node)));
+        }
     }
 
     pub(super) fn witness_step(&mut self, step: Step) -> Result<(), Violation> {
         match step {
-            Step::Send(node, petition) => {
-                if self.open_petition(node) == Some(&petition) {
-                    self.post(node, &Step::Request(node, petition.clone()));
-                    self.after(RESEND_MS, Event::Witness(Step::Send(node, petition)));
-                }
+            Step::Send(node) => self.poll_client(node),
+            Step::Request(node, datagram) => {
+                let query = Query::parse(&datagram).expect("a client has made it");
+                let request = query.open(&KEY).expect("there is only one key");
+                let answer = request
+                    .as_ref()
+                    .map(|it| self.witnesses.answer(query.id().0, it, self.mistake));
+                trace!(self, "witness: from node {node}: {request:?}: {answer:?}");
+                let reply = query.reply(
+                    &KEY,
+                    &mut self.witnesses.nonces(),
+                    Reply { answer, latest: 0 },
+                );
+                self.post(
+                    node,
+                    &Step::Reply(node, reply, answer == Some(Answer::Granted)),
+                );
             }
-            Step::Request(node, petition) => {
-                let answer = self.witnesses.answer(&petition, self.mistake);
-                trace!(self, "witness: {petition:?}: {answer:?}");
-                if answer != Answer::Unavailable {
-                    self.post(
-                        node,
-                        &Step::Reply(node, petition, answer == Answer::Granted),
-                    );
-                }
-            }
-            Step::Reply(node, mut petition, is_granted) => {
-                if let Some(open) = self.open_petition(node)
-                    && (*open == petition || self.mistake == Some(Mistake::GrantReplayed))
+            Step::Reply(node, datagram, is_grant) => {
+                let is_replayed = is_grant && self.mistake == Some(Mistake::GrantReplayed);
+                let now = Instant(self.now_ms);
+                let Some((petition, client)) = self.open_petition(node) else {
+                    return Ok(());
+                };
+                if matches!(
+                    client.handle_datagram(now, &datagram),
+                    Some(Outcome::Decided(..))
+                ) || is_replayed
                 {
-                    petition = open.clone();
+                    let petition = petition.clone();
                     self.set_petition(node, None);
+                    self.member(node, |it, now, fx| {
+                        it.witness_answered(now, &petition, is_grant, fx)
+                    })?;
                 }
-                self.member(node, |core, now, fx| {
-                    core.witness_answered(now, &petition, is_granted, fx);
-                })?;
+                self.poll_client(node);
             }
             Step::Disturb => self.disturb_witnesses(),
         }
@@ -163,7 +208,12 @@ impl World {
         let is_cut = faults
             .side
             .is_some_and(|it| it != self.machines[&node].side);
-        if is_cut || faults.unreachable_from.contains(&node) {
+        let lost = if matches!(step, Step::Request(..)) {
+            &faults.mute
+        } else {
+            &faults.deaf
+        };
+        if is_cut || lost.contains(&node) {
             return;
         }
         let first = random.within(0, faults.delay_ms);
@@ -179,10 +229,16 @@ impl World {
             *faults = Faults::default();
             return;
         }
+        if self.plan.has(Feature::SingleFault) {
+            return self.after(1_000, Event::Witness(Step::Disturb));
+        }
         *faults = Faults {
             side: random.percent(30).then(|| random.below(2) as u32),
-            unreachable_from: (1..=self.plan.nodes)
-                .filter(|_| random.percent(15))
+            mute: (1..=self.plan.nodes)
+                .filter(|_| random.percent(10))
+                .collect(),
+            deaf: (1..=self.plan.nodes)
+                .filter(|_| random.percent(10))
                 .collect(),
             delay_ms: random.pick(&[2, 2, 100, 3_000]).unwrap_or(2),
             failure_percent: random.pick(&[0, 50]).unwrap_or(0),
@@ -211,7 +267,7 @@ impl World {
         self.summary.ties_witnessed += u64::from(nodes.first().is_some_and(|it| it.0 == node));
         let needed = (witness, before.number, &nodes);
         let mut granted = self.witnesses.granted.iter();
-        if granted.any(|it| (it.witness, it.view.number, &it.nodes) == needed) {
+        if granted.any(|(id, it)| (*id, it.number, &it.nodes) == needed) {
             return Ok(());
         }
         broken(format!("view {} of {nodes:?} has no grant", view.number))

@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A node's side of the protocol: retransmits a request until it is decided, and pings otherwise.
+//!
+//! A view has only one grant, so a request is sent only after a fresh ping has been answered. A
+//! node that cannot receive would otherwise take the grant from the healthy half.
 
 use std::fmt;
 
@@ -23,6 +26,10 @@ const PATIENCE_MS: u64 = 3000;
 
 /// The retransmission interval from then on.
 const SLOW_RETRY_MS: u64 = 1000;
+
+/// The longest wait between a retransmitted ping's reply and the request. If the whole network was
+/// down, the other half returns at about the same time as the witness.
+const RETURN_MS: u64 = 1000;
 
 /// Whether the witness could resolve a tie. No decision depends on this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +93,8 @@ pub struct Client {
     key: Key,
     nonces: Nonces,
     exchange: Option<Exchange>,
+    /// The request that follows the outstanding ping.
+    held: Option<Request>,
     send_at: Instant,
     health: Health,
 }
@@ -99,6 +108,7 @@ impl Client {
             key,
             nonces,
             exchange: None,
+            held: None,
             send_at: Instant(0),
             health: Health::Unknown,
         }
@@ -113,6 +123,11 @@ impl Client {
     /// Replaces the outstanding query by a request or a ping. The witness may still receive the
     /// old one.
     pub fn ask(&mut self, now: Instant, request: Option<Request>) {
+        self.held = request;
+        self.begin(now, None);
+    }
+
+    fn begin(&mut self, now: Instant, request: Option<Request>) {
         self.exchange = Some(Exchange {
             query: Query::new(self.id, &self.key, &mut self.nonces, request.as_ref()),
             request,
@@ -156,6 +171,14 @@ impl Client {
             Ok(_) => Health::Ready,
         };
         let reply = response.ok().filter(|_| self.health == Health::Ready)?;
+        if let Some(request) = self.held.take() {
+            let retries = now.since(exchange.began) / RETRY_MS;
+            self.begin(
+                now.after(RETURN_MS.min(2 * retries * RETRY_MS)),
+                Some(request),
+            );
+            return None;
+        }
         self.send_at = now.after(PING_MS);
         Some(match self.exchange.take()?.request {
             Some(request) => Outcome::Decided(request, reply.answer == Some(Answer::Granted)),

@@ -157,12 +157,12 @@ fn a_request_is_repeated_until_its_own_reply_decides_it() {
     for (answer, granted) in [(Answer::Granted, true), (Answer::Refused, false)] {
         let mut client = Client::new(ID, KEY, Nonces::new([1; 16]));
         client.ask(Instant(0), Some(request(4, 9, &[1])));
-        let (now, old) = next_query(&mut client);
+        let (now, old) = next_request(&mut client);
         client.ask(now, Some(request(5, 9, &[1])));
-        let (now, query) = next_query(&mut client);
+        let (now, query) = next_request(&mut client);
         for (datagram, health) in [
-            (reply(&old, Some(Answer::Granted)), Health::Unknown),
-            (old.reject(Rejection::WrongKey), Health::Unknown),
+            (reply(&old, Some(Answer::Granted)), Health::Ready),
+            (old.reject(Rejection::WrongKey), Health::Ready),
             (
                 query.reject(Rejection::Unusable),
                 Health::Rejected(Rejection::Unusable),
@@ -198,4 +198,31 @@ fn replayed_replies_do_not_hide_a_dead_witness() {
         (client.health() == Health::Unreachable).then_some(now)
     });
     assert_eq!(noticed, Some(Instant(33_000)));
+}
+
+/// Answers the ping that precedes a request.
+fn next_request(client: &mut Client) -> (Instant, Query) {
+    let (now, ping) = next_query(client);
+    assert_eq!(client.handle_datagram(now, &reply(&ping, None)), None);
+    next_query(client)
+}
+
+#[test]
+fn a_node_that_receives_nothing_sends_no_request() {
+    let (mut client, wanted) = (
+        Client::new(ID, KEY, Nonces::new([1; 16])),
+        request(4, 9, &[1]),
+    );
+    client.ask(Instant(0), Some(wanted.clone()));
+    assert_eq!(
+        next_request(&mut client).0,
+        Instant(0),
+        "a prompt reply costs no wait"
+    );
+    client.ask(Instant(0), Some(wanted.clone()));
+    for _ in 0..10 {
+        assert_eq!(next_query(&mut client).1.open(&KEY), Ok(None));
+    }
+    let (sent, query) = next_request(&mut client);
+    assert_eq!((sent, query.open(&KEY)), (Instant(3000), Ok(Some(wanted))));
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The layers of the kernel module and of cmand's core: no import runs upward or forms a cycle.
+//! No crate has an import cycle, and no import runs upward in the kernel module or cmand's core.
 //!
 //! A pure function of the file contents. An import is any path that starts with `crate::` or
 //! `super::`, in a `use` or not. A file may always use the items of its parent modules.
@@ -13,10 +13,10 @@ const MAIN: &str = "kmod/dlm_main.rs";
 /// The core's internal imports are not checked here: it is a crate of its own in user space.
 const CORE: &str = "kmod/lockcore/";
 
-/// A crate whose top-level modules are assigned to layers.
-struct Layered {
-    directory: &'static str,
-    root: &'static str,
+/// A crate whose top-level modules are assigned to layers, or that has only one.
+struct Layered<'c> {
+    directory: &'c str,
+    root: &'c str,
     /// Files whose path contains one of these strings are not checked.
     exempt: &'static [&'static str],
     layers: &'static [(&'static str, &'static [&'static str])],
@@ -96,13 +96,27 @@ struct Import {
 
 /// The violations in the imports of these files, given by path and text.
 pub(crate) fn violations(files: &BTreeMap<String, String>) -> Vec<String> {
+    let others = files.keys().filter_map(|root| {
+        let directory = root
+            .strip_suffix("lib.rs")
+            .or(root.strip_suffix("main.rs"))?;
+        let is_crate = directory.ends_with("/src/") && directory != CMAND.directory;
+        is_crate.then_some(Layered {
+            directory,
+            root,
+            layers: &[],
+            has_facades: false,
+            ..CMAND
+        })
+    });
     [KMOD, CMAND]
-        .iter()
+        .into_iter()
+        .chain(others)
         .flat_map(|layered| layered.violations(files))
         .collect()
 }
 
-impl Layered {
+impl Layered<'_> {
     fn violations(&self, files: &BTreeMap<String, String>) -> Vec<String> {
         let modules = self.modules(files);
         let exports = exports(files.get(self.root).map_or("", String::as_str));
@@ -132,7 +146,9 @@ impl Layered {
                     // Items of other crates, and the root's own, belong to no layer.
                     target.take_if(|file| *file == self.root);
                 }
-                let Some(target) = target else {
+                // Without layers, the root is a parent like any other.
+                let Some(target) = target.filter(|it| !self.layers.is_empty() || *it != self.root)
+                else {
                     continue;
                 };
                 if self.storey(target).is_some_and(|other| other > own) {
@@ -180,6 +196,9 @@ impl Layered {
     /// The storey that a file stands in, counted from the ground.
     fn storey(&self, path: &str) -> Option<usize> {
         let inner = path.strip_prefix(self.directory)?.strip_suffix(".rs")?;
+        if self.layers.is_empty() {
+            return Some(0);
+        }
         let first = inner.split('/').next()?;
         self.layers
             .iter()
@@ -471,6 +490,19 @@ mod tests {
         assert_eq!(with("#[cfg(test)]\nmod tests { use crate::Core; }"), "");
         assert!(with("use crate::Core;").contains("crate::Core runs up"));
         assert!(with("use crate::Config;").contains("in a circle"));
+    }
+
+    #[test]
+    fn a_cycle_is_found_in_any_crate() {
+        let with = |text| {
+            check(&[
+                ("x/src/main.rs", "use crate::a::A;"),
+                ("x/src/a.rs", "use crate::b::B;"),
+                ("x/src/b.rs", text),
+            ])
+        };
+        assert!(with("use crate::Options;").is_empty());
+        assert_eq!(with("use crate::a::A;").len(), 1);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use cmand_core::BootId;
 use cmand_core::NodeId;
 use cmand_core::Petition;
 use cmand_core::Priorities;
+use cmand_core::StateWrite;
 use cmand_core::changes::Call;
 use cmand_core::tokens::Claim;
 
@@ -51,7 +52,7 @@ pub(crate) enum Command {
     /// This client is no longer pinged.
     ClientGone(ClientId),
     /// The view number that is now on disk, or why a write failed.
-    Stored(Result<u64, String>),
+    Stored(Result<StateWrite, String>),
     /// Asks whether the thread is responsive.
     Turn,
 }
@@ -87,10 +88,13 @@ impl Commands {
     }
 
     /// A callback that passes the result of writing this view number to the core.
-    pub(crate) fn on_stored(&self, view: u64) -> impl FnOnce(Result<(), String>) + Send + use<> {
+    pub(crate) fn on_stored(
+        &self,
+        write: StateWrite,
+    ) -> impl FnOnce(Result<(), String>) + Send + use<> {
         let sender = self.sender.clone();
         move |result| {
-            sender.put(Command::Stored(result.map(|()| view)));
+            sender.put(Command::Stored(result.map(|()| write)));
             // This fails only while the daemon exits.
             let _ = sender.ring();
         }

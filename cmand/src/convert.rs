@@ -48,6 +48,7 @@ pub(crate) fn core_config(
         answer_ms,
         view_floor: memory.view_floor(),
         remembered: memory.config(),
+        half: memory.half(),
         seed: identity.seed,
     }
 }

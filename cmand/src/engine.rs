@@ -490,7 +490,8 @@ impl Sink for Outputs {
             | Effect::Returned { .. }
             | Effect::Tie(_)
             | Effect::Petition(_)
-            | Effect::Remember { .. } => self.notice(Notice::Effect(effect)),
+            | Effect::PeerExpelled(..)
+            | Effect::Remember(_) => self.notice(Notice::Effect(effect)),
         }
     }
 }

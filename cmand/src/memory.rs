@@ -25,28 +25,39 @@ const REMEDY: &str = "This node can join a quorate cluster, but does not form a 
                       other node is quorate, check that this node has the latest configuration \
                       and run `cman_tool config accept`";
 
-/// One line: `NUMBER`, `NUMBER DIGEST` with sixteen hexadecimal digits, or `NUMBER unknown`.
-fn parse(line: &str) -> Option<(u64, RememberedConfig)> {
+/// The view number, the configuration, and the mark of a half.
+pub(crate) type State = (u64, RememberedConfig, Option<u64>);
+
+fn hexadecimal(digits: &str) -> Option<u64> {
+    u64::from_str_radix(digits, 16)
+        .ok()
+        .filter(|_| digits.len() == 16)
+}
+
+/// One line: `NUMBER`, `NUMBER unknown`, `NUMBER DIGEST` or `NUMBER DIGEST MARK`. The last two words
+/// have sixteen hexadecimal digits.
+fn parse(line: &str) -> Option<State> {
     let mut words = line.split_whitespace();
     let number = words.next()?.parse().ok()?;
     let config = match words.next() {
         None => RememberedConfig::Nothing,
         Some(UNKNOWN) => RememberedConfig::Unreadable,
-        Some(digits) if digits.len() == 16 => {
-            RememberedConfig::Digest(u64::from_str_radix(digits, 16).ok()?)
-        }
-        Some(_) => return None,
+        Some(digits) => RememberedConfig::Digest(hexadecimal(digits)?),
+    };
+    let half = match words.next() {
+        Some(digits) => Some(hexadecimal(digits)?),
+        None => None,
     };
     let is_whole = words.next().is_none() && number <= cmand_core::wire::NUMBER_LIMIT;
-    is_whole.then_some((number, config))
+    is_whole.then_some((number, config, half))
 }
 
 /// The stored state, or why the file is unusable.
-fn read(path: &Path) -> Result<(u64, RememberedConfig), String> {
+fn read(path: &Path) -> Result<State, String> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok((0, RememberedConfig::Nothing));
+            return Ok((0, RememberedConfig::Nothing, None));
         }
         Err(error) => return Err(error.to_string()),
     };
@@ -62,8 +73,7 @@ fn read(path: &Path) -> Result<(u64, RememberedConfig), String> {
 #[derive(Debug)]
 pub(crate) struct Memory {
     keeper: Keeper,
-    view_floor: u64,
-    config: RememberedConfig,
+    state: State,
 }
 
 impl Memory {
@@ -74,36 +84,35 @@ impl Memory {
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join("cmand.view");
         let cost = "this node cannot take part in a new view";
-        let ((view_floor, config), keeper) = match read(&path) {
+        let (state, keeper) = match read(&path) {
             Ok(state) => (state, Keeper::start(path, cost)?),
             Err(cause) => (
-                (0, RememberedConfig::Unreadable),
+                (0, RememberedConfig::Unreadable, None),
                 Keeper::start_preserving(path, cost, &cause, REMEDY)?,
             ),
         };
-        Ok(Self {
-            keeper,
-            view_floor,
-            config,
-        })
+        Ok(Self { keeper, state })
     }
 
     pub(crate) fn view_floor(&self) -> u64 {
-        self.view_floor
+        self.state.0
     }
 
     pub(crate) fn config(&self) -> RememberedConfig {
-        self.config
+        self.state.1
+    }
+
+    pub(crate) fn half(&self) -> Option<u64> {
+        self.state.2
     }
 
     /// Stores the core's state, and calls `done` when it is on disk or the write has failed.
     pub(crate) fn keep(
         &mut self,
-        view_floor: u64,
-        config: RememberedConfig,
+        state: State,
         done: impl FnOnce(Result<(), String>) + Send + 'static,
     ) {
-        (self.view_floor, self.config) = (view_floor, config);
+        self.state = state;
         self.when_kept(done);
     }
 
@@ -113,10 +122,11 @@ impl Memory {
     }
 
     fn text(&self) -> Vec<u8> {
-        let view_floor = self.view_floor;
-        let text = match self.config {
+        let (view_floor, config, half) = self.state;
+        let half = half.map_or_else(String::new, |mark| format!(" {mark:016x}"));
+        let text = match config {
             RememberedConfig::Nothing => format!("{view_floor}\n"),
-            RememberedConfig::Digest(digest) => format!("{view_floor} {digest:016x}\n"),
+            RememberedConfig::Digest(digest) => format!("{view_floor} {digest:016x}{half}\n"),
             // Stays what it is for the next incarnation.
             RememberedConfig::Unreadable => format!("{view_floor} {UNKNOWN}\n"),
         };
@@ -140,8 +150,14 @@ mod tests {
         let nothing = RememberedConfig::Nothing;
         assert_eq!(kept(&directory), (0, nothing));
         let digest = RememberedConfig::Digest(0x00ab);
+        Memory::open(&directory)
+            .unwrap()
+            .keep((40, digest, Some(3)), drop);
+        assert_eq!(Memory::open(&directory).unwrap().half(), Some(3));
         for config in [nothing, digest] {
-            Memory::open(&directory).unwrap().keep(41, config, drop);
+            Memory::open(&directory)
+                .unwrap()
+                .keep((41, config, None), drop);
             assert_eq!(kept(&directory), (41, config));
         }
         assert_eq!(
@@ -169,9 +185,11 @@ mod tests {
         }
         Memory::open(&directory)
             .unwrap()
-            .keep(42, RememberedConfig::Unreadable, drop);
+            .keep((42, RememberedConfig::Unreadable, None), drop);
         assert_eq!(kept(&directory), (42, RememberedConfig::Unreadable));
-        Memory::open(&directory).unwrap().keep(42, digest, drop);
+        Memory::open(&directory)
+            .unwrap()
+            .keep((42, digest, None), drop);
         assert_eq!(kept(&directory), (42, digest));
         std::fs::remove_dir_all(&directory).unwrap();
     }

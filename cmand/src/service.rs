@@ -6,6 +6,7 @@
 
 mod executor;
 mod fencing;
+mod file_thread;
 mod groups;
 mod health;
 mod heuristics;
@@ -19,6 +20,7 @@ mod token_socket;
 mod validator;
 mod witness;
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use cluster_rt::config::Config;
@@ -106,6 +108,8 @@ struct Service<'a> {
     witness: Witness,
     changes: Changes<Config>,
     executor: Executor,
+    /// The notices that wait for a file task; see [`Self::must_wait`].
+    held: VecDeque<Posted>,
     /// The leave that a client asked for, until the core has answered.
     leave_asked: Option<Caller>,
     /// Set while this node is leaving.
@@ -147,6 +151,7 @@ pub(crate) async fn run(
         journal: Journal::default(),
         witness: Witness::default(),
         changes,
+        held: VecDeque::new(),
         leave_asked: None,
         leave_deadline: None,
         is_turning: false,
@@ -212,6 +217,7 @@ impl Service<'_> {
         signals: &mut Signals,
     ) -> Result<(), Error> {
         let timeout_ms = self.changes.next_timeout().map(|at| at.since(clock()));
+        let timeout_ms = timeout_ms.filter(|_| !self.executor.is_busy());
         let timeout = timeout_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
         tokio::select! {
             // The keep-alive must not starve under load, and notices precede new requests.
@@ -230,8 +236,8 @@ impl Service<'_> {
             command = self.witness.next() => self.ports.core.put(command),
             input = self.ports.server.next() => self.handle_input(input)?,
             Some(found) = self.setup.findings.recv() => self.ports.core.put(Command::Kernel(found)),
-            Some(outcome) = self.executor.next() => self.changes.handle_outcome(clock(), outcome),
-            () = sleep_until(timeout) => self.changes.handle_timeout(clock()),
+            outcome = self.executor.next() => self.resume_changes(outcome)?,
+            () = sleep_until(timeout) => self.executor.put(executor::Input::Timeout),
             () = sleep_until(Some(self.groups.ping_at())) => {
                 let answer_ms = self.config().cluster.answer_ms;
                 self.groups.ping(&self.ports, &self.subscribers, answer_ms);
@@ -258,8 +264,7 @@ impl Service<'_> {
 
     /// Executes the actions of [`Changes`]. This must follow each of its inputs.
     fn run_changes(&mut self) -> Result<(), Error> {
-        while let Some(action) = self.changes.next_action() {
-            // The action may block on the disk.
+        while let Some(action) = self.executor.next_action(&mut self.changes, &self.ports) {
             self.ports.core.wake()?;
             if let Action::Report(event) = &action {
                 journal::record_change(event, self.changes.active().version);
@@ -327,7 +332,7 @@ impl Service<'_> {
                 let name = self.subscribers.name(client);
                 self.groups.handle_gone(&self.ports, client, name);
                 self.fencing.handle_gone(&self.ports, client);
-                self.executor.handle_gone(&mut self.changes, client);
+                self.executor.handle_gone(client);
                 self.subscribers.remove(client);
             }
         }
@@ -397,8 +402,12 @@ impl Service<'_> {
                 ports.accept(caller, request);
             }
             Request::KeepListed { ref nodes, .. } => {
-                self.changes.set_victims(nodes);
+                self.executor.put(executor::Input::Victims(nodes.clone()));
                 ports.accept(caller, request);
+            }
+            Request::WatchExpelled => {
+                ports.done(caller);
+                self.fencing.watch_expelled(caller.client);
             }
             Request::WatchTies => {
                 ports.done(caller);
@@ -408,10 +417,10 @@ impl Service<'_> {
                 self.fencing.check_tie_watcher(caller.client)?;
                 ports.accept(caller, request);
             }
-            Request::PushConfig { text } => self.executor.push(&mut self.changes, caller, text)?,
+            Request::PushConfig { text } => self.executor.put(executor::Input::Push(caller, text)),
             Request::RotateKey { key } => {
                 let key = Secret(key.0);
-                self.executor.rotate(&mut self.changes, caller, key)?;
+                self.executor.put(executor::Input::Rotate(caller, key));
             }
             Request::Leave { .. } => {
                 self.leave_asked = Some(caller);
@@ -421,7 +430,37 @@ impl Service<'_> {
         Ok(())
     }
 
-    fn handle_notice(&mut self, (notice, _token): Posted) -> Result<(), Error> {
+    fn resume_changes(&mut self, outcome: Option<changes::Outcome<Config>>) -> Result<(), Error> {
+        if let Some(outcome) = outcome {
+            self.changes.handle_outcome(clock(), outcome);
+        }
+        self.run_changes()?;
+        std::mem::take(&mut self.held)
+            .into_iter()
+            .try_for_each(|it| self.handle_notice(it))
+    }
+
+    /// Clients read the configuration when they get a view, so a view and the exit wait for a file
+    /// task. Later notices keep their order, except those that concern no subscriber.
+    fn must_wait(&self, notice: &Notice) -> bool {
+        if self.held.is_empty() {
+            return self.executor.is_busy()
+                && matches!(notice, Notice::Effect(Effect::View(_) | Effect::Left));
+        }
+        !matches!(
+            notice,
+            Notice::Turned
+                | Notice::Status(..)
+                | Notice::Failed(_)
+                | Notice::Effect(Effect::Remember(_) | Effect::Petition(_))
+        )
+    }
+
+    fn handle_notice(&mut self, (notice, token): Posted) -> Result<(), Error> {
+        if self.must_wait(&notice) {
+            self.held.push_back((notice, token));
+            return Ok(());
+        }
         match notice {
             Notice::Message(message) => self.groups.deliver(&self.ports, message),
             Notice::Effect(effect) => {
@@ -432,12 +471,12 @@ impl Service<'_> {
                     return Ok(());
                 }
                 self.journal.record(&effect, self.setup.me, file);
-                self.changes.handle_effect(&effect);
+                self.executor.put(executor::Input::Effect(effect.clone()));
                 self.handle_effect(effect)?;
                 self.run_changes()?;
             }
             Notice::Outcome(outcome) => {
-                self.changes.handle_outcome(clock(), outcome);
+                self.executor.put(executor::Input::Outcome(outcome));
                 self.run_changes()?;
             }
             Notice::Reply(caller, result) => self.handle_reply(caller, result),
@@ -503,10 +542,11 @@ impl Service<'_> {
                 tracing::info!("left the cluster");
                 self.is_done = true;
             }
-            Effect::Remember { view_floor, config } => {
-                let done = ports.core.on_stored(view_floor);
-                self.setup.memory.keep(view_floor, config, done);
+            Effect::Remember(write) => {
+                let state = (write.view_floor, write.config, write.half);
+                self.setup.memory.keep(state, ports.core.on_stored(write));
             }
+            Effect::PeerExpelled(node, boot) => self.fencing.report_expelled(ports, node, boot),
             Effect::Probed { token, alive } => self.fencing.handle_probed(ports, token, alive),
             Effect::Tie(tie) => self.fencing.handle_tie(ports, tie, config),
             Effect::Petition(petition) => self.witness.set_petition(petition, config),

@@ -14,9 +14,7 @@ mod parts;
 mod queries;
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
@@ -29,13 +27,9 @@ use cluster_rt::notify::State;
 use cluster_rt::server;
 use cluster_rt::server::Server;
 use cluster_rt::signals::Signals;
-use dlm_controld_client::Reply;
 use dlm_controld_client::Request;
-use dlm_controld_client::Status;
-use dlm_controld_core::Controld;
 use dlm_controld_core::Effect;
 use dlm_controld_core::Found;
-use dlm_controld_core::GROUP_PREFIX;
 use dlm_controld_core::Module;
 use dlm_controld_core::Node;
 use dlm_controld_core::OWN_GROUP;
@@ -46,7 +40,6 @@ use nix::errno::Errno;
 use tokio::sync::Mutex;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::Sleep;
 
 use self::clock::Clock;
 use crate::fenced::Fenced;
@@ -66,22 +59,16 @@ use crate::plock::Plocks;
 use crate::plock::outgoing::Outgoing;
 use crate::plock::reader;
 use crate::plock::reader::Locks;
-use crate::report;
 use crate::settings::DaemonError;
 use crate::settings::Settings;
 use crate::settings::Sockets;
 use crate::waits;
 use crate::waits::Waits;
 use crate::withdrawals::Withdrawals;
-use crate::withdrawals::has_withdrawn;
 use crate::workers::Done;
 use crate::workers::Job;
-use crate::workers::NodesJob;
 use crate::workers::Workers;
 
-use parts::list;
-use parts::moment;
-use parts::notice_to_log;
 use parts::refuse_leftovers;
 
 /// How long cmand may take to let this node leave: many times an agreement.

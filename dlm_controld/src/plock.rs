@@ -9,14 +9,11 @@ pub(crate) mod outgoing;
 pub(crate) mod reader;
 
 use cluster_rt::log;
-use cmand_client::GroupView;
 use dlm_controld_client::Plock;
 use dlm_controld_client::PlockLock;
 use dlm_controld_client::PlockState;
 use dlm_controld_client::Plocks as Listing;
-use dlm_controld_core::GROUP_PREFIX;
 use dlm_controld_core::Instant;
-use dlm_controld_core::NodeId;
 use dlm_controld_core::plock;
 use dlm_controld_core::plock::Listed;
 use dlm_controld_core::plock::Standing;

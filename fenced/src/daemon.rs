@@ -107,6 +107,8 @@ pub(crate) struct Daemon {
     reload: Reload,
     devices: Devices,
     journal: Journal,
+    /// The id of the request that the cmand of an earlier release refuses.
+    optional_request: u64,
     /// The daemon was told to end, and stayed for a client.
     is_unwanted: bool,
     /// Another daemon takes over.
@@ -140,6 +142,7 @@ impl Daemon {
                 answers: true,
             })
             .await?;
+        let optional_request = cmand.0.send(&cmand_client::Request::WatchExpelled).await?;
         cmand
             .0
             .send(&cmand_client::Request::GroupJoin {
@@ -171,6 +174,7 @@ impl Daemon {
             unfencing,
             reload: Reload::new(places.config.clone(), places.node.clone()),
             journal: Journal::default(),
+            optional_request,
             is_unwanted: false,
             gives_way: false,
         })
@@ -281,6 +285,7 @@ impl Daemon {
     ) -> Result<Option<Input>, DaemonError> {
         let event = match frame {
             ServerFrame::Event(event) => event,
+            ServerFrame::Reply { id, .. } if id == self.optional_request => return Ok(None),
             ServerFrame::Reply { reply, .. } => {
                 return reply.map(|_| None).map_err(DaemonError::Refused);
             }
@@ -313,6 +318,7 @@ impl Daemon {
                 boot_id,
                 stale_view,
             }),
+            Event::PeerExpelled { node, boot_id } => Some(Input::PeerExpelled(node, boot_id)),
             Event::Tie(tie) => Some(Input::Tie(tie)),
             Event::Config { version } => {
                 self.reload

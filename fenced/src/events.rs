@@ -22,6 +22,10 @@ pub(crate) fn record(effect: &Effect, settings: &Settings) {
             None,
             format!("must be fenced: {reason}"),
         ),
+        Effect::ResetRequested { node } => {
+            let text = "is expelled, and must be reset to restore quorum".to_owned();
+            (Kind::FenceRequired, node, None, text)
+        }
         Effect::TieOpened { node, delay_ms } => {
             let text = format!("must be fenced to resolve a tie, after {delay_ms} ms");
             (Kind::FenceRequired, node, None, text)

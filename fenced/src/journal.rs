@@ -51,6 +51,10 @@ impl Journal {
             Effect::Failed { node, run, error } => {
                 tracing::debug!(%node, by = %run.by, error, "operation ended without success");
             }
+            Effect::ResetRequested { node } => tracing::warn!(
+                %node, name = name(node),
+                "resetting an expelled node at its request, so that its votes can restore quorum"
+            ),
             Effect::TieOpened { node, delay_ms } => tracing::warn!(
                 %node, name = name(node), delay_ms,
                 "tie: the other node must be fenced before this node regains quorum"

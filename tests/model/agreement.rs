@@ -31,6 +31,8 @@ pub(crate) enum Mistake {
     AnyChangeOfVotes,
     LostStateTrusted,
     LostViewsNotSkipped,
+    MarkKept,
+    MarkOfOneOfTwo,
 }
 
 #[derive(Debug, Clone)]
@@ -42,6 +44,8 @@ pub(crate) struct Agreement {
     pub(crate) events: u8,
     /// One of the restarts may lose the state file.
     pub(crate) loses_state: bool,
+    /// The first half of the nodes has the initial view, and the others were fenced.
+    pub(crate) is_half_lost: bool,
     pub(crate) mistake: Option<Mistake>,
 }
 
@@ -81,8 +85,23 @@ impl Agreement {
         (1 << self.rules[0].nodes.len()) - 1
     }
 
+    /// The voters among these nodes, if they are a half that can resume.
+    fn mark(&self, rule: u8, members: Set) -> Set {
+        let rule = self.rule(rule);
+        let is_site = rule.is_site(ids(members))
+            || self.has(Mistake::MarkOfOneOfTwo) && members.count_ones() == 1;
+        members & set_of(|node| is_site && rule.votes(ids(1 << node)) > 0)
+    }
+
     /// The proposer calls every missing node fenced, and then fences it if the ground needs that.
-    fn ground(&self, base: Option<View>, rule: u8, members: Set, left: Set) -> Option<Ground> {
+    fn ground(
+        &self,
+        cluster: &Cluster,
+        base: Option<View>,
+        rule: u8,
+        members: Set,
+        left: Set,
+    ) -> Option<Ground> {
         let stays = base.map_or(0, |base| base.alive & members);
         let gone = base.map_or(self.all() & !members, |base| base.members & !stays);
         let roles = [
@@ -94,7 +113,15 @@ impl Agreement {
         let nodes = roles
             .into_iter()
             .flat_map(|(set, role)| ids(set).map(move |id| (id, role)));
+        let mark = self.mark(rule, members);
+        let resumes = mark != 0 && each(mark).all(|node| cluster.nodes[node].half == mark);
+        if resumes && base.is_none() && self.has(Mistake::MarkOfOneOfTwo) {
+            return Some(Ground::Resumed);
+        }
         let proposal = Proposal {
+            resumes,
+            // An operator may unblock at any time.
+            skips_wait: true,
             is_first: base.is_none(),
             follows_quorate: base.is_some_and(|it| it.is_quorate)
                 || self.has(Mistake::HalfFollowsInquorate),
@@ -109,7 +136,7 @@ impl Agreement {
         for rule in 0..=decided.map(|view| view.rule).fold(0, u8::max) {
             let agreed = set_of(|node| cluster.nodes[node].stored.1 == rule);
             for members in subsets(cluster.nodes_in(None) & agreed & self.all()) {
-                let ground = self.ground(None, rule, members, 0);
+                let ground = self.ground(cluster, None, rule, members, 0);
                 plans.extend(ground.map(|ground| Plan {
                     base: None,
                     members,
@@ -127,14 +154,16 @@ impl Agreement {
         let mut delivered = vec![0, view.left[0], view.left[1]];
         delivered.dedup();
         for members in subsets(continuing | joining).filter(|members| members & continuing != 0) {
-            let is_ahead = |node: usize| cluster.nodes[node].floor > view.number;
-            if each(members & !continuing).any(is_ahead)
-                && !self.rule(rule).is_majority(ids(members & continuing))
-                && !self.has(Mistake::FloorIgnored)
-            {
-                continue;
-            }
-            let old = Vec::from_iter(ids(view.members));
+            let ahead =
+                members & !continuing & set_of(|node| cluster.nodes[node].floor > cluster.known_to(id, node));
+            let (current, old) = (
+                cluster.informed(members & !ahead),
+                Vec::from_iter(ids(view.members)),
+            );
+            let is_latest = ahead == 0
+                || self.rule(rule).is_majority(current.iter().copied())
+                || view.is_quorate && self.rule(rule).is_conclusive(&current, &old)
+                || self.has(Mistake::FloorIgnored);
             if cluster.has_loss
                 && self.rule(rule).is_majority(ids(members))
                 && !self
@@ -149,9 +178,10 @@ impl Agreement {
                 .iter()
                 .filter(|left| *left & members & view.alive == 0)
             {
-                let ground = self.ground(Some(view), rule, members, *left);
+                let ground = self.ground(cluster, Some(view), rule, members, *left);
                 let ground = ground
-                    .filter(|it| may_contest || !matches!(it, Ground::Fencing | Ground::Witness));
+                    .filter(|it| may_contest || !matches!(it, Ground::Fencing | Ground::Witness))
+                    .filter(|it| is_latest || *it == Ground::Resumed);
                 plans.extend(ground.map(|ground| Plan {
                     base,
                     members,
@@ -162,6 +192,7 @@ impl Agreement {
         }
         if let ([old, new], 0) = (&self.rules[..], rule)
             && continuing == view.members
+            && view.is_quorate
             && (self.has(Mistake::AnyChangeOfVotes)
                 || old
                     .check_change(new, &Vec::from_iter(ids(continuing)))
@@ -227,7 +258,7 @@ impl Agreement {
         if let Some((_, id)) = accepted.filter(|(_, id)| adopts(cluster.view(*id))).max() {
             return id;
         }
-        let starts_alone = base.is_none() && plan.ground == Ground::Fencing;
+        let starts_alone = base.is_none() && plan.ground != Ground::Majority;
         let has_lost_views = base.is_none()
             && !self
                 .rule(plan.rule)
@@ -260,7 +291,15 @@ impl Agreement {
         }
         cluster.ballots |= 1 << number;
         let id = self.promise(cluster, number, plan);
+        let view = cluster.view(id);
+        let keeps_rule = view
+            .base
+            .is_none_or(|it| cluster.view(it).rule == view.rule);
+        let mark = self.mark(view.rule, view.members) * Set::from(keeps_rule);
         for node in each(accepting) {
+            if view.is_quorate && cluster.nodes[node].half != mark && !self.has(Mistake::MarkKept) {
+                cluster.nodes[node].half = 0;
+            }
             cluster.nodes[node].accepted = Some((number, id));
             cluster.raise_floor(node, cluster.view(id).number);
         }
@@ -275,8 +314,17 @@ impl Model for Agreement {
 
     /// All nodes are members, or all but the last.
     fn init_states(&self) -> Vec<Cluster> {
-        let whole = Cluster::new(self.all()).view(0);
-        let is_quorate = |set: &Set| self.ground(Some(whole), 0, *set, 0).is_some();
+        if self.is_half_lost {
+            let site = self.all() >> (self.all().count_ones() / 2);
+            let mut cluster = Cluster::new(site);
+            each(site).for_each(|node| cluster.nodes[node].half = self.mark(0, site));
+            return vec![cluster];
+        }
+        let whole = Cluster::new(self.all());
+        let is_quorate = |set: &Set| {
+            self.ground(&whole, Some(whole.view(0)), 0, *set, 0)
+                .is_some()
+        };
         [self.all(), self.all() >> 1]
             .into_iter()
             .filter(is_quorate)
@@ -351,6 +399,10 @@ impl Model for Agreement {
             }
             Step::Install(node, id) => {
                 next.install(node, id);
+                let view = next.view(id);
+                if view.is_quorate && !self.has(Mistake::MarkKept) {
+                    next.nodes[node].half = self.mark(view.rule, view.members);
+                }
                 next.views[usize::from(id)].installed |= Set::from(self.loses_state) << node;
             }
             Step::Ballot {

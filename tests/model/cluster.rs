@@ -41,6 +41,8 @@ pub(crate) struct Node {
     pub(crate) stored: (u8, u8),
     /// The node has lost its state file, and has installed no quorate view since.
     pub(crate) is_blank: bool,
+    /// The voters that the state file marks as the last quorate half, or 0.
+    pub(crate) half: Set,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -93,7 +95,13 @@ impl Cluster {
         self.views[usize::from(id)]
     }
 
-    /// The nodes whose installed view is this one.
+    /// The number of the last view up to this one that is quorate or includes the node.
+pub(crate) fn known_to(&self, id: ViewId, node: usize) -> u8 {
+let view = self.view(id);
+let earlier = view.base.filter(|_| !view.is_quorate && view.members >> node & 1 == 0);
+earlier.map_or(view.number, |base| self.known_to(base, node)) }
+
+/// The nodes whose installed view is this one.
     pub(crate) fn nodes_in(&self, view: Option<ViewId>) -> Set {
         set_of(|node| self.nodes[node].view == view)
     }
@@ -115,12 +123,16 @@ impl Cluster {
 
     pub(crate) fn restart(&mut self, node: usize) {
         let Node {
-            stored, is_blank, ..
+            stored,
+            is_blank,
+            half,
+            ..
         } = self.nodes[node];
         self.nodes[node] = Node {
             floor: stored.0,
             stored,
             is_blank,
+            half,
             ..Node::default()
         };
         for view in &mut self.views {
@@ -130,7 +142,7 @@ impl Cluster {
 
     /// The node restarts without its state file, and keeps its configuration.
     pub(crate) fn lose_state(&mut self, node: usize) {
-        self.has_loss = true;
+        (self.has_loss, self.nodes[node].half) = (true, 0);
         (self.nodes[node].stored.0, self.nodes[node].is_blank) = (0, true);
         self.restart(node);
     }

@@ -40,6 +40,7 @@ fn model(case: Case, ballots: u8, events: u8, mistake: Option<Mistake>) -> Agree
         ballots,
         events,
         loses_state: false,
+        is_half_lost: false,
         mistake,
     }
 }
@@ -146,4 +147,33 @@ fn a_lost_state_file_revives_no_view_and_repeats_no_number() {
             assert!(result.is_err(), "{mistake:?}: {case:?}");
         }
     }
+}
+
+/// The witness is never asked here, so it may as well be unreachable. With two nodes, an operator
+/// may start either one alone.
+#[test]
+fn a_surviving_half_resumes_and_removes_nodes() {
+    let site = |case, ballots, loses_state, mistake| {
+        check(Agreement {
+            is_half_lost: true,
+            loses_state,
+            ..model(case, ballots, 2, mistake)
+        })
+    };
+    let (four, two) = ((&[1; 4][..], WITNESS), (&[1; 2][..], WITNESS));
+    let cases: [(Case, u8, bool); 7] = [
+        (&[four.clone(), (&[1, 1, 0, 0], WITNESS)], 3, false),
+        (&[four.clone(), (&[1, 1, 1, 0], NOBODY)], 3, false),
+        (&[(&[1; 4], LOWEST)], 3, false),
+        (&[(&[1, 1, 2], WITNESS)], 3, true),
+        (std::slice::from_ref(&four), 3, true),
+        (std::slice::from_ref(&two), 4, false),
+        (std::slice::from_ref(&two), 3, true),
+    ];
+    for (case, ballots, loses_state) in cases {
+        let result = site(case, ballots, loses_state, None);
+        eprintln!("{case:?}: {} states", result.expect("the case is safe"));
+    }
+    assert!(site(cases[4].0, 3, false, Some(Mistake::MarkKept)).is_err());
+    assert!(site(cases[5].0, 3, false, Some(Mistake::MarkOfOneOfTwo)).is_err());
 }

@@ -79,6 +79,10 @@ pub enum Mistake {
     LossIgnored,
     /// A request to make sure that a node is fenced succeeds on any earlier record.
     OldRecordTrusted,
+    /// fenced does not learn that an expelled node asks for a reset.
+    ExpelledIgnored,
+    /// The state file keeps the mark of a half after a later view.
+    MarkKept,
     /// One vote is a quorum.
     MinorityActs,
     /// cmand does not keep which configuration was in force.
@@ -152,6 +156,8 @@ impl Mistake {
             ("unfencing-ignored", Self::UnfencingIgnored),
             ("loss-ignored", Self::LossIgnored),
             ("old-record-trusted", Self::OldRecordTrusted),
+            ("expelled-ignored", Self::ExpelledIgnored),
+            ("mark-kept", Self::MarkKept),
             ("minority-acts", Self::MinorityActs),
             ("file-forgotten", Self::FileForgotten),
             ("lost-state-trusted", Self::LostStateTrusted),

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use cmand_core::Departure;
 use cmand_core::{Breaker, Member, NodeId, Ties, View};
 
 use crate::file::File;
@@ -25,6 +26,8 @@ pub struct Views {
     pub ties_fenced: u64,
     /// Views with half of the votes and the tie-breaker.
     pub ties_broken: u64,
+    /// Views with half of the votes that have readmitted a voter.
+    pub resumed: u64,
 }
 
 /// The node that breaks a tie in the successor of a view.
@@ -62,11 +65,24 @@ impl Views {
                 !(founds && file.wait_for_all) || file.voters().all(is_in)
             }
             Ties::Nobody => false,
+            // An operator has started one of two voters alone.
+            Ties::Fencing | Ties::Witness(_)
+                if view.departed.iter().any(|it| it.member.is_unseen()) =>
+            {
+                file.voters().count() == 2 && view.departed.iter().all(|it| it.fenced.is_some())
+            }
+            Ties::Witness(_) | Ties::Breaker(_) if !is_half => {
+                self.resumed += is_new;
+                self.is_latest_half(file, view)
+            }
             // `World::check_granted` checks the rest.
             Ties::Witness(_) => is_half,
             Ties::Fencing => {
                 self.ties_fenced += is_new;
-                let unfenced = view.departed.iter().filter(|gone| gone.fenced.is_none());
+                let unfenced = view
+                    .departed
+                    .iter()
+                    .filter(|gone| gone.fenced.is_none() && gone.why != Departure::Left);
                 is_half && file.sum(unfenced.map(|gone| gone.member.node)) == 0
             }
             Ties::Breaker(breaker) => {
@@ -83,6 +99,21 @@ impl Views {
             ));
         }
         Ok(())
+    }
+
+    /// Whether a view has half of the votes, and the same voters as the last quorate view.
+    fn is_latest_half(&self, file: &File, view: &View) -> bool {
+        let voters = |all: &[Member]| {
+            Vec::from_iter(
+                file.voters()
+                    .filter(|node| all.iter().any(|it| it.node == *node)),
+            )
+        };
+        let own = voters(&view.members);
+        let is_known = self.quorate.contains_key(&view.number);
+        let last = self.quorate.values().next_back();
+        file.sum(own.iter().copied()) * 2 == file.expected_votes()
+            && (is_known || last.is_some_and(|(_, members)| voters(members) == own))
     }
 
     /// An incarnation of a node was told of a view.

@@ -97,7 +97,7 @@ enum Event {
     Synced {
         node: u32,
         process: u64,
-        view_floor: u64,
+        write: cmand_core::StateWrite,
     },
     /// A cmand asks whether its clients and its lock wires work.
     Ask { node: u32, process: u64 },
@@ -282,6 +282,8 @@ pub struct Summary {
     pub remnant_starts: u64,
     /// Single faults that the other nodes had to survive.
     pub single_faults: u64,
+    /// Views in which a half regained quorum after a restart.
+    pub resumed: u64,
     /// Fence requests that were confirmed and checked.
     pub ensured: u64,
     /// Resets by an operator, each under a documented exception.
@@ -330,6 +332,7 @@ impl Summary {
             remnant_completions: self.remnant_completions + other.remnant_completions,
             remnant_starts: self.remnant_starts + other.remnant_starts,
             single_faults: self.single_faults + other.single_faults,
+            resumed: self.resumed + other.resumed,
             ensured: self.ensured + other.ensured,
             manual_resets: self.manual_resets + other.manual_resets,
         }
@@ -490,6 +493,11 @@ impl World {
     fn dump(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (node, machine) in &self.machines {
+            let status = machine
+                .cmand
+                .as_ref()
+                .map(|it| it.core.status(self.clock(*node)).reason);
+            lines.push(format!("cmand of node {node}: {status:?}"));
             let Some(space) = &machine.kernel.space else {
                 continue;
             };
@@ -557,6 +565,7 @@ impl World {
         self.summary.reads = self.truth.reads;
         self.summary.views = self.views.count;
         self.summary.ties_fenced = self.views.ties_fenced;
+        self.summary.resumed = self.views.resumed;
         self.summary.ties_broken = self.views.ties_broken;
         self.summary.plocks = self.posix.truth.answers;
         self.summary.deadlocks = self.posix.truth.deadlocks;
@@ -644,8 +653,8 @@ impl World {
             Event::Synced {
                 node,
                 process,
-                view_floor,
-            } => self.synced(node, process, view_floor),
+                write,
+            } => self.synced(node, process, write),
             Event::Ask { node, process } => {
                 self.follow_advice(node)?;
                 self.ask(node, process)

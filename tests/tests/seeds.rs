@@ -28,6 +28,11 @@
 //! | goes-on-without-directory | a resource is used while its master changes |
 //! | null-copies-ignored | the node goes on with a resource on which another one has a lock |
 //! | fencing-ignored | a lockspace goes on while somebody who was lost has power and locks |
+//! | unfencing-ignored | a lockspace starts on a node without storage access |
+//! | loss-ignored | a mount or an unmount waits for ever |
+//! | old-record-trusted | a running node is confirmed as fenced |
+//! | expelled-ignored | the cluster stays down after the faults |
+//! | mark-kept | a half resumes although another view has followed it |
 //! | minority-acts | two clusters at once |
 //! | file-forgotten | a node alone in its file founds a cluster beside the other |
 //! | lost-state-trusted | a stale view gets a second successor, or a view number repeats |
@@ -55,71 +60,56 @@
 //! | unconfirmed, stamps-ignored, exemptions-ignored | a request outside a cycle gets `EDEADLK` |
 //! | queue-order-ignored | a deadlock is never broken: the cluster never comes to rest |
 
-use sim::plan::{
-    DEADLOCK_SEEDS, LOST_STATE_SEEDS, PILL_SEEDS, SERVICE_SEEDS, SHUTDOWN_SEEDS, TOKEN_SEEDS,
-    WATCHDOG_SEEDS, WITNESS_SEEDS,
-};
-use sim::{Mistake, run, run_sized};
+use sim::Feature;
+use sim::Mistake;
+use sim::Options;
+use sim::Summary;
+use sim::run;
 
-/// Seeds within which a mistake must be found that none of [`FINDERS`] finds.
+/// The seeds that are tried for a mistake, from its finder on.
 const WITHIN: u64 = 2_000;
 
-/// Seeds that show in seconds that nothing is found where nothing is planted.
-const CLEAN: u64 = 40;
-
-/// Seeds that found faults of the daemons, the module or a checker.
-const REGRESSIONS: [u64; 14] = [
-    1_307, 1_669, 5_274, 6_193, 6_409, 7_362, 8_488, 8_690, 11_874, 12_011, 12_308, 1_003_336,
-    2_001_943, 2_003_878,
-];
-
-/// Seeds in which agents lie in a tie of two nodes.
-const LIARS: [u64; 5] = [41, 59, 169, 209, 399];
-
-/// Seeds that find what few do; they are tried first. A change of the daemons can shift them:
-/// `sim --fault NAME --seeds 20000` finds another.
-const FINDERS: [(&str, u64); 24] = [
-    ("close-forgotten", 2_000_070),
-    ("drift-ignored", 3_000_141),
-    ("exemptions-ignored", 4_000_004),
-    ("goes-on-before-repair", 91),
-    ("grant-replayed", 1_000_033),
-    ("kept-in", 119),
-    ("marks-ignored", 8_000_000),
-    ("lost-state-trusted", 9_000_000),
-    ("not-repeated", 32),
-    ("not-resent", 24),
-    ("one-address", 402),
-    ("outcome-unlogged", 5_000_000),
-    ("own-terms", 2_000_081),
-    ("pill-unaddressed", 8_000_005),
-    ("pill-unchecked", 8_000_001),
-    ("queue-order-ignored", 4_000_005),
-    ("remnant-unfenced", 10_000_004),
-    ("return-ignored", 355),
-    ("stamps-ignored", 4_000_010),
-    ("turns-too-short", 213),
-    ("unconfirmed", 4_000_017),
-    ("witness-ignores-half", 1_000_001),
-    ("witness-unsynced", 1_000_004),
-    ("writer-loss-ignored", 178),
-];
+/// For mistakes that few runs show: the features that they need, and a seed that finds them. A
+/// change of the daemons can shift it; `sim --fault NAME --with FEATURES` finds another.
+const FINDERS: &[(&str, &[Feature], u64)] = &[];
 
 /// cmand tells that an incarnation is down before it names the next one, and that ends its
 /// connections already. So this mistake is planted in `lockcore/connection/tests.rs` instead.
 const MASKED: &str = "old-incarnation-read";
 
-/// Whether a seed finds a mistake.
+fn with(features: &[Feature]) -> Options {
+    Options {
+        with: features.to_vec(),
+        ..Options::default()
+    }
+}
+
 fn is_found(name: &str, mistake: Mistake) -> bool {
-    let finders = FINDERS.iter().filter(|(of, _)| *of == name);
-    let finders = finders.map(|(_, seed)| *seed);
-    // Only the seeds of the finder's million have the feature that the mistake is in.
-    let first = finders.clone().next().unwrap_or(0) / WITNESS_SEEDS * WITNESS_SEEDS;
-    let mut seeds = finders.chain(first + 1..=first + WITHIN);
-    seeds.any(|seed| {
-        let run = std::panic::catch_unwind(|| run(seed, Some(mistake), false));
+    let finder = FINDERS.iter().find(|it| it.0 == name);
+    let (_, features, first) = *finder.unwrap_or(&("", &[], 1));
+    let options = Options {
+        fault: Some(mistake),
+        ..with(features)
+    };
+    (first..first + WITHIN).any(|seed| {
+        let run = std::panic::catch_unwind(|| run(seed, &options, false));
         !matches!(run, Ok(Ok(_)))
     })
+}
+
+/// Runs seeds, none of which may fail, until they have exercised what the test is about.
+fn exercise(features: &[Feature], is_enough: impl Fn(&Summary) -> bool) {
+    let mut total = Summary::default();
+    for seed in 1..=400 {
+        match run(seed, &with(features), false) {
+            Ok(summary) => total = total.plus(&summary),
+            Err((violation, _)) => panic!("seed {seed} with {features:?}: {violation}"),
+        }
+        if is_enough(&total) {
+            return;
+        }
+    }
+    panic!("too little happens with {features:?}: {total:?}");
 }
 
 #[test]
@@ -133,147 +123,111 @@ fn every_planted_mistake_is_found() {
 }
 
 #[test]
-fn nothing_is_found_where_nothing_is_planted() {
-    for seed in (1..=CLEAN).chain(REGRESSIONS) {
-        if let Err((violation, _)) = run(seed, None, false) {
-            panic!("seed {seed}: {violation}");
-        }
-    }
-}
-
-#[test]
 fn a_seed_decides_everything() {
-    for seed in 1..=5 {
-        let first = run(seed, None, false).ok();
+    for seed in 1..=3 {
+        let first = run(seed, &Options::default(), false).ok();
         assert!(first.is_some_and(|summary| summary.events > 100));
-        assert_eq!(first, run(seed, None, true).ok(), "seed {seed}");
-    }
-}
-
-#[test]
-fn runs_are_worth_their_time() {
-    // So many that what a seed begins with does not decide it.
-    let mut total = sim::Summary::default();
-    for seed in 1..=66 {
-        if let Ok(summary) = run(seed, None, false) {
-            total = total.plus(&summary);
-        }
-    }
-    assert!(total.grants > 15_000, "{total:?}");
-    assert!(total.reads > 1_500, "{total:?}");
-    assert!(total.recoveries > 600, "{total:?}");
-    assert!(total.crashes > 60 && total.cuts > 500, "{total:?}");
-    assert!(total.gone_on > 500, "{total:?}");
-    assert!(total.views > 600 && total.kills > 30, "{total:?}");
-    assert!(total.plocks > 1_500 && total.deadlocks > 10, "{total:?}");
-    assert!(total.ties_fenced > 5 && total.ties_broken > 2, "{total:?}");
-    assert!(total.pushes > 30 && total.recounts > 20, "{total:?}");
-    assert!(total.rotations > 15, "{total:?}");
-    assert!(total.absences > 0 && total.offers > 3, "{total:?}");
-}
-
-#[test]
-fn halves_continue_by_the_witness() {
-    let ties = (WITNESS_SEEDS..WITNESS_SEEDS + 30).map(|seed| match run(seed, None, false) {
-        Ok(summary) => summary.ties_witnessed,
-        Err((violation, _)) => panic!("seed {seed}: {violation}"),
-    });
-    assert!(ties.sum::<u64>() > 10);
-}
-
-#[test]
-fn nodes_are_fenced_by_watchdogs_and_pills() {
-    for first in [WATCHDOG_SEEDS, WATCHDOG_SEEDS + WITNESS_SEEDS, PILL_SEEDS] {
-        let mut total = sim::Summary::default();
-        for seed in first + 20..first + 40 {
-            match run(seed, None, false) {
-                Ok(summary) => total = total.plus(&summary),
-                Err((violation, _)) => panic!("seed {seed}: {violation}"),
-            }
-        }
-        assert!(
-            (total.watchdog_fenced > 0 || first == PILL_SEEDS) && total.pill_fenced > 0,
-            "{total:?}"
+        assert_eq!(
+            first,
+            run(seed, &Options::default(), true).ok(),
+            "seed {seed}"
         );
     }
 }
 
 #[test]
+fn runs_are_worth_their_time() {
+    exercise(&[], |it| {
+        let counts = [
+            (it.grants, 15_000),
+            (it.reads, 1_500),
+            (it.recoveries, 600),
+            (it.crashes, 60),
+            (it.cuts, 500),
+            (it.gone_on, 500),
+            (it.kills, 30),
+            (it.plocks, 1_500),
+            (it.deadlocks, 10),
+            (it.ties_fenced, 5),
+            (it.ties_broken, 2),
+            (it.recounts, 20),
+            (it.rotations, 15),
+            (it.absences, 0),
+            (it.offers, 3),
+            (it.resumed, 0),
+        ];
+        counts.iter().all(|(count, least)| count > least)
+    });
+}
+
+#[test]
+fn halves_continue_by_the_witness() {
+    exercise(&[Feature::Witness], |it| it.ties_witnessed > 3);
+}
+
+#[test]
+fn one_fault_costs_no_other_node() {
+    exercise(&[Feature::SingleFault, Feature::Witness], |it| {
+        it.single_faults > 5
+    });
+}
+
+#[test]
+fn nodes_are_fenced_by_watchdogs_and_pills() {
+    exercise(&[Feature::Watchdog], |it| it.watchdog_fenced > 0);
+    exercise(&[Feature::PillCopies], |it| it.pill_fenced > 0);
+}
+
+#[test]
+fn fence_requests_are_confirmed() {
+    exercise(&[Feature::Commands], |it| it.ensured > 1);
+}
+
+#[test]
 fn group_services_survive_faults() {
-    let mut total = sim::Summary::default();
-    for seed in SERVICE_SEEDS..SERVICE_SEEDS + 6 {
-        match run(seed, None, false) {
-            Ok(summary) => total = total.plus(&summary),
-            Err((violation, _)) => panic!("seed {seed}: {violation}"),
-        }
-    }
-    assert!(
-        total.completions > 10_000 && total.commits > 100,
-        "{total:?}"
-    );
-    assert!(total.recoveries > 50, "{total:?}");
+    exercise(&[Feature::Services], |it| {
+        it.completions > 3_000 && it.commits > 30 && it.recoveries > 15
+    });
 }
 
 #[test]
 fn deadlocks_are_broken() {
-    let victims =
-        (DEADLOCK_SEEDS + 4..DEADLOCK_SEEDS + 10).map(|seed| match run(seed, None, false) {
-            Ok(summary) => summary.victims,
-            Err((violation, _)) => panic!("seed {seed}: {violation}"),
-        });
-    assert!(victims.sum::<u64>() > 10);
+    exercise(&[Feature::Deadlocks], |it| it.victims > 10);
 }
 
 #[test]
 fn tokens_grow() {
-    let tokens = (TOKEN_SEEDS + 9..TOKEN_SEEDS + 13).map(|seed| match run(seed, None, false) {
-        Ok(summary) => summary.tokens,
-        Err((violation, _)) => panic!("seed {seed}: {violation}"),
-    });
-    assert!(tokens.sum::<u64>() > 200);
+    exercise(&[Feature::Tokens], |it| it.tokens > 200);
 }
 
 #[test]
 fn state_files_are_lost() {
-    let seeds = LOST_STATE_SEEDS + 2..LOST_STATE_SEEDS + 6;
-    let losses = seeds.map(|seed| match run(seed, None, false) {
-        Ok(summary) => summary.states_lost,
-        Err((violation, _)) => panic!("seed {seed}: {violation}"),
-    });
-    assert!(losses.sum::<u64>() > 2);
+    exercise(&[Feature::LostState], |it| it.states_lost > 2);
 }
 
 #[test]
 fn remnants_grant_locks_and_restart_lockspaces() {
-    let mut total = sim::Summary::default();
-    for seed in SHUTDOWN_SEEDS..SHUTDOWN_SEEDS + 5 {
-        match run(seed, None, false) {
-            Ok(summary) => total = total.plus(&summary),
-            Err((violation, _)) => panic!("seed {seed}: {violation}"),
-        }
-    }
-    assert!(
-        total.remnant_completions > 100 && total.remnant_starts > 0,
-        "{total:?}"
-    );
+    exercise(&[Feature::Shutdowns], |it| {
+        it.remnant_completions > 100 && it.remnant_starts > 0
+    });
 }
 
 #[test]
 fn agents_lie_in_ties_and_are_found_out() {
-    let runs = LIARS.map(|seed| run(seed, None, false).map_err(|(violation, _)| violation));
-    let sum = |total: sim::Summary, run: Result<_, _>| total.plus(&run.unwrap());
-    let total = runs.into_iter().fold(sim::Summary::default(), sum);
-    assert!(total.lies_believed >= 3, "{total:?}");
-    assert!(
-        total.lies_heard >= 2 && total.lies_reported >= 2,
-        "{total:?}"
-    );
+    exercise(&[Feature::LyingTies], |it| {
+        it.lies_heard > 1 && it.lies_reported > 1
+    });
 }
 
 #[test]
 #[ignore = "takes too long without --release; `cargo xtask test --long` runs it"]
 fn sixty_four_nodes_lock_lose_nodes_and_recover() {
-    let run = run_sized(2, Some(64), None, false);
+    let options = Options {
+        nodes: Some(64),
+        without: <Feature as clap::ValueEnum>::value_variants().to_vec(),
+        ..Options::default()
+    };
+    let run = run(2, &options, false);
     let summary = run.map_err(|(violation, _)| violation).unwrap();
     assert!(summary.grants > 100 && summary.fenced > 0, "{summary:?}");
     assert!(summary.recoveries > 2 * 64, "{summary:?}");

@@ -194,6 +194,8 @@ pub enum Request {
     RoundTrips,
     /// Send this connection [`Event::Remnant`] from now on. Needs release 0.3.0.
     WatchRemnant,
+    /// Send this connection [`Event::PeerExpelled`] from now on. Needs release 0.3.0.
+    WatchExpelled,
 }
 
 impl Request {
@@ -218,6 +220,7 @@ impl Request {
             | Self::KeepListed { .. }
             | Self::WatchTies
             | Self::WatchRemnant
+            | Self::WatchExpelled
             | Self::TieBroken { .. }
             | Self::Unblock
             | Self::AcceptConfig
@@ -356,6 +359,14 @@ pub enum Event {
     /// Until the next [`Event::Quorum`]: this node is inquorate only because others left cleanly,
     /// and its running lockspaces may grant locks. Sent only after [`Request::WatchRemnant`].
     Remnant,
+    /// An expelled node asks to be reset, because no node is quorate. It repeats this every
+    /// detection time. Sent only after [`Request::WatchExpelled`].
+    PeerExpelled {
+        /// The node.
+        node: NodeId,
+        /// Its boot.
+        boot_id: BootId,
+    },
 }
 
 /// The membership state of this node.

@@ -70,6 +70,8 @@ pub struct Config {
     pub view_floor: u64,
     /// The record of its file that an earlier incarnation stored through the same effect.
     pub remembered: RememberedConfig,
+    /// The stored [`crate::StateWrite::half`].
+    pub half: Option<u64>,
     /// Seed of the core's own random numbers; different in every incarnation.
     pub seed: u64,
 }

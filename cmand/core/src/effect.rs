@@ -163,14 +163,10 @@ pub enum Effect {
     /// Send this to the witness until it grants or refuses: [`crate::Core::witness_answered`].
     /// `None` withdraws an unanswered petition, and so does the end of the core.
     Petition(Option<Petition>),
-    /// Keep this for the next incarnation ([`crate::Config::view_floor`],
-    /// [`crate::Config::remembered`]), and report the result with [`crate::Core::stored`].
-    Remember {
-        /// Number that later views must exceed; never smaller than before.
-        view_floor: u64,
-        /// The file of the last quorate view.
-        config: RememberedConfig,
-    },
+    /// Write the state file, after all earlier writes: [`crate::Core::stored`].
+    Remember(StateWrite),
+    /// This boot of an expelled node asks to be reset, and no quorate node is known.
+    PeerExpelled(NodeId, BootId),
     /// Pass the lease that began at this time to the watchdog's holder; see [`crate::Core::arm`].
     Lease(Instant),
     /// Log this event.
@@ -254,3 +250,15 @@ impl std::fmt::Display for RequestError {
 }
 
 impl std::error::Error for RequestError {}
+
+/// One version of the state file, for the next incarnation's [`crate::Config`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StateWrite {
+    /// The number that later views must exceed. It never decreases.
+    pub view_floor: u64,
+    /// The configuration of the last quorate view.
+    pub config: RememberedConfig,
+    /// The mark of that view's voters, if they are a half that can resume.
+    pub half: Option<u64>,
+    pub(crate) serial: u64,
+}

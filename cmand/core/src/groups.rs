@@ -151,10 +151,23 @@ impl Groups {
         self.groups.len()
     }
 
+    /// Whether a join of this group would be within the limit.
+    #[must_use]
+    pub fn has_room_for(&self, group: &str) -> bool {
+        self.groups.len() < GROUP_LIMIT || self.groups.contains_key(group)
+    }
+
+    /// The groups without members in which this node's client has failed.
+    pub fn abandoned_by(&self, node: NodeId) -> impl Iterator<Item = &String> {
+        let all = self.groups.iter();
+        all.filter_map(move |(name, it)| {
+            (it.members.is_empty() && it.lost.contains(&node)).then_some(name)
+        })
+    }
+
     /// A node joins; nothing if it is a member, or there are too many groups.
     pub fn join(&mut self, group: &str, node: NodeId) -> Option<Change> {
-        let full = self.groups.len() >= GROUP_LIMIT && !self.groups.contains_key(group);
-        if full || self.has(group, node) {
+        if !self.has_room_for(group) || self.has(group, node) {
             return None;
         }
         let known = self.groups.entry(group.to_owned()).or_default();

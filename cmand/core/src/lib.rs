@@ -111,6 +111,7 @@ pub use effect::KeyNews;
 pub use effect::Petition;
 pub use effect::RequestError;
 pub use effect::Sink;
+pub use effect::StateWrite;
 pub use endpoint::Endpoint;
 pub use endpoint::HeardOn;
 pub use endpoint::LinkId;

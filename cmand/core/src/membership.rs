@@ -22,6 +22,7 @@ mod mismatch;
 mod plan;
 mod proposer;
 mod recount;
+mod site;
 mod state;
 mod storage;
 #[cfg(test)]
@@ -56,6 +57,7 @@ use crate::Ties;
 use crate::View;
 use crate::ViewId;
 use crate::detector::Peers;
+use crate::effect::StateWrite;
 use crate::endpoint::Origin;
 use crate::env::ActiveConfig;
 use crate::env::Env;
@@ -64,6 +66,7 @@ use crate::event::ViewSummary;
 use crate::groups::Change;
 use crate::order::Order;
 use crate::wire::Ballot;
+use crate::wire::HalfFields;
 use crate::wire::Health;
 use crate::wire::Heartbeat;
 use crate::wire::LATER_FIELDS;
@@ -74,6 +77,7 @@ use crate::wire::Value;
 use acceptor::Acceptor;
 use ballot::Promise;
 use barred::Barred;
+use cmand_quorum::Ground;
 use evidence::Evidence;
 use learner::Learner;
 use mismatch::Mismatches;
@@ -118,6 +122,20 @@ impl Membership {
     /// The successor that this node has accepted, and that may be decided.
     pub(crate) fn pending(&self) -> Option<&Value> {
         self.acceptor.pending()
+    }
+
+    fn is_pledged(&self) -> bool {
+        self.acceptor.blocking().is_some() && self.state.standing == Standing::Member
+    }
+
+    /// The nodes of the ballot that blocks this node, if they may decide without a majority. Such
+    /// a ballot starts only after any grant or fencing that it needs.
+    pub(crate) fn deciding_minority(&self, config: &ActiveConfig) -> Option<&[Member]> {
+        let nodes = self.acceptor.blocking().filter(|_| self.is_pledged())?;
+        let ground = self.state.ground(config, nodes, self.state.leaving())?;
+        let is_theirs =
+            |value: &Value| value.takes.is_none() && value.incarnations().eq(nodes.iter().copied());
+        (ground != Ground::Majority && self.pending().is_none_or(is_theirs)).then_some(nodes)
     }
 
     pub(crate) fn set_standby(&mut self, is_standby: bool) {
@@ -230,6 +248,7 @@ impl Membership {
             | Message::File { .. }
             | Message::Offer { .. }
             | Message::Marks(_)
+            | Message::Expelled { .. }
             | Message::Lease { .. } => {}
         }
         None
@@ -312,6 +331,11 @@ impl Membership {
             is_blank: state::is_blank(state, peers, &peers.config.me()),
             ..peers.health(&heard)
         };
+        let half = HalfFields {
+            disk_test: state.storage.test_result(peers.env()),
+            is_pledged: self.is_pledged(),
+            mark: state.storage.half().map(HalfFields::shorten),
+        };
         let unanswered_ms = state.evidence.unanswered_ms(peers.now);
         Heartbeat {
             boot: peers.config.boot,
@@ -337,13 +361,18 @@ impl Membership {
             links: None,
             protocol: state.own_protocol,
             lacks_module: false,
-            later: [&health.encode(), LATER_FIELDS].concat(),
+            later: [&health.encode(), &half.encode(), LATER_FIELDS].concat(),
             padding: 0,
         }
     }
 
     /// Starts a ballot if a new view is due and this node should propose it.
     pub(crate) fn consider(&mut self, cx: &mut Context) {
+        let (peers, state) = (cx.peers, &mut self.state);
+        let is_late = |it: Member| peers.silent_ms(it.node) >= Some(peers.config.late_ms());
+        let may_petition =
+            matches!(peers.config.ties, Ties::Witness(_)) && state.members().any(is_late);
+        state.storage.test(peers.now, may_petition, cx.out);
         self.proposer.consider(&mut self.state, &self.acceptor, cx);
     }
 
@@ -381,6 +410,8 @@ impl Membership {
         state.history.note_departures(env.config.node, &view);
         if view.quorate {
             state.history.note_quorate(&decided.value);
+            let mark = site::mark(env.config, decided.value.nodes());
+            state.storage.set_half(env.now, mark, cx.out);
         }
         let (installed, changes) = Installed::new(env.config.node, decided, state.view.take());
         state.view = Some(installed);
@@ -546,7 +577,7 @@ impl Membership {
     }
 
     /// Handles the result of a write of the state file.
-    pub(crate) fn stored(&mut self, cx: &mut Context, result: Result<u64, String>) {
+    pub(crate) fn stored(&mut self, cx: &mut Context, result: Result<StateWrite, String>) {
         self.state.storage.note_result(result);
         self.acceptor.acknowledge(&self.state, cx);
     }

@@ -40,6 +40,7 @@ use crate::membership::Standing;
 use crate::membership::State;
 use crate::membership::Transition;
 use crate::services::absence::Absence;
+use crate::services::expulsion::Expulsion;
 use crate::services::grants::Grants;
 use crate::services::lease::OwnLease;
 use crate::services::local_groups::LocalGroups;
@@ -83,6 +84,7 @@ pub struct Core {
     victims: Victims,
     absence: Absence,
     grants: Grants,
+    expulsion: Expulsion,
     /// `None` if the watchdog is not armed.
     lease: Option<OwnLease>,
     /// The epoch of the last review.
@@ -124,6 +126,7 @@ impl Core {
             victims: Victims::default(),
             absence: Absence::default(),
             grants: Grants::default(),
+            expulsion: Expulsion::default(),
             lease: None,
             reviewed: None,
             retransmit_at: None,
@@ -232,6 +235,7 @@ impl Core {
         let mut has_reviewed = false;
         loop {
             self.deliver(now, None, out);
+            self.groups.purge(self.config.node, self.membership.state());
             // Also without a delivery: an operation can have more chunks than the window.
             self.submit(out);
             if self.state().is_leave_complete(self.config.at(now)) {
@@ -313,7 +317,8 @@ impl Core {
         self.absence.note_view(now, &view);
         self.victims.note_view(&self.config, &view);
         for change in changes {
-            LocalGroups::announce(self.config.node, view.number, change, out);
+            self.groups
+                .announce(self.config.node, view.number, change, out);
         }
         self.submit(out);
         self.broadcast_heartbeat(now, out);

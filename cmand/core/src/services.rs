@@ -4,6 +4,7 @@
 pub(crate) mod absence;
 #[cfg(feature = "serde")]
 pub mod changes;
+pub(crate) mod expulsion;
 pub(crate) mod grants;
 pub(crate) mod lease;
 pub(crate) mod local_groups;

@@ -50,6 +50,7 @@
 //! 30 Lease      view id, node u32, option report (see `lease`)
 //! 31 Lease      the same with a report, and marks; from protocol 4 on
 //! 32 Marks      marks; from protocol 4 on
+//! 33 Expelled   boot 16, incarnation u64, time u64; from protocol 4 on
 //!
 //! chunk = more bool, bytes
 //! entry = sequence u64, sender u32, number u64, chunk
@@ -68,6 +69,7 @@
 mod codec;
 mod decode;
 mod encode;
+mod half;
 mod health;
 mod lease;
 mod packing;
@@ -79,6 +81,8 @@ mod tests;
 pub use codec::Malformed;
 pub(crate) use codec::Reader;
 pub(crate) use codec::Writer;
+pub(crate) use half::HALF_PROTOCOL;
+pub(crate) use half::HalfFields;
 pub(crate) use health::Disk;
 pub(crate) use health::HEALTH_PROTOCOL;
 pub(crate) use health::Health;
@@ -369,6 +373,7 @@ impl Heartbeat {
             && self.heard == other.heard
             && self.health().disk == other.health().disk
             && self.health().is_blank == other.health().is_blank
+            && self.half() == other.half()
     }
 
     /// Makes the body of its packet so long, unless it is longer.
@@ -560,6 +565,13 @@ pub enum Message {
     },
     /// The marks that the sender has written to its poison-pill disks.
     Marks(Marks),
+    /// The sender is expelled, knows of no quorate node, and asks the receiver to reset it.
+    Expelled {
+        /// The sender's boot.
+        boot: BootId,
+        /// The incarnation and timestamp of the heartbeat that this answers.
+        echo: (Incarnation, u64),
+    },
     /// The cluster does not take the receiver.
     Refuse {
         /// Incarnation that is refused; another one of the same node ignores the message.
@@ -593,6 +605,7 @@ impl Message {
             | Self::Refuse { .. }
             | Self::Lease { .. }
             | Self::Marks(_)
+            | Self::Expelled { .. }
             | Self::Offer { .. } => false,
         }
     }
@@ -621,6 +634,7 @@ impl Message {
             | Self::Fill { .. }
             | Self::Lease { .. }
             | Self::Marks(_)
+            | Self::Expelled { .. }
             | Self::Offer { .. } => false,
         }
     }

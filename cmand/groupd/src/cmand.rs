@@ -122,7 +122,7 @@ impl Cmand {
             }
             Event::Ping => self.link.ask(Request::Pong),
             Event::Config { .. } => self.link.ask(Request::Config),
-            Event::Message { .. } | Event::Returned { .. } | Event::Tie(_) | Event::Remnant => {}
+            Event::Message { .. } | Event::Returned { .. } | Event::Tie(_) | Event::Remnant | Event::PeerExpelled { .. } => {}
         }
     }
 }

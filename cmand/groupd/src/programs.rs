@@ -260,7 +260,7 @@ impl Server {
             | Event::Message { .. }
             | Event::Returned { .. }
             | Event::Tie(_)
-            | Event::Remnant => {}
+            | Event::Remnant | Event::PeerExpelled { .. } => {}
         }
         Ok(())
     }

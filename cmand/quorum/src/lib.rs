@@ -18,15 +18,17 @@
 //!    quorate, and the witness has granted V to these voters. It grants a view to one set, durably.
 //! e. **Unopposed**: like (d), but without a grant, because a voter of the other half is not in V
 //!    or has left cleanly.
+//! f. **Resumed** (more than two voters): they have exactly half, one voter is in V in the same
+//!    incarnation, and every voter has stored that these voters were its last quorate view.
 //!
-//! A rule allows (b), or (c), or (d) and (e), and never a mixture.
+//! A rule allows (b), or (c) and (f), or (d) to (f), and never a mixture.
 //!
 //! Otherwise the members may only drop nodes that left cleanly, and the new view is inquorate.
 //! A ballot records what happened to each member of V, so every acceptor checks the same facts.
 //!
 //! The first view needs (a), so that nodes which start in different partitions do not form two
-//! clusters. The one exception: one of two voters starts alone if an operator fences the other, or
-//! confirms that it is off, after this incarnation began.
+//! clusters. Both exceptions need an operator. One of two voters starts alone if the other is
+//! fenced or confirmed to be off after this incarnation began. The half of (f) starts if unblocked.
 //!
 //! A member of a quorate view has quorum while it reaches a majority or, in a view decided by a
 //! half, all voters of the view ([`Rule::votes_to_act`]).
@@ -60,6 +62,13 @@
 //! The votes of a fenced node are never credited to a partition. If one of three nodes were fenced,
 //! the other two could each count its vote, and both be quorate.
 //!
+//! # A half whose nodes restart
+//! A node *marks* a half when it installs a quorate view of those voters, and durably clears the
+//! mark before it accepts a quorate view with other voters or another rule. Less than the half
+//! cannot be quorate, so the next such view needs a majority, which includes a node of the half.
+//! While all of them have the mark, there is thus no such view. Two ballots of the half itself
+//! share a voter that has not restarted. The witness plays no part.
+//!
 //! # Lost state
 //! A node that has lost its stored number remembers nothing, and looks like a new one. A majority
 //! decides the successor of V only if its other nodes alone intersect every set that could have
@@ -79,6 +88,9 @@
 //!    successor of W. Nor can new nodes that got the configuration early form a cluster. With an
 //!    odd total, one vote can change at a time.
 //! 4. The members are quorate by the new rule, or the change would stop the cluster.
+//!
+//! A half that is quorate by (c) to (f) may also take votes from non-members, if that gives it a
+//! majority. It intersects every old majority (2), and acts in V only with all its voters (3).
 //!
 //! If the new rule has two voters, one decides alone by (b). The other is fenced then, and the two
 //! together intersect every old majority, so the rest of V cannot act.

@@ -10,8 +10,10 @@ pub struct Proposal {
     pub is_first: bool,
     /// The view has a predecessor, which is quorate.
     pub follows_quorate: bool,
-    /// An operator has waived `wait_for_all`.
+    /// An operator has run `cman_tool quorum unblock`.
     pub skips_wait: bool,
+    /// Each voter of the view has stored that these voters were the half of its last quorate view.
+    pub resumes: bool,
     /// The members of the view and of its predecessor. A restarted node is listed twice: its old
     /// incarnation departs and its new one joins. A first view may list a fenced node.
     pub nodes: Vec<(NodeId, Role)>,
@@ -24,6 +26,7 @@ impl Proposal {
             is_first: false,
             follows_quorate: true,
             skips_wait: false,
+            resumes: false,
             nodes: nodes.into_iter().collect(),
         }
     }
@@ -64,6 +67,8 @@ pub enum Ground {
     Witness,
     /// They have half of the votes, and no other half exists that could ask the witness.
     Unopposed,
+    /// They are the half that was last quorate, and some of them have restarted.
+    Resumed,
     /// They remain after clean leaves, and are inquorate.
     Leaves,
 }
@@ -73,9 +78,12 @@ impl Ground {
     #[must_use]
     pub fn is_quorate(self) -> bool {
         match self {
-            Self::Majority | Self::Fencing | Self::Breaker | Self::Witness | Self::Unopposed => {
-                true
-            }
+            Self::Majority
+            | Self::Fencing
+            | Self::Breaker
+            | Self::Witness
+            | Self::Unopposed
+            | Self::Resumed => true,
             Self::Leaves => false,
         }
     }

@@ -94,8 +94,30 @@ impl Rule {
         {
             return Some(ground);
         }
+        if proposal.resumes && self.may_resume(proposal) {
+            return Some(Ground::Resumed);
+        }
         let only_leaves = proposal.with(&[Fenced, Failed]).next().is_none();
         (!proposal.is_first && only_leaves && members().next().is_some()).then_some(Ground::Leaves)
+    }
+
+    /// Whether these distinct nodes are a half that can regain quorum after restarts. One of two
+    /// voters cannot, because an operator may have started the other one alone.
+    pub fn is_site(&self, nodes: impl IntoIterator<Item = NodeId>) -> bool {
+        self.is_chosen_half(nodes) && self.voters().count() > 2
+    }
+
+    fn is_chosen_half(&self, nodes: impl IntoIterator<Item = NodeId>) -> bool {
+        matches!(self.ties, Ties::Witness(_) | Ties::Breaker(_))
+            && self.expected_votes.is_multiple_of(2)
+            && self.votes(nodes) == self.half()
+    }
+
+    fn may_resume(&self, proposal: &Proposal) -> bool {
+        let has_voter = |role| proposal.with(&[role]).any(|node| self.is_voter(node));
+        // While the whole half was down, an operator may have removed it from the other half's rule.
+        let is_continuous = has_voter(Stays) || proposal.is_first && proposal.skips_wait;
+        self.is_site(proposal.with(&[Stays, Joins])) && has_voter(Joins) && is_continuous
     }
 
     fn resolve_tie(&self, proposal: &Proposal) -> Option<Ground> {
@@ -133,7 +155,10 @@ impl Rule {
         let others = self.voters().filter(|node| !nodes.contains(node));
         let others = others.map(|node| (node, if base.contains(&node) { Stays } else { Joins }));
         let fenced = base.iter().filter(|node| nodes.contains(node));
-        let rival = Proposal::successor(others.chain(fenced.map(|node| (*node, Fenced))));
+        let rival = Proposal {
+            resumes: !fenced.clone().any(|node| self.is_voter(*node)),
+            ..Proposal::successor(others.chain(fenced.map(|node| (*node, Fenced))))
+        };
         !self.decide(&rival).is_some_and(Ground::is_quorate)
     }
 
@@ -169,12 +194,28 @@ impl Rule {
         }
     }
 
-    /// Checks that a view with these members can switch from this rule to `new`.
+    /// Whether `new` only takes votes from other nodes, and so gives the members a majority.
+    fn only_drops_votes(&self, new: &Self, members: &[NodeId]) -> bool {
+        members
+            .iter()
+            .all(|it| new.votes([*it]) == self.votes([*it]))
+            && new
+                .nodes
+                .iter()
+                .all(|(node, votes)| *votes <= self.votes([*node]))
+            && new.is_majority(members.iter().copied())
+    }
+
+    /// Checks that a quorate view with these members can switch from this rule to `new`.
     ///
     /// # Errors
     /// The first condition that does not hold.
     pub fn check_change(&self, new: &Self, members: &[NodeId]) -> Result<(), ChangeError> {
         let members = || members.iter().copied();
+        if self.is_chosen_half(members()) && self.only_drops_votes(new, &Vec::from_iter(members()))
+        {
+            return Ok(());
+        }
         if !self.is_majority(members()) {
             return Err(ChangeError::NoMajority {
                 votes: self.votes(members()),

@@ -165,7 +165,7 @@ fn the_first_view_waits_for_all_unless_an_operator_intervenes() {
         let nodes = nodes(ALL).zip(roles.iter().copied()).collect();
         rule.decide(&Proposal {
             is_first: true,
-            follows_quorate: false,
+            follows_quorate: false, resumes: false,
             skips_wait,
             nodes,
         })
@@ -217,4 +217,19 @@ fn a_refused_change_names_its_condition() {
     let refused = |members| three_to(4, Ties::Nobody, members);
     assert!(matches!(refused(0b1), Err(NoMajority { votes: 1, .. })));
     assert!(matches!(refused(0b11), Err(LosesQuorum { quorum: 3, .. })));
+}
+
+#[test]
+fn a_chosen_half_may_only_take_votes_from_the_other_nodes() {
+    let change = |ties: Ties, new: &[u32]| {
+        rule(&[1; 4], ties.clone())
+            .check_change(&rule(new, ties), &[NodeId(1), NodeId(2)])
+            .is_ok()
+    };
+    for new in [&[1, 1][..], &[1, 1, 1], &[1, 1, 0, 1]] {
+        assert!(change(Ties::Witness(1), new) && change(LOWEST, new) && !change(Ties::Nobody, new));
+    }
+    for new in [&[1; 4][..], &[1, 0], &[2, 1, 1, 1], &[1, 1, 0, 0, 1]] {
+        assert!(!change(Ties::Witness(1), new), "{new:?}");
+    }
 }

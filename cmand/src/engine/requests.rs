@@ -85,6 +85,7 @@ pub(super) fn execute(
         | Request::Probe { .. }
         | Request::WatchTies
         | Request::WatchRemnant
+        | Request::WatchExpelled
         | Request::Config
         | Request::PushConfig { .. }
         | Request::RotateKey { .. } => unreachable!("the service does not forward this request"),

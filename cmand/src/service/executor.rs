@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Executes the actions of [`Changes`], and keeps the operators who wait for a push or a rotation.
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use cluster_rt::config::Config;
 use cluster_rt::config::Witness;
@@ -9,6 +11,7 @@ use cluster_rt::server::ClientId;
 use cmand_client::Refusal;
 use cmand_client::RefusalKind;
 use cmand_client::Reply;
+use cmand_core::Effect;
 use cmand_core::NodeId;
 use cmand_core::changes;
 use cmand_core::changes::Action;
@@ -16,6 +19,7 @@ use cmand_core::changes::Changes;
 use cmand_core::changes::ConfigTask;
 use cmand_core::changes::Event;
 use cmand_core::changes::File;
+use cmand_core::changes::FileRef;
 use cmand_core::changes::KeyTask;
 use cmand_core::changes::Operation;
 use cmand_core::changes::Outcome;
@@ -23,6 +27,7 @@ use cmand_core::changes::Warning;
 use cmand_core::seal::Secret;
 use tokio::sync::mpsc;
 
+use super::file_thread::FileThread;
 use super::ports::Ports;
 use super::validator;
 use crate::args::Args;
@@ -33,8 +38,22 @@ use crate::memory::Memory;
 use crate::store::config_file::ConfigFile;
 use crate::store::key_file;
 
+/// An input of [`Changes`].
+pub(super) enum Input {
+    Effect(Effect),
+    Outcome(Outcome<Config>),
+    Timeout,
+    Victims(Vec<NodeId>),
+    Push(Caller, String),
+    Rotate(Caller, Secret),
+    Abandon(Operation),
+}
+
 pub(super) struct Executor {
-    config_file: ConfigFile,
+    config_file: Arc<ConfigFile>,
+    files: FileThread<Option<Outcome<Config>>>,
+    /// The inputs that wait, because the outcome of a file task must come first.
+    backlog: VecDeque<Input>,
     fenced: PathBuf,
     pusher: Option<Caller>,
     rotator: Option<Caller>,
@@ -49,7 +68,9 @@ impl Executor {
     pub(super) fn new(args: &Args, me: NodeId) -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
         Self {
-            config_file: ConfigFile::new(args.config.clone(), me),
+            config_file: Arc::new(ConfigFile::new(args.config.clone(), me)),
+            files: FileThread::new(),
+            backlog: VecDeque::new(),
             fenced: validator::socket_beside(&args.socket),
             pusher: None,
             rotator: None,
@@ -59,7 +80,39 @@ impl Executor {
         }
     }
 
-    pub(super) fn push(
+    pub(super) fn is_busy(&self) -> bool {
+        self.files.is_busy()
+    }
+
+    pub(super) fn put(&mut self, input: Input) {
+        self.backlog.push_back(input);
+    }
+
+    /// Passes inputs to `changes` until it has an action. Returns `None` during a file task.
+    pub(super) fn next_action(
+        &mut self,
+        changes: &mut Changes<Config>,
+        ports: &Ports,
+    ) -> Option<Action<Config>> {
+        while !self.is_busy() {
+            if let Some(action) = changes.next_action() {
+                return Some(action);
+            }
+            let refuse = |caller| move |refusal| ports.reply(caller, Err(refusal));
+            match self.backlog.pop_front()? {
+                Input::Effect(effect) => changes.handle_effect(&effect),
+                Input::Outcome(outcome) => changes.handle_outcome(clock(), outcome),
+                Input::Timeout => changes.handle_timeout(clock()),
+                Input::Victims(nodes) => changes.set_victims(&nodes),
+                Input::Push(by, text) => self.push(changes, by, text).unwrap_or_else(refuse(by)),
+                Input::Rotate(by, key) => self.rotate(changes, by, key).unwrap_or_else(refuse(by)),
+                Input::Abandon(operation) => changes.abandon(clock(), operation),
+            }
+        }
+        None
+    }
+
+    fn push(
         &mut self,
         changes: &mut Changes<Config>,
         caller: Caller,
@@ -70,7 +123,7 @@ impl Executor {
         Ok(())
     }
 
-    pub(super) fn rotate(
+    fn rotate(
         &mut self,
         changes: &mut Changes<Config>,
         caller: Caller,
@@ -87,20 +140,30 @@ impl Executor {
     }
 
     /// Aborts the changes that a disconnected client has started.
-    pub(super) fn handle_gone(&mut self, changes: &mut Changes<Config>, client: ClientId) {
+    pub(super) fn handle_gone(&mut self, client: ClientId) {
+        self.backlog.retain(
+            |it| !matches!(it, Input::Push(by, _) | Input::Rotate(by, _) if by.client == client),
+        );
         for (caller, operation) in [
             (&mut self.pusher, Operation::Push),
             (&mut self.rotator, Operation::Rotation),
         ] {
             if caller.take_if(|it| it.client == client).is_some() {
-                changes.abandon(clock(), operation);
+                self.backlog.push_front(Input::Abandon(operation));
             }
         }
     }
 
-    /// Waits for the next outcome of background work. Safe to cancel.
+    /// Waits for background work. Returns the outcome of a file task, which must be the next input.
+    /// Safe to cancel.
     pub(super) async fn next(&mut self) -> Option<Outcome<Config>> {
-        self.receiver.recv().await
+        tokio::select! {
+            outcome = self.files.next() => outcome,
+            Some(outcome) = self.receiver.recv() => {
+                self.put(Input::Outcome(outcome));
+                None
+            }
+        }
     }
 
     /// Refuses to stage a key that would lose the active or the staged witness.
@@ -129,7 +192,7 @@ impl Executor {
     pub(super) fn execute(
         &mut self,
         action: Action<Config>,
-        active: &File<Config>,
+        active: &FileRef<Config>,
         ports: &Ports,
         memory: &Memory,
     ) -> Option<Outcome<Config>> {
@@ -138,8 +201,14 @@ impl Executor {
         }
         let sender = self.sender.clone();
         match action {
-            Action::Config(task) => return self.config_file.execute(active, task),
-            Action::Key(task) => return key_file::execute(&active.settings.cluster.key_file, task),
+            Action::Config(task) => {
+                let (file, active) = (Arc::clone(&self.config_file), active.clone());
+                self.files.run(move || file.execute(&active, task));
+            }
+            Action::Key(task) => {
+                let path = active.settings.cluster.key_file.clone();
+                self.files.run(move || key_file::execute(&path, task));
+            }
             Action::Call(call) => ports.core.put(Command::Change(call)),
             Action::Validate(validation) => {
                 let fenced = self.fenced.clone();

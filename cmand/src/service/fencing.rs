@@ -27,6 +27,8 @@ pub(super) struct Fencing {
     /// The client that fences the peer in a tie.
     tie_watcher: Option<ClientId>,
     tie: Option<Tie>,
+    /// The client that resets expelled peers.
+    resetter: Option<ClientId>,
 }
 
 impl Fencing {
@@ -70,6 +72,18 @@ impl Fencing {
         }
     }
 
+    pub(super) fn watch_expelled(&mut self, client: ClientId) {
+        self.resetter = Some(client);
+    }
+
+    pub(super) fn report_expelled(&self, ports: &Ports, node: NodeId, boot_id: cmand_core::BootId) {
+        if let Some(client) = self.resetter {
+            ports
+                .server
+                .event(client, Event::PeerExpelled { node, boot_id });
+        }
+    }
+
     pub(super) fn watch_ties(&mut self, ports: &Ports, client: ClientId) {
         self.tie_watcher = Some(client);
         ports.server.event(client, Event::Tie(self.tie));
@@ -102,6 +116,7 @@ impl Fencing {
 
     pub(super) fn handle_gone(&mut self, ports: &Ports, client: ClientId) {
         self.probes.retain(|_, caller| caller.client != client);
+        self.resetter.take_if(|it| *it == client);
         self.tie_watcher.take_if(|it| *it == client);
         if self.boot_watcher.take_if(|it| *it == client).is_some() {
             let request = Request::WatchEnded { ended: Vec::new() };

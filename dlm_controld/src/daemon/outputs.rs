@@ -1,76 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Passes inputs to the core, and carries out its outputs.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
 
-use cluster_rt::client;
 use cluster_rt::client::Sender;
-use cluster_rt::client::ServerFrame;
-use cluster_rt::log::Log;
-use cluster_rt::notify::Manager;
-use cluster_rt::notify::State;
-use cluster_rt::server::Server;
-use cluster_rt::signals::Signals;
-use dlm_controld_client::Reply;
-use dlm_controld_client::Request;
-use dlm_controld_client::Status;
-use dlm_controld_core::Controld;
 use dlm_controld_core::Effect;
-use dlm_controld_core::Found;
 use dlm_controld_core::GROUP_PREFIX;
-use dlm_controld_core::Module;
-use dlm_controld_core::OWN_GROUP;
-use dlm_controld_core::Phase;
 use dlm_controld_core::node::Input;
 use dlm_controld_core::node::Output;
 use dlm_controld_core::node::is_posix_message;
-use dlm_controld_core::plock::desk::Matching;
-use nix::errno::Errno;
-use tokio::sync::Mutex;
-use tokio::sync::mpsc;
-use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::Sleep;
 
 use super::Daemon;
 use super::parts::list;
 use super::parts::moment;
 use super::parts::notice_to_log;
-use super::parts::refuse_leftovers;
-use crate::fenced::Fenced;
-use crate::fenced::News;
-use crate::history::History;
-use crate::join_log::JoinLog;
-use crate::kernel::Kernel;
-use crate::kernel::choice;
-use crate::kernel::event::KernelEvent;
-use crate::kernel::events::KernelEvents;
-use crate::libdlmcontrol;
-use crate::libdlmcontrol::runs;
-use crate::lvm;
-use crate::lvm::Lvm;
-use crate::plock;
-use crate::plock::Plocks;
-use crate::plock::outgoing::Outgoing;
-use crate::plock::reader;
 use crate::plock::reader::Locks;
 use crate::report;
 use crate::settings::DaemonError;
-use crate::settings::Settings;
-use crate::settings::Sockets;
-use crate::waits;
-use crate::waits::Waits;
-use crate::withdrawals::Withdrawals;
-use crate::withdrawals::has_withdrawn;
-use crate::workers::Done;
 use crate::workers::Job;
 use crate::workers::NodesJob;
-use crate::workers::Workers;
 
 impl Daemon {
     pub(super) async fn feed(&mut self, input: Input) -> Result<(), DaemonError> {

@@ -12,8 +12,6 @@
 use std::io;
 
 use cluster_rt::listener::Socket;
-use dlm_controld_core::Controld;
-use dlm_controld_core::Effect;
 use dlm_controld_core::Node;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::node::Output;

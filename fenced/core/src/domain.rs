@@ -10,6 +10,7 @@ pub mod ensure;
 mod membership;
 mod operations;
 mod replica;
+mod resets;
 mod revived;
 mod sightings;
 mod spared;
@@ -38,6 +39,7 @@ use self::change::Change;
 use self::membership::Membership;
 use self::operations::Operations;
 use self::replica::Applied;
+use self::resets::Resets;
 use self::sightings::Sightings;
 use self::spared::Lockspaces;
 use self::tie::Race;
@@ -60,6 +62,7 @@ pub struct Domain {
     group: Membership,
     operations: Operations,
     race: Race,
+    resets: Resets,
     lockspaces: Lockspaces,
     protocols: Protocols,
     sightings: Sightings,
@@ -75,6 +78,7 @@ impl Domain {
             group: Membership::new(config),
             operations: Operations::default(),
             race: Race::default(),
+            resets: Resets::default(),
             lockspaces: Lockspaces::default(),
             protocols: Protocols::new(),
             sightings: Sightings::default(),
@@ -115,8 +119,30 @@ impl Domain {
     /// Does whatever is due. A call at any other time is harmless.
     pub fn handle_timeout(&mut self, now: Instant, fx: &mut Vec<Effect>) {
         self.group.poll(now, fx);
-        self.race.poll(now, &self.group, &mut self.operations, fx);
+        self.poll_race(now, fx);
         self.operations.poll(now, &self.group, fx);
+    }
+
+    fn poll_race(&mut self, now: Instant, fx: &mut Vec<Effect>) {
+        self.resets.poll(&self.group, &self.race, fx);
+        self.race.poll(now, &self.group, &mut self.operations, fx);
+    }
+
+    /// Handles an expelled node's request for a reset.
+    pub fn handle_expelled(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        boot: BootId,
+        fx: &mut Vec<Effect>,
+    ) {
+        self.resets.request(
+            now,
+            (&self.group, &self.race),
+            &mut self.operations,
+            (node, boot),
+            fx,
+        );
     }
 
     /// Handles a cluster view.
@@ -222,7 +248,7 @@ impl Domain {
                     fx.extend([Effect::Cleared { node, record }, Effect::Changed]);
                 }
                 Applied::AccessChanged(node) => self.unfenced_here.retain(|it| *it != node),
-                Applied::ResultOutdated(node) => operations.forget(node),
+                Applied::ResultOutdated(node, record) => operations.resend(group, node, record, fx),
                 Applied::Claimed {
                     node,
                     run,
@@ -281,7 +307,8 @@ impl Domain {
         step: (u64, String),
         fx: &mut Vec<Effect>,
     ) {
-        if self.is_in_tie(node) && self.race.owns(run) {
+        let is_reset = self.resets.running(node).is_some_and(|it| it.0 == run);
+        if is_reset || self.is_in_tie(node) && self.race.owns(run) {
             return fx.push(Effect::Begin { node, run });
         }
         self.operations
@@ -300,7 +327,9 @@ impl Domain {
         fx: &mut Vec<Effect>,
     ) {
         let (group, operations) = (&self.group, &mut self.operations);
-        if self.race.owns(run) {
+        if self.resets.finish(now, node, run, result.is_ok()) {
+            return;
+        } else if self.race.owns(run) {
             return self.race.finish(now, group, result.ok(), at, fx);
         }
         if let Some(record) = operations.finish(now, group, (node, run), result, at, fx) {
@@ -317,7 +346,7 @@ impl Domain {
             yields: self.yields_to(tie.node),
         });
         self.race.set(now, &self.group, &self.operations, start, fx);
-        self.race.poll(now, &self.group, &mut self.operations, fx);
+        self.poll_race(now, fx);
     }
 
     fn yields_to(&self, other: NodeId) -> bool {
@@ -328,7 +357,7 @@ impl Domain {
     pub fn fence_in_tie(&mut self, now: Instant, node: NodeId, fx: &mut Vec<Effect>) -> bool {
         if self.is_in_tie(node) {
             self.race.order(now);
-            self.race.poll(now, &self.group, &mut self.operations, fx);
+            self.poll_race(now, fx);
         }
         self.is_in_tie(node)
     }

@@ -18,7 +18,8 @@
 //! 4. The fence master starts the agents, only while it is quorate, and never against itself. The
 //!    next daemon takes over a victim that stays unfenced for long. While there
 //!    is quorum and another victim remains, there is a master. The exception is a tie between two
-//!    voters (`domain/tie.rs`), in which the two nodes take [`turns`].
+//!    voters (`domain/tie.rs`), in which the two nodes take [`turns`]. An expelled node is also
+//!    reset without quorum, at its own request (`domain/resets.rs`).
 //! 5. A node that is reachable in a boot that was fenced becomes a victim again, and fencing starts
 //!    with the method after the one that reported the false success. A node that is reachable in
 //!    an earlier boot also becomes a victim (`domain/revived.rs`).

@@ -145,6 +145,7 @@ impl Parts {
                 None => domain.handle_returned(node, incarnation, boot_id, fx),
                 Some(view) => domain.handle_stale(node, boot_id, view, fx),
             },
+            Input::PeerExpelled(node, boot) => domain.handle_expelled(now, node, boot, fx),
             Input::Tie(tie) => domain.handle_tie(now, tie, fx),
             Input::Timeout => domain.handle_timeout(now, fx),
             Input::AgentReady { node, run, .. } if self.reload.is_renamed(node) => {

@@ -143,6 +143,7 @@ impl Node {
             detection_ms: 1000,
             answer_ms: 10_000,
             view_floor: 0,
+            half: None,
             remembered: RememberedConfig::Nothing,
             seed: u64::from(id),
         };
@@ -221,9 +222,9 @@ impl Node {
                 self.view = Some(view);
             } else if let Effect::Peer { up: false, .. } = effect {
                 self.lost += 1;
-            } else if let Effect::Remember { view_floor, .. } = effect {
+            } else if let Effect::Remember(write) = effect {
                 let mut more = Vec::new();
-                self.core.stored(now, Ok(view_floor), &mut more);
+                self.core.stored(now, Ok(write), &mut more);
                 self.carry_out(now, more);
             }
         }

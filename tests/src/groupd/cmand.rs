@@ -49,6 +49,7 @@ fn start_cmand(node: NodeId, disk: (u64, RememberedConfig), world: &mut World) -
         detection_ms: DETECTION_MS.into(),
         answer_ms: 30_000,
         view_floor: disk.0,
+        half: None,
         remembered: disk.1,
         seed: world.random.next_u64(),
     };
@@ -161,10 +162,9 @@ impl Cmand {
                         .network
                         .push((self.id, NodeId(to.address.port().into()), bytes))
                 }
-                Effect::Remember { view_floor, config } => {
-                    self.disk = (view_floor, config);
-                    self.core
-                        .stored(world.now, Ok(view_floor), &mut self.effects);
+                Effect::Remember(write) => {
+                    self.disk = (write.view_floor, write.config);
+                    self.core.stored(world.now, Ok(write), &mut self.effects);
                 }
                 Effect::View(_) | Effect::Quorum { .. } => {
                     let is_quorum = matches!(effect, Effect::Quorum { .. });

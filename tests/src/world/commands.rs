@@ -14,6 +14,7 @@ use super::World;
 use super::process::Line;
 use super::process::Who;
 use super::trace;
+use crate::Feature;
 use crate::Mistake;
 use crate::Violation;
 use crate::truth::broken;
@@ -46,6 +47,8 @@ impl World {
         let [on, target] = [(); 2].map(|()| self.random.within(1, self.plan.nodes.into()) as u32);
         let (node, reason) = (NodeId(target), "requested".to_owned());
         match self.random.below(10) {
+// A node that starts alone can repeat view numbers that another has lost.
+0..=5 if self.plan.has(Feature::LostState) => {}
             0..=4 if !self.machines[&target].up => {
                 let (is_alive, at) = (false, self.now_ms / 1000);
                 self.ask_fenced(CONSOLE, Request::Acknowledge { node, is_alive, at });
@@ -68,6 +71,9 @@ impl World {
                         reason,
                     },
                 );
+            }
+            0..=2 if !self.plan.file.wait_for_all && !self.plan.has(Feature::Pushes) => {
+                self.member(on, |core, now, fx| core.waive(now, fx))?;
             }
             _ => self.interrupt_request(on),
         }

@@ -2,19 +2,22 @@
 //! The disk under cmand's state file: a write takes time, and is lost if the machine loses power or
 //! cmand dies before it is synced.
 
-use cmand_core::RememberedConfig;
+use cmand_core::StateWrite;
 
 use super::process::Who;
 use super::{Event, World, trace};
+use crate::Mistake;
 use crate::file::ANSWER_MS;
 use crate::truth::Violation;
 
-/// The faults of a machine's disk, which outlast a reboot.
+/// A machine's disk. Its faults outlast a reboot.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Disk {
     /// No write completes before this time.
     busy_until_ms: u64,
     read_only_until_ms: u64,
+    /// The mark in the state file.
+    pub(super) half: Option<u64>,
 }
 
 impl Disk {
@@ -45,14 +48,14 @@ impl World {
 
     /// cmand starts a write. The configuration digest is stored at once, because the simulator
     /// completes `Action::SyncState` without waiting for this write.
-    pub(super) fn begin_write(&mut self, node: u32, view_floor: u64, config: RememberedConfig) {
-        self.machine(node).memory.1 = config;
+    pub(super) fn begin_write(&mut self, node: u32, write: StateWrite) {
+        self.machine(node).memory.1 = write.config;
         if let Some((_, process)) = self.running(node, Who::Cmand) {
             let delay = self.random.within(0, self.plan.sync_ms);
             let synced = Event::Synced {
                 node,
                 process,
-                view_floor,
+                write,
             };
             let (at_ms, disk) = (self.now_ms + delay, &mut self.machine(node).disk);
             disk.stall(at_ms);
@@ -64,10 +67,10 @@ impl World {
         &mut self,
         node: u32,
         process: u64,
-        view_floor: u64,
+        write: StateWrite,
     ) -> Result<(), Violation> {
         if self.running(node, Who::Cmand) != Some((Who::Cmand, process)) {
-            trace!(self, "node {node}: the write of view {view_floor} is lost");
+            trace!(self, "node {node}: {write:?} is lost");
             return Ok(());
         }
         if self.now_ms < self.machine(node).disk.read_only_until_ms {
@@ -76,9 +79,11 @@ impl World {
                 .member(node, |core, now, fx| core.stored(now, error, fx))
                 .map(drop);
         }
-        let stored = &mut self.machine(node).memory.0;
-        *stored = view_floor.max(*stored);
-        self.member(node, |core, now, fx| core.stored(now, Ok(view_floor), fx))?;
+        let is_kept = self.mistake == Some(Mistake::MarkKept);
+        let machine = self.machine(node);
+        machine.memory.0 = write.view_floor;
+        machine.disk.half = write.half.or(machine.disk.half.filter(|_| is_kept));
+        self.member(node, |core, now, fx| core.stored(now, Ok(write), fx))?;
         Ok(())
     }
 }

@@ -84,7 +84,7 @@ impl World {
             .collect();
         let differs = pasts.windows(2).any(|pair| pair[0] != pair[1]);
         differs.then(|| -> Unrest<'_> {
-            Box::new(move || format!("fence daemons remember different things: {pasts:#?}"))
+            Box::new(move || format!("fence daemons remember different things: {pasts:?}"))
         })
     }
 

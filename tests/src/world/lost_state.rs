@@ -29,7 +29,7 @@ impl World {
         };
         // The planted mistake claims to have voted on the first view only.
         let floor = u64::from(matches!(config, RememberedConfig::Digest(_)));
-        machine.memory = (floor, config);
+        (machine.memory, machine.disk.half) = ((floor, config), None);
         if kind == 3 {
             machine.fence_files.state = Contents::default();
         }

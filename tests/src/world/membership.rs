@@ -123,6 +123,7 @@ impl World {
             answer_ms: live.answer_ms,
             view_floor,
             remembered,
+            half: self.machine(node).disk.half,
             seed: self.random.next_u64(),
         }
     }
@@ -382,7 +383,21 @@ impl World {
                 self.tell_tie(node);
             }
             Effect::Petition(petition) => self.set_petition(node, petition),
-            Effect::Remember { view_floor, config } => self.begin_write(node, view_floor, config),
+            Effect::Remember(write) => self.begin_write(node, write),
+            Effect::PeerExpelled(other, boot) => {
+                if let Some((own, fenced)) = self
+                    .running(node, Who::Cmand)
+                    .zip(self.running(node, Who::Fenced))
+                    && self.mistake != Some(Mistake::ExpelledIgnored)
+                {
+                    self.say_to(
+                        node,
+                        own,
+                        fenced,
+                        Line::Fenced(Input::PeerExpelled(other, boot)),
+                    );
+                }
+            }
             Effect::Returned {
                 node: other,
                 incarnation,

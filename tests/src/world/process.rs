@@ -7,7 +7,7 @@
 
 use fenced_core::node::Request;
 
-use super::machine::{Mount};
+use super::machine::Mount;
 use super::{Event, World, trace};
 use crate::truth::Violation;
 use dlm_controld_core::FenceState;

@@ -193,9 +193,7 @@ impl World {
                     self.set_petition(node, None);
                     self.member(node, |it, now, fx| {
                         it.witness_answered(now, &petition, is_grant, fx)
-                    })?;
-                }
-                self.poll_client(node);
+                    })?; } else { let Instant(due) = client.next_timeout(); self.at(due, Event::Witness(Step::Send(node))); }
             }
             Step::Disturb => self.disturb_witnesses(),
         }

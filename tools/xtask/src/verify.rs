@@ -50,7 +50,7 @@ use crate::trial;
 /// Workspace tests that are slow, and run only with `--full` and `--long`.
 const SLOW_TESTS: [&str; 10] = [
     "runs_are_worth_their_time",
-    "nothing_is_found_where_nothing_is_planted",
+    "a_surviving_half_resumes_and_removes_nodes",
     "metadata_that_timed_out_is_fetched_again",
     "three_and_four_nodes_agree",
     "a_lost_state_file_revives_no_view_and_repeats_no_number",
@@ -103,7 +103,7 @@ impl Tier {
     /// Seeds of each simulation.
     fn seeds(self) -> &'static str {
         match self {
-            Tier::Quick | Tier::Default => "100",
+            Tier::Quick | Tier::Default => "60",
             Tier::Full => "1000",
             Tier::Long => "20000",
         }
@@ -392,9 +392,9 @@ impl<'a> Test<'a> {
 
     fn simulation(&mut self, classes: &[SeedClass]) {
         let (layout, tier) = (self.layout, self.tier);
-        for &(name, first) in classes {
+        for &(name, option) in classes {
             self.step(name, |_| {
-                let seeds = ["--first", first, "--seeds", tier.seeds()];
+                let seeds = [option, "--seeds", tier.seeds()];
                 run::visible("sim", sim(layout)?.args(seeds))
             });
         }

@@ -102,6 +102,11 @@ impl<'a> Peers<'a> {
         Some(self.now.since(self.transport.peer(node)?.heartbeat_at()?))
     }
 
+    /// Whether a long silence of a peer has ended within the detection time.
+    pub(crate) fn was_late(self, node: NodeId) -> bool {
+        self.record(node).is_some_and(|it| it.was_late(self.env()))
+    }
+
     pub(crate) fn has_exited(self, node: NodeId) -> bool {
         self.record(node).is_some_and(Record::has_exited)
     }

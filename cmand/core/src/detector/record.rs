@@ -35,6 +35,8 @@ pub(crate) struct Record {
     met_at: Option<Instant>,
     /// When the last gap of two or more heartbeats ended.
     gap_at: Option<Instant>,
+    /// When a late proof last arrived.
+    late_at: Option<Instant>,
     /// The longest silence that ended within the detection time.
     longest_silent_ms: u64,
     /// Its death notice has arrived.
@@ -66,6 +68,9 @@ impl Record {
             self.gap_at = Some(now);
         }
         let is_late = silent_ms >= config.late_ms();
+        if is_late {
+            self.late_at = Some(now);
+        }
         if silent_ms < detection_ms {
             self.longest_silent_ms = self.longest_silent_ms.max(silent_ms);
             if is_late {
@@ -163,6 +168,10 @@ impl Record {
 
     pub(crate) fn silent_ms(&self, now: Instant) -> Option<u64> {
         Some(now.since(self.proof.at?))
+    }
+
+    pub(super) fn was_late(&self, env: Env) -> bool {
+        self.late_at.is_some_and(|at| env.is_recent(at))
     }
 
     pub(super) fn proven_at(&self) -> Option<Instant> {

@@ -93,6 +93,8 @@ messages! {
 messages! {
     /// Why a half has no grant from the witness.
     pub enum WitnessWait {
+        Disk => "the witness is not asked until every node of this half can write its state file; \
+                 check /var/lib/cluster";
         Delayed => "the other half has a higher fence priority, and may ask the witness first";
         Unanswered => "waiting for the witness; restore the connection to it or to the other \
                        nodes, or see LOST QUORUM in cman_tool(8)";

@@ -61,6 +61,11 @@ impl Acceptor {
         self.is_blocked.then_some(self.progress_at)
     }
 
+    /// The nodes of the ballot that blocks this node.
+    pub(super) fn blocking(&self) -> Option<&[Member]> {
+        self.is_blocked.then_some(&self.acceptors)
+    }
+
     pub(super) fn note_progress(&mut self, now: Instant) {
         self.progress_at = now;
     }
@@ -165,7 +170,10 @@ impl Acceptor {
         }
         self.progress_at = now;
         state.storage.raise_floor(now, value.id.number, cx.out);
-        if waits_for_disk(state, cx.peers, value.incarnations()) {
+        if value.quorate && (value.takes.is_some() || !state.has_marked(config, value.nodes())) {
+            state.storage.set_half(now, None, cx.out);
+        }
+        if state.storage.is_clearing() || waits_for_disk(state, cx.peers, value.incarnations()) {
             self.owed = Some((from, ballot, value.id.number));
         } else {
             cx.send(from, Message::Accepted { ballot });

@@ -10,12 +10,12 @@ use super::context::Context;
 use super::lost_state::first_number;
 use super::state::State;
 use super::state::assert_legal;
+use super::state::informed;
 use crate::Instant;
 use crate::Member;
 use crate::NodeId;
 use crate::ViewId;
 use crate::detector::Peers;
-use crate::env::ActiveConfig;
 use crate::env::Env;
 use crate::event::Eviction;
 use crate::order::last_fetched;
@@ -150,14 +150,21 @@ impl Attempt {
         all.filter(|(_, promise)| promise.base.is_some())
     }
 
-    /// Detects that the base may have an unknown successor. If the continuing members are no
-    /// majority, one may have been decided without them. A restarted node still knows its number.
-    pub(super) fn outdated(&self, config: &ActiveConfig) -> Option<Eviction> {
-        let (own, mut promises) = (self.base?.number, self.promises.iter());
-        let (node, promise) = promises.find(|(_, it)| it.base.is_none() && it.floor > own)?;
+    /// Detects that the base may have an unknown successor: a restarted node has voted on a later
+    /// view, and that view could have been decided without the other nodes of this ballot.
+    pub(super) fn outdated(&self, state: &State, peers: Peers) -> Option<Eviction> {
+        let (config, base) = (peers.config, state.value()?);
+        let (own, rule) = (base.id.number, config.rule());
+        let is_ahead = |(node, it): (&NodeId, &Promise)| it.base.is_none() && it.floor > state.history.known_to(*node);
+        let (node, promise) = self.promises.iter().find(|it| is_ahead(*it))?;
+        let mut current = informed(state, peers, &self.targets);
+        current.retain(|node| !self.promises.get_key_value(node).is_some_and(is_ahead));
+        // An inquorate view can have a quorate sibling, whose members are unknown here.
+        let is_latest = rule.is_majority(current.iter().copied())
+            || base.quorate && rule.is_conclusive(&current, &Vec::from_iter(base.nodes()))
+            || state.ground(config, &self.targets, state.leaving()) == Some(Ground::Resumed);
         let (node, theirs) = (config.named(*node), promise.floor);
-        let has_majority = config.rule().is_majority(self.continuing().map(|it| it.0));
-        (!has_majority).then_some(Eviction::Outdated { node, theirs, own })
+        (!is_latest).then_some(Eviction::Outdated { node, theirs, own })
     }
 
     /// The value that was accepted in the latest earlier ballot.

@@ -58,6 +58,17 @@ fn joining(state: &State, peers: Peers) -> String {
     if is_first && let Err(blocker) = state.may_bootstrap(peers) {
         return blocker.to_string();
     }
+    let present = Vec::from_iter(peers.reachable().map(|it| it.0).chain([config.me()]));
+    if is_first
+        && state.has_marked(config, present.iter().map(|it| it.node))
+        && super::site::is_marked(peers, &present)
+    {
+        return format!(
+            "{}; this half was the last to have quorum. Unless an operator has since formed a \
+             cluster from the other nodes, run `cman_tool quorum unblock`",
+            missing_votes(state, peers)
+        );
+    }
     if state.reachable_votes(peers) < state.needed_votes(config) {
         return missing_votes(state, peers);
     }

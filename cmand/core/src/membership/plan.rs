@@ -202,6 +202,12 @@ impl<'a> Graph<'a> {
             let mut nodes = members.iter().map(|member| member.node);
             let proposer = match self.state.ground(config, &members, self.state.leaving())? {
                 Ground::Majority | Ground::Breaker | Ground::Unopposed => first,
+                Ground::Resumed if super::site::is_marked(self.peers, &members) => first,
+                Ground::Resumed => {
+                    members.retain(|it| self.state.is_member(it.node, it.incarnation));
+                    self.state.ground(config, &members, self.state.leaving())?;
+                    first
+                }
                 // A second cluster may need the joiners' votes, and views never merge.
                 Ground::Leaves => {
                     members.retain(|it| self.state.is_member(it.node, it.incarnation));

@@ -91,14 +91,14 @@ impl Proposer {
             return state.petitioner.retain(None, cx.out);
         };
         let petition = state.petition(cx.peers.config, &members);
-        let petitioner = &mut state.petitioner;
+        let (disk, petitioner) = (state.disk_test(cx.peers, &members), &mut state.petitioner);
         petitioner.retain(petition.as_ref(), cx.out);
         self.settling
             .take_if(|(old, _)| wait_ms > 0 && *old != members);
         let (_, since) = self.settling.get_or_insert_with(|| (members.clone(), now));
         // The loss of quorum lengthens the wait, which must not hold up a petition under way.
         if (now.since(*since) >= wait_ms || petitioner.is_open())
-            && petition.is_none_or(|it| petitioner.pursue(cx.peers.env(), &it, cx.out))
+            && petition.is_none_or(|it| petitioner.pursue(cx.peers.env(), &it, disk, cx.out))
             && now >= self.not_before
         {
             self.begin(state, acceptor, cx, members);
@@ -197,7 +197,7 @@ impl Proposer {
     /// Once all targets have promised, runs the flush and then starts the second phase.
     fn advance(&mut self, state: &State, cx: &mut Context) -> Option<Transition> {
         let attempt = self.attempt.as_mut().filter(|it| it.is_flushing())?;
-        if let Some(eviction) = attempt.outdated(cx.peers.config) {
+        if let Some(eviction) = attempt.outdated(state, cx.peers) {
             return Some(Transition::Evicted(eviction));
         }
         // A promise may have revealed that its sender has no history.
@@ -248,10 +248,13 @@ fn is_stuck(state: &State, acceptor: &Acceptor, peers: Peers) -> bool {
 fn settle_ms(state: &State, peers: Peers, next: &[Member]) -> u64 {
     let config = peers.config;
     let dropped = || state.members().filter(|old| !next.contains(old));
+    // A network outage of about the detection time ends just in time for some nodes only.
+    let is_after_outage = || next.iter().any(|it| peers.was_late(it.node));
     // A partition heals link by link, and the first nodes to meet must not evict the others. After
     // a local pause, a peer that kept running briefly reports all paused nodes as unreachable.
     let may_return = |old: Member| {
-        !state.announced.has_stable_quorum(peers.env())
+        is_after_outage()
+            || !state.announced.has_stable_quorum(peers.env())
             || peers.has_just_resumed() && peers.is_reachable(old.node)
     };
     // Nodes that fail together time out one by one, so a late member may be the next.

@@ -332,8 +332,28 @@ impl State {
         leaving: &BTreeSet<NodeId>,
     ) -> Option<Ground> {
         let (members, departed) = (self.arrivals(next), self.departures(next, leaving));
-        let proposal = self.proposal(self.view.is_none(), &members, &departed);
+        let mut proposal = self.proposal(self.view.is_none(), &members, &departed);
+        proposal.resumes = self.has_marked(config, next.iter().map(|it| it.node));
         config.rule().decide(&proposal)
+    }
+
+    /// Whether this node has stored the mark of these nodes.
+    pub(super) fn has_marked(
+        &self,
+        config: &ActiveConfig,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> bool {
+        self.storage
+            .half()
+            .is_some_and(|it| Some(it) == super::site::mark(config, nodes))
+    }
+
+    /// The worst result of the test writes of these nodes.
+    pub(super) fn disk_test(&self, peers: Peers, members: &[Member]) -> Disk {
+        let theirs = members.iter().filter_map(|it| peers.beat(it.node));
+        theirs
+            .map(|beat| beat.half().disk_test)
+            .fold(self.storage.test_result(peers.env()), Disk::max)
     }
 
     /// What the witness must grant before a ballot of these members starts.
@@ -406,6 +426,7 @@ impl State {
             is_first,
             follows_quorate: self.value().is_some_and(|view| view.quorate),
             skips_wait: self.skips_wait,
+            resumes: false,
             nodes: members.chain(departed).collect(),
         }
     }
@@ -415,6 +436,10 @@ impl State {
         let mut proposal = self.proposal(value.base.is_none(), &value.members, &value.departed);
         // A joining node does not know the base. The continuing members check it.
         proposal.follows_quorate |= self.view.is_none() && value.base.is_some() && value.quorate;
+        // Each voter of a resumed half checks its own mark.
+        let is_voter =
+            value.has(config.node, config.incarnation) && config.rule().is_voter(config.node);
+        proposal.resumes = value.quorate && (!is_voter || self.has_marked(config, value.nodes()));
         let mut ground = config.rule().decide(&proposal);
         if value.takes.is_some() {
             let prepared = self.recount.as_ref().zip(self.value());
@@ -424,7 +449,8 @@ impl State {
             // checked it, and no other successor can be decided any more.
             let is_later = self.view.is_none() && !value.has(config.node, config.incarnation);
             let is_safe = is_later || by_new.is_some_and(Ground::is_quorate);
-            ground = ground.filter(|old| *old == Ground::Majority && is_safe);
+            let may_change = [Ground::Majority, Ground::Breaker, Ground::Unopposed];
+            ground = ground.filter(|old| may_change.contains(old) && is_safe);
         }
         let is_listed = |member: Member| {
             value.has(member.node, member.incarnation)

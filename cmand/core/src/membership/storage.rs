@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The persistent state: a view number, and the digest of the quorum rule.
+//! The persistent state: a view number, the digest of the quorum rule, and the mark of a half.
 //!
 //! An acceptor promises only when a number above the base is on disk, and acknowledges a view only
 //! when its number is. Usually that is one write. A node that restarts has lost both its promise
@@ -9,11 +9,15 @@
 //! A proposer waits for a slow disk. A node whose write fails, or takes longer than `answer_ms`, is
 //! left out of new views until a write succeeds. The first write is made at startup, so such a node
 //! never holds up a ballot by trying to join.
+//!
+//! With a witness, a node makes a *test write* when a member falls silent. A half that fails it
+//! does not petition, because it could not use the grant.
 
 use crate::Config;
 use crate::Effect;
 use crate::Instant;
 use crate::RememberedConfig;
+use crate::effect::StateWrite;
 use crate::env::Env;
 use crate::env::Output;
 use crate::event::Warning;
@@ -30,8 +34,15 @@ pub(super) struct Storage {
     reserved: u64,
     /// The only configuration with which this node may form a new cluster.
     config: RememberedConfig,
-    /// The highest view number that this process has written.
-    durable: Option<u64>,
+    half: Option<u64>,
+    /// The serial number of the last requested write.
+    serial: u64,
+    /// That of the last write that cleared the mark.
+    cleared: u64,
+    /// The serial number and the time of the test write, while one is wanted.
+    test: Option<(u64, Instant)>,
+    /// The last write of this process that succeeded.
+    durable: Option<StateWrite>,
     /// When the outstanding write was first and last requested.
     requested: Option<(Instant, Instant)>,
     /// Why the last write failed.
@@ -44,6 +55,10 @@ impl Storage {
             floor: config.view_floor,
             reserved: config.view_floor,
             config: config.remembered,
+            half: config.half,
+            serial: 0,
+            cleared: 0,
+            test: None,
             durable: None,
             requested: None,
             error: None,
@@ -72,7 +87,51 @@ impl Storage {
     }
 
     pub(super) fn holds(&self, number: u64) -> bool {
-        self.durable >= Some(number)
+        self.durable.is_some_and(|it| it.view_floor >= number) && !self.is_clearing()
+    }
+
+    fn has_written(&self, serial: u64) -> bool {
+        self.durable.map_or(0, |it| it.serial) >= serial
+    }
+
+    pub(super) fn half(&self) -> Option<u64> {
+        self.half
+    }
+
+    /// Whether the file may still have a mark that was cleared.
+    pub(super) fn is_clearing(&self) -> bool {
+        !self.has_written(self.cleared)
+    }
+
+    pub(super) fn set_half(&mut self, now: Instant, half: Option<u64>, out: &mut Output) {
+        match std::mem::replace(&mut self.half, half) {
+            old if old == half => {}
+            None => self.write(out),
+            Some(_) => {
+                self.request(now, out);
+                self.cleared = self.serial;
+            }
+        }
+    }
+
+    /// Starts the test write, repeats one that has failed, or forgets its result.
+    pub(super) fn test(&mut self, now: Instant, is_wanted: bool, out: &mut Output) {
+        let is_due = |(_, at)| self.error.is_some() && now.since(at) >= RETRY_MS;
+        if !is_wanted {
+            self.test = None;
+        } else if self.test.is_none_or(is_due) {
+            self.write(out);
+            self.test = Some((self.serial, now));
+        }
+    }
+
+    /// A slow disk only delays a petition, because the other half may be dead.
+    pub(super) fn test_result(&self, env: Env) -> Disk {
+        match self.test.filter(|(serial, _)| !self.has_written(*serial)) {
+            Some(_) if self.error.is_some() => Disk::Failing,
+            Some((_, at)) if env.is_recent(at) => Disk::Writing,
+            Some(_) | None => Disk::Current,
+        }
     }
 
     pub(super) fn raise_floor(&mut self, now: Instant, number: u64, out: &mut Output) {
@@ -112,13 +171,18 @@ impl Storage {
         self.write(out);
     }
 
-    fn write(&self, out: &mut Output) {
-        let (view_floor, config) = (self.reserved, self.config);
-        out.push(Effect::Remember { view_floor, config });
+    fn write(&mut self, out: &mut Output) {
+        self.serial += 1;
+        out.push(Effect::Remember(StateWrite {
+            view_floor: self.reserved,
+            config: self.config,
+            half: self.half,
+            serial: self.serial,
+        }));
     }
 
-    pub(super) fn note_result(&mut self, result: Result<u64, String>) {
-        self.durable = self.durable.max(result.as_ref().ok().copied());
+    pub(super) fn note_result(&mut self, result: Result<StateWrite, String>) {
+        self.durable = result.as_ref().ok().copied().or(self.durable);
         self.error = result.err();
         if self.holds(self.reserved) {
             self.requested = None;

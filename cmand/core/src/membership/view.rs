@@ -138,8 +138,8 @@ impl Installed {
         &self.replicated.leaving
     }
 
-    pub(crate) fn group_count(&self) -> usize {
-        self.replicated.groups.count()
+    pub(crate) fn groups(&self) -> &Groups {
+        &self.replicated.groups
     }
 
     pub(crate) fn joined_in(&self, node: NodeId) -> Option<u64> {

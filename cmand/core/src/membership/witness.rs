@@ -25,6 +25,7 @@ use crate::env::Env;
 use crate::env::Output;
 use crate::event::NodeList;
 use crate::event::WitnessWait;
+use crate::wire::Disk;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -39,6 +40,8 @@ pub(crate) struct Petitioner {
     priorities: Priorities,
     open: Option<(Petition, Stage)>,
     is_view_spent: bool,
+    /// The worst test write of the open petition's nodes.
+    disk: Disk,
 }
 
 impl Petitioner {
@@ -74,14 +77,21 @@ impl Petitioner {
     }
 
     /// Opens or advances a petition, and returns whether it is granted.
-    pub(super) fn pursue(&mut self, env: Env, wanted: &Petition, out: &mut Output) -> bool {
+    pub(super) fn pursue(
+        &mut self,
+        env: Env,
+        wanted: &Petition,
+        disk: Disk,
+        out: &mut Output,
+    ) -> bool {
+        self.disk = disk;
         self.retain(Some(wanted), out);
         let (_, stage) = self.open.get_or_insert_with(|| {
             let delay_ms = self.priorities.delay_of(&wanted.nodes, env.config.rule());
             let until = env.now.after(delay_ms);
             (wanted.clone(), Stage::Delayed { until })
         });
-        if matches!(*stage, Stage::Delayed { until } if until <= env.now) {
+        if matches!(*stage, Stage::Delayed { until } if until <= env.now) && disk == Disk::Current {
             (*stage, self.is_view_spent) = (Stage::Asked, true);
             let (view, nodes) = (wanted.view.number, NodeList(wanted.nodes.clone()));
             out.report(Event::WitnessAsked { view, nodes });
@@ -109,6 +119,7 @@ impl Petitioner {
     /// What keeps this node's half from deciding.
     pub(super) fn obstacle(&self) -> Option<WitnessWait> {
         match self.open.as_ref()?.1 {
+            Stage::Delayed { .. } if self.disk != Disk::Current => Some(WitnessWait::Disk),
             Stage::Delayed { .. } => Some(WitnessWait::Delayed),
             Stage::Asked => Some(WitnessWait::Unanswered),
             Stage::Refused => Some(WitnessWait::Refused),

@@ -9,8 +9,10 @@ use crate::Instant;
 use crate::NodeId;
 use crate::Sink;
 use crate::Ties;
+use crate::effect::Effect;
 use crate::endpoint::Origin;
 use crate::env::Output;
+use crate::membership::Standing;
 use crate::seal::Drop;
 use crate::services::offers::Offers;
 use crate::transport::Received;
@@ -27,7 +29,9 @@ impl Core {
         datagram: &[u8],
         fx: &mut dyn Sink,
     ) {
-        if self.has_stopped() {
+        if self.state().standing() == Standing::Expelled {
+            return self.request_reset(now, from, datagram, fx);
+        } else if self.has_stopped() {
             return;
         }
         self.run(fx, |core, out| {
@@ -38,6 +42,34 @@ impl Core {
             }
             core.settle(now, result.unwrap_or(Review::Skip), out);
         });
+    }
+
+    /// The only input of an expelled node.
+    fn request_reset(&mut self, now: Instant, at: Endpoint, datagram: &[u8], fx: &mut dyn Sink) {
+        // Without pill disks, its watchdog resets it.
+        let resets_itself = self
+            .lease
+            .as_ref()
+            .is_some_and(|it| it.armed().disks.is_none());
+        if !self.config.has_fencing || resets_itself && !self.state().is_standby() {
+            return;
+        }
+        let received = self.run(&mut Vec::new(), |core, ignored| {
+            core.transport
+                .receive(core.config.at(now), None, at, datagram, ignored)
+        });
+        if let Ok((header, Received::Current(message) | Received::Rival(message))) = received
+            && let Message::Heartbeat(beat) = message
+            && self
+                .expulsion
+                .note_heartbeat(self.config.at(now), header.from, &beat)
+        {
+            let (boot, echo) = (self.config.boot, (header.incarnation, beat.time));
+            let request = Message::Expelled { boot, echo };
+            self.run(fx, |core, out| {
+                core.transport.send(header.from, request, out)
+            });
+        }
     }
 
     fn receive(
@@ -57,6 +89,14 @@ impl Core {
             }
             Received::Current(Message::Lease { view, node, report }) => {
                 self.on_lease_message(now, from.node, (view, node), report, out);
+                Ok(Review::Skip)
+            }
+            Received::Current(Message::Expelled { boot, echo })
+            | Received::Rival(Message::Expelled { boot, echo }) => {
+                let is_fresh = echo.0 == self.config.incarnation && env.is_recent(Instant(echo.1));
+                if is_fresh && self.peers(now).reachable().all(|(_, beat)| !beat.quorate) {
+                    out.push(Effect::PeerExpelled(from.node, boot));
+                }
                 Ok(Review::Skip)
             }
             Received::Current(Message::Marks(marks)) => {

@@ -158,14 +158,19 @@ impl Core {
         self.groups.names()
     }
 
-    /// Lets the first view form without nodes that were never seen, despite `wait_for_all`.
+    /// Lets the first view form without nodes that were never seen, despite `wait_for_all`, or
+    /// from the half that was last quorate.
     pub fn waive(&mut self, now: Instant, fx: &mut dyn Sink) {
         self.update(now, fx, |core, _| core.membership.waive_wait_for_all());
     }
 
-    /// The result of an [`Effect::Remember`]: its `view_floor`, which is now on disk, or why it
-    /// could not be written.
-    pub fn stored(&mut self, now: Instant, result: Result<u64, String>, fx: &mut dyn Sink) {
+    /// The result of an [`Effect::Remember`]: the write, which is now on disk, or its error.
+    pub fn stored(
+        &mut self,
+        now: Instant,
+        result: Result<crate::effect::StateWrite, String>,
+        fx: &mut dyn Sink,
+    ) {
         if !self.has_stopped() {
             self.update(now, fx, |core, out| {
                 core.note_input(now, out);

@@ -59,6 +59,8 @@ pub(crate) struct Grants {
     /// When this node joined, or the votes last changed. Earlier leases may have been granted
     /// without any of today's members.
     horizon: Option<Instant>,
+    /// When the current view was installed.
+    installed_at: Option<Instant>,
     /// The boots that this node fences or has fenced.
     revoked: BTreeMap<NodeId, BootId>,
     /// The reports of this view, by victim and sender, with their times of arrival.
@@ -105,6 +107,11 @@ impl Grants {
     pub(crate) fn note_view(&mut self, peers: Peers, view: &Value) {
         if view.takes.is_some() || self.horizon.is_none() {
             self.horizon = Some(peers.now);
+        }
+        // A half may have lost all granters of a lease from a ballot before the previous view.
+        let previous = self.installed_at.replace(peers.now);
+        if !peers.config.rule().is_majority(view.nodes()) {
+            self.horizon = self.horizon.max(previous);
         }
         self.reports.clear();
         self.armed.retain(|node, (known, _)| {

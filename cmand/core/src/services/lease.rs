@@ -13,6 +13,7 @@ use crate::Instant;
 use crate::NodeId;
 use crate::detector::Peers;
 use crate::membership::Membership;
+use crate::wire::HALF_PROTOCOL;
 
 /// The group of groupd's optional services for programs, which never wait for fencing.
 const UNGUARDED: &str = "groupd:programs";
@@ -51,8 +52,10 @@ impl OwnLease {
     /// The start of a newer lease, if there is one. The first lease needs all members, so that each
     /// knows what this node has armed, and one that has fenced this boot can veto it.
     pub(crate) fn renew(&mut self, peers: Peers, membership: &Membership) -> Option<Instant> {
-        let by_majority = self.start.and_then(|_| majority(peers, membership));
-        let start = unanimous(peers, membership).max(by_majority);
+        let by_some = self
+            .start
+            .and_then(|_| majority(peers, membership).max(ballot(peers, membership)));
+        let start = unanimous(peers, membership).max(by_some);
         self.start = Some(start.filter(|_| start > self.start)?);
         self.start
     }
@@ -82,6 +85,25 @@ fn unanimous(peers: Peers, membership: &Membership) -> Option<Instant> {
     others.try_fold(own, |oldest, member| {
         let beat = peers.beat_of(member.node, member.incarnation)?;
         let counts = beat.lease().grant.unanimous && beat.view == Some(view.id);
+        counts.then(|| oldest.min(Instant(beat.echo.1)))
+    })
+}
+
+/// The lease of the nodes that are deciding the next view without a majority. It lasts while their
+/// disks are slow.
+fn ballot(peers: Peers, membership: &Membership) -> Option<Instant> {
+    let (nodes, state) = (
+        membership.deciding_minority(peers.config)?,
+        membership.state(),
+    );
+    let mut others = nodes.iter().filter(|it| peers.config.is_peer(it.node));
+    others.try_fold(peers.now, |oldest, member| {
+        let beat = peers.beat_of(member.node, member.incarnation)?;
+        // Earlier releases do not allow for this grant when they fence: see `Grants::note_view`.
+        let counts = beat.lease().grant.majority
+            && beat.half().is_pledged
+            && beat.view == state.view_id()
+            && state.protocol(peers) >= HALF_PROTOCOL;
         counts.then(|| oldest.min(Instant(beat.echo.1)))
     })
 }

@@ -3,6 +3,7 @@
 //! delivered operations into effects.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use crate::Effect;
@@ -18,6 +19,7 @@ use crate::groups::Change;
 use crate::groups::GROUP_LIMIT;
 use crate::groups::Operation;
 use crate::membership::Delivery;
+use crate::membership::Standing;
 use crate::membership::State;
 use crate::order::Order;
 use crate::wire::Chunk;
@@ -30,6 +32,9 @@ const WAITING_LIMIT: usize = 4 * 1024 * 1024;
 /// Additional room for stateless members. groupd limits itself to less, and loses its clients'
 /// membership if a send is refused because another client has filled the queue.
 const STATELESS_RESERVE: usize = 1024 * 1024;
+
+/// The groups whose failed members are never forgotten, because their nodes may still hold locks.
+const LOCK_GROUPS: &str = "dlm:";
 
 /// A group from the request to join until the delivery of the leave.
 #[derive(Debug)]
@@ -44,6 +49,10 @@ pub(crate) struct LocalGroups {
     joined: BTreeMap<String, Joined>,
     /// Operations that the total order has not taken yet. They accumulate before the first view.
     queue: Vec<Chunk>,
+    /// The groups that [`Self::purge`] has joined, until its leave is delivered.
+    purging: BTreeSet<String>,
+    /// The group table has changed since the last purge.
+    is_table_new: bool,
 }
 
 impl LocalGroups {
@@ -74,8 +83,10 @@ impl LocalGroups {
         if self.joined.contains_key(group) {
             return Err(RequestError::AlreadyMember);
         }
-        let in_cluster = state.view().map_or(0, |view| view.group_count());
-        if self.joined.len().max(in_cluster) >= GROUP_LIMIT {
+        let has_room = state
+            .view()
+            .is_none_or(|it| it.groups().has_room_for(group));
+        if !has_room || self.joined.len() >= GROUP_LIMIT {
             return Err(RequestError::TooManyGroups);
         }
         let joined = Joined {
@@ -85,6 +96,23 @@ impl LocalGroups {
         self.joined.insert(group.to_owned(), joined);
         self.enqueue(Operation::Join(group));
         Ok(())
+    }
+
+    /// Once the table is half full, frees the entries that only record failed local clients. A join
+    /// and a leave do that on members of every release.
+    pub(crate) fn purge(&mut self, me: NodeId, state: &State) {
+        let is_due = take(&mut self.is_table_new) && state.standing() == Standing::Member;
+        let table = state.view().map(|view| view.groups());
+        let table = table.filter(|it| is_due && it.count() > GROUP_LIMIT / 2);
+        for group in table.iter().flat_map(|it| it.abandoned_by(me)) {
+            if !group.starts_with(LOCK_GROUPS)
+                && !self.joined.contains_key(group)
+                && self.purging.insert(group.clone())
+            {
+                self.enqueue(Operation::Join(group));
+                self.enqueue(Operation::Leave(group));
+            }
+        }
     }
 
     fn active(&mut self, group: &str) -> Result<&mut Joined, RequestError> {
@@ -132,10 +160,14 @@ impl LocalGroups {
         match delivery {
             Delivery::GroupChanged(change) => {
                 if from == me && change.joined.is_empty() {
+                    if self.purging.remove(&change.group) {
+                        return;
+                    }
                     self.joined.remove(&change.group);
                 }
-                Self::announce(me, view, change, out);
+                self.announce(me, view, change, out);
             }
+            Delivery::GroupMessage(group, _) if self.purging.contains(&group) => {}
             Delivery::GroupRefused(group) if from == me => {
                 self.joined.remove(&group);
                 out.report(Event::TooManyGroups { group });
@@ -151,8 +183,9 @@ impl LocalGroups {
     }
 
     /// Reports a group's new view, if this node is a member or was one until now.
-    pub(crate) fn announce(me: NodeId, view: u64, change: Change, out: &mut Output) {
-        if change.concerns(me) {
+    pub(crate) fn announce(&mut self, me: NodeId, view: u64, change: Change, out: &mut Output) {
+        self.is_table_new = true;
+        if change.concerns(me) && !self.purging.contains(&change.group) {
             out.push(Effect::Group(GroupView {
                 group: change.group,
                 number: change.number,

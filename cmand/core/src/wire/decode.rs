@@ -125,6 +125,10 @@ fn read(from: &mut Reader<'_>) -> Result<Message, Malformed> {
             report: Some(LeaseReport::decode_with_marks(from)?),
         },
         32 => Message::Marks(super::lease::decode_marks(from)?),
+        33 => Message::Expelled {
+            boot: BootId(from.array16()?),
+            echo: (Incarnation(from.u64()?), from.u64()?),
+        },
         19 => Message::Offer {
             part: file_part(from)?,
         },

@@ -142,6 +142,11 @@ impl Message {
                 out.u32(node.0);
                 out.option(report.as_ref(), LeaseReport::encode);
             }
+            Self::Expelled { boot, echo } => {
+                out.raw(&boot.0);
+                out.u64(echo.0.0);
+                out.u64(echo.1);
+            }
             Self::Marks(marks) => super::lease::encode_marks(&mut out, marks),
             Self::Offer { part } => {
                 out.u64(part.digest);
@@ -189,6 +194,7 @@ impl Message {
             Self::Lease { report, .. } if report.is_some_and(|it| it.marks.is_some()) => 31,
             Self::Lease { .. } => 30,
             Self::Marks(_) => 32,
+            Self::Expelled { .. } => 33,
         }
     }
 }

@@ -17,7 +17,7 @@ pub(crate) const HEALTH_PROTOCOL: u16 = 3;
 const BLANK: u64 = 1 << (super::NODE_LIMIT - 1);
 
 /// Whether a node's state file holds the highest view number that the node has accepted.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Disk {
     /// It does.
     #[default]

@@ -22,11 +22,18 @@ pub(crate) struct Stamps {
 impl Heartbeat {
     /// `None` if the fields are missing or malformed.
     pub(crate) fn stamps(&self) -> Option<Stamps> {
+        Some(self.split_stamps()?.0)
+    }
+
+    /// The bytes after the timestamps, or after the lease fields if there are none.
+    pub(super) fn after_stamps(&self) -> Option<&[u8]> {
+        self.split_stamps().map(|it| it.1).or(self.after_lease())
+    }
+
+    fn split_stamps(&self) -> Option<(Stamps, &[u8])> {
         let mut from = Reader(self.after_lease()?.strip_prefix(&[TAG])?);
-        Some(Stamps {
-            sent: from.u32().ok()?,
-            echo: from.option(Reader::u32).ok()?,
-        })
+        let (sent, echo) = (from.u32().ok()?, from.option(Reader::u32).ok()?);
+        Some((Stamps { sent, echo }, from.0))
     }
 
     pub(crate) fn add_stamps(&mut self, stamps: Stamps) {

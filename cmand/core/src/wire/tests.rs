@@ -235,6 +235,10 @@ fn messages() -> Vec<Message> {
             }),
         },
         Message::Marks(Marks([1, 2, 3])),
+        Message::Expelled {
+            boot: BootId([5; 16]),
+            echo: (Incarnation(7), 9),
+        },
     ]
 }
 

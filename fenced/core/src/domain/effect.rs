@@ -35,8 +35,8 @@ pub enum Effect {
         first: u32,
         /// Whether to log it in full.
         verbose: bool,
-        /// The run decides a tie: only a method that cuts power counts, and a run against a victim
-        /// is not ended for it.
+        /// It needs no quorum, because it decides a tie or resets an expelled node. Only power
+        /// methods count, and it cancels no operation against a victim.
         is_tie: bool,
     },
     /// The agent that this run wanted to start
@@ -104,6 +104,11 @@ pub enum Effect {
         run: RunId,
         /// The agents' errors, truncated.
         error: String,
+    },
+    /// An expelled node has asked to be reset, because no node is quorate.
+    ResetRequested {
+        /// That node.
+        node: NodeId,
     },
     /// A fence race began: this node is inquorate until the other one is fenced.
     TieOpened {

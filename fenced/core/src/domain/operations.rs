@@ -56,8 +56,9 @@ pub enum Wait {
 #[derive(Debug, Clone, Copy)]
 struct Running {
     number: u64,
-    /// The victim's incarnation when the operation began.
+    /// The victim's incarnation and boot when the operation began.
     incarnation: Option<Incarnation>,
+    boot: Option<BootId>,
     /// An agent may be running: its announcement is delivered, and it has not succeeded.
     is_acting: bool,
 }
@@ -223,6 +224,7 @@ impl Operations {
         target.running = Some(Running {
             number,
             incarnation: victim.incarnation,
+            boot: victim.boot_id,
             is_acting: false,
         });
         target.effort.attempts = target.effort.attempts.saturating_add(1);
@@ -284,7 +286,25 @@ impl Operations {
         }
     }
 
-    pub(super) fn forget(&mut self, node: NodeId) {
+    /// Handles a result that a view has overtaken. It still holds for the incarnation that it ended.
+    pub(super) fn resend(
+        &mut self,
+        group: &Membership,
+        node: NodeId,
+        record: Record,
+        fx: &mut Vec<Effect>,
+    ) {
+        match group.replica().victims().get(&node) {
+            Some(victim)
+                if victim.reason == Reason::Failed && victim.incarnation == record.ended =>
+            {
+                fx.push(done(node, victim, record))
+            }
+            Some(_) | None => self.forget(node),
+        }
+    }
+
+    fn forget(&mut self, node: NodeId) {
         self.targets.entry(node).and_modify(|it| it.running = None);
     }
 
@@ -365,12 +385,19 @@ impl Operations {
         let running = self.running(node, run)?;
         let victim = group.replica().victims().get(&node)?;
         fx.push(Effect::Changed);
+        // cmand may have restarted and rejoined. Power fencing ends every incarnation of the boot.
+        let ended_boot = running
+            .boot
+            .filter(|_| result.as_ref().is_ok_and(|it| it.cut_off.is_none()));
+        let is_ended = victim.incarnation == running.incarnation
+            || ended_boot.is_some() && ended_boot == victim.boot_id;
+        let member = group.member(node).filter(|it| Some(it.boot) == ended_boot);
         if let Ok(success) = result
-            && victim.incarnation == running.incarnation
+            && is_ended
         {
             running.is_acting = false;
             let record = Record {
-                ended: victim.incarnation,
+                ended: member.map(|it| it.incarnation).or(victim.incarnation),
                 boot_id: victim.boot_id,
                 method: Some(success.method),
                 cut_off: success.cut_off,

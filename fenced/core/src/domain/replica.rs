@@ -58,7 +58,7 @@ pub(super) enum Applied {
     /// The node was fabric-fenced or unfenced.
     AccessChanged(NodeId),
     /// This daemon's result was about an earlier incarnation of the victim.
-    ResultOutdated(NodeId),
+    ResultOutdated(NodeId, Record),
     Claimed {
         node: NodeId,
         run: RunId,

@@ -211,9 +211,12 @@ impl Domain {
         self.group.replica().first_method(node, self.boot_of(node))
     }
 
-    /// The boot that an agent must end: that of the peer in a tie, or of a victim.
+    /// The boot that an agent must end: that of an expelled node, of the peer in a tie, or of a victim.
     #[must_use]
     pub fn boot_of(&self, node: NodeId) -> Option<BootId> {
+        if let Some((_, boot)) = self.resets.running(node) {
+            return Some(boot);
+        }
         match self.race.with(node) {
             Some(tie) => tie.boot_id,
             None => self.victim(node)?.boot_id,

@@ -71,6 +71,8 @@ pub enum Input {
         boot_id: BootId,
         stale_view: Option<u64>,
     },
+    /// This boot of an expelled node asks to be reset.
+    PeerExpelled(NodeId, BootId),
     /// The start or the end of a tie.
     Tie(Option<Tie>),
     /// [`Node::next_timeout`](super::Node::next_timeout) has passed.

@@ -16,10 +16,13 @@ use crate::Instant;
 use crate::turns::RETRY_DELAY_MS;
 use crate::wire::Message;
 
+/// An older announcement is repeated: its delivery may have waited while this daemon was stopped.
+const DELIVERY_MS: u64 = 3_000;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Idle,
-    Announced,
+    Announced(Instant),
     Running,
     Failed { retry_at: Instant },
 }
@@ -49,7 +52,7 @@ impl Unfencing {
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         match self.stage {
             Stage::Failed { retry_at } => Some(retry_at),
-            Stage::Idle | Stage::Announced | Stage::Running => None,
+            Stage::Idle | Stage::Announced(_) | Stage::Running => None,
         }
     }
 
@@ -75,7 +78,7 @@ impl Unfencing {
             if self.done.take().is_some() {
                 cx.out.push(Output::SaveUnfencing(None));
             }
-            (self.stage, self.attempt) = (Stage::Announced, self.attempt + 1);
+            (self.stage, self.attempt) = (Stage::Announced(cx.now), self.attempt + 1);
             cx.send(Message::Open {
                 number: self.attempt,
             });
@@ -84,7 +87,13 @@ impl Unfencing {
 
     pub(super) fn handle_delivered(&mut self, cx: &mut Context, attempt: u64) {
         debug_assert!(cx.domain.is_sound());
-        if (self.stage, self.attempt) == (Stage::Announced, attempt) {
+        if let Stage::Announced(at) = self.stage
+            && self.attempt == attempt
+        {
+            if cx.now.since(at) >= DELIVERY_MS {
+                self.stage = Stage::Idle;
+                return;
+            }
             self.stage = Stage::Running;
             cx.out.push(Output::Unfence(attempt));
         }

@@ -43,7 +43,7 @@ pub(super) enum Work {
     Benches(&'static [&'static str]),
 }
 
-/// The name and the first seed of one of the simulator's classes of seeds.
+/// The name and the option of one of the simulator's classes of seeds.
 pub(super) type SeedClass = (&'static str, &'static str);
 
 const fn part(name: &'static str, work: Work) -> Part {
@@ -57,20 +57,19 @@ pub(super) const PARTS: &[Part] = &[
     part("workspace", Work::Workspace),
     part("slow-tests", Work::SlowTests),
     part("simulation", Work::Simulation(&[
-        ("simulation", "1"),
-        ("simulation with lost state files", "9000000"),
-        ("simulation with shutdowns", "10000000"),
+        ("simulation", "--first=1"),
+        ("simulation of single faults", "--with=single-fault"),
+        ("simulation with lost state files", "--with=lost-state,tokens"),
+        ("simulation with shutdowns", "--with=shutdowns"),
     ])),
     part("sim-fencing", Work::Simulation(&[
-        ("simulation with a witness", "1000000"),
-        ("simulation with watchdogs", "2000000"),
-        ("simulation with both", "3000000"),
-        ("simulation with copied pill disks", "8000000"),
+        ("simulation with a witness", "--with=witness,commands"),
+        ("simulation with watchdogs", "--with=watchdog"),
+        ("simulation with copied pill disks", "--with=pill-copies"),
     ])),
     part("sim-services", Work::Simulation(&[
-        ("simulation with tokens", "6000000"),
-        ("simulation with deadlocks", "4000000"),
-        ("simulation of the group services", "5000000"),
+        ("simulation with deadlocks", "--with=deadlocks"),
+        ("simulation of the group services", "--with=services"),
     ])),
     part("core-seeds", Work::CoreSeeds),
     part("fuzzing", Work::Fuzzing),

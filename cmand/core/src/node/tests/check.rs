@@ -215,7 +215,8 @@ impl History {
             | Effect::Key(_)
             | Effect::Behind { .. }
             | Effect::Offered { .. }
-            | Effect::Remember { .. } => {}
+            | Effect::PeerExpelled(..)
+            | Effect::Remember(_) => {}
             Effect::BestLink { node: other, link } => {
                 self.best_links.entry((node, other)).or_default().push(link);
             }

@@ -91,6 +91,9 @@ pub(super) struct Node {
     pub(super) paused_until: Option<Instant>,
     pub(super) held: Vec<(Endpoint, Vec<u8>)>,
     pub(super) floor: u64,
+    pub(super) half: Option<u64>,
+    /// The expelled nodes that have asked it for a reset.
+    pub(super) resets: BTreeSet<NodeId>,
     pub(super) remembered: RememberedConfig,
     /// The nodes in its file; all, unless it has one of its own.
     pub(super) file: BTreeSet<NodeId>,
@@ -108,7 +111,7 @@ pub(super) struct Node {
     /// How long a write of the view number takes. A crash meanwhile loses it.
     pub(super) sync_ms: u64,
     /// The outstanding writes of the view number, and when each completes.
-    writes: VecDeque<(Instant, u64)>,
+    writes: VecDeque<(Instant, crate::StateWrite)>,
     /// Writes fail with this error.
     pub(super) write_error: Option<String>,
     /// The highest protocol of its release.
@@ -171,6 +174,8 @@ impl Cluster {
                 held: Vec::new(),
                 floor: 0,
                 remembered: RememberedConfig::Nothing,
+                half: None,
+                resets: BTreeSet::new(),
                 file: (1..=count).map(NodeId).collect(),
                 joins: true,
                 votes: 1,
@@ -252,6 +257,9 @@ impl Cluster {
             detection_ms: DETECTION_MS,
             answer_ms: ANSWER_MS,
             view_floor: self.nodes[&node].floor,
+            half: self.nodes[&node]
+                .half
+                .filter(|_| self.nodes[&node].floor > 0),
             remembered: self.nodes[&node].remembered,
             seed: self.random.draw(),
         };
@@ -393,13 +401,16 @@ impl Cluster {
                 let node_there = nodes.find(|id| endpoint(*id, to.link) == to);
                 self.send(to.link, node, node_there.unwrap(), bytes);
             }
-            Effect::Remember { view_floor, config } => {
+            Effect::PeerExpelled(other, _) => {
+                self.nodes.get_mut(&node).unwrap().resets.extend([other])
+            }
+            Effect::Remember(write) => {
                 let planted = self.desk.planted;
                 let node = self.nodes.get_mut(&node).unwrap();
                 let done = self.now.after(node.sync_ms);
-                node.writes.push_back((done, view_floor));
+                node.writes.push_back((done, write));
                 if !(node.daemon.staged.is_some() && planted == Some(Planted::Unremembered)) {
-                    node.remembered = config;
+                    node.remembered = write.config;
                 }
             }
             Effect::Event(event @ crate::Event::GroupTableDiffers { .. }) => {
@@ -533,11 +544,13 @@ impl Cluster {
     fn complete_writes(&mut self, id: NodeId) {
         loop {
             let node = self.nodes.get_mut(&id).unwrap();
-            let Some((_, floor)) = node.writes.pop_front_if(|(done, _)| *done <= self.now) else {
+            let Some((_, write)) = node.writes.pop_front_if(|(done, _)| *done <= self.now) else {
                 return;
             };
-            let result = node.write_error.clone().map_or(Ok(floor), Err);
-            node.floor = result.clone().unwrap_or(node.floor);
+            let result = node.write_error.clone().map_or(Ok(write), Err);
+            if result.is_ok() {
+                (node.floor, node.half) = (write.view_floor, write.half);
+            }
             if node.core.is_some() {
                 self.with(id, |core, now, fx| core.stored(now, result, fx));
             }

@@ -290,3 +290,49 @@ fn a_slow_disk_during_a_view_change_costs_the_majority_no_lease() {
     let lapses = |it: &Cluster| !is_leased(it, 1) || !is_leased(it, 2);
     assert_eq!(cluster.run_until(15 * DETECTION_MS, lapses), None);
 }
+
+#[test]
+fn the_chosen_half_keeps_its_lease_while_its_disks_stall() {
+    for count in [2, 4] {
+        let mut cluster = leased(count, Ties::Witness(7));
+        let half = Vec::from_iter(1..=count / 2);
+        cluster
+            .nodes
+            .values_mut()
+            .for_each(|it| it.sync_ms = 7 * DETECTION_MS);
+        cluster
+            .witnesses
+            .mute
+            .extend((count / 2 + 1..=count).map(NodeId));
+        cluster.partition(&half);
+        cluster.run(5 * DETECTION_MS / 2);
+        cluster.witnesses.heal();
+        for _ in 0..4 {
+            assert_eq!(
+                Vec::from_iter((1..=count).filter(|id| is_leased(&cluster, *id))),
+                half
+            );
+            assert!(!cluster.core(1).is_quorate(cluster.now));
+            cluster.run(DETECTION_MS);
+        }
+    }
+}
+
+#[test]
+fn a_half_allows_for_a_ballots_lease_whose_granters_it_has_lost() {
+    let mut cluster = leased(4, Ties::Witness(7));
+    cluster.nodes.get_mut(&NodeId(1)).unwrap().sync_ms = 20 * DETECTION_MS;
+    cluster.witnesses.mute.extend([3, 4].map(NodeId));
+    cluster.partition(&[1, 2]);
+    cluster.run(6 * DETECTION_MS);
+    assert!(is_leased(&cluster, 1));
+    cluster.heal();
+    cluster.isolate(1);
+    super::witness_ties::continues(&mut cluster, &[2, 3, 4]);
+    cluster.reset(2);
+    super::witness_ties::continues(&mut cluster, &[3, 4]);
+    let Lease::Revoked { elapsed_ms, .. } = revoke(&mut cluster, 3, 1) else {
+        panic!("the lease is still pending");
+    };
+    assert!(elapsed_ms <= cluster.now.since(lease(&cluster, 1)));
+}

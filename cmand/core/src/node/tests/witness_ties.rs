@@ -11,7 +11,7 @@ use crate::Ties;
 
 const ID: u128 = 7;
 
-fn whole(votes: &[u32]) -> Cluster {
+pub(super) fn whole(votes: &[u32]) -> Cluster {
     let mut cluster = ties::whole(votes, Ties::Witness(ID));
     cluster.run(DETECTION_MS);
     cluster
@@ -23,14 +23,14 @@ fn without_contact(votes: &[u32]) -> Cluster {
     cluster
 }
 
-fn leave(cluster: &mut Cluster, node: u32) {
+pub(super) fn leave(cluster: &mut Cluster, node: u32) {
     let result = cluster.with(NodeId(node), |core, now, fx| core.leave(now, true, fx));
     result.unwrap();
 }
 
 /// How long it takes until exactly these nodes form a quorate view.
 #[track_caller]
-fn continues(cluster: &mut Cluster, half: &[u32]) -> u64 {
+pub(super) fn continues(cluster: &mut Cluster, half: &[u32]) -> u64 {
     let is_in = |it: &Cluster, node| quorate(it, node) && members(it, node) == half;
     let took = cluster.run_until(6000, |it| half.iter().all(|node| is_in(it, *node)));
     took.expect("a view of the half")

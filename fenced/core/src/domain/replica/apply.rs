@@ -164,7 +164,7 @@ impl Replica {
         if current.is_some_and(|it| it.incarnation == victim.incarnation) {
             self.settle(cx, node, record);
         } else if from == cx.config.node {
-            cx.out.push(Applied::ResultOutdated(node));
+            cx.out.push(Applied::ResultOutdated(node, record));
         }
     }
 

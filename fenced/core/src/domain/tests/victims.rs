@@ -312,9 +312,9 @@ fn an_incarnation_that_fails_while_the_word_about_the_last_one_is_on_its_way_is_
         incarnation: Incarnation(7777),
         ..old
     };
+    bus.agent(N1, N2, true);
     bus.cluster.insert(N2, again);
     bus.cluster_view(Vec::new());
-    bus.agent(N1, N2, true);
     bus.cluster.remove(&N2);
     bus.cluster_view(vec![again]);
     bus.run();
@@ -394,4 +394,57 @@ fn a_joiner_that_gave_up_asks_anew_and_misses_no_victim() {
     assert_eq!(bus.gave_up, [N2]);
     bus.assert_agreed();
     assert_eq!(bus.victims(N2), [N2, N3]);
+}
+
+#[test]
+fn a_boot_that_rejoins_before_its_fencing_is_reset_once() {
+    // Its second failure is seen before the result, before the delivery, or after both.
+    for position in 0..3 {
+        let mut bus = Bus::three();
+        let again = Member {
+            incarnation: Incarnation(7777),
+            ..bus.cluster[&N2]
+        };
+        bus.kill(2);
+        bus.cluster.insert(N2, again);
+        bus.view_joined(vec![N2]);
+        for step in 0..3 {
+            if step == position {
+                bus.cluster.remove(&N2);
+                bus.cluster_view(vec![again]);
+            }
+            if step == 0 {
+                bus.agent(N1, N2, true);
+            } else {
+                bus.run();
+            }
+        }
+        assert_eq!(
+            (bus.victims(N3), bus.fenced),
+            (vec![], vec![(N1, N2)]),
+            "{position}"
+        );
+    }
+}
+
+#[test]
+fn an_expelled_node_is_reset_only_without_quorum_and_stays_a_victim() {
+    let mut bus = Bus::three();
+    let boot = bus.cluster[&N2].boot;
+    let ask = |bus: &mut Bus| {
+        bus.one(N3, |it, now, fx| it.handle_expelled(now, N2, boot, fx));
+        bus.run();
+        bus.fenced.iter().filter(|it| **it == (N3, N2)).count()
+    };
+    bus.kill(2);
+    assert_eq!(ask(&mut bus), 0);
+    bus.one(N3, |it, now, fx| it.handle_quorum(now, false, fx));
+    assert_eq!([ask(&mut bus), ask(&mut bus)], [1, 1]);
+    bus.agent(N3, N2, false);
+    assert_eq!(ask(&mut bus), 1);
+    bus.advance(RETRY_DELAY_MS);
+    assert_eq!(ask(&mut bus), 2);
+    bus.agent(N3, N2, true);
+    bus.advance(RETRY_DELAY_MS);
+    assert_eq!((ask(&mut bus), bus.victims(N3)), (2, vec![N2]));
 }

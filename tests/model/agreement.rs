@@ -154,8 +154,9 @@ impl Agreement {
         let mut delivered = vec![0, view.left[0], view.left[1]];
         delivered.dedup();
         for members in subsets(continuing | joining).filter(|members| members & continuing != 0) {
-            let ahead =
-                members & !continuing & set_of(|node| cluster.nodes[node].floor > cluster.known_to(id, node));
+            let ahead = members
+                & !continuing
+                & set_of(|node| cluster.nodes[node].floor > cluster.known_to(id, node));
             let (current, old) = (
                 cluster.informed(members & !ahead),
                 Vec::from_iter(ids(view.members)),

@@ -96,12 +96,15 @@ impl Cluster {
     }
 
     /// The number of the last view up to this one that is quorate or includes the node.
-pub(crate) fn known_to(&self, id: ViewId, node: usize) -> u8 {
-let view = self.view(id);
-let earlier = view.base.filter(|_| !view.is_quorate && view.members >> node & 1 == 0);
-earlier.map_or(view.number, |base| self.known_to(base, node)) }
+    pub(crate) fn known_to(&self, id: ViewId, node: usize) -> u8 {
+        let view = self.view(id);
+        let earlier = view
+            .base
+            .filter(|_| !view.is_quorate && view.members >> node & 1 == 0);
+        earlier.map_or(view.number, |base| self.known_to(base, node))
+    }
 
-/// The nodes whose installed view is this one.
+    /// The nodes whose installed view is this one.
     pub(crate) fn nodes_in(&self, view: Option<ViewId>) -> Set {
         set_of(|node| self.nodes[node].view == view)
     }

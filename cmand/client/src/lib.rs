@@ -40,11 +40,11 @@ pub use cmand_view::PAYLOAD_LIMIT;
 pub use cmand_view::RoundTrips;
 pub use cmand_view::Tie;
 pub use cmand_view::View;
-pub use watchdog_core::Armed;
-pub use watchdog_core::Driver;
-pub use watchdog_core::Lease;
-pub use watchdog_core::Terms;
-pub use watchdog_core::marks::Claim as PillClaim;
+pub use cmand_view::watchdog::Armed;
+pub use cmand_view::watchdog::Driver;
+pub use cmand_view::watchdog::Lease;
+pub use cmand_view::watchdog::Terms;
+pub use cmand_view::watchdog::marks::Claim as PillClaim;
 
 /// Where cmand listens.
 pub const SOCKET: &str = "/run/cluster/cmand.sock";

@@ -99,7 +99,7 @@ pub(crate) use stamps::Stamps;
 
 use std::sync::Arc;
 
-use watchdog_core::marks::Marks;
+use cmand_view::watchdog::marks::Marks;
 
 use crate::BootId;
 use crate::Departure;

@@ -122,7 +122,11 @@ impl Cmand {
             }
             Event::Ping => self.link.ask(Request::Pong),
             Event::Config { .. } => self.link.ask(Request::Config),
-            Event::Message { .. } | Event::Returned { .. } | Event::Tie(_) | Event::Remnant | Event::PeerExpelled { .. } => {}
+            Event::Message { .. }
+            | Event::Returned { .. }
+            | Event::Tie(_)
+            | Event::Remnant
+            | Event::PeerExpelled { .. } => {}
         }
     }
 }

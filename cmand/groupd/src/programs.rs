@@ -260,7 +260,8 @@ impl Server {
             | Event::Message { .. }
             | Event::Returned { .. }
             | Event::Tie(_)
-            | Event::Remnant | Event::PeerExpelled { .. } => {}
+            | Event::Remnant
+            | Event::PeerExpelled { .. } => {}
         }
         Ok(())
     }

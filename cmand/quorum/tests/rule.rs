@@ -165,7 +165,8 @@ fn the_first_view_waits_for_all_unless_an_operator_intervenes() {
         let nodes = nodes(ALL).zip(roles.iter().copied()).collect();
         rule.decide(&Proposal {
             is_first: true,
-            follows_quorate: false, resumes: false,
+            follows_quorate: false,
+            resumes: false,
             skips_wait,
             nodes,
         })

@@ -11,6 +11,7 @@ mod instant;
 mod member;
 mod round_trips;
 mod view;
+pub mod watchdog;
 
 pub use dlm_uapi::node::NodeId;
 

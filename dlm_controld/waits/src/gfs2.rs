@@ -9,8 +9,8 @@ use dlm_controld_core::waits::Mode;
 use serde::Deserialize;
 use serde::Serialize;
 
-use crate::report::HOLDER_LIMIT;
-use crate::report::WAIT_LIMIT;
+use crate::limits::HOLDER_LIMIT;
+use crate::limits::WAIT_LIMIT;
 
 /// The glock type for flock(2).
 pub const FLOCK: u8 = 6;

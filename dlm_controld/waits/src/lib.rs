@@ -16,6 +16,7 @@ mod entries;
 mod findings;
 pub mod gfs2;
 mod graph;
+mod limits;
 pub mod names;
 pub mod report;
 pub mod scan;

@@ -17,11 +17,8 @@ use crate::gfs2::Glock;
 use crate::gfs2::GlockId;
 use crate::names::Object;
 
-/// Most waits in a report.
-pub const WAIT_LIMIT: usize = 500;
-
-/// Most holders of one resource that are considered.
-pub const HOLDER_LIMIT: usize = 64;
+pub use crate::limits::HOLDER_LIMIT;
+pub use crate::limits::WAIT_LIMIT;
 
 /// A node's answer in the first round.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

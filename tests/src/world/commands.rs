@@ -47,8 +47,8 @@ impl World {
         let [on, target] = [(); 2].map(|()| self.random.within(1, self.plan.nodes.into()) as u32);
         let (node, reason) = (NodeId(target), "requested".to_owned());
         match self.random.below(10) {
-// A node that starts alone can repeat view numbers that another has lost.
-0..=5 if self.plan.has(Feature::LostState) => {}
+            // A node that starts alone can repeat view numbers that another has lost.
+            0..=5 if self.plan.has(Feature::LostState) => {}
             0..=4 if !self.machines[&target].up => {
                 let (is_alive, at) = (false, self.now_ms / 1000);
                 self.ask_fenced(CONSOLE, Request::Acknowledge { node, is_alive, at });

@@ -193,7 +193,11 @@ impl World {
                     self.set_petition(node, None);
                     self.member(node, |it, now, fx| {
                         it.witness_answered(now, &petition, is_grant, fx)
-                    })?; } else { let Instant(due) = client.next_timeout(); self.at(due, Event::Witness(Step::Send(node))); }
+                    })?;
+                } else {
+                    let Instant(due) = client.next_timeout();
+                    self.at(due, Event::Witness(Step::Send(node)));
+                }
             }
             Step::Disturb => self.disturb_witnesses(),
         }

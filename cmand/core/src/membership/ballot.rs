@@ -155,7 +155,9 @@ impl Attempt {
     pub(super) fn outdated(&self, state: &State, peers: Peers) -> Option<Eviction> {
         let (config, base) = (peers.config, state.value()?);
         let (own, rule) = (base.id.number, config.rule());
-        let is_ahead = |(node, it): (&NodeId, &Promise)| it.base.is_none() && it.floor > state.history.known_to(*node);
+        let is_ahead = |(node, it): (&NodeId, &Promise)| {
+            it.base.is_none() && it.floor > state.history.known_to(*node)
+        };
         let (node, promise) = self.promises.iter().find(|it| is_ahead(*it))?;
         let mut current = informed(state, peers, &self.targets);
         current.retain(|node| !self.promises.get_key_value(node).is_some_and(is_ahead));

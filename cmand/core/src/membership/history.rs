@@ -20,10 +20,10 @@ pub(super) struct History {
     /// The nodes that this incarnation saw leave cleanly, and that have not joined since.
     left: BTreeSet<NodeId>,
     /// The number of the last quorate view.
-quorate: u64,
-/// The number of the last view that included each node.
-seen: BTreeMap<NodeId, u64>,
-/// The number of the last view that the witness has granted.
+    quorate: u64,
+    /// The number of the last view that included each node.
+    seen: BTreeMap<NodeId, u64>,
+    /// The number of the last view that the witness has granted.
     pub(super) witnessed: u64,
     /// This node behaves like an earlier release, which takes every node to have history.
     #[cfg(test)]
@@ -43,7 +43,9 @@ impl History {
         if view.joined.contains(&me) {
             self.left.clear();
         }
-        self.seen.extend(view.members.iter().map(|it| (it.node, view.number))); let left = view.departed.iter().filter(|it| it.why == Departure::Left);
+        self.seen
+            .extend(view.members.iter().map(|it| (it.node, view.number)));
+        let left = view.departed.iter().filter(|it| it.why == Departure::Left);
         self.left.extend(left.map(|it| it.member.node));
         self.left.retain(|node| view.member(*node).is_none());
     }
@@ -53,10 +55,15 @@ impl History {
     }
 
     /// A node that has voted on a higher number may have been in a second cluster. Inquorate views
-/// without the node do not count, because that cluster can reuse their numbers.
-pub(super) fn known_to(&self, node: NodeId) -> u64 { self.seen.get(&node).map_or(self.quorate, |it| self.quorate.max(*it)) }
+    /// without the node do not count, because that cluster can reuse their numbers.
+    pub(super) fn known_to(&self, node: NodeId) -> u64 {
+        self.seen
+            .get(&node)
+            .map_or(self.quorate, |it| self.quorate.max(*it))
+    }
 
-pub(super) fn note_quorate(&mut self, view: &Value) { self.quorate = view.id.number;
+    pub(super) fn note_quorate(&mut self, view: &Value) {
+        self.quorate = view.id.number;
         self.blank.retain(|node, it| !view.has(*node, *it));
     }
 }

@@ -59,7 +59,12 @@ fn with_context<T>(config: &ActiveConfig, action: impl FnOnce(&mut Context) -> T
 
 /// Makes every view number durable at once.
 fn skip_disk(node: &mut Membership) {
-    node.state.storage.note_result(Ok(StateWrite { view_floor: u64::MAX, config: RememberedConfig::Nothing, half: None, serial: 0 }));
+    node.state.storage.note_result(Ok(StateWrite {
+        view_floor: u64::MAX,
+        config: RememberedConfig::Nothing,
+        half: None,
+        serial: 0,
+    }));
 }
 
 /// Runs a step on node 1, including its messages to itself.

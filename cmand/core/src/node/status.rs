@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::mem::replace;
 
-use watchdog_core::Armed;
+use cmand_view::watchdog::Armed;
 
 use super::Core;
 use crate::Event;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Routes the calls, messages and timers of watchdog leases.
 
-use watchdog_core::Armed;
-use watchdog_core::Lease;
-use watchdog_core::marks::Claim;
-use watchdog_core::marks::Marks;
-use watchdog_core::marks::Peer;
+use cmand_view::watchdog::Armed;
+use cmand_view::watchdog::Lease;
+use cmand_view::watchdog::marks::Claim;
+use cmand_view::watchdog::marks::Marks;
+use cmand_view::watchdog::marks::Peer;
 
 use super::Core;
 use super::Review;

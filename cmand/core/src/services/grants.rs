@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
-use watchdog_core::Armed;
-use watchdog_core::Lease;
-use watchdog_core::marks::Claim;
-use watchdog_core::marks::Marks;
+use cmand_view::watchdog::Armed;
+use cmand_view::watchdog::Lease;
+use cmand_view::watchdog::marks::Claim;
+use cmand_view::watchdog::marks::Marks;
 
 use crate::BootId;
 use crate::Incarnation;

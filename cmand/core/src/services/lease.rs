@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use watchdog_core::Armed;
+use cmand_view::watchdog::Armed;
 
 use super::grants::grant;
 use crate::Instant;

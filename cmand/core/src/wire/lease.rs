@@ -9,9 +9,9 @@
 //! ```
 //! The fields follow the health report in [`Heartbeat::later`].
 
-use watchdog_core::Armed;
-use watchdog_core::Terms;
-use watchdog_core::marks::Marks;
+use cmand_view::watchdog::Armed;
+use cmand_view::watchdog::Terms;
+use cmand_view::watchdog::marks::Marks;
 
 use super::Heartbeat;
 use super::Malformed;

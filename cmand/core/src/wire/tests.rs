@@ -242,8 +242,8 @@ fn messages() -> Vec<Message> {
     ]
 }
 
-const ARMED: watchdog_core::Armed = watchdog_core::Armed {
-    terms: watchdog_core::Terms::DEFAULT,
+const ARMED: cmand_view::watchdog::Armed = cmand_view::watchdog::Armed {
+    terms: cmand_view::watchdog::Terms::DEFAULT,
     disks: Some(7),
 };
 

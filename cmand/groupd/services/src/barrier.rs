@@ -15,12 +15,12 @@ use serde::Serialize;
 use crate::Context;
 use crate::Departure;
 use crate::GroupError;
+use crate::MEMBER_LIMIT;
 use crate::Member;
 use crate::Result;
 use crate::Service;
 use crate::error::require;
 use crate::protocol::Kind;
-use crate::registry::MEMBER_LIMIT;
 
 /// The only request. One notice follows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -31,3 +31,6 @@ pub use service::Departure;
 pub use service::Member;
 pub use service::Output;
 pub use service::Service;
+
+/// The members of one group. A list of them fits a packet.
+pub(crate) const MEMBER_LIMIT: usize = 1024;

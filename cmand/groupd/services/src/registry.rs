@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::Context;
 use crate::Departure;
 use crate::GroupError;
+use crate::MEMBER_LIMIT;
 use crate::Member;
 use crate::Output;
 use crate::Result;
@@ -30,9 +31,6 @@ use crate::vote::Vote;
 
 /// At this many stored bytes in all groups, requests that would store more are refused.
 pub const STATE_LIMIT: usize = 16 << 20;
-
-/// The members of one group. A list of them fits a packet.
-pub(crate) const MEMBER_LIMIT: usize = 1024;
 
 /// What a group with stored bytes counts besides them.
 const GROUP_OVERHEAD: usize = 1024;

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use crate::Departure;
 use crate::GroupError;
+use crate::MEMBER_LIMIT;
 use crate::Member;
 use crate::Output;
 use crate::Registry;
@@ -13,7 +14,6 @@ use crate::STATE_LIMIT;
 use crate::checkpoint;
 use crate::protocol::*;
 use crate::queue;
-use crate::registry::MEMBER_LIMIT;
 use crate::transaction::*;
 use crate::vote;
 

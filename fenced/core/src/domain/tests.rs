@@ -202,7 +202,8 @@ impl Bus {
                 | Effect::Answered { .. }
                 | Effect::Accused { .. }
                 | Effect::Cleared { .. }
-                | Effect::Unheard { .. } | Effect::ResetRequested { .. }
+                | Effect::Unheard { .. }
+                | Effect::ResetRequested { .. }
                 | Effect::Known => {}
                 Effect::Spare { node: other } => self.spared.push((node, other)),
                 Effect::TieBroken { tie, fencing } => self.broken.push((node, tie, fencing)),

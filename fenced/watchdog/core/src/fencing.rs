@@ -9,8 +9,8 @@ use std::fmt;
 
 use cmand_view::Instant;
 
-use crate::lease::Armed;
-use crate::lease::Lease;
+use crate::Armed;
+use crate::Lease;
 use crate::marks::Claim;
 use crate::pill::Outcome;
 

@@ -14,9 +14,9 @@ use std::fmt;
 use cmand_view::Incarnation;
 use cmand_view::Instant;
 
+use crate::Terms;
 use crate::pill;
 use crate::pill::Command;
-use crate::terms::Terms;
 
 /// The state of a holder at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

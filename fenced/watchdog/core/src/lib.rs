@@ -13,21 +13,18 @@
 //! 4. After a pill has been read, the watchdog is never fed again.
 //! 5. A pill counts only on a disk that has every write that the victim's boot has announced.
 
-mod driver;
 pub mod fencing;
 mod holder;
-mod lease;
 pub mod marks;
 pub mod pill;
 #[cfg(feature = "serde")]
 pub mod protocol;
-mod terms;
 
-pub use driver::Driver;
-pub use driver::two_stage_expiry_ms;
+pub use cmand_view::watchdog::Armed;
+pub use cmand_view::watchdog::Driver;
+pub use cmand_view::watchdog::Lease;
+pub use cmand_view::watchdog::Terms;
+pub use cmand_view::watchdog::two_stage_expiry_ms;
 pub use holder::Holder;
 pub use holder::Phase;
 pub use holder::Refused;
-pub use lease::Armed;
-pub use lease::Lease;
-pub use terms::Terms;

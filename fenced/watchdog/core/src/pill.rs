@@ -12,8 +12,7 @@ use crate::marks::Claim;
 use crate::marks::Evidence;
 use crate::marks::Trace;
 
-/// The most disks that a cluster can use.
-pub const DISKS_MAX: usize = 3;
+pub use cmand_view::watchdog::marks::DISKS_MAX;
 
 /// The default of `disk_timeout_s`. It is sbd's default I/O timeout.
 pub const DISK_TIMEOUT_S: u32 = 3;

@@ -10,11 +10,11 @@ use cmand_view::Incarnation;
 use serde::Deserialize;
 use serde::Serialize;
 
-use crate::driver::Driver;
+use crate::Driver;
+use crate::Terms;
 use crate::holder::Phase;
 use crate::marks::Marks;
 use crate::marks::Peer;
-use crate::terms::Terms;
 
 /// The name of the daemon and of its unit.
 pub const DAEMON: &str = "fenced-watchdog";

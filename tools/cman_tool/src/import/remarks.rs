@@ -10,7 +10,13 @@ use super::document::Fate;
 use super::document::Form;
 use super::document::Item;
 use super::source::Place;
-use super::toml::is_invisible;
+
+/// Whether a character controls a terminal or an editor instead of being shown.
+pub(super) fn is_invisible(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}')
+        || matches!(c, '\u{2066}'..='\u{2069}' | '\u{feff}')
+}
 
 /// Something an operator should know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]

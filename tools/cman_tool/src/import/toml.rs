@@ -8,16 +8,10 @@ use super::draft::Node;
 use super::draft::Options;
 use super::draft::Table;
 use super::remarks::Remark;
+use super::remarks::is_invisible;
 
 /// Width of the text of comments.
 const WIDTH: usize = 96;
-
-/// Whether a character controls a terminal or an editor instead of being shown.
-pub(super) fn is_invisible(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}')
-        || matches!(c, '\u{2066}'..='\u{2069}' | '\u{feff}')
-}
 
 /// A TOML string.
 pub(super) fn text(value: &str) -> String {

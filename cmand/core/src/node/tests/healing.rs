@@ -123,17 +123,25 @@ fn groups_of_dead_clients_make_room_unless_they_guard_locks() {
 
 #[test]
 fn a_remnant_does_not_supersede_a_second_cluster_with_its_view_number() {
-let mut cluster = ties::whole(&[1; 3], Ties::Nobody);
-for node in [3, 2] { leave(&mut cluster, node); cluster.run(DETECTION_MS); cluster.reset(node); }
-cluster.isolate(1);
-[2, 3].map(NodeId).into_iter().for_each(|node| cluster.start(node));
-continues(&mut cluster, &[2, 3]);
-let [remnant, second] = [1, 3].map(|node| cluster.history.last_view(node).number);
-assert_eq!(remnant, second);
-// Nobody would fence n3, which may hold locks.
-cluster.reset(2);
-cluster.heal();
-cluster.isolate(3);
-cluster.start(NodeId(2));
-cluster.run(5 * DETECTION_MS);
-assert_eq!(cluster.core(1).state().standing(), Standing::Expelled); }
+    let mut cluster = ties::whole(&[1; 3], Ties::Nobody);
+    for node in [3, 2] {
+        leave(&mut cluster, node);
+        cluster.run(DETECTION_MS);
+        cluster.reset(node);
+    }
+    cluster.isolate(1);
+    [2, 3]
+        .map(NodeId)
+        .into_iter()
+        .for_each(|node| cluster.start(node));
+    continues(&mut cluster, &[2, 3]);
+    let [remnant, second] = [1, 3].map(|node| cluster.history.last_view(node).number);
+    assert_eq!(remnant, second);
+    // Nobody would fence n3, which may hold locks.
+    cluster.reset(2);
+    cluster.heal();
+    cluster.isolate(3);
+    cluster.start(NodeId(2));
+    cluster.run(5 * DETECTION_MS);
+    assert_eq!(cluster.core(1).state().standing(), Standing::Expelled);
+}

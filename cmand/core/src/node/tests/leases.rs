@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Watchdog leases. The whole-cluster simulator tests them with real resets.
 
-use watchdog_core::Armed;
-use watchdog_core::Lease;
-use watchdog_core::Terms;
-use watchdog_core::marks::Claim;
-use watchdog_core::marks::Marks;
+use cmand_view::watchdog::Armed;
+use cmand_view::watchdog::Lease;
+use cmand_view::watchdog::Terms;
+use cmand_view::watchdog::marks::Claim;
+use cmand_view::watchdog::marks::Marks;
 
 use super::cluster::Cluster;
 use super::cluster::DETECTION_MS;

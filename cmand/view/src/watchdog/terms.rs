@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::driver::two_stage_expiry_ms;
+use super::driver::two_stage_expiry_ms;
 
 /// The times that one incarnation has armed. Survivors use the victim's terms, never their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,7 +13,7 @@ pub struct Terms {
     /// How long a grant allows feeding.
     pub lease_ms: u32,
     /// In a configuration, the timeout to ask of the device, in whole seconds. Once armed, the
-    /// longest time from a feed to the reset: [`crate::Driver::expiry_ms`].
+    /// longest time from a feed to the reset: [`super::Driver::expiry_ms`].
     pub timeout_ms: u32,
     /// The longest time from the device's expiry until the node's last write has ended.
     pub reset_ms: u32,

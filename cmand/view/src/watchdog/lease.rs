@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! What the cluster knows about the watchdog of a node.
 
-use crate::terms::Terms;
+use super::terms::Terms;
 
 /// The settings with which a node has armed its watchdog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

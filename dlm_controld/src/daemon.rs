@@ -27,6 +27,7 @@ use cluster_rt::notify::State;
 use cluster_rt::server;
 use cluster_rt::server::Server;
 use cluster_rt::signals::Signals;
+use cmand_client::Session;
 use dlm_controld_client::Request;
 use dlm_controld_core::Effect;
 use dlm_controld_core::Found;
@@ -93,6 +94,8 @@ pub(crate) struct Daemon {
     node: Node,
     server: Server<Request>,
     cmand: CmandReceiver,
+    /// For the daemons' group. The core follows the groups of the lockspaces.
+    session: Session,
     fenced: Fenced,
     kernel: Arc<dyn Kernel>,
     events: KernelEvents,
@@ -168,12 +171,8 @@ impl Daemon {
             ?module,
             "controlling the kernel module"
         );
-        let client = "dlm_controld".to_owned();
         to_cmand
-            .send(&cmand_client::Request::Subscribe {
-                client,
-                answers: true,
-            })
+            .send(&Session::subscribe("dlm_controld", true))
             .await?;
         let (workers, done) = Workers::new(kernel.clone(), module)?;
         let begun = Instant::now();
@@ -199,6 +198,7 @@ impl Daemon {
         };
         Ok(Self {
             node: Node::new(config),
+            session: Session::new(settings.node, OWN_GROUP),
             history: History::new(&settings.nodes),
             run_requests: mpsc::channel(1).1,
             lvm: Lvm::new(settings.lvm.clone()),
@@ -358,10 +358,10 @@ impl Daemon {
     /// node left: to be gone without it counts as a failure.
     async fn leave(&mut self) -> Result<(), DaemonError> {
         tracing::info!("leaving");
-        let group = OWN_GROUP.to_owned();
-        self.ask(cmand_client::Request::GroupLeave { group })
-            .await?;
-        match tokio::time::timeout(LEAVE_LIMIT, self.last_view()).await {
+        if let Some(request) = self.session.leave() {
+            self.ask(request).await?;
+        }
+        match tokio::time::timeout(LEAVE_LIMIT, self.session.finish_leave(&mut self.cmand)).await {
             Ok(left) => left?,
             Err(_) => tracing::warn!("cmand did not confirm the leave in time; exiting anyway"),
         }
@@ -374,19 +374,6 @@ impl Daemon {
             }
         }
         Ok(self.kernel.end()?)
-    }
-
-    /// Waits for the own group's view without this node.
-    async fn last_view(&mut self) -> Result<(), DaemonError> {
-        let own = self.settings.node;
-        loop {
-            if let ServerFrame::Event(cmand_client::Event::Group(group)) = self.cmand.next().await?
-                && group.group == OWN_GROUP
-                && !group.members.contains(&own)
-            {
-                return Ok(());
-            }
-        }
     }
 
     /// Stops all lockspaces, as far as the kernel does so in time.

@@ -19,6 +19,7 @@ use cluster_rt::server::BindError;
 use cluster_rt::server::Server;
 use cluster_rt::signals::Signals;
 use cmand_client::Event;
+use cmand_client::Session;
 use fenced_client::Request;
 use fenced_core::Node;
 use fenced_core::NodeId;
@@ -99,6 +100,7 @@ pub(crate) struct Daemon {
     node: Node,
     server: Server<Request>,
     cmand: cmand_client::Connection,
+    session: Session,
     log: Log,
     agents: Agents,
     state_file: StateFile,
@@ -134,21 +136,10 @@ impl Daemon {
         agents.set_watchdog(settings.watchdog.clone());
 
         let mut cmand = cmand_client::connect(&places.cmand).await?;
-        let client = "fenced".to_owned();
-        cmand
-            .0
-            .send(&cmand_client::Request::Subscribe {
-                client,
-                answers: true,
-            })
-            .await?;
+        let mut session = Session::new(settings.domain.node, GROUP);
+        cmand.0.send(&Session::subscribe("fenced", true)).await?;
         let optional_request = cmand.0.send(&cmand_client::Request::WatchExpelled).await?;
-        cmand
-            .0
-            .send(&cmand_client::Request::GroupJoin {
-                group: GROUP.into(),
-            })
-            .await?;
+        cmand.0.send(&session.join().expect("it is new")).await?;
         if settings.two_node {
             cmand.0.send(&cmand_client::Request::WatchTies).await?;
         }
@@ -167,6 +158,7 @@ impl Daemon {
             settings,
             server,
             cmand,
+            session,
             log,
             agents,
             state_file,
@@ -237,25 +229,12 @@ impl Daemon {
         tracing::info!("leaving the fence domain");
         // The other daemons take over this daemon's runs at once.
         self.agents.operations = Operations::default();
-        let leave = cmand_client::Request::GroupLeave {
-            group: GROUP.into(),
-        };
-        self.cmand.0.send(&leave).await?;
-        let own = self.settings.domain.node;
-        let is_out =
-            |group: &cmand_client::GroupView| group.group == GROUP && !group.members.contains(&own);
-        let heard = async {
-            loop {
-                match self.cmand.1.next().await? {
-                    ServerFrame::Event(Event::Group(group)) if is_out(&group) => {
-                        return Ok(());
-                    }
-                    ServerFrame::Event(_) | ServerFrame::Reply { .. } => {}
-                }
-            }
-        };
+        if let Some(request) = self.session.leave() {
+            self.cmand.0.send(&request).await?;
+        }
+        let heard = self.session.finish_leave(&mut self.cmand.1);
         match tokio::time::timeout(LEAVE_LIMIT, heard).await {
-            Ok(result) => result,
+            Ok(result) => Ok(result?),
             // Without a majority nothing is agreed on; the end of the connection must do.
             Err(_) => Ok(()),
         }
@@ -290,6 +269,9 @@ impl Daemon {
                 return reply.map(|_| None).map_err(DaemonError::Refused);
             }
         };
+        if let Some(answer) = self.session.handle_event(&event) {
+            self.cmand.0.send(&answer).await?;
+        }
         Ok(match event {
             Event::View(view) => Some(Input::View(view)),
             Event::Quorum { quorate, reason } => {
@@ -302,11 +284,7 @@ impl Daemon {
                 from,
                 payload,
             } if group == GROUP => decode(from, &payload)?,
-            Event::Group(_) | Event::Message { .. } | Event::Remnant => None,
-            Event::Ping => {
-                self.cmand.0.send(&cmand_client::Request::Pong).await?;
-                None
-            }
+            Event::Group(_) | Event::Message { .. } | Event::Remnant | Event::Ping => None,
             Event::Returned {
                 node,
                 incarnation,

@@ -14,6 +14,7 @@
 
 pub mod binary;
 pub mod health;
+mod session;
 pub mod timeline;
 
 use std::path::Path;
@@ -45,6 +46,7 @@ pub use cmand_view::watchdog::Driver;
 pub use cmand_view::watchdog::Lease;
 pub use cmand_view::watchdog::Terms;
 pub use cmand_view::watchdog::marks::Claim as PillClaim;
+pub use session::Session;
 
 /// Where cmand listens.
 pub const SOCKET: &str = "/run/cluster/cmand.sock";

@@ -36,9 +36,9 @@ pub(crate) struct Cmand {
 }
 
 impl Cmand {
-    pub(crate) fn connect(path: &Path) -> io::Result<Self> {
+    pub(crate) fn connect(path: &Path, node: NodeId) -> io::Result<Self> {
         Ok(Self {
-            link: Link::connect(path, GROUP, true)?,
+            link: Link::connect(path, node, GROUP, true)?,
             is_quorate: false,
             polled_at: None,
         })
@@ -102,6 +102,7 @@ impl Cmand {
     }
 
     fn handle_event(&mut self, now: Instant, event: Event, core: &mut Groupd, host: &mut dyn Host) {
+        self.link.handle_event(&event);
         match event {
             Event::View(view) => core.handle_view(view),
             Event::Quorum { quorate, .. } => {
@@ -111,18 +112,19 @@ impl Cmand {
             }
             Event::Group(group) if group.members.contains(&core.node()) => core.handle_group(group),
             // groupd is about to exit. Pacemaker may reset the node if it sees a loss of quorum.
-            Event::Group(_) => self.link.end(),
+            Event::Group(_) => {}
             Event::Expelled { reason } => {
                 tracing::error!(
                     reason,
                     "this node was expelled; it is inquorate until it is reset"
                 );
-                self.link.end();
+
                 core.handle_disconnect(now, host);
             }
-            Event::Ping => self.link.ask(Request::Pong),
+
             Event::Config { .. } => self.link.ask(Request::Config),
-            Event::Message { .. }
+            Event::Ping
+            | Event::Message { .. }
             | Event::Returned { .. }
             | Event::Tie(_)
             | Event::Remnant

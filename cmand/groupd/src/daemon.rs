@@ -207,7 +207,7 @@ impl Daemon {
         self.manager.follow_detection(detection_ms);
         self.manager.turned();
         if self.cmand.is_none()
-            && let Ok(cmand) = Cmand::connect(&self.options.cmand)
+            && let Ok(cmand) = Cmand::connect(&self.options.cmand, self.core.node())
         {
             self.server.watch(cmand.link.socket(), Source::Cmand)?;
             self.cmand = Some(cmand);

@@ -161,7 +161,7 @@ impl Server {
 
     fn join(&mut self) -> Result<()> {
         if self.link.is_none()
-            && let Ok(link) = Link::connect(&self.cmand, GROUP, false)
+            && let Ok(link) = Link::connect(&self.cmand, self.node, GROUP, false)
         {
             self.epoll
                 .add(link.socket(), EpollEvent::new(EpollFlags::EPOLLIN, CMAND))?;
@@ -237,6 +237,7 @@ impl Server {
     }
 
     fn handle_event(&mut self, event: Event, link: &mut Link) -> Result<()> {
+        link.handle_event(&event);
         match event {
             Event::Quorum { quorate, .. } => self.core.handle_quorum(quorate),
             Event::Group(group) if group.members.contains(&self.node) => {
@@ -249,17 +250,15 @@ impl Server {
                     tracing::info!("group services: starting empty; no other node has their state");
                 }
             }
-            Event::Group(_) => link.end(),
-            Event::Expelled { .. } => {
-                link.end();
-                self.core.handle_disconnect();
-            }
+
+            Event::Expelled { .. } => self.core.handle_disconnect(),
             Event::Config { .. } => link.ask(Request::Config),
             Event::View(_)
             | Event::Ping
             | Event::Message { .. }
             | Event::Returned { .. }
             | Event::Tie(_)
+            | Event::Group(_)
             | Event::Remnant
             | Event::PeerExpelled { .. } => {}
         }

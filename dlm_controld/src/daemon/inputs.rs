@@ -137,6 +137,9 @@ impl Daemon {
             ServerFrame::Event(event) => event,
             ServerFrame::Reply { id, reply } => return self.handle_reply(id, reply).await,
         };
+        if let Some(answer) = self.session.handle_event(&event) {
+            self.ask(answer).await?;
+        }
         let input = match event {
             Event::View(view) => {
                 let members = BTreeSet::from_iter(view.members.iter().map(|member| member.node));
@@ -164,7 +167,7 @@ impl Daemon {
                 from,
                 payload,
             },
-            Event::Ping => return self.ask(cmand_client::Request::Pong).await.map(drop),
+            Event::Ping => return Ok(()),
             // fenced handles these events and reports any victim.
             Event::Returned { .. } | Event::PeerExpelled { .. } | Event::Tie(_) => return Ok(()),
             Event::Config { .. } => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cluster_rt::client::Sender;
 use dlm_controld_core::Effect;
 use dlm_controld_core::GROUP_PREFIX;
+use dlm_controld_core::OWN_GROUP;
 use dlm_controld_core::node::Input;
 use dlm_controld_core::node::Output;
 use dlm_controld_core::node::is_posix_message;
@@ -85,6 +86,11 @@ impl Daemon {
         effect: Effect,
     ) -> Result<(), DaemonError> {
         match effect {
+            Effect::GroupJoin { group } if group == OWN_GROUP => {
+                if let Some(request) = self.session.join() {
+                    cmand.send(&request).await?;
+                }
+            }
             Effect::GroupJoin { group } => {
                 let lockspace = group.strip_prefix(GROUP_PREFIX).map(str::to_owned);
                 let id = cmand

@@ -15,6 +15,7 @@ use cluster_rt::log;
 use cmand_client::Connection;
 use cmand_client::Event;
 use cmand_client::Request;
+use cmand_client::Session;
 use dlm_controld_core::NodeId;
 use dlm_controld_core::waits::exchange::Answers;
 use dlm_controld_core::waits::exchange::Effect;
@@ -47,6 +48,7 @@ pub(super) struct Link {
     asks: mpsc::UnboundedReceiver<Ask>,
     rounds: BTreeMap<Round, oneshot::Sender<Answers>>,
     cmand: Option<Connection>,
+    session: Session,
     reconnect: Instant,
     begun: Instant,
 }
@@ -59,6 +61,7 @@ pub(super) fn new(node: NodeId, readers: Readers) -> (Peers, Link) {
         asks,
         rounds: BTreeMap::new(),
         cmand: None,
+        session: Session::new(node, GROUP),
         reconnect: Instant::now(),
         begun: Instant::now(),
     };
@@ -97,10 +100,12 @@ impl Link {
                 () = sleep_until(due), if timeout.is_some() => {
                     self.exchange.handle_timeout(self.now(), &mut fx);
                 }
-                () = sleep_until(self.reconnect), if !is_connected => match join(socket).await {
-                    Ok(connection) => self.cmand = Some(connection),
-                    Err(error) => self.disconnect(&error, &mut fx),
-                },
+                () = sleep_until(self.reconnect), if !is_connected => {
+                    match join(socket, &mut self.session).await {
+                        Ok(connection) => self.cmand = Some(connection),
+                        Err(error) => self.disconnect(&error, &mut fx),
+                    }
+                }
             }
             for effect in fx {
                 self.carry_out(effect).await;
@@ -138,16 +143,14 @@ impl Link {
             tracing::warn!(%error, "cannot exchange wait reports with other nodes; retrying");
         }
         self.cmand = None;
+        self.session.reset();
         self.reconnect = Instant::now() + RECONNECT_PAUSE;
         self.exchange.handle_group(self.now(), &[], fx);
     }
 
     async fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::Send(payload) => {
-                let group = GROUP.to_owned();
-                self.send(&Request::GroupSend { group, payload }).await;
-            }
+            Effect::Send(payload) => self.send(self.session.send(payload)).await,
             Effect::Question(round, question) => self.readers.give(round, &question),
             Effect::Done(round, answers) => {
                 if let Some(done) = self.rounds.remove(&round) {
@@ -158,31 +161,33 @@ impl Link {
         }
     }
 
-    async fn send(&mut self, request: &Request) {
-        if let Some((sender, _)) = &mut self.cmand {
+    async fn send(&mut self, request: Option<Request>) {
+        if let Some(((sender, _), request)) = self.cmand.as_mut().zip(request) {
             // The next read reports a broken connection.
-            let _ = sender.send(request).await;
+            let _ = sender.send(&request).await;
         }
     }
 
     async fn leave(&mut self) {
-        let group = GROUP.to_owned();
-        self.send(&Request::GroupLeave { group }).await;
-        while !self.exchange.members().is_empty() {
-            let frame = next(&mut self.cmand).await;
-            self.handle(frame, &mut Vec::new());
+        let request = self.session.leave();
+        self.send(request).await;
+        if let Some((_, receiver)) = &mut self.cmand
+            && !self.exchange.members().is_empty()
+        {
+            // The membership ends with the connection anyway.
+            let _ = self.session.finish_leave(receiver).await;
         }
     }
 }
 
-async fn join(socket: &Path) -> Result<Connection, CallError> {
+async fn join(socket: &Path, session: &mut Session) -> Result<Connection, CallError> {
     let (mut sender, receiver) = cmand_client::connect(socket).await?;
-    let (client, group) = ("dlm_controld-waits".to_owned(), GROUP.to_owned());
-    sender.queue(&Request::Subscribe {
-        client,
-        answers: false,
-    })?;
-    sender.send(&Request::GroupJoin { group }).await?;
+    sender
+        .send(&Session::subscribe("dlm_controld-waits", false))
+        .await?;
+    if let Some(request) = session.join() {
+        sender.send(&request).await?;
+    }
     Ok((sender, receiver))
 }
 

@@ -13,7 +13,6 @@ use cmand_client::Request;
 use fence_agent::Purpose;
 use fenced_core::Effect;
 use fenced_core::NodeId;
-use fenced_core::node::GROUP;
 use fenced_core::node::Input;
 use fenced_core::node::Output;
 
@@ -133,10 +132,7 @@ impl Daemon {
         let log = |node, text| tracing::info!(%node, name = self.settings.name(node), "{text}");
         match effect {
             Effect::Send(message) => match message.encode() {
-                Ok(payload) => {
-                    let group = GROUP.to_owned();
-                    return Some(Request::GroupSend { group, payload });
-                }
+                Ok(payload) => return self.session.send(payload),
                 Err(error) => tracing::error!(%error, "cannot encode a group message"),
             },
             Effect::TieBroken { tie, fencing } => return Some(Request::TieBroken { tie, fencing }),

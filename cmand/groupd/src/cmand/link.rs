@@ -11,8 +11,11 @@ use anyhow::Result;
 use anyhow::bail;
 use cluster_rt::client::ClientFrame;
 use cluster_rt::frame;
+use cmand_client::Event;
+use cmand_client::NodeId;
 use cmand_client::Refusal;
 use cmand_client::Request;
+use cmand_client::Session;
 use rustix::net;
 
 /// The id of join requests, which cmand refuses until the previous groupd's failure is agreed.
@@ -22,43 +25,36 @@ const OTHER_ID: u64 = 2;
 /// Holds the core's whole send window, as far as `net.core.wmem_max` allows.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// This node's membership in the group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Outside,
-    Joined,
-    Leaving,
-    Ended,
-}
-
 #[derive(Debug)]
 pub(crate) struct Link {
-    group: &'static str,
     socket: UnixStream,
     input: Vec<u8>,
     decoder: frame::Decoder,
     output: Vec<u8>,
-    stage: Stage,
+    session: Session,
 }
 
 impl Link {
     /// Subscribes, and asks for the configuration. `answers` is a promise to answer pings.
-    pub(crate) fn connect(path: &Path, group: &'static str, answers: bool) -> io::Result<Self> {
+    pub(crate) fn connect(
+        path: &Path,
+        node: NodeId,
+        group: &str,
+        answers: bool,
+    ) -> io::Result<Self> {
         let (family, flags) = (net::AddressFamily::UNIX, net::SocketFlags::NONBLOCK);
         let socket = net::socket_with(family, net::SocketType::STREAM, flags, None)?;
         net::sockopt::set_socket_send_buffer_size(&socket, BUFFER_BYTES)?;
         let connect = |path: &Path| Ok(net::connect(&socket, &net::SocketAddrUnix::new(path)?)?);
         cluster_rt::client::connect_preferred(path, connect)?;
         let mut link = Self {
-            group,
             socket: socket.into(),
             input: vec![0; BUFFER_BYTES],
             decoder: frame::Decoder::new(frame::REPLY_LIMIT),
             output: Vec::new(),
-            stage: Stage::Outside,
+            session: Session::new(node, group),
         };
-        let client = group.to_owned();
-        let subscribe = Request::Subscribe { client, answers };
+        let subscribe = Session::subscribe(group, answers);
         for request in [Request::Binary, subscribe, Request::Config] {
             link.ask(request);
         }
@@ -81,31 +77,28 @@ impl Link {
 
     /// Joins the group, if that is due.
     pub(crate) fn join(&mut self) {
-        if self.stage == Stage::Outside {
-            self.stage = Stage::Joined;
-            let group = self.group.to_owned();
-            self.queue(JOIN_ID, Request::GroupJoinStateless { group });
+        if let Some(request) = self.session.join_stateless() {
+            self.queue(JOIN_ID, request);
         }
     }
 
     /// Leaves the group, and returns whether that is complete.
     pub(crate) fn leave(&mut self) -> bool {
-        if self.stage == Stage::Joined {
-            self.stage = Stage::Leaving;
-            let group = self.group.to_owned();
-            self.ask(Request::GroupLeave { group });
+        if let Some(request) = self.session.leave() {
+            self.ask(request);
         }
-        self.stage != Stage::Leaving
+        !self.session.is_leaving()
     }
 
-    /// This node has left the group, or is expelled.
-    pub(crate) fn end(&mut self) {
-        self.stage = Stage::Ended;
+    pub(crate) fn handle_event(&mut self, event: &Event) {
+        if let Some(answer) = self.session.handle_event(event) {
+            self.ask(answer);
+        }
     }
 
     /// Sends the core's frames and all queued requests. Returns false if some must wait.
     pub(crate) fn flush(&mut self, frames: &[u8]) -> bool {
-        if self.stage == Stage::Joined {
+        if self.session.is_joined() {
             self.output.extend_from_slice(frames);
         }
         if !self.output.is_empty() {
@@ -130,10 +123,10 @@ impl Link {
     }
 
     pub(crate) fn handle_refusal(&mut self, id: u64, refusal: &Refusal) -> Result<()> {
-        match (self.stage, id) {
-            (Stage::Ended, _) => {}
-            (_, JOIN_ID) => self.stage = Stage::Outside,
-            _ => bail!("cmand refused a request: {refusal}"),
+        if id == JOIN_ID {
+            self.session.reset();
+        } else if !self.session.has_ended() {
+            bail!("cmand refused a request: {refusal}");
         }
         Ok(())
     }

@@ -34,8 +34,8 @@ fn hexadecimal(digits: &str) -> Option<u64> {
         .filter(|_| digits.len() == 16)
 }
 
-/// One line: `NUMBER`, `NUMBER unknown`, `NUMBER DIGEST` or `NUMBER DIGEST MARK`. The last two words
-/// have sixteen hexadecimal digits.
+/// One line: `NUMBER`, `NUMBER unknown`, `NUMBER DIGEST` or `NUMBER DIGEST MARK`. The last two
+/// words have sixteen hexadecimal digits.
 fn parse(line: &str) -> Option<State> {
     let mut words = line.split_whitespace();
     let number = words.next()?.parse().ok()?;

@@ -7,7 +7,7 @@
 //!
 //! - `daemon`: the event loop and client requests. Start reading here.
 //! - `settings`, `reload`: the active configuration and its replacement.
-//! - `agent`, `operations`, `devices`: fencing operations and device monitors, as cancellable tasks.
+//! - `agent`, `operations`, `devices`: fencing operations and device monitors, as tasks.
 //! - `liveness`: the liveness probe, which checks that a node no longer answers heartbeats.
 //! - `unfencing`: the agents for this node, which `readiness` waits for.
 //! - `state_file`, `tie_mark`: the state that survives a restart.
@@ -24,6 +24,7 @@ mod failed_tests;
 mod journal;
 mod liveness;
 mod operations;
+mod permit;
 mod readiness;
 mod reload;
 mod replies;

@@ -11,7 +11,7 @@ use fenced_core::NodeId;
 use fenced_core::Wait;
 use tokio::task::AbortHandle;
 
-use crate::agent::Permit;
+use crate::permit::Permit;
 
 /// Dropping it kills its agent.
 #[derive(Debug)]

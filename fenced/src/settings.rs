@@ -14,13 +14,17 @@ use std::time::Duration;
 use cluster_rt::config::Config;
 use cluster_rt::config::IdentityError;
 use cluster_rt::config::Node;
+use fence_agent::Call;
 use fence_agent::Plan;
 use fence_agent::PlanError;
 use fence_agent::Purpose;
 use fenced_core::NodeId;
+use fenced_core::node::Digest;
 use fenced_core::turns::Attempt;
 use fenced_core::turns::TieTimes;
 use pill_disk::Disks;
+use sha2::Digest as _;
+use sha2::Sha256;
 
 use crate::watchdog::Watchdog;
 
@@ -104,7 +108,7 @@ impl Settings {
     pub(crate) fn for_core(&self) -> fenced_core::node::Settings {
         let unfencing = self.domain.nodes.iter().filter_map(|node| {
             let calls = self.plan.unfencing_at_start(*node);
-            (!calls.is_empty()).then(|| (*node, crate::unfencing::digest(&calls)))
+            (!calls.is_empty()).then(|| (*node, digest(&calls)))
         });
         fenced_core::node::Settings {
             domain: self.domain.clone(),
@@ -213,6 +217,17 @@ pub(crate) enum SettingsError {
     Plan(#[from] PlanError),
     #[error(transparent)]
     Disks(#[from] pill_disk::Error),
+}
+
+fn digest(calls: &[Call]) -> Digest {
+    let mut hash = Sha256::new();
+    for call in calls {
+        for text in [&call.agent, &call.options.lines()] {
+            hash.update(text.len().to_le_bytes());
+            hash.update(text);
+        }
+    }
+    hash.finalize().into()
 }
 
 #[cfg(test)]

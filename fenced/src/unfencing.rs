@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Runs the agents that restore this node's storage access, and records their success for this boot.
+//! Runs the agents that restore this node's storage access, and records success for this boot.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -9,14 +9,12 @@ use std::time::Instant;
 use cluster_rt::files;
 use fence_agent::Call;
 use fenced_core::node::Digest;
-use sha2::Digest as _;
-use sha2::Sha256;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::agent::PERMIT_AGE;
 use crate::agent::Report;
 use crate::agent::switch_on;
+use crate::permit::PERMIT_AGE;
 
 #[derive(Debug)]
 pub(crate) struct Unfencing {
@@ -75,15 +73,4 @@ impl Unfencing {
     pub(crate) fn cancel(&mut self) {
         self.task = JoinSet::new();
     }
-}
-
-pub(crate) fn digest(calls: &[Call]) -> Digest {
-    let mut hash = Sha256::new();
-    for call in calls {
-        for text in [&call.agent, &call.options.lines()] {
-            hash.update(text.len().to_le_bytes());
-            hash.update(text);
-        }
-    }
-    hash.finalize().into()
 }

@@ -80,7 +80,8 @@ impl Feature {
         match (self, other) {
             (Self::LyingTies | Self::DeviceOutage | Self::Services, _) => self != other,
             // Each of these is a second fault, or changes which faults the cluster survives.
-            (Self::SingleFault, Commands | Fabric | FalseSuccess | LostState | PillCopies | Pushes | Shutdowns)
+            (Self::SingleFault, Commands | Fabric | FalseSuccess | LostState
+                | PillCopies | Pushes | Shutdowns)
             // A node with an outdated configuration and no state can complete an outdated majority.
             | (LostState, Pushes)
             // A remnant relies on startup fencing, which a false success defeats.

@@ -82,7 +82,8 @@ impl Session {
 
     /// Follows an event, and returns the answer that it needs.
     pub fn handle_event(&mut self, event: &Event) -> Option<Request> {
-        let is_out = matches!(event, Event::Group(it) if it.group == self.group && !it.members.contains(&self.node));
+        let is_out = matches!(event, Event::Group(it)
+            if it.group == self.group && !it.members.contains(&self.node));
         if is_out || matches!(event, Event::Expelled { .. }) {
             self.stage = Stage::Ended;
         }

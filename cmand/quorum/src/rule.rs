@@ -115,7 +115,7 @@ impl Rule {
 
     fn may_resume(&self, proposal: &Proposal) -> bool {
         let has_voter = |role| proposal.with(&[role]).any(|node| self.is_voter(node));
-        // While the whole half was down, an operator may have removed it from the other half's rule.
+        // While the whole half was down, an operator may have removed it from the others' rule.
         let is_continuous = has_voter(Stays) || proposal.is_first && proposal.skips_wait;
         self.is_site(proposal.with(&[Stays, Joins])) && has_voter(Joins) && is_continuous
     }

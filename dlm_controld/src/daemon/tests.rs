@@ -4,6 +4,7 @@
 
 mod run_requests;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Condvar;
 use std::sync::Mutex;
@@ -16,6 +17,7 @@ use cluster_rt::server::Input;
 use cluster_rt::signals::Signals;
 use cmand_client::Event;
 use cmand_client::NodeId;
+use dlm_controld_client::Reply;
 use dlm_controld_core::FenceState;
 use dlm_controld_core::Start;
 use dlm_controld_core::lockspace_group;
@@ -25,11 +27,13 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinHandle;
 use tracing::Level;
 
+use super::parts::list;
 use super::*;
 use crate::kernel::Answered;
 use crate::kernel::Identity;
 use crate::kernel::KernelError;
 use crate::kernel::Members;
+use crate::report;
 
 /// No step takes as long.
 const LIMIT: Duration = Duration::from_secs(60);

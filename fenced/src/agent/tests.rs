@@ -246,7 +246,9 @@ async fn an_agent_starts_when_it_may_and_not_on_an_old_word() {
         other => panic!("{other:?}"),
     };
     // It was stopped for long between the word and the start.
-    let old = Instant::now().checked_sub(PERMIT_AGE).unwrap();
+    let old = Instant::now()
+        .checked_sub(crate::permit::PERMIT_AGE)
+        .unwrap();
     next().await.unwrap().give(old);
     // A time in the future stays fresh however long the host stalls.
     let fresh = Instant::now() + Duration::from_secs(3600);

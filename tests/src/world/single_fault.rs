@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! One lasting fault in a healthy cluster. Where the configuration promises to survive it, the other
+//! One lasting fault in a healthy cluster. If the configuration promises to survive it, the other
 //! nodes must lock again before it is repaired, none of them may be reset, and one reset of the
 //! faulty node must be enough.
 

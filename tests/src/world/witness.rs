@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Quorum witnesses with their disks and their network. They run the real [`Record`], and each cmand
-//! runs the real [`Client`].
+//! Quorum witnesses with their disks and their network. They run the real [`Record`], and each
+//! cmand runs the real [`Client`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

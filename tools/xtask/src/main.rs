@@ -38,6 +38,7 @@ mod monitoring;
 mod nodes;
 mod paths;
 mod payload;
+mod programs;
 mod released;
 mod report;
 mod root;

@@ -234,7 +234,7 @@ pub(crate) fn demo(layout: &Layout, shell: bool) -> Result<()> {
         ..setup::Options::default()
     };
     let prepared = setup::run(layout, options)?;
-    let names = [payload::PRODUCT, &[RUNNER]].concat();
+    let names = [crate::programs::PRODUCT, &[RUNNER]].concat();
     let programs = build::programs(layout, Profile::Dev, &names)?;
     kmod::build_all(layout, &prepared, Kind::X86, &["kmod"])?;
     payload::pack_for_demo(layout, &prepared, &programs)?;

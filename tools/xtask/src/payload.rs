@@ -20,36 +20,12 @@ use crate::kmod;
 use crate::kmod::Kind;
 use crate::paths::Layout;
 use crate::paths::inside;
+use crate::programs::PROGRAMS;
 use crate::released::Release;
 use crate::run::Log;
 use crate::setup::Prepared;
 use crate::step::Turn;
 use crate::step::seconds;
-
-/// Our programs; each is a package of the workspace with a program of the same name. Those after
-/// [`PRODUCT`] are for tests and benches. An earlier [`Release`] has a prefix of this list.
-const PROGRAMS: [&str; 17] = [
-    "cmand",
-    "fenced",
-    "dlm_controld",
-    "fence_vm",
-    "cman_tool",
-    "dlm_tool",
-    "fence_tool",
-    "groupd",
-    "fenced-watchdog",
-    "witnessd",
-    "fence_conclave",
-    "conclave-exporter",
-    "dlm-steer",
-    "dlm-forge",
-    "group-load",
-    "lock-pairs",
-    "lock-load",
-];
-
-/// The programs that users get.
-pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(12).0;
 
 /// The only test client that the demo uses.
 const DEMO_CLIENT: &str = "dlmtest.c";

@@ -16,7 +16,7 @@ use crate::kmod;
 use crate::kmod::Kind;
 use crate::kmod::Request;
 use crate::paths::Layout;
-use crate::payload::PRODUCT;
+use crate::programs::PRODUCT;
 use crate::run::Log;
 use crate::setup::Prepared;
 use crate::step::Ledger;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! No crate has an import cycle, and no import runs upward in the kernel module or cmand's core.
+//! Finds import cycles in the crates, and upward imports in the kernel module or cmand's core.
 //!
 //! A pure function of the file contents. An import is any path that starts with `crate::` or
 //! `super::`, in a `use` or not. A file may always use the items of its parent modules.
@@ -12,6 +12,8 @@ const MAIN: &str = "kmod/dlm_main.rs";
 
 /// The core's internal imports are not checked here: it is a crate of its own in user space.
 const CORE: &str = "kmod/lockcore/";
+/// Not checked: its files add methods to one `World`, and use each other's types.
+const SIMULATOR: &str = "tests/src/";
 
 /// A crate whose top-level modules are assigned to layers, or that has only one.
 struct Layered<'c> {
@@ -100,7 +102,8 @@ pub(crate) fn violations(files: &BTreeMap<String, String>) -> Vec<String> {
         let directory = root
             .strip_suffix("lib.rs")
             .or(root.strip_suffix("main.rs"))?;
-        let is_crate = directory.ends_with("/src/") && directory != CMAND.directory;
+        let is_crate =
+            directory.ends_with("/src/") && ![CMAND.directory, SIMULATOR].contains(&directory);
         is_crate.then_some(Layered {
             directory,
             root,

@@ -286,7 +286,7 @@ impl Operations {
         }
     }
 
-    /// Handles a result that a view has overtaken. It still holds for the incarnation that it ended.
+    /// Handles a result that a view has overtaken. It holds for the incarnation that it ended.
     pub(super) fn resend(
         &mut self,
         group: &Membership,

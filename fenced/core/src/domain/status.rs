@@ -211,7 +211,7 @@ impl Domain {
         self.group.replica().first_method(node, self.boot_of(node))
     }
 
-    /// The boot that an agent must end: that of an expelled node, of the peer in a tie, or of a victim.
+    /// The boot that an agent must end: that of an expelled node, the peer in a tie, or a victim.
     #[must_use]
     pub fn boot_of(&self, node: NodeId) -> Option<BootId> {
         if let Some((_, boot)) = self.resets.running(node) {

@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The programs that test nodes run.
+
+/// Our programs; each is a package of the workspace with a program of the same name. Those after
+/// [`PRODUCT`] are for tests and benches. An earlier release has a prefix of this list.
+pub(crate) const PROGRAMS: [&str; 17] = [
+    "cmand",
+    "fenced",
+    "dlm_controld",
+    "fence_vm",
+    "cman_tool",
+    "dlm_tool",
+    "fence_tool",
+    "groupd",
+    "fenced-watchdog",
+    "witnessd",
+    "fence_conclave",
+    "conclave-exporter",
+    "dlm-steer",
+    "dlm-forge",
+    "group-load",
+    "lock-pairs",
+    "lock-load",
+];
+
+/// The programs that users get.
+pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(12).0;

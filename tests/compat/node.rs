@@ -5,25 +5,18 @@
 //! them; `--test compat` alone does not.
 
 use std::fs;
-use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::path::PathBuf;
-use std::process::Child;
 use std::process::Command;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-use std::time::Instant;
 
+use lab::Home;
+use lab::Process;
 use serde_json::Value;
 
 use crate::fixture;
 use crate::json;
 use crate::read;
-
-/// A wait that takes longer has hung.
-const LIMIT: Duration = Duration::from_secs(60);
 
 const STORED: [&str; 5] = [
     "cluster.toml",
@@ -33,19 +26,12 @@ const STORED: [&str; 5] = [
     "fenced.state",
 ];
 
-fn built(program: &str) -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let path = test.ancestors().nth(2).unwrap().join(program);
-    assert!(path.exists(), "no {path:?}; run `cargo build --workspace`");
-    path
-}
-
 /// A directory with a node's files, and its daemons. Dropping it kills them.
 pub(crate) struct Node {
-    directory: PathBuf,
     /// The first three bytes of the cluster's addresses, each with its dot.
     network: String,
-    daemons: Vec<Child>,
+    daemons: Vec<Process>,
+    home: Home,
 }
 
 impl Node {
@@ -53,26 +39,22 @@ impl Node {
     pub(crate) fn new(release: &str) -> Self {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let (pid, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let directory = std::env::temp_dir().join(format!("compat-{pid}-{number}"));
-        let _ = fs::remove_dir_all(&directory);
-        fs::create_dir(&directory).unwrap();
+        let home = Home::new("n1");
         for name in STORED.iter().filter(|name| fixture(release, name).exists()) {
-            let copy = directory.join(name);
-            fs::copy(fixture(release, name), &copy).unwrap();
-            fs::set_permissions(copy, fs::Permissions::from_mode(0o600)).unwrap();
+            home.write(name, fs::read(fixture(release, name)).unwrap());
         }
-        let config = directory.join("cluster.toml");
+        let config = home.file("cluster.toml");
         let network = format!("127.{}.{number}.", 1 + pid % 250);
         fs::write(&config, read(&config).replace("127.0.0.", &network)).unwrap();
         Self {
-            directory,
+            home,
             network,
             daemons: Vec::new(),
         }
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.directory.join(name)
+        self.home.file(name)
     }
 
     /// Copies one of a release's directories into the node's.
@@ -87,50 +69,40 @@ impl Node {
         }
     }
 
-    fn command(&self, path: impl AsRef<Path>) -> Command {
+    fn command(&self, program: &str) -> Command {
         let search = std::env::var("PATH").unwrap();
         let agents = concat!(env!("CARGO_MANIFEST_DIR"), "/agents");
-        let mut command = Command::new(path.as_ref());
-        command.current_dir(&self.directory);
+        let mut command = self.home.command(program);
         command.env("PATH", format!("{agents}:{search}"));
         command
     }
 
     /// Starts `cmand` or `fenced`, and waits until it answers. Its log is `DAEMON.log`.
     pub(crate) fn start(&mut self, daemon: &str) {
-        let (options, question) = match daemon {
-            "cmand" => (["--kernel", "off"], "cman_tool status"),
-            _ => (["--cmand", "cmand.sock"], "fence_tool ls"),
+        let question = if daemon == "cmand" {
+            "cman_tool status"
+        } else {
+            "fence_tool ls"
         };
-        let mut command = self.command(built(daemon));
-        command.args(["--node", "n1", "--config", "cluster.toml"]);
-        command.arg("--state").arg(&self.directory).args(options);
-        command.arg("--socket");
-        command.arg(self.file(&format!("{daemon}.sock")));
-        self.spawn(daemon, &mut command);
-        self.wait_for(daemon, || self.run(question).0 == 0);
+        self.spawn(daemon, &[]);
+        lab::wait_until(daemon, || self.run(question).0 == 0);
     }
 
     /// Starts fenced-watchdog, with the regular file `watchdog` as its device.
     pub(crate) fn start_watchdog(&mut self) {
         fs::write(self.file("watchdog"), "").unwrap();
-        let mut command = self.command(built("fenced-watchdog"));
-        command
-            .args(["--simulate", "--socket"])
-            .arg(self.file("fenced-watchdog.sock"));
-        self.spawn("fenced-watchdog", &mut command);
-        self.wait_for("fenced-watchdog", || {
+        self.spawn("fenced-watchdog", &[]);
+        lab::wait_until("fenced-watchdog", || {
             self.run("fence_tool watchdog status").0 == 0
         });
     }
 
     /// Starts witnessd on the records in the directory `witness`.
     pub(crate) fn start_witness(&mut self) {
-        let mut command = self.command(built("witnessd"));
-        command.args(["--state", "witness", "serve", "--listen"]);
+        let address = format!("{}250:15416", self.network);
         self.spawn(
             "witnessd",
-            command.arg(format!("{}250:15416", self.network)),
+            &["--state", "witness", "serve", "--listen", &address],
         );
         self.wait_for_log("witnessd", "listening");
     }
@@ -138,33 +110,19 @@ impl Node {
     /// Starts groupd, in a network namespace for its abstract sockets. Returns false, and reports
     /// that the test is skipped, if this user may not create one.
     pub(crate) fn start_groupd(&mut self) -> bool {
-        let probe = Command::new("unshare").args(["-rn", "true"]).status();
-        if !probe.is_ok_and(|status| status.success()) {
-            // Unlike `eprintln!`, this is not captured by the test harness.
-            let _ = writeln!(
-                std::io::stderr(),
-                "SKIPPED: a test of groupd needs user namespaces"
-            );
+        if !lab::has_namespaces() {
             return false;
         }
-        let mut command = self.command("unshare");
-        command.arg("-rn").arg(built("groupd"));
-        command.args([
-            "--cmand",
-            "cmand.sock",
-            "--fenced",
-            "fenced.sock",
-            "--buffers",
-            ".",
-        ]);
-        self.spawn("groupd", &mut command);
+        self.spawn("groupd", &[]);
         self.wait_for_log("groupd", "group services: starting");
         true
     }
 
-    fn spawn(&mut self, daemon: &str, command: &mut Command) {
-        command.stderr(fs::File::create(self.file(&format!("{daemon}.log"))).unwrap());
-        self.daemons.push(command.spawn().unwrap());
+    fn spawn(&mut self, daemon: &str, arguments: &[&str]) {
+        let process = self
+            .home
+            .start(daemon, self.command(daemon).args(arguments));
+        self.daemons.push(process);
     }
 
     /// Starts both daemons, and waits until the node is quorate and in the fence domain.
@@ -176,10 +134,7 @@ impl Node {
     }
 
     pub(crate) fn kill(&mut self) {
-        for mut daemon in self.daemons.drain(..).rev() {
-            let _ = daemon.kill();
-            let _ = daemon.wait();
-        }
+        self.daemons.drain(..).rev().for_each(drop);
     }
 
     /// Runs a tool with `--json`. Returns its exit status and its output, which is null if empty.
@@ -190,7 +145,7 @@ impl Node {
             "fence_tool" => &["--timeout", "60", "--socket", "fenced.sock"],
             _ => &[],
         };
-        let mut command = self.command(built(tool));
+        let mut command = self.command(tool);
         command
             .args(arguments.split(' '))
             .arg("--json")
@@ -209,33 +164,14 @@ impl Node {
         self.run("cman_tool status").1
     }
 
-    pub(crate) fn wait_for(&self, what: &str, mut condition: impl FnMut() -> bool) {
-        let begun = Instant::now();
-        while !condition() {
-            assert!(begun.elapsed() < LIMIT, "timeout waiting for {what}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
-    }
-
     pub(crate) fn wait_for_quorum(&self) {
-        self.wait_for("quorum", || self.status()["quorate"] == true);
+        lab::wait_until("quorum", || self.status()["quorate"] == true);
     }
 
     /// Returns the daemon's log once it contains `text`.
     pub(crate) fn wait_for_log(&self, daemon: &str, text: &str) -> String {
         let path = self.file(&format!("{daemon}.log"));
-        self.wait_for(text, || read(&path).contains(text));
+        lab::wait_until(text, || read(&path).contains(text));
         read(path)
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
-        if std::thread::panicking() {
-            eprintln!("logs are kept in {}", self.directory.display());
-        } else {
-            let _ = fs::remove_dir_all(&self.directory);
-        }
     }
 }

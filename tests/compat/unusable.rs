@@ -33,13 +33,13 @@ fn recovers(cause: &str, damage: [fn(&str) -> String; 2]) {
     node.start("cmand");
     node.start("fenced");
     let reason = || node.status()["reason"].to_string();
-    node.wait_for("the refusal", || reason().contains("config accept"));
+    lab::wait_until("the refusal", || reason().contains("config accept"));
     assert_eq!(node.status()["quorate"], false);
 
     assert_eq!(node.run("cman_tool config accept").0, 0);
     node.wait_for_quorum();
     for ([_, file, ..], text) in FILES.iter().zip(&texts) {
-        node.wait_for(file, || {
+        lab::wait_until(file, || {
             let now = read(node.file(file));
             now != *text && !now.contains("unknown")
         });

@@ -5,18 +5,13 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::net::Ipv4Addr;
 use std::net::UdpSocket;
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::Child;
 use std::process::Command;
 use std::process::ExitStatus;
-use std::process::Stdio;
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use std::time::Instant;
 
 use cluster_rt::client::CallError;
 use cluster_rt::config::DETECTION_MS_MAX;
@@ -24,15 +19,11 @@ use cmand_client::Node;
 use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
+use lab::Home;
+use lab::Process;
 use nix::sys::signal::Signal;
-use nix::sys::signal::kill;
-use nix::sys::wait::WaitPidFlag;
-use nix::sys::wait::WaitStatus;
-use nix::sys::wait::waitpid;
-use nix::unistd::Pid;
 
-/// A step that takes this long is hung, even on a loaded host.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) use lab::LIMIT;
 
 /// The detection time of the daemons: a host that stalls for a few seconds evicts no node.
 pub(crate) const DETECTION: Duration = Duration::from_secs(5);
@@ -45,18 +36,14 @@ pub(crate) const CMAND: &str = env!("CARGO_BIN_EXE_cmand");
 
 pub(crate) const PORT: u16 = 15405;
 
-/// Waits for a condition.
+/// Waits for a value.
 pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    let mut pause = Duration::from_millis(5);
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(begun.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");
-        std::thread::sleep(pause);
-        pause = (pause * 2).min(Duration::from_millis(100));
-    }
+    let mut found = None;
+    lab::wait_until(what, || {
+        found = look();
+        found.is_some()
+    });
+    found.unwrap()
 }
 
 /// The line of a configuration that sets the detection time.
@@ -103,7 +90,7 @@ static NETWORK: LazyLock<(u8, UdpSocket)> = LazyLock::new(|| {
 
 /// A directory and a loopback network of a test's own.
 pub(crate) struct Place {
-    pub(crate) directory: PathBuf,
+    pub(crate) home: Home,
     subnet: [u8; 2],
 }
 
@@ -111,13 +98,8 @@ impl Place {
     pub(crate) fn new() -> Self {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let pid = std::process::id();
-        let directory = std::env::temp_dir().join(format!("cmand-{pid}-{number}"));
-        // A failed run with the same process id may have left state files.
-        let _ = std::fs::remove_dir_all(&directory);
-        std::fs::create_dir_all(&directory).unwrap();
         let place = Self {
-            directory,
+            home: Home::new("cmand"),
             subnet: [NETWORK.0, number],
         };
         place.write_key("key", &[7; 32]);
@@ -130,13 +112,11 @@ impl Place {
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.directory.join(name)
+        self.home.file(name)
     }
 
     pub(crate) fn write_key(&self, name: &str, key: &[u8]) {
-        let path = self.file(name);
-        std::fs::write(&path, key).unwrap();
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
+        self.home.write(name, key);
     }
 
     /// A configuration of nodes with these ids and last parts of addresses.
@@ -176,17 +156,9 @@ impl Place {
             .arg("--socket")
             .arg(&socket)
             .arg("--state")
-            .arg(self.file(&format!("{label}.state")))
-            .stdin(Stdio::null())
-            .stderr(
-                std::fs::File::options()
-                    .append(true)
-                    .create(true)
-                    .open(&log)
-                    .unwrap(),
-            );
-        let child = command.spawn().unwrap();
-        Daemon { child, socket, log }
+            .arg(self.file(&format!("{label}.state")));
+        let process = Process::logged(&mut command, &log);
+        Daemon { process, socket }
     }
 
     /// Starts nodes 1 to 3, in one view once this returns.
@@ -212,21 +184,10 @@ impl Place {
     }
 }
 
-impl Drop for Place {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            println!("logs are kept in {}", self.directory.display());
-        } else {
-            let _ = std::fs::remove_dir_all(&self.directory);
-        }
-    }
-}
-
 /// A running daemon; killed when dropped.
 pub(crate) struct Daemon {
-    child: Child,
+    process: Process,
     pub(crate) socket: PathBuf,
-    log: PathBuf,
 }
 
 impl Daemon {
@@ -267,43 +228,26 @@ impl Daemon {
     }
 
     pub(crate) fn id(&self) -> u32 {
-        self.child.id()
+        self.process.child.id()
     }
 
     /// Sends a signal. After SIGSTOP, waits until all threads have stopped.
     pub(crate) fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(self.child.id() as i32);
-        kill(pid, signal).unwrap();
-        if signal == Signal::SIGSTOP {
-            let status = waitpid(pid, Some(WaitPidFlag::WUNTRACED));
-            assert_eq!(status, Ok(WaitStatus::Stopped(pid, signal)));
-        }
+        self.process.signal(signal);
     }
 
     /// Waits for the end: the exit status, and what was logged.
     pub(crate) fn wait(&mut self) -> (ExitStatus, String) {
-        let status = wait_for("the end of a daemon", || self.child.try_wait().unwrap());
+        let status = wait_for("the end of a daemon", || self.process.status());
         (status, self.log())
     }
 
     pub(crate) fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap()
+        self.process.output()
     }
 
     /// The log, once it has this text. A thread of its own writes it, after others have answered.
     pub(crate) fn wait_for_log(&self, text: &str) -> String {
-        wait_for(&format!("{text:?} in {:?}", self.log), || {
-            Some(self.log()).filter(|log| log.contains(text))
-        })
-    }
-}
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        if self.child.try_wait().is_ok_and(|status| status.is_none()) {
-            let _ = self.child.kill();
-            let status = self.child.wait();
-            assert!(status.is_ok_and(|status| status.signal().is_some()));
-        }
+        self.process.prints(text).output()
     }
 }

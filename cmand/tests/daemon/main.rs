@@ -4,7 +4,6 @@
 
 #![expect(
     clippy::unwrap_used,
-    clippy::print_stdout,
     clippy::wildcard_enum_match_arm,
     reason = "all of this is tests, and each looks at what it is about"
 )]

@@ -44,7 +44,7 @@ fn tokens_grow_across_nodes_and_a_crash_of_all() {
 #[test]
 fn programs_learn_of_lost_quorum_and_of_a_crash() {
     let place = Place::new();
-    let open = || QuorumWatch::open_in(&place.directory);
+    let open = || QuorumWatch::open_in(place.home.path());
     assert!(matches!(open(), Err(Error::NoDaemon { .. })));
     let n1 = place.start("cmand", "n1", &place.three_config());
     n1.status();

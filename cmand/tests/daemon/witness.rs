@@ -31,7 +31,7 @@ fn tool(place: &Place, node: &str, arguments: &str, input: &str, status: i32) ->
     let (stdin, mut writer) = std::io::pipe().unwrap();
     writer.write_all(format!("{input}\n").as_bytes()).unwrap();
     let mut command = built("cman_tool");
-    command.current_dir(&place.directory).stdin(stdin);
+    command.current_dir(place.home.path()).stdin(stdin);
     command
         .args(["--socket", &format!("{node}.sock")])
         .args(arguments.split(' '));
@@ -302,7 +302,7 @@ fn a_reinstalled_node_uses_the_witness_after_rotations_that_the_witness_missed()
 
 /// Kills n1, and returns n2.
 fn tie_with_heuristics(place: &Place, witness: &Witness, script: &str, ms: u32) -> Daemon {
-    let script = format!("cd {}; {script}", place.directory.display());
+    let script = format!("cd {}; {script}", place.home.path().display());
     let lines = format!("heuristics = ['/bin/sh', '-c', '{script}']\nheuristics_timeout_ms = {ms}");
     let config = witness.config(place) + &lines;
     let [_, n2] = start(place, |_| config.clone());

@@ -85,7 +85,7 @@ fn a_node_arms_its_watchdog_on_the_disk_and_reaches_the_witness() {
     node.start_witness();
     node.start_watchdog();
     node.start("cmand");
-    node.wait_for("the witness", || {
+    lab::wait_until("the witness", || {
         node.status()["witness"]["state"] == "ready"
     });
     let (_, watchdog) = node.run("fence_tool watchdog status");

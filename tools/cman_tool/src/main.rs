@@ -276,7 +276,7 @@ enum KeyCommand {
 
 #[derive(Debug, Subcommand)]
 enum QuorumCommand {
-    /// Override wait_for_all: form the cluster without the nodes that have not been seen
+    /// Form the cluster without missing nodes, despite wait_for_all or as the last quorate half
     Unblock,
     /// Show whether quorum survives the failure of each member
     #[command(long_flag_alias = "what-if")]

@@ -144,6 +144,13 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
+    /// Run the real daemons under random faults: --seed S, --rounds N.
+    #[command(disable_help_flag = true)]
+    Nemesis {
+        /// Arguments of the nemesis.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        args: Vec<OsString>,
+    },
     /// Throw inputs at everything that reads what others say: all targets, or those named.
     Fuzz {
         /// Targets (files of tests/fuzz/targets).
@@ -287,6 +294,9 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
         }
         Command::Check(args) => checks::run(&layout, &args),
         Command::Test(args) => verify::run(&layout, &args),
+        Command::Nemesis { args } => {
+            run::become_command("nemesis", verify::nemesis(&layout)?.args(args))
+        }
         Command::Sim { args } => run::become_command("sim", verify::sim(&layout)?.args(args)),
         Command::Fuzz {
             names,

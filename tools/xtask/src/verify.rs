@@ -235,6 +235,7 @@ impl<'a> Test<'a> {
                 self.other_lints();
             }
             Work::Simulation(classes) => self.simulation(classes),
+            Work::Nemesis(seeds) => self.nemesis(seeds),
             Work::CoreSeeds => self.core_seeds(),
             Work::Fuzzing => self.fuzzing(),
             Work::Workspace if self.build() => self.workspace(),
@@ -388,6 +389,15 @@ impl<'a> Test<'a> {
         command.args(["test", "--workspace", "--no-fail-fast", "--"]);
         command.args(filter).env("RUST_TEST_THREADS", threads);
         self.step(name, |tally| counted(&mut command, tally));
+    }
+
+    fn nemesis(&mut self, seeds: &[&str]) {
+        let layout = self.layout;
+        self.step("nemesis", |_| {
+            seeds.iter().try_for_each(|seed| {
+                run::visible("nemesis", nemesis(layout)?.args(["--seed", seed]))
+            })
+        });
     }
 
     fn simulation(&mut self, classes: &[SeedClass]) {
@@ -594,4 +604,19 @@ fn build_modules_ahead<'a>(scope: &'a Scope<'a, '_>, layout: &'a Layout, prepare
 pub(crate) fn sim(layout: &Layout) -> Result<Command> {
     let programs = build::programs(layout, Profile::Release, &["sim"])?;
     Ok(Command::new(programs.join("sim")))
+}
+
+/// Builds the nemesis and the programs that it runs.
+pub(crate) fn nemesis(layout: &Layout) -> Result<Command> {
+    let names = [
+        "nemesis",
+        "cmand",
+        "fenced",
+        "fenced-watchdog",
+        "groupd",
+        "witnessd",
+        "cman_tool",
+    ];
+    let programs = build::programs(layout, Profile::Release, &names)?;
+    Ok(Command::new(programs.join("nemesis")))
 }

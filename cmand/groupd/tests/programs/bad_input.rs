@@ -19,10 +19,10 @@ use nix::unistd;
 use rustix::net;
 
 use crate::cluster::LIMIT;
-use crate::cluster::Process;
 use crate::cluster::SOCKET_GROUP;
 use crate::cluster::on_nodes;
-use crate::cluster::wait_for;
+use lab::Process;
+use lab::wait_until;
 
 /// Sends one packet without the library, and returns the socket and groupd's first packet.
 fn exchange(path: &Path, packet: &[u8]) -> (File, Vec<u8>) {
@@ -108,7 +108,7 @@ fn access_is_limited_by_group_and_by_number() {
         let mut members: Vec<_> = (0..512).map(|_| join().unwrap()).collect();
         assert_fails!(join(), Error::Group(Full(_)));
         members.pop();
-        wait_for("a free connection", || join().is_ok());
+        wait_until("a free connection", || join().is_ok());
     });
 }
 

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use crate::cluster::LIMIT;
 use crate::cluster::Node;
 use crate::cluster::on_nodes;
-use crate::cluster::wait_for;
+use lab::wait_until;
 
 const AT_ONCE: Option<Duration> = Some(Duration::ZERO);
 
@@ -60,7 +60,7 @@ fn the_examples_report_a_killed_member() {
         n3.example("transaction g b wrong-log", "original log");
         let _returned = n3.example("transaction g b log", "Commit y");
         for node in [&n1, &n3] {
-            wait_for("a pruned log", || {
+            wait_until("a pruned log", || {
                 node.file("log").read_dir().unwrap().count() == 1
             });
         }

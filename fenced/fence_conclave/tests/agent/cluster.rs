@@ -5,61 +5,25 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::net::UdpSocket;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
-use std::process::Child;
 use std::process::Command;
-use std::process::Stdio;
-use std::time::Duration;
-use std::time::Instant;
 
 use fenced_client::Reply;
 use fenced_client::Request;
+use lab::Home;
+use lab::Process;
+use lab::wait_until;
 use nix::sys::signal::Signal;
-use nix::sys::signal::kill;
-use nix::unistd::Pid;
 
 const AGENT: &str = env!("CARGO_BIN_EXE_fence_conclave");
 
 const SWITCH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/agent/switch.sh");
 
-/// A step that takes this long is hung, even on a loaded host.
-const LIMIT: Duration = Duration::from_secs(60);
-
-pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
-/// A process that is killed when dropped.
-pub(crate) struct Process(pub(crate) Child);
-
-impl Process {
-    /// Waits for this exit status, and returns all output.
-    #[track_caller]
-    pub(crate) fn exits(mut self, expected: i32) -> String {
-        wait_until("the exit", || self.0.try_wait().unwrap().is_some());
-        let mut output = std::io::read_to_string(self.0.stdout.take().unwrap()).unwrap();
-        output += &std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap();
-        assert_eq!(self.0.wait().unwrap().code(), Some(expected), "{output}");
-        output
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 pub(crate) struct Cluster {
-    directory: PathBuf,
     daemons: BTreeMap<(u32, &'static str), Process>,
+    homes: BTreeMap<u32, Home>,
+    pub(crate) shared: Home,
     /// Reserves the cluster's port number.
     _port: UdpSocket,
 }
@@ -78,12 +42,8 @@ impl Cluster {
     ) -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
-        let name = format!("fence_conclave-{}-{port}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
-        fs::create_dir(&directory).unwrap();
-        let key = directory.join("key");
-        fs::write(&key, [7; 32]).unwrap();
-        fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
+        let shared = Home::new("shared");
+        let (directory, key) = (shared.path(), shared.write("key", [7; 32]));
         let mut config = format!(
             "[cluster]\nname = 'a'\nkey_file = {key:?}\nport = {port}\ndetection_ms = 4000\n\
              [quorum]\ntwo_node = {}\n[fence]\nclean_start = true\n",
@@ -93,7 +53,7 @@ impl Cluster {
             "[[fence_device]]\nname = 'd'\nagent = {SWITCH:?}\n\
              options = {{ directory = {directory:?}, password = 'sesame' }}\n"
         );
-        let watchdog = section(&directory);
+        let watchdog = section(directory);
         config += watchdog.as_ref().unwrap_or(&switch);
         for id in 1..=configured {
             config += &format!("[[node]]\nid = {id}\nname = 'n{id}'\naddress = '127.230.0.{id}'\n");
@@ -104,15 +64,15 @@ impl Cluster {
             }
         }
         let mut cluster = Self {
-            directory,
+            shared,
+            homes: (1..=running)
+                .map(|id| (id, Home::new(&format!("n{id}"))))
+                .collect(),
             daemons: BTreeMap::new(),
             _port: socket,
         };
         for id in 1..=running {
-            fs::create_dir(cluster.path(id, "")).unwrap();
-            fs::write(cluster.path(id, "cluster.toml"), &config).unwrap();
-            let private = fs::Permissions::from_mode(0o600);
-            fs::set_permissions(cluster.path(id, "cluster.toml"), private).unwrap();
+            cluster.homes[&id].write("cluster.toml", &config);
             if watchdog.is_some() {
                 cluster.start(id, "fenced-watchdog");
             }
@@ -124,7 +84,7 @@ impl Cluster {
     }
 
     pub(crate) fn path(&self, id: u32, name: &str) -> PathBuf {
-        self.directory.join(format!("n{id}/{name}"))
+        self.homes[&id].file(name)
     }
 
     /// Starts a daemon, after it has killed a running one.
@@ -134,24 +94,13 @@ impl Cluster {
 
     pub(crate) fn start_with(&mut self, id: u32, daemon: &'static str, arguments: &[&str]) {
         self.daemons.remove(&(id, daemon));
-        let program = Path::new(AGENT).with_file_name(daemon);
-        assert!(program.exists(), "no {program:?}; run `cargo build`");
-        let socket = self.path(id, &format!("{daemon}.sock"));
-        let mut command = Command::new(program);
-        match daemon {
-            "cmand" => command.args(["--kernel", "off"]),
-            "fenced-watchdog" => command.arg("--simulate"),
-            _ => command.arg("--cmand").arg(self.path(id, "cmand.sock")),
-        };
-        if daemon != "fenced-watchdog" {
-            command.args(["--debug", "--node", &format!("n{id}")]);
-            command.arg("--config").arg(self.path(id, "cluster.toml"));
-            command.arg("--state").arg(self.path(id, ""));
-        }
-        command.arg("--socket").arg(&socket).args(arguments);
-        command.stderr(fs::File::create(socket.with_extension("log")).unwrap());
+        let home = &self.homes[&id];
+        let (mut command, socket) = (home.command(daemon), home.file(&format!("{daemon}.sock")));
+        command
+            .args((daemon != "fenced-watchdog").then_some("--debug"))
+            .args(arguments);
         self.daemons
-            .insert((id, daemon), Process(command.spawn().unwrap()));
+            .insert((id, daemon), home.start(daemon, &mut command));
         wait_until(daemon, || {
             std::os::unix::net::UnixStream::connect(&socket).is_ok()
         });
@@ -166,11 +115,9 @@ impl Cluster {
 
     /// Starts the agent on a node, with these space-separated options on its standard input.
     pub(crate) fn agent(&self, id: u32, options: &str) -> Process {
-        let mut command = Command::new(AGENT);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut agent = Process(command.stderr(Stdio::piped()).spawn().unwrap());
+        let mut agent = Process::start(&mut Command::new(AGENT));
         let (socket, options) = (self.path(id, "fenced.sock"), options.replace(' ', "\n"));
-        let mut input = agent.0.stdin.take().unwrap();
+        let mut input = agent.child.stdin.take().unwrap();
         writeln!(input, "socket={}\n{options}", socket.display()).unwrap();
         agent
     }
@@ -182,20 +129,17 @@ impl Cluster {
 
     /// The plugs that the switch was asked to reset, one on each line.
     pub(crate) fn resets(&self) -> String {
-        fs::read_to_string(self.directory.join("resets")).unwrap_or_default()
+        self.shared.read("resets")
     }
 
     pub(crate) fn signal(&self, id: u32, daemon: &'static str, signal: Signal) {
-        let pid = self.daemons[&(id, daemon)].0.id();
-        kill(Pid::from_raw(pid.cast_signed()), signal).unwrap();
+        self.daemons[&(id, daemon)].signal(signal);
     }
 
     /// Sends SIGTERM, and returns the exit status.
     pub(crate) fn stop(&mut self, id: u32, daemon: &'static str) -> Option<i32> {
         self.signal(id, daemon, Signal::SIGTERM);
-        let mut process = self.daemons.remove(&(id, daemon)).unwrap();
-        wait_until("the exit", || process.0.try_wait().unwrap().is_some());
-        process.0.wait().unwrap().code()
+        self.daemons.remove(&(id, daemon)).unwrap().wait()
     }
 
     pub(crate) fn crash(&mut self, id: u32) {
@@ -204,17 +148,6 @@ impl Cluster {
 
     /// Lets the switch report success from now on.
     pub(crate) fn release_switch(&self) {
-        fs::write(self.directory.join("released"), "").unwrap();
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.daemons.clear();
-        if std::thread::panicking() {
-            eprintln!("logs are kept in {}", self.directory.display());
-        } else {
-            let _ = fs::remove_dir_all(&self.directory);
-        }
+        self.shared.write("released", "");
     }
 }

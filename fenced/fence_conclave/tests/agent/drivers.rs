@@ -10,8 +10,8 @@ use fenced_client::Reply;
 use fenced_client::Request;
 
 use crate::cluster::Cluster;
-use crate::cluster::wait_until;
 use crate::watchdog::section;
+use lab::wait_until;
 
 /// The section for a simulated driver and one disk, whose msgwait just covers the configured times.
 fn with_driver(directory: &Path, identity: &str) -> Option<String> {
@@ -69,7 +69,7 @@ fn a_node_joins_only_when_its_holder_driver_and_disk_have_appeared() {
     for daemon in ["fenced", "cmand", "fenced-watchdog"] {
         assert_eq!(cluster.stop(1, daemon), Some(0), "{daemon}");
     }
-    let [device, disk] = ["../watchdog", "../disk"].map(|name| cluster.path(1, name));
+    let [device, disk] = ["watchdog", "disk"].map(|name| cluster.shared.file(name));
     let away = |path: &Path| path.with_extension("away");
     for path in [&device, &disk] {
         fs::rename(path, away(path)).unwrap();

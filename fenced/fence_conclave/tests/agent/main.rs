@@ -9,7 +9,7 @@ mod observe;
 mod watchdog;
 
 use cluster::Cluster;
-use cluster::wait_until;
+use lab::wait_until;
 
 #[test]
 fn a_member_is_reset_once_for_all_askers_even_after_a_restart_of_fenced() {

@@ -12,8 +12,8 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::cluster::Process;
-use crate::cluster::wait_until;
+use lab::Process;
+use lab::wait_until;
 
 /// Runs a script in n1's directory. A program that this process wrote itself could be "busy".
 fn sh(cluster: &Cluster, script: &str) {
@@ -26,11 +26,8 @@ fn tool(cluster: &Cluster, id: u32, arguments: &str) -> Command {
     // Another user may have no access to the build directory.
     let copy = cluster.path(1, "cman_tool");
     if !copy.exists() {
-        let built = Path::new(env!("CARGO_BIN_EXE_fence_conclave")).with_file_name("cman_tool");
-        sh(
-            cluster,
-            &format!("install {built:?} . && chmod 755 .. ../n?"),
-        );
+        let built = lab::built("cman_tool");
+        sh(cluster, &format!("install {built:?} ."));
     }
     let mut command = Command::new(copy);
     command
@@ -54,9 +51,11 @@ fn run(cluster: &Cluster, id: u32, arguments: &str) -> (Option<i32>, String) {
 /// Starts a command on n1, and returns the file with its output.
 fn spawn(cluster: &Cluster, arguments: &str) -> (Process, PathBuf) {
     let path = cluster.path(1, "output");
-    let (file, mut command) = (File::create(&path).unwrap(), tool(cluster, 1, arguments));
-    command.stdout(file.try_clone().unwrap()).stderr(file);
-    (Process(command.spawn().unwrap()), path)
+    File::create(&path).unwrap();
+    (
+        Process::logged(&mut tool(cluster, 1, arguments), &path),
+        path,
+    )
 }
 
 /// Waits until the file has these texts in this order.

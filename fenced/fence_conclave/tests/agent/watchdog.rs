@@ -10,7 +10,7 @@ use fenced_client::Request;
 use nix::sys::signal::Signal;
 
 use crate::cluster::Cluster;
-use crate::cluster::wait_until;
+use lab::wait_until;
 
 pub(crate) fn section(directory: &Path) -> String {
     let device = directory.join("watchdog");
@@ -117,7 +117,7 @@ fn a_copy_that_is_made_after_arming_is_reported_and_takes_no_pill() {
     let mut cluster = pill_cluster();
     (1..=2).for_each(|id| await_log(&cluster, id, "quorum quorate=yes"));
     // The holders keep the original open, and fenced opens the copy.
-    let (path, copy) = (cluster.path(1, "../disk"), cluster.path(1, "copy"));
+    let (path, copy) = (cluster.shared.file("disk"), cluster.path(1, "copy"));
     fs::copy(&path, &copy).unwrap();
     fs::rename(&copy, &path).unwrap();
     let node = cmand_client::NodeId(2);

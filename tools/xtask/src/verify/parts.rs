@@ -27,6 +27,8 @@ pub(super) enum Work {
     SlowTests,
     /// The whole-cluster simulator, on these classes of seeds.
     Simulation(&'static [SeedClass]),
+    /// The real daemons under the faults of these seeds.
+    Nemesis(&'static [&'static str]),
     /// The simulations among the tests of the cores.
     CoreSeeds,
     Fuzzing,
@@ -71,6 +73,7 @@ pub(super) const PARTS: &[Part] = &[
         ("simulation with deadlocks", "--with=deadlocks"),
         ("simulation of the group services", "--with=services"),
     ])),
+    part("nemesis", Work::Nemesis(&["3", "4", "9", "14", "16"])),
     part("core-seeds", Work::CoreSeeds),
     part("fuzzing", Work::Fuzzing),
     part("monitoring", Work::Monitoring),

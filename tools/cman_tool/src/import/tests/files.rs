@@ -201,7 +201,7 @@ fn damaged_input_never_panics_or_adds_lines_of_its_own() {
         assert!(
             !imported
                 .toml
-                .contains(|c| c != '\n' && toml::is_invisible(c)),
+                .contains(|c| c != '\n' && crate::import::remarks::is_invisible(c)),
             "{context}"
         );
         assert!(!imported.toml.contains("\ninjected"), "{context}");

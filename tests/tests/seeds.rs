@@ -69,9 +69,34 @@ use sim::run;
 /// The seeds that are tried for a mistake, from its finder on.
 const WITHIN: u64 = 2_000;
 
-/// For mistakes that few runs show: the features that they need, and a seed that finds them. A
-/// change of the daemons can shift it; `sim --fault NAME --with FEATURES` finds another.
-const FINDERS: &[(&str, &[Feature], u64)] = &[];
+/// For mistakes that few runs show: the features that they need, and the first seed to try.
+/// `sim --fault NAME --with FEATURES` finds one that shortens the search.
+const FINDERS: &[(&str, &[Feature], u64)] = &[
+    ("close-forgotten", &[Feature::Watchdog], 1),
+    ("drift-ignored", &[Feature::Watchdog], 1),
+    ("exemptions-ignored", &[Feature::Deadlocks], 1),
+    ("grant-replayed", &[Feature::Witness], 1),
+    ("kept-in", &[Feature::Fabric], 1),
+    ("key-early", &[Feature::Rotation], 1),
+    ("loss-ignored", &[Feature::LostEvents], 1),
+    ("lost-state-trusted", &[Feature::LostState], 1),
+    ("mark-kept", &[Feature::Witness], 1),
+    ("marks-ignored", &[Feature::PillCopies], 1),
+    ("old-record-trusted", &[Feature::Commands], 1),
+    ("outcome-unlogged", &[Feature::Services], 1),
+    ("own-terms", &[Feature::Watchdog], 1),
+    ("pill-unaddressed", &[Feature::PillCopies], 1),
+    ("pill-unchecked", &[Feature::PillCopies], 1),
+    ("queue-order-ignored", &[Feature::Deadlocks], 1),
+    ("remnant-unfenced", &[Feature::Shutdowns], 1),
+    ("return-ignored", &[Feature::FalseSuccess], 1),
+    ("stamps-ignored", &[Feature::Deadlocks], 1),
+    ("turns-too-short", &[Feature::DeviceOutage], 1),
+    ("unconfirmed", &[Feature::Deadlocks], 1),
+    ("unfencing-ignored", &[Feature::Unfencing], 1),
+    ("witness-ignores-half", &[Feature::Witness], 1),
+    ("witness-unsynced", &[Feature::Witness], 1),
+];
 
 /// cmand tells that an incarnation is down before it names the next one, and that ends its
 /// connections already. So this mistake is planted in `lockcore/connection/tests.rs` instead.

@@ -172,7 +172,12 @@ impl Daemon {
         } else {
             Purpose::Victim
         };
-        let course = self.settings.plan.course(purpose, node, first);
+        let mut course = self.settings.plan.course(purpose, node, first);
+        if self.reload.renamed.contains(&node) {
+            // These are the previous machine's methods. The operation would keep them after a
+            // reload, when the core no longer refuses its agents.
+            course.levels.clear();
+        }
         // In a tie, the delay is part of the domain's timetable.
         let delay = match (purpose, attempt) {
             (Purpose::Victim, 1) => course.delay.at(RandomState::new().build_hasher().finish()),

@@ -107,7 +107,7 @@ fn a_failure_is_reported_until_the_node_is_back_and_has_one_timeline() {
     await_health(&cluster, 0, "OK - all checks passed");
     assert_eq!(run(&cluster, 1, "timeline --json").1, "null\n");
     let (_follower, events) = spawn(&cluster, "events --follow");
-    sh(&cluster, "touch ../broken");
+    let broken = cluster.shared.write("broken", "");
     cluster.crash(3);
     await_texts(&events, &["n3 failed", "must be fenced", "cannot log in"]);
     await_health(
@@ -121,7 +121,7 @@ fn a_failure_is_reported_until_the_node_is_back_and_has_one_timeline() {
         });
         assert!(!run(&cluster, 1, command).1.contains("sesame"));
     }
-    sh(&cluster, "mv ../broken ../released");
+    fs::rename(broken, cluster.shared.file("released")).unwrap();
     await_health(&cluster, 1, "WARNING - NODE_DOWN, QUORUM_MARGIN");
     let kinds = await_timeline(&cluster, &[1, 2]);
     let start = "last_heartbeat node_unreachable view fence_required fence_attempt \

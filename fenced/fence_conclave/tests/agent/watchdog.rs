@@ -165,7 +165,7 @@ fn a_push_must_suit_the_armed_settings_and_the_disks() {
         &format!("disks = [{{ path = {path:?}, uuid = '{uuid}' }}]"),
     )
     .unwrap_err();
-    assert!(error.contains("n1/missing"), "{error}");
+    assert!(error.contains(path.to_str().unwrap()), "{error}");
     push("lease_ms = 4000", "lease_ms = 5000").unwrap();
     let status = format!("{:?}", call(cmand_client::Request::Status));
     assert!(status.contains("not yet in effect on n1, n2"), "{status}");

@@ -356,11 +356,11 @@ fn the_half_that_lost_is_expelled_also_when_the_other_one_has_lost_its_quorum_si
     }
     cluster.run(3 * DETECTION_MS);
     cluster.reset(2);
-    cluster.start(NodeId(2));
     cluster.run(2 * DETECTION_MS);
     assert!(!quorate(&cluster, 1));
     cluster.heal();
     cluster.run(4 * DETECTION_MS);
+    cluster.start(NodeId(2));
     for node in [3, 4] {
         assert_eq!(
             cluster.core(node).state().standing(),

@@ -144,12 +144,14 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
-    /// Run the real daemons under random faults: --seed S, --rounds N.
-    #[command(disable_help_flag = true)]
+    /// Run the real daemons under random faults.
     Nemesis {
-        /// Arguments of the nemesis.
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<OsString>,
+        /// Selects the cluster and the faults.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// The number of rounds of faults and recovery.
+        #[arg(long, default_value_t = 10)]
+        rounds: u32,
     },
     /// Throw inputs at everything that reads what others say: all targets, or those named.
     Fuzz {
@@ -294,7 +296,8 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
         }
         Command::Check(args) => checks::run(&layout, &args),
         Command::Test(args) => verify::run(&layout, &args),
-        Command::Nemesis { args } => {
+        Command::Nemesis { seed, rounds } => {
+            let args = [format!("--seed={seed}"), format!("--rounds={rounds}")];
             run::become_command("nemesis", verify::nemesis(&layout)?.args(args))
         }
         Command::Sim { args } => run::become_command("sim", verify::sim(&layout)?.args(args)),

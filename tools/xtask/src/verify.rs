@@ -48,7 +48,9 @@ use crate::setup::Prepared;
 use crate::trial;
 
 /// Workspace tests that are slow, and run only with `--full` and `--long`.
-const SLOW_TESTS: [&str; 10] = [
+const SLOW_TESTS: [&str; 12] = [
+    "who_is_killed_at_any_step_comes_back_with_what_is_on_its_disk",
+    "the_largest_cluster_orders",
     "runs_are_worth_their_time",
     "a_surviving_half_resumes_and_removes_nodes",
     "metadata_that_timed_out_is_fetched_again",

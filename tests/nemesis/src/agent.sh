@@ -1,4 +1,4 @@
-#!/bin/bash
+#!/bin/sh
 # SPDX-License-Identifier: GPL-2.0-only
 # The fence agent of the nemesis, which removes the request when it has cut the power.
 action=${2-}
@@ -16,7 +16,7 @@ metadata)
     ;;
 reboot)
     : >"$request"
-    while [ -e "$request" ] && [ $SECONDS -lt 10 ]; do sleep 0.1; done
+    for _ in $(seq 100); do [ ! -e "$request" ] || sleep 0.1; done
     [ ! -e "$request" ]
     ;;
 esac

@@ -182,7 +182,7 @@ impl Agreement {
                 let ground = self.ground(cluster, Some(view), rule, members, *left);
                 let ground = ground
                     .filter(|it| may_contest || !matches!(it, Ground::Fencing | Ground::Witness))
-                    .filter(|it| is_latest || *it == Ground::Resumed);
+                    .filter(|_| is_latest);
                 plans.extend(ground.map(|ground| Plan {
                     base,
                     members,

@@ -163,8 +163,7 @@ impl Attempt {
         current.retain(|node| !self.promises.get_key_value(node).is_some_and(is_ahead));
         // An inquorate view can have a quorate sibling, whose members are unknown here.
         let is_latest = rule.is_majority(current.iter().copied())
-            || base.quorate && rule.is_conclusive(&current, &Vec::from_iter(base.nodes()))
-            || state.ground(config, &self.targets, state.leaving()) == Some(Ground::Resumed);
+            || base.quorate && rule.is_conclusive(&current, &Vec::from_iter(base.nodes()));
         let (node, theirs) = (config.named(*node), promise.floor);
         (!is_latest).then_some(Eviction::Outdated { node, theirs, own })
     }

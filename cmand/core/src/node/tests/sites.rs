@@ -43,8 +43,6 @@ fn it_regains_quorum_after_each_leave_or_crash() {
             leave(&mut cluster, node);
             cluster.run(DETECTION_MS);
         }
-        // As after an interrupted join.
-        cluster.nodes.get_mut(&NodeId(node)).unwrap().floor += 2;
         reboot(&mut cluster, &[node]);
         continues(&mut cluster, &[1, 2]);
         cluster.run(100);
@@ -53,6 +51,16 @@ fn it_regains_quorum_after_each_leave_or_crash() {
     reboot(&mut cluster, &[3, 4]);
     continues(&mut cluster, &[1, 2, 3, 4]);
     assert!(cluster.nodes.values().all(|it| it.half.is_none()));
+}
+
+#[test]
+fn it_waits_if_a_node_has_voted_on_a_later_view() {
+    let mut cluster = survivor(4);
+    cluster.reset(2);
+    cluster.run(2 * DETECTION_MS);
+    cluster.nodes.get_mut(&NodeId(2)).unwrap().floor += 2;
+    cluster.start(NodeId(2));
+    waits(&mut cluster);
 }
 
 #[test]

@@ -41,6 +41,7 @@ pub use cmand_view::PAYLOAD_LIMIT;
 pub use cmand_view::RoundTrips;
 pub use cmand_view::Tie;
 pub use cmand_view::View;
+pub use cmand_view::groups;
 pub use cmand_view::watchdog::Armed;
 pub use cmand_view::watchdog::Driver;
 pub use cmand_view::watchdog::Lease;

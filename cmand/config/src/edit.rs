@@ -68,6 +68,11 @@ impl Edit {
         }
     }
 
+    /// Adds a placeholder, to check the configuration as it would be with a witness.
+    pub fn set_any_witness(&mut self) {
+        self.set_witness("2001:db8::ffff", crate::WITNESS_PORT, 1, &[0; _]);
+    }
+
     /// Adds or replaces the witness. Removes the keys that it supersedes, and returns their names.
     pub fn set_witness(
         &mut self,

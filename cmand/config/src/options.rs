@@ -69,13 +69,6 @@ impl Options {
         self.values.insert(name.to_owned(), value);
     }
 
-    /// Sets an option unless it has a value.
-    pub fn set_default(&mut self, name: &str, text: &str) {
-        if !self.values.contains_key(name) {
-            self.set(name, text, false);
-        }
-    }
-
     /// There are more that are not known here: none of them is missing.
     pub fn set_partial(&mut self) {
         self.is_partial = true;

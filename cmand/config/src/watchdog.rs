@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cmand_quorum::Ties;
-use watchdog_core::Armed;
-use watchdog_core::Terms;
-use watchdog_core::pill::DISK_TIMEOUT_S;
-use watchdog_core::pill::DISKS_MAX;
-use watchdog_core::protocol::Disk;
+use cmand_view::watchdog::Armed;
+use cmand_view::watchdog::DISK_TIMEOUT_S;
+use cmand_view::watchdog::Disk;
+use cmand_view::watchdog::Terms;
+use cmand_view::watchdog::marks::DISKS_MAX;
 
 use super::Config;
 use super::reader::At;

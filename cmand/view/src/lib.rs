@@ -7,6 +7,7 @@
 
 mod fencing;
 mod group_view;
+pub mod groups;
 mod instant;
 mod member;
 mod round_trips;

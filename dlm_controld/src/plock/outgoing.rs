@@ -9,9 +9,8 @@ use std::collections::VecDeque;
 
 use super::Message;
 
-/// Bytes that may be under way. cmand takes four times as much from all daemons of a node together,
-/// and the others say little. A thousand requests are a twentieth of it.
-pub(crate) const LIMIT: usize = 1024 * 1024;
+/// The most undelivered bytes.
+pub(crate) const LIMIT: usize = cmand_client::groups::PLOCK_WINDOW;
 
 /// A message that cmand has and that has not come back.
 #[derive(Debug)]

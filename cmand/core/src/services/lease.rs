@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use cmand_view::groups::UNGUARDED;
 use cmand_view::watchdog::Armed;
 
 use super::grants::grant;
@@ -14,9 +15,6 @@ use crate::NodeId;
 use crate::detector::Peers;
 use crate::membership::Membership;
 use crate::wire::HALF_PROTOCOL;
-
-/// The group of groupd's optional services for programs, which never wait for fencing.
-const UNGUARDED: &str = "groupd:programs";
 
 #[derive(Debug)]
 pub(crate) struct OwnLease {

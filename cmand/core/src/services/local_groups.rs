@@ -2,6 +2,9 @@
 //! The group memberships of local clients: turns requests into operations for the total order, and
 //! delivered operations into effects.
 
+use cmand_view::groups::LOCKS_PREFIX;
+use cmand_view::groups::QUEUE_LIMIT;
+use cmand_view::groups::STATELESS_RESERVE;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -24,17 +27,6 @@ use crate::membership::State;
 use crate::order::Order;
 use crate::wire::Chunk;
 use crate::wire::TELL_LIMIT;
-
-/// The most bytes that may wait for delivery: a thousand messages of 4 KiB. A client that sends
-/// faster than the cluster delivers gets back-pressure.
-const WAITING_LIMIT: usize = 4 * 1024 * 1024;
-
-/// Additional room for stateless members. groupd limits itself to less, and loses its clients'
-/// membership if a send is refused because another client has filled the queue.
-const STATELESS_RESERVE: usize = 1024 * 1024;
-
-/// The groups whose failed members are never forgotten, because their nodes may still hold locks.
-const LOCK_GROUPS: &str = "dlm:";
 
 /// A group from the request to join until the delivery of the leave.
 #[derive(Debug)]
@@ -105,7 +97,7 @@ impl LocalGroups {
         let table = state.view().map(|view| view.groups());
         let table = table.filter(|it| is_due && it.count() > GROUP_LIMIT / 2);
         for group in table.iter().flat_map(|it| it.abandoned_by(me)) {
-            if !group.starts_with(LOCK_GROUPS)
+            if !group.starts_with(LOCKS_PREFIX)
                 && !self.joined.contains_key(group)
                 && self.purging.insert(group.clone())
             {
@@ -134,7 +126,7 @@ impl LocalGroups {
         }
         let queued: usize = self.queue.iter().map(|chunk| chunk.bytes.len()).sum();
         let waiting = queued + state.order().map_or(0, Order::waiting);
-        if waiting + payload.len() > WAITING_LIMIT + reserve {
+        if waiting + payload.len() > QUEUE_LIMIT + reserve {
             return Err(RequestError::Full);
         }
         self.enqueue(Operation::Send(group, payload));

@@ -36,7 +36,7 @@ pub use sessions::SESSION_LIMIT;
 use sessions::Sessions;
 
 /// The cmand group that carries the group services. cmand's watchdog leases know this name.
-pub const GROUP: &str = "groupd:programs";
+pub const GROUP: &str = cmand_view::groups::UNGUARDED;
 
 /// These are out of reach: requests pause during a transfer, and the registry limits its size.
 const LIMITS: Limits = Limits {

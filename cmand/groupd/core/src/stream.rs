@@ -15,7 +15,7 @@ use crate::wire::DATA_LIMIT;
 use crate::wire::Record;
 
 /// Bytes that cmand holds for groupd. Messages of fenced and dlm_controld queue behind them.
-const WINDOW: usize = 8 * DATA_LIMIT;
+const WINDOW: usize = cmand_view::groups::CPG_WINDOW / DATA_LIMIT * DATA_LIMIT;
 
 /// A client with this many undelivered bytes is throttled. It exceeds the largest record, so that
 /// the window stays full between two of them.

@@ -32,7 +32,7 @@ pub const MESSAGE_LIMIT: usize = 32 * FRAGMENT;
 /// How long a round waits for answers.
 pub const ROUND_MS: u64 = 2500;
 
-const FRAGMENT: usize = 8 * 1024;
+const FRAGMENT: usize = cmand_view::groups::WAITS_WINDOW;
 
 /// Fragments that wait to be sent: 2 MiB. Further messages are dropped.
 const QUEUE_LIMIT: usize = 256;

@@ -12,10 +12,8 @@ use crate::marks::Claim;
 use crate::marks::Evidence;
 use crate::marks::Trace;
 
+pub use cmand_view::watchdog::DISK_TIMEOUT_S;
 pub use cmand_view::watchdog::marks::DISKS_MAX;
-
-/// The default of `disk_timeout_s`. It is sbd's default I/O timeout.
-pub const DISK_TIMEOUT_S: u32 = 3;
 
 /// The command in a node's mailbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

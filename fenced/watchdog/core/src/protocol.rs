@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 
 use cmand_view::Incarnation;
+pub use cmand_view::watchdog::Disk;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -70,15 +71,6 @@ pub struct Arm {
     pub allow_guest: bool,
     /// Up to three poison-pill disks.
     pub disks: Vec<Disk>,
-}
-
-/// A poison-pill disk.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Disk {
-    /// The block device.
-    pub path: PathBuf,
-    /// The UUID that its header must have, with hyphens.
-    pub uuid: String,
 }
 
 /// The state of the daemon after a request.

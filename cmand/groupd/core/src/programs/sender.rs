@@ -13,7 +13,7 @@ use crate::NodeId;
 use crate::stream::Receipts;
 
 /// Bytes that cmand holds for this group. The messages of all other groups queue behind them.
-const WINDOW: usize = 64 * 1024;
+const WINDOW: usize = cmand_view::groups::PROGRAMS_WINDOW;
 
 #[derive(Debug, Default)]
 pub(super) struct Sender {

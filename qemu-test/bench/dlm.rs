@@ -47,7 +47,6 @@ use kernel::{
     types::Opaque, //
 };
 
-use crate::spaces::Space;
 
 /// `DLM_LSFL_FS`, which the lock manager gives itself to every lockspace of the kernel.
 pub(crate) const LSFL_FS: u32 = 0x4;
@@ -159,21 +158,6 @@ impl Drop for ModuleRef {
         let this = ptr::addr_of!(bindings::__this_module).cast_mut();
         // SAFETY: taken in `get`.
         unsafe { bindings::module_put(this) };
-    }
-}
-
-kernel::sync::global_lock! {
-    /// The lockspaces of this node that were created here.
-    // SAFETY: `init` is called once, by `init_spaces`, which the module calls first.
-    pub(crate) unsafe(uninit) static SPACES: Mutex<KVec<Arc<Space>>> = KVec::new();
-}
-
-/// Makes [`SPACES`] usable. Called when the module is loaded; a second call does nothing.
-pub(crate) fn init_spaces() {
-    static DONE: AtomicBool = AtomicBool::new(false);
-    if !DONE.swap(true, Ordering::AcqRel) {
-        // SAFETY: not called before, see `DONE`.
-        unsafe { SPACES.init() };
     }
 }
 

@@ -84,7 +84,7 @@ struct Bench {
 
 impl kernel::Module for Bench {
     fn init(_module: &'static ThisModule) -> Result<Self> {
-        dlm::init_spaces();
+        spaces::list::init_spaces();
         let device = Misc::register(c"dlmbench".try_into()?, ())?;
         Ok(Self { _device: device })
     }

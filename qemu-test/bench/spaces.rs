@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The lockspaces that were created through the device, by name; each holds the module.
 
+pub(crate) mod list;
+
 use kernel::{
     new_condvar,
     new_mutex,
@@ -18,13 +20,13 @@ use core::sync::atomic::{
     Ordering, //
 };
 
+use self::list::SPACES;
 use crate::dlm;
 use crate::dlm::storm::Seen;
 use crate::dlm::{
     Lease,
     Lockspace,
-    ModuleRef,
-    SPACES, //
+    ModuleRef, //
 };
 
 /// Most lockspaces at once.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Checks mutual exclusion and fencing tokens from what lock holders wrote to a shared disk.
 //!
-//! A holder (`qemu-test/lock-load`) writes `WRITER TOKEN SEQUENCE` to the first unused sector, and
+//! A holder (`lock-load`) writes `WRITER TOKEN SEQUENCE` to the first unused sector, and
 //! counts from 0 after each grant. Two holders at once interleave their records or overwrite each
 //! other's, and both break a sequence. The check needs no clock, and survives the writers' nodes.
 

@@ -73,7 +73,9 @@ fn first_unknown(line: &str) -> Option<&str> {
                 return word.contains(char::is_lowercase).then_some(word);
             }
             path.push(word);
-            if let ["xtask", "vm" | "bench" | "oracle" | "sim" | "nemesis"] | [_, "vm", "exec"] = path[..] {
+            if let ["xtask", "vm" | "bench" | "oracle" | "sim" | "nemesis"] | [_, "vm", "exec"] =
+                path[..]
+            {
                 // The remaining words belong to another program.
                 return None;
             }

@@ -168,12 +168,12 @@ registry! {
     Full fence_ipmi::SCENARIO guards FENCED, AGENTS;
     Full fence_scsi::SCENARIO guards FENCED, AGENTS;
     Default fence_race::SHORT guards CMAND, FENCED;
-    Default module_load::SCENARIO guards MODULE, &["qemu-test/steer"];
+    Default module_load::SCENARIO guards MODULE, &["qemu-test/programs/src/bin/dlm-steer"];
     Full daemon_death::OURS guards CMAND, CONTROLD, &["kmod/control"];
     Full blockers::OURS guards CONTROLD, WAITS, MODULE;
     Full blockers::INTREE guards WAITS;
     Full interrupted::SCENARIO guards CONTROLD, &["kmod/lockspace"];
-    Default wire_forged::SCENARIO guards WIRE, &["qemu-test/forge"];
+    Default wire_forged::SCENARIO guards WIRE, &["qemu-test/programs/src/bin/dlm-forge"];
     Default devices::SCENARIO guards MODULE, &["tests/clients"];
     Full bench_module::OURS guards MODULE, &["qemu-test/bench"];
     Full bench_module::INTREE guards &["qemu-test/bench"];
@@ -187,7 +187,7 @@ registry! {
     Full back_pressure::SCENARIO guards MODULE;
     Full programs::SCENARIO guards CMAND, &[
         "kmod/device",
-        "qemu-test/lock-load",
+        "qemu-test/programs/src/bin/lock-load",
         "qemu-test/src/disk_log",
         "tools/conclave",
         "tools/dlm_tool/src",
@@ -267,7 +267,7 @@ registry! {
     Long migration::SCENARIO guards &[
         "cmand/groupd/systemd",
         "docs/pacemaker.md",
-        "tools/cman_tool/src/import/pacemaker",
+        "tools/import/src/pacemaker",
     ];
     Long soak::SCENARIO guards &["cmand/core/src/detector"];
 }

@@ -19,7 +19,6 @@ use crate::ask;
 use crate::check;
 use crate::execute;
 use crate::expected;
-use crate::import;
 use crate::links;
 use crate::push;
 use crate::render;
@@ -206,14 +205,14 @@ pub(crate) fn push(options: &Options, file: &Path) -> Result<u8> {
 }
 
 pub(crate) fn import(options: &Options, arguments: &crate::Import) -> Result<u8> {
-    let imported = import::run(import::Inputs {
+    let imported = cluster_import::run(cluster_import::Inputs {
         corosync: arguments.file.as_path(),
         cib: arguments.cib.as_deref(),
         dlm: arguments.dlm.as_deref(),
         sbd: arguments.sbd.as_deref(),
     })?;
     if let Some(output) = &arguments.output {
-        import::save(output, &imported.toml)?;
+        cluster_import::save(output, &imported.toml)?;
     }
     show(options, &imported, |out, _| {
         let Some(output) = &arguments.output else {
@@ -227,7 +226,7 @@ pub(crate) fn import(options: &Options, arguments: &crate::Import) -> Result<u8>
         writeln!(out, "created {}; {advice}", output.display())?;
         if !imported.cib_commands.is_empty() {
             let commands = imported.cib_commands.join("\n");
-            writeln!(out, "# {}\n{commands}", import::CIB_ADVICE)?;
+            writeln!(out, "# {}\n{commands}", cluster_import::CIB_ADVICE)?;
         }
         Ok(())
     })?;

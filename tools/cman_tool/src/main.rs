@@ -12,7 +12,6 @@ mod events;
 mod expected;
 mod health;
 mod hooks;
-mod import;
 mod keygen;
 mod kill;
 mod links;
@@ -229,7 +228,7 @@ struct Leave {
 #[derive(Debug, Args)]
 struct Import {
     /// Corosync's configuration
-    #[arg(value_name = "FILE", default_value = import::COROSYNC)]
+    #[arg(value_name = "FILE", default_value = cluster_import::COROSYNC)]
     file: PathBuf,
     /// Import Pacemaker's fence devices from this output of `cibadmin --query`
     #[arg(long, value_name = "FILE")]
@@ -320,7 +319,7 @@ const SCHEMAS: &schema::Schemas = &[
     ("events", schema::of::<cluster_observe::stream::Entry>),
     ("expected", schema::of::<commands::Votes>),
     ("health", schema::of::<health::Report>),
-    ("import", schema::of::<import::Imported>),
+    ("import", schema::of::<cluster_import::Imported>),
     ("key rotate", schema::of::<rotate::Rotated>),
     ("keygen", schema::of::<commands::Created>),
     ("links", schema::of::<Vec<links::NodeLinks>>),

@@ -124,9 +124,9 @@ fn load(file: &Path) -> Result<String, config::LoadError> {
 }
 
 /// The configuration as it would be with a witness.
-pub(crate) fn with_any_witness(text: &str) -> Result<Config> {
+fn with_any_witness(text: &str) -> Result<Config> {
     let mut edit = Edit::of(text).map_err(anyhow::Error::msg)?;
-    edit.set_witness("2001:db8::ffff", config::WITNESS_PORT, 1, &[0; _]);
+    edit.set_any_witness();
     parse(&edit)
 }
 

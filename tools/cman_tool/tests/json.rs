@@ -49,7 +49,7 @@ async fn answers_are_as_under_review() {
         ("wrong.toml", &FILE.replace("id = 3", "id = 2")),
         (
             "corosync.conf",
-            include_str!("../fixtures/import/debian-default.conf"),
+            include_str!("../../import/fixtures/debian-default.conf"),
         ),
     ] {
         fs::write(place.0.join(name), text).unwrap();

@@ -34,8 +34,7 @@ const PACKAGES: [&str; 15] = [
 /// Prefixes of the paths that the benches guard.
 const BENCHES: [&str; 6] = [
     "qemu-test/bench/",
-    "qemu-test/load/",
-    "qemu-test/lock-load/",
+    "qemu-test/programs/",
     "qemu-test/src/bench",
     "tests/clients/cpgload.c",
     "tests/clients/fsload.c",

@@ -20,6 +20,7 @@ use crate::kmod;
 use crate::kmod::Kind;
 use crate::paths::Layout;
 use crate::paths::inside;
+use crate::programs::PRODUCT;
 use crate::programs::PROGRAMS;
 use crate::released::Release;
 use crate::run::Log;
@@ -147,9 +148,13 @@ fn add(layout: &Layout, from: &Path, dir: &str, names: &[&str]) -> Result<()> {
 }
 
 fn compile(layout: &Layout, features: &str) -> Result<PathBuf> {
-    let programs = PROGRAMS
+    let packages = PRODUCT
         .iter()
-        .flat_map(|name| ["--package", name, "--bin", name]);
+        .chain(&["guest-programs"])
+        .map(|name| ["--package", name]);
+    let programs = packages
+        .chain(PROGRAMS.map(|name| ["--bin", name]))
+        .flatten();
     let selection = [
         "--features",
         features,

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The programs that test nodes run.
 
-/// Our programs; each is a package of the workspace with a program of the same name. Those after
-/// [`PRODUCT`] are for tests and benches. An earlier release has a prefix of this list.
+/// Our programs. Each of [`PRODUCT`] has a package of its name, and the rest are in the package
+/// `guest-programs`. An earlier release has a prefix of this list.
 pub(crate) const PROGRAMS: [&str; 17] = [
     "cmand",
     "fenced",

@@ -26,13 +26,14 @@ const LINES: usize = 1500;
 
 /// The places of kernel modules that may be unsafe: those of ours, and the part of the bench that
 /// calls C.
-const UNSAFE_PLACES: [&str; 6] = [
+const UNSAFE_PLACES: [&str; 7] = [
     "kmod/ffi/",
     "kmod/runtime/",
     "kmod/capi.rs",
     "kmod/uapi/",
     "qemu-test/bench/dlm.rs",
     "qemu-test/bench/dlm/",
+    "qemu-test/bench/spaces/list.rs",
 ];
 
 /// The library and what it links of this project, which any program may use.

@@ -32,7 +32,7 @@ const PACKAGES: [&str; 15] = [
 ];
 
 /// Prefixes of the paths that the benches guard.
-const BENCHES: [&str; 6] = [
+const BENCHES: [&str; 5] = [
     "qemu-test/bench/",
     "qemu-test/programs/",
     "qemu-test/src/bench",

@@ -6,7 +6,6 @@ use cmand_view::groups::LOCKS_PREFIX;
 use cmand_view::groups::QUEUE_LIMIT;
 use cmand_view::groups::STATELESS_RESERVE;
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::mem::take;
 
 use crate::Effect;
@@ -28,6 +27,9 @@ use crate::order::Order;
 use crate::wire::Chunk;
 use crate::wire::TELL_LIMIT;
 
+/// Bounds the queue of a client that restarts in a loop while nothing is delivered.
+const HIDDEN_LIMIT: u32 = 64;
+
 /// A group from the request to join until the delivery of the leave.
 #[derive(Debug)]
 struct Joined {
@@ -41,8 +43,9 @@ pub(crate) struct LocalGroups {
     joined: BTreeMap<String, Joined>,
     /// Operations that the total order has not taken yet. They accumulate before the first view.
     queue: Vec<Chunk>,
-    /// The groups that [`Self::purge`] has joined, until its leave is delivered.
-    purging: BTreeSet<String>,
+    /// The undelivered departures that no client waits for, by group: those of [`Self::purge`], and
+    /// those of replaced clients. Nothing of a group is reported until they are delivered.
+    hidden: BTreeMap<String, u32>,
     /// The group table has changed since the last purge.
     is_table_new: bool,
 }
@@ -72,7 +75,11 @@ impl LocalGroups {
         if group.is_empty() || group.len() > GROUP_NAME_LIMIT {
             return Err(RequestError::GroupName);
         }
-        if self.joined.contains_key(group) {
+        // A client may replace one whose departure is undelivered. That can take until quorum
+        // returns, which in a tie depends on the new client.
+        let before = self.joined.get(group);
+        if before.is_some_and(|it| !it.is_leaving || self.hidden.get(group) >= Some(&HIDDEN_LIMIT))
+        {
             return Err(RequestError::AlreadyMember);
         }
         let has_room = state
@@ -83,9 +90,11 @@ impl LocalGroups {
         }
         let joined = Joined {
             is_leaving: false,
-            is_stateless,
+            is_stateless: is_stateless && before.is_none_or(|it| it.is_stateless),
         };
-        self.joined.insert(group.to_owned(), joined);
+        if self.joined.insert(group.to_owned(), joined).is_some() {
+            *self.hidden.entry(group.to_owned()).or_default() += 1;
+        }
         self.enqueue(Operation::Join(group));
         Ok(())
     }
@@ -99,8 +108,9 @@ impl LocalGroups {
         for group in table.iter().flat_map(|it| it.abandoned_by(me)) {
             if !group.starts_with(LOCKS_PREFIX)
                 && !self.joined.contains_key(group)
-                && self.purging.insert(group.clone())
+                && !self.hidden.contains_key(group)
             {
+                self.hidden.insert(group.clone(), 1);
                 self.enqueue(Operation::Join(group));
                 self.enqueue(Operation::Leave(group));
             }
@@ -152,15 +162,16 @@ impl LocalGroups {
         match delivery {
             Delivery::GroupChanged(change) => {
                 if from == me && change.joined.is_empty() {
-                    if self.purging.remove(&change.group) {
+                    if self.end_hidden(&change.group) {
                         return;
                     }
                     self.joined.remove(&change.group);
                 }
                 self.announce(me, view, change, out);
             }
-            Delivery::GroupMessage(group, _) if self.purging.contains(&group) => {}
-            Delivery::GroupRefused(group) if from == me => {
+            Delivery::GroupMessage(group, _) if self.hidden.contains_key(&group) => {}
+            // The departure that follows a refused join is not delivered.
+            Delivery::GroupRefused(group) if from == me && !self.end_hidden(&group) => {
                 self.joined.remove(&group);
                 out.report(Event::TooManyGroups { group });
             }
@@ -174,10 +185,19 @@ impl LocalGroups {
         }
     }
 
+    /// Counts the end of a local membership, and returns whether it was hidden.
+    fn end_hidden(&mut self, group: &str) -> bool {
+        let Some((group, count)) = self.hidden.remove_entry(group) else {
+            return false;
+        };
+        self.hidden.extend((count > 1).then(|| (group, count - 1)));
+        true
+    }
+
     /// Reports a group's new view, if this node is a member or was one until now.
     pub(crate) fn announce(&mut self, me: NodeId, view: u64, change: Change, out: &mut Output) {
         self.is_table_new = true;
-        if change.concerns(me) && !self.purging.contains(&change.group) {
+        if change.concerns(me) && !self.hidden.contains_key(&change.group) {
             out.push(Effect::Group(GroupView {
                 group: change.group,
                 number: change.number,

@@ -14,24 +14,44 @@ use crate::membership::Delivery;
 use crate::membership::Membership;
 
 #[test]
-fn a_group_can_be_joined_again_only_after_the_leave_is_delivered() {
+fn a_successor_joins_at_once_and_sees_nothing_of_its_predecessors() {
     let (membership, me) = (Membership::new(config(1).at(START)), NodeId(1));
     let (state, mut local, mut table) = (
         membership.state(),
         LocalGroups::default(),
         Groups::default(),
     );
-    local.join(state, "g", false).unwrap();
-    local.depart("g", Operation::Leave("g")).unwrap();
-    assert_eq!(local.send(state, "g", b""), Err(RequestError::NotMember));
-    for change in [table.join("g", me), table.depart("g", me, Departure::Left)] {
+    for _ in 0..3 {
+        local.join(state, "g", false).unwrap();
         assert_eq!(
             local.join(state, "g", false),
             Err(RequestError::AlreadyMember)
         );
-        capture(|out| local.deliver(me, 1, (me, Delivery::GroupChanged(change.unwrap())), out));
+        local.depart("g", Operation::Leave("g")).unwrap();
+        assert_eq!(local.send(state, "g", b""), Err(RequestError::NotMember));
     }
-    assert_eq!(local.join(state, "g", false), Ok(()));
+    local.join(state, "g", true).unwrap();
+    assert!(!local.are_stateless());
+    let mut deliver = |it| capture(|out| local.deliver(me, 1, (me, it), out)).1.len();
+    assert_eq!(deliver(Delivery::GroupRefused("g".into())), 0);
+    for _ in 0..2 {
+        assert_eq!(
+            deliver(Delivery::GroupChanged(table.join("g", me).unwrap())),
+            0
+        );
+        assert_eq!(deliver(Delivery::GroupMessage("g".into(), vec![])), 0);
+        assert_eq!(
+            deliver(Delivery::GroupChanged(
+                table.depart("g", me, Departure::Left).unwrap()
+            )),
+            0
+        );
+    }
+    assert_eq!(
+        deliver(Delivery::GroupChanged(table.join("g", me).unwrap())),
+        1
+    );
+    assert_eq!(local.send(state, "g", b""), Ok(()));
 }
 
 #[test]

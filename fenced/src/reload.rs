@@ -4,12 +4,10 @@
 //!
 //! A file that fenced could not start with is ignored. The core decides when any other applies.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use cluster_rt::config;
 use fence_agent::MetadataError;
-use fenced_core::NodeId;
 use fenced_core::node::Input;
 use fenced_core::node::Obstacle;
 use tokio::sync::mpsc;
@@ -27,8 +25,6 @@ pub(crate) struct Reload {
     task: Option<(u32, AbortHandle)>,
     /// The result of that task.
     next: Option<(u32, Box<Settings>)>,
-    /// Ids that belong to other machines in the file that was read last.
-    pub(crate) renamed: BTreeSet<NodeId>,
     /// What the core has yet to learn about the file that was read last.
     pub(crate) news: Option<Input>,
 }
@@ -40,7 +36,6 @@ impl Reload {
             node,
             task: None,
             next: None,
-            renamed: BTreeSet::new(),
             news: None,
         }
     }
@@ -51,7 +46,6 @@ impl Reload {
         let settings = Settings::new(&config, self.node.as_deref(), credentials.as_deref())
             .map_err(|error| error.to_string())?;
         let (renamed, is_usable) = (settings.renamed(now), settings.is_of_same_cluster(now));
-        self.renamed.clone_from(&renamed);
         self.news = Some(Input::ConfigRead { renamed, is_usable });
         if is_usable {
             return Ok(settings);

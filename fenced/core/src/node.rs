@@ -104,6 +104,12 @@ impl Node {
         &self.domain
     }
 
+    /// Whether the active configuration has another machine's methods for this id.
+    #[must_use]
+    pub fn is_renamed(&self, node: NodeId) -> bool {
+        self.parts.reload.is_renamed(node)
+    }
+
     /// Whether this node has yet to unfence itself.
     #[must_use]
     pub fn awaits_unfencing(&self) -> bool {

@@ -173,7 +173,7 @@ impl Daemon {
             Purpose::Victim
         };
         let mut course = self.settings.plan.course(purpose, node, first);
-        if self.reload.renamed.contains(&node) {
+        if self.node.is_renamed(node) {
             // These are the previous machine's methods. The operation would keep them after a
             // reload, when the core no longer refuses its agents.
             course.levels.clear();

@@ -209,6 +209,7 @@ registry! {
     Full file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
     Full lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
+    Full systemd::EXPELLED guards UNITS;
     Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"],
         &["docs/programming.md", "tools/dlm_tool/src/lock"],
         &["tools/packaging/etc/dlm-lockspace@.service"],
@@ -305,7 +306,13 @@ mod tests {
         assert_eq!(guarding("docs/guide.md"), ["guide", "ocfs2-6.12"]);
         assert_eq!(
             guarding("cmand/systemd/cmand.service"),
-            ["watchdog-node", "systemd", "shared-vg", "guide"]
+            [
+                "watchdog-node",
+                "systemd-expelled",
+                "systemd",
+                "shared-vg",
+                "guide"
+            ]
         );
         assert_eq!(guarding("qemu-test/src/scenarios/links.rs"), ["links"]);
         assert!(guarding("qemu-test/src/clusters.rs").is_empty());

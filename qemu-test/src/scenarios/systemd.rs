@@ -5,6 +5,7 @@
 //! Rules: no node is reset but the one whose manual page says so, a stop ends in a clean leave or
 //! in a refusal that names what is in use, and a daemon that hangs is found by its unit's watchdog.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -35,6 +36,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
     limit: Duration::from_secs(600),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx)),
+};
+
+pub(super) const EXPELLED: Scenario = Scenario {
+    name: "systemd-expelled",
+    about: "a cmand that restarts on an expelled node starts fenced and dlm_controld again",
+    run: |ctx| Box::pin(restart_expelled(ctx)),
+    ..SCENARIO
 };
 
 /// The units, in the order in which they start, as they are in the tree.
@@ -73,13 +81,34 @@ const BOOT_LIMIT: Duration = Duration::from_secs(240);
 /// A node whose daemon hangs with a lockspace.
 const VICTIM: u32 = 3;
 
-async fn run(ctx: Ctx) -> Result<()> {
+async fn boot(ctx: &Ctx) -> Result<(Arc<Cluster>, Stack)> {
     let mut spec = ClusterSpec::new(ctx.kind(), 3).with_image();
     // Networkd and its like are not here: nothing would ever say that the network is online.
     spec.append = "node.init=systemd systemd.unit=multi-user.target".to_owned();
     let cluster = ctx.boot(&spec).await?;
     let stack = Stack::new(&cluster, |_| Module::Ours);
     ctx.timed("units", boot_all(&cluster, &stack)).await?;
+    Ok((cluster, stack))
+}
+
+async fn restart_expelled(ctx: Ctx) -> Result<()> {
+    let (cluster, stack) = boot(&ctx).await?;
+    // Nobody is left to reset the node.
+    for id in [1, 2] {
+        sh(cluster.node(id), "systemctl stop dlm_controld fenced").await?;
+    }
+    let node = cluster.node(VICTIM);
+    node.isolate();
+    stack.wait_for_view(1, &[1, 2], STEP_LIMIT).await?;
+    node.rejoin();
+    let have_ended = "systemctl is-failed fenced && systemctl is-failed dlm_controld";
+    node.wait_for_sh(have_ended, STEP_LIMIT).await?;
+    sh(node, "systemctl kill -s KILL cmand").await?;
+    are_active(node).await
+}
+
+async fn run(ctx: Ctx) -> Result<()> {
+    let (cluster, stack) = boot(&ctx).await?;
     ctx.timed("kill", kill_each(&cluster, &stack)).await?;
     ctx.timed("stop", stop(&cluster, &stack)).await?;
     ctx.timed("singleton", singleton(&cluster)).await?;

@@ -97,6 +97,8 @@ pub(super) struct Machine {
     /// Daemons that are stopped, and until when.
     pub(super) hangs: BTreeMap<Process, u64>,
     pub(super) kernel: Kernel,
+    /// The daemons that start with the next cmand.
+    pub(super) wanted: Vec<Who>,
     pub(super) cmand: Option<Cmand>,
     pub(super) fenced: Option<Fenced>,
     pub(super) daemon: Option<Daemon>,
@@ -141,6 +143,7 @@ impl Machine {
             paused_until: 0,
             hangs: BTreeMap::new(),
             kernel: Kernel::default(),
+            wanted: Vec::new(),
             cmand: None,
             fenced: None,
             daemon: None,

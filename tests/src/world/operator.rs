@@ -22,14 +22,10 @@ impl World {
 
     pub(super) fn reset_by_hand(&mut self, node: u32) {
         let machine = &self.machines[&node];
-        let has_rejoined = self.acting().contains(&node);
         if machine.is_spared {
             self.press_reset(node, "its fencing has not reset it");
         } else if machine.cmand.is_none() && self.acting().is_empty() {
             self.press_reset(node, "it runs no cmand, and no node is quorate");
-        } else if has_rejoined && machine.fenced.is_none() && machine.kernel.space.is_none() {
-            // A known defect, in docs/limits.md: the units do not restart after an expulsion.
-            self.press_reset(node, "its cmand has restarted and rejoined without fenced");
         } else {
             self.need_reset(node);
         }

@@ -191,6 +191,9 @@ impl World {
                 Ok(())
             }
             (Who::Cmand, ..) => {
+                for who in std::mem::take(&mut self.machine(node).wanted) {
+                    self.begin_later(node, who, RESTART_MS);
+                }
                 let process = self.fresh_process();
                 self.begin_cmand(node, process)
             }
@@ -265,7 +268,10 @@ impl World {
         }
         match why {
             End::Failed => self.begin_later(node, who, RESTART_MS),
-            End::Reset => self.need_reset(node),
+            End::Reset => {
+                self.machine(node).wanted.push(who);
+                self.need_reset(node);
+            }
         }
     }
 

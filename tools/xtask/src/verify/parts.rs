@@ -84,7 +84,7 @@ pub(super) const PARTS: &[Part] = &[
         "boot", "control", "isolation", "network", "planted-*", "power",
     ])),
     part("membership", Work::Scenarios(&[
-        "exporter", "links", "quorum-lost", "reconfigure", "systemd",
+        "exporter", "links", "quorum-lost", "reconfigure", "systemd*",
     ])),
     part("witness", Work::Scenarios(&["witness"])),
     part("fencing", Work::Scenarios(&["fence-*", "unfence"])),

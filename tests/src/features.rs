@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 
 use clap::ValueEnum;
-
-use crate::random::Random;
+use kit::Random;
 
 /// A part of the configuration, a workload or a kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -93,12 +92,12 @@ impl Feature {
 
 /// The features of one run.
 #[derive(Debug, Clone, Default)]
-pub struct Features(BTreeSet<Feature>);
+pub(crate) struct Features(BTreeSet<Feature>);
 
 impl Features {
     /// Of two features that exclude each other, a forced one wins, and then the later in the list.
     #[must_use]
-    pub fn draw(seed: u64, with: &[Feature], without: &[Feature]) -> Self {
+    pub(crate) fn draw(seed: u64, with: &[Feature], without: &[Feature]) -> Self {
         let mut random = Random::new(seed.rotate_left(41));
         let all = Feature::value_variants().iter();
         let drawn =
@@ -117,7 +116,7 @@ impl Features {
 
     /// Whether the run has this feature.
     #[must_use]
-    pub fn has(&self, feature: Feature) -> bool {
+    pub(crate) fn has(&self, feature: Feature) -> bool {
         self.0.contains(&feature)
     }
 }

@@ -5,46 +5,45 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cmand_core::{Breaker, NodeId, Ties};
-
-use crate::random::Random;
+use kit::Random;
 
 /// After this silence a node is suspected, unless another file is pushed, ms.
-pub const DETECTION_MS: u64 = 1_000;
+pub(crate) const DETECTION_MS: u64 = 1_000;
 
 /// After this silence of a daemon or a lock wire a node that is heard goes, at least, ms.
-pub const ANSWER_MS: u64 = 10_000;
+pub(crate) const ANSWER_MS: u64 = 10_000;
 
 /// One version of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct File {
+pub(crate) struct File {
     /// Every change raises this number.
-    pub version: u32,
+    pub(crate) version: u32,
     /// The votes of each node while it is not absent.
-    pub votes: BTreeMap<NodeId, u32>,
+    pub(crate) votes: BTreeMap<NodeId, u32>,
     /// Nodes whose votes are not counted until they are back.
-    pub absent: BTreeSet<NodeId>,
+    pub(crate) absent: BTreeSet<NodeId>,
     /// Votes that are expected beyond those of the nodes.
-    pub spare_votes: u32,
+    pub(crate) spare_votes: u32,
     /// One of two nodes goes on when the other is fenced.
-    pub two_node: bool,
+    pub(crate) two_node: bool,
     /// The node that `auto_tie_breaker` names.
-    pub breaker: Option<Breaker>,
+    pub(crate) breaker: Option<Breaker>,
     /// The identity of the quorum witness.
-    pub witness: Option<u128>,
+    pub(crate) witness: Option<u128>,
     /// A cluster begins only with all nodes that vote.
-    pub wait_for_all: bool,
+    pub(crate) wait_for_all: bool,
     /// The window of `last_man_standing`, ms.
-    pub window_ms: Option<u64>,
+    pub(crate) window_ms: Option<u64>,
     /// After this silence a node is suspected, ms.
-    pub detection_ms: u64,
+    pub(crate) detection_ms: u64,
     /// After this silence of a daemon or a lock wire a node that is heard goes, ms.
-    pub answer_ms: u64,
+    pub(crate) answer_ms: u64,
 }
 
 impl File {
     /// A file with one vote for each node.
     #[must_use]
-    pub fn plain(nodes: u32, two_node: bool) -> Self {
+    pub(crate) fn plain(nodes: u32, two_node: bool) -> Self {
         Self {
             version: 1,
             votes: (1..=nodes).map(|node| (NodeId(node), 1)).collect(),
@@ -61,7 +60,7 @@ impl File {
     }
 
     /// A file with any votes and options. `may_change`: `last_man_standing` is one of them.
-    pub fn any(random: &mut Random, nodes: u32, may_change: bool) -> Self {
+    pub(crate) fn any(random: &mut Random, nodes: u32, may_change: bool) -> Self {
         loop {
             let mut file = Self::plain(nodes, false);
             if random.percent(50) {
@@ -90,7 +89,7 @@ impl File {
 
     /// The next version, with one change by an operator. The members may refuse it.
     #[must_use]
-    pub fn edited(&self, random: &mut Random) -> Self {
+    pub(crate) fn edited(&self, random: &mut Random) -> Self {
         loop {
             let mut file = self.next();
             match random.below(10) {
@@ -113,7 +112,7 @@ impl File {
 
     /// The next version, in which the witness is added, replaced or removed.
     #[must_use]
-    pub fn edited_ties(&self, random: &mut Random) -> Self {
+    pub(crate) fn edited_ties(&self, random: &mut Random) -> Self {
         loop {
             let mut file = self.next();
             file.witness = random.percent(75).then(|| random.below(3).into());
@@ -127,7 +126,7 @@ impl File {
 
     /// The next version, with the votes of a node counted again or no longer.
     #[must_use]
-    pub fn counting(&self, node: NodeId, counts: bool) -> Self {
+    pub(crate) fn counting(&self, node: NodeId, counts: bool) -> Self {
         let mut file = self.next();
         if counts {
             file.absent.remove(&node);
@@ -178,30 +177,30 @@ impl File {
 
     /// The votes of a node that count now.
     #[must_use]
-    pub fn votes_of(&self, node: NodeId) -> u32 {
+    pub(crate) fn votes_of(&self, node: NodeId) -> u32 {
         let votes = self.votes.get(&node).copied().unwrap_or(0);
         votes * u32::from(!self.absent.contains(&node))
     }
 
     /// The votes of these nodes that count now.
-    pub fn sum(&self, nodes: impl Iterator<Item = NodeId>) -> u32 {
+    pub(crate) fn sum(&self, nodes: impl Iterator<Item = NodeId>) -> u32 {
         nodes.map(|node| self.votes_of(node)).sum()
     }
 
     /// The nodes whose votes count now.
-    pub fn voters(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = NodeId> {
         let nodes = self.votes.keys().copied();
         nodes.filter(|node| self.votes_of(*node) > 0)
     }
 
     /// The votes of the whole cluster.
     #[must_use]
-    pub fn expected_votes(&self) -> u32 {
+    pub(crate) fn expected_votes(&self) -> u32 {
         self.sum(self.voters()) + self.spare_votes
     }
 
     /// Whether these nodes have more than half of the expected votes.
-    pub fn is_majority(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
+    pub(crate) fn is_majority(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
         self.sum(nodes) * 2 > self.expected_votes()
     }
 
@@ -212,7 +211,7 @@ impl File {
 
     /// The rule for ties that follows from the options.
     #[must_use]
-    pub fn ties(&self) -> Ties {
+    pub(crate) fn ties(&self) -> Ties {
         let fences = self.two_node || self.window_ms.is_some();
         match &self.breaker {
             Some(breaker) => Ties::Breaker(breaker.clone()),

@@ -13,9 +13,9 @@ pub mod services;
 use std::collections::BTreeMap;
 
 use cmand_core::{Instant, NodeId};
+use kit::Random;
 
 use crate::Violation;
-use crate::random::Random;
 use node::Node;
 
 const TICK_MS: u64 = 10;

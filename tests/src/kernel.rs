@@ -101,7 +101,7 @@ pub struct Sink {
 }
 
 impl Sink {
-    fn push(&mut self, effect: Effect) {
+    fn push(&self, effect: Effect) {
         self.list.borrow_mut().push(effect);
     }
 }
@@ -189,7 +189,7 @@ fn reach<'a>(shards: &'a [RefCell<Shard<Handle>>], sink: &'a RefCell<Sink>) -> R
 struct Outside<'a>(&'a List);
 
 impl Outside<'_> {
-    fn push(&mut self, effect: Effect) {
+    fn push(&self, effect: Effect) {
         self.0.borrow_mut().push(effect);
     }
 }
@@ -512,36 +512,5 @@ impl Link {
             self.held.len(),
             peer.counts()
         )
-    }
-}
-
-/// The kernel of one incarnation of a machine.
-#[derive(Default)]
-pub struct Kernel {
-    /// This node's own incarnation, as membership numbers them.
-    pub incarnation: u64,
-    /// The other nodes.
-    pub links: BTreeMap<u32, Link>,
-    /// The best link to each of them, of which that was said.
-    pub best_links: BTreeMap<u32, u8>,
-    /// Whether it was told that this node may act for the cluster.
-    pub quorate: bool,
-    /// The kernel has lost quorum for a moment, and will hear again that the node may act.
-    pub flaps: bool,
-    /// The lockspace, if this node has it.
-    pub space: Option<Space>,
-    /// Whether it has connections: it has a lockspace, or takes leave of its peers.
-    pub running: bool,
-    /// The time until which a leaving kernel waits for its peers.
-    pub stop_by: Option<u64>,
-    /// When the timer goes off that was set last.
-    pub timer_ms: Option<u64>,
-}
-
-impl Kernel {
-    /// When something is due in the lockspace.
-    #[must_use]
-    pub fn next_timeout(&self) -> Option<u64> {
-        self.space.as_ref().and_then(Space::next_timeout)
     }
 }

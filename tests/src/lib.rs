@@ -3,14 +3,21 @@
 //!
 //! The simulator runs the production cores of the daemons and the kernel module: membership with
 //! its encrypted datagrams, the fence domain, lockspace membership, locking, recovery and the DLM
-//! connections. The [`world`] module models their environment: machines, processes, fence agents,
-//! clients, and a network that delays, drops and partitions. One seed determines the whole run, so
-//! every failure is reproducible.
+//! connections. One seed determines the whole run, so every failure is reproducible.
 //!
-//! Checkers run after each step: [`truth`] for the guarantees of DLM locks, [`plocks`] for POSIX
-//! locks, and [`views`] for membership.
+//! | Modules | Role |
+//! |---|---|
+//! | `features`, `plan`, `file` | what a seed decides before the run |
+//! | `env`, `event`, `line` | the scheduler, the machines and the network |
+//! | `kernels`, `cmands`, `fenceds`, `controlds`, `groupds` | adapters around the cores |
+//! | `searchers`, `watchdogs`, `witnesses` | the same for the optional parts |
+//! | `clients`, `programs` | the workloads: DLM locks and POSIX locks |
+//! | `checks` | the checkers that span these parts; the others are beside their adapters |
+//! | `cluster` | owns all of the above, and boots machines and daemons |
+//! | `agents`, `faults`, `operator` | act on the cluster from outside |
+//! | `world` | the event loop |
 //!
-//! A run has two phases. The first tests safety: it injects the faults of the seed's [`plan`], and
+//! A run has two phases. The first tests safety: it injects the faults of the seed's plan, and
 //! no invariant may be violated. The second tests liveness: all faults are healed, and every
 //! outstanding operation must complete.
 //!
@@ -18,22 +25,39 @@
 //!
 //! [`groupd`] is a separate simulation, of groupd on cmand.
 
-pub mod features;
-pub mod file;
+mod agents;
+mod checks;
+mod clients;
+mod cluster;
+mod cmands;
+mod controlds;
+mod env;
+mod event;
+mod faults;
+mod features;
+mod fenceds;
+mod file;
 pub mod groupd;
 pub mod kernel;
-pub mod plan;
-pub mod plocks;
-pub mod random;
-pub mod truth;
-pub mod views;
-pub mod world;
+mod kernels;
+mod line;
+mod operator;
+mod per_node;
+mod plan;
+mod programs;
+mod searchers;
+mod summary;
+mod violation;
+mod watchdogs;
+mod witnesses;
+mod world;
 
 use dlm_core::lockcore::fault::Fault;
 
 pub use features::Feature;
-pub use truth::Violation;
-pub use world::{Summary, run};
+pub use summary::{Count, Summary};
+pub use violation::Violation;
+pub use world::run;
 
 /// What overrides the choices of a seed.
 #[derive(Debug, Clone, Default, clap::Args)]

@@ -124,7 +124,7 @@ fn work(next: &AtomicU64, end: u64, arguments: &Arguments, worst: &Worst, total:
         match run_caught(seed, arguments) {
             Ok(summary) => {
                 let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
-                *total = total.plus(&summary);
+                total.add(&summary);
             }
             Err(violation) => {
                 if arguments.keep_going {

@@ -60,6 +60,7 @@
 //! | unconfirmed, stamps-ignored, exemptions-ignored | a request outside a cycle gets `EDEADLK` |
 //! | queue-order-ignored | a deadlock is never broken: the cluster never comes to rest |
 
+use sim::Count;
 use sim::Feature;
 use sim::Mistake;
 use sim::Options;
@@ -127,7 +128,7 @@ fn exercise(features: &[Feature], is_enough: impl Fn(&Summary) -> bool) {
     let mut total = Summary::default();
     for seed in 1..=400 {
         match run(seed, &with(features), false) {
-            Ok(summary) => total = total.plus(&summary),
+            Ok(summary) => total.add(&summary),
             Err((violation, _)) => panic!("seed {seed} with {features:?}: {violation}"),
         }
         if is_enough(&total) {
@@ -151,7 +152,11 @@ fn every_planted_mistake_is_found() {
 fn a_seed_decides_everything() {
     for seed in 1..=3 {
         let first = run(seed, &Options::default(), false).ok();
-        assert!(first.is_some_and(|summary| summary.events > 100));
+        assert!(
+            first
+                .as_ref()
+                .is_some_and(|summary| summary[Count::Events] > 100)
+        );
         assert_eq!(
             first,
             run(seed, &Options::default(), true).ok(),
@@ -164,22 +169,22 @@ fn a_seed_decides_everything() {
 fn runs_are_worth_their_time() {
     exercise(&[], |it| {
         let counts = [
-            (it.grants, 15_000),
-            (it.reads, 1_500),
-            (it.recoveries, 600),
-            (it.crashes, 60),
-            (it.cuts, 500),
-            (it.gone_on, 500),
-            (it.kills, 30),
-            (it.plocks, 1_500),
-            (it.deadlocks, 10),
-            (it.ties_fenced, 5),
-            (it.ties_broken, 2),
-            (it.recounts, 20),
-            (it.rotations, 15),
-            (it.absences, 0),
-            (it.offers, 3),
-            (it.resumed, 0),
+            (it[Count::Grants], 15_000),
+            (it[Count::Reads], 1_500),
+            (it[Count::Recoveries], 600),
+            (it[Count::Crashes], 60),
+            (it[Count::Cuts], 500),
+            (it[Count::GoneOn], 500),
+            (it[Count::Kills], 30),
+            (it[Count::Plocks], 1_500),
+            (it[Count::Deadlocks], 10),
+            (it[Count::TiesFenced], 5),
+            (it[Count::TiesBroken], 2),
+            (it[Count::Recounts], 20),
+            (it[Count::Rotations], 15),
+            (it[Count::Absences], 0),
+            (it[Count::Offers], 3),
+            (it[Count::Resumed], 0),
         ];
         counts.iter().all(|(count, least)| count > least)
     });
@@ -187,60 +192,60 @@ fn runs_are_worth_their_time() {
 
 #[test]
 fn halves_continue_by_the_witness() {
-    exercise(&[Feature::Witness], |it| it.ties_witnessed > 3);
+    exercise(&[Feature::Witness], |it| it[Count::TiesWitnessed] > 3);
 }
 
 #[test]
 fn one_fault_costs_no_other_node() {
     exercise(&[Feature::SingleFault, Feature::Witness], |it| {
-        it.single_faults > 5
+        it[Count::SingleFaults] > 5
     });
 }
 
 #[test]
 fn nodes_are_fenced_by_watchdogs_and_pills() {
-    exercise(&[Feature::Watchdog], |it| it.watchdog_fenced > 0);
-    exercise(&[Feature::PillCopies], |it| it.pill_fenced > 0);
+    exercise(&[Feature::Watchdog], |it| it[Count::WatchdogFenced] > 0);
+    exercise(&[Feature::PillCopies], |it| it[Count::PillFenced] > 0);
 }
 
 #[test]
 fn fence_requests_are_confirmed() {
-    exercise(&[Feature::Commands], |it| it.ensured > 1);
+    exercise(&[Feature::Commands], |it| it[Count::Ensured] > 1);
 }
 
 #[test]
 fn group_services_survive_faults() {
     exercise(&[Feature::Services], |it| {
-        it.completions > 3_000 && it.commits > 30 && it.recoveries > 15
+        it[Count::Completions] > 3_000 && it[Count::Commits] > 30 && it[Count::Recoveries] > 15
     });
 }
 
 #[test]
 fn deadlocks_are_broken() {
-    exercise(&[Feature::Deadlocks], |it| it.victims > 10);
+    exercise(&[Feature::Deadlocks], |it| it[Count::Victims] > 10);
 }
 
 #[test]
 fn tokens_grow() {
-    exercise(&[Feature::Tokens], |it| it.tokens > 200);
+    exercise(&[Feature::Tokens], |it| it[Count::Tokens] > 200);
 }
 
 #[test]
 fn state_files_are_lost() {
-    exercise(&[Feature::LostState], |it| it.states_lost > 2);
+    exercise(&[Feature::LostState], |it| it[Count::StatesLost] > 2);
 }
 
 #[test]
 fn remnants_grant_locks_and_restart_lockspaces() {
     exercise(&[Feature::Shutdowns], |it| {
-        it.remnant_completions > 100 && it.remnant_starts > 0
+        it[Count::RemnantCompletions] > 100 && it[Count::RemnantStarts] > 0
     });
 }
 
 #[test]
 fn agents_lie_in_ties_and_are_found_out() {
     exercise(&[Feature::LyingTies], |it| {
-        it.lies_heard > 1 && it.lies_reported > 1
+        it[Count::LiesHeard] > 1 && it[Count::LiesReported] > 1
     });
 }
 
@@ -254,6 +259,9 @@ fn sixty_four_nodes_lock_lose_nodes_and_recover() {
     };
     let run = run(2, &options, false);
     let summary = run.map_err(|(violation, _)| violation).unwrap();
-    assert!(summary.grants > 100 && summary.fenced > 0, "{summary:?}");
-    assert!(summary.recoveries > 2 * 64, "{summary:?}");
+    assert!(
+        summary[Count::Grants] > 100 && summary[Count::Fenced] > 0,
+        "{summary:?}"
+    );
+    assert!(summary[Count::Recoveries] > 2 * 64, "{summary:?}");
 }

@@ -17,6 +17,7 @@ use groupd_core::programs::{GROUP, Programs};
 
 use super::cmand::Cmand;
 use super::{PHASE_MS, World, require};
+use crate::Count;
 use crate::{Mistake, Summary, Violation};
 use ledger::Ledger;
 use order::{Cursor, Order};
@@ -106,8 +107,8 @@ impl Daemon {
             let had_state = self.core.registry().is_some();
             require(self.handle(&event), "the state transfer succeeds")?;
             let has_state = self.core.registry().is_some();
-            checkers.summary.events += 1;
-            checkers.summary.recoveries += u64::from(has_state && !had_state);
+            checkers.summary[Count::Events] += 1;
+            checkers.summary[Count::Recoveries] += u64::from(has_state && !had_state);
             self.cursor.follow(event, has_state, &mut checkers.order)?;
         }
         for (kind, slot) in KINDS.into_iter().zip(&mut self.programs) {
@@ -147,10 +148,10 @@ pub fn run(
     checkers.order.trace = keep_trace.then(Vec::new);
     checkers.ledger.loses_outcomes = mistake == Some(Mistake::OutcomeUnlogged);
     match simulate(&mut world, &mut checkers) {
-        Ok(()) => Ok(Summary {
-            commits: checkers.ledger.commits(),
-            ..checkers.summary
-        }),
+        Ok(()) => {
+            checkers.summary[Count::Commits] = checkers.ledger.commits();
+            Ok(checkers.summary)
+        }
         Err(Violation(rule)) => {
             let violation = Violation(format!("at {} ms: {rule}", world.now.0));
             Err((violation, checkers.order.trace.unwrap_or_default()))

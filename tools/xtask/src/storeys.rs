@@ -12,9 +12,6 @@ const MAIN: &str = "kmod/dlm_main.rs";
 
 /// The core's internal imports are not checked here: it is a crate of its own in user space.
 const CORE: &str = "kmod/lockcore/";
-/// Not checked: its files add methods to one `World`, and use each other's types.
-const SIMULATOR: &str = "tests/src/";
-
 /// A crate whose top-level modules are assigned to layers, or that has only one.
 struct Layered<'c> {
     directory: &'c str,
@@ -102,8 +99,7 @@ pub(crate) fn violations(files: &BTreeMap<String, String>) -> Vec<String> {
         let directory = root
             .strip_suffix("lib.rs")
             .or(root.strip_suffix("main.rs"))?;
-        let is_crate =
-            directory.ends_with("/src/") && ![CMAND.directory, SIMULATOR].contains(&directory);
+        let is_crate = directory.ends_with("/src/") && directory != CMAND.directory;
         is_crate.then_some(Layered {
             directory,
             root,

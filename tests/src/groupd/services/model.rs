@@ -11,7 +11,19 @@ use conclave_services::{
     Departure, Member, Output, Result, barrier, checkpoint, events, queue, vote,
 };
 
-use super::order::Packets;
+/// The packets that one input causes, by recipient.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Packets(pub(super) BTreeMap<Member, Vec<Vec<u8>>>);
+
+impl Output for Packets {
+    fn is_local(&self, _: Member) -> bool {
+        true
+    }
+
+    fn send(&mut self, member: Member, packet: &ToProgram<'_>) {
+        self.0.entry(member).or_default().push(encode(packet));
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Model {

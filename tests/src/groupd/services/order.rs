@@ -4,30 +4,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use cmand_core::Effect;
-use conclave_services::protocol::{ToProgram, decode, encode};
-use conclave_services::{Departure, Member, Output, Registry};
+use conclave_services::protocol::{decode, encode};
+use conclave_services::{Departure, Member, Registry};
 use groupd_core::programs::Message;
 
-use super::model::Model;
+use super::model::{Model, Packets};
 use crate::Violation;
 use crate::groupd::require;
 
 /// The tag of a view, the number of a group view in it, and the messages since then.
 type Position = (u64, u64, u64);
-
-/// The packets that one input causes, by recipient.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Packets(BTreeMap<Member, Vec<Vec<u8>>>);
-
-impl Output for Packets {
-    fn is_local(&self, _: Member) -> bool {
-        true
-    }
-
-    fn send(&mut self, member: Member, packet: &ToProgram<'_>) {
-        self.0.entry(member).or_default().push(encode(packet));
-    }
-}
 
 #[derive(Default)]
 pub(super) struct Order {

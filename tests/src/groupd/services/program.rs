@@ -12,6 +12,7 @@ use groupd_core::{ClientId, NodeId};
 use super::Checkers;
 use super::ledger::Ledger;
 use super::order::Order;
+use crate::Count;
 use crate::Violation;
 use crate::groupd::World;
 
@@ -108,7 +109,7 @@ impl Program {
             ToProgram::Joined(_)
             | ToProgram::Done(_)
             | ToProgram::Refused(GroupError::Absent(_)) => {
-                checkers.summary.completions += 1;
+                checkers.summary[Count::Completions] += 1;
                 (self.is_calling, self.is_releasing) = (false, false);
             }
             ToProgram::Refused(error) | ToProgram::Closed(error) => {

@@ -1,0 +1,195 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Fence agents and their devices.
+
+pub(crate) mod outage;
+mod watchdog;
+
+use std::collections::BTreeMap;
+
+use fenced_core::node::Input;
+use fenced_core::victim::CutOff;
+use fenced_core::{NodeId, Success};
+
+use self::outage::{Outage, request_reset};
+use self::watchdog::{Operation, watchdog_limit_ms};
+use crate::cluster::Cluster;
+use crate::env::machine::{Lie, boot_id};
+use crate::env::trace;
+use crate::event::Event;
+use crate::fenceds::{AGENT_MS, connect_ms};
+use crate::line::{Line, Process, Who};
+use crate::summary::Count;
+use crate::violation::Violation;
+use crate::{Feature, Mistake};
+
+/// How long the end of an agent may take to be heard of, ms.
+const AFTER_MS: u64 = 2_000;
+
+#[derive(Default)]
+pub(crate) struct Agents {
+    /// By the process of their fenced, and the number of their run.
+    operations: BTreeMap<u64, BTreeMap<u64, Operation>>,
+    outage: Outage,
+}
+
+impl Agents {
+    /// An agent is started; it acts after a while, and says so later.
+    fn run_agent(&self, cluster: &mut Cluster, node: u32, victim: u32, run: u64) {
+        let Some((_, process)) = cluster.env.running(node, Who::Fenced) else {
+            return;
+        };
+        let act_ms = cluster.env.random.within(10, AGENT_MS);
+        // The agent may take a long time to verify its action.
+        let say_ms = act_ms
+            + cluster
+                .env
+                .random
+                .within(0, cluster.env.plan.fencing.agent_ms);
+        let limit_ms = connect_ms(&cluster.env);
+        let reached = self.wait_for_device(&mut cluster.env, limit_ms);
+        let say_ms = reached.map_or_else(|after_ms| after_ms, |wait_ms| wait_ms + say_ms);
+        let fails = !cluster.env.healed
+            && cluster
+                .env
+                .random
+                .percent(cluster.env.plan.fencing.agent_fails_percent);
+        let fails = fails || reached.is_err();
+        trace!(
+            cluster.env,
+            "node {node}: an agent runs against node {victim}, fails: {fails}"
+        );
+        let boot = cluster.env.machines[node].boot;
+        let lies = !fails && lies_about(cluster, node, victim);
+        let lies_in_tie = !fails && lies_in_tie(cluster, node, victim);
+        let cuts_off = !fails && !lies && !lies_in_tie && cuts_off(cluster, node, victim);
+        cluster.env.machines[victim].is_spared |= lies || lies_in_tie || cuts_off;
+        let cut_off = match cluster.env.plan.has(Feature::Unfencing) {
+            true => CutOff::Unfenced,
+            false => CutOff::Fenced,
+        };
+        if lies_in_tie {
+            trace!(cluster.env, "node {node}: the agent lies in the tie");
+        } else if cuts_off {
+            trace!(cluster.env, "node {node}: the agent cuts off node {victim}");
+        } else if lies {
+            trace!(
+                cluster.env,
+                "node {node}: the agent lies about node {victim}"
+            );
+            cluster.env.machines[victim].lie = Lie::Told;
+        } else if !fails && cluster.env.mistake != Some(Mistake::AgentLies) {
+            match reached.unwrap_or(0) {
+                0 => request_reset(&mut cluster.env, node, victim, act_ms),
+                wait_ms => {
+                    let connects = Event::AgentConnects {
+                        node,
+                        boot,
+                        victim,
+                        act_ms,
+                    };
+                    cluster.env.after(wait_ms, connects);
+                }
+            }
+        }
+        cluster.env.after(
+            say_ms,
+            Event::AgentSays {
+                node,
+                process,
+                victim,
+                run,
+                success: (!fails).then_some(Success {
+                    method: 0,
+                    cut_off: cuts_off.then_some(cut_off),
+                }),
+                is_lie: lies,
+            },
+        );
+    }
+
+    /// A device resets a machine, whatever that does by then, and even if the sender is dead.
+    pub(crate) fn agent_acts(
+        &mut self,
+        cluster: &mut Cluster,
+        node: u32,
+        victim: u32,
+    ) -> Result<(), Violation> {
+        trace!(
+            cluster.env,
+            "node {victim} is reset by an agent of node {node}"
+        );
+        self.check_one_survives(&mut cluster.env, victim)?;
+        cluster.env.checks.survivors.note_agent(victim);
+        cluster.env.summary[Count::Fenced] += 1;
+        cluster.reset(victim);
+        Ok(())
+    }
+}
+
+/// A run asks whether it may start its agent.
+fn announce_agent(
+    cluster: &mut Cluster,
+    node: u32,
+    own: Process,
+    victim: NodeId,
+    run: u64,
+) -> Result<(), Violation> {
+    let limit_ms =
+        connect_ms(&cluster.env) + AGENT_MS + cluster.env.plan.fencing.agent_ms + AFTER_MS;
+    let limit_ms = limit_ms.max(watchdog_limit_ms(cluster, node, victim)?);
+    let ready = Input::AgentReady {
+        node: victim,
+        run,
+        limit_ms,
+        step: String::new(),
+    };
+    cluster.env.send_line(node, own, own, Line::Fenced(ready));
+    Ok(())
+}
+
+/// Whether an agent lies about a victim. It never does about one that holds something: no
+/// daemon can see through that while the victim is silent.
+fn lies_about(cluster: &mut Cluster, node: u32, victim: u32) -> bool {
+    let percent = cluster.env.plan.fencing.agent_lies_percent;
+    is_idle(cluster, node, victim) && cluster.env.random.percent(percent)
+}
+
+/// Whether an agent cuts a victim off from storage and leaves it its power.
+fn cuts_off(cluster: &mut Cluster, node: u32, victim: u32) -> bool {
+    let percent = cluster.env.plan.fencing.cut_off_percent;
+    is_idle(cluster, node, victim) && cluster.env.random.percent(percent)
+}
+
+/// Whether a machine has power and holds nothing, nor will in the incarnation that failed,
+/// while things go wrong.
+fn is_idle(cluster: &Cluster, node: u32, victim: u32) -> bool {
+    let fenced = cluster.fenceds.nodes[node].as_ref();
+    let failed = fenced.and_then(|fenced| {
+        let mut victims = fenced.core.domain().victims();
+        victims.find(|(other, _)| other.0 == victim)?.1.incarnation
+    });
+    let member = cluster.cmands.nodes[node]
+        .as_ref()
+        .and_then(|cmand| cmand.incarnation_of(victim));
+    if member.is_some() && member == failed {
+        return false;
+    }
+    !cluster.env.healed
+        && cluster.env.machines[victim].up
+        && cluster.kernels.holds_nothing(&cluster.env, victim)
+}
+
+/// Whether the agent of a node lies about the other node of its tie.
+fn lies_in_tie(cluster: &mut Cluster, node: u32, victim: u32) -> bool {
+    let may_lie = cluster.env.plan.has(Feature::LyingTies)
+        && !cluster.env.healed
+        && cluster.env.machines[victim].up;
+    let fenced = cluster.fenceds.nodes[node].as_ref();
+    if !may_lie || !fenced.is_some_and(|fenced| fenced.is_in_tie(victim)) {
+        return false;
+    }
+    let lies = cluster.env.random.percent(70);
+    let boot = boot_id(victim, cluster.env.machines[victim].boot);
+    cluster.env.checks.deceit.told.extend(lies.then_some(boot));
+    lies
+}

@@ -14,6 +14,7 @@ use crate::controlds::Controlds;
 use crate::env::{Env, trace};
 use crate::event::Event;
 use crate::fenceds::Fenceds;
+use crate::groupds::Groupds;
 use crate::kernel::Space;
 use crate::kernels::{Kernels, LOCKSPACE, Mount};
 use crate::line::{Ask, End, Line, News, Process, Who};
@@ -41,6 +42,7 @@ pub(crate) struct Cluster {
     pub(crate) clients: Clients,
     pub(crate) controlds: Controlds,
     pub(crate) searchers: Searchers,
+    pub(crate) groupds: Groupds,
 }
 
 impl Cluster {
@@ -56,6 +58,7 @@ impl Cluster {
             clients: Clients::default(),
             controlds: Controlds::new(seed, nodes),
             searchers: Searchers::default(),
+            groupds: Groupds::default(),
             env,
         }
     }
@@ -137,6 +140,7 @@ impl Cluster {
             return Ok(());
         }
         match to.0 {
+            Who::Groupd => self.groupds.receive(&mut self.env, node, from, line),
             Who::Cmand => self.cmands.receive(&mut self.env, node, from, line),
             Who::Fenced => self.fenceds.receive(&mut self.env, node, from, line),
             Who::Controld
@@ -237,7 +241,11 @@ impl Cluster {
                     .start(&mut self.env, &self.controlds, node, process.1);
                 Ok(())
             }
-            (Who::Fenced | Who::Controld, ..) => {
+            (Who::Groupd, Some(_), _) => {
+                self.groupds.start(&mut self.env, node);
+                Ok(())
+            }
+            (Who::Fenced | Who::Controld | Who::Groupd, ..) => {
                 self.env.begin_later(node, who, RESTART_MS);
                 Ok(())
             }
@@ -253,6 +261,7 @@ impl Cluster {
         self.env.machines[node].processes.remove(&who);
         let mut others = Vec::new();
         match who {
+            Who::Groupd => others.extend(self.groupds.end(node)),
             Who::Cmand => {
                 let cmand = self.cmands.nodes[node].take();
                 others.extend(cmand.into_iter().flat_map(|cmand| cmand.subscribers));
@@ -311,6 +320,7 @@ impl Cluster {
             | Event::Holder { node, .. }
             | Event::FenceStep { node, .. }
             | Event::DaemonTimer { node, .. }
+            | Event::GroupdTick { node, .. }
             | Event::Search { node, .. }
             | Event::Report { node, .. }
             | Event::Control { node, .. }

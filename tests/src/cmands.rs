@@ -106,6 +106,15 @@ impl Cmands {
         // Until fenced has spoken, nobody knows who has to be fenced.
         core.keep_listed(0, &[]);
         core.set_startup_fencing(true);
+        if env.plan.has(Feature::MixedReleases) && !env.healed && env.random.percent(50) {
+            // Release 0.1.0 has protocol 1, and 0.2.0 adds the witness and the watchdog.
+            let is_recent = env.plan.has(Feature::Witness) || env.plan.fencing.has_watchdog;
+            core.limit_protocol(if is_recent || env.random.percent(50) {
+                3
+            } else {
+                1
+            });
+        }
         let service = new_service(env, node);
 
         self.nodes[node] = Some(Cmand {
@@ -147,6 +156,7 @@ impl Cmands {
         let mut effects = Vec::new();
         let result = f(&mut cmand.core, now, &mut effects);
         for effect in effects {
+            env.summary.coverage.note(&effect);
             self.route_effect(env, node, effect)?;
         }
         self.set_beat(env, node);

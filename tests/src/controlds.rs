@@ -106,11 +106,13 @@ impl Controlds {
             return Ok(());
         };
         let (own, cmand, fenced) = ((Who::Controld, daemon.process), daemon.cmand, daemon.fenced);
+        env.summary.coverage.note(&input);
         let is_ordered = daemon.posix.observe(&input);
         daemon
             .core
             .handle(now, input, &mut daemon.posix.desk, &mut outputs);
         for output in outputs {
+            env.summary.coverage.note(&output);
             match output {
                 Output::Lockspace(effect) => {
                     self.do_effect(env, kernels, programs, node, effect)?
@@ -219,6 +221,7 @@ impl Controlds {
             return Ok(());
         };
         let (own, cmand, fenced) = ((Who::Controld, daemon.process), daemon.cmand, daemon.fenced);
+        env.summary.coverage.note(&effect);
         match effect {
             Effect::GroupJoin { group } => {
                 env.send_line(node, own, cmand, Line::Ask(Ask::Join(group)))
@@ -322,7 +325,7 @@ impl Controlds {
             | Line::Request(_)
             | Line::Fenced(_)
             | Line::Notice(_)
-            | Line::News(News::Ping | News::Tie(_)) => {
+            | Line::News(News::Ping | News::Polled | News::Tie(_)) => {
                 return broken(format!(
                     "node {node}: {from:?} says {line:?} to dlm_controld"
                 ));

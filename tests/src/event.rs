@@ -209,6 +209,8 @@ pub(crate) enum Event {
     Mend,
     /// Other links fail than before.
     Links,
+    /// A groupd polls cmand, and its clients act.
+    GroupdTick { node: u32, process: u64 },
     /// A random fault.
     Disturb,
     /// The only fault of a run.

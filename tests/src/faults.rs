@@ -175,7 +175,13 @@ pub(crate) fn disturb(cluster: &mut Cluster) -> Result<(), Violation> {
         1 => partition(&mut cluster.env),
         2 => cluster.kernels.cut_one(&mut cluster.env),
         3 => {
-            let daemons = [Who::Controld, Who::Controld, Who::Fenced, Who::Cmand];
+            let daemons = [
+                Who::Controld,
+                Who::Controld,
+                Who::Fenced,
+                Who::Cmand,
+                Who::Groupd,
+            ];
             let who = cluster.env.random.pick(&daemons).unwrap_or(Who::Controld);
             if cluster.env.running(node, who).is_some() {
                 cluster.env.summary[Count::Kills] += 1;
@@ -183,7 +189,7 @@ pub(crate) fn disturb(cluster: &mut Cluster) -> Result<(), Violation> {
             }
         }
         4 => {
-            let daemons = [Who::Controld, Who::Fenced];
+            let daemons = [Who::Controld, Who::Fenced, Who::Groupd];
             let who = cluster.env.random.pick(&daemons).unwrap_or(Who::Controld);
             let pause = cluster.env.random.within(100, cluster.env.plan.hang_ms);
             let until = cluster.env.now_ms + pause;

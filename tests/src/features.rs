@@ -27,6 +27,10 @@ pub enum Feature {
     FalseSuccess,
     /// Operators' commands, and Pacemaker's fence requests.
     Commands,
+    /// groupd with CPG clients. With `commands`, they also have nodes killed.
+    Groupd,
+    /// Some cmands speak only the protocol of an earlier release.
+    MixedReleases,
     /// Pushes of other votes, options, timeouts and witnesses.
     Pushes,
     /// Key rotations, with failing writes of the key files.
@@ -64,7 +68,8 @@ impl Feature {
             Self::PillCopies => 5,
             Self::Deadlocks => 6,
             Self::Pill | Self::LostState | Self::Shutdowns => 8,
-            Self::Watchdog | Self::Rotation | Self::Tokens | Self::SingleFault => 20,
+            Self::MixedReleases => 12,
+            Self::Groupd | Self::Watchdog | Self::Rotation | Self::Tokens | Self::SingleFault => 20,
             Self::Unfencing | Self::Pushes | Self::Disks | Self::LostEvents => 25,
             Self::Votes | Self::FalseSuccess | Self::Commands => 30,
             Self::Witness => 35,
@@ -83,7 +88,9 @@ impl Feature {
                 | PillCopies | Pushes | Shutdowns)
             // A node with an outdated configuration and no state can complete an outdated majority.
             | (LostState, Pushes)
-            // A remnant relies on startup fencing, which a false success defeats.
+            // Earlier releases do not give these guarantees.
+| (Self::MixedReleases, Self::SingleFault | PillCopies | LostState)
+// A remnant relies on startup fencing, which a false success defeats.
             | (Shutdowns, FalseSuccess) => true,
             _ => false,
         }

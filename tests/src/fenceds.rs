@@ -216,6 +216,10 @@ impl Fenceds {
             return Ok(());
         };
         let own = (Who::Fenced, fenced.process);
+        env.summary.coverage.note(&input);
+        if let Input::Request(_, request) = &input {
+            env.summary.coverage.note(request);
+        }
         fenced.core.handle(now, input, &mut outputs);
         for output in outputs {
             self.execute_fenced(env, node, own, output)?;
@@ -231,6 +235,7 @@ impl Fenceds {
         own: Process,
         output: Output,
     ) -> Result<(), Violation> {
+        env.summary.coverage.note(&output);
         match output {
             Output::Domain(effect) => return self.execute_domain(env, node, own, *effect),
             Output::WatchEnded(boots) => self.ask_cmand(env, node, Ask::WatchEnded(boots)),
@@ -322,6 +327,7 @@ impl Fenceds {
         if !matches!(effect, Effect::Changed | Effect::Send(_)) {
             trace!(env, "node {node} fenced: {effect:?}");
         }
+        env.summary.coverage.note(&effect);
         match effect {
             Effect::Send(message) => self.send_fenced(env, node, &message)?,
             Effect::TieBroken { tie, fencing } => {
@@ -397,7 +403,10 @@ impl Fenceds {
                 });
                 return Ok(());
             }
-            Line::Ask(_) | Line::State(..) | Line::Notice(_) | Line::News(News::Ping) => {
+            Line::Ask(_)
+            | Line::State(..)
+            | Line::Notice(_)
+            | Line::News(News::Ping | News::Polled) => {
                 return broken(format!("node {node}: {from:?} says {line:?} to fenced"));
             }
         };

@@ -6,6 +6,7 @@
 
 mod client;
 mod cmand;
+pub(crate) mod daemon;
 pub mod host;
 mod node;
 pub mod services;
@@ -30,12 +31,10 @@ struct World {
     random: Random,
     count: u32,
     loss_percent: u64,
-    /// Two bits for each node name its side of the partition.
-    sides: u64,
+    routes: kit::Network,
     /// Datagrams with their sender and recipient.
     network: Vec<(NodeId, NodeId, Vec<u8>)>,
-    /// Digests of the events of each ring, by view tag, group view and withdrawals.
-    histories: BTreeMap<[u64; 3], Vec<u64>>,
+    histories: daemon::Histories,
 }
 
 impl World {
@@ -45,7 +44,7 @@ impl World {
             now: Instant(0),
             count: nodes.unwrap_or(random.within(2, 5) as u32),
             loss_percent: random.below(4),
-            sides: 0,
+            routes: kit::Network::default(),
             random,
             network: Vec::new(),
             histories: BTreeMap::new(),
@@ -60,10 +59,15 @@ impl World {
     fn tick(&mut self) -> Option<usize> {
         self.now = self.now.after(TICK_MS);
         match self.random.below(1000) {
-            _ if !self.is_faulty() => self.sides = 0,
-            0 => self.sides = self.random.next_u64(),
-            1 => self.sides = 1 << (2 * self.random.within(1, self.count.into()) % 64),
-            2..5 => self.sides = 0,
+            _ if !self.is_faulty() => self.routes.mend(),
+            0 => (1..=self.count)
+                .for_each(|node| self.routes.set_side(node, self.random.below(4) as u32)),
+            1 => {
+                self.routes.mend();
+                self.routes
+                    .set_side(self.random.within(1, self.count.into()) as u32, 1);
+            }
+            2..5 => self.routes.mend(),
             5..9 => return Some(self.random.index(self.count as usize)),
             _ => {}
         }
@@ -73,9 +77,10 @@ impl World {
     /// Takes the datagrams that survive the network.
     fn arrivals(&mut self) -> Vec<(NodeId, NodeId, Vec<u8>)> {
         let (mut datagrams, is_faulty) = (std::mem::take(&mut self.network), self.is_faulty());
-        let side = |node: &NodeId| self.sides.rotate_right(2 * node.0) & 3;
+
         datagrams.retain(|(from, to, _)| {
-            side(from) == side(to) && !(is_faulty && self.random.percent(self.loss_percent))
+            self.routes.passes(0, from.0, to.0)
+                && !(is_faulty && self.random.percent(self.loss_percent))
         });
         datagrams
     }
@@ -113,7 +118,7 @@ pub fn run(seed: u64) -> Result<(), Violation> {
                     Violation(format!("groupd of node {id} at {} ms: {rule}", world.now.0))
                 })?;
         }
-        if !is_faulty && nodes.iter().all(|node| node.has_recovered(count)) {
+        if !is_faulty && nodes.iter().all(|node| node.daemon.has_recovered(count)) {
             return Ok(());
         }
     }

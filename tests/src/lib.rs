@@ -23,7 +23,7 @@
 //!
 //! A [`Mistake`] injects a known bug, to test that the checkers detect it.
 //!
-//! [`groupd`] is a separate simulation, of groupd on cmand.
+//! [`groupd`] is a separate simulation, of groupd in a cluster without fencing.
 
 mod agents;
 mod checks;
@@ -31,6 +31,7 @@ mod clients;
 mod cluster;
 mod cmands;
 mod controlds;
+mod coverage;
 mod env;
 mod event;
 mod faults;
@@ -38,6 +39,7 @@ mod features;
 mod fenceds;
 mod file;
 pub mod groupd;
+mod groupds;
 pub mod kernel;
 mod kernels;
 mod line;
@@ -54,6 +56,7 @@ mod world;
 
 use dlm_core::lockcore::fault::Fault;
 
+pub use coverage::Coverage;
 pub use features::Feature;
 pub use summary::{Count, Summary};
 pub use violation::Violation;

@@ -23,6 +23,7 @@ pub(crate) enum Who {
     Cmand,
     Fenced,
     Controld,
+    Groupd,
 }
 
 /// A run of a daemon: the number is never the same for two of them.
@@ -69,6 +70,8 @@ pub(crate) enum Ask {
     KeepListed(u64, Vec<cmand_core::NodeId>),
     /// The client works: the answer to cmand's question.
     Pong,
+    /// Any request that the membership thread answers.
+    Poll,
 }
 
 /// A message from cmand to its clients.
@@ -90,6 +93,8 @@ pub(crate) enum News {
     Config,
     /// The question whether the client works; it answers [`Ask::Pong`].
     Ping,
+    /// The answer to [`Ask::Poll`].
+    Polled,
     /// The others went on without this node.
     Expelled,
     /// A request came at a time when it cannot be granted.

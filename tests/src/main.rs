@@ -29,6 +29,9 @@ struct Arguments {
     /// Run all seeds, and list each one that fails.
     #[arg(long)]
     keep_going: bool,
+    /// List the inputs and effects that no seed has reached; fail if one has no known reason.
+    #[arg(long)]
+    coverage: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -96,6 +99,11 @@ fn many(arguments: &Arguments) -> ExitCode {
         }
     });
     let total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut gaps = total.coverage.gaps();
+    gaps.retain(|_| arguments.coverage);
+    for (path, excuse) in &gaps {
+        println!("not reached: {path}: {}", excuse.unwrap_or("UNEXPLAINED"));
+    }
     let seconds = begin.elapsed().as_secs_f64();
     match worst.into_inner().unwrap_or_else(PoisonError::into_inner) {
         None => {
@@ -103,7 +111,7 @@ fn many(arguments: &Arguments) -> ExitCode {
                 "{} seeds: good in {seconds:.1} s, {total:?}",
                 arguments.seeds
             );
-            ExitCode::SUCCESS
+            ExitCode::from(u8::from(gaps.iter().any(|(_, excuse)| excuse.is_none())))
         }
         Some((seed, violation)) => {
             println!("seed {seed}: VIOLATION: {violation}");

@@ -112,9 +112,9 @@ impl Searchers {
     pub(crate) fn receive(
         &mut self,
         env: &mut Env,
-        kernels: &mut Kernels,
+        kernels: &Kernels,
         clients: &mut Clients,
-        controlds: &mut Controlds,
+        controlds: &Controlds,
         node: u32,
         line: &Line,
     ) -> bool {
@@ -146,7 +146,7 @@ impl Searchers {
         env: &mut Env,
         kernels: &mut Kernels,
         clients: &mut Clients,
-        controlds: &mut Controlds,
+        controlds: &Controlds,
         node: u32,
         process: u64,
     ) -> Result<(), Violation> {
@@ -196,9 +196,9 @@ impl Searchers {
     fn ask_members(
         &mut self,
         env: &mut Env,
-        kernels: &mut Kernels,
+        kernels: &Kernels,
         clients: &mut Clients,
-        controlds: &mut Controlds,
+        controlds: &Controlds,
         node: u32,
         question: Option<Question>,
     ) {
@@ -212,9 +212,9 @@ impl Searchers {
     fn exchange(
         &mut self,
         env: &mut Env,
-        kernels: &mut Kernels,
+        kernels: &Kernels,
         clients: &mut Clients,
-        controlds: &mut Controlds,
+        controlds: &Controlds,
         node: u32,
         f: impl FnOnce(&mut Exchange, Instant, &mut Vec<Effect>),
     ) {

@@ -2,8 +2,11 @@
 //! What has happened in one or more runs.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Index;
 use std::ops::IndexMut;
+
+use crate::Coverage;
 
 /// Something that a run counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,14 +94,23 @@ pub enum Count {
 }
 
 /// The counts of a run.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Summary {
     counts: BTreeMap<Count, u64>,
+    /// What the cores have received and emitted.
+    pub coverage: Coverage,
+}
+
+impl fmt::Debug for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.counts.fmt(f)
+    }
 }
 
 impl Summary {
     /// Adds another run.
     pub fn add(&mut self, other: &Self) {
+        self.coverage.add(&other.coverage);
         for (count, value) in &other.counts {
             self[*count] += value;
         }

@@ -155,73 +155,52 @@ impl World {
     }
 
     fn dispatch(&mut self, event: Event) -> Result<(), Violation> {
+        let cluster = &mut self.cluster;
         match event {
             Event::Arrive { connection, side } => {
-                self.cluster
-                    .kernels
-                    .arrive(&mut self.cluster.env, connection, side)
+                cluster.kernels.arrive(&mut cluster.env, connection, side)
             }
-            Event::Dial { connection } => self
-                .cluster
-                .kernels
-                .dialled(&mut self.cluster.env, connection),
-            Event::Look { node, with, .. } => {
-                self.cluster.kernels.look(&mut self.cluster.env, node, with)
-            }
+            Event::Dial { connection } => cluster.kernels.dialled(&mut cluster.env, connection),
+            Event::Look { node, with, .. } => cluster.kernels.look(&mut cluster.env, node, with),
             Event::Receive { node, with, .. } => {
-                self.cluster
-                    .kernels
-                    .receive(&mut self.cluster.env, node, with)?
+                cluster.kernels.receive(&mut cluster.env, node, with)?
             }
-            Event::Timer { node, boot } => {
-                self.cluster
-                    .kernels
-                    .timer(&mut self.cluster.env, node, boot)?
-            }
-            Event::Quorate { node, .. } => self
-                .cluster
-                .kernels
-                .quorate_again(&mut self.cluster.env, node)?,
-            Event::Shutdown { node, boot } => self.cluster.shut_down(node, boot)?,
+            Event::Timer { node, boot } => cluster.kernels.timer(&mut cluster.env, node, boot)?,
+            Event::Quorate { node, .. } => cluster.kernels.quorate_again(&mut cluster.env, node)?,
+            Event::Shutdown { node, boot } => cluster.shut_down(node, boot)?,
             Event::Datagram {
                 link,
                 from,
                 to,
                 bytes,
-            } => self
-                .cluster
+            } => cluster
                 .cmands
-                .datagram(&mut self.cluster.env, link, from, to, &bytes)?,
+                .datagram(&mut cluster.env, link, from, to, &bytes)?,
             Event::Beat { node, process } => {
-                self.cluster
+                cluster
                     .cmands
-                    .handle_timeout(&mut self.cluster.env, node, process)?
+                    .handle_timeout(&mut cluster.env, node, process)?
             }
             Event::Synced {
                 node,
                 process,
                 write,
-            } => self
-                .cluster
+            } => cluster
                 .cmands
-                .synced(&mut self.cluster.env, node, process, write)?,
+                .synced(&mut cluster.env, node, process, write)?,
             Event::Ask { node, process } => {
-                follow_advice(&mut self.cluster, node)?;
-                self.cluster.cmands.ask(
-                    &mut self.cluster.env,
-                    &self.cluster.kernels,
-                    node,
-                    process,
-                )?;
+                follow_advice(cluster, node)?;
+                cluster
+                    .cmands
+                    .ask(&mut cluster.env, &cluster.kernels, node, process)?;
             }
             Event::Update {
                 node,
                 process,
                 update,
-            } => self
-                .cluster
+            } => cluster
                 .kernels
-                .updated(&mut self.cluster.env, node, process, update)?,
+                .updated(&mut cluster.env, node, process, update)?,
             Event::Line {
                 node,
 
@@ -229,49 +208,42 @@ impl World {
                 to,
                 line,
                 ..
-            } => self.cluster.line(node, from, to, *line)?,
-            Event::Begin { node, who, .. } => self.cluster.begin(node, who)?,
+            } => cluster.line(node, from, to, *line)?,
+            Event::Begin { node, who, .. } => cluster.begin(node, who)?,
             Event::Closed { node, who, .. } => {
-                self.cluster
-                    .kernels
-                    .closed(&mut self.cluster.env, node, who)?
+                cluster.kernels.closed(&mut cluster.env, node, who)?
             }
-            Event::Operator { node, .. } => reset_by_hand(&mut self.cluster, node),
-            Event::Holder { node, step, .. } => self.cluster.watchdogs.run_holder(
-                &mut self.cluster.env,
-                &mut self.cluster.cmands,
-                node,
-                step,
-            )?,
-            Event::WatchdogReset { node, expires_ms } => {
-                self.cluster
+            Event::Operator { node, .. } => reset_by_hand(cluster, node),
+            Event::Holder { node, step, .. } => {
+                cluster
                     .watchdogs
-                    .watchdog_reset(&mut self.cluster.env, node, expires_ms)?
+                    .run_holder(&mut cluster.env, &mut cluster.cmands, node, step)?
+            }
+            Event::WatchdogReset { node, expires_ms } => {
+                cluster
+                    .watchdogs
+                    .watchdog_reset(&mut cluster.env, node, expires_ms)?
             }
             Event::FenceStep {
                 node,
                 process,
                 run,
                 step,
-            } => self
-                .agents
-                .fence_step(&mut self.cluster, node, process, run, step)?,
-            Event::Unfence { node } => unfence(&mut self.cluster, node),
+            } => self.agents.fence_step(cluster, node, process, run, step)?,
+            Event::Unfence { node } => unfence(cluster, node),
             Event::FenceTimer { node, process } => {
-                self.cluster
+                cluster
                     .fenceds
-                    .handle_timeout(&mut self.cluster.env, node, process)?
+                    .handle_timeout(&mut cluster.env, node, process)?
             }
-            Event::Agent { node, victim } => {
-                self.agents.agent_acts(&mut self.cluster, node, victim)?
-            }
+            Event::Agent { node, victim } => self.agents.agent_acts(cluster, node, victim)?,
             Event::AgentConnects {
                 node,
 
                 victim,
                 act_ms,
                 ..
-            } => request_reset(&mut self.cluster.env, node, victim, act_ms),
+            } => request_reset(&mut cluster.env, node, victim, act_ms),
             Event::AgentSays {
                 node,
                 process,
@@ -281,15 +253,10 @@ impl World {
                 is_lie,
             } => {
                 // The victim may have joined and taken locks meanwhile: see `lies_about`.
-                let success = success.filter(|_| {
-                    !is_lie
-                        || self
-                            .cluster
-                            .kernels
-                            .holds_nothing(&self.cluster.env, victim)
-                });
-                self.cluster.fenceds.agent_says(
-                    &mut self.cluster.env,
+                let success = success
+                    .filter(|_| !is_lie || cluster.kernels.holds_nothing(&cluster.env, victim));
+                cluster.fenceds.agent_says(
+                    &mut cluster.env,
                     node,
                     process,
                     victim,
@@ -297,10 +264,10 @@ impl World {
                     success,
                 )?;
             }
-            Event::DaemonTimer { node, process } => self.cluster.controlds.handle_timeout(
-                &mut self.cluster.env,
-                &mut self.cluster.kernels,
-                &mut self.cluster.programs,
+            Event::DaemonTimer { node, process } => cluster.controlds.handle_timeout(
+                &mut cluster.env,
+                &mut cluster.kernels,
+                &mut cluster.programs,
                 node,
                 process,
             )?,
@@ -308,82 +275,77 @@ impl World {
                 node,
                 process,
                 report,
-            } => self.cluster.controlds.report(
-                &mut self.cluster.env,
-                &mut self.cluster.kernels,
-                &mut self.cluster.programs,
+            } => cluster.controlds.report(
+                &mut cluster.env,
+                &mut cluster.kernels,
+                &mut cluster.programs,
                 node,
                 process,
                 report,
             )?,
-            Event::Search { node, process } => self.cluster.searchers.search(
-                &mut self.cluster.env,
-                &mut self.cluster.kernels,
-                &mut self.cluster.clients,
-                &mut self.cluster.controlds,
+            Event::Search { node, process } => cluster.searchers.search(
+                &mut cluster.env,
+                &mut cluster.kernels,
+                &mut cluster.clients,
+                &mut cluster.controlds,
                 node,
                 process,
             )?,
-            Event::Control { node, process } => self.cluster.controlds.control(
-                &mut self.cluster.env,
-                &mut self.cluster.kernels,
-                node,
-                process,
-            )?,
-            Event::Client { node, boot } => self.cluster.clients.client(
-                &mut self.cluster.env,
-                &mut self.cluster.kernels,
-                node,
-                boot,
-            )?,
-            Event::Mount { node, boot } => self.cluster.mount(node, boot)?,
+            Event::Control { node, process } => {
+                cluster
+                    .controlds
+                    .control(&mut cluster.env, &mut cluster.kernels, node, process)?
+            }
+            Event::Client { node, boot } => {
+                cluster
+                    .clients
+                    .client(&mut cluster.env, &mut cluster.kernels, node, boot)?
+            }
+            Event::Mount { node, boot } => cluster.mount(node, boot)?,
             Event::Plock {
                 node,
                 step: PlockStep::Program,
                 ..
-            } => self.cluster.programs.programs_act(
-                &mut self.cluster.env,
-                &self.cluster.kernels,
-                node,
-            )?,
+            } => cluster
+                .programs
+                .programs_act(&mut cluster.env, &cluster.kernels, node)?,
             Event::Plock {
                 node,
                 step: PlockStep::Read,
                 ..
-            } => self.cluster.controlds.read_requests(
-                &mut self.cluster.env,
-                &mut self.cluster.programs,
-                node,
-            )?,
-            Event::Correct { node, .. } => self.cluster.correct_file(node),
-            Event::Boot { node } => self.cluster.boot(node),
-            Event::Links => self.faults.change_links(&mut self.cluster.env),
-            Event::Mend => self.cluster.env.mend(),
-            Event::Witness(step) => self.cluster.witnesses.step(
-                &mut self.cluster.env,
-                &mut self.cluster.cmands,
-                step,
-            )?,
-            Event::Push => push_file(&mut self.cluster)?,
-            Event::Command => run_command(&mut self.cluster)?,
-            Event::Rotate => rotate_key(&mut self.cluster)?,
-            Event::MendFiles => mend_files(&mut self.cluster)?,
-            Event::Disturb => disturb(&mut self.cluster)?,
-            Event::SingleFault => inject_single_fault(&mut self.cluster),
-            Event::Outage => self.agents.begin_outage(&mut self.cluster.env),
-            Event::End { node, who, why } => self.cluster.end(node, who, why),
-            Event::Halt { node } => self.cluster.halt(node),
-            Event::Reset { node } => self.cluster.reset(node),
+            } => cluster
+                .controlds
+                .read_requests(&mut cluster.env, &mut cluster.programs, node)?,
+            Event::Correct { node, .. } => cluster.correct_file(node),
+            Event::Boot { node } => cluster.boot(node),
+            Event::Links => self.faults.change_links(&mut cluster.env),
+            Event::Mend => cluster.env.mend(),
+            Event::Witness(step) => {
+                cluster
+                    .witnesses
+                    .step(&mut cluster.env, &mut cluster.cmands, step)?
+            }
+            Event::Push => push_file(cluster)?,
+            Event::Command => run_command(cluster)?,
+            Event::Rotate => rotate_key(cluster)?,
+            Event::MendFiles => mend_files(cluster)?,
+            Event::GroupdTick { node, process } => {
+                cluster.groupds.tick(&mut cluster.env, node, process)?
+            }
+            Event::Disturb => disturb(cluster)?,
+            Event::SingleFault => inject_single_fault(cluster),
+            Event::Outage => self.agents.begin_outage(&mut cluster.env),
+            Event::End { node, who, why } => cluster.end(node, who, why),
+            Event::Halt { node } => cluster.halt(node),
+            Event::Reset { node } => cluster.reset(node),
             Event::Operation {
                 node,
                 process,
                 effect,
-            } => self
-                .agents
-                .operate(&mut self.cluster, node, process, &effect)?,
+            } => self.agents.operate(cluster, node, process, &effect)?,
             Event::Inspect => {
-                self.cluster.kernels.inspect(&self.cluster.env)?;
-                self.cluster.env.after(1_000, Event::Inspect);
+                cluster.kernels.inspect(&cluster.env)?;
+                cluster.env.after(1_000, Event::Inspect);
             }
         }
         Ok(())

@@ -119,6 +119,10 @@ impl Membership {
         &self.state
     }
 
+    pub(crate) fn limit_protocol(&mut self, protocol: u16) {
+        self.state.own_protocol = self.state.own_protocol.min(protocol);
+    }
+
     /// The successor that this node has accepted, and that may be decided.
     pub(crate) fn pending(&self) -> Option<&Value> {
         self.acceptor.pending()

@@ -90,7 +90,11 @@ impl Cluster {
             self.cmands.copy_key(&mut self.env, node);
         }
         trace!(self.env, "node {node} boots, boot {boot}");
-        for who in [Who::Cmand, Who::Fenced, Who::Controld] {
+        let groupd = self.env.plan.has(Feature::Groupd).then_some(Who::Groupd);
+        for who in [Who::Cmand, Who::Fenced, Who::Controld]
+            .into_iter()
+            .chain(groupd)
+        {
             self.env.begin_later(node, who, 300);
         }
         let delay = self.env.random.within(0, 2_000);
@@ -185,6 +189,7 @@ impl Cluster {
         };
         let groups = cmand.core.groups();
         for (who, group) in [
+            (Some(Who::Groupd), groupd_core::GROUP),
             (None, dlm_controld_core::waits::exchange::GROUP),
             (Some(Who::Controld), OWN_GROUP),
             (Some(Who::Fenced), fenced_core::node::GROUP),

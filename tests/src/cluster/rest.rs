@@ -155,5 +155,6 @@ impl Cluster {
             .chain(std::iter::once_with(|| self.fenceds.past_differs()).flatten())
             .chain(std::iter::once_with(|| self.files_differ()).flatten())
             .chain(plocks)
+            .chain(std::iter::once_with(|| self.groupds.unrest(&self.env)).flatten())
     }
 }

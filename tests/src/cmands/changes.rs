@@ -122,6 +122,7 @@ impl Cmands {
         action: Action<Index>,
     ) -> Result<Option<Outcome<Index>>, Violation> {
         let later = ServiceInput::Outcome;
+        env.summary.coverage.note(&action);
         match action {
             Action::Config(task) => return Ok(self.config_task(env, node, task)),
             Action::Key(task) => return self.key_task(env, node, task),

@@ -165,7 +165,13 @@ impl Cmands {
                     return broken(format!("node {node}: {group} is {owner:?}'s already"));
                 }
                 cmand.owners.insert(group.clone(), from);
-                self.call(env, node, |core, now, fx| core.join_group(now, &group, fx))?
+                self.call(env, node, |core, now, fx| {
+                    if from.0 == Who::Groupd {
+                        core.join_group_stateless(now, &group, fx)
+                    } else {
+                        core.join_group(now, &group, fx)
+                    }
+                })?
             }
             Line::Ask(Ask::Leave(group)) => {
                 self.call(env, node, |core, now, fx| core.leave_group(now, &group, fx))?
@@ -206,6 +212,10 @@ impl Cmands {
                 return Ok(());
             }
             Line::Notice(input) => return self.wake_service(env, node, input),
+            Line::Ask(Ask::Poll) => {
+                env.send_line(node, own, from, Line::News(News::Polled));
+                return Ok(());
+            }
             Line::Ask(Ask::Pong) => return self.ponged(env, node, from),
             Line::Ask(Ask::KeepOut(nodes)) => return self.keep_out(env, node, &nodes),
             Line::Ask(Ask::Send(group, payload)) => self.call(env, node, |core, now, fx| {

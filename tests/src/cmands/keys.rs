@@ -2,7 +2,7 @@
 //! Key files, the operator who rotates the key, and the checker of two rules:
 //!
 //! 1. No node activates a key before all members of its view have it on disk, except for those that
-//!    joined in place of lost members.
+//!    were admitted because quorum needed them.
 //! 2. A rotation is reported as complete only after all members have put the key in their key file.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,8 +75,13 @@ impl Cmands {
 
     /// After a loss the members may need joiners for quorum, and then admit them in a rotation.
     pub(super) fn excuse_replacements(&mut self, env: &Env, node: u32, view: &View) {
+        let stayers = view
+            .members
+            .iter()
+            .map(|it| it.node)
+            .filter(|it| !view.joined.contains(it));
         if let Some(key) = env.machines[node].disk.staged_key
-            && !view.departed.is_empty()
+            && !env.file_of(node).is_majority(stayers)
         {
             let joined = view.joined.iter().map(|it| it.0);
             self.keys.staged.entry(key).or_default().extend(joined);

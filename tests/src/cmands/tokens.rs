@@ -9,6 +9,7 @@ use cmand_core::Effect;
 use cmand_core::tokens::Denial;
 
 use super::Cmands;
+use crate::Feature;
 use crate::env::Env;
 use crate::summary::Count;
 use crate::violation::{Violation, broken};
@@ -54,6 +55,7 @@ impl Cmands {
             let token = match answer {
                 Ok(token) => token,
                 Err(Denial::Inquorate) => continue,
+                Err(Denial::OlderMember) if env.plan.has(Feature::MixedReleases) => continue,
                 Err(denial) => return broken(format!("node {node} denies a token: {denial}")),
             };
             if token <= highest || !self.tokens.insert(token) {

@@ -117,6 +117,7 @@ impl Controlds {
         cmand: Process,
         effect: Effect,
     ) -> Result<(), Violation> {
+        env.summary.coverage.note(&effect);
         match effect {
             Effect::Send { group, payload } => {
                 let is_early = env.mistake == Some(Mistake::AnsweredEarly);

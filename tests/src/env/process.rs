@@ -25,6 +25,7 @@ impl Env {
                 step: PlockStep::Read,
                 ..
             } => (node, Who::Controld),
+            Event::GroupdTick { node, .. } => (node, Who::Groupd),
             _ => return 0,
         };
         let hangs = self.machines.get(node).map(|machine| &machine.hangs);

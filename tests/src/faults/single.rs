@@ -49,6 +49,11 @@ fn survivable_faults(env: &Env, node: u32) -> Vec<Fault> {
     if is_enough || is_half && ties == Ties::Fencing {
         faults.extend([Fault::PowerLoss, Fault::Shutdown]);
         faults.extend([Who::Cmand, Who::Fenced, Who::Controld].map(Fault::Killed));
+        faults.extend(
+            env.plan
+                .has(Feature::Groupd)
+                .then_some(Fault::Killed(Who::Groupd)),
+        );
     }
     // A node that can continue alone cannot tell an outage from the failure of its peers.
     if file

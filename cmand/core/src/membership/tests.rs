@@ -14,10 +14,6 @@ impl Membership {
         self.state.history.is_ignored = true;
     }
 
-    pub(crate) fn set_protocol(&mut self, protocol: u16) {
-        self.state.own_protocol = protocol;
-    }
-
     pub(crate) fn observe_round(&mut self, round: u64) -> bool {
         capture(|out| self.proposer.observe_round(round, out)).0
     }

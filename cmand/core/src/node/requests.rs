@@ -158,6 +158,11 @@ impl Core {
         self.groups.names()
     }
 
+    /// Announces at most this protocol, to simulate a node of an earlier release.
+    pub fn limit_protocol(&mut self, protocol: u16) {
+        self.membership.limit_protocol(protocol);
+    }
+
     /// Lets the first view form without nodes that were never seen, despite `wait_for_all`, or
     /// from the half that was last quorate.
     pub fn waive(&mut self, now: Instant, fx: &mut dyn Sink) {

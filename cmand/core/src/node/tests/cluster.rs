@@ -304,7 +304,7 @@ impl Cluster {
         self.witnesses.set_petition(self.now, node, None);
         let mut core = Core::new(config, self.now);
         let slot = self.nodes.get_mut(&node).unwrap();
-        core.membership.set_protocol(slot.protocol);
+        core.limit_protocol(slot.protocol);
         slot.writes.clear();
         slot.core = Some(core);
         slot.paused_until = None;

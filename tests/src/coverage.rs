@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Which inputs and effects of the cores have occurred.
+
+use std::any::type_name;
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::hash::BuildHasher;
+use std::hash::BuildHasherDefault;
+use std::hash::DefaultHasher;
+
+macro_rules! source {
+    ($path:literal) => {
+        include_str!(concat!("../../", $path))
+    };
+}
+
+/// The modules that define the enums, their source code, and the names of the enums.
+const ENUMS: &[(&str, &str, &[&str])] = &[
+    (
+        "cmand_core::effect",
+        source!("cmand/core/src/effect.rs"),
+        &["Effect"],
+    ),
+    (
+        "cmand_core::services::changes::action",
+        source!("cmand/core/src/services/changes/action.rs"),
+        &["Action"],
+    ),
+    (
+        "groupd_core::host",
+        source!("cmand/groupd/core/src/host.rs"),
+        &["Effect"],
+    ),
+    (
+        "fenced_core::node::io",
+        source!("fenced/core/src/node/io.rs"),
+        &["Input", "Request", "Output"],
+    ),
+    (
+        "fenced_core::domain::effect",
+        source!("fenced/core/src/domain/effect.rs"),
+        &["Effect"],
+    ),
+    (
+        "dlm_controld_core::node::io",
+        source!("dlm_controld/core/src/node/io.rs"),
+        &["Input", "Output"],
+    ),
+    (
+        "dlm_controld_core::effect",
+        source!("dlm_controld/core/src/effect.rs"),
+        &["Effect"],
+    ),
+    (
+        "dlm_controld_core::plock::desk",
+        source!("dlm_controld/core/src/plock/desk.rs"),
+        &["Effect"],
+    ),
+];
+
+/// The variants that no seed can reach, and why.
+const EXCUSES: &[(&str, &str)] = &[];
+
+/// The variants that runs have reached.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Coverage(BTreeMap<(u64, &'static str), String>);
+
+fn first_word(text: &str) -> &str {
+    text.split(|it: char| !it.is_alphanumeric())
+        .next()
+        .unwrap_or(text)
+}
+
+/// Reads the variants from formatted source code, so that the cores need no list of them.
+fn variants<'a>(source: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
+    let definition = source
+        .split("\npub enum ")
+        .find(|it| first_word(it) == name);
+    let lines = definition
+        .expect("the module defines the enum")
+        .lines()
+        .take_while(|line| *line != "}");
+    lines
+        .filter_map(|line| line.strip_prefix("    "))
+        .map(first_word)
+        .filter(|it| !it.is_empty())
+}
+
+impl Coverage {
+    pub(crate) fn note<T: Debug>(&mut self, value: &T) {
+        let variant =
+            BuildHasherDefault::<DefaultHasher>::new().hash_one(std::mem::discriminant(value));
+        self.0
+            .entry((variant, type_name::<T>()))
+            .or_insert_with(|| {
+                let path = type_name::<T>().split('<').next().unwrap_or_default();
+                format!("{path}::{}", first_word(&format!("{value:?}")))
+            });
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.0.extend(other.0.clone());
+    }
+
+    /// The paths of the unreached variants, each with the reason if that is expected.
+    #[must_use]
+    pub fn gaps(&self) -> Vec<(String, Option<&'static str>)> {
+        let mut all = Vec::new();
+        for (module, source, names) in ENUMS {
+            for name in *names {
+                all.extend(variants(source, name).map(|it| format!("{module}::{name}::{it}")));
+            }
+        }
+        all.retain(|path| self.0.values().all(|it| it != path));
+        let explain = |path: String| {
+            let excuse = EXCUSES.iter().find(|(end, _)| path.ends_with(end));
+            (path, excuse.map(|(_, why)| *why))
+        };
+        all.into_iter().map(explain).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variant_is_a_gap_until_it_has_occurred() {
+        let mut coverage = Coverage::default();
+        let mut gaps = coverage.gaps();
+        assert_eq!(
+            gaps.iter().filter(|it| it.1.is_some()).count(),
+            EXCUSES.len()
+        );
+        coverage.note(&fenced_core::node::Input::Quorum(true));
+        let left = coverage.gaps();
+        gaps.retain(|it| !left.contains(it));
+        assert_eq!(
+            gaps,
+            [("fenced_core::node::io::Input::Quorum".into(), None)]
+        );
+    }
+}

@@ -287,7 +287,7 @@ impl World {
                 &mut cluster.env,
                 &mut cluster.kernels,
                 &mut cluster.clients,
-                &mut cluster.controlds,
+                &cluster.controlds,
                 node,
                 process,
             )?,

@@ -120,7 +120,7 @@ impl Membership {
     }
 
     pub(crate) fn limit_protocol(&mut self, protocol: u16) {
-        self.state.own_protocol = self.state.own_protocol.min(protocol);
+        self.state.own_protocol = protocol.min(crate::wire::PROTOCOL);
     }
 
     /// The successor that this node has accepted, and that may be decided.

@@ -41,6 +41,11 @@ impl Random {
         self.below(100) < percent
     }
 
+    /// True in one of `count` cases.
+    pub fn once_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
     /// One element, each as likely as any other; none if there are none.
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> Option<T> {
         from.get(self.index(from.len())).copied()

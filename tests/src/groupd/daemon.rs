@@ -13,7 +13,7 @@ use kit::Random;
 
 use super::client::{Client, RING_EVENT};
 use super::host::{self, Recorder};
-use super::{require};
+use super::require;
 use crate::Violation;
 
 /// Clients below this id stay in one group each, and together see every event. Others come and go.

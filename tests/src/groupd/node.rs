@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use cmand_core::{Instant, NodeId};
-use groupd_core::{GROUP, };
+use groupd_core::GROUP;
 
 use super::cmand::Cmand;
 use super::daemon::Daemon;
-use super::host::{self, DETECTION_MS, HOLD_MS, };
+use super::host::{self, DETECTION_MS, HOLD_MS};
 use super::{World, require};
 use crate::Violation;
 

@@ -28,6 +28,8 @@ use dlm_controld_core::NodeId;
 use dlm_controld_core::OWN_GROUP;
 use dlm_controld_core::View;
 use dlm_controld_core::wire::Message;
+use kit::Group;
+use kit::Random;
 
 use crate::checker::Checker;
 use crate::entries::Entries;
@@ -38,7 +40,6 @@ use crate::kernel::Kernel;
 use crate::kernel::Lockspace;
 use crate::kernel::Pending;
 use crate::kernel::State;
-use crate::rng::Rng;
 
 /// Lockspaces the workload uses.
 const NAMES: [&str; 2] = ["a", "b"];
@@ -121,12 +122,6 @@ impl Node {
     }
 }
 
-#[derive(Default)]
-struct Group {
-    number: u64,
-    members: BTreeSet<NodeId>,
-}
-
 /// The model of the fence domain.
 #[derive(Default)]
 struct Fenced {
@@ -138,7 +133,7 @@ struct Fenced {
 }
 
 pub(crate) struct Cluster {
-    rng: Rng,
+    rng: Random,
     planted: Planted,
     now: Instant,
     nodes: Vec<Node>,
@@ -164,11 +159,11 @@ fn boot_id(node: NodeId, boot: u32) -> BootId {
 
 impl Cluster {
     pub(crate) fn new(seed: u64, planted: Planted) -> Self {
-        let mut rng = Rng::new(seed);
-        let count = [2, 3, 4, 5][rng.below(4)];
+        let mut rng = Random::new(seed);
+        let count = [2, 3, 4, 5][rng.index(4)];
         let node = |id| Node {
             id: NodeId(id),
-            module: match rng.below(4) {
+            module: match rng.index(4) {
                 0 => Module::InTree {
                     release_recover: false,
                 },
@@ -228,21 +223,21 @@ impl Cluster {
 
     /// One thing happens somewhere.
     pub(crate) fn step(&mut self, faults: bool) -> Result<(), String> {
-        self.now = self.now.after(1 + self.rng.below(40) as u64);
-        let at = self.rng.below(self.nodes.len());
+        self.now = self.now.after(1 + self.rng.index(40) as u64);
+        let at = self.rng.index(self.nodes.len());
         if faults && self.rng.once_in(250) {
             self.fault(at);
             return Ok(());
         }
-        for _ in 0..=self.rng.below(6) {
-            match self.rng.below(6) {
+        for _ in 0..=self.rng.index(6) {
+            match self.rng.index(6) {
                 0 | 1 => self.deliver(at)?,
                 2 => self.receive(at),
                 3 => self.sequence(at)?,
                 _ => self.work(at)?,
             }
         }
-        match self.rng.below(10) {
+        match self.rng.index(10) {
             0 | 1 => self.fence_told(at)?,
             2 => self.recovered(at),
             3 | 4 if faults => self.workload(at)?,
@@ -254,7 +249,7 @@ impl Cluster {
     }
 
     fn fault(&mut self, at: usize) {
-        match self.rng.below(6) {
+        match self.rng.index(6) {
             0 | 1 => self.nodes[at].linked = false,
             2 | 3 => self.nodes[at].linked = true,
             4 => self.power_off(at),
@@ -294,7 +289,7 @@ impl Cluster {
         let of = self
             .groups
             .iter()
-            .filter(|(_, group)| group.members.contains(&node));
+            .filter(|(_, group)| group.members().contains(&node));
         of.map(|(name, _)| name.clone()).collect()
     }
 
@@ -373,7 +368,7 @@ impl Cluster {
         let view = Told::View(self.view.clone());
         self.tell(&everybody, &view);
         for name in self.groups.keys().cloned().collect::<Vec<_>>() {
-            let members = &self.groups[&name].members;
+            let members = self.groups[&name].members();
             let departed: Vec<_> = failed
                 .iter()
                 .filter(|(node, _)| members.contains(node))
@@ -390,27 +385,17 @@ impl Cluster {
             "{name}: view {} joined {joined:?} gone {gone:?}",
             self.view.number
         ));
-        let number = self.view.number;
-        let group = self.groups.entry(name.to_owned()).or_default();
-        let mut to = group.members.clone();
-        group.number += 1;
-        group.members.extend(joined);
-        to.extend(joined);
-        for (node, why) in gone {
-            group.members.remove(node);
-            if *why != Departure::Left {
-                to.remove(node);
-            }
-        }
-        let mut view = GroupView {
-            group: name.to_owned(),
-            number: group.number,
-            view: number,
-            members: group.members.iter().copied().collect(),
-            joined: joined.to_vec(),
-            departed: gone.to_vec(),
-            lost: Vec::new(),
-        };
+        let group = self
+            .groups
+            .entry(name.to_owned())
+            .or_insert_with(|| Group::new(name));
+        let mut view = group.change(self.view.number, joined, gone);
+        let mut to = group.members().clone();
+        to.extend(
+            gone.iter()
+                .filter(|it| it.1 == Departure::Left)
+                .map(|it| it.0),
+        );
         if self.planted == Planted::MembersDiffer && view.members.len() > 1 {
             let first = view.members[0];
             self.tell(&BTreeSet::from([first]), &Told::Group(view.clone()));
@@ -517,7 +502,7 @@ impl Cluster {
     /// the next daemon there finds what it left and has the node fenced. The
     /// model does that at once.
     fn last_witness(&mut self, at: usize) {
-        let group = self.groups.get(OWN_GROUP).map(|group| &group.members);
+        let group = self.groups.get(OWN_GROUP).map(|group| group.members());
         let witness = |node: &Node| {
             let is_member = group.is_some_and(|members| members.contains(&node.id));
             is_member && node.daemon.is_some() && node.may_be_member()
@@ -534,7 +519,7 @@ impl Cluster {
         let to = self
             .groups
             .get(&group)
-            .map(|group| group.members.clone())
+            .map(|group| group.members().clone())
             .unwrap_or_default();
         if !to.contains(&from) {
             let message = Message::decode(&payload);
@@ -671,7 +656,7 @@ impl Cluster {
 
     /// The kernel does one job of one lockspace.
     fn work(&mut self, at: usize) -> Result<(), String> {
-        let name = NAMES[self.rng.below(NAMES.len())];
+        let name = NAMES[self.rng.index(NAMES.len())];
         let id = self.nodes[at].id;
         let kernel = &mut self.nodes[at].kernel;
         let Some(job) = kernel.next_job(name) else {
@@ -765,7 +750,7 @@ impl Cluster {
             return self.use_kernel(at, true);
         }
         self.note(format!("node {} loses notifications", self.nodes[at].id));
-        for _ in 0..=self.rng.below(4) {
+        for _ in 0..=self.rng.index(4) {
             self.use_kernel(at, false)?;
         }
         if let Some(daemon) = &mut self.nodes[at].daemon {
@@ -775,7 +760,7 @@ impl Cluster {
     }
 
     fn use_kernel(&mut self, at: usize, is_heard: bool) -> Result<(), String> {
-        let name = NAMES[self.rng.below(NAMES.len())];
+        let name = NAMES[self.rng.index(NAMES.len())];
         let release = self.rng.once_in(3);
         let recover = self.rng.once_in(4);
         let killed = self.rng.once_in(8);

@@ -10,7 +10,6 @@ mod cluster;
 mod entries;
 mod kernel;
 mod nonsense;
-mod rng;
 
 use cluster::Cluster;
 use cluster::Planted;

@@ -14,32 +14,31 @@ use dlm_controld_core::NodeId;
 use dlm_controld_core::OWN_GROUP;
 use dlm_controld_core::View;
 use dlm_controld_core::lockspace_group;
-
-use crate::rng::Rng;
+use kit::Random;
 
 const OWN: NodeId = NodeId(1);
 const NAME: &str = "web";
 
 /// Some of three nodes; this node is among them more often than the others.
-fn nodes(rng: &mut Rng) -> Vec<NodeId> {
+fn nodes(rng: &mut Random) -> Vec<NodeId> {
     let all = (1..=3).map(NodeId);
     all.filter(|node| (*node == OWN) != rng.once_in(5))
         .collect()
 }
 
-fn group(rng: &mut Rng, group: &str) -> GroupView {
+fn group(rng: &mut Random, group: &str) -> GroupView {
     let why = [
         Departure::Left,
         Departure::NodeFailed,
         Departure::ProcessFailed,
-    ][rng.below(3)];
+    ][rng.index(3)];
     let departed = rng
         .once_in(3)
-        .then(|| (NodeId(1 + rng.below(3) as u32), why));
+        .then(|| (NodeId(1 + rng.index(3) as u32), why));
     GroupView {
         group: group.to_owned(),
-        number: rng.below(3) as u64,
-        view: rng.below(2) as u64,
+        number: rng.index(3) as u64,
+        view: rng.index(2) as u64,
         members: nodes(rng),
         joined: nodes(rng),
         departed: departed.into_iter().collect(),
@@ -47,9 +46,9 @@ fn group(rng: &mut Rng, group: &str) -> GroupView {
     }
 }
 
-fn view(rng: &mut Rng) -> View {
+fn view(rng: &mut Random) -> View {
     View {
-        number: rng.below(3) as u64,
+        number: rng.index(3) as u64,
         tag: 0,
         members: Vec::new(),
         joined: Vec::new(),
@@ -58,10 +57,10 @@ fn view(rng: &mut Rng) -> View {
     }
 }
 
-fn fence_state(rng: &mut Rng) -> FenceState {
-    let victim = rng.once_in(2).then(|| NodeId(1 + rng.below(3) as u32));
+fn fence_state(rng: &mut Random) -> FenceState {
+    let victim = rng.once_in(2).then(|| NodeId(1 + rng.index(3) as u32));
     FenceState {
-        view: rng.below(3) as u64,
+        view: rng.index(3) as u64,
         victims: victim.into_iter().collect(),
     }
 }
@@ -76,12 +75,12 @@ fn no_input_trips_an_assertion() {
             module,
             ..Config::new(OWN)
         };
-        let (rng, mut core) = (&mut Rng::new(seed), Controld::new(config));
+        let (rng, mut core) = (&mut Random::new(seed), Controld::new(config));
         let mut said: Vec<(String, Vec<u8>)> = Vec::new();
         for step in 0..300 {
             let (now, mut all) = (Instant(step * 100), Vec::new());
             let fx = &mut all;
-            match rng.below(20) {
+            match rng.index(20) {
                 0 => core.handle_view(now, view(rng), fx),
                 1 => core.handle_quorum(now, !rng.once_in(4), fx),
                 2 => core.handle_fence(now, fence_state(rng), fx),

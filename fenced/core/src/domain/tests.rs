@@ -13,6 +13,7 @@ use crate::victim::Place;
 use crate::victim::Record;
 use crate::victim::Victim;
 use cmand_view::Departure;
+use kit::Group;
 use std::collections::BTreeMap;
 
 use super::*;
@@ -52,9 +53,9 @@ struct Bus {
     now: Instant,
     domains: BTreeMap<NodeId, Domain>,
     cluster: BTreeMap<NodeId, Member>,
-    group: BTreeSet<NodeId>,
+    group: Group,
     view: u64,
-    group_view: u64,
+
     pending: std::collections::VecDeque<(NodeId, Message)>,
     /// Agents started: (by, victim).
     fenced: Vec<(NodeId, NodeId)>,
@@ -99,9 +100,9 @@ impl Bus {
             now: Instant(0),
             domains: BTreeMap::new(),
             cluster: BTreeMap::new(),
-            group: BTreeSet::new(),
+            group: Group::new(crate::node::GROUP),
             view: 0,
-            group_view: 0,
+
             pending: std::collections::VecDeque::new(),
             fenced: Vec::new(),
             runs: BTreeMap::new(),
@@ -218,7 +219,7 @@ impl Bus {
     /// Delivers messages until there are none.
     fn run(&mut self) {
         while let Some((from, message)) = self.pending.pop_front() {
-            if self.group.contains(&from) {
+            if self.group.members().contains(&from) {
                 self.event(&Event::Message(from, message));
             }
         }
@@ -274,21 +275,20 @@ impl Bus {
 
     fn daemon_join(&mut self, node: u32) {
         self.daemon_start(node);
-        self.group.insert(NodeId(node));
-        self.group_event(vec![NodeId(node)]);
+        self.group_join(&[NodeId(node)]);
     }
 
     /// All fence daemons are killed, and these start again at the same time.
     fn daemons_restart(&mut self, nodes: &[u32]) {
         self.domains.clear();
-        self.group.clear();
         self.pending.clear();
-        self.group_event(Vec::new());
+        for node in self.group.members().clone() {
+            self.group_depart(node, Departure::ProcessFailed);
+        }
         for node in nodes {
             self.daemon_start(*node);
-            self.group.insert(NodeId(*node));
         }
-        self.group_event(nodes.iter().copied().map(NodeId).collect());
+        self.group_join(&Vec::from_iter(nodes.iter().copied().map(NodeId)));
     }
 
     /// It sees the view, and is in no group yet.
@@ -316,30 +316,17 @@ impl Bus {
     /// A daemon dies, and its node does not.
     fn kill_daemon(&mut self, node: NodeId) {
         self.domains.remove(&node);
-        self.group.remove(&node);
-        self.group_event(Vec::new());
+        self.group_depart(node, Departure::ProcessFailed);
     }
 
-    fn group_left(&mut self, node: NodeId) {
-        self.group_changes(Vec::new(), vec![(node, Departure::Left)]);
+    fn group_join(&mut self, nodes: &[NodeId]) {
+        let view = self.group.change(self.view, nodes, &[]);
+        self.event(&Event::Group(view));
     }
 
-    fn group_event(&mut self, joined: Vec<NodeId>) {
-        self.group_changes(joined, Vec::new());
-    }
-
-    fn group_changes(&mut self, joined: Vec<NodeId>, departed: Vec<(NodeId, Departure)>) {
-        self.group_view += 1;
-        let members = self.group.iter().copied().collect();
-        self.event(&Event::Group(GroupView {
-            group: "fence:default".into(),
-            number: self.group_view,
-            view: self.view,
-            members,
-            joined,
-            departed,
-            lost: Vec::new(),
-        }));
+    fn group_depart(&mut self, node: NodeId, why: Departure) {
+        let view = self.group.change(self.view, &[], &[(node, why)]);
+        self.event(&Event::Group(view));
     }
 
     /// The node dies: the view says so, then the group.
@@ -348,9 +335,9 @@ impl Bus {
         self.domains.remove(&node);
         let member = self.cluster.remove(&node).unwrap();
         self.cluster_view(vec![member]);
-        if self.group.remove(&node) {
+        if self.group.members().contains(&node) {
             self.pending.retain(|(from, _)| *from != node);
-            self.group_event(Vec::new());
+            self.group_depart(node, Departure::NodeFailed);
         }
     }
 

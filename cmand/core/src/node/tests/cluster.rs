@@ -2,6 +2,7 @@
 //! Cores, a wire between them that loses, delays, doubles and overtakes, and a
 //! clock. One seed decides everything.
 
+use kit::Random;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
@@ -35,28 +36,6 @@ use super::witness::Witnesses;
 pub(super) const DETECTION_MS: u64 = 1000;
 pub(super) const ANSWER_MS: u64 = 10_000;
 pub(super) const GROUP: &str = "g";
-
-/// splitmix64, as in the core but of our own state.
-#[derive(Debug, Clone)]
-pub(super) struct Random(pub(super) u64);
-
-impl Random {
-    pub(super) fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    pub(super) fn below(&mut self, limit: u64) -> u64 {
-        self.draw() % limit.max(1)
-    }
-
-    pub(super) fn percent(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-}
 
 pub(super) fn address(node: NodeId) -> SocketAddr {
     endpoint(node, LinkId(0)).address
@@ -195,7 +174,7 @@ impl Cluster {
         });
         Self {
             now: Instant(1_000_000),
-            random: Random(seed),
+            random: Random::new(seed),
             nodes: nodes.collect(),
             faults: Faults {
                 delay_ms_max: 2,
@@ -245,7 +224,7 @@ impl Cluster {
             cluster: "alpha".to_owned(),
             key: self.nodes[&node].disk.key.0.clone(),
             node,
-            incarnation: Incarnation(self.random.draw()),
+            incarnation: Incarnation(self.random.next_u64()),
             boot: self.boot(node),
             nodes: nodes.collect(),
             priorities: BTreeMap::new(),
@@ -261,7 +240,7 @@ impl Cluster {
                 .half
                 .filter(|_| self.nodes[&node].floor > 0),
             remembered: self.nodes[&node].remembered,
-            seed: self.random.draw(),
+            seed: self.random.next_u64(),
         };
         match self.nodes[&node].given.clone() {
             Some(given) => config.with(given.live.clone()),

@@ -316,7 +316,7 @@ impl Cluster {
         let disk = &mut self.nodes.get_mut(&node).unwrap().disk;
         match task {
             KeyTask::Random => {
-                let bytes = [(); 2].map(|()| [self.random.draw() as u8; 32]);
+                let bytes = [(); 2].map(|()| [self.random.next_u64() as u8; 32]);
                 return Some(Outcome::Random(Ok(bytes)));
             }
             KeyTask::Discard => {

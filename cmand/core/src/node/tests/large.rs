@@ -46,7 +46,7 @@ fn a_large_cluster_at_rest_sends_three_heartbeats_in_a_detection_time_also_with_
 #[test]
 fn a_member_with_protocol_1_gets_every_second_heartbeat_padded_and_others_every_eighth() {
     let mut cluster = at_rest(NODES);
-    cluster.with(NodeId(2), |core, _, _| core.membership.set_protocol(1));
+    cluster.with(NodeId(2), |core, _, _| core.limit_protocol(1));
     cluster.run(DETECTION_MS);
     cluster.record = true;
     let before = cluster.core(1).beats();

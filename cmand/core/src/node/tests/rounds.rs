@@ -142,9 +142,7 @@ fn while_one_member_has_protocol_1_nobody_sends_the_shorter_messages_of_protocol
     let mut cluster = quiet();
     let mut bytes = Vec::new();
     for (protocol, first) in [(1, 0), (2, 40)] {
-        cluster.with(NodeId(2), |core, _, _| {
-            core.membership.set_protocol(protocol)
-        });
+        cluster.with(NodeId(2), |core, _, _| core.limit_protocol(protocol));
         cluster.run(DETECTION_MS);
         let agreed = |node| cluster.core(node).status(cluster.now).protocol;
         assert!((1..=NODES).all(|node| agreed(node) == protocol));

@@ -2,7 +2,10 @@
 //! Many members, an order they all follow at their own pace, and random joins, failures and
 //! messages. A seed decides everything.
 
-use std::collections::VecDeque;
+use cmand_view::Departure;
+use kit::Delivery;
+use kit::Order;
+use kit::Random;
 
 use super::*;
 
@@ -32,12 +35,6 @@ enum Said {
     Ask,
 }
 
-#[derive(Debug, Clone)]
-enum Event {
-    Group(GroupView),
-    Said(NodeId, Said),
-}
-
 /// A mistake planted in what the members are told, or in what they do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Planted {
@@ -64,18 +61,14 @@ struct Member {
     incarnation: u64,
     transfer: Transfer<u64, State>,
     state: State,
-    /// The next event it will be told.
-    next: usize,
-    out: VecDeque<Said>,
 }
 
 struct World {
-    random: u64,
+    random: Random,
     planted: Planted,
-    order: Vec<Event>,
+    order: Order<Said>,
     members: BTreeMap<NodeId, Member>,
-    /// The members of the group after the last event.
-    group: BTreeSet<NodeId>,
+
     messages: u64,
     /// The state before each event, as the first member that came there has it.
     truth: BTreeMap<usize, State>,
@@ -90,11 +83,11 @@ type Checked = Result<(), String>;
 impl World {
     fn new(seed: u64, planted: Planted) -> Self {
         Self {
-            random: seed,
+            random: Random::new(seed),
             planted,
-            order: Vec::new(),
+            order: Order::new("g"),
             members: BTreeMap::new(),
-            group: BTreeSet::new(),
+
             messages: 0,
             truth: BTreeMap::new(),
             records: BTreeMap::new(),
@@ -103,31 +96,13 @@ impl World {
         }
     }
 
-    /// The next random number (splitmix64) below a limit.
-    fn below(&mut self, limit: u64) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % limit
-    }
-
-    fn group_event(&mut self, joined: &[u32]) {
-        let number = self.order.len() as u64 + 1;
-        let members: Vec<u32> = self.group.iter().map(|node| node.0).collect();
-        self.order
-            .push(Event::Group(view(number, &members, joined)));
-    }
-
     fn join(&mut self, node: NodeId) {
-        let begun = self.order.len();
+        let begun = self.order.end();
         let incarnation = self.records.len() as u64 + 1;
         let member = Member {
             incarnation,
             transfer: Transfer::new(node, SMALL),
             state: State::new(),
-            next: begun,
-            out: VecDeque::new(),
         };
         let known = Record {
             begun,
@@ -136,54 +111,44 @@ impl World {
         };
         self.records.insert(incarnation, known);
         self.members.insert(node, member);
-        self.group.insert(node);
-        self.group_event(&[node.0]);
+        self.order.join(node);
     }
 
     /// It is gone with what has no place in the order yet; the others hear of that later.
     fn depart(&mut self, node: NodeId) {
         let member = self.members.remove(&node).unwrap();
-        self.records.get_mut(&member.incarnation).unwrap().ended = Some(self.order.len());
-        self.group.remove(&node);
-        self.group_event(&[]);
-    }
-
-    /// A member's oldest queued message gets its place in the order.
-    fn deliver(&mut self, node: NodeId) {
-        let said = self.members.get_mut(&node).and_then(|m| m.out.pop_front());
-        match said {
-            Some(Said::Ask) if self.planted == Planted::AskLost => {}
-            Some(said) => self.order.push(Event::Said(node, said)),
-            None => {}
-        }
+        self.records.get_mut(&member.incarnation).unwrap().ended = Some(self.order.end());
+        self.order.depart(node, Departure::NodeFailed);
     }
 
     /// A member is told the next event.
     fn step(&mut self, node: NodeId) -> Checked {
         let member = self.members.get_mut(&node).unwrap();
-        let at = member.next;
-        let Some(event) = self.order.get(at).cloned() else {
+        let at = self.order.position(node);
+        let Some(event) = self.order.deliver(node) else {
             return Ok(());
         };
-        member.next += 1;
+
         match event {
-            Event::Group(group) => {
+            Delivery::View(group) => {
                 let turn = member.transfer.handle_group(&group);
                 self.turn(node, at, turn);
             }
-            Event::Said(from, Said::Ask) => {
+            Delivery::Message(from, Said::Ask) => {
                 let turn = member.transfer.handle_ask(from);
                 self.turn(node, at, turn);
             }
-            Event::Said(from, Said::Part(part)) => {
+            Delivery::Message(from, Said::Part(part)) => {
                 let bytes = part.content.len() + 1;
                 let begin = member.transfer.take(from, part, bytes);
                 self.begin(node, at, begin);
             }
-            Event::Said(_, Said::Message(number)) => match member.transfer.hear(number, 1) {
+            Delivery::Message(_, Said::Message(number)) => match member.transfer.hear(number, 1) {
                 Hearing::Apply(number) => member.state.push(number),
                 Hearing::GaveUp { .. } => {
-                    member.out.push_back(Said::Ask);
+                    if self.planted != Planted::AskLost {
+                        self.order.send(node, Said::Ask);
+                    }
                     self.gave_up += 1;
                 }
                 Hearing::Kept | Hearing::Missed => {}
@@ -212,7 +177,9 @@ impl World {
         });
         let parts = member.transfer.cut(as_of, weighed.collect());
         let parts = parts.expect("the order is short");
-        member.out.extend(parts.into_iter().map(Said::Part));
+        for part in parts {
+            self.order.send(node, Said::Part(part));
+        }
     }
 
     fn begin(&mut self, node: NodeId, at: usize, begin: Option<Begin<u64, State>>) {
@@ -243,14 +210,15 @@ impl World {
         if !member.transfer.is_known() {
             return Ok(());
         }
-        let known = self.truth.entry(member.next);
+        let known = self.truth.entry(self.order.position(node));
         let known = known.or_insert_with(|| member.state.clone());
         if *known == member.state {
             return Ok(());
         }
         Err(format!(
             "{node} has {:?} at {}, another had {known:?}",
-            member.state, member.next
+            member.state,
+            self.order.position(node)
         ))
     }
 
@@ -275,12 +243,10 @@ impl World {
         for _ in 0..10_000 {
             let nodes: Vec<NodeId> = self.members.keys().copied().collect();
             for node in nodes {
-                self.deliver(node);
+                self.order.sequence(node);
                 self.step(node)?;
             }
-            let order = self.order.len();
-            let mut members = self.members.values();
-            if members.all(|member| member.out.is_empty() && member.next == order) {
+            if self.order.is_drained() {
                 break;
             }
         }
@@ -289,7 +255,7 @@ impl World {
                 return Err(format!("{node} never knows the state"));
             }
             let knowing: BTreeSet<NodeId> = member.transfer.knowing().collect();
-            if knowing != self.group {
+            if knowing != *self.order.group().members() {
                 return Err(format!("{node} takes {knowing:?} for knowing"));
             }
             let mut partial = member.transfer.partial.values();
@@ -302,17 +268,17 @@ impl World {
 
     fn chaos(&mut self) -> Checked {
         for _ in 0..150 {
-            let node = NodeId(1 + self.below(NODES.into()) as u32);
+            let node = NodeId(1 + self.random.below(NODES.into()) as u32);
             let is_in = self.members.contains_key(&node);
-            match self.below(100) {
+            match self.random.below(100) {
                 0..8 if !is_in => self.join(node),
                 0..3 if is_in => self.depart(node),
                 8..30 if is_in => {
                     self.messages += 1;
                     let said = Said::Message(self.messages);
-                    self.members.get_mut(&node).unwrap().out.push_back(said);
+                    self.order.send(node, said);
                 }
-                30..60 if is_in => self.deliver(node),
+                30..60 if is_in => drop(self.order.sequence(node)),
                 60..100 if is_in => self.step(node)?,
                 _ => {}
             }

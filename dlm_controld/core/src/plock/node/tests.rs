@@ -49,7 +49,7 @@ fn nodes_with_and_without_ownership_go_together() {
 fn members_that_say_nonsense_end_nobody() {
     let (own, peer) = (NodeId(1), NodeId(2));
     for seed in seeds() {
-        let mut rng = world::Rng(seed);
+        let mut rng = kit::Random::new(seed);
         let mut plocks = Plocks::new(Config {
             ownership: rng.below(2) == 0,
             ..Config::new(own)

@@ -62,7 +62,7 @@ impl Cluster {
             let members = self
                 .groups
                 .get(&format!("dlm:ls:{name}"))
-                .map(|group| &group.members);
+                .map(|group| group.members());
             let there: BTreeSet<NodeId> = states.keys().copied().collect();
             if members.is_some_and(|members| *members != there) {
                 return Err(format!(
@@ -76,7 +76,7 @@ impl Cluster {
     pub(crate) fn describe(&self) -> String {
         let mut out = format!("view {:?} victims {:?}\n", self.view, self.fenced.victims);
         for (name, group) in &self.groups {
-            out += &format!("group {name} {} {:?}\n", group.number, group.members);
+            out += &format!("group {name} {} {:?}\n", group.number(), group.members());
         }
         for node in &self.nodes {
             let Node {

@@ -6,15 +6,11 @@ use super::*;
 use crate::victim::Reason;
 use crate::wire::Snapshot;
 
-struct Dice(u64);
+struct Dice(kit::Random);
 
 impl Dice {
     fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        (self.0 >> 33) % bound
+        self.0.below(bound)
     }
 
     fn node(&mut self) -> NodeId {
@@ -149,7 +145,7 @@ impl Dice {
 fn no_input_trips_an_assertion() {
     let (bus, mut agents) = (Bus::new(), 0);
     for seed in 0..1000 {
-        let (mut dice, mut domain) = (Dice(seed), Domain::new(bus.config(N1)));
+        let (mut dice, mut domain) = (Dice(kit::Random::new(seed)), Domain::new(bus.config(N1)));
         let (mut now, mut said) = (Instant(0), Vec::new());
         for _ in 0..200 {
             now = now.after(dice.below(2000));

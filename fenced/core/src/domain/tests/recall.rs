@@ -90,8 +90,7 @@ fn one_that_knows_is_enough_and_the_later_word_is_right() {
     bus.fenced_member();
     // Only n1 hears that it is switched on again.
     bus.domains.remove(&N3);
-    bus.group.remove(&N3);
-    bus.group_event(Vec::new());
+    bus.group_depart(N3, Departure::ProcessFailed);
     let unfence = Message::Unfence {
         node: N2,
         request: 1,
@@ -124,8 +123,7 @@ fn what_is_over_is_not_recalled() {
     let mut bus = Bus::three();
     bus.kill(2);
     bus.domains.remove(&N3);
-    bus.group.remove(&N3);
-    bus.group_event(Vec::new());
+    bus.group_depart(N3, Departure::ProcessFailed);
     assert_eq!(bus.kept[&N3].victims.len(), 1);
     bus.agent(N1, N2, true);
     bus.run();
@@ -186,8 +184,7 @@ fn who_failed_while_no_daemon_ran_is_a_victim_whatever_the_first_one_trusts() {
             quorate: true,
         };
         bus.one(N1, |domain, now, fx| domain.handle_view(now, view, fx));
-        bus.group.insert(N1);
-        bus.group_event(vec![N1]);
+        bus.group_join(&[N1]);
         bus.run();
         assert_eq!(bus.victims(N1), [N3]);
         let (_, victim) = bus.domains[&N1].victims().next().unwrap();

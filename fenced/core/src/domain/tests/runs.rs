@@ -66,8 +66,7 @@ fn a_new_master_begins_when_the_last_one_has_failed_or_left() {
     assert_eq!(bus.fenced[1..], [(N1, N3)]);
     let mut bus = Bus::master_changes();
     bus.domains.remove(&N2);
-    bus.group.remove(&N2);
-    bus.group_left(N2);
+    bus.group_depart(N2, Departure::Left);
     assert_eq!(bus.fenced[1..], [(N1, N3)]);
 }
 

@@ -352,8 +352,7 @@ fn a_node_that_was_in_no_view_fences_only_for_an_operator() {
     bus.cluster.insert(N2, unseen);
     bus.domains.insert(N2, Domain::new(bus.config(N2)));
     go_on_without(&mut bus, N2, fencing);
-    bus.group.insert(N1);
-    bus.group_event(vec![N1]);
+    bus.group_join(&[N1]);
     bus.run();
     bus.advance(60_000);
     assert!(bus.domains[&N1].is_known());

@@ -9,8 +9,7 @@ impl Bus {
         self.kill_daemon(node);
         self.daemon_start(node.0);
         self.domains.get_mut(&node).unwrap().protocols.own = protocol;
-        self.group.insert(node);
-        self.group_event(vec![node]);
+        self.group_join(&[node]);
     }
 
     fn with_protocols(protocols: [u32; 3]) -> Self {

@@ -30,8 +30,7 @@ fn a_clean_leave_makes_no_victim() {
     bus.domains.remove(&N2);
     bus.cluster.remove(&N2);
     bus.cluster_view(Vec::new());
-    bus.group.remove(&N2);
-    bus.group_event(Vec::new());
+    bus.group_depart(N2, Departure::ProcessFailed);
     bus.run();
     assert_eq!(bus.fenced, []);
     bus.assert_agreed();
@@ -131,8 +130,7 @@ fn a_joiner_knows_nothing_until_the_snapshot_and_then_everything() {
     let mut bus = Bus::three();
     bus.kill(2);
     bus.domains.remove(&N3);
-    bus.group.remove(&N3);
-    bus.group_event(Vec::new());
+    bus.group_depart(N3, Departure::ProcessFailed);
     bus.run();
     bus.daemon_join(3);
     assert_eq!(bus.domains[&N3].state(), State::default());

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The world in which the nodes of these tests live.
 
-use std::collections::VecDeque;
-
 use group_transfer::Part;
+use kit::Delivery;
+use kit::Order;
+use kit::Random;
 
 use super::model::BYTES;
 use super::model::Model;
@@ -35,36 +36,10 @@ pub(super) enum Kind {
     Mixed,
 }
 
-/// A stream of numbers from a seed (splitmix64).
-pub(super) struct Rng(pub(super) u64);
-
-impl Rng {
-    pub(super) fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % bound
-    }
-
-    fn pick<T: Copy>(&mut self, of: &[T]) -> Option<T> {
-        let bound = u64::try_from(of.len()).ok().filter(|len| *len > 0)?;
-        of.get(usize::try_from(self.below(bound)).ok()?).copied()
-    }
-}
-
-#[derive(Debug, Clone)]
-enum Said {
-    View(GroupView),
-    Message(NodeId, Vec<u8>),
-}
-
 /// An incarnation of a node.
 struct Node {
     plocks: Plocks,
-    /// Where it is in the group's order.
-    at: usize,
-    sending: VecDeque<Vec<u8>>,
+
     /// Requests that are not answered.
     asked: BTreeMap<u64, Request>,
     /// The last group view it saw, and the last that its lockspace was started with.
@@ -75,11 +50,9 @@ struct Node {
 struct World {
     seed: u64,
     kind: Kind,
-    rng: Rng,
+    rng: Random,
     now: Instant,
-    order: Vec<Said>,
-    members: Vec<NodeId>,
-    view: u64,
+    order: Order<Vec<u8>>,
     nodes: BTreeMap<NodeId, Node>,
     model: Model,
     ticket: u64,
@@ -95,11 +68,9 @@ pub(super) fn run(seed: u64, kind: Kind) {
     let mut world = World {
         seed,
         kind,
-        rng: Rng(seed),
+        rng: Random::new(seed),
         now: Instant(0),
-        order: Vec::new(),
-        members: Vec::new(),
-        view: 0,
+        order: Order::new("dlm:ls:x"),
         nodes: BTreeMap::new(),
         model: Model::default(),
         ticket: 0,
@@ -115,7 +86,7 @@ pub(super) fn run(seed: u64, kind: Kind) {
 }
 
 /// A request that a program may make.
-pub(super) fn some_request(rng: &mut Rng) -> Request {
+pub(super) fn some_request(rng: &mut Random) -> Request {
     let start = rng.below(BYTES);
     let end = start + rng.below(BYTES - start);
     let end = if end == BYTES - 1 { u64::MAX } else { end };
@@ -143,7 +114,7 @@ pub(super) fn some_request(rng: &mut Rng) -> Request {
 }
 
 /// A message that parses and need not mean anything.
-pub(super) fn nonsense(rng: &mut Rng, from: NodeId) -> Vec<u8> {
+pub(super) fn nonsense(rng: &mut Random, from: NodeId) -> Vec<u8> {
     let number = rng.below(FILES);
     let asked = Asked {
         node: NodeId(1 + rng.below(3) as u32),
@@ -192,6 +163,10 @@ pub(super) fn nonsense(rng: &mut Rng, from: NodeId) -> Vec<u8> {
 }
 
 impl World {
+    fn members(&self) -> Vec<NodeId> {
+        self.nodes.keys().copied().collect()
+    }
+
     fn step(&mut self) {
         match self.rng.below(100) {
             0 => self.join(),
@@ -199,7 +174,7 @@ impl World {
             2 => self.depart(Departure::Left),
             3..5 => {
                 self.now = self.now.after(4_000);
-                for node in self.members.clone() {
+                for node in self.members() {
                     self.feed(node, |plocks, now, fx| plocks.handle_timeout(now, fx));
                 }
             }
@@ -214,7 +189,7 @@ impl World {
     fn join(&mut self) {
         let absent: Vec<NodeId> = (1..=NODES)
             .map(NodeId)
-            .filter(|node| !self.members.contains(node))
+            .filter(|node| !self.members().contains(node))
             .collect();
         let Some(node) = self.rng.pick(&absent) else {
             return;
@@ -240,54 +215,42 @@ impl World {
             node,
             Node {
                 plocks: Plocks::new(config),
-                at: self.order.len(),
-                sending: VecDeque::new(),
+
                 asked: BTreeMap::new(),
                 view: 0,
                 started: 0,
             },
         );
-        self.members.push(node);
-        self.members.sort();
+        self.order.join(node);
         self.change(vec![node], vec![]);
     }
 
     fn depart(&mut self, why: Departure) {
-        let Some(node) = self.rng.pick(&self.members) else {
+        let Some(node) = self.rng.pick(&self.members()) else {
             return;
         };
-        self.members.retain(|other| *other != node);
+        self.order.depart(node, why);
         self.nodes.remove(&node);
         self.change(vec![], vec![(node, why)]);
         if why == Departure::Left {
             self.forget(node);
         } else {
-            self.unfenced.insert(node, self.view);
+            self.unfenced.insert(node, self.order.group().number());
         }
     }
 
     fn change(&mut self, joined: Vec<NodeId>, departed: Vec<(NodeId, Departure)>) {
-        self.view += 1;
         let of = |left: bool| {
             let meant = departed.iter();
             let meant = meant.filter(|(_, why)| (*why == Departure::Left) == left);
             meant.map(|(node, _)| *node).collect()
         };
         self.model.apply(&Event::View {
-            number: self.view,
-            joined: joined.clone(),
+            number: self.order.group().number(),
+            joined,
             left: of(true),
             failed: of(false),
         });
-        self.order.push(Said::View(GroupView {
-            group: "dlm:ls:x".into(),
-            number: self.view,
-            view: self.view,
-            members: self.members.clone(),
-            joined,
-            departed,
-            lost: vec![],
-        }));
     }
 
     /// The node's programs are gone.
@@ -299,7 +262,7 @@ impl World {
 
     /// A lockspace is started when all members have seen the change and who failed is fenced.
     fn start(&mut self) {
-        let view = self.view;
+        let view = self.order.group().number();
         if self.nodes.values().any(|node| node.view != view) {
             return;
         }
@@ -317,7 +280,7 @@ impl World {
     }
 
     fn ask(&mut self) {
-        let Some(id) = self.rng.pick(&self.members) else {
+        let Some(id) = self.rng.pick(&self.members()) else {
             return;
         };
         if self.nodes[&id].started == 0 {
@@ -337,7 +300,7 @@ impl World {
 
     /// A signal comes for a program that waits.
     fn cancel(&mut self) {
-        let Some(id) = self.rng.pick(&self.members) else {
+        let Some(id) = self.rng.pick(&self.members()) else {
             return;
         };
         let waits =
@@ -394,10 +357,10 @@ impl World {
 
     /// One message gets its place in the order.
     fn put_in_order(&mut self) {
-        let Some(id) = self.rng.pick(&self.members) else {
+        let Some(id) = self.rng.pick(&self.members()) else {
             return;
         };
-        let Some(payload) = self.nodes.get_mut(&id).unwrap().sending.pop_front() else {
+        let Some(payload) = self.order.sequence(id) else {
             return;
         };
         if self.kind == Kind::Replicated
@@ -405,27 +368,26 @@ impl World {
         {
             self.model.apply(&event);
         }
-        self.order.push(Said::Message(id, payload));
     }
 
     fn deliver(&mut self) {
-        if let Some(id) = self.rng.pick(&self.members) {
+        if let Some(id) = self.rng.pick(&self.members()) {
             self.deliver_to(id);
         }
     }
 
     fn deliver_to(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).unwrap();
-        let Some(said) = self.order.get(node.at).cloned() else {
+        let Some(said) = self.order.deliver(id) else {
             return;
         };
-        node.at += 1;
+
         match said {
-            Said::View(view) => {
+            Delivery::View(view) => {
                 node.view = view.number;
                 self.feed(id, |plocks, now, fx| plocks.handle_group(now, &view, fx));
             }
-            Said::Message(from, payload) => {
+            Delivery::Message(from, payload) => {
                 self.feed(id, |plocks, now, fx| {
                     plocks.handle_message(now, from, &payload, fx);
                 });
@@ -440,7 +402,7 @@ impl World {
         for effect in effects {
             match effect {
                 Effect::Send(payload) => {
-                    self.nodes.get_mut(&id).unwrap().sending.push_back(payload);
+                    self.order.send(id, payload);
                 }
                 Effect::Answer { ticket, answer } => self.answered(id, ticket, answer),
                 Effect::Notice(Notice::Dropped { from }) => panic!("{from} makes no sense"),
@@ -497,13 +459,11 @@ impl World {
     fn settle(&mut self) {
         let seed = self.seed;
         for _ in 0..100_000 {
-            for id in self.members.clone() {
+            for id in self.members() {
                 self.feed(id, |plocks, _, fx| plocks.flush(fx));
             }
-            let is_quiet = |node: &Node| {
-                node.sending.is_empty() && node.at == self.order.len() && node.started == self.view
-            };
-            if self.nodes.values().all(is_quiet) {
+            let is_quiet = |node: &Node| node.started == self.order.group().number();
+            if self.order.is_drained() && self.nodes.values().all(is_quiet) {
                 break;
             }
             match self.rng.below(3) {

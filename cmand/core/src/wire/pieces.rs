@@ -14,9 +14,12 @@ pub(crate) const PREFIX: usize = 8;
 /// packets.
 const PIECES: u16 = 256;
 
-/// Unfinished messages kept per sender; older ones are given up, whoever sent
-/// them will send them again.
-const UNFINISHED: usize = 4;
+/// The pieces of all unfinished messages of a sender. Older messages are dropped, and sent again.
+/// A whole batch of the flush must fit, or reordering stalls the ballot and evicts the receiver.
+const UNFINISHED: usize = 4 * PIECES as usize;
+
+/// An unfinished message is dropped after this many later ones, long before its number is reused.
+const AGE_LIMIT: i32 = 1 << 20;
 
 /// The bodies that carry a message, each no longer than `room`.
 ///
@@ -56,6 +59,10 @@ struct Unfinished {
 }
 
 impl Assembly {
+    fn size(&self) -> usize {
+        self.unfinished.iter().map(|it| it.parts.len()).sum()
+    }
+
     /// Takes a body; gives a message when it is whole.
     ///
     /// # Errors
@@ -69,13 +76,15 @@ impl Assembly {
         if count == 0 || count > PIECES || index >= usize::from(count) {
             return Err(Malformed);
         }
+        let is_old = |it: &mut Unfinished| number.wrapping_sub(it.number).cast_signed() > AGE_LIMIT;
+        while self.unfinished.pop_front_if(is_old).is_some() {}
         if count == 1 {
             return Ok(Some(part));
         }
         let known = self
             .unfinished
             .iter()
-            .position(|other| other.number == number);
+            .rposition(|other| other.number == number);
         let at = known.unwrap_or_else(|| {
             self.unfinished.push_back(Unfinished {
                 number,
@@ -92,7 +101,7 @@ impl Assembly {
             message.missing -= 1;
         }
         if message.missing > 0 {
-            if self.unfinished.len() > UNFINISHED {
+            while known.is_none() && self.size() > UNFINISHED {
                 self.unfinished.pop_front();
             }
             return Ok(None);
@@ -139,6 +148,16 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_of_the_flush_survives_interleaving() {
+        let batch = 1..=crate::order::last_fetched(1, u64::MAX) as u32;
+        let batch = Vec::from_iter(batch.map(|number| pieces(number, &[0; PIECE], SMALLEST)));
+        let mut assembly = Assembly::default();
+        let bodies = (0..batch[0].len()).flat_map(|index| batch.iter().map(move |it| &it[index]));
+        let whole = bodies.filter_map(|body| assembly.take(body).unwrap());
+        assert_eq!(whole.count(), batch.len());
+    }
+
+    #[test]
     fn numbers_that_wrap_lose_no_message() {
         let mut assembly = Assembly::default();
         let abandoned = [u32::MAX - 4, u32::MAX - 3, u32::MAX - 2, u32::MAX - 1];
@@ -155,11 +174,13 @@ mod tests {
     #[test]
     fn unfinished_messages_are_bounded_and_nonsense_is_refused() {
         let mut assembly = Assembly::default();
-        for number in 0..100 {
+        for number in 0..1000 {
             let bodies = pieces(number, &[0; PIECE + 1], BODY_LIMIT);
             assembly.take(&bodies[0]).unwrap();
-            assert!(assembly.unfinished.len() <= UNFINISHED);
+            assert!(assembly.size() <= UNFINISHED);
         }
+        assembly.take(&pieces(1 << 21, &[], BODY_LIMIT)[0]).unwrap();
+        assert_eq!(assembly.size(), 0);
         for (index, count) in [(0_u16, 0_u16), (1, 1), (0, PIECES + 1), (5, 2)] {
             let mut out = Writer::default();
             out.u32(1);

@@ -107,8 +107,11 @@ impl Cmands {
         core.keep_listed(0, &[]);
         core.set_startup_fencing(true);
         if env.plan.has(Feature::MixedReleases) && !env.healed && env.random.percent(50) {
-            // Release 0.1.0 has protocol 1, and 0.2.0 adds the witness and the watchdog.
-            let is_recent = env.plan.has(Feature::Witness) || env.plan.fencing.has_watchdog;
+            // Release 0.1.0 has protocol 1, which has no witness or watchdog and waits for no disk.
+            let is_recent = env.plan.has(Feature::Witness)
+                || env.plan.fencing.has_watchdog
+                || env.plan.has(Feature::Disks)
+                || env.plan.sync_ms > 0;
             core.limit_protocol(if is_recent || env.random.percent(50) {
                 3
             } else {

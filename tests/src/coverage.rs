@@ -59,7 +59,39 @@ const ENUMS: &[(&str, &str, &[&str])] = &[
 ];
 
 /// The variants that no seed can reach, and why.
-const EXCUSES: &[(&str, &str)] = &[];
+const EXCUSES: &[(&str, &str)] = &[
+    (
+        "Effect::Reload",
+        "there is no corosync.conf; the corosync scenarios reload one",
+    ),
+    (
+        "host::Effect::Stop",
+        "no client shuts groupd down; tests/groupd.rs does",
+    ),
+    (
+        "Effect::Unsent",
+        "a fence domain whose state is too large to send fails the run",
+    ),
+    (
+        "Input::JoinRefused",
+        "one lockspace cannot fill the group table; a transcript covers it",
+    ),
+    (
+        "Input::Withdrawn",
+        "there is no file system; the scenario gfs2-hangs has one",
+    ),
+    ("Input::StartFailed", KILLED_MOUNT),
+    ("Input::Abandoned", KILLED_MOUNT),
+    ("Input::Ran", LVM),
+    ("Effect::Run", LVM),
+    (
+        "Effect::RenewNode",
+        "only for the in-tree module, which dlm_controld's simulation models",
+    ),
+];
+
+const KILLED_MOUNT: &str = "no task is killed in a join or a leave; dlm_controld's simulation does";
+const LVM: &str = "there is no lvmlockd; the tests of dlm_controld's commands cover it";
 
 /// The variants that runs have reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -43,6 +43,8 @@ pub(crate) struct Fenced {
 
     pub(crate) requests: Requests,
     timer_ms: Option<u64>,
+    /// The storage keys of the active and of the prepared configuration.
+    keys: [u8; 2],
 }
 
 impl Fenced {
@@ -141,6 +143,19 @@ impl Fenceds {
         }
     }
 
+    /// An agent with a new key would leave a victim's old key on the disks.
+    fn check_reconfigured(&mut self, env: &Env, node: u32) -> Result<(), Violation> {
+        let Some(fenced) = &mut self.nodes[node] else {
+            return Ok(());
+        };
+        let [old, new] = fenced.keys;
+        fenced.keys[0] = new;
+        if env.plan.has(Feature::Unfencing) && old != new && !fenced.victims().is_empty() {
+            return broken(format!("node {node} changes the storage key of a victim"));
+        }
+        Ok(())
+    }
+
     fn set_fence_timer(&mut self, env: &mut Env, node: u32) {
         let now_ms = env.now_ms;
         let Some(fenced) = &mut self.nodes[node] else {
@@ -201,6 +216,7 @@ impl Fenceds {
 
             requests: Requests::default(),
             timer_ms: None,
+            keys: [storage_key(env, node); 2],
         });
         for ask in [Ask::Subscribe, Ask::Join(GROUP.into()), Ask::WatchTies] {
             self.ask_cmand(env, node, ask);
@@ -296,10 +312,10 @@ impl Fenceds {
             Output::Save(state) => env.machines[node].disk.fence_files.state = state,
             Output::SaveTie(start) => env.machines[node].disk.fence_files.tie = start,
             Output::SaveUnfencing(done) => env.machines[node].disk.fence_files.unfencing = done,
-            Output::CancelUnfencing
-            | Output::Reconfigured
-            | Output::Deferred(_)
-            | Output::SelfAccused(_) => trace!(env, "node {node} fenced: {output:?}"),
+            Output::Reconfigured => return self.check_reconfigured(env, node),
+            Output::CancelUnfencing | Output::Deferred(_) | Output::SelfAccused(_) => {
+                trace!(env, "node {node} fenced: {output:?}")
+            }
         }
         Ok(())
     }
@@ -385,6 +401,9 @@ impl Fenceds {
             Line::News(News::Config) => {
                 let (renamed, is_usable) = (BTreeSet::new(), true);
                 self.feed(env, node, Input::ConfigRead { renamed, is_usable })?;
+                if let Some(fenced) = &mut self.nodes[node] {
+                    fenced.keys[1] = storage_key(env, node);
+                }
                 Input::ConfigPrepared(Box::new(fence_settings(env, node)))
             }
             Line::News(News::Expelled) => {
@@ -463,9 +482,14 @@ fn tie_times(env: &Env) -> TieTimes {
 }
 
 /// Every second version of the file has new keys for the storage.
+fn storage_key(env: &Env, node: u32) -> u8 {
+    (env.file_of(node).version / 2) as u8
+}
+
 fn fence_settings(env: &Env, node: u32) -> Settings {
     let nodes = (1..=env.plan.nodes).filter(|_| env.plan.has(Feature::Unfencing));
-    let digest = [(env.file_of(node).version / 2) as u8; 32];
+    let digest =
+        [storage_key(env, node) * u8::from(env.mistake != Some(Mistake::DeferralSkipped)); 32];
     Settings {
         domain: fence_config(env, node),
         unfencing: nodes.map(|it| (NodeId(it), digest)).collect(),

@@ -102,6 +102,8 @@ pub enum Mistake {
     FencingIgnored,
     /// dlm_controld does not learn that its node has yet to unfence itself.
     UnfencingIgnored,
+    /// fenced does not learn that a configuration changes the storage keys of a victim.
+    DeferralSkipped,
     /// dlm_controld does not learn that kernel events were lost.
     LossIgnored,
     /// A request to make sure that a node is fenced succeeds on any earlier record.
@@ -181,6 +183,7 @@ impl Mistake {
         let around = [
             ("fencing-ignored", Self::FencingIgnored),
             ("unfencing-ignored", Self::UnfencingIgnored),
+            ("deferral-skipped", Self::DeferralSkipped),
             ("loss-ignored", Self::LossIgnored),
             ("old-record-trusted", Self::OldRecordTrusted),
             ("expelled-ignored", Self::ExpelledIgnored),

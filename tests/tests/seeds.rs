@@ -29,6 +29,7 @@
 //! | null-copies-ignored | the node goes on with a resource on which another one has a lock |
 //! | fencing-ignored | a lockspace goes on while somebody who was lost has power and locks |
 //! | unfencing-ignored | a lockspace starts on a node without storage access |
+//! | deferral-skipped | a victim is fenced with a key that it has not registered |
 //! | loss-ignored | a mount or an unmount waits for ever |
 //! | old-record-trusted | a running node is confirmed as fenced |
 //! | expelled-ignored | the cluster stays down after the faults |
@@ -74,6 +75,11 @@ const WITHIN: u64 = 2_000;
 /// `sim --fault NAME --with FEATURES` finds one that shortens the search.
 const FINDERS: &[(&str, &[Feature], u64)] = &[
     ("close-forgotten", &[Feature::Watchdog], 1),
+    (
+        "deferral-skipped",
+        &[Feature::Unfencing, Feature::Pushes],
+        1,
+    ),
     ("drift-ignored", &[Feature::Watchdog], 1),
     ("exemptions-ignored", &[Feature::Deadlocks], 1),
     ("grant-replayed", &[Feature::Witness], 1),

@@ -311,7 +311,14 @@ impl Membership {
         beat: &Heartbeat,
         needs_offer: bool,
     ) -> Option<Message> {
-        let (has_votes, known) = (self.state.has_votes(cx.peers), &mut self.state.mismatches);
+        // A node that joins during a push is briefly behind its own view, and no second cluster.
+        let is_fellow = self.state.value().is_some_and(|view| {
+            view.has(from.node, from.incarnation) && [Some(view.id), view.base].contains(&beat.view)
+        });
+        let (has_votes, known) = (
+            self.state.has_votes(cx.peers) && !is_fellow,
+            &mut self.state.mismatches,
+        );
         known.meet(cx, from, (has_votes, beat.quorate), needs_offer)
     }
 

@@ -342,7 +342,7 @@ impl Core {
             Standing::Member | Standing::Leaving => {
                 // A node that believes this one fenced must learn that it is running.
                 self.broadcast_heartbeat(now, out);
-                self.membership.expel(reason, out);
+                self.expel(now, reason, out);
             }
             Standing::Left | Standing::Expelled | Standing::Refused => {}
         }

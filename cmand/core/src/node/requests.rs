@@ -408,9 +408,13 @@ impl Core {
     }
 
     /// Joins with an offered configuration, as a new incarnation. Pending requests of clients stay
-    /// valid. Nothing happens if this node is already in a view.
+    /// valid. A node that was admitted meanwhile, or may be, applies it as the members did.
     pub fn adopt_config(&mut self, now: Instant, live: LiveConfig, fx: &mut dyn Sink) {
-        if self.state().standing() == Standing::Joining {
+        let is_admitted =
+            self.state().standing() == Standing::Member || self.membership.pending().is_some();
+        if is_admitted && self.config.with(live.clone()).majorities() == self.config.majorities() {
+            self.take_config(now, live, fx);
+        } else if self.state().standing() == Standing::Joining {
             self.update(now, fx, |core, out| {
                 let reason = "adopted the cluster's configuration".to_owned();
                 core.restart(now, reason, Vec::new(), out);

@@ -150,20 +150,28 @@ impl Core {
             .send(from, Message::Lease { view, node, report }, out);
     }
 
+    /// Expels this node. It ends a standby, because only the lapse of a lease resets the node.
+    pub(super) fn expel(&mut self, now: Instant, reason: String, out: &mut Output) {
+        if self.state().is_standby() {
+            out.push(Effect::Lease(now));
+        }
+        self.membership.expel(reason, out);
+    }
+
     /// Renews this node's lease, or expels the node if a peer has revoked it.
     pub(super) fn poll_lease(&mut self, now: Instant, out: &mut Output) {
         let Some(lease) = &mut self.lease else {
             return;
         };
         let peers = self.detector.peers(self.config.at(now), &self.transport);
-        if let Some((by, _)) = peers.reachable().find(|(_, beat)| beat.lease().revoked) {
-            if self.state().is_standby() {
-                // Only the lapse of a lease resets the node.
-                out.push(Effect::Lease(now));
-            }
+        let revoker = peers.reachable().find(|(_, beat)| beat.lease().revoked);
+        if let Some((by, _)) = revoker {
             let node = self.config.named(by.node);
-            self.membership
-                .expel(crate::event::Eviction::Revoked { node }.to_string(), out);
+            self.expel(
+                now,
+                crate::event::Eviction::Revoked { node }.to_string(),
+                out,
+            );
         } else if let Some(start) = lease.renew(peers, &self.membership) {
             out.push(Effect::Lease(start));
         }

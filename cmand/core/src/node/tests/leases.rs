@@ -336,3 +336,15 @@ fn a_half_allows_for_a_ballots_lease_whose_granters_it_has_lost() {
     };
     assert!(elapsed_ms <= cluster.now.since(lease(&cluster, 1)));
 }
+
+#[test]
+fn an_evicted_node_ends_its_standby_so_that_it_is_reset() {
+    let mut cluster = standby(3, Ties::Nobody);
+    (1..=2).for_each(|id| confirm(&mut cluster, id));
+    cluster.isolate(3);
+    cluster.run(3 * DETECTION_MS);
+    cluster.heal();
+    let is_expelled = |it: &Cluster| it.core(3).state().standing() == Standing::Expelled;
+    cluster.run_until(5000, is_expelled).unwrap();
+    assert!(is_leased(&cluster, 3));
+}

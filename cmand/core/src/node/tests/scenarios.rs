@@ -864,3 +864,22 @@ fn packets_that_the_kernel_saw_put_off_an_accusation_but_not_for_ever() {
         assert_eq!(accused, Some(pauses), "{age_ms:?}");
     }
 }
+
+#[test]
+fn a_member_that_adopts_an_offer_late_blocks_nobody_and_stays() {
+    let mut cluster = Cluster::with_files(1, 3);
+    cluster.start_all();
+    cluster.run_until(5000, Cluster::is_whole).unwrap();
+    let mut live = cluster.given(NodeId(1)).live.clone();
+    live.detection_ms += 500;
+    for node in [1, 2] {
+        cluster.with(NodeId(node), |core, now, fx| {
+            core.take_config(now, live.clone(), fx)
+        });
+    }
+    cluster.run(DETECTION_MS / 2);
+    assert!((1..=3).all(|node| cluster.core(node).is_quorate(cluster.now)));
+    cluster.with(NodeId(3), |core, now, fx| core.adopt_config(now, live, fx));
+    cluster.run(5 * DETECTION_MS);
+    assert!(cluster.is_whole() && !cluster.has_failed(NodeId(3)));
+}

@@ -25,7 +25,7 @@ fn is_running(program: &str) -> bool {
 
 #[tokio::test]
 async fn a_node_with_two_feeds_is_off_in_both_before_one_is_on_again() {
-    let dir = place("feeds");
+    let dir = place();
     let d = dir.display();
     reconfigure(
         &dir,
@@ -64,7 +64,7 @@ async fn a_node_with_two_feeds_is_off_in_both_before_one_is_on_again() {
 
 #[tokio::test]
 async fn a_run_against_a_node_that_is_back_is_ended_before_it_hits_the_healthy_one() {
-    let dir = place("late");
+    let dir = place();
     // So long that only the node's return can be what ends it.
     reconfigure(&dir, "timeout_s = 20", "timeout_s = 3600");
     let d = dir.display();
@@ -94,7 +94,7 @@ async fn a_run_against_a_node_that_is_back_is_ended_before_it_hits_the_healthy_o
 
 #[tokio::test]
 async fn a_password_is_told_to_the_agent_and_to_nobody_else() {
-    let dir = place("secret");
+    let dir = place();
     reconfigure(
         &dir,
         "timeout_s = 20",
@@ -118,7 +118,8 @@ async fn a_password_is_told_to_the_agent_and_to_nobody_else() {
 
 #[tokio::test]
 async fn no_agent_starts_before_the_group_knows_of_it() {
-    let mut lab = Lab::begin(&place("announced")).await;
+    let dir = place();
+    let mut lab = Lab::begin(&dir).await;
     lab.cmand
         .delivers
         .store(false, std::sync::atomic::Ordering::SeqCst);
@@ -149,7 +150,7 @@ async fn no_agent_starts_before_the_group_knows_of_it() {
 
 #[tokio::test]
 async fn a_node_that_is_back_before_its_delay_is_over_is_left_alone_and_was_a_victim_until_then() {
-    let dir = place("delay");
+    let dir = place();
     reconfigure(
         &dir,
         "devices = [ { device = \"d\", plug = \"n2\"",
@@ -176,7 +177,7 @@ async fn a_node_that_is_back_before_its_delay_is_over_is_left_alone_and_was_a_vi
 
 #[tokio::test]
 async fn two_victims_with_devices_of_their_own_are_fenced_at_the_same_time() {
-    let dir = place("parallel");
+    let dir = place();
     reconfigure(&dir, "plug = \"n2\"", "ip = \"192.0.2.2\", plug = \"n2\"");
     let d = dir.display();
     // Neither ends before both have begun.

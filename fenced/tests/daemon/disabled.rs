@@ -10,7 +10,7 @@ use crate::lab::reconfigure;
 
 #[tokio::test]
 async fn fenced_neither_accepts_it_nor_starts_with_it() {
-    let dir = place("disabled");
+    let dir = place();
     let lab = Lab::begin(&dir).await;
     reconfigure(&dir, "clean_start = true", "enabled = false");
     let text = std::fs::read_to_string(dir.join("cluster.toml")).unwrap();

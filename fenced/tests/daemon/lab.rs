@@ -20,8 +20,7 @@ use tokio::process::Command;
 
 use crate::cmand::Cmand;
 
-/// A step that takes this long is hung, even on a loaded host.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) use lab::LIMIT;
 
 /// Polls until a condition holds.
 pub(crate) async fn wait_until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
@@ -35,10 +34,8 @@ pub(crate) async fn wait_until(what: &str, mut holds: impl AsyncFnMut() -> bool)
 
 /// Directory of one test, with a configuration and an agent that writes what it
 /// was told into `agent.log` and ends as `agent.exit` says.
-pub(crate) fn place(name: &str) -> PathBuf {
-    let dir = std::env::temp_dir().join(format!("fenced-test-{}-{name}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&dir);
-    std::fs::create_dir_all(&dir).unwrap();
+pub(crate) fn place() -> lab::Home {
+    let dir = lab::Home::new("n1");
     let d = dir.display();
     let nodes: String = (1..=3)
         .map(|id| {
@@ -85,18 +82,13 @@ pub(crate) fn reconfigure(dir: &Path, from: &str, to: &str) {
 
 /// Waits until a file that the agent writes has this in it.
 pub(crate) async fn until_written(path: &Path, wanted: &str) -> String {
-    let deadline = tokio::time::Instant::now() + LIMIT;
-    loop {
-        let text = std::fs::read_to_string(path).unwrap_or_default();
-        if text.contains(wanted) {
-            return text;
-        }
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "{wanted} not in {text}"
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let mut text = String::new();
+    wait_until(wanted, async || {
+        text = std::fs::read_to_string(path).unwrap_or_default();
+        text.contains(wanted)
+    })
+    .await;
+    text
 }
 
 /// Waits until there is a file of this name.
@@ -109,17 +101,8 @@ pub(crate) fn fenced(dir: &Path, node: &str) -> Child {
 }
 
 pub(crate) fn fenced_command(dir: &Path, node: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_fenced"));
-    command
-        .args(["--debug", "--node", node, "--config"])
-        .arg(dir.join("cluster.toml"))
-        .arg("--socket")
-        .arg(dir.join("fenced.sock"))
-        .arg("--cmand")
-        .arg(dir.join("cmand.sock"))
-        .arg("--state")
-        .arg(dir)
-        .kill_on_drop(true);
+    let mut command = Command::from(lab::command("fenced", node, dir, dir));
+    command.arg("--debug").kill_on_drop(true);
     command
 }
 

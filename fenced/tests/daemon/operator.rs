@@ -10,7 +10,7 @@ use crate::lab::refused;
 
 #[tokio::test]
 async fn a_failing_agent_keeps_the_victim_until_an_operator_speaks() {
-    let dir = place("fail");
+    let dir = place();
     std::fs::write(dir.join("agent.exit"), "1").unwrap();
     let mut lab = Lab::begin(&dir).await;
     lab.fail(2, &[1, 3], &[2]).await;
@@ -26,7 +26,7 @@ async fn a_failing_agent_keeps_the_victim_until_an_operator_speaks() {
 
 #[tokio::test]
 async fn a_victim_that_runs_is_acknowledged_only_by_its_name() {
-    let dir = place("alive");
+    let dir = place();
     std::fs::write(dir.join("agent.exit"), "1").unwrap();
     let mut lab = Lab::begin(&dir).await;
     let accuse = fenced_client::Request::Fence {
@@ -57,7 +57,7 @@ async fn a_victim_that_runs_is_acknowledged_only_by_its_name() {
 
 #[tokio::test]
 async fn a_victim_in_no_view_that_answers_heartbeats_is_acknowledged_only_by_its_name() {
-    let dir = place("heard");
+    let dir = place();
     std::fs::write(dir.join("agent.exit"), "1").unwrap();
     let mut lab = Lab::begin(&dir).await;
     lab.fail(2, &[1, 3], &[2]).await;
@@ -86,7 +86,7 @@ async fn a_victim_in_no_view_that_answers_heartbeats_is_acknowledged_only_by_its
 
 #[tokio::test]
 async fn a_command_that_is_refused_without_quorum_does_nothing_after_the_repair() {
-    let dir = place("inquorate");
+    let dir = place();
     let mut lab = Lab::begin(&dir).await;
     let quorum = |quorate| Event::Quorum {
         quorate,

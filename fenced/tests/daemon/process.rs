@@ -33,7 +33,8 @@ use crate::lab::view;
 
 #[tokio::test]
 async fn garbage_on_the_socket_and_unknown_nodes_leave_the_daemon_at_work() {
-    let mut lab = Lab::begin(&place("garbage")).await;
+    let dir = place();
+    let mut lab = Lab::begin(&dir).await;
     let mut raw = UnixStream::connect(lab.dir.join("fenced.sock"))
         .await
         .unwrap();
@@ -61,7 +62,7 @@ async fn garbage_on_the_socket_and_unknown_nodes_leave_the_daemon_at_work() {
 
 #[tokio::test]
 async fn the_daemon_says_what_is_wrong_and_ends_with_a_status_of_its_own() {
-    let dir = place("exit");
+    let dir = place();
     let mut stranger = fenced(&dir, "nowhere");
     let status = tokio::time::timeout(LIMIT, stranger.wait())
         .await
@@ -93,7 +94,8 @@ async fn the_daemon_says_what_is_wrong_and_ends_with_a_status_of_its_own() {
 
 #[tokio::test]
 async fn it_drops_foreign_bytes_and_ends_at_a_message_that_others_may_have_read() {
-    let mut lab = Lab::begin(&place("unreadable")).await;
+    let dir = place();
+    let mut lab = Lab::begin(&dir).await;
     let message = |payload: &str| Event::Message {
         group: "fence:default".into(),
         from: NodeId(2),
@@ -124,7 +126,7 @@ fn departed(number: u64) -> Event {
 
 #[tokio::test]
 async fn it_leaves_the_domain_before_it_ends() {
-    let dir = place("leave");
+    let dir = place();
     let mut cmand = Cmand::bind(&dir);
     let mut daemon = fenced(&dir, "n1");
     cmand.admit().await;
@@ -149,7 +151,7 @@ async fn it_leaves_the_domain_before_it_ends() {
 /// An agent that cannot be told to end would outlive its time.
 #[tokio::test]
 async fn it_ignores_what_does_not_end_it_and_its_agents_do_not() {
-    let dir = place("signals");
+    let dir = place();
     let file = |name: &str| dir.join(name).display().to_string();
     let script = format!(
         "[ $# = 0 ] || exit 1; cat >{}; grep -E 'Sig(Blk|Ign)' /proc/self/status >{}; echo done >>{1}",
@@ -194,7 +196,7 @@ async fn it_ignores_what_does_not_end_it_and_its_agents_do_not() {
 /// The service manager ends a daemon that is silent, whatever its other threads do.
 #[tokio::test]
 async fn a_loop_that_is_stuck_keeps_nothing_alive() {
-    let dir = place("watchdog");
+    let dir = place();
     let limit = Duration::from_millis(600);
     let manager = tokio::net::UnixDatagram::bind(dir.join("notify")).unwrap();
     let hear = async |time: Duration| {
@@ -246,7 +248,7 @@ async fn a_loop_that_is_stuck_keeps_nothing_alive() {
 
 #[tokio::test]
 async fn one_that_was_told_to_end_and_stayed_gives_way_to_the_next() {
-    let dir = place("successor");
+    let dir = place();
     let mut lab = Lab::begin(&dir).await;
     let reason = Some("lockspaces".to_owned());
     lab.ask(&fenced_client::Request::FenceWhenGone {

@@ -55,7 +55,7 @@ fn knowing(dir: &Path, actions: &str, then: &str) {
 
 #[tokio::test]
 async fn an_operator_is_told_why_a_node_is_a_victim_and_later_how_that_ended() {
-    let dir = place("why");
+    let dir = place();
     std::fs::write(dir.join("agent.exit"), "1").unwrap();
     let mut lab = Lab::begin(&dir).await;
     let sound = why(&lab).await;
@@ -100,7 +100,7 @@ async fn a_test_asks_for_the_state_and_never_gives_an_order() {
         // It may take any question for an order.
         ("off on reboot", Answer::NotAsked, ""),
     ] {
-        let dir = place(&format!("test-{}", actions.len()));
+        let dir = place();
         knowing(&dir, actions, "exit 0");
         let lab = Lab::begin(&dir).await;
         let tested = test(&lab).await;
@@ -109,7 +109,7 @@ async fn a_test_asks_for_the_state_and_never_gives_an_order() {
         assert_eq!(lab.asked(), asked);
     }
     // Of one without metadata nothing is known.
-    let dir = place("test-silent");
+    let dir = place();
     agent(&dir, &format!("echo pressed >>{}/agent.log", dir.display()));
     let lab = Lab::begin(&dir).await;
     let _ = std::fs::remove_file(dir.join("agent.log"));
@@ -119,7 +119,7 @@ async fn a_test_asks_for_the_state_and_never_gives_an_order() {
 
 #[tokio::test]
 async fn a_test_gives_way_to_fencing() {
-    let dir = place("gives-way");
+    let dir = place();
     knowing(&dir, "off on reboot status", "sleep 600");
     let mut lab = Lab::begin(&dir).await;
     lab.ask(&Request::Test { node: N2 }).await;
@@ -135,7 +135,7 @@ async fn a_test_gives_way_to_fencing() {
 
 #[tokio::test]
 async fn an_operators_test_is_the_last_check_of_a_device() {
-    let dir = place("last-check");
+    let dir = place();
     let repaired = dir.join("repaired");
     knowing(&dir, "reboot status", &format!("test -e {repaired:?}"));
     let lab = Lab::begin(&dir).await;
@@ -151,7 +151,7 @@ async fn an_operators_test_is_the_last_check_of_a_device() {
 
 #[tokio::test]
 async fn a_candidate_is_validated_with_this_nodes_agents_and_credentials() {
-    let dir = place("validate");
+    let dir = place();
     let metadata = "<resource-agent><parameter name=\"plug\" required=\"1\"/>\
                     <action name=\"reboot\"/></resource-agent>";
     agent(&dir, &format!("echo '{metadata}'"));

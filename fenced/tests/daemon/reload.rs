@@ -20,7 +20,7 @@ use crate::lab::wait_until;
 
 #[tokio::test]
 async fn another_configuration_mends_fencing_that_fails() {
-    let dir = place("reload");
+    let dir = place();
     agent(&dir, "grep -q ^login=right");
     let mut lab = Lab::begin(&dir).await;
     lab.fail(2, &[1, 3], &[2]).await;
@@ -60,7 +60,7 @@ async fn another_configuration_mends_fencing_that_fails() {
 /// An agent looks for a node's key on the disks, and takes a node without one for cut off.
 #[tokio::test]
 async fn the_key_of_a_victim_stays_the_same_until_it_is_fenced() {
-    let dir = place("reload-key");
+    let dir = place();
     let d = dir.display();
     agent(
         &dir,
@@ -87,7 +87,7 @@ async fn the_key_of_a_victim_stays_the_same_until_it_is_fenced() {
 
 #[tokio::test]
 async fn a_configuration_that_comes_while_the_daemon_starts_is_not_missed() {
-    let dir = place("reload-start");
+    let dir = place();
     let mut cmand = Cmand::bind(&dir);
     let daemon = fenced(&dir, "n1");
     cmand.until_it_joins().await;
@@ -96,7 +96,7 @@ async fn a_configuration_that_comes_while_the_daemon_starts_is_not_missed() {
     cmand.let_in(1);
     let client = subscribe(&dir).await;
     let lab = Lab {
-        dir,
+        dir: dir.to_path_buf(),
         cmand,
         daemon,
         client,
@@ -107,7 +107,7 @@ async fn a_configuration_that_comes_while_the_daemon_starts_is_not_missed() {
 
 #[tokio::test]
 async fn who_left_cleanly_is_no_victim_after_another_configuration() {
-    let dir = place("reload-left");
+    let dir = place();
     reconfigure(
         &dir,
         "clean_start = true",
@@ -138,7 +138,7 @@ async fn who_left_cleanly_is_no_victim_after_another_configuration() {
 
 #[tokio::test]
 async fn a_tie_is_decided_before_another_configuration_is_taken() {
-    let dir = place("reload-tie");
+    let dir = place();
     reconfigure(
         &dir,
         "[[node]]\nid = 3\n",
@@ -167,7 +167,7 @@ async fn a_tie_is_decided_before_another_configuration_is_taken() {
 /// It fails before this daemon goes by the file that it is in.
 #[tokio::test]
 async fn a_victim_that_is_new_is_fenced_as_the_next_configuration_says() {
-    let dir = place("reload-new");
+    let dir = place();
     agent(
         &dir,
         "case \"$*\" in *metadata) echo '<resource-agent><actions><action name=\"off\"/>\
@@ -187,7 +187,7 @@ async fn a_victim_that_is_new_is_fenced_as_the_next_configuration_says() {
 
 #[tokio::test]
 async fn an_id_is_given_to_another_node_while_a_configuration_waits() {
-    let dir = place("reload-id");
+    let dir = place();
     let d = dir.display();
     agent(
         &dir,

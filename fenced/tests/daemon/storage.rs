@@ -42,7 +42,7 @@ fn fabric_script(dir: &Path, on: &str) -> String {
 
 #[tokio::test]
 async fn a_node_cut_off_from_storage_is_kept_out_until_an_operator_unfences_it() {
-    let dir = place("fabric");
+    let dir = place();
     fabric_agent(&dir, "");
     let mut lab = Lab::begin(&dir).await;
     // Heard as it is, it was fenced all the same.
@@ -77,7 +77,7 @@ async fn a_node_cut_off_from_storage_is_kept_out_until_an_operator_unfences_it()
 
 #[tokio::test]
 async fn what_was_agreed_on_outlives_all_fence_daemons() {
-    let dir = place("outlives");
+    let dir = place();
     fabric_agent(&dir, "");
     let mut lab = Lab::begin(&dir).await;
     lab.fail(2, &[1, 3], &[2]).await;
@@ -96,7 +96,7 @@ async fn what_was_agreed_on_outlives_all_fence_daemons() {
 
 #[tokio::test]
 async fn a_node_opens_its_way_to_storage_once_in_a_boot_and_only_then_is_ready() {
-    let dir = place("opens");
+    let dir = place();
     fabric_agent(&dir, "automatic=\"1\" on_target=\"1\"");
     let manager = tokio::net::UnixDatagram::bind(dir.join("notify")).unwrap();
     let mut cmand = Cmand::bind(&dir);
@@ -132,7 +132,7 @@ async fn a_node_opens_its_way_to_storage_once_in_a_boot_and_only_then_is_ready()
 
 #[tokio::test]
 async fn without_quorum_the_boot_continues_and_subscribers_know_that_storage_is_closed() {
-    let dir = place("boots-alone");
+    let dir = place();
     fabric_agent(&dir, "automatic=\"1\" on_target=\"1\"");
     let manager = tokio::net::UnixDatagram::bind(dir.join("notify")).unwrap();
     let mut cmand = Cmand::bind(&dir);
@@ -158,7 +158,7 @@ async fn without_quorum_the_boot_continues_and_subscribers_know_that_storage_is_
 
 #[tokio::test]
 async fn metadata_that_timed_out_is_fetched_again() {
-    let dir = place("slow-metadata");
+    let dir = place();
     let hang_once = format!("mkdir {}/hung && exec sleep 60", dir.display());
     let script = fabric_script(&dir, "automatic=\"1\" on_target=\"1\"");
     agent(&dir, &format!("{hang_once}; {script}"));
@@ -168,7 +168,7 @@ async fn metadata_that_timed_out_is_fetched_again() {
 
 #[tokio::test]
 async fn a_node_opens_its_way_to_another_disk_in_the_same_boot() {
-    let dir = place("another-disk");
+    let dir = place();
     fabric_agent(&dir, "automatic=\"1\" on_target=\"1\"");
     let mut lab = Lab::begin(&dir).await;
     let log = dir.join("agent.log");
@@ -190,7 +190,7 @@ async fn a_node_opens_its_way_to_another_disk_in_the_same_boot() {
 
 #[tokio::test]
 async fn each_attempt_to_open_it_begins_when_the_others_have_heard_of_that() {
-    let dir = place("attempts-announced");
+    let dir = place();
     fabric_agent(&dir, "automatic=\"1\" on_target=\"1\"");
     let log = dir.join("agent.log");
     let mut cmand = Cmand::bind(&dir);

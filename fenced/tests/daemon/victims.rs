@@ -12,7 +12,8 @@ use crate::lab::subscribe;
 
 #[tokio::test]
 async fn a_failed_node_is_fenced_by_the_agent_and_then_only_called_safe() {
-    let mut lab = Lab::begin(&place("fence")).await;
+    let dir = place();
+    let mut lab = Lab::begin(&dir).await;
     lab.fail(2, &[1, 3], &[2]).await;
     let done = lab.cmand.relay().await;
     assert!(done.contains("\"done\""), "{done}");
@@ -25,7 +26,7 @@ async fn a_failed_node_is_fenced_by_the_agent_and_then_only_called_safe() {
 
 #[tokio::test]
 async fn a_node_that_lives_is_a_victim_still_whatever_its_agent_says() {
-    let dir = place("lives");
+    let dir = place();
     let mut lab = Lab::begin(&dir).await;
     lab.cmand.let_live(1);
     lab.fail(2, &[1, 2], &[3]).await;
@@ -39,7 +40,7 @@ async fn a_node_that_lives_is_a_victim_still_whatever_its_agent_says() {
 
 #[tokio::test]
 async fn a_client_that_must_not_end_takes_its_node_with_it() {
-    let dir = place("needed");
+    let dir = place();
     let mut lab = Lab::begin(&dir).await;
     let needed = |reason: Option<&str>| fenced_client::Request::FenceWhenGone {
         reason: reason.map(str::to_owned),
@@ -63,7 +64,8 @@ async fn a_client_that_must_not_end_takes_its_node_with_it() {
 
 #[tokio::test]
 async fn a_node_heard_in_the_boot_that_was_fenced_is_fenced_again() {
-    let mut lab = Lab::begin(&place("returns")).await;
+    let dir = place();
+    let mut lab = Lab::begin(&dir).await;
     lab.fail(2, &[1, 3], &[2]).await;
     lab.cmand.relay().await;
     lab.until(2, &[]).await;
@@ -93,7 +95,7 @@ async fn a_node_heard_in_the_boot_that_was_fenced_is_fenced_again() {
 
 #[tokio::test]
 async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
-    let dir = place("tie");
+    let dir = place();
     reconfigure(
         &dir,
         "[[node]]\nid = 3\n",
@@ -166,7 +168,7 @@ async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
 
 #[tokio::test]
 async fn an_operator_is_told_how_long_the_delay_of_a_method_lasts() {
-    let dir = place("delay");
+    let dir = place();
     let plug = "plug = \"n2\" } ]";
     reconfigure(&dir, plug, &format!("{plug}\ndelay_base_ms = 60000"));
     let mut lab = Lab::begin(&dir).await;
@@ -181,7 +183,7 @@ async fn an_operator_is_told_how_long_the_delay_of_a_method_lasts() {
 
 #[tokio::test]
 async fn a_daemon_that_restarts_in_a_tie_does_not_count_its_wait_anew() {
-    let dir = place("tie-restart");
+    let dir = place();
     reconfigure(
         &dir,
         "clean_start",

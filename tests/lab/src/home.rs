@@ -2,6 +2,7 @@
 //! The directory of one node, and the command lines of its daemons.
 
 use std::fs;
+use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -73,27 +74,7 @@ impl Home {
     /// The same with another directory for the state files.
     #[must_use]
     pub fn command_with_state(&self, program: &str, state: &Path) -> Command {
-        let mut command = Command::new(built(program));
-        command.current_dir(self.path());
-        match program {
-            "cmand" => command.args(["--kernel", "off"]),
-            "fenced" | "groupd" => command.arg("--cmand").arg(self.file("cmand.sock")),
-            "fenced-watchdog" => command.arg("--simulate"),
-            _ => return command,
-        };
-        if program == "groupd" {
-            command.arg("--fenced").arg(self.file("fenced.sock"));
-            // Its abstract sockets need a network namespace.
-            return wrap(unshare("-n"), command.arg("--buffers").arg(self.path()));
-        }
-        if program != "fenced-watchdog" {
-            command.args(["--node", &self.name, "--state"]).arg(state);
-            command.arg("--config").arg(self.file("cluster.toml"));
-        }
-        command
-            .arg("--socket")
-            .arg(self.file(&format!("{program}.sock")));
-        command
+        command(program, &self.name, self, state)
     }
 
     /// Starts a daemon with an empty log.
@@ -109,4 +90,38 @@ impl Drop for Home {
             eprintln!("logs are kept in {}", self.path().display());
         }
     }
+}
+
+impl Deref for Home {
+    type Target = Path;
+
+    fn deref(&self) -> &Path {
+        self.path()
+    }
+}
+
+/// [`Home::command`] for any node name and directories.
+#[must_use]
+pub fn command(program: &str, node: &str, home: &Path, state: &Path) -> Command {
+    let mut command = Command::new(built(program));
+    command.current_dir(home);
+    match program {
+        "cmand" => command.args(["--kernel", "off"]),
+        "fenced" | "groupd" => command.arg("--cmand").arg(home.join("cmand.sock")),
+        "fenced-watchdog" => command.arg("--simulate"),
+        _ => return command,
+    };
+    if program == "groupd" {
+        command.arg("--fenced").arg(home.join("fenced.sock"));
+        // Its abstract sockets need a network namespace.
+        return wrap(unshare("-n"), command.arg("--buffers").arg(home));
+    }
+    if program != "fenced-watchdog" {
+        command.args(["--node", node, "--state"]).arg(state);
+        command.arg("--config").arg(home.join("cluster.toml"));
+    }
+    command
+        .arg("--socket")
+        .arg(home.join(format!("{program}.sock")));
+    command
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use std::time::Instant;
 
 pub use home::Home;
+pub use home::command;
 pub use process::Process;
 
 /// A wait that takes longer has hung, even on a loaded host.

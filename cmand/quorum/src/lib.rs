@@ -67,7 +67,8 @@
 //! mark before it accepts a quorate view with other voters or another rule. Less than the half
 //! cannot be quorate, so the next such view needs a majority, which includes a node of the half.
 //! While all of them have the mark, there is thus no such view. Two ballots of the half itself
-//! share a voter that has not restarted. The witness plays no part.
+//! share a voter that has not restarted. The witness plays no part. If a restarted node has voted
+//! on a later view, the half still counts as outdated, because that view may have been decided.
 //!
 //! # Lost state
 //! A node that has lost its stored number remembers nothing, and looks like a new one. A majority

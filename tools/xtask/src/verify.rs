@@ -48,7 +48,10 @@ use crate::setup::Prepared;
 use crate::trial;
 
 /// Workspace tests that are slow, and run only with `--full` and `--long`.
-const SLOW_TESTS: [&str; 12] = [
+const SLOW_TESTS: [&str; 15] = [
+    "members_change_the_key_under_load_and_lose_no_view_and_no_message",
+    "a_node_that_goes_over_before_all_have_agreed_is_found",
+    "stateless_nodes_keep_every_rule_and_are_never_expelled",
     "who_is_killed_at_any_step_comes_back_with_what_is_on_its_disk",
     "the_largest_cluster_orders",
     "runs_are_worth_their_time",

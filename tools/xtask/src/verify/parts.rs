@@ -59,7 +59,7 @@ pub(super) const PARTS: &[Part] = &[
     part("workspace", Work::Workspace),
     part("slow-tests", Work::SlowTests),
     part("simulation", Work::Simulation(&[
-        ("simulation", "--first=1"),
+        ("simulation", "--coverage"),
         ("simulation of single faults", "--with=single-fault"),
         ("simulation with lost state files", "--with=lost-state,tokens"),
         ("simulation with shutdowns", "--with=shutdowns"),

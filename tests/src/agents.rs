@@ -60,7 +60,11 @@ impl Agents {
         );
         let boot = cluster.env.machines[node].boot;
         let lies = !fails && lies_about(cluster, node, victim);
-        let lies_in_tie = !fails && lies_in_tie(cluster, node, victim);
+        // No checker can allow for a lie about an ordinary victim that holds locks.
+        let is_tie = self.operations[&process]
+            .get(&run)
+            .is_some_and(|it| it.is_tie);
+        let lies_in_tie = !fails && is_tie && lies_in_tie(cluster, node, victim);
         let cuts_off = !fails && !lies && !lies_in_tie && cuts_off(cluster, node, victim);
         cluster.env.machines[victim].is_spared |= lies || lies_in_tie || cuts_off;
         let cut_off = match cluster.env.plan.has(Feature::Unfencing) {

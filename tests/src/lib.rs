@@ -79,6 +79,9 @@ pub struct Options {
         hide_possible_values = true
     )]
     pub without: Vec<Feature>,
+    /// Draw no features, so that runs have only those of --with.
+    #[arg(long)]
+    pub only: bool,
     /// Plant a mistake, to see it found.
     #[arg(long, value_parser = by_name)]
     pub fault: Option<Mistake>,

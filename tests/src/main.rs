@@ -55,6 +55,7 @@ fn arguments_for(options: &Options) -> String {
         let values = features.iter().filter_map(ValueEnum::to_possible_value);
         words.extend(values.map(|it| format!(" --{flag} {}", it.get_name())));
     }
+    words.extend(options.only.then(|| " --only".to_owned()));
     words.concat()
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A run: takes each event from the scheduler to the part that handles it.
 
+use clap::ValueEnum;
 use dlm_core::platform::{fail, planted};
 
 use crate::agents::Agents;
@@ -36,7 +37,12 @@ pub fn run(
     keep_trace: bool,
 ) -> Result<Summary, (Violation, Vec<String>)> {
     let (nodes, mistake) = (options.nodes, options.fault);
-    let features = Features::draw(seed, &options.with, &options.without);
+    let without = if options.only {
+        Feature::value_variants()
+    } else {
+        &options.without
+    };
+    let features = Features::draw(seed, &options.with, without);
     if features.has(Feature::Services) {
         return crate::groupd::services::run(seed, nodes, mistake, keep_trace);
     }

@@ -33,7 +33,7 @@
 //! | loss-ignored | a mount or an unmount waits for ever |
 //! | old-record-trusted | a running node is confirmed as fenced |
 //! | expelled-ignored | the cluster stays down after the faults |
-//! | mark-kept | a half resumes although another view has followed it |
+//! | mark-kept | a node could resume a half although it has entered a majority |
 //! | minority-acts | two clusters at once |
 //! | file-forgotten | a node alone in its file founds a cluster beside the other |
 //! | lost-state-trusted | a stale view gets a second successor, or a view number repeats |
@@ -61,6 +61,8 @@
 //! | unconfirmed, stamps-ignored, exemptions-ignored | a request outside a cycle gets `EDEADLK` |
 //! | queue-order-ignored | a deadlock is never broken: the cluster never comes to rest |
 
+use clap::Args;
+use clap::FromArgMatches;
 use sim::Count;
 use sim::Feature;
 use sim::Mistake;
@@ -71,38 +73,50 @@ use sim::run;
 /// The seeds that are tried for a mistake, from its finder on.
 const WITHIN: u64 = 2_000;
 
-/// For mistakes that few runs show: the features that they need, and the first seed to try.
-/// `sim --fault NAME --with FEATURES` finds one that shortens the search.
-const FINDERS: &[(&str, &[Feature], u64)] = &[
-    ("close-forgotten", &[Feature::Watchdog], 1),
+/// For mistakes that few runs show: the options that they need, and the first seed to try.
+/// `sim --fault NAME OPTIONS` finds one that shortens the search.
+const FINDERS: &[(&str, &str, u64)] = &[
+    ("barrier-skipped", "", 31),
+    ("close-forgotten", "--with watchdog", 28),
+    ("deferral-skipped", "--with unfencing,pushes", 1),
+    ("drift-ignored", "--only --with watchdog --nodes 3", 53),
+    ("everyone-master", "", 56),
+    ("exemptions-ignored", "--with deadlocks", 6),
+    ("expelled-ignored", "", 47),
+    ("file-forgotten", "", 72),
+    ("goes-on-before-repair", "--only", 3),
+    ("grant-replayed", "--only --with witness --nodes 2", 16),
+    ("kept-in", "--with fabric", 98),
+    ("key-early", "--with rotation", 1),
+    ("loss-ignored", "--with lost-events", 1),
+    ("lost-state-trusted", "--with lost-state", 1),
+    ("mark-kept", "--only --with witness --nodes 4", 1),
+    ("marks-ignored", "--with pill-copies", 46),
+    ("not-resent", "", 11),
+    ("old-record-trusted", "--with commands", 7),
+    ("one-address", "--only --nodes 3", 226),
+    ("one-link", "--only --nodes 3", 9),
+    ("outcome-unlogged", "--with services", 1),
+    ("own-terms", "--with watchdog", 38),
+    ("pill-unaddressed", "--with pill-copies", 8),
+    ("pill-unchecked", "--with pill-copies", 10),
+    ("purged-early", "", 26),
+    ("queue-order-ignored", "--with deadlocks", 4),
+    ("remnant-unfenced", "--with shutdowns", 1),
     (
-        "deferral-skipped",
-        &[Feature::Unfencing, Feature::Pushes],
-        1,
+        "return-ignored",
+        "--only --with false-success --nodes 3",
+        38,
     ),
-    ("drift-ignored", &[Feature::Watchdog], 1),
-    ("exemptions-ignored", &[Feature::Deadlocks], 1),
-    ("grant-replayed", &[Feature::Witness], 1),
-    ("kept-in", &[Feature::Fabric], 1),
-    ("key-early", &[Feature::Rotation], 1),
-    ("loss-ignored", &[Feature::LostEvents], 1),
-    ("lost-state-trusted", &[Feature::LostState], 1),
-    ("mark-kept", &[Feature::Witness], 1),
-    ("marks-ignored", &[Feature::PillCopies], 1),
-    ("old-record-trusted", &[Feature::Commands], 1),
-    ("outcome-unlogged", &[Feature::Services], 1),
-    ("own-terms", &[Feature::Watchdog], 1),
-    ("pill-unaddressed", &[Feature::PillCopies], 1),
-    ("pill-unchecked", &[Feature::PillCopies], 1),
-    ("queue-order-ignored", &[Feature::Deadlocks], 1),
-    ("remnant-unfenced", &[Feature::Shutdowns], 1),
-    ("return-ignored", &[Feature::FalseSuccess], 1),
-    ("stamps-ignored", &[Feature::Deadlocks], 1),
-    ("turns-too-short", &[Feature::DeviceOutage], 1),
-    ("unconfirmed", &[Feature::Deadlocks], 1),
-    ("unfencing-ignored", &[Feature::Unfencing], 1),
-    ("witness-ignores-half", &[Feature::Witness], 1),
-    ("witness-unsynced", &[Feature::Witness], 1),
+    ("stamps-ignored", "--with deadlocks", 13),
+    ("taken-twice", "", 17),
+    ("tie-unfenced", "", 19),
+    ("turns-too-short", "--with device-outage", 20),
+    ("unconfirmed", "--with deadlocks", 10),
+    ("unfencing-ignored", "--with unfencing", 3),
+    ("witness-ignores-half", "--with witness", 3),
+    ("witness-unsynced", "--with witness", 85),
+    ("writer-loss-ignored", "", 111),
 ];
 
 /// cmand tells that an incarnation is down before it names the next one, and that ends its
@@ -116,17 +130,21 @@ fn with(features: &[Feature]) -> Options {
     }
 }
 
+/// Whether a seed fails with the mistake, and passes without it.
 fn is_found(name: &str, mistake: Mistake) -> bool {
     let finder = FINDERS.iter().find(|it| it.0 == name);
-    let (_, features, first) = *finder.unwrap_or(&("", &[], 1));
-    let options = Options {
+    let (_, words, first) = *finder.unwrap_or(&("", "", 1));
+    let command = Options::augment_args(clap::Command::new("sim").no_binary_name(true));
+    let sound = Options::from_arg_matches(&command.get_matches_from(words.split_whitespace()))
+        .expect("valid options");
+    let planted = Options {
         fault: Some(mistake),
-        ..with(features)
+        ..sound.clone()
     };
-    (first..first + WITHIN).any(|seed| {
-        let run = std::panic::catch_unwind(|| run(seed, &options, false));
-        !matches!(run, Ok(Ok(_)))
-    })
+    let passes = |seed, options| {
+        std::panic::catch_unwind(|| run(seed, options, false).is_ok()).unwrap_or(false)
+    };
+    (first..first + WITHIN).any(|seed| !passes(seed, &planted) && passes(seed, &sound))
 }
 
 /// Runs seeds, none of which may fail, until they have exercised what the test is about.
@@ -260,7 +278,7 @@ fn agents_lie_in_ties_and_are_found_out() {
 fn sixty_four_nodes_lock_lose_nodes_and_recover() {
     let options = Options {
         nodes: Some(64),
-        without: <Feature as clap::ValueEnum>::value_variants().to_vec(),
+        only: true,
         ..Options::default()
     };
     let run = run(2, &options, false);

@@ -24,7 +24,7 @@ use crate::{Feature, Mistake};
 pub(crate) struct Operation {
     victim: NodeId,
     boot: Option<BootId>,
-    is_tie: bool,
+    pub(super) is_tie: bool,
     attempt: Attempt,
     delivery: Delivery,
     /// What the fencing node itself had heard from the victim at its last query.

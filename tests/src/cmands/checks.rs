@@ -132,6 +132,12 @@ impl Cmands {
             return Ok(());
         };
         let file = &env.files[cmand.service.counted];
+        let members = view.members.iter().map(|it| it.node);
+        if view.quorate && file.is_majority(members) && env.machines[node].disk.half.is_some() {
+            return broken(format!(
+                "node {node} enters a majority with the mark of a half on disk"
+            ));
+        }
         let (Ties::Witness(witness), Some(before)) = (file.ties(), &cmand.view) else {
             return Ok(());
         };

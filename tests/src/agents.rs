@@ -22,6 +22,10 @@ use crate::summary::Count;
 use crate::violation::Violation;
 use crate::{Feature, Mistake};
 
+/// The silence that fenced's liveness probe needs before it reports a success, ms. Without it a tie
+/// can reset its victim again. Safety does not depend on it, so only single faults wait for it.
+const PROBE_MS: u64 = 250;
+
 /// How long the end of an agent may take to be heard of, ms.
 const AFTER_MS: u64 = 2_000;
 
@@ -40,7 +44,9 @@ impl Agents {
         };
         let act_ms = cluster.env.random.within(10, AGENT_MS);
         // The agent may take a long time to verify its action.
+        let probe_ms = PROBE_MS * u64::from(cluster.env.plan.has(Feature::SingleFault));
         let say_ms = act_ms
+            + probe_ms
             + cluster
                 .env
                 .random

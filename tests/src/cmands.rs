@@ -55,6 +55,8 @@ pub(crate) struct Cmand {
     tokens: cmand_core::tokens::Tokens<u64>,
     quorate: Option<bool>,
     pub(crate) expelled: bool,
+    /// It speaks the protocol of an earlier release.
+    pub(crate) is_older: bool,
     /// When the timer goes off that was set last.
     timer_ms: Option<u64>,
 }
@@ -106,7 +108,9 @@ impl Cmands {
         // Until fenced has spoken, nobody knows who has to be fenced.
         core.keep_listed(0, &[]);
         core.set_startup_fencing(true);
-        if env.plan.has(Feature::MixedReleases) && !env.healed && env.random.percent(50) {
+        let is_older =
+            env.plan.has(Feature::MixedReleases) && !env.healed && env.random.percent(50);
+        if is_older {
             // Release 0.1.0 has protocol 1, which has no witness or watchdog and waits for no disk.
             let is_recent = env.plan.has(Feature::Witness)
                 || env.plan.fencing.has_watchdog
@@ -136,6 +140,7 @@ impl Cmands {
             tokens: cmand_core::tokens::Tokens::new(NodeId(node)),
             quorate: None,
             expelled: false,
+            is_older,
             timer_ms: None,
         });
         trace!(env, "node {node}: cmand begins as {incarnation:x}");

@@ -278,6 +278,8 @@ impl Plan {
     /// Two nodes are partitioned once, for longer than their fence devices are out of reach.
     fn lose_devices(&mut self) {
         self.fencing.tie_delay_ms = None;
+        // The timetable assumes that no change of a lockspace count is in flight at the partition.
+        self.load.leaves = false;
         self.fencing.agent_ms = self.fencing.agent_ms.min(300);
         // Nothing else may begin a tie, or delay the news of one by more than the margin.
         (

@@ -139,6 +139,11 @@ impl Agents {
                         self.run_agent(cluster, node, victim, run);
                         return Ok(());
                     }
+                    // A node that has booted without a watchdog has other methods.
+                    None if cluster.env.healed && cluster.watchdogs.nodes[node].terms.is_none() => {
+                        self.run_agent(cluster, node, victim, run);
+                        return Ok(());
+                    }
                     None if !is_unchecked => {
                         return cluster.fenceds.agent_says(
                             &mut cluster.env,

@@ -84,6 +84,7 @@ impl Cluster {
         }
         let boot = machine.boot + 1;
         machine.set_power(true);
+        self.env.checks.survivors.note_boot();
         self.lose_state(node);
         self.choose_file(node);
         if self.env.plan.has(Feature::Rotation) && self.env.random.percent(70) {

@@ -88,7 +88,8 @@ pub(super) const PARTS: &[Part] = &[
     ])),
     part("witness", Work::Scenarios(&["witness"])),
     part("fencing", Work::Scenarios(&["fence-*", "unfence"])),
-    part("watchdog", Work::Scenarios(&["watchdog*", "poison-pill"])),
+    part("watchdog", Work::Scenarios(&["watchdog", "poison-pill"])),
+    part("watchdog-drivers", Work::Scenarios(&["watchdog-*"])),
     part("module", Work::Scenarios(&[
         "back-pressure", "bench-module*", "configfs", "devices", "directory", "load", "module-load",
         "outage", "short-memory", "tracepoints", "unshared", "wire-forged",

@@ -47,7 +47,6 @@ use kernel::{
     types::Opaque, //
 };
 
-
 /// `DLM_LSFL_FS`, which the lock manager gives itself to every lockspace of the kernel.
 pub(crate) const LSFL_FS: u32 = 0x4;
 /// `DLM_LSFL_NEWEXCL`: a lockspace of this name must not exist on this node.

@@ -9,8 +9,8 @@ pub(crate) struct Survivors {
     /// The nodes that must not be affected.
     pub(crate) healthy: Vec<u32>,
     resets: u32,
-    /// The faulty node has booted after a device had accepted a request. That request hits the new
-    /// boot, which is a new failure.
+    /// The faulty node has booted after a device had accepted a request. That request hits the
+    /// new boot, which is a new failure.
     is_overtaken: bool,
     /// The requests that fence devices have accepted. They reset a node even if it has joined since.
     pub(crate) pending_resets: u32,

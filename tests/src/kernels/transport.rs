@@ -3,8 +3,8 @@
 //! machines that decide about a peer's connections and its conversation.
 //!
 //! As there, two works are done for a peer: one looks after the connection to send on and sends
-//! ([`Kernels::look`]), one reads and delivers ([`Kernels::receive`]). Each runs when it was asked for,
-//! a little later.
+//! ([`Kernels::look`]), one reads and delivers ([`Kernels::receive`]). Each runs when it was
+//! asked for, a little later.
 
 use cmand_core::LinkId;
 use dlm_core::lockcore::connection::{

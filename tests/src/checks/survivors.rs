@@ -12,7 +12,7 @@ pub(crate) struct Survivors {
     /// The faulty node has booted after a device had accepted a request. That request hits the
     /// new boot, which is a new failure.
     is_overtaken: bool,
-    /// The requests that fence devices have accepted. They reset a node even if it has joined since.
+    /// The requests that fence devices have accepted. They cannot be recalled.
     pub(crate) pending_resets: u32,
     violation: Option<String>,
 }

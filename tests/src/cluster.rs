@@ -337,7 +337,7 @@ impl Cluster {
             | Event::Rotate
             | Event::Command
             | Event::MendFiles
-            | Event::Mend
+            | Event::Reconnect
             | Event::Links
             | Event::Disturb
             | Event::SingleFault

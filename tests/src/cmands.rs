@@ -62,7 +62,7 @@ pub(crate) struct Cmand {
 }
 
 impl Cmand {
-    /// Whether this node may act for the cluster.
+    /// Whether this node is quorate.
     pub(crate) fn is_quorate(&self) -> bool {
         self.quorate == Some(true) && !self.expelled
     }

@@ -206,7 +206,7 @@ pub(crate) enum Event {
     /// An operator looks for files that only a person can mend.
     MendFiles,
     /// The parts of the network come together.
-    Mend,
+    Reconnect,
     /// Other links fail than before.
     Links,
     /// A groupd polls cmand, and its clients act.

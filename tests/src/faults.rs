@@ -87,7 +87,7 @@ fn cycle_machines(cluster: &mut Cluster) {
             cluster.env.network.set_side(node, side);
             cluster.boot(node);
         }
-        return cluster.env.after(APART_MS, Event::Mend);
+        return cluster.env.after(APART_MS, Event::Reconnect);
     }
     let running = cluster
         .env
@@ -211,7 +211,7 @@ pub(crate) fn heal(env: &mut Env) {
     trace!(env, "everything is healed");
     env.healed = true;
     env.short_memory_until = 0;
-    env.mend();
+    env.reconnect();
     env.network.repair_links();
     if env.plan.has_changes() {
         env.after(REPAIR_MS, Event::MendFiles);

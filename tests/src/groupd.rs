@@ -59,15 +59,15 @@ impl World {
     fn tick(&mut self) -> Option<usize> {
         self.now = self.now.after(TICK_MS);
         match self.random.below(1000) {
-            _ if !self.is_faulty() => self.routes.mend(),
+            _ if !self.is_faulty() => self.routes.reconnect(),
             0 => (1..=self.count)
                 .for_each(|node| self.routes.set_side(node, self.random.below(4) as u32)),
             1 => {
-                self.routes.mend();
+                self.routes.reconnect();
                 self.routes
                     .set_side(self.random.within(1, self.count.into()) as u32, 1);
             }
-            2..5 => self.routes.mend(),
+            2..5 => self.routes.reconnect(),
             5..9 => return Some(self.random.index(self.count as usize)),
             _ => {}
         }

@@ -325,7 +325,7 @@ impl World {
             Event::Correct { node, .. } => cluster.correct_file(node),
             Event::Boot { node } => cluster.boot(node),
             Event::Links => self.faults.change_links(&mut cluster.env),
-            Event::Mend => cluster.env.mend(),
+            Event::Reconnect => cluster.env.reconnect(),
             Event::Witness(step) => {
                 cluster
                     .witnesses

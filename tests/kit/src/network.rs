@@ -48,7 +48,7 @@ impl Network {
     }
 
     /// Ends all failures except those of single links.
-    pub fn mend(&mut self) {
+    pub fn reconnect(&mut self) {
         self.sides.clear();
         self.directions.clear();
     }

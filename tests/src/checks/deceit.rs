@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Agents that lie in a tie of two nodes, and what must hold all the same.
 //!
-//! A node that believes such an agent goes on beside the other one. Exclusion cannot hold while
+//! A node that believes such an agent continues beside its peer. Exclusion cannot hold while
 //! nothing is heard, so the checkers compare nothing between the two until one has lost its power
 //! or both are in one view. Instead they check this: from the first heartbeat of the "dead" boot
 //! nobody grants or starts a recovery until an agent has run again, and fenced is told. The
@@ -16,7 +16,7 @@ use cmand_core::BootId;
 pub(crate) struct Deceit {
     /// The boots that an agent has lied about.
     pub(crate) told: BTreeSet<BootId>,
-    /// The nodes that went on because of a lie.
+    /// The nodes that continued after a false success.
     pub(crate) believers: BTreeMap<u32, Belief>,
 }
 

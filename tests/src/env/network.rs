@@ -27,9 +27,9 @@ impl Env {
         self.mistake != Some(Mistake::OneLink) || link == LinkId(0)
     }
 
-    pub(crate) fn mend(&mut self) {
-        self.network.mend();
-        trace!(self, "network mended");
+    pub(crate) fn reconnect(&mut self) {
+        self.network.reconnect();
+        trace!(self, "network reconnected");
     }
 
     pub(crate) fn put_datagram(&mut self, node: u32, to: Endpoint, bytes: &[u8]) {

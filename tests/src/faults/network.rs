@@ -70,7 +70,7 @@ pub(super) fn partition(env: &mut Env) {
     } else {
         pause
     };
-    env.after(pause, Event::Mend);
+    env.after(pause, Event::Reconnect);
 }
 
 /// A machine becomes deaf or mute towards some of the others.
@@ -88,5 +88,5 @@ fn cut_one_way(env: &mut Env, node: u32) {
     }
     trace!(env, "directions cut: {:?}", env.network);
     let pause = env.random.within(50, 8_000);
-    env.after(pause, Event::Mend);
+    env.after(pause, Event::Reconnect);
 }

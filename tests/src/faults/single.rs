@@ -124,7 +124,7 @@ fn inject(cluster: &mut Cluster, node: u32, fault: Fault) {
                 .env
                 .random
                 .within(DETECTION_MS * 6 / 10, DETECTION_MS * 12 / 10);
-            cluster.env.after(outage_ms, Event::Mend);
+            cluster.env.after(outage_ms, Event::Reconnect);
         }
     }
 }

@@ -60,6 +60,7 @@ use crate::lockcore::connection::{
 };
 use crate::lockcore::cork::Urgency;
 use crate::lockcore::members::NodeId;
+use crate::lockcore::peer::Backlog;
 use crate::lockcore::peer::PeerState;
 use crate::lockcore::secure::{
     Key,
@@ -566,9 +567,48 @@ pub(crate) fn send(to: NodeId, packet: &[u8], sequenced: bool) {
     }
 }
 
-/// Whether so much waits for a peer that who makes packets for it should pause.
-pub(crate) fn is_crowded(node: NodeId) -> bool {
-    find(node).is_some_and(|peer| peer.is_crowded())
+/// Whether the users of a lockspace should pause before they send more to a peer.
+pub(crate) fn is_crowded(node: NodeId, lockspace: u32) -> bool {
+    find(node).is_some_and(|peer| peer.is_crowded(lockspace))
+}
+
+/// Sleeps while a crowded peer makes some room, or for a short time if it makes none.
+pub(crate) fn wait_for_room(node: NodeId) {
+    if let Some(peer) = find(node) {
+        peer.wait_for_acks(Bulk::Answered as u32);
+    }
+}
+
+/// The length of the queue to a peer.
+pub(crate) fn backlog(node: NodeId) -> Backlog {
+    find(node).map_or(Backlog::Short, |peer| peer.backlog())
+}
+
+/// A kind of bulk traffic. The value is a number of packets after which every peer acknowledges at
+/// once: an in-tree node does so after 32 if it replies, and after 256 if it does not.
+#[derive(Clone, Copy)]
+pub(crate) enum Bulk {
+    /// Messages that get a reply.
+    Answered = 40,
+    /// Messages that get none.
+    Unanswered = 264,
+}
+
+/// Sleeps until a peer has caught up with a bulk sender, unless it is stalled.
+pub(crate) fn pace(node: NodeId, bulk: Bulk) {
+    if let Some(peer) = find(node).filter(|peer| !peer.is_stalled()) {
+        peer.wait_for_acks(bulk as u32);
+    }
+}
+
+/// Sends the packets that were queued with [`Urgency::Background`], and paces the caller.
+pub(crate) fn flush_background() {
+    for_each(&mut |peer| {
+        if peer.has_unsent() {
+            peer.flush();
+        }
+    });
+    for_each(&mut |peer| pace(peer.node(), Bulk::Unanswered));
 }
 
 /// Another node has answered a message to this peer; see `lockcore/cork.rs`.

@@ -40,6 +40,7 @@ use crate::callback::{
 };
 use crate::ffi::misc::FileOps;
 use crate::ffi::task;
+use crate::ffi::time;
 use crate::lockcore::flags::{
     self,
     LockFlags, //
@@ -57,6 +58,9 @@ use crate::uapi::device::{
     REQUEST_MAX,
     VERSION_LEN, //
 };
+
+/// The pause before a purge retries the locks that it could not release, ms.
+const PURGE_RETRY_MS: u32 = 10;
 
 /// One open file of a lockspace's device.
 pub(crate) struct LockspaceFile {
@@ -150,6 +154,11 @@ impl LockspaceFile {
         if here && pid == task::pid() {
             while !self.ls.drop_owned(&self.file, true) {
                 self.ls.wait_running()?;
+                if task::has_signal() {
+                    return Err(ERESTARTSYS);
+                }
+                // A master may be stalled while the lockspace runs.
+                time::sleep_ms(PURGE_RETRY_MS);
             }
         } else {
             self.ls.purge((!here).then_some(NodeId(nodeid)), pid)?;

@@ -37,6 +37,9 @@ pub enum Urgency {
     Statement,
     /// It has no answer, and nobody waits for it.
     Receipt,
+    /// Part of a batch that its sender flushes. Until then it leaves with any other message, and
+    /// it holds none back.
+    Background,
 }
 
 /// What a task that has given a message to the peer must do, so that it goes out.
@@ -82,6 +85,9 @@ impl Cork {
 
     /// One more message is to go out; `waiting` bytes are there with it.
     pub fn say(&mut self, waiting: usize, urgency: Urgency) -> Duty {
+        if urgency == Urgency::Background {
+            return Duty::Nothing;
+        }
         let has_answer = urgency == Urgency::Question;
         self.questions = self.questions.saturating_add(u32::from(has_answer));
         let is_seen_to = core::mem::replace(&mut self.is_seen_to, true);

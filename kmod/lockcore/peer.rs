@@ -9,8 +9,8 @@
 //!
 //! - A sequenced packet is kept until it is acknowledged, and put on every new connection again
 //!   until then, however the last one ended. Nothing is dropped but by [`Peer::reset`].
-//! - At most [`WINDOW`] packets are on their way; the rest waits here. [`Peer::is_congested`] tells
-//!   who makes packets to go easy.
+//! - At most [`WINDOW`] packets are on their way; the rest waits here. Only the packets of one
+//!   lockspace keep their order while they wait (`peer/lanes.rs`).
 //! - What was received is acknowledged after [`ACK_DELAY_MS`] at the latest.
 //! - Sequence numbers wrap; they are compared by their distance.
 //! - An end that the peer has not acknowledged is not forgotten, for the peer would go on counting:
@@ -34,6 +34,7 @@
 //! ```
 
 mod buffers;
+mod lanes;
 mod ring;
 #[cfg(test)]
 mod tests;
@@ -47,6 +48,7 @@ use super::wire::rcom::{Rcom, RcomKind, NOT_READY, RCOM_LEN};
 use super::wire::INNER_MAX;
 use crate::platform::{code, KVec, Result, GFP};
 use buffers::Buffers;
+use lanes::Lanes;
 use ring::Ring;
 
 /// Sequenced packets on their way at most. Stock nodes acknowledge after 256 they received, so a
@@ -135,6 +137,17 @@ enum End {
     Queued(u32),
 }
 
+/// The length of a peer's queue, as it concerns work that nobody waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Backlog {
+    /// The window has room.
+    Short,
+    /// The window is full.
+    Long,
+    /// The window is full, and the peer has acknowledged nothing for [`ACK_DELAY_MS`].
+    Stuck,
+}
+
 /// How much of what happened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerCounts {
@@ -174,6 +187,8 @@ pub struct Peer {
     /// How many of `kept` ever were on one.
     ever_on_wire: usize,
     kept_bytes: usize,
+    /// The packets behind a full window. They get their sequence numbers when they enter `kept`.
+    lanes: Lanes,
     buffers: Buffers,
     /// Outside the sequence, waiting for a connection, or for the next conversation.
     plain: Ring<KVec<u8>>,
@@ -213,6 +228,7 @@ impl Peer {
             on_wire: 0,
             ever_on_wire: 0,
             kept_bytes: 0,
+            lanes: Lanes::new(),
             buffers: Buffers::new(),
             plain: Ring::new(),
             later: Ring::new(),
@@ -276,7 +292,7 @@ impl Peer {
 
     /// Sequenced packets that are not acknowledged.
     pub fn unacked(&self) -> usize {
-        self.kept.len()
+        self.kept.len() + self.lanes.len()
     }
 
     /// For how long packets have waited without the peer acknowledging any of them, ms; 0 where no
@@ -298,9 +314,30 @@ impl Peer {
         self.counts
     }
 
-    /// Whether so much waits for the peer that who makes packets for it should go easy.
-    pub fn is_congested(&self) -> bool {
-        self.kept_bytes >= CONGESTED_BYTES
+    /// Whether the users of a lockspace should pause before they send more to the peer.
+    pub fn is_congested(&self, lockspace: u32) -> bool {
+        self.kept_bytes + self.lanes.bytes_of(lockspace) >= CONGESTED_BYTES
+    }
+
+    /// The length of the queue.
+    pub fn backlog(&self, now_ms: u64) -> Backlog {
+        if self.kept.len() < WINDOW {
+            Backlog::Short
+        } else if self.stalled_ms(now_ms) < ACK_DELAY_MS {
+            Backlog::Long
+        } else {
+            Backlog::Stuck
+        }
+    }
+
+    /// The sequence number of the packet that was numbered `age` packets ago.
+    pub fn recent_seq(&self, age: u32) -> u32 {
+        self.next_seq().wrapping_sub(age)
+    }
+
+    /// Whether the packet with this sequence number waits for its acknowledgement.
+    pub fn is_unacked(&self, seq: u32) -> bool {
+        (seq.wrapping_sub(self.oldest) as usize) < self.kept.len()
     }
 
     /// Whether there is something for which a connection is needed.
@@ -345,6 +382,11 @@ impl Peer {
         if self.end != End::Open {
             self.counts.late += 1;
             return Ok(());
+        }
+        if self.kept.len() >= WINDOW {
+            let lockspace = Header::decode(inner).ok_or(code::EINVAL)?.lockspace;
+            let packet = self.enveloped(0, inner)?;
+            return self.lanes.push(lockspace, packet);
         }
         self.keep(now_ms, inner)?;
         self.push_out(fx);
@@ -434,7 +476,20 @@ impl Peer {
         self.on_wire = self.on_wire.saturating_sub(1);
         self.ever_on_wire = self.ever_on_wire.saturating_sub(1);
         self.kept_bytes = self.kept_bytes.saturating_sub(packet.len());
+        // The pop has made room.
+        let _ = self.admit();
         Some(packet)
+    }
+
+    /// Moves one waiting packet into the sequence, if there is one.
+    fn admit(&mut self) -> Result {
+        self.kept.reserve()?;
+        let Some(mut packet) = self.lanes.pop() else {
+            return Ok(());
+        };
+        options::renumber(&mut packet, self.next_seq());
+        self.kept_bytes += packet.len();
+        self.kept.push(packet)
     }
 
     /// A connection is there on which nothing was sent yet. Everything that is not acknowledged is
@@ -698,8 +753,9 @@ impl Peer {
     }
 
     fn queue_end(&mut self, now_ms: u64, fx: &mut impl PeerEffects) {
+        let admitted = (0..self.lanes.len()).try_for_each(|_| self.admit());
         let seq = self.next_seq();
-        match self.keep(now_ms, &fin(self.own)) {
+        match admitted.and_then(|()| self.keep(now_ms, &fin(self.own))) {
             Ok(()) => {
                 self.end = End::Queued(seq);
                 self.end_retry_ms = None;

@@ -167,6 +167,8 @@ pub struct Shard<O> {
     hints: Hints,
     /// Idle resources, longest first.
     idle: List<ResourceIndex>,
+    /// When idle resources were last freed.
+    tossed_ms: u64,
     /// Resources with a waiting or converting lock.
     contended: List<ResourceIndex>,
     counters: Counters,
@@ -202,6 +204,7 @@ impl<O> Shard<O> {
             directory: Directory::new()?,
             hints: Hints::new(),
             idle: List::default(),
+            tossed_ms: 0,
             contended: List::default(),
             counters: Counters::default(),
             saved: Saved::new(),
@@ -295,6 +298,12 @@ impl<O> Shard<O> {
         (!lock.is_master_copy()).then(|| rsb.name.get())
     }
 
+    /// The master of a lock's resource, if it is another node.
+    pub fn remote_master(&self, id: LockId) -> Option<NodeId> {
+        let master = self.resources.find(self.resource_under(id))?.master();
+        master.filter(|master| *master != self.own())
+    }
+
     /// The id that the next new lock gets; `None` for want of memory.
     pub fn next_id(&mut self) -> Option<LockId> {
         let i = self.locks.reserve().ok()?;
@@ -352,11 +361,7 @@ impl<O> Shard<O> {
         if self.is_blocked() {
             return;
         }
-        // Not while requests wait that were sent to this node as the master: they would be refused,
-        // and the record that nobody is left for would stay.
-        if self.gate == Gate::Open {
-            self.toss_idle(fx);
-        }
+        self.toss_idle(fx);
         if self.retry_at_ms.is_some_and(|at| at <= now_ms) {
             self.retry_at_ms = None;
             self.retry_odd_replies(fx);

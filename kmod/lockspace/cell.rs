@@ -78,7 +78,7 @@ use crate::transport::{
 /// A shard of a lockspace on this node.
 pub(super) type LocalShard = Shard<LockOwner>;
 
-/// Between two looks at a peer that has too much to take, ms.
+/// The polling interval for the end of a running callback, ms.
 const PAUSE_MS: u32 = 2;
 
 /// Callbacks taken out of the queue at a time.
@@ -540,8 +540,8 @@ impl Lockspace {
             return;
         }
         let is_kept = || self.gate.is_open() && !self.is_gone() && !task::has_signal();
-        while !self.callbacks_are_quick && is_kept() && transport::is_crowded(peer) {
-            time::sleep_ms(PAUSE_MS);
+        while !self.callbacks_are_quick && is_kept() && transport::is_crowded(peer, self.id()) {
+            transport::wait_for_room(peer);
         }
     }
 

@@ -24,16 +24,19 @@ use crate::callback::{
 };
 use crate::ffi::memory::NoReclaim;
 use crate::ffi::trace;
+use crate::lockcore::cork::Urgency;
 use crate::lockcore::lkb::LockId;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::mode::Mode;
 use crate::lockcore::name::NAME_MAX;
+use crate::lockcore::peer::Backlog;
 use crate::lockcore::shard::{
     Completion,
     Effects,
     Refused,
     Told, //
 };
+use crate::lockcore::wire::message::MessageKind;
 use crate::lockcore::wire::message::{
     Message,
     MESSAGE_LEN, //
@@ -62,6 +65,8 @@ pub(crate) struct Fx<'a> {
     crowded: Option<NodeId>,
     /// A peer that the caller has something ready for.
     ready: Option<(NodeId, Flush)>,
+    /// Inside [`Fx::in_background`]: whether a message has been queued.
+    background: Option<bool>,
 }
 
 /// The work that a call into a shard leaves to its caller, when the mutex is free.
@@ -95,6 +100,7 @@ impl<'a> Fx<'a> {
             is_queued: false,
             crowded: None,
             ready: None,
+            background: None,
         }
     }
 
@@ -112,6 +118,15 @@ impl<'a> Fx<'a> {
     /// The congested peer, if any. The caller then applies back-pressure itself, and is not paused.
     pub(super) fn take_crowded(&mut self) -> Option<NodeId> {
         self.crowded.take()
+    }
+
+    /// Runs `f`, whose messages are only queued. Returns whether there are any; the caller must
+    /// then call [`transport::flush_background`].
+    #[must_use]
+    pub(super) fn in_background(&mut self, f: impl FnOnce(&mut Self)) -> bool {
+        self.background = Some(false);
+        f(self);
+        self.background.take() == Some(true)
     }
 
     /// Before an operation of a kernel user may be accepted: there must be room for its completion.
@@ -146,8 +161,14 @@ impl Effects for Fx<'_> {
             bytes[len..len + part.len()].copy_from_slice(part);
             len += part.len();
         }
-        let sent = transport::queue(to, &bytes[..len], true, message.urgency());
-        if sent.is_crowded {
+        let mut urgency = message.urgency();
+        if let Some(has_queued) = &mut self.background {
+            *has_queued = true;
+            urgency = Urgency::Background;
+        }
+        let sent = transport::queue(to, &bytes[..len], true, urgency);
+        // Down-conversions, grants and blocking callbacks are bounded by the number of locks.
+        if sent.is_crowded && (urgency == Urgency::Question || message.kind == MessageKind::Purge) {
             self.crowded = Some(to);
         }
         let Some(flush) = sent.flush else {
@@ -162,6 +183,10 @@ impl Effects for Fx<'_> {
 
     fn answered_for(&mut self, node: NodeId) {
         transport::answered_for(node);
+    }
+
+    fn backlog(&self, node: NodeId) -> Backlog {
+        transport::backlog(node)
     }
 
     #[inline]

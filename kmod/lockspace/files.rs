@@ -2,8 +2,8 @@
 //! The open files of programs: which there are, and what becomes of their locks when they are
 //! closed.
 //!
-//! A file that is closed while a recovery is in the way, or while memory is short, still has locks.
-//! It stays here, and the recovery thread gives its locks up when that is possible.
+//! A file that is closed while a recovery is in the way, memory is short or a master is stalled,
+//! still has locks. It stays here, and the recovery thread releases them when that is possible.
 
 use kernel::{
     pr_warn_once,
@@ -14,6 +14,11 @@ use kernel::{
 use super::Lockspace;
 use crate::callback::OpenFile;
 use crate::ffi::time::cond_resched;
+use crate::transport;
+use crate::transport::Bulk;
+
+/// The unlocks that are sent before waiting for their masters. Other requests queue behind them.
+const BURST: usize = 32;
 
 /// `closed` always has room for all that are open, so that closing never fails.
 pub(super) struct Files {
@@ -70,12 +75,22 @@ impl Lockspace {
     }
 
     /// Gives up the locks of a file; none of their results is delivered. Returns whether all are
-    /// given up: a recovery or a lack of memory may be in the way of some.
+    /// given up: a recovery, a stalled master or a lack of memory may be in the way of some.
     pub(crate) fn drop_owned(&self, file: &OpenFile, even_persistent: bool) -> bool {
         let mut next = file.owned_from(0);
+        let mut masters = [None; BURST];
+        let mut sent = 0;
+
         while let Some(lkid) = next {
             // One that has to wait stays on the list; the others need not wait for it.
-            let _ = self.abandon(file, lkid, even_persistent);
+            masters[sent] = self.abandon(file, lkid, even_persistent).unwrap_or(None);
+            sent += usize::from(masters[sent].is_some());
+            if sent == BURST {
+                sent = 0;
+                for master in masters.into_iter().flatten() {
+                    transport::pace(master, Bulk::Answered);
+                }
+            }
             next = lkid.checked_add(1).and_then(|after| file.owned_from(after));
             cond_resched();
         }
@@ -84,23 +99,22 @@ impl Lockspace {
 
     /// Gives up what closed files could not. Returns whether nothing is left to give up.
     pub(super) fn drop_closed(&self) -> bool {
-        loop {
-            let Some(file) = self.files.lock().closed.last().cloned() else {
-                return true;
-            };
+        // Other tasks only append, so the indices stay valid.
+        let count = self.files.lock().closed.len();
+        for index in (0..count).rev() {
+            let file = self.files.lock().closed.get(index).cloned();
             // The remaining locks are on shared resources: an attempt is useless while locking is
             // stopped.
-            if !self.gate.is_open() {
-                return false;
+            if let Some(file) =
+                file.filter(|file| self.gate.is_open() && self.drop_owned(file, false))
+            {
+                self.files
+                    .lock()
+                    .closed
+                    .retain(|closed| !Arc::ptr_eq(closed, &file));
             }
-            if !self.drop_owned(&file, false) {
-                return false;
-            }
-            self.files
-                .lock()
-                .closed
-                .retain(|closed| !Arc::ptr_eq(closed, &file));
         }
+        self.files.lock().closed.is_empty()
     }
 
     /// Whether a program has the device open.

@@ -60,6 +60,7 @@ use crate::lockcore::flags::{
 use crate::lockcore::lkb::LockId;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::name::HashedName;
+use crate::lockcore::peer::Backlog;
 use crate::lockcore::shard::{
     may_end_at_once,
     Conversion,
@@ -342,9 +343,12 @@ impl Lockspace {
             let caller = *caller.ok_or(Refused::NotFound)?;
             let accept = |owner: &mut LockOwner| owner.set_astarg(astarg);
             let lvb = caller.lvb(self.lvblen());
-            self.traced(shard, Asked::unlock(id, flags), |shard| {
+            let result = self.traced(shard, Asked::unlock(id, flags), |shard| {
                 shard.unlock(recent_ms(), id, flags, lvb, accept, fx)
-            })
+            });
+            // No pause: GFS2 unlocks from a work queue, which starts a thread for each sleeper.
+            fx.take_crowded();
+            result
         })
     }
 
@@ -359,7 +363,7 @@ impl Lockspace {
         mut f: impl FnMut(&mut LocalShard, &mut Fx<'_>) -> Result<R, Refused>,
     ) -> Result<R> {
         if let Some(peer) = file.congested().filter(|_| is_direct) {
-            if transport::is_crowded(peer) {
+            if transport::is_crowded(peer, self.id()) {
                 return Err(EAGAIN);
             }
             file.set_congested(None);
@@ -534,25 +538,33 @@ impl Lockspace {
 
     /// Gives a lock up for a file that is being closed, or (`even_persistent`) for a program that
     /// wants to be rid of all its locks. Nothing is told to it. Does not wait: [`EAGAIN`] if that
-    /// is not possible now.
-    pub(crate) fn abandon(&self, file: &OpenFile, lkid: u32, even_persistent: bool) -> Result {
+    /// is not possible now. Returns the remote master that was sent an unlock.
+    pub(crate) fn abandon(
+        &self,
+        file: &OpenFile,
+        lkid: u32,
+        even_persistent: bool,
+    ) -> Result<Option<NodeId>> {
         if self.is_gone() {
             file.forget(lkid);
-            return Ok(());
+            return Ok(None);
         }
         let id = LockId::from_raw(lkid);
         let abandoned = self.visit(self.shard_of(lkid), Visitor::Inner, |shard, fx| {
-            if shard.is_blocked_for_lock(id) {
+            let master = shard.remote_master(id);
+            let is_stuck = master.is_some_and(|master| fx.backlog(master) == Backlog::Stuck);
+            if is_stuck || shard.is_blocked_for_lock(id) {
                 // Nobody waits, so none is counted.
                 return Err(Refused::Blocked);
             }
             let abandoned = file_owner(shard, id, file).and_then(|owner| {
                 owner.die();
                 if owner.is_persistent() && !even_persistent {
-                    return shard.orphan(now_ms(), id, fx);
+                    return shard.orphan(now_ms(), id, fx).map(|()| None);
                 }
                 let flags = flags::FORCEUNLOCK | flags::IVVALBLK;
-                shard.unlock(now_ms(), id, flags, None, |_| {}, fx)
+                shard.unlock(now_ms(), id, flags, None, |_| {}, fx)?;
+                Ok(master)
             });
             if !matches!(abandoned, Err(Refused::Blocked | Refused::NoMemory)) {
                 // Here, where the next lock of this id cannot have come yet.
@@ -561,14 +573,15 @@ impl Lockspace {
             abandoned
         });
         match abandoned {
-            Ok(()) | Err(Refused::NotFound) => Ok(()),
+            Ok(master) => Ok(master),
+            Err(Refused::NotFound) => Ok(None),
             Err(Refused::Blocked | Refused::NoMemory) => Err(EAGAIN),
             Err(error @ (Refused::Busy | Refused::Invalid | Refused::Again)) => {
                 pr_warn_once!(
                     "cannot release a lock of a closed device file: error {}\n",
                     error.errno()
                 );
-                Ok(())
+                Ok(None)
             }
         }
     }

@@ -60,6 +60,9 @@ use crate::uapi::lock::Slot;
 /// How long locks of a closed file that could not be given up wait for the next attempt.
 const CLOSED_RETRY_MS: u64 = 100;
 
+/// The number of freed resources after which their removals are sent.
+const FLUSH_AFTER: u32 = 128;
+
 /// When the recovery thread is to call again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -206,13 +209,19 @@ impl Lockspace {
 
     /// Handles the timeouts that are due in the shards. Returns the time of the next one.
     fn handle_shard_timeouts(&self, now: u64) -> u64 {
-        let mut next = u64::MAX;
+        let (mut next, mut freed, mut has_queued) = (u64::MAX, 0, false);
         for index in 0..self.shards.len() {
             let due = self.visit_planning(index, |shard, fx| {
                 if shard.next_timeout().is_some_and(|due| due <= now) {
-                    shard.handle_timeout(now, fx);
+                    let before = shard.counts().resources;
+                    has_queued |= fx.in_background(|fx| shard.handle_timeout(now, fx));
+                    freed += before.saturating_sub(shard.counts().resources);
                 }
             });
+            if has_queued && (freed >= FLUSH_AFTER || index + 1 == self.shards.len()) {
+                transport::flush_background();
+                (freed, has_queued) = (0, false);
+            }
             next = next.min(due.unwrap_or(u64::MAX));
             cond_resched();
         }

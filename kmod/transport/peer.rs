@@ -9,6 +9,7 @@
 //! conversation wants sent into it. Everything that is decided is decided by the machine, under the
 //! mutex `state`; sockets are made and released without it.
 
+mod pace;
 mod receive;
 mod send;
 mod waker;
@@ -57,6 +58,7 @@ use super::{
     Sent,
     Shared, //
 };
+use crate::ffi::completion::Latch;
 use crate::ffi::crypto::{
     self,
     Library, //
@@ -99,6 +101,7 @@ use crate::lockcore::secure::{
     Side,
     COMPRESSION, //
 };
+use crate::lockcore::wire::header::Header;
 use crate::lockcore::wire::options;
 use crate::quiet::Quiet;
 use send::Outbox;
@@ -118,6 +121,8 @@ struct State {
     /// The way by which was sent last.
     last: Option<Path>,
     wires: Wires,
+    /// Whether a task sleeps on [`PeerNode::acknowledged`].
+    has_waiters: bool,
 }
 
 /// The connections and buffers that the machine controls.
@@ -166,6 +171,9 @@ pub(super) struct PeerNode {
     state: Mutex<State>,
     #[pin]
     outbox: Mutex<Outbox>,
+    /// Opened after each batch of received packets. Opened and closed only under `state`.
+    #[pin]
+    acknowledged: Latch,
     #[pin]
     receive: Work<PeerNode, 0>,
     #[pin]
@@ -224,9 +232,9 @@ fn append(buffer: &mut KVVec<u8>, bytes: &[u8]) {
 
 /// Whether much waits for a peer that may still take it: one that is down or shares no lockspace
 /// any more keeps what it has until it comes back.
-fn is_crowded(machine: &Connections<Path>) -> bool {
+fn is_crowded(machine: &Connections<Path>, lockspace: u32) -> bool {
     let peer = machine.peer();
-    machine.is_open() && peer.users() > 0 && peer.is_congested()
+    machine.is_open() && peer.users() > 0 && peer.is_congested(lockspace)
 }
 
 /// The directions that have ended: bit 2 ours, bit 3 the peer's.
@@ -369,6 +377,7 @@ impl PeerNode {
             machine: Connections::new(own.node, node, config),
             key,
             last: None,
+            has_waiters: false,
             wires: Wires {
                 node,
                 links: Links::new(),
@@ -390,6 +399,7 @@ impl PeerNode {
                 receive <- new_work!("dlm_receive"),
                 send <- new_work!("dlm_send"),
                 timer <- HrTimer::new(),
+                acknowledged <- Latch::new(),
             }),
             GFP_KERNEL,
         )
@@ -504,8 +514,13 @@ impl PeerNode {
     }
 
     /// Whether who makes packets for it should pause.
-    pub(super) fn is_crowded(&self) -> bool {
-        is_crowded(&self.state.lock().machine)
+    pub(super) fn is_crowded(&self, lockspace: u32) -> bool {
+        is_crowded(&self.state.lock().machine, lockspace)
+    }
+
+    /// Whether packets wait for somebody to send them.
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.state.lock().wires.out.is_empty()
     }
 
     /// Another node has answered a message to this peer.
@@ -550,7 +565,8 @@ impl PeerNode {
                 fx.wires.pause = Some(self.clone().start(pause));
             }
             Sent {
-                is_crowded: is_crowded(machine),
+                is_crowded: Header::decode(packet)
+                    .is_some_and(|header| is_crowded(machine, header.lockspace)),
                 flush: match duty {
                     Duty::Send => Some(Flush::Now),
                     Duty::Wake => Some(Flush::Later),

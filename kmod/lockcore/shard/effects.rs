@@ -10,6 +10,7 @@ use crate::lockcore::flags::{self, LockFlags, StatusFlags};
 use crate::lockcore::lkb::LockId;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::mode::Mode;
+use crate::lockcore::peer::Backlog;
 use crate::lockcore::wire::message::Message;
 
 /// The sink of what a shard wants done. For each lock: [`accepted`](Effects::accepted), then the
@@ -29,6 +30,11 @@ pub trait Effects {
     /// Another node has answered what `node` was asked. A transport that holds messages back until
     /// `node` answers must not wait for that.
     fn answered_for(&mut self, _node: NodeId) {}
+
+    /// The length of the queue to a node.
+    fn backlog(&self, _node: NodeId) -> Backlog {
+        Backlog::Short
+    }
 
     /// An operation on a lock was accepted, and may end later: one completion follows at most, in
     /// this call or another, for a cancel that comes too late has none, and a forced unlock ends

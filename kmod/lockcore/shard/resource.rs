@@ -7,18 +7,24 @@
 //! a hint while nobody here has a lock on the resource, and on the directory node not even that:
 //! there the record decides.
 
+use super::Gate;
 use super::{Effects, Shard};
 use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
 use crate::lockcore::lvb::ValueBlock;
 use crate::lockcore::name::{HashedName, StoredName};
+use crate::lockcore::peer::Backlog;
 use crate::lockcore::rsb::{state, Rsb};
 use crate::platform::Result;
 
 /// Resources freed per call: the rest a call later, so that no caller waits long for the shard.
 const TOSS_BATCH: usize = 256;
 
-/// Pause after a full batch, ms.
+/// The minimum pause between two batches, ms.
 const TOSS_PAUSE_MS: u64 = 10;
+
+/// Deadlines are rounded up to this fraction of the idle time. Removals then share packets, and the
+/// timer's rate does not depend on the rate of unlocks.
+const TOSS_STEPS: u32 = 100;
 
 impl<O> Shard<O> {
     /// The resource of this name, or none.
@@ -156,15 +162,21 @@ impl<O> Shard<O> {
             return None;
         }
         let idle_ms = (self.now_ms as u32).wrapping_sub(self.resource(first).idle_since_ms());
-        let left_ms = match self.config.toss_ms.checked_sub(idle_ms) {
-            Some(left_ms) if left_ms > 0 => u64::from(left_ms),
-            Some(_) | None => TOSS_PAUSE_MS,
-        };
-        Some(self.now_ms.saturating_add(left_ms))
+        let since_ms = self.now_ms.saturating_sub(idle_ms.into());
+        let due_ms = since_ms.saturating_add(self.config.toss_ms.into());
+        let step_ms = u64::from(self.config.toss_ms / TOSS_STEPS);
+        let due_ms = due_ms.checked_next_multiple_of(step_ms).unwrap_or(due_ms);
+        Some(due_ms.max(self.tossed_ms.saturating_add(TOSS_PAUSE_MS)))
     }
 
     /// Frees idle resources that are due.
     pub(super) fn toss_idle<F: Effects<Owner = O>>(&mut self, fx: &mut F) {
+        self.tossed_ms = self.now_ms;
+        // Saved requests were sent to this node as the master. They would be refused, and their
+        // directory records would stay.
+        if self.gate != Gate::Open {
+            return;
+        }
         for _resource in 0..TOSS_BATCH {
             let r = self.idle.first();
             if r.is_none() {
@@ -177,7 +189,12 @@ impl<O> Shard<O> {
             }
             let (directory, own) = (rsb.directory, self.own());
             match rsb.master().filter(|_| directory != own) {
-                Some(master) if master == own => self.send_remove(directory, r, fx),
+                Some(master) if master == own => {
+                    if fx.backlog(directory) == Backlog::Stuck {
+                        return;
+                    }
+                    self.send_remove(directory, r, fx);
+                }
                 // A LOOKUP to the master is as good as a request.
                 Some(master) if master != directory => self.hints.note(rsb.hash, master),
                 Some(_) | None => {}

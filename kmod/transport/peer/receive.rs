@@ -158,7 +158,13 @@ impl PeerNode {
         self.corked_by.store(task::pid(), ordering::Relaxed);
         let taken = self.take_each(link, incoming);
         self.corked_by.store(0, ordering::Relaxed);
-        let is_held = self.state.lock().wires.holds_receipts();
+        let is_held = {
+            let mut state = self.state.lock();
+            if core::mem::take(&mut state.has_waiters) {
+                self.acknowledged.open();
+            }
+            state.wires.holds_receipts()
+        };
         if is_held {
             self.plan_next();
         } else {

@@ -40,6 +40,10 @@ module! {
             default: 1,
             description: "Offer extensions of DLM protocol 3.2 to peers (0 = no, default 1)",
         },
+        read_ahead: u32 {
+            default: 1,
+            description: "Look up the locks of neighbouring inodes in advance (0 = no, default 1)",
+        },
     },
 }
 
@@ -61,6 +65,7 @@ static TRANSPORT_HOOKS: transport::Hooks = transport::Hooks {
 static LOCKSPACE_HOOKS: lockspace::Hooks = lockspace::Hooks {
     local: controller::local,
     has_extensions,
+    reads_ahead: || module_parameters::read_ahead.value().ne(&0),
     has_controller: controller::has_controller,
     ask_join: controller::ask_join,
     ask_leave: controller::ask_leave,

@@ -100,6 +100,9 @@ pub(super) fn counters(ls: &Lockspace, reply: &mut Writer<'_>) -> Result<(), Ful
     for count in counters.wait_buckets {
         reply.u64(Attr::WaitBucket, count)?;
     }
+    for count in counters.guesses {
+        reply.u64(Attr::Guesses, count)?;
+    }
     reply.u64(Attr::Waiters, counters.waiters)?;
     reply.u64(Attr::OldestWaitMs, oldest_ms.into())?;
     reply.u64(Attr::WaitSumMs, counters.wait_sum_ms)

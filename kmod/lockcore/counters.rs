@@ -20,6 +20,18 @@ pub(super) enum Direction {
     Out,
 }
 
+/// An event in the life of a guess, in the order of the netlink attribute `guesses`.
+#[derive(Clone, Copy)]
+pub(super) enum Guess {
+    Sent,
+    /// This node requested the resource.
+    Hit,
+    /// Another node mastered the resource, or requested it first.
+    Conflict,
+    /// The resource was freed unused.
+    Expired,
+}
+
 /// The activity of a shard or a lockspace. Only local locks count as waiting, so that a sum over
 /// all nodes has each wait once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +44,8 @@ pub struct Counters {
     pub wait_buckets: [u64; WAIT_BUCKETS],
     /// The total duration of the finished waits.
     pub wait_sum_ms: u64,
+    /// The guesses of read-ahead: sent, hit, in conflict and expired.
+    pub guesses: [u64; 4],
 }
 
 #[inline(always)]
@@ -44,6 +58,16 @@ impl Counters {
     pub(super) fn count(&mut self, operation: Operation, direction: Direction) {
         let row = &mut self.operations[operation as usize];
         add(&mut row[direction as usize], 1);
+    }
+
+    pub(super) fn count_guess(&mut self, event: Guess) {
+        add(&mut self.guesses[event as usize], 1);
+    }
+
+    /// The guesses that have no outcome yet.
+    pub(super) fn unused_guesses(&self) -> u64 {
+        let [sent, outcomes @ ..] = self.guesses;
+        outcomes.into_iter().fold(sent, u64::wrapping_sub)
     }
 
     pub(super) fn begin_wait(&mut self) {
@@ -62,7 +86,8 @@ impl Counters {
         let ours = self.operations.as_flattened_mut().iter_mut();
         let operations = ours.zip(other.operations.as_flattened());
         let buckets = self.wait_buckets.iter_mut().zip(&other.wait_buckets);
-        for (count, more) in operations.chain(buckets) {
+        let guesses = self.guesses.iter_mut().zip(&other.guesses);
+        for (count, more) in operations.chain(buckets).chain(guesses) {
             add(count, *more);
         }
         add(&mut self.waiters, other.waiters);

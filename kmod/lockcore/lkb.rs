@@ -129,6 +129,8 @@ pub mod state {
         BOUNCED = 0x1000;
         /// The value block kept with it is not known to be the latest.
         LVB_UNSURE = 0x2000;
+        /// It only looks up the master; see `shard/guess.rs`.
+        GUESS = 0x4000;
     }
 }
 

@@ -31,6 +31,7 @@ pub mod outgoing;
 pub mod peer;
 pub mod plock;
 pub mod queue;
+pub mod read_ahead;
 pub mod recovery;
 pub mod room;
 pub mod rsb;

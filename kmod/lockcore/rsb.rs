@@ -89,17 +89,19 @@ pub struct Rsb {
     pub(super) aside: u32,
     /// The resource's state flags.
     pub state: State,
-    #[allow(dead_code)] // For its size only.
-    pub(super) niche: Niche,
+    pub(super) origin: Origin,
 }
 
-/// One byte with one value: the others leave room for `None`, so that an [`Option`] of a resource
-/// is no larger than the resource.
-#[derive(Clone, Copy, Default)]
+/// Why a resource exists. The unused values leave room for `None`, so that an [`Option`] of a
+/// resource is no larger than the resource.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Niche {
+pub(super) enum Origin {
+    /// Some node has requested a lock on it.
     #[default]
-    Only = 1,
+    Request = 1,
+    /// Read-ahead has guessed its name, and no request has followed yet.
+    Guess,
 }
 
 impl Default for Rsb {
@@ -121,7 +123,7 @@ impl Default for Rsb {
             links: Links::default(),
             aside: 0,
             state: State::NONE,
-            niche: Niche::Only,
+            origin: Origin::Request,
         }
     }
 }

@@ -37,6 +37,7 @@ pub mod dump;
 mod effects;
 mod forward;
 mod grant;
+mod guess;
 mod hints;
 
 mod invariants;
@@ -57,6 +58,7 @@ mod waits;
 
 pub use at_once::{may_end_at_once, PlainRequest};
 pub use effects::{Completion, Conversion, Effects, Received, Refused, Request, Status, Told};
+pub use guess::GUESSES_MAX;
 pub use recover::RebuildRecord;
 pub use saved::Drained;
 pub use stopped::Stop;

@@ -93,6 +93,8 @@ pub(crate) struct Hooks {
     pub(crate) local: fn() -> Option<Local>,
     /// Whether lockspaces announce and use extensions of the lock protocol.
     pub(crate) has_extensions: fn() -> bool,
+    /// Whether file systems get lock read-ahead.
+    pub(crate) reads_ahead: fn() -> bool,
     /// Whether there is a controller that answers.
     pub(crate) has_controller: fn() -> bool,
     /// Asks to make this node a member of the lockspace with this name and these `LSFL_*`;
@@ -141,6 +143,7 @@ const NOTHING: Outlet = Outlet {
 static NO_DOORS: Hooks = Hooks {
     local: || None,
     has_extensions: || false,
+    reads_ahead: || false,
     has_controller: || false,
     ask_join: |_name, _flags| nobody(),
     ask_leave: |_name, _recover| nobody(),

@@ -37,7 +37,7 @@ use super::{
     },
     index,
     quorum::is_quorate,
-    recoverd::Recoverd,
+    read_ahead::ReadAhead,
     refusal::Refusal,
     registry::{
         self,
@@ -45,6 +45,7 @@ use super::{
         Left,
         User, //
     },
+    worker::Worker,
     Lockspace,
     Name,
     Progress,
@@ -239,6 +240,10 @@ impl Lockspace {
             recovery = recovery.with_clean_leaves();
         }
         recovery.set_join_timeout(JOIN_TIMEOUT_MS);
+        let reads_ahead = args.ops.is_some() && (hooks().reads_ahead)();
+        let read_ahead = reads_ahead
+            .then(|| ReadAhead::new(local.toss_ms))
+            .transpose()?;
         Arc::pin_init(
             try_pin_init!(Self {
                 name,
@@ -270,6 +275,7 @@ impl Lockspace {
                 }, "dlm_progress"),
                 handshake <- Handshake::new(),
                 recoverd <- new_mutex!(None, "dlm_recoverd"),
+                read_ahead,
                 files <- new_mutex!(Files::new(), "dlm_files"),
                 schedule: Schedule::default(),
                 callback_queue: WorkQueue::per_cpu(c"dlm_callback")?,
@@ -287,7 +293,10 @@ impl Lockspace {
         }
         start_transport()?;
         (hooks().entry.open)(self)?;
-        let recoverd = Recoverd::spawn(self.clone())?;
+        if let Some(read_ahead) = &self.read_ahead {
+            read_ahead.start(self)?;
+        }
+        let recoverd = Worker::spawn(c"dlm_recoverd", self.clone(), Self::recover_step)?;
         *self.recoverd.lock() = Some(recoverd);
         // Events that came before the thread was registered could not wake it.
         self.wake_recoverd();
@@ -496,6 +505,9 @@ impl Lockspace {
         let recoverd = self.recoverd.lock().take();
         // Waits for the thread; nothing recovers from here on.
         drop(recoverd);
+        if let Some(read_ahead) = &self.read_ahead {
+            read_ahead.stop();
+        }
         self.detach_kernel_user();
         self.forget_members();
         (hooks().listings.close)(self);

@@ -105,6 +105,7 @@ attribute-sets:
       - {name: wait-bucket, type: u64, multi-attr: true, doc: "Finished waits of up to 0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30 and 100 s, and longer ones; not cumulative."}
       - {name: wait-sum-ms, type: u64, doc: "Total duration of the finished waits."}
       - {name: join-timeout-ms, type: u32, doc: "How long the first recovery waits for a silent member; 30000 unless given.", checks: {min: 1}}
+      - {name: guesses, type: u64, multi-attr: true, doc: "Lookups of read-ahead: all, then those that this node used, that another node used, and that expired."}
   -
     name: member
     attributes:
@@ -288,7 +289,7 @@ operations:
       attribute-set: dlm
       do:
         request: {attributes: [ls-name]}
-        reply: {attributes: [operations, waiters, oldest-wait-ms, wait-bucket, wait-sum-ms]}
+        reply: {attributes: [operations, waiters, oldest-wait-ms, wait-bucket, wait-sum-ms, guesses]}
 
 mcast-groups:
   list:

@@ -251,6 +251,8 @@ numbers! {
         WaitSumMs = 58 "wait-sum-ms",
         /// How long the first recovery waits for a silent member, in milliseconds.
         JoinTimeoutMs = 59 "join-timeout-ms",
+        /// A counter of lock read-ahead; repeated.
+        Guesses = 60 "guesses",
     }
 }
 
@@ -432,6 +434,7 @@ impl Attr {
             | Self::OldestWaitMs
             | Self::WaitBucket
             | Self::WaitSumMs
+            | Self::Guesses
             | Self::Waits => policy(Kind::U64),
             Self::Up
             | Self::Quorate

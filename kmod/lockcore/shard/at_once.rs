@@ -14,6 +14,7 @@
 
 use super::Shard;
 use crate::lockcore::arena::Key;
+use crate::lockcore::counters::Guess;
 use crate::lockcore::counters::{Direction, Operation};
 use crate::lockcore::flags::{
     LockFlags, SharedFlags, StatusFlags, CANCEL, CONVDEADLK, CONVERT, EXPEDITE, IVVALBLK, QUECVT,
@@ -25,6 +26,7 @@ use crate::lockcore::lvb::ValueBlock;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::mode::Mode;
 use crate::lockcore::name::HashedName;
+use crate::lockcore::rsb::Origin;
 use crate::lockcore::rsb::{state as rsb_state, Rsb};
 
 /// The flags that concern value blocks.
@@ -150,6 +152,9 @@ impl<O> Shard<O> {
         rsb.locks = rsb.locks.saturating_add(1);
         rsb.hold(Some(mode));
         if rsb.is(rsb_state::IDLE) {
+            if rsb.origin == Origin::Guess {
+                self.settle_guess(r, Guess::Hit);
+            }
             self.wake(r);
         }
         self.counters.count(Operation::Request, Direction::Local);

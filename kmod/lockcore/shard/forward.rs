@@ -17,6 +17,7 @@
 //! - A FORWARD that comes after the stop comes before the NAMES of the directory node, and is
 //!   dropped with the saved LOOKUPs.
 
+use super::guess::is_guess;
 use super::receive::same_kind;
 use super::send::send_lookup_reply;
 use super::{Effects, Received, Shard};
@@ -34,7 +35,8 @@ impl<O> Shard<O> {
         master: NodeId,
         fx: &mut F,
     ) {
-        if master == asker || !self.members.forwards(asker) || !self.members.forwards(master) {
+        let both_forward = self.members.forwards(asker) && self.members.forwards(master);
+        if master == asker || !both_forward || is_guess(lookup) {
             return send_lookup_reply(asker, lookup, Some(master), fx);
         }
         let forward = Message {

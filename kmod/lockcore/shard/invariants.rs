@@ -9,6 +9,7 @@ use crate::lockcore::lkb::state::{LOOKUP_QUEUED, RESEND, RETRY};
 use crate::lockcore::lkb::{Queue, Waiting};
 use crate::lockcore::mode::Mode;
 use crate::lockcore::rsb::state;
+use crate::lockcore::rsb::Origin;
 
 impl<O> Shard<O> {
     /// Checks the shard; says what is wrong.
@@ -17,10 +18,14 @@ impl<O> Shard<O> {
             return Err("a number that names nothing was used");
         }
         let mut walk = self.resources.walk();
-        let mut locks = 0;
+        let (mut locks, mut guesses) = (0, 0);
         while let Some((r, rsb)) = walk.next(&self.resources) {
             locks += rsb.locks;
+            guesses += u64::from(rsb.origin == Origin::Guess);
             self.check_resource(r)?;
+        }
+        if guesses != self.counters.unused_guesses() {
+            return Err("the count of unused guesses does not match the resources");
         }
         if locks != self.locks.len() {
             return Err("resources count more or fewer locks than there are");

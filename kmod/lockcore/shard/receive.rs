@@ -6,6 +6,7 @@
 //! operations of this node are `reply.rs`.
 
 use super::grant::Outcome;
+use super::guess::is_guess;
 use super::send::{send_error, send_lookup_reply};
 use super::{Effects, Gate, Received, Refused, Shard, Status};
 use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
@@ -113,6 +114,7 @@ impl<O> Shard<O> {
         let Ok(i) = self.add_master_copy(from, m, name, mode) else {
             return Received::NoMemory;
         };
+        self.note_shared(self.lock(i).resource, fx);
         let outcome = self.decide_request(i);
         self.send_reply(i, kind, outcome.result(), fx);
         self.after_request(i, mode, outcome, fx);
@@ -344,6 +346,10 @@ impl<O> Shard<O> {
         }
         let r = self.find(hash, name.as_bytes());
         if !r.is_none() && self.is_master(r) || !self.members.has_directory() {
+            if is_guess(m) {
+                send_lookup_reply(from, m, Some(self.own()), fx);
+                return Received::Done;
+            }
             return self.receive_request(from, m, MessageKind::RequestReply, fx);
         }
         let Ok(master) = self.look_up(r, hash, &name, from) else {

@@ -75,6 +75,9 @@ impl<O> Shard<O> {
             self.retry_later(i, false);
             return Received::Done;
         }
+        if master != Some(own) {
+            self.note_shared(r, fx);
+        }
         self.request_again(i, fx);
         Received::Done
     }
@@ -121,6 +124,7 @@ impl<O> Shard<O> {
             GRANTED | EINPROGRESS => {
                 // A directory node that is the master takes a lookup for a request.
                 self.resource_mut(r).set_master(Some(from));
+                self.note_shared(r, fx);
                 self.request_taken(i, m, fx);
                 if self.resource(r).first == i {
                     self.continue_lookups(r, fx);

@@ -10,6 +10,7 @@
 use super::Gate;
 use super::{Effects, Shard};
 use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
+use crate::lockcore::counters::Guess;
 use crate::lockcore::lvb::ValueBlock;
 use crate::lockcore::name::{HashedName, StoredName};
 use crate::lockcore::peer::Backlog;
@@ -64,6 +65,7 @@ impl<O> Shard<O> {
 
     /// A lock of this node is about to be put on `r`, which may be idle.
     pub(super) fn wake_for_own(&mut self, r: ResourceIndex) {
+        self.settle_guess(r, Guess::Hit);
         if !self.wake(r) {
             return;
         }
@@ -138,6 +140,7 @@ impl<O> Shard<O> {
 
     /// Forgets a resource without locks that is not in the idle list.
     pub(super) fn free(&mut self, r: ResourceIndex) {
+        self.settle_guess(r, Guess::Expired);
         self.names.remove(&mut self.resources, r);
         self.resources.take(r);
     }

@@ -4,6 +4,7 @@
 use super::{Effects, Shard};
 use crate::lockcore::arena::{LockIndex, ResourceIndex};
 use crate::lockcore::flags::{AST_BLOCKING, AST_COMPLETION, CANCEL, VALBLK};
+use crate::lockcore::lkb::state::GUESS;
 use crate::lockcore::lkb::state::{RETURNS_LVB, WANTS_BLOCKING};
 use crate::lockcore::members::NodeId;
 use crate::lockcore::mode::Mode;
@@ -78,6 +79,9 @@ impl<O> Shard<O> {
         fx: &mut F,
     ) {
         let mut message = self.message(i, kind);
+        if kind == MessageKind::Lookup && self.lock(i).is(GUESS) {
+            message.asts.set(AST_COMPLETION, false);
+        }
         if kind == MessageKind::Cancel {
             message.exflags |= CANCEL;
         }

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The thread that drives the recovery of one lockspace.
+//! A thread of one lockspace, for recovery or for read-ahead.
 //!
-//! It decides nothing: it calls [`Lockspace::recover_step`] when it is woken, when the time that
-//! the last step named has come, and at once while there is more to do. Long steps come in
-//! batches, between which other tasks may run.
+//! It calls its step function when it is woken, at the time that the last step named, and at once
+//! while there is more to do. Other tasks may run between two steps.
 
 use core::sync::atomic::{
     AtomicBool,
@@ -29,28 +28,34 @@ use crate::ffi::{
 };
 
 /// A running thread; dropping it ends it and waits for that: after that no step runs.
-pub(super) struct Recoverd(Thread<Work>);
+pub(super) struct Worker(Thread<Work>);
 
 #[pin_data]
 struct Work {
     ls: Arc<Lockspace>,
+    step: fn(&Lockspace, u64) -> Step,
     #[pin]
     bell: Doorbell,
     stopping: AtomicBool,
 }
 
-impl Recoverd {
-    /// Starts the thread.
-    pub(super) fn spawn(ls: Arc<Lockspace>) -> Result<Self> {
+impl Worker {
+    /// Starts the thread. `step` gets the time in milliseconds.
+    pub(super) fn spawn(
+        name: &'static CStr,
+        ls: Arc<Lockspace>,
+        step: fn(&Lockspace, u64) -> Step,
+    ) -> Result<Self> {
         let work = Arc::pin_init(
             pin_init!(Work {
                 ls,
+                step,
                 bell <- Doorbell::new(),
                 stopping: AtomicBool::new(false),
             }),
             GFP_KERNEL,
         )?;
-        Ok(Self(Thread::spawn(c"dlm_recoverd", work)?))
+        Ok(Self(Thread::spawn(name, work)?))
     }
 
     /// Has the thread look for what is due.
@@ -62,7 +67,7 @@ impl Recoverd {
 impl Body for Work {
     fn run(&self) {
         while !self.stopping.load(Ordering::Acquire) {
-            match self.ls.recover_step(time::now_ms()) {
+            match (self.step)(&self.ls, time::now_ms()) {
                 Step::Again => time::cond_resched(),
                 Step::WaitUntil(due) => self.bell.wait(Some(due)),
                 Step::Idle => self.bell.wait(None),

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Guesses: lookups of names that this node has not requested yet, for lock read-ahead.
+//!
+//! A guess is an NL request without an owner that is withdrawn from the start. It therefore follows
+//! the rules of any withdrawn request, also through a recovery, and leaves an idle resource whose
+//! master is known.
+//!
+//! In protocol 3.2, a directory node that is also the master takes a lookup as a request. In-tree
+//! nodes and releases before 0.3.0 therefore grant the NL lock, which blocks nobody and is unlocked
+//! at once. Later releases recognize a guess, and only name the master.
+
+use super::{Effects, Gate, Refused, Shard};
+use crate::lockcore::arena::{Key, ResourceIndex};
+use crate::lockcore::counters::Guess;
+use crate::lockcore::flags::{Asts, EXPEDITE};
+use crate::lockcore::lkb::state::{GUESS, OVERLAP_UNLOCK};
+use crate::lockcore::lkb::{Lkb, Waiting};
+use crate::lockcore::mode::Mode;
+use crate::lockcore::name::HashedName;
+use crate::lockcore::peer::Backlog;
+use crate::lockcore::rsb::Origin;
+use crate::lockcore::wire::message::{Message, MessageKind};
+
+/// The maximum number of unused guesses in a lockspace.
+pub const GUESSES_MAX: u64 = 1 << 18;
+
+/// Whether a lookup is a guess. Every real request has a completion callback.
+pub(super) fn is_guess(lookup: &Message<'_>) -> bool {
+    lookup.asts == Asts::NONE && lookup.exflags == EXPEDITE
+}
+
+impl<O> Shard<O> {
+    /// Looks up the master of a name, unless a request would need no lookup. A refusal changes
+    /// nothing, and means that the caller should stop guessing for now.
+    pub fn guess<F: Effects<Owner = O>>(
+        &mut self,
+        now_ms: u64,
+        name: HashedName<'_>,
+        fx: &mut F,
+    ) -> Result<(), Refused> {
+        self.advance(now_ms);
+        if self.gate != Gate::Open || !self.quorate || !self.members.has_directory() {
+            return Err(Refused::Blocked);
+        }
+        let directory = self.members.directory_node(name.hash());
+        if directory == self.own() || !self.find(name.hash(), name.as_bytes()).is_none() {
+            return Ok(());
+        }
+        let is_full = self.counters.unused_guesses() >= GUESSES_MAX >> self.config.shard_bits;
+        if is_full || fx.backlog(directory) != Backlog::Short {
+            return Err(Refused::Busy);
+        }
+        let i = self.locks.reserve()?;
+        let r = self.create(name)?;
+        let lock = Lkb {
+            resource: r,
+            peer: directory,
+            flags: EXPEDITE,
+            requested: Some(Mode::Nl),
+            state: GUESS | OVERLAP_UNLOCK,
+            waiting: Waiting::Lookup,
+            ..Lkb::default()
+        };
+        self.locks.put(i, lock);
+        self.join(r);
+        let rsb = self.resource_mut(r);
+        (rsb.first, rsb.origin) = (i, Origin::Guess);
+        self.counters.count_guess(Guess::Sent);
+        self.send(i, MessageKind::Lookup, directory, fx);
+        Ok(())
+    }
+
+    /// If `r` is an unused guess, counts its outcome and returns true.
+    #[inline]
+    pub(super) fn settle_guess(&mut self, r: ResourceIndex, outcome: Guess) -> bool {
+        let origin = core::mem::take(&mut self.resource_mut(r).origin);
+        if origin == Origin::Guess {
+            self.counters.count_guess(outcome);
+        }
+        origin == Origin::Guess
+    }
+
+    /// Another node masters `r`, or has requested a lock on it.
+    pub(super) fn note_shared<F: Effects<Owner = O>>(&mut self, r: ResourceIndex, fx: &mut F) {
+        if self.settle_guess(r, Guess::Conflict) {
+            fx.guess_conflicted(self.resource(r).name.as_bytes());
+        }
+    }
+}

@@ -454,6 +454,11 @@ impl<K: Key> Walk<K> {
         Self { last }
     }
 
+    /// The lowest number that the walk has not passed.
+    pub fn position(&self) -> u32 {
+        self.last.raw().wrapping_add(1)
+    }
+
     /// The next object.
     pub fn next<'a, T: Default>(&mut self, arena: &'a Arena<K, T>) -> Option<(K, &'a T)> {
         // The number of `NONE` is the largest: 0 comes behind it.

@@ -170,7 +170,7 @@ impl Recovery {
             id: 0,
             lvb_len,
             flags,
-            extensions: rcom::BATCHES | rcom::FORWARDS,
+            extensions: rcom::BATCHES | rcom::FORWARDS | rcom::STREAMS,
             state: State::New,
             seq: 0,
             status: Status::NONE,
@@ -199,10 +199,13 @@ impl Recovery {
 
     /// The same for a node that speaks protocol 3.2 only, as an in-tree one does.
     pub fn without_extensions(self) -> Self {
-        Self {
-            extensions: 0,
-            ..self
-        }
+        self.without(u32::MAX)
+    }
+
+    /// The same for a node that lacks some extensions, as one of an earlier release does.
+    pub fn without(mut self, extensions: u32) -> Self {
+        self.extensions &= !extensions;
+        self
     }
 
     /// The state that the lockspace is in.
@@ -386,7 +389,10 @@ impl Recovery {
             return Ok(());
         }
         let handled = match rcom.kind {
-            RcomKind::Status => self.answer_status(from, &rcom, fx),
+            RcomKind::Status => {
+                self.take_progress(now_ms, from, &rcom);
+                self.answer_status(from, &rcom, fx)
+            }
             RcomKind::StatusReply => self.take_status(now_ms, from, &rcom, fx),
             RcomKind::CleanLeave => {
                 self.take_clean_leave(from, &rcom);
@@ -462,6 +468,12 @@ impl Recovery {
         };
         fx.send_rcom(from, true, &reply.encode(self.id, self.own)?);
         Ok(())
+    }
+
+    /// Whether this node and a member have both announced an extension.
+    fn shares(&self, with: NodeId, extension: u32) -> bool {
+        self.known(with)
+            .is_some_and(|known| known.poll.extensions & self.extensions & extension != 0)
     }
 
     fn known(&self, node: NodeId) -> Option<&Known> {

@@ -175,6 +175,7 @@ pub struct Shard<O> {
     contended: List<ResourceIndex>,
     counters: Counters,
     saved: Saved,
+    due: recover::Due,
     /// There may be orphans. Without any, who has them purged over and over costs nothing.
     has_orphans: bool,
     /// When operations that got an odd reply are sent again.
@@ -210,6 +211,7 @@ impl<O> Shard<O> {
             contended: List::default(),
             counters: Counters::default(),
             saved: Saved::new(),
+            due: recover::Due::default(),
             has_orphans: false,
             retry_at_ms: None,
             has_new_timeout: false,

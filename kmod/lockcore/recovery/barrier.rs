@@ -4,6 +4,10 @@
 //!
 //! A request that gets no answer is repeated: STATUS and its reply are the only messages that may
 //! get lost.
+//!
+//! Polling alone would notice the end of a barrier up to [`DELAY_MAX_MS`] late. Between members
+//! with [`rcom::STREAMS`], a request therefore carries its sender's barrier bits, and the lowest
+//! member sends one to all when a barrier ends. The bits only make the receiver poll at once.
 
 use super::super::fault::{fault, Fault};
 use super::super::members::NodeId;
@@ -57,7 +61,12 @@ impl Recovery {
             if !known.poll.is_open() || known.poll.due_ms > now_ms {
                 continue;
             }
-            let asked = self.request(RcomKind::Status, 0, &rcom::encode_status(asks_slots));
+            let progress = if self.shares(node, rcom::STREAMS) {
+                self.status.raw()
+            } else {
+                0
+            };
+            let asked = self.request(RcomKind::Status, progress, &rcom::encode_status(asks_slots));
             let Some(known) = self.members.get_mut(at) else {
                 continue;
             };
@@ -137,8 +146,33 @@ impl Recovery {
         }
         if let Some(bit) = here.barrier().filter(|_| self.drives()) {
             self.status |= phase::all(bit);
+            self.announce_progress(fx);
         }
         Ok(Step::Next(next))
+    }
+
+    fn announce_progress(&mut self, fx: &mut impl RecoveryEffects) {
+        let request = self.request(
+            RcomKind::Status,
+            self.status.raw(),
+            &rcom::encode_status(false),
+        );
+        let Ok((_id, packet)) = request else { return };
+        let members = self.members.iter().map(|known| known.start.node);
+        for node in members.filter(|node| self.shares(*node, rcom::STREAMS)) {
+            fx.send_rcom(node, true, &packet);
+        }
+    }
+
+    /// Polls a member at once if its request shows that it has reached the awaited barrier.
+    pub(super) fn take_progress(&mut self, now_ms: u64, from: NodeId, rcom: &Rcom<'_>) {
+        let has_arrived = Status::from_raw(rcom.result).has_any(self.hoped_for());
+        let known = self
+            .known_mut(from)
+            .filter(|known| known.poll.waiting.is_none());
+        if let Some(known) = known.filter(|_| has_arrived) {
+            known.poll.due_ms = known.poll.due_ms.min(now_ms);
+        }
     }
 
     /// The first barrier: the lowest member gives out slots before it says that all are here.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Rebuilding the directory: every member asks every other one for the names it masters whose
-//! directory node the asker is. One question at a time to each member, to all of them at once.
+//! directory node the asker is. It asks all members at once, with one request in flight for each
+//! stream. Protocol 3.2 has one stream for each member, and `wire/stream.rs` has several.
 
 use super::super::fault::{fault, Fault};
 use super::super::members::NodeId;
@@ -9,9 +10,18 @@ use super::super::shard::Sweep;
 use super::super::wire::names::{End, Reader, Writer};
 use super::super::wire::rcom::{Rcom, RcomKind};
 use super::effects::{RecoveryEffects, Shards};
+use super::names::Position;
 use super::names::{Asked, Names};
 use super::phase::{Phase, Step};
 use super::Recovery;
+use crate::lockcore::name::HashedName;
+use crate::lockcore::shard::Config;
+use crate::lockcore::wire::rcom::BATCHES;
+use crate::lockcore::wire::rcom::STREAMS;
+use crate::lockcore::wire::stream;
+use crate::lockcore::wire::stream::Cursor;
+use crate::lockcore::wire::stream::LANES;
+use crate::lockcore::wire::stream::STREAMED;
 use crate::platform::code::EINVAL;
 use crate::platform::Result;
 
@@ -29,7 +39,10 @@ impl Recovery {
         if names.asked.is_none() {
             let own = self.own;
             let others = self.members.iter().map(|known| known.start.node);
-            if names.begin(others.filter(|node| *node != own)).is_err() {
+            let others = others
+                .filter(|node| *node != own)
+                .map(|node| (node, self.shares(node, STREAMS)));
+            if names.begin(others).is_err() {
                 return self.pause(now_ms, Phase::Names(names));
             }
         }
@@ -37,10 +50,15 @@ impl Recovery {
             if asked.is_done || asked.due_ms > now_ms {
                 continue;
             }
-            let last = asked.last;
-            let payload = last.as_ref().map_or(&[][..], |name| name.as_bytes());
+            let request = match asked.position {
+                Position::After(None) => self.request(RcomKind::Names, 0, &[]),
+                Position::After(Some(last)) => self.request(RcomKind::Names, 0, last.as_bytes()),
+                Position::Streamed(cursor) => {
+                    self.request(RcomKind::Names, STREAMED, &cursor.encode())
+                }
+            };
             // Without memory it is asked again as if the question had been lost.
-            if let Ok((id, packet)) = self.request(RcomKind::Names, 0, payload) {
+            if let Ok((id, packet)) = request {
                 asked.id = id;
                 fx.send_rcom(asked.node, false, &packet);
             }
@@ -53,7 +71,8 @@ impl Recovery {
         Step::Next(Phase::Directory)
     }
 
-    /// A block of names that another member masters.
+    /// A block of names that another member masters. After a lack of memory the whole block is
+    /// delivered again, which does no harm.
     pub(super) fn take_names<S: Shards>(
         &mut self,
         now_ms: u64,
@@ -61,35 +80,31 @@ impl Recovery {
         rcom: &Rcom<'_>,
         shards: &S,
     ) -> Result {
-        let waits = |asked: &&mut Asked| asked.node == from && !asked.is_done;
         let Phase::Names(Names { asked: Some(list) }) = &mut self.phase else {
             return Ok(());
         };
-        let asked = list
-            .iter_mut()
-            .find(waits)
-            .filter(|asked| asked.id == rcom.id);
-        let Some(mut last) = asked.map(|asked| asked.last) else {
+        let waits =
+            |asked: &&mut Asked| asked.node == from && asked.id == rcom.id && !asked.is_done;
+        let Some(asked) = list.iter_mut().find(waits) else {
             return Ok(());
         };
-        let mut reader = Reader::new(rcom.payload);
-        for name in reader.by_ref() {
-            let index = self.shard_of_name(&name, shards);
-            // Want of memory: the whole block comes again, which does no harm.
-            if !fault(Fault::NamesLost) {
-                shards.with(index, |shard, _| shard.add_directory(&name, from))?;
+        (asked.position, asked.is_done) = match asked.position {
+            Position::After(mut last) => {
+                let mut reader = Reader::new(rcom.payload);
+                let names = reader.by_ref().inspect(|name| last = Some(*name));
+                record(names.map(Ok), from, shards)?;
+                (
+                    Position::After(last),
+                    reader.end().ok_or(EINVAL)? == End::All,
+                )
             }
-            last = Some(name);
-        }
-        let end = reader.end().ok_or(EINVAL)?;
-        let Phase::Names(Names { asked: Some(list) }) = &mut self.phase else {
-            return Ok(());
+            Position::Streamed(_) => {
+                let next = Cursor::decode(rcom.payload).ok_or(EINVAL)?;
+                record(stream::names(rcom.payload), from, shards)?;
+                (Position::Streamed(next), next == Cursor::END)
+            }
         };
-        if let Some(asked) = list.iter_mut().find(waits) {
-            asked.is_done = end == End::All;
-            asked.last = last;
-            asked.due_ms = now_ms;
-        }
+        asked.due_ms = now_ms;
         Ok(())
     }
 
@@ -101,6 +116,16 @@ impl Recovery {
         shards: &S,
         fx: &mut R,
     ) -> Result {
+        if rcom.result == STREAMED && self.extensions & STREAMS != 0 {
+            let mut block = stream::Writer::new()?;
+            let next = fill(
+                &mut block,
+                Cursor::decode(rcom.payload).ok_or(EINVAL)?,
+                from,
+                shards,
+            );
+            return self.reply(from, rcom, RcomKind::NamesReply, 0, block.finish(next), fx);
+        }
         let (mut index, mut sweep) = (0, Sweep::default());
         if !rcom.payload.is_empty() {
             let last = ResourceName::new(rcom.payload).ok_or(EINVAL)?;
@@ -127,7 +152,67 @@ impl Recovery {
             index = index.wrapping_add(1);
             sweep = Sweep::default();
         }
-        let payload = block.finish(end, !self.is_batched(from));
+        let payload = block.finish(end, !self.shares(from, BATCHES));
         self.reply(from, rcom, RcomKind::NamesReply, 0, &payload, fx)
     }
+}
+
+/// Fills a block with the names for `asker` from a cursor on, and returns the next cursor.
+fn fill<S: Shards>(
+    block: &mut stream::Writer,
+    mut cursor: Cursor,
+    asker: NodeId,
+    shards: &S,
+) -> Cursor {
+    for _slice in 0..S::SLICES_PER_REPLY {
+        if cursor.shard as usize >= shards.count() {
+            return Cursor::END;
+        }
+        let mut sweep = Sweep::from_resource(cursor.resource);
+        sweep.allow(S::SLICE);
+        shards.with(cursor.shard as usize, |shard, _| {
+            while block.has_room() {
+                let Some(name) = shard.next_name_for(asker, &mut sweep) else {
+                    break;
+                };
+                block.push(name);
+            }
+        });
+        cursor.resource = sweep.next_resource();
+        if !block.has_room() {
+            break;
+        }
+        if !sweep.is_spent() {
+            cursor = Cursor::start_of(cursor.shard + LANES);
+        }
+    }
+    cursor
+}
+
+/// Adds names to the directory. A master sends them shard by shard, so one visit takes many.
+fn record<S: Shards>(
+    mut names: impl Iterator<Item = Result<ResourceName>>,
+    master: NodeId,
+    shards: &S,
+) -> Result {
+    let bits = shards.count().trailing_zeros();
+    let shard_of = |name: HashedName<'_>| Config::shard_of_hash(name.hash(), bits) as usize;
+    let mut next = names.next().transpose()?;
+    while let Some(first) = &next {
+        let index = shard_of(first.into());
+        shards.with(index, |shard, _| -> Result {
+            for _name in 0..S::SLICE {
+                let name = next.as_ref().map(HashedName::from);
+                let Some(name) = name.filter(|name| shard_of(*name) == index) else {
+                    break;
+                };
+                if !fault(Fault::NamesLost) {
+                    shard.add_directory(name, master)?;
+                }
+                next = names.next().transpose()?;
+            }
+            Ok(())
+        })?;
+    }
+    Ok(())
 }

@@ -22,6 +22,10 @@ pub trait Shards {
     /// Locks and resources that a recovery looks at before it releases a shard for a moment.
     const SLICE: usize = 256;
 
+    /// The maximum number of slices that are searched for one block of streamed names. The asker's
+    /// packets for all lockspaces wait meanwhile.
+    const SLICES_PER_REPLY: usize = 64;
+
     /// How many there are.
     fn count(&self) -> usize;
 

@@ -130,14 +130,12 @@ impl Recovery {
             payload,
             lvb,
         };
-        self.post(self.heading(to, kind, 0, self.is_batched(to)), &record, fx);
+        self.post(
+            self.heading(to, kind, 0, self.shares(to, BATCHES)),
+            &record,
+            fx,
+        );
         id
-    }
-
-    /// Whether this node and a member have both announced batches.
-    pub(super) fn is_batched(&self, with: NodeId) -> bool {
-        let theirs = self.known(with).map_or(0, |known| known.poll.extensions);
-        theirs & self.extensions & BATCHES != 0
     }
 
     /// Sends all batches that are begun. Called at the end of each step and of each packet.

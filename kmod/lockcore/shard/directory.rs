@@ -15,7 +15,7 @@ use super::Shard;
 use crate::lockcore::arena::{Arena, Key, RecordIndex};
 use crate::lockcore::hash::name_hash;
 use crate::lockcore::members::NodeId;
-use crate::lockcore::name::{ResourceName, NAME_MAX};
+use crate::lockcore::name::NAME_MAX;
 use crate::lockcore::room::Guarded;
 use crate::lockcore::table::{Named, Table};
 use crate::platform::Result;
@@ -168,8 +168,7 @@ impl Directory {
     }
 
     /// Says who masters a name.
-    pub(super) fn set(&mut self, hash: u32, name: &ResourceName, master: NodeId) -> Result {
-        let name = name.as_bytes();
+    pub(super) fn set(&mut self, hash: u32, name: &[u8], master: NodeId) -> Result {
         if name.len() <= SHORT {
             self.short.set(hash, name, master)
         } else {

@@ -5,6 +5,7 @@
 use super::grant::Stage;
 use super::Shard;
 use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
+use crate::lockcore::lkb::state::SENT;
 use crate::lockcore::lkb::state::{LOOKUP_QUEUED, RESEND, RETRY};
 use crate::lockcore::lkb::{Queue, Waiting};
 use crate::lockcore::mode::Mode;
@@ -54,6 +55,9 @@ impl<O> Shard<O> {
         if self.resources.find(lock.resource).is_none() {
             return Err("a lock has no resource");
         }
+        if lock.is(RESEND) && !self.due.resend || lock.is(SENT) && !self.due.repair {
+            return Err("recovery would skip a marked lock");
+        }
         let master = self.is_master(lock.resource);
         let in_flight = lock.waiting != Waiting::None || lock.is(LOOKUP_QUEUED);
         // A request may be on its way back from a node that is not the master any more.
@@ -88,6 +92,13 @@ impl<O> Shard<O> {
         let rsb = self.resource(r);
         if rsb.is(state::IDLE) != (rsb.locks == 0) {
             return Err("idle and used disagree");
+        }
+        let unrepaired =
+            state::MASTER_GONE | state::NEW_MASTER | state::REBUILDING | state::WRITER_LOST;
+        if rsb.state.has_any(unrepaired) && !self.due.repair
+            || rsb.is(state::GRANT) && !self.due.grant
+        {
+            return Err("recovery would skip a marked resource");
         }
         let mut held = [0u32; 5];
         let (mut queued, mut copies) = (0, 0);

@@ -374,7 +374,7 @@ impl<O> Shard<O> {
             rsb.master()
         });
         let Some(master) = known else {
-            self.directory.set(hash, name, asker)?;
+            self.directory.set(hash, name.as_bytes(), asker)?;
             if in_use {
                 self.resource_mut(r).set_master(Some(asker));
             }
@@ -383,7 +383,7 @@ impl<O> Shard<O> {
         if recorded.is_none() && master == asker {
             // The asker learns from this reply that it is the master. A resource in use on this
             // node does not replace the record: its use may end without ever reaching the asker.
-            self.directory.set(hash, name, asker)?;
+            self.directory.set(hash, name.as_bytes(), asker)?;
         }
         Ok(master)
     }

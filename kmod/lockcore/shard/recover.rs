@@ -23,6 +23,7 @@ use crate::lockcore::lkb::state::{OVERLAP_UNLOCK, REBUILT, RESEND, SENT};
 use crate::lockcore::lkb::{Lkb, Queue, Waiting};
 use crate::lockcore::members::{Members, NodeId};
 use crate::lockcore::mode::{Change, Mode};
+use crate::lockcore::name::HashedName;
 use crate::lockcore::name::ResourceName;
 use crate::lockcore::rsb::state;
 use crate::platform::{Arc, Result};
@@ -31,6 +32,18 @@ mod rebuild;
 mod repair;
 
 pub use rebuild::RebuildRecord;
+
+/// The sweeps that may find work in a shard; the others are skipped. A flag is set with the first
+/// mark on a lock or resource, and cleared only by a complete sweep, so it survives a stop.
+#[derive(Default)]
+pub(super) struct Due {
+    /// A resource has lost its master, has a new one, or has lost a writer.
+    pub(super) repair: bool,
+    /// A lock has `RESEND`.
+    pub(super) resend: bool,
+    /// A resource has `GRANT`.
+    pub(super) grant: bool,
+}
 
 impl<O> Shard<O> {
     /// The members are these now. `gone` are all that failed or left since the last recovery that
@@ -44,7 +57,8 @@ impl<O> Shard<O> {
         }
         self.directory.clear();
         self.hints = Hints::new();
-        while let Some((i, lock)) = sweep.lock(&self.locks) {
+        self.due.repair |= !has_directory;
+        while let Some((i, lock)) = sweep.lock_if(self.due.repair, &self.locks) {
             if !lock.is_master_copy() {
                 self.lock_mut(i).set(SENT | REBUILT, false);
             } else if !has_directory {
@@ -75,6 +89,7 @@ impl<O> Shard<O> {
         if master.is_some_and(is_lost) {
             rsb.set(state::MASTER_GONE, true);
         }
+        self.due.repair |= rsb.is(state::MASTER_GONE);
         // Others may make locks known again that this node has from an attempt that was over here
         // and not there.
         if rsb.is(state::REBUILDING) || master == Some(members.own()) {
@@ -108,6 +123,17 @@ impl<O> Shard<O> {
         None
     }
 
+    /// The name of the next resource that is mastered here and has this directory node.
+    pub fn next_name_for(&self, directory: NodeId, sweep: &mut Sweep) -> Option<&[u8]> {
+        let own = self.own();
+        while let Some((_, rsb)) = sweep.resource(&self.resources) {
+            if rsb.directory == directory && rsb.master() == Some(own) {
+                return Some(rsb.name.as_bytes());
+            }
+        }
+        None
+    }
+
     /// A sweep that has just yielded this one.
     pub fn sweep_behind(&self, name: &ResourceName) -> Option<Sweep> {
         let r = self.find(name_hash(name.as_bytes()), name.as_bytes());
@@ -115,16 +141,16 @@ impl<O> Shard<O> {
     }
 
     /// `master` says that it masters a name whose directory node this is.
-    pub fn add_directory(&mut self, name: &ResourceName, master: NodeId) -> Result {
-        let own = self.own();
-        let hash = name_hash(name.as_bytes());
+    pub fn add_directory<'n>(&mut self, name: impl Into<HashedName<'n>>, master: NodeId) -> Result {
+        let (own, name) = (self.own(), name.into());
+        let hash = name.hash();
         let is_kept = self.members.has_directory() && self.members.directory_node(hash) == own;
         if !is_kept || master == own {
             return Ok(());
         }
         let r = self.find(hash, name.as_bytes());
         if r.is_none() {
-            return self.directory.set(hash, name, master);
+            return self.directory.set(hash, name.as_bytes(), master);
         }
         let rsb = self.resource(r);
         let (known, lost) = (rsb.master(), rsb.is(state::MASTER_GONE));
@@ -134,12 +160,13 @@ impl<O> Shard<O> {
                 crate::platform::Level::Error,
                 format_args!(
                     "internal error: node {} also masters {:?}; report this bug",
-                    master.0, name
+                    master.0,
+                    rsb.name.get()
                 ),
             );
             return Ok(());
         }
-        self.directory.set(hash, name, master)?;
+        self.directory.set(hash, name.as_bytes(), master)?;
         match known {
             None => self.resource_mut(r).set_master(Some(master)),
             Some(known) if known == master && !lost => {}
@@ -162,10 +189,11 @@ impl<O> Shard<O> {
         self.advance(now_ms);
         let all_lost = !self.members.has_directory();
         while let Some((i, lock)) = sweep.lock(&self.locks) {
-            let lost = all_lost || gone.contains(&lock.peer) || !self.members.contains(lock.peer);
-            if lock.is_master_copy() {
+            if lock.waiting == Waiting::None || lock.is_master_copy() {
                 continue;
             }
+            self.due.resend = true;
+            let lost = all_lost || gone.contains(&lock.peer) || !self.members.contains(lock.peer);
             match lock.waiting {
                 Waiting::None => {}
                 Waiting::Lookup => self.lock_mut(i).set(RESEND, true),
@@ -198,14 +226,16 @@ impl<O> Shard<O> {
     ) {
         self.advance(now_ms);
         while let Some((i, lock)) = sweep.lock(&self.locks) {
-            let lost = gone.contains(&lock.peer) || !self.members.contains(lock.peer);
-            if !lock.is_master_copy() || !lost {
+            let is_lost = |node| gone.contains(&node) || !self.members.contains(node);
+            if !lock.is_master_copy() || !is_lost(lock.peer) {
                 continue;
             }
             let wrote = self.is_lost_writer(lock, gone);
             let rsb = self.resources.get_mut(lock.resource);
             rsb.set(state::GRANT, true);
+            self.due.grant = true;
             if wrote {
+                self.due.repair = true;
                 rsb.set(state::WRITER_LOST, true);
             }
             self.destroy(i, fx);
@@ -216,7 +246,7 @@ impl<O> Shard<O> {
     /// or, without a directory, for all.
     pub fn settle_orphaned(&mut self, sweep: &mut Sweep) {
         let own = self.own();
-        while let Some((r, rsb)) = sweep.resource(&self.resources) {
+        while let Some((r, rsb)) = sweep.resource_if(self.due.repair, &self.resources) {
             if !self.members.has_directory() {
                 let master = rsb.directory;
                 self.assign(r, master);
@@ -235,7 +265,7 @@ impl<O> Shard<O> {
         if !self.members.has_directory() {
             return None;
         }
-        while let Some((_, rsb)) = sweep.resource(&self.resources) {
+        while let Some((_, rsb)) = sweep.resource_if(self.due.repair, &self.resources) {
             let elsewhere = rsb.master() != Some(self.own()) && rsb.is(state::NEW_MASTER);
             let open = rsb.is(state::MASTER_GONE) || elsewhere;
             if open && rsb.directory != self.own() {
@@ -267,7 +297,7 @@ impl<O> Shard<O> {
         if recorded.is_none() && master != own {
             // Also what an earlier attempt has decided: the asker goes by this answer, and this
             // node may forget the resource before the recovery is over.
-            self.directory.set(hash, name, master)?;
+            self.directory.set(hash, name.as_bytes(), master)?;
         }
         if !r.is_none() && known.is_none() {
             match self.resource(r).master() {
@@ -291,6 +321,7 @@ impl<O> Shard<O> {
         let own = self.own();
         let rsb = self.resources.get_mut(r);
         rsb.set_master(Some(master));
+        self.due.repair = true;
         rsb.set(state::MASTER_GONE | state::UNSHARED, false);
         rsb.set(state::NEW_MASTER, master != own);
         if master == own {
@@ -335,11 +366,12 @@ impl<O> Shard<O> {
         fx: &mut F,
     ) {
         self.advance(now_ms);
-        while let Some((i, lock)) = sweep.lock(&self.locks) {
+        while let Some((i, lock)) = sweep.lock_if(self.due.resend, &self.locks) {
             if lock.is(RESEND) {
                 self.resubmit(i, fx);
             }
         }
+        self.due.resend &= sweep.is_spent();
     }
 
     /// Goes through the queues of all resources that were marked for it.
@@ -350,12 +382,13 @@ impl<O> Shard<O> {
         fx: &mut F,
     ) {
         self.advance(now_ms);
-        while let Some((r, rsb)) = sweep.resource(&self.resources) {
+        while let Some((r, rsb)) = sweep.resource_if(self.due.grant, &self.resources) {
             if rsb.is(state::GRANT) {
                 self.resource_mut(r).set(state::GRANT, false);
                 self.grant_recovered(r, fx);
             }
         }
+        self.due.grant &= sweep.is_spent();
     }
 }
 

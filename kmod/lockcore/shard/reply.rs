@@ -176,9 +176,8 @@ impl<O> Shard<O> {
         if !is_kept || self.directory.master(hash, name) == Some(master) {
             return Ok(());
         }
-        let name = rsb.name.get();
         self.directory
-            .set(hash, &name, master)
+            .set(hash, name, master)
             .map_err(|_| Received::NoMemory)
     }
 

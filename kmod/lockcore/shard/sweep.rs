@@ -35,6 +35,16 @@ impl Sweep {
         }
     }
 
+    /// A sweep that continues where another one had this [`Sweep::next_resource`].
+    pub fn from_resource(position: u32) -> Self {
+        Self::behind(ResourceIndex::new(position.wrapping_sub(1)))
+    }
+
+    /// The position among the resources.
+    pub fn next_resource(&self) -> u32 {
+        self.resources.position()
+    }
+
     /// Begins a slice of so many entries.
     pub fn allow(&mut self, entries: usize) {
         self.left = entries;
@@ -43,6 +53,24 @@ impl Sweep {
     /// Whether the slice is used up. If a step returns and it is not, the step has seen all.
     pub fn is_spent(&self) -> bool {
         self.left == 0
+    }
+
+    /// The next lock; none if the sweep is not due.
+    pub(super) fn lock_if<'a, O>(
+        &mut self,
+        is_due: bool,
+        locks: &'a Arena<LockIndex, Lkb<O>>,
+    ) -> Option<(LockIndex, &'a Lkb<O>)> {
+        is_due.then(|| self.lock(locks)).flatten()
+    }
+
+    /// The next resource; none if the sweep is not due.
+    pub(super) fn resource_if<'a>(
+        &mut self,
+        is_due: bool,
+        resources: &'a Arena<ResourceIndex, Rsb>,
+    ) -> Option<(ResourceIndex, &'a Rsb)> {
+        is_due.then(|| self.resource(resources)).flatten()
     }
 
     pub(super) fn lock<'a, O>(

@@ -18,6 +18,7 @@ pub mod message;
 pub mod names;
 pub mod options;
 pub mod rcom;
+pub mod stream;
 
 #[cfg(test)]
 mod golden;

@@ -70,6 +70,10 @@ pub const FORWARDS: u32 = 2;
 /// without sending one.
 pub const CLEAN_LEAVES: u32 = 4;
 
+/// Bit of [`Config::extensions`]: the sender understands streamed NAMES (`wire/stream.rs`), and
+/// the barrier bits in the result of STATUS.
+pub const STREAMS: u32 = 8;
+
 /// The kind of a recovery message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -158,7 +162,8 @@ impl RcomKind {
 pub struct Rcom<'a> {
     /// The kind of message.
     pub kind: RcomKind,
-    /// STATUS_REPLY: barrier bits or [`NOT_READY`]; LOOKUP_REPLY: id of the master; others: 0.
+    /// STATUS_REPLY: barrier bits or [`NOT_READY`]; LOOKUP_REPLY: id of the master. In other kinds
+    /// it is 0 unless an extension uses it.
     pub result: u32,
     /// The receiver echoes it.
     pub id: u64,

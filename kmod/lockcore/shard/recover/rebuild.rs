@@ -37,7 +37,7 @@ impl<O> Shard<O> {
     /// The next lock whose new master has not been sent its rebuild record.
     pub fn next_record(&mut self, sweep: &mut Sweep) -> Option<RebuildRecord<'_>> {
         let mut found = None;
-        while let Some((i, lock)) = sweep.lock(&self.locks) {
+        while let Some((i, lock)) = sweep.lock_if(self.due.repair, &self.locks) {
             if !lock.is(SENT) && self.record_target(i).is_some() {
                 found = Some(i);
                 break;
@@ -173,6 +173,7 @@ impl<O> Shard<O> {
         self.join_copy(r);
         self.enqueue(i, queue);
         self.resource_mut(r).set(state::REBUILDING, true);
+        self.due.repair = true;
         self.offer_lvb(r, guards, record.exflags, record.lvbseq, record.lvb);
         Ok((self.id_of(i).raw(), 0))
     }

@@ -25,6 +25,9 @@ impl<O> Shard<O> {
     /// Makes all resources whole that lost locks or were rebuilt. An error means no memory: call
     /// again with a new sweep.
     pub fn repair(&mut self, sweep: &mut Sweep) -> Result {
+        if !self.due.repair {
+            return Ok(());
+        }
         while let Some((r, _)) = sweep.resource(&self.resources) {
             if self.is_master(r) {
                 self.repair_mastered(r)?;
@@ -40,6 +43,7 @@ impl<O> Shard<O> {
                 self.lock_mut(i).set(SENT | REBUILT, false);
             }
         }
+        self.due.repair = sweep.is_spent();
         Ok(())
     }
 
@@ -70,6 +74,7 @@ impl<O> Shard<O> {
         let rsb = self.resource_mut(r);
         if !rsb.queue(Queue::Convert).is_empty() || !rsb.queue(Queue::Wait).is_empty() {
             rsb.set(state::GRANT, true);
+            self.due.grant = true;
         }
         Ok(())
     }

@@ -20,6 +20,8 @@ use super::queue::{
 };
 use super::LockOwner;
 use crate::ffi::caller::Caller;
+use crate::lockcore::arena::LockIndex;
+use crate::lockcore::arena::Walk;
 use crate::lockcore::flags::StatusFlags;
 use crate::lockcore::mode::Mode;
 use crate::lockcore::shard::{
@@ -113,6 +115,8 @@ pub(crate) struct Calls {
     queue: Queue<Call>,
     /// Some lock has an untold blocking callback.
     has_untold: bool,
+    /// Where the search for such locks continues.
+    cursor: Walk<LockIndex>,
     /// A recovery is under way: callbacks wait for its end.
     is_held: bool,
     /// The lockspace goes: nothing is told any more.
@@ -120,10 +124,11 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    pub(crate) const fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             queue: Queue::new(),
             has_untold: false,
+            cursor: Walk::default(),
             is_held: false,
             is_closed: false,
         }
@@ -134,9 +139,9 @@ impl Calls {
         self.queue.has_room()
     }
 
-    /// Whether there is much more room than operations need.
-    pub(crate) fn is_roomy(&self) -> bool {
-        self.queue.is_roomy()
+    /// Whether the queue has much more room than it needs, or has overflowed.
+    pub(crate) fn needs_resize(&self) -> bool {
+        self.queue.needs_resize()
     }
 
     /// How much room there should be; `None`: as much as there is.
@@ -277,9 +282,8 @@ impl Calls {
         next
     }
 
-    /// Looks through all locks: that there was no room is rare.
     fn next_untold(&mut self, shard: &mut Shard<LockOwner>) -> Option<Call> {
-        let call = shard.find_owner(|owner| match owner {
+        let call = shard.find_owner(&mut self.cursor, |owner| match owner {
             LockOwner::Kernel(owner) => owner.untold.take().map(|mode| Call {
                 caller: owner.caller,
                 what: What::Blocking(mode),

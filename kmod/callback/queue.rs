@@ -21,6 +21,8 @@ pub struct Queue<T> {
     first: usize,
     len: usize,
     promised: usize,
+    /// A callback found no room while the ring was smaller than [`ROOM_KEPT`].
+    has_overflowed: bool,
 }
 
 /// Memory for a [`Queue`]; made and dropped outside the lock.
@@ -51,6 +53,7 @@ impl<T> Queue<T> {
             first: 0,
             len: 0,
             promised: 0,
+            has_overflowed: false,
         }
     }
 
@@ -69,10 +72,20 @@ impl<T> Queue<T> {
         self.ring.len() > ROOM_KEPT && self.len + self.promised < self.ring.len() / 8
     }
 
+    /// Whether an idle queue should get another [`Room`].
+    pub fn needs_resize(&self) -> bool {
+        self.is_roomy() || self.has_overflowed
+    }
+
     /// The size of the [`Room`] that the queue should get; `None` if what it has is right.
     pub fn wanted(&self) -> Option<usize> {
         let used = self.len + self.promised;
-        (!self.has_room() || self.is_roomy()).then(|| ROOM_MIN.max(used.saturating_mul(2)))
+        let least = if self.has_overflowed {
+            ROOM_KEPT
+        } else {
+            ROOM_MIN
+        };
+        (!self.has_room() || self.needs_resize()).then(|| least.max(used.saturating_mul(2)))
     }
 
     /// Moves into other memory; gives the old memory back, or the new one if it is too small.
@@ -88,6 +101,7 @@ impl<T> Queue<T> {
             }
         }
         self.first = 0;
+        self.has_overflowed = false;
         core::mem::swap(&mut self.ring, &mut ring);
         Room(ring)
     }
@@ -121,6 +135,7 @@ impl<T> Queue<T> {
     #[inline(always)]
     pub fn push(&mut self, value: T) -> Result<(), T> {
         if !self.has_room() {
+            self.has_overflowed = self.ring.len() < ROOM_KEPT;
             return Err(value);
         }
         let place = self.wrapped(self.first + self.len);

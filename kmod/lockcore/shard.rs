@@ -64,6 +64,7 @@ pub use saved::Drained;
 pub use stopped::Stop;
 pub use sweep::Sweep;
 
+use super::arena::Walk;
 use crate::lockcore::arena::{Arena, Key, LockIndex, ResourceIndex};
 use crate::lockcore::counters::Counters;
 use crate::lockcore::fault::{fault, Fault};
@@ -314,10 +315,18 @@ impl<O> Shard<O> {
         Some(self.id_of(i))
     }
 
-    /// Shows `f` what the shell keeps with each lock of this node until it finds something.
-    pub fn find_owner<R>(&mut self, mut f: impl FnMut(&mut O) -> Option<R>) -> Option<R> {
-        let mut walk = self.locks.walk();
-        while let Some((i, _)) = walk.next(&self.locks) {
+    /// Shows `f` the owners of this node's locks until it finds something. The search starts at
+    /// `walk` and wraps around, so that a series of searches takes one pass.
+    pub fn find_owner<R>(
+        &mut self,
+        walk: &mut Walk<LockIndex>,
+        mut f: impl FnMut(&mut O) -> Option<R>,
+    ) -> Option<R> {
+        for _lock in 0..=self.locks.len() {
+            let Some((i, _)) = walk.next(&self.locks) else {
+                *walk = Walk::default();
+                continue;
+            };
             let found = self.lock_mut(i).owner.as_mut().and_then(&mut f);
             if found.is_some() {
                 return found;

@@ -231,17 +231,17 @@ impl ShardCell {
     /// Calls what is in the queue, with the turn. Returns whether that was all, and the turn is
     /// given back; else more than `limit` were called.
     fn tell(&self, limit: usize) -> bool {
-        let (mut told, mut is_trimmed) = (0, false);
+        let (mut told, mut is_resized) = (0, false);
         while told < limit {
             let mut inner = self.inner.lock();
             let Inner { shard, calls, .. } = &mut *inner;
             let Some(first) = calls.next(shard) else {
-                if calls.is_roomy() && !is_trimmed {
+                if calls.needs_resize() && !is_resized {
                     // Still with the turn, which keeps the shard here, and for which the completion
-                    // may wait that frees memory. Without any to move to, it stays large.
+                    // may wait that frees memory. Without any to move to, it keeps its size.
                     drop(inner);
                     let _ = self.make_room(GFP_NOWAIT);
-                    is_trimmed = true;
+                    is_resized = true;
                     continue;
                 }
                 let left = self.turn.give_up();

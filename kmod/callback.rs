@@ -20,6 +20,7 @@ pub(crate) mod turn;
 mod kernel;
 mod open_file;
 mod program;
+mod quota;
 
 use core::ffi::c_void;
 
@@ -42,6 +43,7 @@ pub(crate) use program::{
     ResultQueue,
     UserResult, //
 };
+pub(crate) use quota::Quota;
 
 /// The receiver of completions and blocking callbacks of a lock of this node.
 pub(crate) enum LockOwner {

@@ -44,12 +44,20 @@ module! {
             default: 1,
             description: "Look up the locks of neighbouring inodes in advance (0 = no, default 1)",
         },
+        user_locks: u32 {
+            default: 2_000_000,
+            description: "Limit on the locks of a non-root user in one lockspace (default 2000000)",
+        },
     },
 }
 
+/// A parameter is read as a reference in Linux 7.2, and as a value in 7.3.
+fn value(parameter: impl core::borrow::Borrow<u32>) -> u32 {
+    *parameter.borrow()
+}
+
 fn has_extensions() -> bool {
-    // The method call accepts the reference of kernel 7.2 and the value of 7.3.
-    module_parameters::extensions.value().ne(&0)
+    value(module_parameters::extensions.value()) != 0
 }
 
 /// The transport's calls into the layers above it.
@@ -65,7 +73,8 @@ static TRANSPORT_HOOKS: transport::Hooks = transport::Hooks {
 static LOCKSPACE_HOOKS: lockspace::Hooks = lockspace::Hooks {
     local: controller::local,
     has_extensions,
-    reads_ahead: || module_parameters::read_ahead.value().ne(&0),
+    reads_ahead: || value(module_parameters::read_ahead.value()) != 0,
+    user_locks: || value(module_parameters::user_locks.value()),
     has_controller: controller::has_controller,
     ask_join: controller::ask_join,
     ask_leave: controller::ask_leave,

@@ -25,6 +25,7 @@ use kernel::{
     }, //
 };
 
+use super::quota::Quota;
 use super::ResultQueue;
 use crate::ffi::task;
 use crate::lockcore::members::NodeId;
@@ -39,6 +40,7 @@ pub(crate) struct OpenFile {
     id: u64,
     /// The process that opened the file.
     process: u32,
+    quota: Option<Arc<Quota>>,
     /// The id of a peer that a direct request found congested, or 0.
     congested: Atomic<u32>,
     #[pin]
@@ -64,17 +66,18 @@ pub(crate) struct Note(RBTreeNodeReservation<u32, ()>);
 impl OpenFile {
     /// A file without locks. `changed` is notified when something can be read, and when the
     /// lockspace is gone.
-    pub(crate) fn new(changed: Arc<PollCondVar>) -> Result<Arc<Self>> {
+    pub(crate) fn new(changed: Arc<PollCondVar>, quota: Option<Arc<Quota>>) -> Result<Arc<Self>> {
         Arc::pin_init(
             pin_init!(Self {
                 id: NEXT_ID.fetch_add(1, ordering::Relaxed),
                 process: task::process(),
+                quota,
                 congested: Atomic::new(0),
                 results <- ResultQueue::new(),
                 changed <- new_spinlock!(Some(changed), "dlm_file"),
                 owned <- new_mutex!(Owned { ids: RBTree::new(), spare: None }, "dlm_owned"),
             }),
-            GFP_KERNEL,
+            GFP_KERNEL_ACCOUNT,
         )
     }
 
@@ -85,6 +88,11 @@ impl OpenFile {
             xid,
             process: self.process,
         }
+    }
+
+    /// The account of the user that opened the file; root has none.
+    pub(crate) fn quota(&self) -> Option<&Arc<Quota>> {
+        self.quota.as_ref()
     }
 
     /// Whether the calling process opened the file.
@@ -131,7 +139,10 @@ impl OpenFile {
     /// Call before a lock is requested, without its shard's mutex.
     pub(crate) fn new_note(&self) -> Result<Note> {
         let spare = self.owned.lock().spare.take();
-        spare.map_or_else(|| RBTreeNodeReservation::new(GFP_KERNEL).map(Note), Ok)
+        spare.map_or_else(
+            || RBTreeNodeReservation::new(GFP_KERNEL_ACCOUNT).map(Note),
+            Ok,
+        )
     }
 
     /// Notes a lock of this file; under the mutex of the lock's shard.

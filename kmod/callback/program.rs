@@ -40,6 +40,7 @@ use super::fifo::{
     Fifo,
     Room, //
 };
+use super::quota::Charge;
 use super::OpenFile;
 use crate::lockcore::flags::{
     self,
@@ -103,6 +104,7 @@ pub(crate) struct ProgramOwner {
     tracker: AtomicTracker,
     #[pin]
     state: SpinLock<ProgramState>,
+    charge: Option<Charge>,
     file: Arc<OpenFile>,
     xid: Atomic<u64>,
     lkid: Atomic<u32>,
@@ -136,12 +138,13 @@ impl ProgramOwner {
                 links <- ListLinks::new(),
                 tracker <- AtomicTracker::new(),
                 state <- new_spinlock!(state, "dlm_owner"),
+                charge: file.quota().map(Charge::new),
                 file,
                 xid: Atomic::new(params.xid),
                 lkid: Atomic::new(0),
                 is_capturing: Atomic::new(false),
             }),
-            GFP_KERNEL,
+            GFP_KERNEL_ACCOUNT,
         )
     }
 
@@ -171,8 +174,16 @@ impl ProgramOwner {
             // The memory is got before and given back after the lock is held, as it must.
             let room = Room::new(entries, flags)?;
             let old = self.state.lock().fifo.grow(room);
+            if let Some(charge) = &self.charge {
+                charge.set(entries);
+            }
             drop(old);
         }
+    }
+
+    /// Whether the lock has unread results.
+    pub(crate) fn has_results(&self) -> bool {
+        !self.state.lock().fifo.is_empty()
     }
 
     /// An operation was accepted, for which room was made: counts its completion.

@@ -130,6 +130,9 @@ impl LockspaceFile {
             return Err(EINVAL);
         }
         let flags = LockFlags::from_raw(params.flags);
+        if let Some(quota) = self.file.quota() {
+            self.ls.check_quota(quota, &self.file, params)?;
+        }
         if flags.has(flags::CONVERT) {
             Ok((0, self.ls.convert_user(&self.file, params, is_direct)?))
         } else if !flags.has(flags::ORPHAN) {
@@ -174,16 +177,14 @@ impl FileOps for LockspaceFile {
 
     fn open(ls: &Arc<Lockspace>) -> Result<Arc<Self>> {
         let changed = Arc::pin_init(new_poll_condvar!("dlm_file"), GFP_KERNEL)?;
-        let file = OpenFile::new(changed.clone())?;
+        let file = ls.open_file(changed.clone())?;
         let this = Self {
             ls: ls.clone(),
             file: file.clone(),
             changed,
             compat: Atomic::new(false),
         };
-        let this = Arc::new(this, GFP_KERNEL)?;
-        ls.file_opened(&file)?;
-        Ok(this)
+        Ok(Arc::new(this, GFP_KERNEL).inspect_err(|_| ls.file_closed(&file))?)
     }
 
     fn release(this: Arc<Self>) {

@@ -38,6 +38,8 @@ pub(crate) const EBADR: Errno = Errno::new(bindings::EBADR);
 pub(crate) const ECONNABORTED: Errno = Errno::new(bindings::ECONNABORTED);
 /// To wait would have no end.
 pub(crate) const EDEADLK: Errno = Errno::new(bindings::EDEADLK);
+/// A user has too many locks.
+pub(crate) const EDQUOT: Errno = Errno::new(bindings::EDQUOT);
 /// Membership has not named this node.
 pub(crate) const ENOTCONN: Errno = Errno::new(bindings::ENOTCONN);
 /// This module does not have that.

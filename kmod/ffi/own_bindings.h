@@ -6,6 +6,7 @@
 #include <crypto/chacha20poly1305.h>
 #include <crypto/sha2.h>
 #include <linux/configfs.h>
+#include <linux/cred.h>
 #include <linux/debugfs.h>
 #include <linux/filelock.h>
 #include <linux/in.h>
@@ -106,6 +107,11 @@ static inline void own_configfs_add_default_group(struct config_group *group,
 						  struct config_group *parent)
 {
 	configfs_add_default_group(group, parent);
+}
+
+static inline u32 own_task_uid(void)
+{
+	return __kuid_val(current_euid());
 }
 
 static inline void own_task_name(char *to)

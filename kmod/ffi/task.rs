@@ -71,6 +71,12 @@ pub(crate) fn process() -> u32 {
     current!().group_leader().pid() as u32
 }
 
+/// The effective user id of the calling task, in the initial user namespace.
+pub(crate) fn uid() -> u32 {
+    // SAFETY: A task may always read its own credentials.
+    unsafe { own::own_task_uid() }
+}
+
 /// Whether a signal waits for the calling task.
 pub(crate) fn has_signal() -> bool {
     current!().signal_pending()

@@ -177,8 +177,8 @@ pub struct Shard<O> {
     counters: Counters,
     saved: Saved,
     due: recover::Due,
-    /// There may be orphans. Without any, who has them purged over and over costs nothing.
-    has_orphans: bool,
+    /// The number of this node's orphans.
+    orphans: u32,
     /// When operations that got an odd reply are sent again.
     retry_at_ms: Option<u64>,
     /// Something may be due earlier than before.
@@ -213,7 +213,7 @@ impl<O> Shard<O> {
             counters: Counters::default(),
             saved: Saved::new(),
             due: recover::Due::default(),
-            has_orphans: false,
+            orphans: 0,
             retry_at_ms: None,
             has_new_timeout: false,
             dropped: 0,
@@ -508,6 +508,8 @@ impl<O> Shard<O> {
         let lock = self.locks.take(i)?;
         if lock.is_master_copy() {
             self.resource_mut(lock.resource).drop_copy();
+        } else if lock.is_orphan() {
+            self.orphans = self.orphans.saturating_sub(1);
         }
         self.leave(lock.resource, i);
         lock.owner

@@ -8,14 +8,24 @@
 use kernel::{
     pr_warn_once,
     prelude::*,
+    sync::poll::PollCondVar,
     sync::Arc, //
 };
 
+use super::hooks::hooks;
 use super::Lockspace;
 use crate::callback::OpenFile;
+use crate::callback::Quota;
+use crate::ffi::task;
 use crate::ffi::time::cond_resched;
+use crate::lockcore::flags::LockFlags;
+use crate::lockcore::flags::CONVERT;
+use crate::lockcore::flags::ORPHAN;
+use crate::lockcore::flags::PERSISTENT;
+use crate::lockcore::lkb::LockId;
 use crate::transport;
 use crate::transport::Bulk;
+use crate::uapi::device::LockParams;
 
 /// The unlocks that are sent before waiting for their masters. Other requests queue behind them.
 const BURST: usize = 32;
@@ -24,6 +34,8 @@ const BURST: usize = 32;
 pub(super) struct Files {
     open: KVec<Arc<OpenFile>>,
     closed: KVec<Arc<OpenFile>>,
+    /// The accounts of the unprivileged users that have opened the device.
+    quotas: KVec<Arc<Quota>>,
 }
 
 impl Files {
@@ -32,13 +44,27 @@ impl Files {
         Self {
             open: KVec::new(),
             closed: KVec::new(),
+            quotas: KVec::new(),
         }
+    }
+
+    fn quota_of(&mut self, uid: u32) -> Result<Option<Arc<Quota>>> {
+        let known = self.quotas.iter().find(|quota| quota.uid() == uid);
+        if uid == 0 || known.is_some() {
+            return Ok(known.cloned());
+        }
+        let quota = Arc::new(Quota::new(uid, (hooks().user_locks)()), GFP_KERNEL)?;
+        self.quotas.push(quota.clone(), GFP_KERNEL)?;
+        Ok(Some(quota))
     }
 }
 
 impl Lockspace {
     /// A program has opened the device.
-    pub(crate) fn file_opened(&self, file: &Arc<OpenFile>) -> Result {
+    pub(crate) fn open_file(&self, changed: Arc<PollCondVar>) -> Result<Arc<OpenFile>> {
+        // Outside the mutex: a charged allocation can wait for its cgroup.
+        let quota = self.files.lock().quota_of(task::uid())?;
+        let file = OpenFile::new(changed, quota)?;
         let mut files = self.files.lock();
         if self.is_gone() {
             return Err(ENOENT);
@@ -46,7 +72,37 @@ impl Lockspace {
         let open = files.open.len() + 1;
         files.closed.reserve(open, GFP_KERNEL)?;
         files.open.push(file.clone(), GFP_KERNEL)?;
-        Ok(())
+        Ok(file)
+    }
+
+    /// Refuses a request or conversion that would take a user beyond its limit.
+    #[inline(never)]
+    pub(crate) fn check_quota(
+        &self,
+        quota: &Quota,
+        file: &OpenFile,
+        params: &LockParams<'_>,
+    ) -> Result {
+        let flags = LockFlags::from_raw(params.flags);
+        // A conversion needs memory only if earlier results are unread, or for a new orphan.
+        let is_free = flags.has(CONVERT)
+            && self.shards[self.shard_of(params.lkid)].look(|shard| {
+                let owner = shard
+                    .owner(LockId::from_raw(params.lkid))
+                    .and_then(|it| it.of_file(file));
+                owner.is_none_or(|it| {
+                    !it.has_results() && (it.is_persistent() || !flags.has(PERSISTENT))
+                })
+            });
+        if is_free {
+            return Ok(());
+        }
+        // An orphan has no user, so all of them count against whoever may add one.
+        let shards = self
+            .shards
+            .iter()
+            .filter(|_| flags.has(PERSISTENT) && !flags.has(ORPHAN));
+        quota.check(shards.map(|cell| cell.look(|shard| shard.orphans())).sum())
     }
 
     /// A file is closed: its locks are given up, now or when it is possible.

@@ -95,6 +95,8 @@ pub(crate) struct Hooks {
     pub(crate) has_extensions: fn() -> bool,
     /// Whether file systems get lock read-ahead.
     pub(crate) reads_ahead: fn() -> bool,
+    /// The limit of an unprivileged user in one lockspace; see `callback/quota.rs`.
+    pub(crate) user_locks: fn() -> u32,
     /// Whether there is a controller that answers.
     pub(crate) has_controller: fn() -> bool,
     /// Asks to make this node a member of the lockspace with this name and these `LSFL_*`;
@@ -144,6 +146,7 @@ static NO_DOORS: Hooks = Hooks {
     local: || None,
     has_extensions: || false,
     reads_ahead: || false,
+    user_locks: || 0,
     has_controller: || false,
     ask_join: |_name, _flags| nobody(),
     ask_leave: |_name, _recover| nobody(),

@@ -32,9 +32,10 @@ impl<O> Shard<O> {
             return Err("resources count more or fewer locks than there are");
         }
         let mut walk = self.locks.walk();
-        let (mut waiting, mut local) = (0, 0);
+        let (mut waiting, mut local, mut orphans) = (0, 0, 0);
         while let Some((i, lock)) = walk.next(&self.locks) {
             self.check_lock(i)?;
+            orphans += u32::from(lock.is_orphan() && !lock.is_master_copy());
             if matches!(lock.queue, Queue::Wait | Queue::Convert) {
                 waiting += 1;
                 local += u64::from(!lock.is_master_copy());
@@ -43,6 +44,9 @@ impl<O> Shard<O> {
         let mut listed = self.contended.iter(&self.resources);
         if waiting != self.waiters().count() || listed.any(|(_, rsb)| !rsb.is_contended()) {
             return Err("the list of contended resources does not match the queues");
+        }
+        if orphans != self.orphans {
+            return Err("the count of orphans does not match the locks");
         }
         if local != self.counters.waiters {
             return Err("the count of waiters does not match the queues");

@@ -35,8 +35,13 @@ impl<O> Shard<O> {
         if let Some(owner) = lock.owner.take() {
             fx.release(owner);
         }
-        self.has_orphans = true;
+        self.orphans += 1;
         Ok(())
+    }
+
+    /// The number of this node's orphans.
+    pub fn orphans(&self) -> u32 {
+        self.orphans
     }
 
     /// Gives an orphan a new owner. Nothing is completed.
@@ -55,6 +60,7 @@ impl<O> Shard<O> {
             return Err(Refused::NotFound);
         }
         let at = self.find_orphan(r, mode)?;
+        self.orphans = self.orphans.saturating_sub(1);
         let lock = self.lock_mut(at);
         lock.owner = Some(args.owner);
         if !lock.has(VALBLK) {
@@ -97,10 +103,9 @@ impl<O> Shard<O> {
     }
 
     pub(super) fn end_orphans<F: Effects<Owner = O>>(&mut self, pid: u32, fx: &mut F) {
-        if !self.has_orphans {
+        if self.orphans == 0 {
             return;
         }
-        self.has_orphans = pid != 0;
         let mut walk = self.locks.walk();
         while let Some((i, lock)) = walk.next(&self.locks) {
             let meant = pid == 0 || lock.pid == pid;

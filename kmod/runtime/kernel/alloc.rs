@@ -30,6 +30,8 @@ pub mod flags {
 
     /// The allocation may sleep and reclaim memory.
     pub const GFP_KERNEL: Flags = Flags(bindings::RT_GFP_KERNEL);
+    /// The same, charged to the caller's memory cgroup.
+    pub const GFP_KERNEL_ACCOUNT: Flags = Flags(bindings::RT_GFP_KERNEL_ACCOUNT);
     /// The allocation fails instead of sleeping.
     pub const GFP_NOWAIT: Flags = Flags(bindings::RT_GFP_NOWAIT);
     /// A failure is not logged.

@@ -36,7 +36,7 @@ pub use types::zeroed;
 
 /// The names that most files need.
 pub mod prelude {
-    pub use crate::alloc::flags::{GFP_KERNEL, GFP_NOWAIT};
+    pub use crate::alloc::flags::{GFP_KERNEL, GFP_KERNEL_ACCOUNT, GFP_NOWAIT};
     pub use crate::alloc::{KBox, KVVec, KVec};
     pub use crate::error::{code::*, Error, Result};
     pub use crate::{current, fmt, module, pin_init, try_pin_init};

@@ -252,4 +252,18 @@ mod tests {
         }
         assert_eq!(queue.ring.len(), ROOM_MIN);
     }
+
+    #[test]
+    fn an_overflow_grows_the_ring_once() {
+        let mut queue = Queue::new();
+        for wanted in [Some(ROOM_KEPT), None] {
+            while queue.push(0).is_ok() {}
+            while queue.pop().is_some() {}
+            assert_eq!(
+                (queue.needs_resize(), queue.wanted()),
+                (wanted.is_some(), wanted)
+            );
+            queue.take_room(Room::new(ROOM_KEPT, crate::platform::GFP).unwrap());
+        }
+    }
 }

@@ -260,4 +260,13 @@ mod tests {
         assert_eq!(cork.say(FULL, Question), Duty::Send);
         assert_eq!(cork.say(FULL, Statement), Duty::Wake);
     }
+
+    #[test]
+    fn background_messages_hold_no_request_back() {
+        let mut cork = Cork::new();
+        assert_eq!(cork.say(100, Urgency::Background), Duty::Nothing);
+        cork.sent();
+        assert_eq!(cork.say(100, Urgency::Background), Duty::Nothing);
+        assert_eq!(cork.say(200, Urgency::Question), Duty::Send);
+    }
 }

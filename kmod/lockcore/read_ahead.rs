@@ -15,7 +15,7 @@ mod inode;
 #[cfg(test)]
 mod tests;
 
-pub use inode::{FileSystem, Inode};
+pub use inode::Inode;
 
 use crate::platform::{KVVec, Result, GFP_MAY_WAIT};
 
@@ -36,7 +36,8 @@ const WINDOW_CONFIDENT: u32 = 64;
 
 /// The cost of guessing one block. A miss earns 1.
 const BLOCK: u32 = 4;
-const HIT: u32 = 10 * BLOCK;
+/// A guess costs so much less than a round trip that one inode in 16 blocks pays for them.
+const HIT: u32 = 16 * BLOCK;
 /// The cost of a guessed name that another node uses.
 const CONFLICT: u32 = 2 * BLOCK;
 const CREDIT_INITIAL: u32 = 64 * BLOCK;

@@ -58,7 +58,6 @@ mod waits;
 
 pub use at_once::{may_end_at_once, PlainRequest};
 pub use effects::{Completion, Conversion, Effects, Received, Refused, Request, Status, Told};
-pub use guess::GUESSES_MAX;
 pub use recover::RebuildRecord;
 pub use saved::Drained;
 pub use stopped::Stop;

@@ -8,6 +8,7 @@ use dlm_core::lockcore::flags;
 use dlm_core::lockcore::flags::LockFlags;
 use dlm_core::lockcore::hash::name_hash;
 use dlm_core::lockcore::mode::{Change, Mode};
+use dlm_core::lockcore::name::HashedName;
 use dlm_core::lockcore::name::ResourceName;
 use dlm_core::lockcore::recovery::State;
 use dlm_core::lockcore::shard::{Conversion, Refused, Request};
@@ -17,6 +18,7 @@ use self::transactions::{Claim, Transactions};
 use crate::checks::locks::{Lock, Pending};
 use crate::env::{Env, trace};
 use crate::event::Event;
+use crate::features::Feature;
 use crate::kernels::{Kernels, Mount};
 use crate::summary::Count;
 use crate::violation::{Violation, broken};
@@ -61,6 +63,9 @@ impl Clients {
             || kernels.nodes[node].generation == 0
         {
             return Ok(());
+        }
+        if !env.healed && env.plan.has(Feature::Guesses) && env.random.percent(30) {
+            guess(env, kernels, node)?;
         }
         if env.plan.load.deadlock_wait_ms.is_some() {
             return self.transact(env, kernels, node);
@@ -275,6 +280,19 @@ impl Clients {
         }
         kernels.settle(env, node)
     }
+}
+
+/// Guesses a name in any state of the lockspace. Half of the names are never locked.
+fn guess(env: &mut Env, kernels: &mut Kernels, node: u32) -> Result<(), Violation> {
+    let resource = env.random.below(2 * env.plan.load.resources);
+    let name = name_of(resource);
+    let (Some(space), Some(name)) = (&kernels.nodes[node].space, HashedName::new(&name)) else {
+        return Ok(());
+    };
+    env.press();
+    let result = space.of_hash(name.hash(), |shard, fx| shard.guess(env.now_ms, name, fx));
+    trace!(env, "node {node} guesses resource {resource}: {result:?}");
+    kernels.settle(env, node)
 }
 
 /// Gives up everything. Only conversions of locks that are in the way are taken back:

@@ -39,6 +39,8 @@ pub enum Feature {
     Tokens,
     /// POSIX locks.
     Posix,
+    /// Lock read-ahead that guesses at random.
+    Guesses,
     /// Deadlock detection, with clients that keep their locks while they wait.
     Deadlocks,
     /// Local disks that stall or turn read-only.
@@ -74,7 +76,7 @@ impl Feature {
             Self::Votes | Self::FalseSuccess | Self::Commands => 30,
             Self::Witness => 35,
             Self::Fabric => 40,
-            Self::Posix => 50,
+            Self::Posix | Self::Guesses => 50,
         }
     }
 

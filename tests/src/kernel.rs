@@ -156,6 +156,7 @@ pub struct Space {
     shard_bits: u32,
     /// The lockspace had no directory when it was stopped.
     was_nodir: bool,
+    knows_guesses: bool,
 }
 
 struct Reach<'a> {
@@ -166,6 +167,7 @@ struct Reach<'a> {
 impl Shards for Reach<'_> {
     // There are few resources here.
     const SLICE: usize = 2;
+    const SLICES_PER_REPLY: usize = 2;
 
     type Owner = Handle;
     type Fx<'a> = Sink;
@@ -263,9 +265,12 @@ impl Space {
             RefCell::new(shard.expect("no allocation is made to fail here"))
         };
         let mut recovery = Recovery::new(NodeId(own), LVB_LEN as u32, 0);
-        // One node in three is of an earlier version; the seed says which.
-        if (own + toss_ms).is_multiple_of(3) {
+        // The seed says which nodes speak an earlier protocol.
+        let [is_in_tree, is_earlier] = [3, 5].map(|one_in| (own + toss_ms).is_multiple_of(one_in));
+        if is_in_tree {
             recovery = recovery.without_extensions();
+        } else if is_earlier {
+            recovery = recovery.without(dlm_core::lockcore::wire::rcom::STREAMS);
         }
         let list = List::default();
         Self {
@@ -279,7 +284,14 @@ impl Space {
             list,
             shard_bits,
             was_nodir: false,
+            knows_guesses: !is_in_tree && !is_earlier,
         }
+    }
+
+    /// Whether this node is of a release that recognizes a guess.
+    #[must_use]
+    pub fn knows_guesses(&self) -> bool {
+        self.knows_guesses
     }
 
     /// Sets the lockspace id that is put into packets.

@@ -62,6 +62,11 @@ fn random_step(c: &mut Cluster, nodes: u32) {
             let lock = c.random.pick(&known);
             c.unlock(lock, VALBLK, &lvb);
         }
+        11 => {
+            let (nodes, resource) = (c.nodes(), c.random.below(8));
+            let node = c.random.pick(&nodes);
+            c.guess(node, resource);
+        }
         10 => {
             let ms = c.random.below(600) as u64;
             c.pass(ms);

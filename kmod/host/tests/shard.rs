@@ -659,3 +659,27 @@ fn listings_are_what_the_tools_read() {
     assert_eq!(all.matches("\nlkb ").count(), 2);
     assert_eq!(text(Format::Idle), header(Format::Idle));
 }
+
+#[test]
+fn a_series_of_searches_for_owners_takes_one_pass() {
+    let (mut shard, mut fx) = shard(1);
+    for owner in 0..1000 {
+        shard
+            .request(
+                0,
+                &support::name(0),
+                asking(Mode::Nl, LockFlags::NONE, owner),
+                &mut fx,
+            )
+            .unwrap();
+    }
+    let (mut walk, mut visits) = (Default::default(), 0);
+    for wanted in (500..1000).chain(0..500).chain([499, 1000]) {
+        let found = shard.find_owner(&mut walk, |owner| {
+            visits += 1;
+            (*owner == wanted).then_some(())
+        });
+        assert_eq!(found.is_some(), wanted < 1000);
+    }
+    assert_eq!(visits, 3500);
+}

@@ -161,6 +161,6 @@ fn operations_go_on_between_the_slices_of_a_step() {
         }
         slices += 1;
     }
-    assert_eq!((slices, mastered(&shard)), (200 / 8 + 1, 100));
+    assert_eq!((slices, mastered(&shard)), (100 / 8 + 1, 100));
     assert_eq!((fx.sent(), shard.counts().waits), (vec![], 0));
 }

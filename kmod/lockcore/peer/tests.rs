@@ -412,11 +412,11 @@ fn only_a_window_is_on_its_way_and_nothing_is_dropped() {
         pair.sides[0].send(now_ms, 3_900);
     }
     assert_eq!(pair.sides[0].peer.on_wire, WINDOW);
-    assert!(pair.sides[0].peer.is_congested());
+    assert!(pair.sides[0].peer.is_congested(9));
     pair.flush(0);
     pair.settle();
     pair.assert_all_arrived();
-    assert!(!pair.sides[0].peer.is_congested());
+    assert!(!pair.sides[0].peer.is_congested(9));
 }
 
 fn established() -> Pair {
@@ -855,4 +855,45 @@ fn what_should_not_come_is_counted_and_dropped() {
     );
     assert!(peer.send(0, &[0; 15], true, &mut fx).is_err());
     assert!(peer.send(0, &[0; 5_000], false, &mut fx).is_err());
+}
+
+#[test]
+fn a_flood_delays_another_lockspace_by_one_window() {
+    let mut pair = established();
+    let (now_ms, side) = (pair.now_ms, &mut pair.sides[0]);
+    for _ in 0..10 * WINDOW {
+        side.send(now_ms, 8);
+    }
+    assert!(side.peer.is_congested(9) && !side.peer.is_congested(10));
+    assert_eq!(side.peer.backlog(now_ms), Backlog::Long);
+    assert_eq!(side.peer.backlog(now_ms + ACK_DELAY_MS), Backlog::Stuck);
+    let other = Message::new(MessageKind::Request)
+        .encode(10, NodeId(1))
+        .parts()
+        .concat();
+    side.peer.send(now_ms, &other, true, &mut side.fx).unwrap();
+    let second = side.peer.recent_seq(WINDOW as u32 - 1);
+    assert!(side.peer.is_unacked(second) && !side.fx.out.ends_with(&other));
+    receive(
+        &mut side.peer,
+        now_ms,
+        &ack(NodeId(2), second + 1),
+        &mut side.fx,
+    );
+    assert!(!side.peer.is_unacked(second) && side.fx.out.ends_with(&other));
+}
+
+#[test]
+fn the_end_follows_the_packets_behind_the_window() {
+    let mut pair = established();
+    let (now_ms, side) = (pair.now_ms, &mut pair.sides[0]);
+    for _ in 0..3 * WINDOW {
+        side.send(now_ms, 8);
+    }
+    side.peer.member_removed(now_ms, &mut side.fx);
+    side.peer.shutdown(now_ms, &mut side.fx);
+    assert_eq!(side.peer.end, End::Queued(side.sent));
+    pair.flush(0);
+    pair.settle();
+    assert_eq!(pair.sides[1].got, pair.sides[0].sent);
 }

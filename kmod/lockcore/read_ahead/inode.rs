@@ -15,7 +15,7 @@ const DIGITS: usize = 16;
 
 /// A file system whose lock names can be predicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FileSystem {
+pub(super) enum FileSystem {
     /// GFS2.
     Gfs2,
     /// OCFS2.
@@ -50,9 +50,9 @@ impl FileSystem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inode {
     /// The file system, which determines the names.
-    pub file_system: FileSystem,
+    pub(super) file_system: FileSystem,
     /// The block number.
-    pub block: u64,
+    pub(super) block: u64,
 }
 
 impl Inode {

@@ -2,6 +2,7 @@
 //! Recoveries of two nodes with each other, step by step; whole stories are the simulator's.
 
 mod departures;
+mod streams;
 
 use core::cell::RefCell;
 use core::fmt;

@@ -205,6 +205,7 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lockcore::name::ResourceName;
 
     #[test]
     fn a_record_of_a_short_name_is_small() {
@@ -222,7 +223,9 @@ mod tests {
             directory.clear();
             for bytes in names.clone() {
                 let name = ResourceName::new(&bytes).unwrap();
-                directory.set(name_hash(&bytes), &name, NodeId(2)).unwrap();
+                directory
+                    .set(name_hash(&bytes), name.as_bytes(), NodeId(2))
+                    .unwrap();
             }
         }
         let listed = (0..directory.pages()).flat_map(|page| directory.page(page));
@@ -240,7 +243,7 @@ mod tests {
                 let name = ResourceName::new(&bytes[..len]).unwrap();
                 let master = NodeId(round + len as u32);
                 directory
-                    .set(name_hash(&bytes[..len]), &name, master)
+                    .set(name_hash(&bytes[..len]), name.as_bytes(), master)
                     .unwrap();
             }
         }

@@ -22,7 +22,7 @@ use crate::lockcore::rsb::Origin;
 use crate::lockcore::wire::message::{Message, MessageKind};
 
 /// The maximum number of unused guesses in a lockspace.
-pub const GUESSES_MAX: u64 = 1 << 18;
+const GUESSES_MAX: u64 = 1 << 18;
 
 /// Whether a lookup is a guess. Every real request has a completion callback.
 pub(super) fn is_guess(lookup: &Message<'_>) -> bool {

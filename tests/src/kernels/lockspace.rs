@@ -47,9 +47,12 @@ impl Kernels {
         };
         let taken = match header.command {
             Command::Message => {
-                let Some(message) = Message::decode(packet) else {
+                let Some(mut message) = Message::decode(packet) else {
                     return broken(format!("node {from} sends no message: {packet:?}"));
                 };
+                if !space.knows_guesses() {
+                    message.asts |= dlm_core::lockcore::flags::AST_COMPLETION;
+                }
                 let mut received = Received::Done;
                 let receive = |shard: &mut crate::kernel::Locks, fx: &mut crate::kernel::Sink| {
                     shard.receive(now_ms, NodeId(from), &message, fx)

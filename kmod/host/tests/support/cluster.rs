@@ -381,6 +381,16 @@ impl Cluster {
         }
     }
 
+    /// Read-ahead guesses a resource.
+    pub(crate) fn guess(&mut self, node: u32, resource: usize) {
+        self.tell(format!("{node} guesses {resource}"));
+        let (name, now_ms) = (self.name(resource), self.now_ms);
+        let shard = Config::shard_of_hash(name_hash(name.as_bytes()), SHARD_BITS);
+        let _ = self.call(node, shard, |shard, fx| {
+            shard.guess(now_ms, (&name).into(), fx)
+        });
+    }
+
     fn refused(&mut self, refused: Refused) {
         match refused {
             Refused::NoMemory => {
@@ -485,7 +495,11 @@ impl Cluster {
             return false;
         }
         let packet = self.wire[&(from, to)].front().unwrap().clone();
-        let message = Message::decode(&packet).expect("a message of ours");
+        let mut message = Message::decode(&packet).expect("a message of ours");
+        if to % 2 == 0 {
+            // An older node does not recognize a guess.
+            message.asts |= dlm_core::lockcore::flags::AST_COMPLETION;
+        }
         let shard = match message.route() {
             Route::Name(hash) => Config::shard_of_hash(hash, SHARD_BITS),
             Route::Lock(id) => Config::shard_of_id(id, SHARD_BITS),

@@ -7,6 +7,7 @@ use dlm_core::lockcore::lkb::LockId;
 use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::mode::Mode;
 use dlm_core::lockcore::name::ResourceName;
+use dlm_core::lockcore::peer::Backlog;
 use dlm_core::lockcore::shard::{Completion, Config, Drained, Effects, Request, Shard};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
 
@@ -19,6 +20,8 @@ pub(crate) struct Sink {
     pub(crate) told: Vec<(u32, i32)>,
     pub(crate) released: Vec<u32>,
     pub(crate) blocked: Vec<(u32, Mode)>,
+    pub(crate) conflicts: usize,
+    pub(crate) backlog: Option<Backlog>,
 }
 
 impl Effects for Sink {
@@ -29,6 +32,14 @@ impl Effects for Sink {
         let bytes = Box::leak(packet.parts().concat().into_boxed_slice());
         let message = Message::decode(bytes).unwrap();
         self.sent.push((to.0, message, message.extra.to_vec()));
+    }
+
+    fn guess_conflicted(&mut self, _name: &[u8]) {
+        self.conflicts += 1;
+    }
+
+    fn backlog(&self, _node: NodeId) -> Backlog {
+        self.backlog.unwrap_or(Backlog::Short)
     }
 
     fn complete(&mut self, owner: &mut u32, done: &Completion<'_>) {

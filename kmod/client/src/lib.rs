@@ -47,3 +47,4 @@ pub use types::Status;
 pub use types::WireKey;
 pub use waits::Contended;
 pub use waits::Counters;
+pub use waits::ReadAhead;

@@ -48,6 +48,22 @@ pub struct Counters {
     pub wait_sum_ms: u64,
 }
 
+/// The lock read-ahead of a lockspace on this node since it joined. A guess is one lookup, and is
+/// counted under one outcome when that is known.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ReadAhead {
+    /// All guesses.
+    pub guesses: u64,
+    /// Guessed resources that this node then locked.
+    pub hits: u64,
+    /// Guessed resources that another node mastered, or locked first.
+    pub conflicts: u64,
+    /// Guessed resources that nobody locked.
+    pub expired: u64,
+}
+
 impl Client {
     /// Lists the contended resources of a lockspace. Other resources do not add to the cost.
     ///
@@ -106,6 +122,18 @@ impl Client {
         let request = named(lockspace)?;
         self.get(&operation, Command::CountersGet, request, parse_counters)
     }
+
+    /// Reads the read-ahead counters of a lockspace. This needs no privileges. `None`: the module is
+    /// older than 0.3.0.
+    ///
+    /// # Errors
+    /// As for [`Client::counters`].
+    pub fn read_ahead(&mut self, lockspace: &str) -> Result<Option<ReadAhead>, Error> {
+        let operation = format!("counters-get of {lockspace}");
+        self.get(&operation, Command::CountersGet, named(lockspace)?, |all| {
+            Ok(parse_read_ahead(all))
+        })
+    }
 }
 
 fn named(lockspace: &str) -> Result<Attributes, Error> {
@@ -117,6 +145,17 @@ fn parse_page(all: &Attributes) -> Result<Contended, DecodeError> {
     Ok(Contended {
         locks: required(locks, "valid lock")?,
         truncated: all.get_u8(Attr::Truncated)? == Some(1),
+    })
+}
+
+fn parse_read_ahead(all: &Attributes) -> Option<ReadAhead> {
+    let mut values = all.all(Attr::Guesses);
+    let mut next = || Some(u64::from_ne_bytes(values.next()?.try_into().ok()?));
+    Some(ReadAhead {
+        guesses: next()?,
+        hits: next()?,
+        conflicts: next()?,
+        expired: next()?,
     })
 }
 

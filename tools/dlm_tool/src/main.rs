@@ -16,6 +16,7 @@ mod results;
 mod trace;
 mod waiting;
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -403,6 +404,7 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
             status: &status,
             wire: &peers,
             module_build: module_build(),
+            read_ahead: read_ahead(),
             troubles: &troubles,
         };
         return json(out, &result);
@@ -412,6 +414,7 @@ fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
         render::blocked(out, &all)?;
     }
     render::build(out, module_build().as_deref())?;
+    render::read_ahead(out, &read_ahead())?;
     render::wire(out, &peers)?;
     for trouble in troubles {
         writeln!(out, "trouble: {trouble}")?;
@@ -438,11 +441,13 @@ fn status_of_module(
             module,
             wire,
             module_build: module_build(),
+            read_ahead: read_ahead(),
         };
         return json(out, &result);
     }
     render::module(out, module)?;
     render::build(out, module_build().as_deref())?;
+    render::read_ahead(out, &read_ahead())?;
     Ok(render::wire(out, wire)?)
 }
 
@@ -450,6 +455,17 @@ fn status_of_module(
 fn module_build() -> Option<String> {
     let text = std::fs::read_to_string("/sys/module/dlm/parameters/build").ok()?;
     Some(text.trim().to_owned())
+}
+
+/// The read-ahead of the lockspaces that have made a guess.
+fn read_ahead() -> BTreeMap<String, dlm_client::ReadAhead> {
+    let Ok(mut client) = dlm_client::Client::open() else {
+        return BTreeMap::new();
+    };
+    let lockspaces = client.lockspaces().unwrap_or_default().into_iter();
+    let counts =
+        lockspaces.filter_map(|it| Some((it.name.clone(), client.read_ahead(&it.name).ok()??)));
+    counts.filter(|(_, counts)| counts.guesses > 0).collect()
 }
 
 /// The other nodes as our module knows them; none where another module is loaded, which tells

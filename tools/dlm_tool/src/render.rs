@@ -3,6 +3,7 @@
 
 mod debug;
 
+use std::collections::BTreeMap;
 use std::io::Result;
 use std::io::Write;
 
@@ -203,6 +204,24 @@ pub(crate) fn module(out: &mut impl Write, module: &dlm_client::Status) -> Resul
 /// How Conclave's module was built, if that is known.
 pub(crate) fn build(out: &mut impl Write, build: Option<&str>) -> Result<()> {
     build.map_or(Ok(()), |build| writeln!(out, "module build {build}"))
+}
+
+/// The guesses of lock read-ahead, by lockspace.
+pub(crate) fn read_ahead(
+    out: &mut impl Write,
+    all: &BTreeMap<String, dlm_client::ReadAhead>,
+) -> Result<()> {
+    all.iter().try_for_each(|(name, it)| {
+        writeln!(
+            out,
+            "read-ahead {} guesses {} hits {} conflicts {} expired {}",
+            name.escape_debug(),
+            it.guesses,
+            it.hits,
+            it.conflicts,
+            it.expired
+        )
+    })
 }
 
 /// How packets travel between this node and each other one.

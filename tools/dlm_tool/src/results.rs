@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The JSON results of `status`, `join` and `leave`.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -17,6 +19,9 @@ pub(crate) enum NodeStatus<'a> {
         /// How Conclave's module was built: `rust-for-linux` or `own-runtime`.
         #[serde(skip_serializing_if = "Option::is_none")]
         module_build: Option<String>,
+        /// Lock read-ahead, for the lockspaces that have made a guess.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        read_ahead: BTreeMap<String, dlm_client::ReadAhead>,
         /// Health warnings from cmand.
         troubles: &'a [String],
     },
@@ -29,6 +34,9 @@ pub(crate) enum NodeStatus<'a> {
         /// How the module was built: `rust-for-linux` or `own-runtime`.
         #[serde(skip_serializing_if = "Option::is_none")]
         module_build: Option<String>,
+        /// Lock read-ahead, for the lockspaces that have made a guess.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        read_ahead: BTreeMap<String, dlm_client::ReadAhead>,
     },
 }
 

@@ -157,6 +157,11 @@ fn fencing(out: &mut Samples, fenced: &Fenced) {
 
 fn locks(out: &mut Samples, module: &Module) {
     let bounds = dlm_client::WAIT_BOUNDS_MS.map(|ms| f64::from(ms) / 1e3);
+    for (name, it) in &module.read_ahead {
+        out.set(DLM_READ_AHEAD, &[name, "hit"], it.hits);
+        out.set(DLM_READ_AHEAD, &[name, "conflict"], it.conflicts);
+        out.set(DLM_READ_AHEAD, &[name, "expired"], it.expired);
+    }
     for (name, (lockspace, counters)) in &module.lockspaces {
         out.set(DLM_LOCKS, &[name], lockspace.locks);
         out.set(DLM_RESOURCES, &[name], lockspace.resources);

@@ -48,6 +48,8 @@ pub struct Observation {
 pub struct Module {
     /// Lockspaces by name. The module of release 0.1.0 has no counters.
     pub lockspaces: BTreeMap<String, (dlm_client::Lockspace, Option<dlm_client::Counters>)>,
+    /// Read-ahead by lockspace. Modules before 0.3.0 have none.
+    pub read_ahead: BTreeMap<String, dlm_client::ReadAhead>,
     /// The other nodes.
     pub peers: Vec<dlm_client::Node>,
 }
@@ -57,12 +59,20 @@ impl Module {
         let mut client = dlm_client::Client::open().ok()?;
         let mut peers = client.nodes().ok()?;
         peers.retain(|node| !node.local);
+        let mut read_ahead = BTreeMap::new();
         let lockspaces = client.lockspaces().ok()?.into_iter().map(|it| {
             let counters = client.counters(&it.name).ok();
+            if let Ok(Some(counts)) = client.read_ahead(&it.name) {
+                read_ahead.insert(it.name.clone(), counts);
+            }
             (it.name.clone(), (it, counters))
         });
         let lockspaces = lockspaces.collect();
-        Some(Self { lockspaces, peers })
+        Some(Self {
+            lockspaces,
+            read_ahead,
+            peers,
+        })
     }
 }
 

@@ -68,6 +68,7 @@ families! {
     DLM_WAITERS: Gauge [lockspace] "Lock requests that are waiting.";
     DLM_OLDEST_WAIT_SECONDS: Gauge [lockspace] "The age of the oldest waiting request.";
     DLM_WAIT_SECONDS: Histogram [lockspace] "Durations of finished waits.";
+    DLM_READ_AHEAD: Counter [lockspace outcome] "Guessed locks: hit, conflict or expired.";
     DLM_PEER_PACKETS: Counter [peer kind] "Packets sent, received, resent or dropped.";
     DLM_PEER_STALLED_SECONDS: Gauge [peer] "How long packets have gone unacknowledged.";
     COROSYNC_QUORATE: Gauge [] "Whether this node is quorate.";

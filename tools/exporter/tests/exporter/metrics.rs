@@ -24,10 +24,12 @@ pub(crate) fn complete(text: &str) -> String {
     let peer = json!({"node": 3, "incarnation": 1, "up": true, "local": false, "suspicion": "none",
         "sent": 5, "received": 6, "resent": 7, "dropped": 0, "unacked": 0, "duplicates": 0,
         "resets": 0, "refusals": 0, "auth_failures": 0, "stalled_ms": 0});
+    let read_ahead = json!({"guesses": 70, "hits": 40, "conflicts": 9, "expired": 20});
     let mut counters = dlm_client::Counters::default();
     (counters.operations[1][2], counters.wait_buckets[1]) = (12, 3);
     observation.module = Some(Module {
         lockspaces: from_value(json!({text: [lockspace, counters]})).unwrap(),
+        read_ahead: from_value(json!({text: read_ahead})).unwrap(),
         peers: vec![from_value(peer).unwrap()],
     });
     let events = [

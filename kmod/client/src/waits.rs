@@ -123,8 +123,8 @@ impl Client {
         self.get(&operation, Command::CountersGet, request, parse_counters)
     }
 
-    /// Reads the read-ahead counters of a lockspace. This needs no privileges. `None`: the module is
-    /// older than 0.3.0.
+    /// Reads the read-ahead counters of a lockspace, or `None` if the module is older than 0.3.0.
+    /// This needs no privileges.
     ///
     /// # Errors
     /// As for [`Client::counters`].

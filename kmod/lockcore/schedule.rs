@@ -16,6 +16,7 @@ use core::sync::atomic::{AtomicBool, AtomicU64};
 pub struct Schedule {
     due: AtomicU64,
     is_asleep: AtomicBool,
+    passes: AtomicU64,
 }
 
 impl Schedule {
@@ -27,8 +28,14 @@ impl Schedule {
 
     /// The pass has found this deadline. Returns until when the thread may sleep.
     pub fn end_pass(&self, due: u64) -> u64 {
+        self.passes.fetch_add(1, Relaxed);
         self.is_asleep.store(true, SeqCst);
         self.due.fetch_min(due, SeqCst).min(due)
+    }
+
+    /// The number of passes since the last call.
+    pub fn take_passes(&self) -> u64 {
+        self.passes.swap(0, Relaxed)
     }
 
     /// Reports a deadline that is already stored in its shard. Returns whether the caller must wake

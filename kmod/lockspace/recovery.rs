@@ -348,8 +348,9 @@ impl RecoveryEffects for Outside<'_> {
         let shards = self.0.shards.iter();
         let waits = shards.map(|cell| cell.look(|shard| shard.counts().waits));
         self.note(format_args!(
-            "longest_hold_ns={held_ns} unshared_waits={}",
-            waits.fold(0, u64::saturating_add)
+            "longest_hold_ns={held_ns} unshared_waits={} passes={}",
+            waits.fold(0, u64::saturating_add),
+            self.0.schedule.take_passes()
         ));
         let own_slot = i32::from(done.own_slot);
         let new = patiently(|| {

@@ -128,6 +128,21 @@ fn another_master_and_another_user_are_conflicts() {
 }
 
 #[test]
+fn a_foreign_master_in_the_own_directory_is_a_conflict_without_a_message() {
+    let (mut node, name) = (Node::new(), name_of(1, 3));
+    for conflicts in [0, 1] {
+        node.shard.guess(0, (&name).into(), &mut node.fx).unwrap();
+        assert_eq!((node.fx.conflicts, node.fx.sent()), (conflicts, vec![]));
+        let lookup = Message {
+            extra: name.as_bytes(),
+            ..node.lookup
+        };
+        node.hear(2, lookup);
+        assert_eq!(node.fx.sent(), [(2, LookupReply)]);
+    }
+}
+
+#[test]
 fn the_null_lock_that_an_older_master_grants_is_unlocked_without_a_callback() {
     let mut node = Node::new();
     let id = LockId::from_raw(node.lookup.lkid);

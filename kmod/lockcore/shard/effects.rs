@@ -31,7 +31,7 @@ pub trait Effects {
     /// `node` answers must not wait for that.
     fn answered_for(&mut self, _node: NodeId) {}
 
-    /// Another node uses a name that [`Shard::guess`](super::Shard::guess) has looked up.
+    /// Another node uses a name that was given to [`Shard::guess`](super::Shard::guess).
     fn guess_conflicted(&mut self, _name: &[u8]) {}
 
     /// The length of the queue to a node.

@@ -43,7 +43,15 @@ impl<O> Shard<O> {
             return Err(Refused::Blocked);
         }
         let directory = self.members.directory_node(name.hash());
-        if directory == self.own() || !self.find(name.hash(), name.as_bytes()).is_none() {
+        if directory == self.own() {
+            // Unreported, a later request would look like a hit, and keep the guesses going.
+            let master = self.directory.master(name.hash(), name.as_bytes());
+            if master.is_some_and(|master| master != self.own()) {
+                fx.guess_conflicted(name.as_bytes());
+            }
+            return Ok(());
+        }
+        if !self.find(name.hash(), name.as_bytes()).is_none() {
             return Ok(());
         }
         let is_full = self.counters.unused_guesses() >= GUESSES_MAX >> self.config.shard_bits;

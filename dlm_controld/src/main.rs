@@ -78,6 +78,7 @@ fn main() -> ExitCode {
     let options = Options::parse();
     let serve = async |log, mut signals: Signals, manager| {
         let config = config::load(&options.config).map_err(|error| (exit::CONFIG, error.into()))?;
+        cluster_rt::realtime::stay_resident();
         let settings = Settings::new(
             &config,
             &options.config,

@@ -86,6 +86,7 @@ fn main() -> ExitCode {
     let options = Options::parse();
     let serve = async |log, mut signals: Signals, manager| {
         let config = config::load(&options.config).map_err(|error| (exit::CONFIG, error.into()))?;
+        cluster_rt::realtime::stay_resident();
         // The agents' options must not end in a core file or a debugger's hands.
         if let Err(error) = nix::sys::prctl::set_dumpable(false) {
             tracing::warn!(%error, "cannot disable core dumps; they may contain fence device secrets");

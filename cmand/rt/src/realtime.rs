@@ -28,7 +28,7 @@ const NICE_MINUS_10: u8 = 73;
 #[must_use]
 pub fn enter() -> Vec<String> {
     let mut warnings = Vec::new();
-    if let Err((error, capability)) = lock_memory() {
+    if let Err((error, capability)) = lock_memory(MlockAllFlags::empty()) {
         warnings.push(format!(
             "locking memory failed: {error}; under memory pressure this node may miss heartbeats \
              (needs {capability})"
@@ -41,6 +41,18 @@ pub fn enter() -> Vec<String> {
         ));
     }
     warnings
+}
+
+/// Locks each page of the process from its first use on, for a daemon with normal scheduling. If
+/// such a daemon were paged out under memory pressure, it would stall, and its node be reset.
+pub fn stay_resident() {
+    let on_fault = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
+    if let Err((error, capability)) = lock_memory(on_fault) {
+        tracing::info!(
+            "cannot lock memory: {error}; under memory pressure this daemon may stall \
+             (needs {capability})"
+        );
+    }
 }
 
 /// Gives the calling thread SCHED_RR one below a thread that has called [`enter`]: for who passes
@@ -72,10 +84,10 @@ fn schedule_normally(priority: u8) {
 
 /// Without an unlimited allowance nothing is locked: a later allocation over the
 /// limit would fail, which is worse than being late. An error comes with the missing capability.
-fn lock_memory() -> Result<(), (nix::Error, &'static str)> {
+fn lock_memory(flags: MlockAllFlags) -> Result<(), (nix::Error, &'static str)> {
     setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY)
         .map_err(|error| (error, "CAP_SYS_RESOURCE, or LimitMEMLOCK=infinity"))?;
-    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE)
+    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | flags)
         .map_err(|error| (error, "CAP_IPC_LOCK"))
 }
 

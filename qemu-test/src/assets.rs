@@ -89,6 +89,16 @@ impl Assets {
             .with_context(|| tree.display().to_string())
     }
 
+    /// The source tree of the kernel.
+    pub fn kernel_source(&self) -> Result<PathBuf> {
+        let trees = std::fs::read_dir(self.target.join("setup/root/usr/src/conclave-kernel"))?;
+        let trees = trees.flatten().map(|tree| tree.path());
+        let source = trees
+            .filter(|tree| tree.join("fs/gfs2/glock.c").exists())
+            .max();
+        source.context("no kernel source; run `cargo xtask setup --uml`")
+    }
+
     /// Files of the payload, as a tree.
     pub fn payload_tree(&self) -> Result<PathBuf> {
         self.find("payload/bin/group-load", "payload")?;

@@ -49,6 +49,9 @@ pub enum Wiring {
 /// Where User Mode Linux nodes with the node image have our module (the payload's is for QEMU).
 pub const UML_MODULE: &str = "/opt/dlm.ko";
 
+/// The most memory for a User Mode Linux node, MiB. With 2 GiB it cannot load modules.
+pub const MEMORY_MAX_MIB: u32 = 1792;
+
 /// Where the nodes have the disks they share.
 pub const SHARED_DISKS: [&str; 3] = [
     "/dev/disk/by-id/shared1",
@@ -152,11 +155,12 @@ impl ClusterSpec {
 
     /// The same for a host that may stall the nodes for seconds: the daemons get a long detection
     /// time, and each node gets one processor. A node that runs alone keeps its processors, so that
-    /// races between them are still tested.
+    /// races between them are still tested. A second call changes nothing.
     pub fn tolerant(self) -> Self {
+        let keeps_cpus = self.nodes == 1 || self.is_tolerant;
         ClusterSpec {
             is_tolerant: true,
-            cpus: if self.nodes == 1 { self.cpus } else { 1 },
+            cpus: if keeps_cpus { self.cpus } else { 1 },
             ..self
         }
     }

@@ -87,6 +87,8 @@ pub struct Daemons {
 pub struct Stack {
     cluster: Arc<Cluster>,
     modules: BTreeMap<u32, Module>,
+    /// Arguments for loading the module.
+    parameters: String,
     config: String,
     has_groupd: bool,
     daemons: Mutex<BTreeMap<u32, Daemons>>,
@@ -102,6 +104,7 @@ impl Stack {
             cluster: Arc::clone(cluster),
             config: config(cluster, &modules),
             modules,
+            parameters: String::new(),
             has_groupd: false,
             daemons: Mutex::default(),
         }
@@ -147,6 +150,13 @@ impl Stack {
     #[must_use]
     pub fn with_groupd(mut self) -> Self {
         self.has_groupd = true;
+        self
+    }
+
+    /// The same with module parameters, such as `read_ahead=0`.
+    #[must_use]
+    pub fn with_parameters(mut self, parameters: &str) -> Self {
+        parameters.clone_into(&mut self.parameters);
         self
     }
 
@@ -216,7 +226,8 @@ impl Stack {
         let node = self.cluster.node(id);
         configure(node, &self.config).await?;
         let module = self.modules[&id];
-        node.sh(&module.load(node.kind())).await?.ok()?;
+        let load = format!("{} {}", module.load(node.kind()), self.parameters);
+        node.sh(&load).await?.ok()?;
         Ok(())
     }
 

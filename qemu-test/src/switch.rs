@@ -56,6 +56,8 @@ pub struct Link {
 pub struct Counters {
     /// Frames handed to a node.
     pub forwarded: u64,
+    /// The bytes of the frames with TCP over IPv4. The DLM uses TCP, and membership uses UDP.
+    pub tcp_bytes: u64,
     /// Frames a cut or lossy link swallowed.
     pub lost: u64,
     /// Frames a full queue swallowed.
@@ -190,6 +192,11 @@ impl Switch {
                 Route::Later(due, queue) => queue.try_send((due, Arc::clone(&frame))).map_err(drop),
             };
             let mut state = self.lock();
+            state.counters.tcp_bytes += if is_tcp(&frame) {
+                frame.len() as u64
+            } else {
+                0
+            };
             match result {
                 Ok(()) => state.counters.forwarded += 1,
                 Err(()) => state.counters.overrun += 1,
@@ -248,20 +255,21 @@ impl Port {
     /// The line in which frames from `from` wait for their time; those of one link keep their
     /// order.
     fn delay_line(&mut self, from: u32) -> mpsc::Sender<(Instant, Frame)> {
-        let Port {
-            queue,
-            delayed,
-            tasks,
-            ..
-        } = self;
+        let Port { queue, delayed, .. } = self;
         let line = delayed.entry(from).or_insert_with(|| {
             let (line, waiting) = mpsc::channel(QUEUE_LEN_MAX);
-            let task = tokio::spawn(delay_frames(waiting, queue.clone()));
-            tasks.push(task.abort_handle());
+            let queue = queue.clone();
+            std::thread::spawn(move || delay_frames(waiting, &queue));
             line
         });
         line.clone()
     }
+}
+
+fn is_tcp(frame: &[u8]) -> bool {
+    const IPV4: [u8; 2] = [0x08, 0x00];
+    const TCP: u8 = 6;
+    frame.get(12..14) == Some(&IPV4) && frame.get(23) == Some(&TCP)
 }
 
 async fn read_frames(switch: Switch, node: u32, socket: Arc<UnixDatagram>) {
@@ -279,10 +287,12 @@ async fn write_frames(socket: Arc<UnixDatagram>, mut frames: mpsc::Receiver<Fram
     }
 }
 
-async fn delay_frames(mut waiting: mpsc::Receiver<(Instant, Frame)>, queue: mpsc::Sender<Frame>) {
-    while let Some((due, frame)) = waiting.recv().await {
-        tokio::time::sleep_until(due).await;
-        if queue.send(frame).await.is_err() {
+/// Runs in a thread of its own, because tokio's timers have a resolution of 1 ms. It ends with the
+/// port.
+fn delay_frames(mut waiting: mpsc::Receiver<(Instant, Frame)>, queue: &mpsc::Sender<Frame>) {
+    while let Some((due, frame)) = waiting.blocking_recv() {
+        std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        if queue.blocking_send(frame).is_err() {
             return;
         }
     }

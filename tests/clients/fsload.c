@@ -1,14 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /*
- * fsload create|stat|unlink PREFIX COUNT: does that to the files PREFIX.0, PREFIX.1, ...
- * fsload write PREFIX COUNT: writes so many blocks at random places of the file PREFIX, directly.
+ * fsload VERB TREE COUNT SECONDS [BYTES]
  *
- * Prints the seconds that it took.
+ * Works on the files TREE/0/f0 to TREE/0/f99, TREE/1/f0 and so on, until it has passed COUNT of
+ * them or the time is over. Prints the number of operations and the seconds that they took.
+ *
+ *   create          creates files of BYTES bytes
+ *   stat, unlink    visits them in the order of readdir(), as ls -l and rm -r do
+ *   sparse          stats every 25th file
+ *   random          stats a twentieth of the files, in random order
+ *   share           creates empty files directly in TREE, with names that are unique to the node
+ *   append          appends BYTES bytes to TREE/log
  */
 #define _GNU_SOURCE
+#include <dirent.h>
 #include <err.h>
+#include <errno.h>
 #include <fcntl.h>
-#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -16,9 +24,10 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { BLOCK = 4096, BLOCKS = 1024 };
+enum { PER_DIRECTORY = 100 };
 
-static _Alignas(BLOCK) char data[BLOCKS * BLOCK];
+static char data[1 << 20], path[128], host[65];
+static int bytes, count;
 
 static double now(void)
 {
@@ -28,50 +37,105 @@ static double now(void)
 	return time.tv_sec + time.tv_nsec / 1e9;
 }
 
-/* Opens a file whose blocks are all on the disk, so that no write has to allocate one. */
-static int lay_out(const char *path)
+static const char *directory_of(int file)
 {
-	int file = open(path, O_CREAT | O_WRONLY | O_DIRECT, 0600);
-
-	if (file < 0 || write(file, data, sizeof(data)) != sizeof(data) || fsync(file))
-		err(1, "%s", path);
-	return file;
+	snprintf(path, sizeof(path), "%d", file / PER_DIRECTORY);
+	return path;
 }
 
-/* Returns 0, or sets errno. */
-static int operate(const char *verb, const char *path, int file)
+static const char *path_of(int file)
+{
+	snprintf(path, sizeof(path), "%d/f%d", file / PER_DIRECTORY, file % PER_DIRECTORY);
+	return path;
+}
+
+static void write_file(const char *name, int flags)
+{
+	int file = open(name, O_CREAT | O_WRONLY | flags, 0600);
+
+	if (file < 0 || (bytes && write(file, data, bytes) != bytes) || close(file))
+		err(1, "writing %s", name);
+}
+
+static void stat_file(int directory, const char *name)
 {
 	struct stat status;
 
-	/* Not mknod(): GFS2 reserves 32 blocks for a new file until it is closed. */
-	if (!strcmp(verb, "create")) {
-		file = creat(path, 0600);
-		return file < 0 ? -1 : close(file);
-	}
+	if (fstatat(directory, name, &status, 0))
+		err(1, "stat %s", name);
+}
+
+static void unlink_file(int directory, const char *name)
+{
+	if (unlinkat(directory, name, 0))
+		err(1, "unlink %s", name);
+}
+
+static int list(int first, void (*visit)(int, const char *))
+{
+	DIR *directory = opendir(directory_of(first));
+	struct dirent *entry;
+	int done = 0;
+
+	if (!directory)
+		err(1, "opendir %s", path);
+	while ((entry = readdir(directory)))
+		if (entry->d_name[0] != '.') {
+			visit(dirfd(directory), entry->d_name);
+			done++;
+		}
+	closedir(directory);
+	return done;
+}
+
+/* Does the work for one directory's worth of files, and returns the number of operations. */
+static int step(const char *verb, int first)
+{
+	int done = 0;
+
 	if (!strcmp(verb, "stat"))
-		return stat(path, &status);
+		return list(first, stat_file);
 	if (!strcmp(verb, "unlink"))
-		return unlink(path);
-	if (!strcmp(verb, "write"))
-		return pwrite(file, data, BLOCK, random() % BLOCKS * BLOCK) != BLOCK;
-	errx(2, "no verb %s", verb);
+		return list(first, unlink_file);
+	if (!strcmp(verb, "create") && mkdir(directory_of(first), 0700))
+		err(1, "mkdir %s", path);
+	for (int file = first; file < first + PER_DIRECTORY; file++, done++) {
+		if (!strcmp(verb, "create")) {
+			write_file(path_of(file), O_EXCL);
+		} else if (!strcmp(verb, "sparse")) {
+			stat_file(AT_FDCWD, path_of(file));
+			file += 24;
+		} else if (!strcmp(verb, "random")) {
+			stat_file(AT_FDCWD, path_of(random() % count));
+			file += 19;
+		} else if (!strcmp(verb, "share")) {
+			snprintf(path, sizeof(path), "%s.%d", host, file);
+			write_file(path, O_EXCL);
+		} else if (!strcmp(verb, "append")) {
+			write_file("log", O_APPEND);
+		} else {
+			errx(2, "no verb %s", verb);
+		}
+	}
+	return done;
 }
 
 int main(int argc, char **argv)
 {
-	char path[PATH_MAX];
 	double begin;
-	int file;
+	int done = 0;
 
-	if (argc != 4)
-		errx(2, "usage: fsload create|stat|unlink|write PREFIX COUNT");
-	file = strcmp(argv[1], "write") ? -1 : lay_out(argv[2]);
+	bytes = argc > 5 ? atoi(argv[5]) : 0;
+	if (argc < 5 || bytes < 0 || bytes > (int)sizeof(data))
+		errx(2, "usage: fsload VERB TREE COUNT SECONDS [BYTES]");
+	count = atoi(argv[3]);
+	if ((mkdir(argv[2], 0700) && errno != EEXIST) || chdir(argv[2]))
+		err(1, "%s", argv[2]);
+	if (gethostname(host, sizeof(host)))
+		err(1, "gethostname");
 	begin = now();
-	for (int i = 0, count = atoi(argv[3]); i < count; i++) {
-		snprintf(path, sizeof(path), "%s.%d", argv[2], i);
-		if (operate(argv[1], path, file))
-			err(1, "%s %s", argv[1], path);
-	}
-	printf("%.9f\n", now() - begin);
+	for (int first = 0; first < count && now() - begin < atof(argv[4]); first += PER_DIRECTORY)
+		done += step(argv[1], first);
+	printf("%d %.9f\n", done, now() - begin);
 	return 0;
 }

@@ -1,187 +1,286 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Work on a GFS2 that three nodes have mounted: 10,000 empty files in one directory, by one node
-//! and by two; and direct writes at random places, by all three in files of their own.
+//! File operations on a shared file system that all nodes have mounted.
 //!
-//! With two nodes each looks at and removes the files that the other one made, so every lock has to
-//! move. The writes need no lock after the first one: they show the disk. At last one node does its
-//! work again with `lock_nolock`: no lock manager can make it faster than that.
-//!
-//! Two figures beside each rate say what limits it: how often GFS2 called the lock manager for an
-//! operation, by its own count, and for how much of the time the disks of the nodes had a request.
+//! Each pass starts cold, after a remount of the nodes that have worked. Two more boots give
+//! references: read-ahead turned off, and the *ceiling*, where the first node keeps the whole
+//! directory and so needs no remote lookup.
 
+mod workloads;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
+use std::time::Instant;
 
 use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
-use super::figure::Figure;
-use super::figure::Of;
+use self::workloads::ARCHIVE;
+pub(super) use self::workloads::FIGURES;
+use self::workloads::OLD;
+use self::workloads::ROUND_TRIP;
+use self::workloads::Work;
+use self::workloads::Workload;
+use super::sample::Size;
 use super::stacks::StackSample;
+use crate::any_stack::AnyStack;
+use crate::assets::Assets;
+use crate::cluster::Cluster;
+use crate::distribution::Distribution;
 use crate::node::Node;
 use crate::node::program_of;
-use crate::shared_fs::DISK;
+use crate::shared_fs::FileSystem;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
+use crate::shared_fs::OCFS2_TOOLS;
+use crate::spec::ClusterSpec;
+use crate::spec::Kind;
+use crate::spec::MEMORY_MAX_MIB;
+use crate::stack::Module;
+use crate::stack::Stack;
+use crate::switch::Link;
 
-const fn rate(name: &'static str) -> Figure {
-    Figure::rate(name, "1/s").with_bar(Of::Ratio, 1.1)
-}
-
-/// Operations a second of all nodes together; the number in a name is that of the nodes.
-pub(super) const FIGURES: &[Figure] = &[
-    rate("create, 1"),
-    rate("stat, 1"),
-    rate("unlink, 1"),
-    rate("create, 2"),
-    rate("stat, 2"),
-    rate("unlink, 2"),
-    rate("random write, 3"),
-    Figure::rate("create, nolock", "1/s"),
-    Figure::rate("stat, nolock", "1/s"),
-    Figure::rate("unlink, nolock", "1/s"),
-    Figure::cost("create, 1 locks", "1/op"),
-    Figure::cost("create, 1 disk", "% busy"),
-    Figure::cost("stat, 1 locks", "1/op"),
-    Figure::cost("stat, 1 disk", "% busy"),
-    Figure::cost("unlink, 1 locks", "1/op"),
-    Figure::cost("unlink, 1 disk", "% busy"),
-    Figure::cost("create, 2 locks", "1/op"),
-    Figure::cost("create, 2 disk", "% busy"),
-    Figure::cost("stat, 2 locks", "1/op"),
-    Figure::cost("stat, 2 disk", "% busy"),
-    Figure::cost("unlink, 2 locks", "1/op"),
-    Figure::cost("unlink, 2 disk", "% busy"),
-    Figure::cost("random write, 3 locks", "1/op"),
-    Figure::cost("random write, 3 disk", "% busy"),
-];
-
-/// More time than one kind of operation takes on a busy host.
+/// More time than one pass takes on a busy host.
 const LIMIT: Duration = Duration::from_secs(400);
 
-/// Takes a sample of all figures.
-pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
-    sample.mount("", None).await?;
-    let nodes = sample.cluster.nodes().to_vec();
-    let count = sample.size.pick(10_000, 30);
-    // First, for GFS2 goes on with removed files in the background. Ten thousand would take half a
-    // second, too little for a figure.
-    let writes = 10 * count;
-    let work = together(&nodes, "write", 0, writes);
-    profiled(sample, "random write, 3", writes, work).await?;
-    for workers in [1, 2] {
-        for (verb, shift) in [("create", 0), ("stat", 1), ("unlink", 1)] {
-            let work = together(&nodes[..workers], verb, shift, count);
-            profiled(sample, &format!("{verb}, {workers}"), count, work).await?;
+/// The delay in each direction. With the rig's own latency, a round trip takes 1.2 ms or more.
+pub(super) const FAR: Duration = Duration::from_micros(350);
+
+/// Longer than an unused resource is kept.
+const EXPIRY: Duration = Duration::from_secs(11);
+
+/// The settings that GFS2's manual recommends, without the quotas of the scenarios.
+const GFS2: FileSystem = FileSystem {
+    make: "mkfs.gfs2 -O -K -p lock_dlm -t conclave:shared -j 3 -J 64",
+    mount: "mount -t gfs2 -o noatime,rgrplvb",
+    ..GFS2_TOOLS
+};
+
+/// How Conclave is configured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Variant {
+    /// The only one that the stock stack runs too.
+    Default,
+    Off,
+    Ceiling,
+}
+
+/// One boot.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Case {
+    pub(super) is_ocfs2: bool,
+    pub(super) nodes: u32,
+    pub(super) delay: Duration,
+    pub(super) variant: Variant,
+}
+
+impl Case {
+    pub(super) fn spec(self, size: Size) -> ClusterSpec {
+        // Only the debugging kernel has OCFS2.
+        let kind = if self.is_ocfs2 {
+            Kind::Uml
+        } else {
+            size.kind()
+        };
+        ClusterSpec {
+            kind,
+            memory_mib: MEMORY_MAX_MIB,
+            shared_disks_mib: vec![4096, 256],
+            ..super::stacks::spec(size, self.nodes)
         }
     }
-    for node in &nodes {
-        let unmount = program_of(&["umount", MOUNT]);
-        node.run(unmount, LIMIT).await?.ok()?;
+
+    /// Takes a sample of the variant's figures.
+    pub(super) async fn measure(self, assets: &Assets, sample: &mut StackSample<'_>) -> Result<()> {
+        let cluster = std::sync::Arc::clone(&sample.cluster);
+        let stack = self.stack(sample);
+        stack.start().await?;
+        let tools = if self.is_ocfs2 { OCFS2_TOOLS } else { GFS2 };
+        let mut volume = Volume::make(assets, &cluster, tools, sample.size).await?;
+        let round_trip = self.add_delay(&cluster).await?;
+        if self.variant == Variant::Default {
+            sample.add(ROUND_TRIP, round_trip)?;
+        }
+        for workload in &workloads::ALL {
+            let names = match (self.variant, workload.is_adverse) {
+                (Variant::Default, _) => (workload.name, workload.bytes),
+                (Variant::Off, true) | (Variant::Ceiling, false) => {
+                    (workload.reference, workload.reference_bytes)
+                }
+                (Variant::Off, false) | (Variant::Ceiling, true) => continue,
+            };
+            let guesses = sample.side == Module::Ours && self.variant == Variant::Default;
+            let awaits_expiry = guesses && workload.is_adverse && sample.size == Size::Full;
+            let (rate, bytes) = volume
+                .pass(workload, awaits_expiry)
+                .await
+                .context(workload.name)?;
+            sample.add(names.0, rate)?;
+            sample.add(names.1, bytes)?;
+        }
+        for node in cluster.nodes() {
+            run(node, &format!("umount {MOUNT}")).await?;
+        }
+        Ok(())
     }
-    let mount = format!("{},lockproto=lock_nolock {DISK} {MOUNT}", GFS2_TOOLS.mount);
-    nodes[0]
-        .sh(&format!("{mount} && rm -f {MOUNT}/*"))
-        .await?
-        .ok()?;
-    for verb in ["create", "stat", "unlink"] {
-        let rate = together(&nodes[..1], verb, 0, count).await?;
-        sample.add(&format!("{verb}, nolock"), rate)?;
+
+    fn stack(self, sample: &StackSample<'_>) -> AnyStack {
+        let cluster = &sample.cluster;
+        if sample.side == Module::InTree {
+            return AnyStack::Distribution(Distribution::new(cluster, |_| Module::InTree));
+        }
+        let stack = Stack::new(cluster, |_| Module::Ours).with_cluster("detection_ms = 5000");
+        AnyStack::Ours(match self.variant {
+            Variant::Default => stack,
+            Variant::Off => stack.with_parameters("read_ahead=0"),
+            Variant::Ceiling => {
+                (2..=self.nodes).fold(stack, |stack, id| stack.with_node(id, "weight = 0"))
+            }
+        })
     }
-    Ok(())
-}
 
-/// Takes the rate of `count` operations, and the figures that say what limits it.
-async fn profiled(
-    sample: &mut StackSample<'_>,
-    name: &str,
-    count: usize,
-    work: impl Future<Output = Result<f64>>,
-) -> Result<()> {
-    let before = Counters::of(sample.cluster.nodes()).await?;
-    let rate = work.await?;
-    let after = Counters::of(sample.cluster.nodes()).await?;
-    let (count, locks) = (count as f64, (after.locks - before.locks) as f64);
-    let disk_s = (after.disk_ms - before.disk_ms) as f64 / 1e3;
-    sample.add(name, rate)?;
-    sample.add(&format!("{name} locks"), locks / count)?;
-    sample.add(&format!("{name} disk"), 100.0 * disk_s * rate / count)
-}
-
-/// Sums over all nodes, since they mounted or booted.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Counters {
-    /// Calls of `dlm_lock` and `dlm_unlock` by GFS2.
-    locks: u64,
-    /// Time in which the shared disk had a request.
-    disk_ms: u64,
-}
-
-impl Counters {
-    async fn of(nodes: &[Node]) -> Result<Self> {
-        let script = format!(
-            "cat /sys/class/block/$(basename $(readlink -f {DISK}))/stat \
-                 /sys/kernel/debug/gfs2/*/sbstats"
+    /// Returns the mean round-trip time in milliseconds.
+    async fn add_delay(self, cluster: &Cluster) -> Result<f64> {
+        let link = Link {
+            delay: self.delay,
+            ..Link::default()
+        };
+        for from in 1..=self.nodes {
+            (1..=self.nodes).for_each(|to| cluster.switch().set_link(from, to, link));
+        }
+        let ping = format!(
+            "ping -q -c 100 -i 0.01 {} | grep rtt | cut -d/ -f5",
+            cluster.node(2).address()
         );
-        let mut counters = Self::default();
-        for node in nodes {
-            let text = node.sh(&script).await?.ok()?.text();
-            let added = counters.add(&text);
-            added.with_context(|| format!("{}: no counters in {text:?}", node.name()))?;
-        }
-        Ok(counters)
-    }
-
-    /// Adds a line of the disk's `stat`, and GFS2's `sbstats` behind it: a line for each kind of
-    /// lock and counter, with a number for each processor.
-    fn add(&mut self, text: &str) -> Option<()> {
-        const IO_TICKS: usize = 9;
-        let (disk, locks) = text.split_once('\n')?;
-        self.disk_ms += disk.split_whitespace().nth(IO_TICKS)?.parse::<u64>().ok()?;
-        let counts = locks.lines().filter_map(|line| line.split_once(" dlm:"));
-        let counts: Vec<&str> = counts.flat_map(|(_, n)| n.split_whitespace()).collect();
-        for count in &counts {
-            self.locks += count.parse::<u64>().ok()?;
-        }
-        (!counts.is_empty()).then_some(())
+        Ok(run(cluster.node(1), &ping).await?.parse()?)
     }
 }
 
-/// Shares `count` operations among nodes. Each takes the files of the node `shift` places on.
-async fn together(nodes: &[Node], verb: &str, shift: usize, count: usize) -> Result<f64> {
-    let each = count / nodes.len();
-    let mut programs = Vec::new();
-    for (at, node) in nodes.iter().enumerate() {
-        let prefix = format!("{MOUNT}/{}", (at + shift) % nodes.len());
-        let argv = [
-            "/opt/conclave/clients/fsload",
-            verb,
-            &prefix,
-            &each.to_string(),
-        ];
-        programs.push(node.spawn_argv("fsload", &argv)?);
-    }
-    let mut longest_s = 0.0_f64;
-    for program in programs {
-        let end = program.wait(LIMIT).await?;
-        let said = program.lines().concat();
-        ensure!(end.code == Some(0), "fsload {verb}: {said}");
-        longest_s = longest_s.max(said.parse().context(said)?);
-    }
-    Ok((each * nodes.len()) as f64 / longest_s)
+/// The mounted file system.
+struct Volume<'a> {
+    cluster: &'a Cluster,
+    tools: FileSystem,
+    size: Size,
+    /// The number of files in each tree of `fsload`.
+    files: BTreeMap<&'static str, u32>,
+    /// The number of entries in the archive.
+    entries: u32,
+    /// How many nodes have cached locks.
+    warm: usize,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn counters_are_read() {
-        let disk = "  1 2 3 4 5 6 7 8 0 120 11 0 0 0 0 16 17\n";
-        let locks = "inode   dlm:  30  4\ninode queue:  99 9\niopen   dlm:  6  0\n";
-        let mut counters = Counters::default();
-        counters.add(&[disk, locks].concat()).unwrap();
-        assert_eq!((counters.locks, counters.disk_ms), (40, 120));
-        assert_eq!(counters.add(disk), None);
+impl<'a> Volume<'a> {
+    async fn make(
+        assets: &Assets,
+        cluster: &'a Cluster,
+        tools: FileSystem,
+        size: Size,
+    ) -> Result<Self> {
+        let parts = size.pick("fs net include/linux", "fs/gfs2");
+        let script = format!("tar -cvf - --sort=name -C \"$0\" {parts} 1<>\"$1\"");
+        let mut tar = tokio::process::Command::new("sh");
+        let tar = tar
+            .args(["-c", &script])
+            .arg(assets.kernel_source()?)
+            .arg(&cluster.shared_disks()[1])
+            .output()
+            .await?;
+        let listing = String::from_utf8_lossy(&tar.stderr);
+        ensure!(tar.status.success(), "tar: {listing}");
+        let entries = u32::try_from(listing.lines().count())?;
+        let mut volume = Self {
+            cluster,
+            tools,
+            size,
+            files: BTreeMap::new(),
+            entries,
+            warm: 1,
+        };
+        tools.make_on(cluster.node(1)).await?;
+        tools.mount_on(cluster.node(1)).await?;
+        volume.files.insert(OLD, size.pick(30_000, 200));
+        volume.fsload(1, ("create", OLD, 0), 300).await?;
+        for node in &cluster.nodes()[1..] {
+            tools.mount_on(node).await?;
+        }
+        Ok(volume)
     }
+
+    /// Returns the rate, and the bytes for each operation. With `awaits_expiry`, the bytes include
+    /// the removal of all wrong guesses.
+    async fn pass(&mut self, workload: &Workload, awaits_expiry: bool) -> Result<(f64, f64)> {
+        for node in &self.cluster.nodes()[..self.warm] {
+            run(node, &format!("umount {MOUNT}")).await?;
+            self.tools.mount_on(node).await?;
+        }
+        self.warm = if matches!(workload.work, Work::Both(..) | Work::Held) {
+            2
+        } else {
+            1
+        };
+        let expiry = EXPIRY * u32::from(awaits_expiry);
+        if matches!(workload.work, Work::Held) {
+            self.files.insert("held", self.size.pick(2000, 100));
+            self.fsload(2, ("create", "held", 10_000), 300).await?;
+            run(self.cluster.node(2), "sync").await?;
+            tokio::time::sleep(expiry).await;
+        }
+        let before = self.cluster.switch().counters().tcp_bytes;
+        let (count, rate) = self.work(workload).await?;
+        tokio::time::sleep(expiry).await;
+        let bytes = self.cluster.switch().counters().tcp_bytes - before;
+        Ok((rate, bytes as f64 / f64::from(count)))
+    }
+
+    /// Returns the number of operations and their rate.
+    async fn work(&mut self, &Workload { work, seconds, .. }: &Workload) -> Result<(u32, f64)> {
+        match work {
+            Work::One(verb, tree, bytes) => {
+                let (count, rate) = self.fsload(1, (verb, tree, bytes), seconds).await?;
+                self.files.entry(tree).or_insert(count);
+                Ok((count, rate))
+            }
+            Work::Both(verb, tree, bytes) => {
+                let on = |id| self.fsload(id, (verb, tree, bytes), seconds);
+                let (one, two) = tokio::try_join!(on(1), on(2))?;
+                Ok((one.0 + two.0, f64::midpoint(one.1, two.1)))
+            }
+            Work::Held => self.fsload(1, ("stat", "held", 0), seconds).await,
+            Work::Program(command) => {
+                let begin = Instant::now();
+                run(
+                    self.cluster.node(1),
+                    &format!("ARCHIVE={ARCHIVE}; cd {MOUNT} && {command}"),
+                )
+                .await?;
+                let rate = f64::from(self.entries) / begin.elapsed().as_secs_f64();
+                Ok((self.entries, rate))
+            }
+        }
+    }
+
+    async fn fsload(
+        &self,
+        id: u32,
+        (verb, tree, bytes): (&str, &str, u32),
+        seconds: u32,
+    ) -> Result<(u32, f64)> {
+        // A new tree gets about a gigabyte at most.
+        let most = self.size.pick((1 << 30) / (bytes + 4096), 100);
+        let count = self.files.get(tree).copied().unwrap_or(most);
+        let command =
+            format!("/opt/conclave/clients/fsload {verb} {MOUNT}/{tree} {count} {seconds} {bytes}");
+        let output = run(self.cluster.node(id), &command).await?;
+        let (count, seconds) = output.split_once(' ').context("no result")?;
+        let count: u32 = count.parse()?;
+        Ok((count, f64::from(count) / seconds.parse::<f64>()?))
+    }
+}
+
+async fn run(node: &Node, script: &str) -> Result<String> {
+    Ok(node
+        .run(program_of(&["sh", "-c", script]), LIMIT)
+        .await?
+        .ok()?
+        .text())
 }

@@ -8,6 +8,8 @@
 //! | `f3` | three nodes, the third is master of all, the others hold each | the third dies |
 //! | `f4` | three nodes, the first two have half of the locks each | the third dies |
 //! | `join` | two nodes, all locks on the first | a third joins |
+//! | `leave` | three nodes, all locks on the first | the third leaves |
+//! | `join2`, `join4`, `leave4` | the same with up to two or four nodes | |
 //!
 //! There are 100,000 resources, or a million where the name ends with `m`.
 //!
@@ -16,6 +18,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
@@ -32,6 +35,7 @@ use super::load::Take;
 use super::remote::sent;
 use super::sample::Sample;
 use crate::node::Node;
+use crate::spec::MEMORY_MAX_MIB;
 use crate::stack::Module;
 
 /// How long the probe runs when nothing happens.
@@ -89,6 +93,8 @@ enum Change {
     Death,
     /// The last node joins.
     Join,
+    /// The last node leaves.
+    Leave,
 }
 
 /// A case of this bench; each sample of it wants a cluster that has just booted.
@@ -118,22 +124,27 @@ const fn case(names: Names, nodes: u32, locks: Locks, change: Change) -> Case {
 const fn million(case: Case) -> Case {
     Case {
         resources: 1_000_000,
-        memory_mib: 1792,
+        memory_mib: MEMORY_MAX_MIB,
         ..case
     }
 }
 
 /// The cases of the table at the head of this file.
-pub(super) const CASES: [Case; 9] = [
+pub(super) const CASES: [Case; 14] = [
     case(names!("f1"), 2, Locks::On(1), Change::Death),
     case(names!("f2"), 2, Locks::On(2), Change::Death),
     case(names!("f3"), 3, Locks::Shared, Change::Death),
     case(names!("f4"), 3, Locks::Halves, Change::Death),
     case(names!("join"), 3, Locks::On(1), Change::Join),
+    case(names!("leave"), 3, Locks::On(1), Change::Leave),
     million(case(names!("f1m"), 2, Locks::On(1), Change::Death)),
     million(case(names!("f3m"), 3, Locks::Shared, Change::Death)),
     million(case(names!("f4m"), 3, Locks::Halves, Change::Death)),
     million(case(names!("joinm"), 3, Locks::On(1), Change::Join)),
+    million(case(names!("join2m"), 2, Locks::On(1), Change::Join)),
+    million(case(names!("join4m"), 4, Locks::On(1), Change::Join)),
+    million(case(names!("leavem"), 3, Locks::On(1), Change::Leave)),
+    million(case(names!("leave4m"), 4, Locks::On(1), Change::Leave)),
 ];
 
 /// Number of figures of each case.
@@ -151,7 +162,7 @@ const HOLD: Figure = Figure::cost("longest hold", "instr")
     .with_bar(Of::Ours, 500_000.0);
 
 const ALL: &[Figure] = &figures();
-const BOTH: (&[Figure], &[Figure]) = ALL.split_at(ALL.len() - 4 * OF_CASE);
+const BOTH: (&[Figure], &[Figure]) = ALL.split_at(ALL.len() - 8 * OF_CASE);
 
 const fn figures() -> [Figure; 1 + CASES.len() * OF_CASE] {
     let mut all = [HOLD; 1 + CASES.len() * OF_CASE];
@@ -174,6 +185,9 @@ const fn figures() -> [Figure; 1 + CASES.len() * OF_CASE] {
             all[first] = all[first].with_bar(Of::Ratio, time);
             all[first + 3] = all[first + 3].with_bar(Of::Ours, 250.0 * resources as f64);
         }
+        if CASES[at].resources > 100_000 && !matches!(CASES[at].change, Change::Death) {
+            all[first] = all[first].with_bar(Of::Ratio, 0.15);
+        }
         at += 1;
     }
     all
@@ -189,7 +203,7 @@ impl Case {
     pub(super) async fn measure(&self, sample: &mut Sample<'_>) -> Result<()> {
         let last = self.nodes;
         let before = match self.change {
-            Change::Death => last,
+            Change::Death | Change::Leave => last,
             Change::Join => last - 1,
         };
         let members: Vec<u32> = (1..=before).collect();
@@ -207,7 +221,7 @@ impl Case {
         let calm = bench.run(&probe, STEP_LIMIT).await?;
         // Count only nodes whose processor time and bytes can be read both before and after.
         let counted = match self.change {
-            Change::Death => 1..=last - 1,
+            Change::Death | Change::Leave => 1..=last - 1,
             Change::Join => 1..=last,
         };
         let cluster = std::sync::Arc::clone(&sample.cluster);
@@ -218,6 +232,10 @@ impl Case {
             match self.change {
                 Change::Death => driver.die(SPACE, last).await,
                 Change::Join => driver.join(SPACE, last).await,
+                Change::Leave => driver
+                    .leave(SPACE, last)
+                    .await?
+                    .context("no member is left"),
             }
         };
         let (stall, recovery) = beside_probe(&bench, probe, change).await?;
@@ -278,7 +296,7 @@ pub(super) async fn longest_hold(sample: &mut Sample<'_>) -> Result<()> {
 }
 
 /// A number that our module logged at the end of its last recovery.
-async fn logged(node: &Node, key: &str) -> Result<f64> {
+pub(crate) async fn logged(node: &Node, key: &str) -> Result<f64> {
     // The number is logged after the line that ends the recovery, so it may still be missing.
     let all = format!("test $(dmesg | grep -c {key}=) = $(dmesg | grep -c 'generation .* done')");
     node.wait_for_sh(&all, STEP_LIMIT).await?;

@@ -29,6 +29,7 @@ use super::figure::Figure;
 use super::figure::Row;
 use super::figure::Sheet;
 use super::gfs2;
+use super::gfs2::Variant;
 use super::load;
 use super::local;
 use super::memory;
@@ -37,12 +38,14 @@ use super::pacemaker;
 use super::plock;
 use super::programs;
 use super::recovery;
+use super::release;
 use super::remote;
 use super::sample::Sample;
 use super::sample::Size;
 use super::scale;
 use super::stacks;
 use super::stacks::StackSample;
+use super::steady;
 use super::table::Conditions;
 use super::two_nodes;
 use super::watchdog;
@@ -53,6 +56,7 @@ use crate::cluster::Host;
 use crate::console::Watchdog;
 use crate::spec::ClusterSpec;
 use crate::spec::Kind;
+use crate::spec::MEMORY_MAX_MIB;
 use crate::spec::Wiring;
 use crate::stack::Module;
 
@@ -138,6 +142,7 @@ pub const ALL: &[Suite] = &[
             Part::Recovery(recovery::CASES[2]),
             Part::Recovery(recovery::CASES[3]),
             Part::Recovery(recovery::CASES[4]),
+            Part::Recovery(recovery::CASES[5]),
         ],
     },
     Suite {
@@ -145,10 +150,14 @@ pub const ALL: &[Suite] = &[
         about: "changes of members with a million resources; not with --quick",
         figures: recovery::MILLION,
         parts: &[
-            Part::Recovery(recovery::CASES[5]),
             Part::Recovery(recovery::CASES[6]),
             Part::Recovery(recovery::CASES[7]),
             Part::Recovery(recovery::CASES[8]),
+            Part::Recovery(recovery::CASES[9]),
+            Part::Recovery(recovery::CASES[10]),
+            Part::Recovery(recovery::CASES[11]),
+            Part::Recovery(recovery::CASES[12]),
+            Part::Recovery(recovery::CASES[13]),
         ],
     },
     Suite {
@@ -165,9 +174,45 @@ pub const ALL: &[Suite] = &[
     },
     Suite {
         name: "gfs2",
-        about: "files of GFS2; the peer is Debian's corosync and dlm_controld",
+        about: "files on 3 nodes with added delay; the peer is Debian's corosync and dlm_controld",
         figures: gfs2::FIGURES,
-        parts: &[Part::Gfs2],
+        parts: &files(false, 3, gfs2::FAR),
+    },
+    Suite {
+        name: "gfs2-near",
+        about: "the same without added delay; not with --quick",
+        figures: gfs2::FIGURES,
+        parts: &files(false, 3, Duration::ZERO),
+    },
+    Suite {
+        name: "gfs2-two",
+        about: "the same on 2 nodes with added delay; not with --quick",
+        figures: gfs2::FIGURES,
+        parts: &files(false, 2, gfs2::FAR),
+    },
+    Suite {
+        name: "gfs2-two-near",
+        about: "the same on 2 nodes without added delay; not with --quick",
+        figures: gfs2::FIGURES,
+        parts: &files(false, 2, Duration::ZERO),
+    },
+    Suite {
+        name: "ocfs2",
+        about: "the workloads of gfs2 on OCFS2, on the debugging kernel",
+        figures: gfs2::FIGURES,
+        parts: &files(true, 3, gfs2::FAR),
+    },
+    Suite {
+        name: "release",
+        about: "a lock while another lockspace releases a million",
+        figures: release::FIGURES,
+        parts: &[Part::Release],
+    },
+    Suite {
+        name: "steady",
+        about: "lookups in a large directory, and the recovery thread under load",
+        figures: steady::FIGURES,
+        parts: &[Part::Steady],
     },
     Suite {
         name: "observe",
@@ -233,6 +278,27 @@ pub const ALL: &[Suite] = &[
     },
 ];
 
+/// The boots of a file system bench.
+const fn files(is_ocfs2: bool, nodes: u32, delay: Duration) -> [Part; 3] {
+    let case = gfs2::Case {
+        is_ocfs2,
+        nodes,
+        delay,
+        variant: Variant::Default,
+    };
+    [
+        Part::Gfs2(case),
+        Part::Gfs2(gfs2::Case {
+            variant: Variant::Ceiling,
+            ..case
+        }),
+        Part::Gfs2(gfs2::Case {
+            variant: Variant::Off,
+            ..case
+        }),
+    ]
+}
+
 /// The bench of that name.
 ///
 /// # Errors
@@ -265,7 +331,9 @@ enum Part {
     /// The number of nodes.
     Scale(u32),
     Plock(plock::Case),
-    Gfs2,
+    Gfs2(gfs2::Case),
+    Release,
+    Steady,
     Etcd,
     /// With this many processors in each node.
     Observe(u32),
@@ -281,8 +349,16 @@ enum Part {
 }
 
 impl Part {
+    fn has_peer(self) -> bool {
+        !matches!(
+            self,
+            Part::Hold | Part::Witness | Part::Observe(_) | Part::Release
+        ) && !matches!(self, Part::Gfs2(case) if case.variant != Variant::Default)
+    }
+
     fn is_repetition(self) -> bool {
-        matches!(self, Part::Cluster(nodes) | Part::Cpg(nodes) if nodes > cluster::SIZES[0])
+        matches!(self, Part::Gfs2(case) if case.nodes == 2 || case.delay.is_zero())
+            || matches!(self, Part::Cluster(nodes) | Part::Cpg(nodes) if nodes > cluster::SIZES[0])
             || matches!(self, Part::TwoNodes(2) | Part::Scale(8 | 16))
             || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
             || matches!(
@@ -309,7 +385,9 @@ impl Part {
             Part::Hold => "longest hold".to_owned(),
             Part::Observe(cpus) => format!("100 waiters, {cpus} CPU"),
             Part::Etcd => "three nodes".to_owned(),
-            Part::Gfs2 => "files".to_owned(),
+            Part::Gfs2(case) => format!("files ({:?})", case.variant).to_lowercase(),
+            Part::Release => "mass release".to_owned(),
+            Part::Steady => "steady load".to_owned(),
             Part::TwoNodes(victim) => format!("n{victim} of two"),
             Part::Witness => "idle clusters".to_owned(),
             Part::Failover(Timeout::Default) | Part::Pacemaker(Timeout::Default) => {
@@ -344,7 +422,9 @@ impl Part {
             Part::Scale(nodes) => (nodes, scale::MEMORY_MIB),
             Part::Etcd => return Ok(programs::cluster::spec(size)),
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
-            Part::Gfs2 | Part::Failover(_) | Part::TwoNodes(_) => return Ok(stacks::spec(size, 3)),
+            Part::Release | Part::Steady => (2, size.pick(MEMORY_MAX_MIB, 512)),
+            Part::Gfs2(case) => return Ok(case.spec(size)),
+            Part::Failover(_) | Part::TwoNodes(_) => return Ok(stacks::spec(size, 3)),
             Part::Cluster(_) | Part::Cpg(_) | Part::Witness => bail!("it has no machines"),
             Part::Pacemaker(_) | Part::Watchdog(_) => {
                 return Ok(crate::pacemaker::spec(size.kind(), 3));
@@ -395,7 +475,7 @@ impl Part {
             Part::TwoNodes(victim) => Some(two_nodes::measure(sample, victim).await),
             Part::Observe(cpus) => Some(observe::measure(sample, cpus).await),
             Part::Etcd => Some(programs::cluster::measure(sample).await),
-            Part::Gfs2 => Some(gfs2::measure(sample).await),
+            Part::Gfs2(case) => Some(case.measure(assets, sample).await),
             Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
             Part::Pacemaker(timeout) => Some(pacemaker::measure(assets, sample, timeout).await),
             Part::Local
@@ -409,6 +489,8 @@ impl Part {
             | Part::Messages
             | Part::Directory
             | Part::Hold
+            | Part::Release
+            | Part::Steady
             | Part::Memory(_)
             | Part::Recovery(_)
             | Part::Scale(_)
@@ -421,7 +503,7 @@ impl Part {
     async fn measure(self, sample: &mut Sample<'_>) -> Result<()> {
         match self {
             Part::Plock(_)
-            | Part::Gfs2
+            | Part::Gfs2(_)
             | Part::Etcd
             | Part::Observe(_)
             | Part::TwoNodes(_)
@@ -431,6 +513,8 @@ impl Part {
             | Part::Cluster(_)
             | Part::Cpg(_)
             | Part::Witness => Ok(()),
+            Part::Release => release::measure(sample).await,
+            Part::Steady => steady::measure(sample).await,
             Part::Local => local::times(sample).await,
             Part::TwoProcessors => local::two_processors(sample).await,
             Part::Instructions => local::instructions(sample).await,
@@ -477,13 +561,7 @@ pub async fn run(host: &Host, suite: &Suite, options: Options) -> Result<(Condit
     for number in 0..options.samples {
         for part in suite.parts {
             for module in order(number) {
-                if matches!(
-                    (part, module),
-                    (
-                        Part::Hold | Part::Witness | Part::Observe(_),
-                        Module::InTree
-                    )
-                ) {
+                if module == Module::InTree && !part.has_peer() {
                     continue;
                 }
                 let begin = Instant::now();

@@ -12,6 +12,8 @@ use crate::bench::drive::STEP_LIMIT;
 use crate::bench::drive::SpaceSpec;
 use crate::bench::drive::Wire;
 use crate::bench::load;
+use crate::bench::release::hoard;
+use crate::node::Node;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -44,5 +46,36 @@ async fn run(ctx: Ctx) -> Result<()> {
     cluster.node(2).resume().await?;
     let last = flood.wait_for_line(STEP_LIMIT, |line| line.ends_with(" failed"));
     ensure!(last.await?.ends_with(" 0 failed"), "{:?}", flood.lines());
-    Ok(())
+    driver
+        .form(&SpaceSpec::for_programs("program"), &[1, 2])
+        .await?;
+    exit_beside_a_paused_master(cluster.node(1), cluster.node(2)).await
+}
+
+/// The program exits without waiting, queues one window of unlocks, and loses the rest later.
+async fn exit_beside_a_paused_master(node: &Node, master: &Node) -> Result<()> {
+    const LOCKS: u64 = 5000;
+    const LEFT: &str = "$(grep -c ^lkb /sys/kernel/debug/dlm/program_all)";
+    let _first = hoard(master, LOCKS).await?;
+    let program = hoard(node, LOCKS).await?;
+    node.wait_for_sh(
+        "! grep -q . /sys/kernel/debug/dlm/program_waiters",
+        STEP_LIMIT,
+    )
+    .await?;
+    master.pause().await?;
+    program.end_input().await?;
+    program.wait(STEP_LIMIT).await?;
+    let queued: u64 = node
+        .sh("cat /sys/kernel/debug/dlm/comms/2/send_queue_count")
+        .await?
+        .ok()?
+        .text()
+        .parse()?;
+    ensure!(queued == 1024, "{queued} packets are queued");
+    node.sh(&format!("test {LEFT} = {LOCKS}")).await?.ok()?;
+    master.resume().await?;
+    node.wait_for_sh(&format!("test {LEFT} = 0"), STEP_LIMIT)
+        .await
+        .map(drop)
 }

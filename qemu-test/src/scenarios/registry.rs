@@ -185,6 +185,7 @@ registry! {
     Default quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
     Full outage::SCENARIO guards WIRE, &["kmod/ffi"];
     Full back_pressure::SCENARIO guards MODULE;
+    Full user_limit::SCENARIO guards &["kmod/callback", "kmod/device", "tests/clients/lockhoard.c"];
     Full programs::SCENARIO guards CMAND, &[
         "kmod/device",
         "qemu-test/programs/src/bin/lock-load",
@@ -216,6 +217,8 @@ registry! {
         &["tools/cman_tool/src/hooks", "tools/cman_tool/systemd"];
     Full shared_vg::SCENARIO guards UNITS, &["tools/packaging/etc"];
     Full storage_operations::SCENARIO guards CONTROLD, GFS2, &["tools/packaging/etc"];
+    Full read_ahead::SCENARIO guards MODULE;
+    Full many_cpus::SCENARIO guards MODULE;
     Full gfs2_hangs::SCENARIO guards CONTROLD, MODULE, &["tools/observe"];
     Full ocfs2_sharing::SCENARIO guards CMAND, CONTROLD, &["kmod/device", "kmod/lockspace"];
     Full stable_kernel::LINUX_6_1 guards IN_TREE;
@@ -255,6 +258,7 @@ registry! {
     Long file_system::GFS2_MIXED_STOCK_CONTROL guards STOCK;
     Long file_system::OCFS2 guards GFS2;
     Long storm::SCENARIO guards &["kmod/lockspace/lifecycle"];
+    Long storm::MIXED guards &["kmod/lockcore/shard/guess"];
     Long md_cluster::SCENARIO guards &["kmod/capi"];
     Long next_protocol::SCENARIO guards &[
         "cmand/core/src/membership/state",

@@ -45,7 +45,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
     rungs: &[Kind::Uml, Kind::Qemu],
     limit: Duration::from_secs(24 * 3600),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx)),
+    run: |ctx| Box::pin(run(ctx, Module::Ours)),
+};
+
+pub(super) const MIXED: Scenario = Scenario {
+    name: "storm-mixed",
+    about: "the same with the in-tree module on the third node",
+    run: |ctx| Box::pin(run(ctx, Module::InTree)),
+    ..SCENARIO
 };
 
 /// How long it goes on, unless somebody says.
@@ -57,10 +64,11 @@ const EVENT_LIMIT: Duration = Duration::from_secs(300);
 /// Files that are kept to be compared; the oldest goes when there are more.
 const FILES_MAX: usize = 40;
 
-/// Writes a file of the node's own over and over, each time to the disk.
-const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
-                    dd of=/mnt/shared/load.$(hostname) conv=notrunc,fsync status=none; \
-                    do :; done";
+/// Over and over: syncs a file, creates and deletes a tree, and lists the trees of all nodes.
+const LOAD: &str = "i=0; own=/mnt/shared/$(hostname); while i=$((i+1)); printf '%8d\\n' $i | \
+    dd of=$own.load conv=notrunc,fsync status=none && rm -rf $own.tree && \
+    /opt/conclave/clients/fsload create $own.tree 100 60 5000 >/dev/null; \
+    do [ $((i % 4)) != 0 ] || ls -lR /mnt/shared >/dev/null 2>&1; done";
 
 /// An event that happens to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +114,7 @@ struct Storm {
     written: u64,
 }
 
-async fn run(ctx: Ctx) -> Result<()> {
+async fn run(ctx: Ctx, third: Module) -> Result<()> {
     let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
     let spec = ClusterSpec {
         // See the scenarios of file systems.
@@ -116,7 +124,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     let cluster = ctx.boot(&spec).await?;
     let mut storm = Storm {
         ctx: ctx.clone(),
-        stack: Stack::new(&cluster, |_| Module::Ours),
+        stack: Stack::new(&cluster, |id| if id == 3 { third } else { Module::Ours }),
         cluster,
         load: Mutex::default(),
         files: Vec::new(),

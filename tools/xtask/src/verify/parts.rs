@@ -92,7 +92,7 @@ pub(super) const PARTS: &[Part] = &[
     part("watchdog-drivers", Work::Scenarios(&["watchdog-*"])),
     part("module", Work::Scenarios(&[
         "back-pressure", "bench-module*", "configfs", "devices", "directory", "load", "module-load",
-        "outage", "short-memory", "tracepoints", "unshared", "wire-forged",
+        "outage", "short-memory", "tracepoints", "unshared", "user-limit", "wire-forged",
     ])),
     part("lockspaces", Work::Scenarios(&[
         "blockers*", "daemon-death", "deadlock", "interrupted", "main-job*",
@@ -117,10 +117,10 @@ pub(super) const PARTS: &[Part] = &[
     part("oracle", Work::Oracle),
     part("lock-benches", Work::Benches(&[
         "instructions", "local", "memory", "million", "observe", "programs", "recovery", "remote",
-        "scale", "wire-auth",
+        "release", "scale", "steady", "wire-auth",
     ])),
     part("cluster-benches", Work::Benches(&[
-        "cluster", "cpg", "failover*", "gfs2", "pacemaker", "plock", "witness",
+        "cluster", "cpg", "failover*", "gfs2*", "ocfs2", "pacemaker", "plock", "witness",
     ])),
 ];
 

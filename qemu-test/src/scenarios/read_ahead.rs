@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Lock read-ahead on a GFS2 with an in-tree node, and with more files than fit into memory.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::ensure;
+
+use crate::node::Node;
+use crate::node::program_of;
+use crate::scenario::Ctx;
+use crate::scenario::Expect;
+use crate::scenario::Scenario;
+use crate::shared_fs::DISK;
+use crate::shared_fs::DISK_MIB;
+use crate::shared_fs::GFS2_TOOLS;
+use crate::shared_fs::MOUNT;
+use crate::spec::ClusterSpec;
+use crate::spec::Kind;
+use crate::stack::Module;
+use crate::stack::Stack;
+use crate::stack::json;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "gfs2-read-ahead",
+    about: "guesses hit, stop on conflicts and expire; reclaim evicts locks; fsck is clean",
+    rungs: &[Kind::Uml, Kind::Kasan],
+    limit: Duration::from_secs(1200),
+    expect: Expect::Success,
+    run: |ctx| Box::pin(run(ctx)),
+};
+
+const LIMIT: Duration = Duration::from_secs(400);
+
+/// Leaves about 40 MB of memory.
+const FILL: &str = "mkdir /tmp/fill && mount -t ramfs none /tmp/fill && \
+    dd if=/dev/zero of=/tmp/fill/it bs=1M count=$(awk '/MemAvailable/ {print int($2 / 1024) - 40}' \
+    /proc/meminfo)";
+
+async fn run(ctx: Ctx) -> Result<()> {
+    let spec = ClusterSpec::new(ctx.kind(), 3)
+        .with_image()
+        .with_shared_disk(DISK_MIB);
+    let cluster = ctx
+        .boot(&ClusterSpec {
+            append: "slab_merge".to_owned(),
+            ..spec.tolerant()
+        })
+        .await?;
+    let stack = Stack::new(&cluster, |id| {
+        if id == 3 {
+            Module::InTree
+        } else {
+            Module::Ours
+        }
+    });
+    stack.start().await?;
+    let first = cluster.node(1);
+    GFS2_TOOLS.make_on(first).await?;
+    for node in cluster.nodes() {
+        GFS2_TOOLS.mount_on(node).await?;
+    }
+    ctx.timed("hits", hits(first)).await?;
+    for peer in &cluster.nodes()[1..] {
+        ctx.timed("conflicts", conflicts(first, peer)).await?;
+    }
+    let is_settled = || async {
+        let [guesses, outcomes @ ..] = counters(first).await?;
+        Ok(guesses == outcomes.iter().sum::<u64>())
+    };
+    stack
+        .wait("the expiry of all guesses", LIMIT, is_settled)
+        .await?;
+    ctx.timed("pressure", pressure(first, cluster.node(2)))
+        .await?;
+    let complaints = cluster
+        .node(3)
+        .sh("dmesg | grep -E 'dlm: .*(receive_|find_rsb|_lookup)'")
+        .await?
+        .text();
+    ensure!(complaints.is_empty(), "the in-tree node logs {complaints}");
+    for node in cluster.nodes() {
+        step(node, &format!("umount {MOUNT}")).await?;
+    }
+    step(first, &format!("{} {DISK}", GFS2_TOOLS.check)).await?;
+    stack.stop().await
+}
+
+/// A file has two locks, and two in three have a remote directory node.
+async fn hits(node: &Node) -> Result<()> {
+    fsload(node, "create", "own", 600).await?;
+    let [guesses, hits, ..] = counters(node).await?;
+    ensure!(hits > 600 && guesses < 2 * hits, "{hits} hits of {guesses}");
+    Ok(())
+}
+
+/// Without a back-off, 1,000 files would cost 1,333 guesses. A full credit pays for about 550.
+async fn conflicts(node: &Node, peer: &Node) -> Result<()> {
+    fsload(peer, "create", peer.name(), 1000).await?;
+    let before = counters(node).await?;
+    fsload(node, "stat", peer.name(), 1000).await?;
+    let after = counters(node).await?;
+    ensure!(
+        after[2] > before[2] && after[0] - before[0] < 800,
+        "{before:?}, then {after:?}"
+    );
+    Ok(())
+}
+
+/// Reclaim unlocks remote and local locks, while new ones are requested and guessed.
+async fn pressure(node: &Node, peer: &Node) -> Result<()> {
+    const FILES: u64 = 8000;
+    fsload(peer, "create", "theirs", FILES).await?;
+    step(node, FILL).await?;
+    tokio::try_join!(
+        fsload(node, "stat", "theirs", FILES),
+        fsload(node, "create", "many", FILES)
+    )?;
+    fsload(node, "stat", "many", FILES).await?;
+    let cached: u64 = step(node, "grep -c ' n:5/' /sys/kernel/debug/gfs2/*/glocks")
+        .await?
+        .parse()?;
+    ensure!(cached < 2 * FILES, "all {cached} inodes fit into memory");
+    step(node, "umount /tmp/fill").await.map(drop)
+}
+
+/// The guesses, hits, conflicts and expired guesses of a node.
+pub(super) async fn counters(node: &Node) -> Result<[u64; 4]> {
+    let status = json(node, "dlm_tool status --json").await?;
+    let all = status["read_ahead"]
+        .get(GFS2_TOOLS.lockspace)
+        .context("no guesses")?;
+    Ok(["guesses", "hits", "conflicts", "expired"].map(|name| all[name].as_u64().unwrap_or(0)))
+}
+
+async fn fsload(node: &Node, verb: &str, tree: &str, count: u64) -> Result<()> {
+    let done = step(
+        node,
+        &format!("/opt/conclave/clients/fsload {verb} {MOUNT}/{tree} {count} 400"),
+    )
+    .await?;
+    ensure!(
+        done.starts_with(&format!("{count} ")),
+        "{verb} {tree}: {done}"
+    );
+    Ok(())
+}
+
+pub(super) async fn step(node: &Node, script: &str) -> Result<String> {
+    Ok(node
+        .run(program_of(&["sh", "-c", script]), LIMIT)
+        .await?
+        .ok()?
+        .text())
+}

@@ -33,9 +33,9 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const LIMIT: Duration = Duration::from_secs(400);
 
-/// Leaves about 40 MB of memory.
+/// Leaves about 80 MB of memory. GFS2 can pin as much as its journal of 32 MiB holds.
 const FILL: &str = "mkdir /tmp/fill && mount -t ramfs none /tmp/fill && \
-    dd if=/dev/zero of=/tmp/fill/it bs=1M count=$(awk '/MemAvailable/ {print int($2 / 1024) - 40}' \
+    dd if=/dev/zero of=/tmp/fill/it bs=1M count=$(awk '/MemAvailable/ {print int($2 / 1024) - 80}' \
     /proc/meminfo)";
 
 async fn run(ctx: Ctx) -> Result<()> {
@@ -112,6 +112,10 @@ async fn conflicts(node: &Node, peer: &Node) -> Result<()> {
 async fn pressure(node: &Node, peer: &Node) -> Result<()> {
     const FILES: u64 = 8000;
     fsload(peer, "create", "theirs", FILES).await?;
+    for daemon in ["fenced", "dlm_controld"] {
+        let is_resident = format!("grep 'VmLck:.*[1-9]' /proc/$(pidof {daemon})/status");
+        step(node, &is_resident).await?;
+    }
     step(node, FILL).await?;
     tokio::try_join!(
         fsload(node, "stat", "theirs", FILES),

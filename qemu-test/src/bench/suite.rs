@@ -712,8 +712,9 @@ mod tests {
         assert_eq!(
             error,
             "no bench \"speed\"; there are local, instructions, programs, remote, wire-auth, \
-             memory, recovery, million, scale, plock, gfs2, observe, failover, failover-witness, \
-             failover-watchdog, cluster, witness, cpg, pacemaker"
+             memory, recovery, million, scale, plock, gfs2, gfs2-near, gfs2-two, gfs2-two-near, \
+             ocfs2, release, steady, observe, failover, failover-witness, failover-watchdog, \
+             cluster, witness, cpg, pacemaker"
         );
     }
 

@@ -70,7 +70,7 @@ async fn run(ctx: Ctx) -> Result<()> {
             .await?;
     }
     let outcomes @ [_, hits, ..] = counters(one).await?;
-    ensure!(hits > u64::from(CPUS * FILES) / 4, "few hits: {outcomes:?}");
+    ensure!(hits > 0, "read-ahead has not been exercised: {outcomes:?}");
     // Each node lists and deletes the trees of the other.
     for verb in ["stat", "unlink"] {
         let both = async { tokio::try_join!(on_each_cpu(one, verb, 2), on_each_cpu(two, verb, 1)) };

@@ -298,7 +298,7 @@ pub(super) async fn longest_hold(sample: &mut Sample<'_>) -> Result<()> {
 /// A number that our module logged at the end of its last recovery.
 pub(crate) async fn logged(node: &Node, key: &str) -> Result<f64> {
     // The number is logged after the line that ends the recovery, so it may still be missing.
-    let all = format!("test $(dmesg | grep -c {key}=) = $(dmesg | grep -c 'generation .* done')");
+    let all = format!("test $(dmesg | grep -c {key}=) = $(dmesg | grep -c 'recover .* done:')");
     node.wait_for_sh(&all, STEP_LIMIT).await?;
     let last = format!("dmesg | grep -o '{key}=[0-9]*' | tail -n 1 | cut -d= -f2");
     Ok(node.sh(&last).await?.ok()?.text().parse()?)

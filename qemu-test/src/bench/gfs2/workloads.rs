@@ -21,7 +21,7 @@ pub(super) enum Work {
 pub(super) struct Workload {
     pub(super) name: &'static str,
     pub(super) work: Work,
-    /// The time limit of `fsload`. Passes with many wrong guesses outlast their expiry.
+    /// The duration of `fsload`. Passes with many wrong guesses outlast their expiry.
     pub(super) seconds: u32,
     /// Whether it should gain nothing from read-ahead. It is then compared with read-ahead turned
     /// off, and otherwise with the ceiling.

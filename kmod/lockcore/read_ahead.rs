@@ -8,6 +8,9 @@
 //! - Each region of the disk has a *window*: how far to guess around an inode. It grows with each
 //!   inode that is near an earlier one, and shrinks with each isolated one. Streams in different
 //!   regions are independent.
+//! - GFS2 reserves 32 blocks for each new file until it is closed, so processes that create files at
+//!   the same time place them 32 blocks apart. In such a *strided* region, only the first blocks
+//!   of the next reservations are guessed.
 //! - All streams share a *credit*. A guessed block costs credit, a hit earns it, and a miss earns a
 //!   little, so that guessing can start again. This bounds the waste of any access pattern.
 
@@ -27,12 +30,19 @@ const TABLE_BITS: u32 = 10;
 const NEAR: u64 = 16;
 
 /// A smaller window makes no guesses.
-const WINDOW_MIN: u32 = 16;
-const WINDOW_MAX: u32 = 256;
+const WINDOW_MIN: u32 = 24;
+const WINDOW_MAX: u32 = 128;
 /// The growth for a near inode; twice as much if it was guessed.
-const WINDOW_STEP: u32 = 4;
+const WINDOW_STEP: u32 = 2;
 /// The window anywhere on the disk while the credit is at least [`CONFIDENT`].
-const WINDOW_CONFIDENT: u32 = 64;
+const WINDOW_CONFIDENT: u32 = 192;
+
+/// The smallest reservation of GFS2, in blocks.
+const STRIDE: u64 = 32;
+/// The blocks to guess in a strided region, relative to an inode. A file that follows a closed one
+/// gets the next block, which shifts all later reservations.
+const STRIDE_PATTERN: u64 = 0b111 | 0b111 << STRIDE;
+const WINDOW_STRIDED: u64 = 8 * STRIDE;
 
 /// The cost of guessing one block. A miss earns 1.
 const BLOCK: u32 = 4;
@@ -40,9 +50,9 @@ const BLOCK: u32 = 4;
 const HIT: u32 = 16 * BLOCK;
 /// The cost of a guessed name that another node uses.
 const CONFLICT: u32 = 2 * BLOCK;
-const CREDIT_INITIAL: u32 = 64 * BLOCK;
+const CREDIT_INITIAL: u32 = 256 * BLOCK;
 const CREDIT_MAX: u32 = 2048 * BLOCK;
-const CONFIDENT: u32 = CREDIT_MAX - 256 * BLOCK;
+const CONFIDENT: u32 = CREDIT_MAX - 768 * BLOCK;
 
 /// The maximum number of batches that wait for [`Predictor::next_batch`].
 const PENDING_MAX: usize = 32;
@@ -56,6 +66,7 @@ struct Region {
     /// By then the first guesses have been freed, and the entry counts as empty.
     expires_ms: u64,
     window: u32,
+    is_strided: bool,
 }
 
 /// Inodes of one region whose locks should be looked up.
@@ -123,6 +134,13 @@ impl Predictor {
         let is_hit = before.guessed & bit != 0;
         let is_near =
             around(block, NEAR, NEAR).any(|(number, bits)| self.region(number).used & bits != 0);
+        let continues_stride =
+            !is_near && (1..=2).all(|steps| self.is_used(block.wrapping_sub(steps * STRIDE)));
+        if continues_stride {
+            around(block, 0, WINDOW_STRIDED)
+                .for_each(|(number, _)| self.region(number).is_strided = true);
+        }
+        let is_strided = continues_stride || before.is_strided;
         self.region(block / REGION).used |= bit;
         self.credit = CREDIT_MAX.min(self.credit + if is_hit { HIT } else { 1 });
         let mut window = if is_near {
@@ -130,7 +148,7 @@ impl Predictor {
         } else {
             before.window * 3 / 4
         };
-        if self.credit >= CONFIDENT {
+        if self.credit >= CONFIDENT && !is_strided {
             window = window.max(WINDOW_CONFIDENT);
         }
         if window > 0 {
@@ -138,8 +156,16 @@ impl Predictor {
                 .for_each(|(number, _)| self.region(number).window = window);
         }
         // A window also covers half as many blocks behind the inode.
-        let affordable = window.min(self.credit / BLOCK * 2 / 3);
-        affordable >= WINDOW_MIN && self.guess_around(inode, affordable.into())
+        let affordable = self.credit / BLOCK * 2 / 3;
+        if affordable < WINDOW_MIN {
+            false
+        } else if window >= WINDOW_MIN {
+            let ahead = u64::from(window.min(affordable));
+            self.guess_around(inode, ahead / 2, ahead, u64::MAX)
+        } else {
+            let pattern = STRIDE_PATTERN.rotate_left((block % REGION) as u32);
+            is_strided && self.guess_around(inode, 0, WINDOW_STRIDED, pattern)
+        }
     }
 
     /// Records that another node uses a guessed lock. The guess can no longer count as a hit.
@@ -161,14 +187,15 @@ impl Predictor {
         self.credit = 0;
     }
 
-    /// Fills the window once half of it is used up, so that guesses share packets.
-    fn guess_around(&mut self, inode: Inode, window: u64) -> bool {
-        let mut half = around(inode.block, window / 4, window / 2);
-        if half.all(|(number, bits)| self.unknown(number) & bits == 0) {
+    /// Guesses the blocks of `pattern` in each region of a window. It waits until half of the window
+    /// is used up, so that guesses share packets.
+    fn guess_around(&mut self, inode: Inode, behind: u64, ahead: u64, pattern: u64) -> bool {
+        let mut half = around(inode.block, behind / 2, ahead / 2);
+        if half.all(|(number, bits)| self.unknown(number) & bits & pattern == 0) {
             return false;
         }
-        for (number, bits) in around(inode.block, window / 2, window) {
-            let blocks = self.unknown(number) & bits;
+        for (number, bits) in around(inode.block, behind, ahead) {
+            let blocks = self.unknown(number) & bits & pattern;
             let first = Inode {
                 block: number * REGION,
                 ..inode
@@ -184,6 +211,10 @@ impl Predictor {
             }
         }
         true
+    }
+
+    fn is_used(&mut self, block: u64) -> bool {
+        self.region(block / REGION).used & 1 << (block % REGION) != 0
     }
 
     /// The blocks of a region that are neither used nor guessed.

@@ -18,6 +18,7 @@ use crate::scenario::Expect;
 use crate::scenario::Scenario;
 use crate::shared_fs::DISK;
 use crate::shared_fs::DISK_MIB;
+use crate::shared_fs::FileSystem;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
 use crate::spec::ClusterSpec;
@@ -58,7 +59,10 @@ async fn run(ctx: Ctx) -> Result<()> {
     ensure!(online == CPUS.to_string(), "{online} processors are online");
     let stack = Stack::new(&cluster, |_| Module::Ours);
     stack.start().await?;
-    GFS2_TOOLS.make_on(one).await?;
+    // The first processor takes the disk's interrupts. If the host has fewer cores than the nodes,
+    // a bulk writer elsewhere keeps it spinning on the queue's lock until RCU reports a stall.
+    let FileSystem { load, make, .. } = GFS2_TOOLS;
+    step(one, &format!("{load} && taskset -c 0 {make} {DISK}")).await?;
     for node in [one, two] {
         GFS2_TOOLS.mount_on(node).await?;
     }
@@ -69,8 +73,12 @@ async fn run(ctx: Ctx) -> Result<()> {
         ctx.timed("create", on_each_cpu(node, "create", node.id()))
             .await?;
     }
+    // Of each file's two locks, one has a remote directory node on average.
     let outcomes @ [_, hits, ..] = counters(one).await?;
-    ensure!(hits > 0, "read-ahead has not been exercised: {outcomes:?}");
+    ensure!(
+        hits > u64::from(CPUS * FILES / 2),
+        "most files were not guessed: {outcomes:?}"
+    );
     // Each node lists and deletes the trees of the other.
     for verb in ["stat", "unlink"] {
         let both = async { tokio::try_join!(on_each_cpu(one, verb, 2), on_each_cpu(two, verb, 1)) };

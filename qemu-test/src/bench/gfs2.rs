@@ -245,6 +245,13 @@ impl<'a> Volume<'a> {
                 let (one, two) = tokio::try_join!(on(1), on(2))?;
                 Ok((one.0 + two.0, f64::midpoint(one.1, two.1)))
             }
+            Work::Parallel => {
+                let on = |tree| self.fsload(1, ("create", tree, 0), seconds);
+                let all: [_; 4] = tokio::try_join!(on("p1"), on("p2"), on("p3"), on("p4"))?.into();
+                Ok(all
+                    .iter()
+                    .fold((0, 0.0), |sum, one| (sum.0 + one.0, sum.1 + one.1)))
+            }
             Work::Held => self.fsload(1, ("stat", "held", 0), seconds).await,
             Work::Program(command) => {
                 let begin = Instant::now();

@@ -10,6 +10,9 @@ pub(super) enum Work {
     One(&'static str, &'static str, u32),
     /// The same on two nodes. The figure is the mean of their rates.
     Both(&'static str, &'static str, u32),
+    /// Four processes on the first node create empty files, each in its own tree. The figure is the
+    /// sum of their rates.
+    Parallel,
     /// The first node stats files that the second has just written.
     Held,
     /// A command on the source tree. The figure is files per second.
@@ -60,7 +63,7 @@ pub(super) const OLD: &str = "old";
 /// Where the first node has the archive of the source tree.
 pub(super) const ARCHIVE: &str = "/dev/disk/by-id/shared2";
 
-pub(super) const ALL: [Workload; 15] = [
+pub(super) const ALL: [Workload; 16] = [
     workload!(gains "create", Work::One("create", "empty", 0), 4),
     workload!(gains "stat", Work::One("stat", OLD, 0), 4),
     workload!(adverse "sparse stat", Work::One("sparse", OLD, 0)),
@@ -77,6 +80,8 @@ pub(super) const ALL: [Workload; 15] = [
     workload!(adverse "append, two nodes", Work::Both("append", "log", 100)),
     workload!(gains "rm -r", Work::Program("rm -r tree"), 0),
     workload!(gains "unlink", Work::One("unlink", OLD, 0), 4),
+    // Last, because it fragments the free space.
+    workload!(gains "create, four processes", Work::Parallel, 4),
 ];
 
 /// The network's round-trip time, by `ping`.

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `cargo xtask test`: which steps each test tier runs.
 //!
-//! Steps run one after the other, and a failed step does not stop the run. A step that could not
-//! run has failed. The default tier builds the workspace once, in the dev profile, and runs the
-//! simulator, the runner and the daemons of that build by path. The full tier groups its steps into
-//! [`parts`] that can run on their own.
+//! Steps are reported one after the other, and a failed step does not stop the run. A step that
+//! could not run has failed. The default tier builds the workspace once, in the dev profile, and
+//! runs the simulator, the runner and the daemons of that build by path. The full tier groups its
+//! steps into [`parts`] that can run on their own.
 
 mod full;
 mod parts;
@@ -48,7 +48,11 @@ use crate::setup::Prepared;
 use crate::trial;
 
 /// Workspace tests that are slow, and run only with `--full` and `--long`.
-const SLOW_TESTS: [&str; 15] = [
+const SLOW_TESTS: [&str; 19] = [
+    "a_pause_while_a_node_joins_is_no_failure",
+    "whatever_happens_to_links_costs_no_view_while_one_passes_in_each_direction",
+    "a_change_of_any_votes_at_once_is_found",
+    "a_stream_of_messages_has_no_longer_gap_when_a_link_fails",
     "members_change_the_key_under_load_and_lose_no_view_and_no_message",
     "a_node_that_goes_over_before_all_have_agreed_is_found",
     "stateless_nodes_keep_every_rule_and_are_never_expelled",
@@ -218,11 +222,13 @@ impl<'a> Test<'a> {
         if tier == Tier::Quick {
             return;
         }
-        self.other_lints();
         let names = self.select(&["--tier", "default"], &["*"]);
         let (stock, others) = names.into_iter().partition(|name| name == ON_STOCK_KERNEL);
-        self.run_scenarios("scenarios", others);
-        self.oracle();
+        // These nodes mostly wait, which leaves processor time for the linters.
+        self.other_lints_beside(|test| {
+            test.run_scenarios("scenarios", others);
+            test.oracle();
+        });
         self.variant(&layout.for_stock(), |test| {
             test.run_scenarios("scenarios on the stock kernel", stock);
         });
@@ -237,7 +243,7 @@ impl<'a> Test<'a> {
             Work::Checks => {
                 self.setup();
                 self.lints_of_user_space();
-                self.other_lints();
+                self.other_lints_beside(|_| {});
             }
             Work::Simulation(classes) => self.simulation(classes),
             Work::Nemesis(seeds) => self.nemesis(seeds),
@@ -363,12 +369,20 @@ impl<'a> Test<'a> {
         self.step("clippy", |_| checks::clippy(layout, has_bpf));
     }
 
-    fn other_lints(&mut self) {
+    /// Lints the modules, and then the other languages while `work` runs.
+    fn other_lints_beside(&mut self, work: impl FnOnce(&mut Self)) {
         let layout = self.layout;
-        self.step("lints of the scripts", |_| scripts::lint(layout));
-        self.step("lints of the Python module", |_| consumers::lint(layout));
         self.with_setup("clippy of the modules", |prepared, _| {
             checks::clippy_of_modules(layout, prepared)
+        });
+        std::thread::scope(|scope| {
+            // One thread, because both may run apt.
+            let lints = scope.spawn(|| (scripts::lint(layout), consumers::lint(layout)));
+            work(self);
+            self.step("lints of the scripts and the Python module", |_| {
+                let (scripts, python) = lints.join().expect("a lint does not panic");
+                scripts.and(python)
+            });
         });
     }
 

@@ -8,8 +8,8 @@
 //! - Each region of the disk has a *window*: how far to guess around an inode. It grows with each
 //!   inode that is near an earlier one, and shrinks with each isolated one. Streams in different
 //!   regions are independent.
-//! - GFS2 reserves 32 blocks for each new file until it is closed, so processes that create files at
-//!   the same time place them 32 blocks apart. In such a *strided* region, only the first blocks
+//! - GFS2 reserves 32 blocks for each new file until it is closed, so processes that create files
+//!   at the same time place them 32 blocks apart. In such a *strided* region, only the first blocks
 //!   of the next reservations are guessed.
 //! - All streams share a *credit*. A guessed block costs credit, a hit earns it, and a miss earns a
 //!   little, so that guessing can start again. This bounds the waste of any access pattern.
@@ -187,8 +187,8 @@ impl Predictor {
         self.credit = 0;
     }
 
-    /// Guesses the blocks of `pattern` in each region of a window. It waits until half of the window
-    /// is used up, so that guesses share packets.
+    /// Guesses the blocks of `pattern` in each region of a window. It waits until half of the
+    /// window is used up, so that guesses share packets.
     fn guess_around(&mut self, inode: Inode, behind: u64, ahead: u64, pattern: u64) -> bool {
         let mut half = around(inode.block, behind / 2, ahead / 2);
         if half.all(|(number, bits)| self.unknown(number) & bits & pattern == 0) {

@@ -233,6 +233,9 @@ impl Storm {
             load.wait(STEP_LIMIT).await?;
         }
         let node = self.cluster.node(id);
+        // A killed child of the load's shell keeps waiting for its lock until recovery ends.
+        let is_unused = "! grep -qxE 'dd|rm|fsload|ls' /proc/[0-9]*/comm";
+        node.wait_for_sh(is_unused, STEP_LIMIT).await?;
         step(node, &format!("umount {MOUNT}")).await?;
         let gone = format!("! ls /sys/kernel/dlm/{}", GFS2_TOOLS.lockspace);
         node.wait_for_sh(&gone, STEP_LIMIT).await.map(drop)

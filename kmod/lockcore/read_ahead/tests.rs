@@ -119,11 +119,8 @@ fn concurrent_creates_are_hit_without_guessing_their_whole_reservations() {
     // One file in `closed` follows a closed one directly.
     for (closed, limit) in [(7, 450), (2, 800)] {
         let blocks = (0..3000_u32).scan(1000, |block, file| {
-            *block += if name_hash(&file.to_le_bytes()) % closed == 0 {
-                1
-            } else {
-                32
-            };
+            let is_next = name_hash(&file.to_le_bytes()).is_multiple_of(closed);
+            *block += if is_next { 1 } else { 32 };
             Some(*block)
         });
         let blocks: Vec<u64> = blocks.collect();

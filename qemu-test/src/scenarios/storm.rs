@@ -9,6 +9,8 @@
 //! Beside some of them another node unmounts and mounts: a lockspace changes in the middle of a
 //! failure.
 
+mod fsck;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -271,7 +273,8 @@ impl Storm {
     async fn read_all(&self, reader: &Node) -> Result<()> {
         let files: Vec<&str> = self.files.iter().map(|(file, _)| file.as_str()).collect();
         let read = format!("for file in {}; do sha256sum <$file; done", files.join(" "));
-        let read = reader.sh(&read).await?.ok()?.text();
+        let read = reader.run(program_of(&["sh", "-c", &read]), EVENT_LIMIT);
+        let read = read.await?.ok()?.text();
         ensure!(
             read.lines().count() == files.len(),
             "{}: files are missing",
@@ -295,8 +298,6 @@ impl Storm {
             self.unmount(id).await?;
         }
         let check = format!("{} {DISK}", GFS2_TOOLS.check);
-        // The sum of free blocks may lack the changes that a dead node had not yet added; see
-        // `shared_fs.rs`.
         let checked = self
             .cluster
             .node(1)
@@ -307,34 +308,13 @@ impl Storm {
             checked.text(),
             String::from_utf8_lossy(&checked.stderr)
         );
-        let is_sum_only = checked.exit.code == Some(4)
-            && said.contains("statfs file is wrong")
-            && said.lines().all(is_harmless);
+        let has_only_leftovers = checked.exit.code == Some(4) && fsck::is_undamaged(&said);
         ensure!(
-            checked.is_ok() || is_sum_only,
+            checked.is_ok() || has_only_leftovers,
             "the file system has damage: {said}"
         );
         self.ctx
             .phase("silence", self.stack.longest_silence().await?);
         self.stack.stop().await
     }
-}
-
-/// Whether a line of fsck is about its progress, or about the sum of free blocks.
-fn is_harmless(line: &str) -> bool {
-    let line = line.trim();
-    let begins = [
-        "Initializing",
-        "Validating",
-        "Level 1",
-        "(level 1 passed",
-        "Starting",
-        "blocks:",
-        "free:",
-        "dinodes:",
-    ];
-    let words = [" complete", "statfs file", "statfs values"];
-    line.is_empty()
-        || begins.iter().any(|word| line.starts_with(word))
-        || words.iter().any(|word| line.contains(word))
 }

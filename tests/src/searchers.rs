@@ -55,6 +55,10 @@ impl Module<'_> {
         let lock = space.of_lock(id, |shard, _| {
             shard.report_lock(self.env.now_ms, LockId::from_raw(id), |_| None)
         })?;
+        // A guess of lock read-ahead has no process.
+        if lock.pid == 0 {
+            return Some(lock);
+        }
         let program = self.clients.transactions.claims[&lock.pid.into()].program();
         Some(Lock { program, ..lock })
     }

@@ -3,38 +3,41 @@
 //!
 //! - The sum of free blocks may lack the changes of a dead node; see `shared_fs.rs`.
 //! - A file is unlinked and freed in separate transactions. If the node dies in between, the inode
-//!   stays allocated until GFS2 runs short of space. fsck reports it and its data as free blocks,
-//!   and corrects the counts of their resource group.
+//!   and its data stay allocated until GFS2 runs short of space.
+//! - A new inode's block is allocated in one transaction and initialized in another, with two lock
+//!   requests in between. A node that dies there leaves an "invalid inode" that nothing refers to.
+//!   If it dies before a third transaction, the inode is valid but in no directory.
+//!
+//! The in-tree module leaves the same. fsck reports such blocks as free, and corrects the counts of
+//! their resource groups. Any other finding is damage, such as a used block that is marked free.
 
-/// Whether the output of `fsck.gfs2 -n` has only those two findings.
+/// Whether the output of `fsck.gfs2 -n` has only those findings.
 pub(super) fn is_undamaged(output: &str) -> bool {
     let mut leftovers = Leftovers::default();
     let is_explained = |line: &str| leftovers.add(line).is_some() || is_harmless(line);
-    output.lines().map(str::trim).all(is_explained) && leftovers.is_balanced()
+    output.lines().map(str::trim).all(is_explained) && leftovers.is_consistent()
 }
 
-/// The unlinked inodes that fsck has reported.
+/// The allocated but unused blocks that fsck has reported.
 #[derive(Default)]
 struct Leftovers {
-    /// The block after the last reported one.
-    next: Option<i64>,
+    has_unlinked: bool,
+    has_data: bool,
     /// Reported blocks and inodes, less the corrections of the resource groups.
     blocks: i64,
     inodes: i64,
 }
 
 impl Leftovers {
-    /// Returns `None` unless the line is about an unlinked inode.
+    /// Returns `None` unless the line is about such a block.
     fn add(&mut self, line: &str) -> Option<()> {
-        if let Some(rest) = line.strip_prefix("Block ") {
-            let block: i64 = rest.split_once(' ')?.0.parse().ok()?;
-            let state = rest.strip_suffix(" but FSCK saw 0 (free)")?;
-            let is_inode = state.ends_with("bitmap says 2 (other)");
-            let is_its_data = state.ends_with("bitmap says 1 (data)") && self.next == Some(block);
-            (is_inode || is_its_data).then_some(())?;
-            self.next = Some(block + 1);
+        if let Some(rest) = line.strip_suffix(" but FSCK saw 0 (free)") {
+            let (_, state) = rest.split_once("bitmap says ")?;
+            let is_data = state == "1 (data)";
+            self.has_unlinked |= state == "2 (other)";
+            self.has_data |= is_data;
             self.blocks += 1;
-            self.inodes += i64::from(is_inode);
+            self.inodes += i64::from(!is_data);
         } else if let Some(correction) = correction(line, "free count") {
             self.blocks -= correction;
         } else {
@@ -43,8 +46,8 @@ impl Leftovers {
         Some(())
     }
 
-    fn is_balanced(&self) -> bool {
-        self.blocks == 0 && self.inodes == 0
+    fn is_consistent(&self) -> bool {
+        self.blocks == 0 && self.inodes == 0 && (self.has_unlinked || !self.has_data)
     }
 }
 
@@ -55,7 +58,7 @@ fn correction(line: &str, count: &str) -> Option<i64> {
     Some(should.parse::<i64>().ok()? - is.parse::<i64>().ok()?)
 }
 
-/// Whether a line is about progress or the sum of free blocks, or declines a repair.
+/// Whether a line is about progress or the sum of free blocks, or accompanies a leftover.
 fn is_harmless(line: &str) -> bool {
     let begins = [
         "Initializing",
@@ -63,13 +66,23 @@ fn is_harmless(line: &str) -> bool {
         "Level 1",
         "(level 1 passed",
         "Starting",
+        "Reconciling bitmaps",
         "blocks:",
         "free:",
         "dinodes:",
         "Bitmap at block",
+        "Found invalid inode at block",
+        "Found unlinked inode at",
+        "Unlinked inode left unlinked",
+        "The bitmap inconsistency was ignored",
         "Resource group counts left",
     ];
-    let words = [" complete", "statfs file", "statfs values"];
+    let words = [
+        " complete",
+        "statfs file",
+        "statfs values",
+        "was 'DINODE', should be FREE",
+    ];
     line.is_empty()
         || begins.iter().any(|word| line.starts_with(word))
         || words.iter().any(|word| line.contains(word))
@@ -89,10 +102,9 @@ mod tests {
         Resource group counts left inconsistent";
 
     #[test]
-    fn only_unlinked_inodes_and_their_data_are_accepted() {
+    fn only_unused_inodes_and_their_data_are_accepted() {
         assert!(is_undamaged(UNLINKED));
         for (sound, damaged) in [
-            ("Block 25810", "Block 25900"),
             ("says 2 (other)", "says 3 (inode)"),
             (
                 "1 (data) but FSCK saw 0 (free)",

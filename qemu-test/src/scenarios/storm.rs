@@ -32,6 +32,7 @@ use crate::scenario::Expect;
 use crate::scenario::Scenario;
 use crate::shared_fs::DISK;
 use crate::shared_fs::DISK_MIB;
+use crate::shared_fs::FileSystem;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
 use crate::shared_fs::step;
@@ -55,6 +56,13 @@ pub(super) const MIXED: Scenario = Scenario {
     about: "the same with the in-tree module on the third node",
     run: |ctx| Box::pin(run(ctx, Module::InTree)),
     ..SCENARIO
+};
+
+/// Without quotas: GFS2's quota thread races with a mount that finds the changes of a dead node,
+/// and can crash the kernel.
+const GFS2: FileSystem = FileSystem {
+    mount: "mount -t gfs2 -o rgrplvb,statfs_quantum=1",
+    ..GFS2_TOOLS
 };
 
 /// How long it goes on, unless somebody says.
@@ -222,7 +230,7 @@ impl Storm {
                 Ok(self.stack.status(id).await?["quorate"] == true)
             })
             .await?;
-        GFS2_TOOLS.mount_on(node).await?;
+        GFS2.mount_on(node).await?;
         let load = node.spawn("load", program_of(&["sh", "-c", LOAD]))?;
         self.load.lock().await.insert(id, load);
         Ok(())

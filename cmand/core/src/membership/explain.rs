@@ -21,6 +21,8 @@ const CAUSES_MAX: usize = 4;
 /// Detection times after which members report a node that is still waiting to join.
 const JOIN_PATIENCE: u64 = 3;
 
+const STANDBY: &str = "waiting for the first watchdog lease, which needs all members";
+
 /// Why this node is inquorate; empty if it is quorate.
 pub(crate) fn inquorate(state: &State, peers: Peers) -> String {
     let text = match state.standing {
@@ -39,18 +41,24 @@ fn member(state: &State, peers: Peers) -> String {
     if let Some(member) = state.tie.falsely_fenced() {
         let (name, remedy) = (peers.config.name(member.node), remedy(state, peers.config));
         format!("{name} is still running although fencing reported success{remedy}")
+    } else if state.is_standby && state.has_votes(peers) {
+        STANDBY.to_owned()
     } else if state.is_standby {
-        "waiting for the first watchdog lease, which needs all members".to_owned()
+        format!("{STANDBY}; {}", lost_quorum(state, peers))
     } else if state.has_votes(peers) {
         state.mismatches.explain_conflict(peers).unwrap_or_default()
     } else {
-        let locking = match state.is_remnant(peers) {
-            true => "; running lockspaces still grant locks",
-            false => "",
-        };
-        let advice = lost_state::advice(state, peers).unwrap_or_default();
-        missing_votes(state, peers) + locking + &advice
+        lost_quorum(state, peers)
     }
+}
+
+fn lost_quorum(state: &State, peers: Peers) -> String {
+    let locking = match state.is_remnant(peers) {
+        true => "; running lockspaces still grant locks",
+        false => "",
+    };
+    let advice = lost_state::advice(state, peers).unwrap_or_default();
+    missing_votes(state, peers) + locking + &advice
 }
 
 fn joining(state: &State, peers: Peers) -> String {

@@ -348,3 +348,19 @@ fn an_evicted_node_ends_its_standby_so_that_it_is_reset() {
     cluster.run_until(5000, is_expelled).unwrap();
     assert!(is_leased(&cluster, 3));
 }
+
+#[test]
+fn a_node_in_standby_advises_a_reset_if_its_peer_has_lost_its_state() {
+    let mut cluster = standby(2, Ties::Fencing);
+    cluster.replace(NodeId(2));
+    start(&mut cluster, 2);
+    cluster.run(10 * DETECTION_MS);
+    let reason = super::ties::reason(&cluster, 1);
+    assert!(reason.contains("first watchdog lease"), "{reason}");
+    assert!(reason.contains("n2 is joining"), "{reason}");
+    assert!(reason.contains("reset n1 with"), "{reason}");
+    cluster.reset(1);
+    start(&mut cluster, 1);
+    (1..=2).for_each(|id| confirm(&mut cluster, id));
+    cluster.run_until(5000, Cluster::is_whole).unwrap();
+}

@@ -200,10 +200,12 @@ impl<'a> Test<'a> {
     /// The quick and the default tier.
     fn everyday(&mut self, changes: Option<&Changes>) {
         let (layout, tier) = (self.layout, self.tier);
-        if tier > Tier::Quick {
+        checks::form(layout, &mut self.report);
+        if tier == Tier::Quick {
+            self.step("clippy", |_| checks::clippy(layout, false));
+        } else {
             self.setup();
         }
-        self.lints_of_user_space();
         if !self.build() {
             return;
         }
@@ -224,9 +226,11 @@ impl<'a> Test<'a> {
         }
         let names = self.select(&["--tier", "default"], &["*"]);
         let (stock, others) = names.into_iter().partition(|name| name == ON_STOCK_KERNEL);
-        // These nodes mostly wait, which leaves processor time for the linters.
-        self.other_lints_beside(|test| {
-            test.run_scenarios("scenarios", others);
+        // Clippy holds cargo's lock, so the nodes are built first. They then mostly wait, which
+        // leaves processor time for the linters.
+        let needs = self.prepare_scenarios("scenarios", others);
+        self.lints_beside(|test| {
+            test.run_prepared("scenarios", needs);
             test.oracle();
         });
         self.variant(&layout.for_stock(), |test| {
@@ -242,8 +246,8 @@ impl<'a> Test<'a> {
         match work {
             Work::Checks => {
                 self.setup();
-                self.lints_of_user_space();
-                self.other_lints_beside(|_| {});
+                checks::form(self.layout, &mut self.report);
+                self.lints_beside(|_| {});
             }
             Work::Simulation(classes) => self.simulation(classes),
             Work::Nemesis(seeds) => self.nemesis(seeds),
@@ -363,26 +367,26 @@ impl<'a> Test<'a> {
         *self.is_built.get_or_insert_with(build)
     }
 
-    fn lints_of_user_space(&mut self) {
+    /// Lints the modules, and then the rest while `work` runs.
+    fn lints_beside(&mut self, work: impl FnOnce(&mut Self)) {
         let (layout, has_bpf) = (self.layout, self.tier >= Tier::Full);
-        checks::form(layout, &mut self.report);
-        self.step("clippy", |_| checks::clippy(layout, has_bpf));
-    }
-
-    /// Lints the modules, and then the other languages while `work` runs.
-    fn other_lints_beside(&mut self, work: impl FnOnce(&mut Self)) {
-        let layout = self.layout;
         self.with_setup("clippy of the modules", |prepared, _| {
             checks::clippy_of_modules(layout, prepared)
         });
         std::thread::scope(|scope| {
-            // One thread, because both may run apt.
-            let lints = scope.spawn(|| (scripts::lint(layout), consumers::lint(layout)));
-            work(self);
-            self.step("lints of the scripts and the Python module", |_| {
-                let (scripts, python) = lints.join().expect("a lint does not panic");
-                scripts.and(python)
+            // One thread, because each of them may run apt.
+            let lints = scope.spawn(|| {
+                let clippy = use_idle_time().and_then(|()| checks::clippy(layout, has_bpf));
+                (clippy, scripts::lint(layout).and(consumers::lint(layout)))
             });
+            work(self);
+            let mut others = Ok(());
+            self.step("clippy", |_| {
+                let clippy;
+                (clippy, others) = lints.join().expect("a lint does not panic");
+                clippy
+            });
+            self.step("lints of the scripts and the Python module", |_| others);
         });
     }
 
@@ -484,12 +488,20 @@ impl<'a> Test<'a> {
     }
 
     fn run_scenarios(&mut self, name: &str, scenarios: Vec<String>) {
+        let needs = self.prepare_scenarios(name, scenarios);
+        self.run_prepared(name, needs);
+    }
+
+    /// Builds the nodes. Returns `None` if that has failed, or if there are no scenarios.
+    fn prepare_scenarios(&mut self, name: &str, scenarios: Vec<String>) -> Option<Needs> {
         let mut needs = self.needs();
         needs.kasan = needs.uml && self.tier == Tier::Long;
         needs.scenarios = scenarios;
-        if needs.scenarios.is_empty() || !self.prepare_nodes(name, &needs) {
-            return;
-        }
+        (!needs.scenarios.is_empty() && self.prepare_nodes(name, &needs)).then_some(needs)
+    }
+
+    fn run_prepared(&mut self, name: &str, needs: Option<Needs>) {
+        let Some(needs) = needs else { return };
         let runner = &self.runner;
         self.report.step(name, |tally| {
             let cases = match needs.uml {
@@ -607,16 +619,15 @@ fn build_modules_ahead<'a>(scope: &'a Scope<'a, '_>, layout: &'a Layout, prepare
         },
     ];
     for step in steps {
-        scope.spawn(move || {
-            // The policy applies to this thread and the processes that it starts.
-            let thread = nix::unistd::gettid().to_string();
-            run::output(
-                "chrt",
-                Command::new("chrt").args(["--idle", "--pid", "0", &thread]),
-            )?;
-            step(layout, prepared)
-        });
+        scope.spawn(move || use_idle_time().and_then(|()| step(layout, prepared)));
     }
+}
+
+/// Gives the lowest priority to this thread and the processes that it starts.
+fn use_idle_time() -> Result<()> {
+    let thread = nix::unistd::gettid().to_string();
+    let mut command = Command::new("chrt");
+    run::output("chrt", command.args(["--idle", "--pid", "0", &thread])).map(drop)
 }
 
 /// Builds the optimized simulator, and returns the command that runs it.

@@ -3,13 +3,13 @@
 
 use cmand_core::seal::Keys;
 use cmand_core::wire::{Assembly, Heartbeat, Message};
-use cmand_core::{Departure, LinkId, Ties, View};
+use cmand_core::{Departure, LinkId, NodeId, Ties, View};
 
 use super::Cmands;
 use crate::checks::deceit::Belief;
 use crate::env::machine::{CLUSTER, FIRST_KEY, boot_id, secret};
 use crate::env::{Env, trace};
-use crate::file::DETECTION_MS;
+use crate::file::{DETECTION_MS, File};
 use crate::summary::Count;
 use crate::violation::{Violation, broken};
 
@@ -133,9 +133,9 @@ impl Cmands {
         };
         let file = &env.files[cmand.service.counted];
         let members = view.members.iter().map(|it| it.node);
-        if view.quorate && file.is_majority(members) && env.machines[node].disk.half.is_some() {
+        if view.quorate && file.is_majority(members) && could_resume(env, file, node) {
             return broken(format!(
-                "node {node} enters a majority with the mark of a half on disk"
+                "node {node} enters a majority while its half has the mark on all disks"
             ));
         }
         let (Ties::Witness(witness), Some(before)) = (file.ties(), &cmand.view) else {
@@ -181,4 +181,14 @@ pub(super) fn is_deceived_in(env: &mut Env, node: u32, view: &View) -> bool {
         }
     }
     env.checks.deceit.believers.contains_key(&node)
+}
+
+/// Whether this node has stored the mark of a half, and no voter of that half has cleared it.
+///
+/// A node can learn a view that it never accepted, if a ballot without it completes the value. It
+/// clears its mark only then, but that ballot included another node of the half.
+fn could_resume(env: &Env, file: &File, node: u32) -> bool {
+    let mark = env.machines[node].disk.half;
+    let marked = (1..=env.plan.nodes).filter(|it| env.machines[*it].disk.half == mark);
+    mark.is_some() && file.sum(marked.map(NodeId)) * 2 >= file.expected_votes()
 }

@@ -69,8 +69,10 @@ pub(super) fn advice(state: &State, peers: Peers) -> Option<String> {
     if ground.is_some_and(Ground::is_quorate) && !is_refused || state.tie.awaited().is_some() {
         return Some(cause);
     }
+    // A node in another view is running already, and cannot join this one.
+    let has_view = |node| peers.beat(node).is_some_and(|it| it.view.is_some());
     let mut voters = config.rule().voters();
-    let first = if voters.any(|node| all.iter().all(|it| it.node != node)) {
+    let first = if voters.any(|node| all.iter().all(|it| it.node != node) && !has_view(node)) {
         "start the other nodes or, if that is impossible, "
     } else {
         ""

@@ -145,3 +145,33 @@ fn a_remnant_does_not_supersede_a_second_cluster_with_its_view_number() {
     cluster.run(5 * DETECTION_MS);
     assert_eq!(cluster.core(1).state().standing(), Standing::Expelled);
 }
+
+#[test]
+fn two_stale_views_do_not_advise_starting_each_other() {
+    let mut cluster = ties::whole(&[1; 3], Ties::Nobody);
+    for node in [3, 2] {
+        leave(&mut cluster, node);
+        cluster.run(DETECTION_MS);
+        cluster.reset(node);
+    }
+    cluster.isolate(1);
+    (2..=3).for_each(|node| cluster.start(NodeId(node)));
+    continues(&mut cluster, &[2, 3]);
+    cluster.replace(NodeId(2));
+    cluster.run(2 * DETECTION_MS);
+    cluster.heal();
+    cluster.start(NodeId(2));
+    cluster.run(10 * DETECTION_MS);
+    for node in [1, 3] {
+        let reason = ties::reason(&cluster, node);
+        assert!(
+            reason.contains(&format!(": reset n{node} with")),
+            "{reason}"
+        );
+    }
+    for node in [1, 3] {
+        cluster.reset(node);
+        cluster.start(NodeId(node));
+    }
+    continues(&mut cluster, &[1, 2, 3]);
+}

@@ -168,6 +168,10 @@ impl Cmand {
                 }
                 Effect::View(_) | Effect::Quorum { .. } => {
                     let is_quorum = matches!(effect, Effect::Quorum { .. });
+                    // Quorum may be lost again within the same tick.
+                    if matches!(effect, Effect::Quorum { quorate: true, .. }) {
+                        self.quorate_at = world.now;
+                    }
                     self.state[usize::from(is_quorum)] = Some(effect.clone());
                     self.events.push(effect);
                 }

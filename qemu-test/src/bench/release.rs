@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The latency of a remote lock while another lockspace releases a million locks on the same
-//! master: first those of a program that exits, then those of a kernel user.
+//! master: first those of a program that exits, then those of a kernel user. A busy process on
+//! each node is the reference for the delay that comes from sharing the processors.
 
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use anyhow::ensure;
 use super::beside::beside_probe;
 use super::beside::probe;
 use super::drive::RECOVERY_LIMIT;
+use super::drive::STEP_LIMIT;
 use super::drive::SpaceSpec;
 use super::figure::Figure;
 use super::figure::Of;
@@ -23,6 +25,7 @@ use crate::node::program_of;
 
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("idle p99", "µs").without_peer(),
+    Figure::cost("busy p99", "× idle").without_peer(),
     Figure::cost("exit p99", "× idle")
         .without_peer()
         .with_bar(Of::Ours, 3.0),
@@ -60,6 +63,13 @@ pub(super) async fn measure(sample: &mut Sample<'_>) -> Result<()> {
     );
     let idle = owner.run(&probe, RECOVERY_LIMIT).await?.wait.p99 as f64;
     sample.add("idle p99", idle / 1e3)?;
+    let spin = |node: &Node| node.spawn_argv("spin", &["sh", "-c", "while :; do :; done"]);
+    let spinners = [spin(owner.node())?, spin(master.node())?];
+    let busy = owner.run(&probe, RECOVERY_LIMIT).await?.wait.p99 as f64;
+    sample.add("busy p99", busy / idle)?;
+    for spinner in spinners {
+        spinner.stop(STEP_LIMIT).await?;
+    }
 
     let count = sample.size.pick(1_000_000, 2000);
     let _masters = hoard(master.node(), count).await?;

@@ -121,8 +121,8 @@ fn groups_of_dead_clients_make_room_unless_they_guard_locks() {
     assert_eq!(announced.count(), 2, "no client sees the purge");
 }
 
-#[test]
-fn a_remnant_does_not_supersede_a_second_cluster_with_its_view_number() {
+/// n1 is the isolated remnant of a shutdown, and n2 and n3 have formed a new cluster.
+fn remnant_and_second_cluster() -> Cluster {
     let mut cluster = ties::whole(&[1; 3], Ties::Nobody);
     for node in [3, 2] {
         leave(&mut cluster, node);
@@ -130,11 +130,14 @@ fn a_remnant_does_not_supersede_a_second_cluster_with_its_view_number() {
         cluster.reset(node);
     }
     cluster.isolate(1);
-    [2, 3]
-        .map(NodeId)
-        .into_iter()
-        .for_each(|node| cluster.start(node));
+    (2..=3).for_each(|node| cluster.start(NodeId(node)));
     continues(&mut cluster, &[2, 3]);
+    cluster
+}
+
+#[test]
+fn a_remnant_does_not_supersede_a_second_cluster_with_its_view_number() {
+    let mut cluster = remnant_and_second_cluster();
     let [remnant, second] = [1, 3].map(|node| cluster.history.last_view(node).number);
     assert_eq!(remnant, second);
     // Nobody would fence n3, which may hold locks.
@@ -148,15 +151,7 @@ fn a_remnant_does_not_supersede_a_second_cluster_with_its_view_number() {
 
 #[test]
 fn two_stale_views_do_not_advise_starting_each_other() {
-    let mut cluster = ties::whole(&[1; 3], Ties::Nobody);
-    for node in [3, 2] {
-        leave(&mut cluster, node);
-        cluster.run(DETECTION_MS);
-        cluster.reset(node);
-    }
-    cluster.isolate(1);
-    (2..=3).for_each(|node| cluster.start(NodeId(node)));
-    continues(&mut cluster, &[2, 3]);
+    let mut cluster = remnant_and_second_cluster();
     cluster.replace(NodeId(2));
     cluster.run(2 * DETECTION_MS);
     cluster.heal();

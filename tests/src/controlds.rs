@@ -149,7 +149,7 @@ impl Controlds {
         }
         if !self.nodes[node]
             .as_ref()
-            .is_some_and(|it| it.core.needs_listing(Instant(env.now_ms)))
+            .is_some_and(|it| it.core.needs_listing(|| Instant(env.now_ms)))
         {
             return Ok(());
         }

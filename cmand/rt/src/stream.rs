@@ -73,6 +73,8 @@ impl Outgoing {
 
     /// Writes several buffers without joining them first.
     pub(crate) async fn write_parts(&mut self, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
+        // Drops leading empty parts, so that an empty write makes no system call.
+        IoSlice::advance_slices(&mut parts, 0);
         while !parts.is_empty() {
             match (&*self.0).write_vectored(parts) {
                 Ok(length) => IoSlice::advance_slices(&mut parts, length),
@@ -142,6 +144,15 @@ mod tests {
         }
         writing.await.unwrap().unwrap();
         assert!(received == sent);
+    }
+
+    #[tokio::test]
+    async fn an_empty_write_does_not_reach_the_socket() {
+        let (one, _other) = pair();
+        let (_, mut outgoing) = split(one).unwrap();
+        shutdown(outgoing.socket().as_raw_fd(), Shutdown::Write).unwrap();
+        outgoing.write_all(b"").await.unwrap();
+        outgoing.write_all(b"x").await.unwrap_err();
     }
 
     #[tokio::test]

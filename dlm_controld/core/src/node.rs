@@ -80,9 +80,10 @@ impl Node {
     }
 
     /// Whether [`Input::Listing`] is due. It must precede the result of any kernel job.
+    /// This follows every input, so it reads the clock only if a listing is pending.
     #[must_use]
-    pub fn needs_listing(&self, now: Instant) -> bool {
-        self.lockspaces.next_listing().is_some_and(|due| due <= now)
+    pub fn needs_listing(&self, now: impl FnOnce() -> Instant) -> bool {
+        self.lockspaces.next_listing().is_some_and(|at| at <= now())
     }
 
     /// Handles one input, and appends the resulting actions to `out`.

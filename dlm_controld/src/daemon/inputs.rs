@@ -83,7 +83,7 @@ impl Daemon {
 
     /// Gives the core the kernel's listing when it needs one.
     pub(super) async fn resync(&mut self) -> Result<(), DaemonError> {
-        while self.node.needs_listing(self.clock.now()) {
+        while self.node.needs_listing(|| self.clock.now()) {
             // Netlink reports an overflow ahead of the older events, and drops further events
             // without another report until the socket is empty.
             self.drain_kernel().await?;

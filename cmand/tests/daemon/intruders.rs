@@ -93,7 +93,7 @@ fn a_node_with_a_file_of_its_own_founds_nothing_until_an_operator_says_so() {
 #[test]
 fn a_second_node_with_a_used_id_ends_with_a_clear_error() {
     let place = Place::new();
-    let [n1, n2, _n3] = place.three();
+    let [n1, n2, n3] = place.three();
     let view = n1.status().view;
     // The same id from another address.
     let config = place.config("alpha", "key", &[(1, 1), (2, 22), (3, 3)]);
@@ -105,8 +105,9 @@ fn a_second_node_with_a_used_id_ends_with_a_clear_error() {
         log.contains(&format!("node id 2 is in use by {address}")),
         "{log}"
     );
-    // Another one may have refused it first.
-    n1.wait_for_log("join rejected: node id 2");
+    // It exits at the first rejection, so only that member is sure to log one.
+    let member = if log.contains("n1 reports") { &n1 } else { &n3 };
+    member.wait_for_log("join rejected: node id 2");
     assert_eq!((n1.status().view, n2.status().view), (view, view));
 }
 

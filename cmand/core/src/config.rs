@@ -3,6 +3,7 @@
 //! time.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use cmand_quorum::Breaker;
@@ -102,13 +103,15 @@ pub enum RememberedConfig {
 pub struct Priorities {
     /// The fence priority of each node; 0 if it is not listed.
     pub nodes: BTreeMap<NodeId, i64>,
-    /// How long a half waits if a voter of the other half has a higher priority than all its own.
+    /// How long a half waits if a voter of the other half outranks all its own. A node that runs
+    /// groupd outranks one that does not; otherwise the priority decides.
     pub delay_ms: u64,
 }
 
 impl Priorities {
-    pub(crate) fn delay_of(&self, half: &[NodeId], rule: &Rule) -> u64 {
-        let of = |node| self.nodes.get(&node).copied().unwrap_or(0);
+    pub(crate) fn delay_of(&self, half: &[NodeId], rule: &Rule, serving: &BTreeSet<NodeId>) -> u64 {
+        let priority = |node| self.nodes.get(&node).copied().unwrap_or(0);
+        let of = |node| (serving.contains(&node), priority(node));
         let yields = half.iter().copied().map(of).max() < rule.voters().map(of).max();
         if yields { self.delay_ms } else { 0 }
     }

@@ -25,6 +25,24 @@ pub struct Tie {
     pub incarnation: Option<Incarnation>,
     /// The boot that must have ended; none where any must.
     pub boot_id: Option<BootId>,
+    /// The node that should fence first, if only one of the two runs groupd. It does not identify
+    /// the tie, so a client may drop it.
+    #[cfg_attr(
+        feature = "serde",
+        serde(default, skip_serializing_if = "Option::is_none")
+    )]
+    pub preferred: Option<NodeId>,
+}
+
+impl Tie {
+    /// The tie without its preference, for comparisons.
+    #[must_use]
+    pub fn identity(self) -> Self {
+        Self {
+            preferred: None,
+            ..self
+        }
+    }
 }
 
 /// How a member was fenced while no majority was there to agree on it.

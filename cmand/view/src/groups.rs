@@ -8,6 +8,9 @@
 /// The prefix of the groups whose failed members may still hold locks, and are never forgotten.
 pub const LOCKS_PREFIX: &str = "dlm:";
 
+/// The group of the nodes that serve corosync's clients. Its members are preferred in a tie.
+pub const SERVING: &str = "groupd";
+
 /// The group whose members never wait for fencing, so that its failure prevents no clean leave.
 pub const UNGUARDED: &str = "groupd:programs";
 

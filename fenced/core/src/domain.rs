@@ -343,7 +343,10 @@ impl Domain {
         let start = tie.map(|tie| TieStart {
             tie,
             at_ms: now.0,
-            yields: self.yields_to(tie.node),
+            yields: match tie.preferred {
+                Some(preferred) => preferred == tie.node,
+                None => self.yields_to(tie.node),
+            },
         });
         self.race.set(now, &self.group, &self.operations, start, fx);
         self.poll_race(now, fx);

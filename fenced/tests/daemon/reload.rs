@@ -153,6 +153,7 @@ async fn a_tie_is_decided_before_another_configuration_is_taken() {
         node: peer.node,
         incarnation: Some(peer.incarnation),
         boot_id: Some(peer.boot),
+        preferred: None,
     })));
     reconfigure(&dir, "\"d\"", "\"other\"");
     lab.cmand.say(Event::Config { version: 1 });

@@ -119,6 +119,7 @@ async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
         node: peer.node,
         incarnation: Some(peer.incarnation),
         boot_id: Some(peer.boot),
+        preferred: None,
     };
     lab.cmand.say(Event::Quorum {
         quorate: false,
@@ -197,6 +198,7 @@ async fn a_daemon_that_restarts_in_a_tie_does_not_count_its_wait_anew() {
         node: peer.node,
         incarnation: Some(peer.incarnation),
         boot_id: Some(peer.boot),
+        preferred: None,
     }));
     let mut marks = Vec::new();
     for number in [7, 8] {

@@ -95,7 +95,8 @@ messages! {
     pub enum WitnessWait {
         Disk => "the witness is not asked until every node of this half can write its state file; \
                  check /var/lib/cluster";
-        Delayed => "the other half has a higher fence priority, and may ask the witness first";
+        Delayed => "the other half runs groupd or has a higher fence priority, and may ask the \
+                    witness first";
         Unanswered => "waiting for the witness; restore the connection to it or to the other \
                        nodes, or see LOST QUORUM in cman_tool(8)";
         Refused => "the witness chose other nodes, which will fence this one; if they are down, \

@@ -91,6 +91,7 @@ impl Proposer {
             return state.petitioner.retain(None, cx.out);
         };
         let petition = state.petition(cx.peers.config, &members);
+        let serving = state.serving(cx.peers);
         let (disk, petitioner) = (state.disk_test(cx.peers, &members), &mut state.petitioner);
         petitioner.retain(petition.as_ref(), cx.out);
         self.settling
@@ -98,7 +99,8 @@ impl Proposer {
         let (_, since) = self.settling.get_or_insert_with(|| (members.clone(), now));
         // The loss of quorum lengthens the wait, which must not hold up a petition under way.
         if (now.since(*since) >= wait_ms || petitioner.is_open())
-            && petition.is_none_or(|it| petitioner.pursue(cx.peers.env(), &it, disk, cx.out))
+            && petition
+                .is_none_or(|it| petitioner.pursue(cx.peers.env(), &it, disk, &serving, cx.out))
             && now >= self.not_before
         {
             self.begin(state, acceptor, cx, members);

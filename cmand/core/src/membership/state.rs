@@ -9,6 +9,7 @@ use std::mem::take;
 use cmand_quorum::Ground;
 use cmand_quorum::Proposal;
 use cmand_quorum::Role;
+use cmand_view::groups::SERVING;
 
 use super::announced::Announced;
 use super::barred::Barred;
@@ -42,6 +43,9 @@ use crate::wire::Fate;
 use crate::wire::Heartbeat;
 use crate::wire::NUMBER_JUMP;
 use crate::wire::Value;
+
+/// The first protocol whose nodes prefer a node with groupd in a tie.
+const SERVING_PROTOCOL: u16 = 4;
 
 /// How long a vote can hold up joins. It is longer than an operator waits for the vote, and finite
 /// because a member may never learn the outcome.
@@ -311,13 +315,30 @@ impl State {
             }
             _ => return None,
         };
+        let serving = self.serving(peers);
+        let pair = [peers.config.node, node];
+        let preferred = match pair.map(|it| serving.contains(&it)) {
+            [true, false] => Some(pair[0]),
+            [false, true] => Some(pair[1]),
+            [true, true] | [false, false] => None,
+        };
         Some(Tie {
             view: id.number,
             tag: id.tag,
             node,
             incarnation: member.map(|member| member.incarnation),
             boot_id: member.map(|member| member.boot),
+            preferred,
         })
+    }
+
+    /// The members that are preferred in a tie, because they run groupd. Both sides must rank the
+    /// nodes alike, so there are none while a member would not know this rule.
+    pub(super) fn serving(&self, peers: Peers) -> BTreeSet<NodeId> {
+        let view = self.view.as_ref();
+        let view = view.filter(|_| self.protocol(peers) >= SERVING_PROTOCOL);
+        let serves = |node: &NodeId| view.is_some_and(|it| it.groups().has(SERVING, *node));
+        self.members().map(|it| it.node).filter(serves).collect()
     }
 
     pub(crate) fn is_tied_with(&self, peers: Peers, node: NodeId) -> bool {

@@ -74,7 +74,7 @@ impl TieState {
     }
 
     pub(super) fn announce(&mut self, tie: Option<Tie>, out: &mut Output) {
-        if tie != self.announced {
+        if tie.map(Tie::identity) != self.announced.map(Tie::identity) {
             (self.announced, self.confirmed) = (tie, None);
             out.push(Effect::Tie(tie));
         }
@@ -87,7 +87,7 @@ impl TieState {
         how: Fencing,
         out: &mut Output,
     ) -> bool {
-        if self.announced != Some(*tie) {
+        if self.announced.map(Tie::identity) != Some(tie.identity()) {
             out.report(Event::TieResultStale { node: tie.node });
             return false;
         }

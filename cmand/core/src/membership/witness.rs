@@ -14,11 +14,13 @@
 //! A petition may reach the witness at any later time, so it *spends* the view: the other half can
 //! no longer count on a grant. If the tie heals, the members replace the spent view.
 
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use crate::Effect;
 use crate::Event;
 use crate::Instant;
+use crate::NodeId;
 use crate::Petition;
 use crate::Priorities;
 use crate::env::Env;
@@ -82,12 +84,15 @@ impl Petitioner {
         env: Env,
         wanted: &Petition,
         disk: Disk,
+        serving: &BTreeSet<NodeId>,
         out: &mut Output,
     ) -> bool {
         self.disk = disk;
         self.retain(Some(wanted), out);
         let (_, stage) = self.open.get_or_insert_with(|| {
-            let delay_ms = self.priorities.delay_of(&wanted.nodes, env.config.rule());
+            let delay_ms = self
+                .priorities
+                .delay_of(&wanted.nodes, env.config.rule(), serving);
             let until = env.now.after(delay_ms);
             (wanted.clone(), Stage::Delayed { until })
         });

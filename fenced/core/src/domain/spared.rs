@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Chooses the node that is spared in a tie: the one with more lockspaces in use, as more work
 //! hangs on it, and of two with the same number the one that the configuration names. Their votes
-//! are the same.
+//! are the same. cmand's preference for a node that runs groupd goes before both.
 //!
 //! In a tie nobody can be asked. So each daemon says in the group how many lockspaces its node
 //! uses, and both go by what was agreed on last. A change that only one of them has heard when the

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use cmand_view::groups::SERVING;
+
 use crate::Breaker;
 use crate::Departure;
 use crate::Fencing;
@@ -596,4 +598,31 @@ fn a_node_that_is_reverted_to_a_snapshot_is_expelled_before_it_sees_a_tie() {
     assert_eq!(has_tie, None);
     assert_eq!(cluster.history.expelled, [NodeId(1)]);
     assert!(cluster.history.stale.contains(&(NodeId(1), 1)) && quorate(&cluster, 2));
+}
+
+/// Starts groupd on a node.
+pub(super) fn serve(cluster: &mut Cluster, node: u32) {
+    let result = cluster.with(NodeId(node), |core, now, fx| {
+        core.join_group_stateless(now, SERVING, fx)
+    });
+    result.unwrap();
+    cluster.run(500);
+}
+
+#[test]
+fn both_nodes_prefer_the_only_one_with_groupd_unless_a_release_does_not() {
+    for (serving, protocol, preferred) in [
+        (&[2][..], 4, Some(NodeId(2))),
+        (&[1, 2], 4, None),
+        (&[2], 3, None),
+    ] {
+        let mut cluster = whole(&[1, 1], Ties::Fencing);
+        cluster.with(NodeId(1), |core, _, _| core.limit_protocol(protocol));
+        serving.iter().for_each(|node| serve(&mut cluster, *node));
+        cluster.isolate(1);
+        let ties = [1, 2].map(|node| wait_for_tie(&mut cluster, node));
+        assert_eq!(ties.map(|tie| tie.preferred), [preferred; 2]);
+        confirm(&mut cluster, 2, &ties[1].identity(), Some(0));
+        assert!(quorate(&cluster, 2));
+    }
 }

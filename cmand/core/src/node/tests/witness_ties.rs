@@ -69,6 +69,22 @@ fn the_higher_priority_wins_and_the_loser_does_not_fence() {
 }
 
 #[test]
+fn a_node_with_groupd_outranks_a_higher_priority() {
+    for (winner, loser) in [(1, 2), (2, 1)] {
+        let mut cluster = whole(&[1, 1]);
+        for node in [1, 2].map(NodeId) {
+            let (nodes, delay_ms) = ([(NodeId(loser), 5)].into(), 500);
+            cluster.with(node, |it, _, _| {
+                it.set_priorities(Priorities { nodes, delay_ms })
+            });
+        }
+        ties::serve(&mut cluster, winner);
+        cluster.isolate(1);
+        assert!(continues(&mut cluster, &[winner]) < DETECTION_MS + 500);
+    }
+}
+
+#[test]
 fn a_site_shuts_down_or_fails_node_by_node_without_the_witness() {
     let mut cluster = without_contact(&[1, 1]);
     leave(&mut cluster, 1);

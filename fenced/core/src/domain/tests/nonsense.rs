@@ -136,6 +136,7 @@ impl Dice {
             node: member.node,
             incarnation: Some(member.incarnation),
             boot_id: Some(member.boot),
+            preferred: None,
         };
         (self.below(2) == 0).then_some(tie)
     }

@@ -27,6 +27,7 @@ pub(super) fn tie_with(bus: &Bus, node: NodeId) -> Tie {
         node,
         incarnation: Some(member.incarnation),
         boot_id: Some(member.boot),
+        preferred: None,
     }
 }
 
@@ -109,6 +110,21 @@ fn the_node_with_more_lockspaces_is_spared_whatever_the_configuration_says() {
         let other = if spared == N1 { N2 } else { N1 };
         assert_eq!(bus.fenced, [(spared, other)], "{first} and {second}");
     }
+}
+
+#[test]
+fn the_preference_of_cmand_goes_before_lockspaces() {
+    let mut bus = two();
+    bus.one(N1, |domain, _, fx| domain.use_lockspaces(1, fx));
+    bus.run();
+    for (node, other) in [(N1, N2), (N2, N1)] {
+        let tie = Tie {
+            preferred: Some(N2),
+            ..tie_with(&bus, other)
+        };
+        tell(&mut bus, node, Some(tie));
+    }
+    assert_eq!(bus.fenced, [(N2, N1)]);
 }
 
 #[test]
@@ -318,6 +334,7 @@ fn a_node_that_was_in_no_view_fences_only_for_an_operator() {
         node: N2,
         incarnation: None,
         boot_id: None,
+        preferred: None,
     };
     let begin = || {
         let mut bus = Bus::new();

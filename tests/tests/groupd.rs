@@ -64,6 +64,11 @@ impl Rig {
     /// Forms a ring, in which node 1 has `processes` members in the group "g".
     fn form(&mut self, number: u64, nodes: &[u32], processes: u32) {
         self.view(number, nodes);
+        self.greet(number, nodes, processes);
+    }
+
+    /// The same in the present view, for the nodes that run groupd.
+    fn greet(&mut self, number: u64, nodes: &[u32], processes: u32) {
         self.after(0);
         let members = nodes.iter().copied().map(NodeId).collect();
         let (group, joined, departed, lost) = Default::default();
@@ -88,6 +93,7 @@ impl Rig {
             ring: 1,
             previous: None,
             processes,
+            has_been_quorate: false,
         })
         .encode(Packet::decode(&own).unwrap().0);
         for node in nodes {
@@ -179,6 +185,35 @@ fn the_winner_of_a_tie_never_appears_inquorate() {
             .iter()
             .all(|effect| matches!(effect, Effect::Ring(ring) if ring.is_quorate))
     );
+}
+
+#[test]
+fn one_of_two_waits_for_the_other_groupd_and_survives_its_stop() {
+    let mut rig = Rig::new(true, false);
+    rig.view(1, &[1, 2]);
+    for (number, nodes, expected) in [
+        (1, &[2][..], (1, false)),
+        (2, &[1, 2], (2, true)),
+        (3, &[2], (1, true)),
+    ] {
+        rig.greet(number, nodes, 0);
+        assert_eq!(rig.after(0), expected);
+    }
+}
+
+#[test]
+fn a_ring_lists_nodes_without_groupd_only_beside_an_earlier_release() {
+    let mut rig = Rig::new(true, false);
+    rig.core = Groupd::new(LOCAL, host::cluster(3), &mut rig.host);
+    rig.view(1, &[1, 2, 3]);
+    rig.protocol = 2;
+    rig.greet(1, &[1, 2], 0);
+    assert_eq!(rig.after(0), (3, true));
+    rig.protocol = PROTOCOL;
+    rig.greet(2, &[1, 2], 0);
+    assert_eq!(rig.after(0), (2, true));
+    rig.greet(3, &[2], 0);
+    assert_eq!(rig.after(0), (1, false));
 }
 
 #[test]

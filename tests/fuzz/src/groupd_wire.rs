@@ -90,6 +90,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             ring: 1,
             previous: None,
             processes: vec![(1, b"g".to_vec())],
+            has_been_quorate: false,
         };
         let record = Record {
             pid: 1,

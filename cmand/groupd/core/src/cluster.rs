@@ -24,11 +24,11 @@ pub struct Cluster {
     pub has_witness: bool,
     /// Nodes are fenced by their watchdogs.
     pub has_watchdog: bool,
-    /// Reported to clients only.
+    /// The first quorum needs all nodes.
     pub wait_for_all: bool,
-    /// Reported to clients only.
+    /// The expected votes shrink with the cluster.
     pub last_man_standing: bool,
-    /// Reported to clients only.
+    /// The half with a certain node continues.
     pub auto_tie_breaker: bool,
     /// cmand's failure detection time.
     pub detection_ms: u32,
@@ -43,6 +43,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// The total votes of these nodes.
+    pub(crate) fn votes(&self, nodes: &[NodeId]) -> u32 {
+        let known = nodes.iter().filter_map(|node| self.nodes.get(node));
+        known.map(|node| node.votes).sum()
+    }
+
     /// The names of the enabled votequorum options.
     pub fn quorum_options(&self) -> impl Iterator<Item = &'static str> {
         let options = [

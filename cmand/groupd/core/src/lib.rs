@@ -35,6 +35,7 @@ pub mod programs;
 mod quorum;
 mod rings;
 mod stream;
+mod turnout;
 pub mod wire;
 
 pub use access::Access;
@@ -54,4 +55,4 @@ pub use rings::Ring;
 pub use rings::TIE_HOLD_MS;
 
 /// The cmand group that carries all process groups.
-pub const GROUP: &str = "groupd";
+pub const GROUP: &str = cmand_view::groups::SERVING;

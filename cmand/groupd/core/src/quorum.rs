@@ -41,9 +41,8 @@ impl Status<'_> {
 
     fn info(self, node: NodeId) -> Outcome {
         let Self { cluster, ring, .. } = self;
-        let votes = |node: &NodeId| Some(cluster.nodes.get(node)?.votes);
-        let own = votes(&node).ok_or(Error::NotExist)?;
-        let total = ring.members.iter().filter_map(votes).sum();
+        let own = cluster.nodes.get(&node).ok_or(Error::NotExist)?.votes;
+        let total = cluster.votes(&ring.members);
         let expected = cluster.expected_votes;
         // A half may be able to continue, and pcs uses this number to decide whether one may stop.
         let half_suffices = cluster.two_node || cluster.has_witness && expected.is_multiple_of(2);

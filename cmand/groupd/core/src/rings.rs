@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Decides which ring the clients see, and whether it is quorate.
 //!
-//! In the primary component, a ring has the members of cmand's view. Every view, group view and
-//! withdrawal starts a new epoch, in which each groupd sends a hello; the last hello installs the
-//! ring. Outside the primary component cmand delivers nothing, so after a hold time this node forms
-//! a *singleton ring*, in which its messages loop back.
+//! In the primary component, a ring has the members of cmand's view that run groupd. Every view,
+//! group view and withdrawal starts a new epoch, in which each groupd sends a hello; the last hello
+//! installs the ring. Outside the primary component cmand delivers nothing, so after a hold time
+//! this node forms a *singleton ring*, in which its messages loop back.
 //!
 //! ```text
 //!              cmand is usable          all hellos
@@ -25,6 +25,8 @@ use crate::Host;
 use crate::Instant;
 use crate::NodeId;
 use crate::Reachability;
+use crate::turnout::Turnout;
+use crate::wire::ABSENCE_PROTOCOL;
 use crate::wire::Epoch;
 use crate::wire::Hello;
 use crate::wire::LIST_LIMIT;
@@ -115,6 +117,8 @@ pub(crate) struct Rings {
     formed_in: Option<Epoch>,
     /// The nodes whose groupd took part in `ring`.
     participants: BTreeSet<NodeId>,
+    turnout: Turnout,
+    has_been_quorate: bool,
     /// Nodes that have departed from a view since `ring` was formed.
     departed: BTreeSet<NodeId>,
     holding_since: Option<Instant>,
@@ -136,6 +140,8 @@ impl Rings {
             },
             formed_in: None,
             participants: BTreeSet::new(),
+            turnout: Turnout::default(),
+            has_been_quorate: false,
             departed: BTreeSet::new(),
             holding_since: None,
             health: Health::Absent,
@@ -247,10 +253,19 @@ impl Rings {
         if cmand.stage != Stage::Greeted || !cmand.hellos.keys().eq(&cmand.peers) {
             return None;
         }
-        let members = cmand.view.as_ref()?.members.iter();
-        let members = members.map(|member| member.node).collect();
+        // An earlier release lists the whole view, and all members must see the same ring.
+        let lists_all = cmand
+            .hellos
+            .values()
+            .any(|it| it.protocol < ABSENCE_PROTOCOL);
+        let nodes = cmand.view.as_ref()?.members.iter().map(|it| it.node);
+        let (members, absent) = nodes.partition(|it| lists_all || cmand.peers.contains(it));
         let highest = cmand.hellos.values().map(|hello| hello.ring).max()?;
         cmand.stage = Stage::Active;
+        self.turnout = Turnout {
+            absent,
+            is_established: cmand.hellos.values().any(|hello| hello.has_been_quorate),
+        };
         let hellos = std::mem::take(&mut cmand.hellos);
         let mut surplus = std::mem::take(&mut cmand.surplus);
         let mut transition = self.install((highest | 1).wrapping_add(1), members, hellos);
@@ -304,11 +319,13 @@ impl Rings {
     ) -> Option<Transition> {
         let health = self.health(now, cluster);
         let (ring, previous) = (self.ring.number, self.formed_in);
+        let has_been_quorate = self.has_been_quorate;
         let hello = || Hello {
             protocol: PROTOCOL,
             ring,
             previous,
             processes: processes(),
+            has_been_quorate,
         };
         if health == Health::Usable {
             self.holding_since = None;
@@ -332,6 +349,7 @@ impl Rings {
             host.multicast(&Packet::Withdraw.encode(self.epoch()));
             self.cmand.stage = Stage::Withdrawn;
         }
+        self.turnout = Turnout::default();
         previous.map(|_| self.install(ring | 1, vec![self.local], [(self.local, hello())].into()))
     }
 
@@ -347,11 +365,16 @@ impl Rings {
             Health::Usable | Health::Minority | Health::Absent => false,
         };
         self.ring.is_quorate = match self.health {
-            Health::Usable => self.cmand.is_quorate && (had_quorum || self.is_active()),
+            Health::Usable => {
+                self.cmand.is_quorate
+                    && (had_quorum || self.is_active())
+                    && self.turnout.suffices(&self.ring.members, cluster)
+            }
             Health::Tie if self.is_in_quorate_tie => true,
             Health::Tie | Health::Minority => had_quorum && is_holding,
             Health::Unresponsive | Health::Absent => false,
         };
+        self.has_been_quorate |= self.ring.is_quorate;
         self.ring.is_quorate != had_quorum
     }
 

@@ -6,6 +6,7 @@
 //! | Kind | Body |
 //! | --- | --- |
 //! | 1, hello | protocol u8, ring u64, previous epoch or zeros, count u8, that many (pid, name) |
+//! | | from protocol 3 on, followed by u8: whether the sender has been quorate |
 //! | 2, data | the next bytes of the sender's stream of records |
 //! | 3, withdraw | none |
 //! | 4, receipt | none |
@@ -21,7 +22,10 @@ use crate::NodeId;
 use crate::ipc::MESSAGE_LIMIT;
 
 /// The highest protocol that this release supports.
-pub const PROTOCOL: u8 = 2;
+pub const PROTOCOL: u8 = 3;
+
+/// From this protocol on, a ring leaves out the nodes without groupd.
+pub(crate) const ABSENCE_PROTOCOL: u8 = 3;
 
 /// `CPG_MAX_NAME_LENGTH`.
 pub(crate) const NAME_LIMIT: usize = 128;
@@ -57,6 +61,8 @@ pub struct Hello {
     pub previous: Option<Epoch>,
     /// Its group members, as pid and group name.
     pub processes: Vec<(u32, Vec<u8>)>,
+    /// Whether this groupd has ever shown quorum.
+    pub has_been_quorate: bool,
 }
 
 /// A message, which counts only if it is delivered in the epoch that it names.
@@ -92,6 +98,9 @@ impl<'a> Packet<'a> {
                 out.extend(hello.ring.to_le_bytes());
                 put_epoch(&mut out, hello.previous.unwrap_or_default());
                 put_processes(&mut out, &hello.processes);
+                if hello.protocol >= ABSENCE_PROTOCOL {
+                    out.push(hello.has_been_quorate.into());
+                }
             }
             Self::Members(processes) => put_processes(&mut out, processes),
             Self::Data(bytes) => out.extend_from_slice(bytes),
@@ -276,6 +285,7 @@ impl<'a> Reader<'a> {
             ring,
             previous: (previous != Epoch::default()).then_some(previous),
             processes: self.processes()?,
+            has_been_quorate: protocol >= ABSENCE_PROTOCOL && self.u8()? != 0,
         })
     }
 }
@@ -290,12 +300,13 @@ mod tests {
         withdrawals: 3,
     };
 
-    fn hello(processes: Vec<(u32, Vec<u8>)>) -> Packet<'static> {
+    fn hello(protocol: u8, processes: Vec<(u32, Vec<u8>)>) -> Packet<'static> {
         Packet::Hello(Hello {
-            protocol: 1,
+            protocol,
             ring: 4,
             previous: Some(EPOCH),
             processes,
+            has_been_quorate: protocol >= 3,
         })
     }
 
@@ -308,8 +319,10 @@ mod tests {
             b"\x01\x09\0\0\0\x01g",
         ]
         .concat();
+        let third = [b"\x03", &greeting[1..], b"\x01"].concat();
         for (packet, kind, body) in [
-            (hello(vec![(9, b"g".to_vec())]), 1, &greeting[..]),
+            (hello(1, vec![(9, b"g".to_vec())]), 1, &greeting[..]),
+            (hello(3, vec![(9, b"g".to_vec())]), 1, &third[..]),
             (Packet::Data(b"xy"), 2, b"xy"),
             (Packet::Withdraw, 3, b""),
             (Packet::Receipt, 4, b""),
@@ -356,7 +369,7 @@ mod tests {
     #[test]
     fn the_largest_packets_fit_a_cmand_message() {
         let processes = vec![(1, vec![0; NAME_LIMIT]); LIST_LIMIT];
-        for packet in [hello(processes), Packet::Data(&[0; DATA_LIMIT])] {
+        for packet in [hello(PROTOCOL, processes), Packet::Data(&[0; DATA_LIMIT])] {
             assert!(packet.encode(EPOCH).len() <= cmand_view::PAYLOAD_LIMIT);
         }
     }

@@ -18,6 +18,7 @@ mod fenced;
 mod history;
 mod join_log;
 mod kernel;
+mod launcher;
 mod libdlmcontrol;
 mod lvm;
 mod plock;
@@ -75,6 +76,9 @@ reset, because it was expelled or the kernel has lockspaces that cannot be recov
 6 the protocol of the other nodes' dlm_controld is incompatible.";
 
 fn main() -> ExitCode {
+    if let Some(status) = launcher::run() {
+        return status;
+    }
     let options = Options::parse();
     let serve = async |log, mut signals: Signals, manager| {
         let config = config::load(&options.config).map_err(|error| (exit::CONFIG, error.into()))?;

@@ -18,6 +18,7 @@ mod hosts;
 mod options;
 mod quorum;
 mod reader;
+pub mod stock_dlm;
 mod watchdog;
 mod witness;
 

@@ -13,6 +13,7 @@ mod lock;
 mod locks;
 mod render;
 mod results;
+mod stock_config;
 mod trace;
 mod waiting;
 
@@ -52,19 +53,14 @@ const NOT_DONE: u8 = 255;
 const WRONG_REPLY: &str =
     "unexpected reply from dlm_controld; if it was upgraded, stop its users and restart it";
 
-/// How settings are changed. A restart of the daemons under a lockspace would get the node fenced.
-const PUSH: &str = "edit [dlm] in cluster.toml; `cman_tool config push` applies the settings that \
-                    can change at run time";
-
 /// Commands of the field's tool that are not there.
 const GONE: &cluster_cli::Gone = &[
     ("fence_ack", "fenced handles fencing; use `fence_tool ack`"),
     (
-        "dump_config",
-        "the settings are in cluster.toml; `cman_tool config diff` shows whether they are active",
+        "reload_config",
+        "edit [dlm] in cluster.toml; `cman_tool config push` applies the settings that can change \
+         at run time",
     ),
-    ("reload_config", PUSH),
-    ("set_config", PUSH),
     ("joinleave", "use `dlm_tool join`, then `dlm_tool leave`"),
     (
         "deadlock_check",
@@ -172,7 +168,21 @@ enum Command {
         verbose: bool,
     },
     /// Show the state of dlm_controld, the nodes and the DLM connections
-    Status,
+    Status {
+        /// Also print what `ocf:pacemaker:controld` looks for
+        #[arg(short = 'v', hide = true)]
+        verbose: bool,
+    },
+    /// Print the settings under the stock daemon's names
+    #[command(name = "dump_config", hide = true)]
+    DumpConfig,
+    /// Check settings of the stock daemon
+    #[command(name = "set_config", hide = true)]
+    SetConfig {
+        /// NAME=VALUE
+        #[arg(required = true)]
+        settings: Vec<String>,
+    },
     /// Show who blocks whom in the whole cluster
     Blockers {
         /// Show only the waits in this lockspace, and those that they depend on
@@ -279,7 +289,21 @@ fn run(options: &Options) -> anyhow::Result<u8> {
     let common = &options.common;
     match &options.command {
         Command::Ls { name, nodes, .. } => ls(out, common, name.as_deref(), *nodes)?,
-        Command::Status => status(out, common)?,
+        Command::Status { verbose } => {
+            // Without this line, the agent fences its own node while a lockspace waits for fencing.
+            // It always holds, because cmand admits no node that has kept its state.
+            if *verbose && !common.json {
+                writeln!(out, "stateful_merge_wait=0")?;
+            }
+            status(out, common)?;
+        }
+        Command::DumpConfig => stock_config::dump(out, &stock_config::active(&common.socket)?)?,
+        Command::SetConfig { settings } => {
+            let Reply::Lockspaces(all) = common.ask(&Request::Lockspaces)? else {
+                bail!(WRONG_REPLY)
+            };
+            stock_config::set(settings, &stock_config::active(&common.socket)?, &all)?;
+        }
         Command::Blockers { name } => {
             let Reply::Blockers(report) = common.ask(&Request::Blockers)? else {
                 bail!(WRONG_REPLY)
@@ -527,6 +551,10 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &["lock"]);
+        cluster_cli::testing::have_schemas(
+            &Options::command(),
+            SCHEMAS,
+            &["lock", "dump_config", "set_config"],
+        );
     }
 }

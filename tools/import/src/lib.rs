@@ -47,6 +47,12 @@ const DLM: &str = "/etc/dlm/dlm.conf";
 pub const CIB_ADVICE: &str =
     "If you keep Pacemaker, save its CIB and run this in maintenance mode (see docs/pacemaker.md):";
 
+/// Such a cluster would run until its first failure, and then wait for an operator.
+const NO_FENCING: &str = "no fencing is configured, so a failed node could not rejoin. To import \
+    Pacemaker's, add --cib FILE with the output of `cibadmin --query`, or write [[fence_device]] \
+    and [[node.fence]]. If other software fences and the nodes use no DLM, as with Proxmox VE, \
+    set enabled = false in [fence]";
+
 /// The input files: their paths, or their contents.
 #[derive(Debug, Clone, Copy)]
 pub struct Inputs<T> {
@@ -130,14 +136,8 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
         sbd::translate(sbd, machine, &mut draft, &mut remarks);
     }
     review::nodes(&draft, &mut remarks);
-    if cib.is_none() && sbd.is_none() && draft.devices.is_empty() {
-        remarks.note(
-            Place::NONE,
-            "no fencing is configured. To import Pacemaker's, add --cib FILE with the output of \
-             `cibadmin --query`; otherwise write [[fence_device]] and [[node.fence]]. If a node \
-             without a method fails, recovery waits for an operator",
-        );
-    } else if draft.runs_fenced() {
+    let lacks_fencing = cib.is_none() && sbd.is_none() && draft.devices.is_empty();
+    if !lacks_fencing && draft.runs_fenced() {
         review::fencing(&mut draft, &mut remarks);
     }
     for document in [Some(&conf), cib.as_ref(), dlm.as_ref(), sbd.as_ref()]
@@ -148,6 +148,9 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
     }
     let body = toml::body(&draft);
     review::text(&body, machine, &mut remarks);
+    if lacks_fencing {
+        remarks.todo(Place::NONE, NO_FENCING);
+    }
     if let Some(cib) = cib.filter(|_| draft.runs_fenced()) {
         let config = draft.parse(&body);
         let commands = pacemaker::handover::commands(&cib, config.as_ref(), machine, &mut remarks);

@@ -153,7 +153,7 @@ pub(super) fn text(body: &str, machine: &dyn Machine, remarks: &mut Remarks) {
         return;
     }
     let mistakes = match config::parse(body) {
-        // An import of corosync.conf alone is complete without fencing, and has a remark on that.
+        // An import of corosync.conf alone has no fencing, and gets a TO DO for that.
         Ok(config) if config.fence_devices.is_empty() => return,
         Ok(config) => return validate(&config, machine, remarks),
         Err(mistakes) => mistakes,

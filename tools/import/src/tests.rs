@@ -177,8 +177,14 @@ impl Imported {
 
     #[track_caller]
     fn assert_complete(&self) -> &Self {
-        assert!(self.is_complete(), "{}", self.toml);
+        assert!(self.is_translated(), "{}", self.toml);
         self
+    }
+
+    /// Whether the result is complete, apart from fencing that the input did not have.
+    fn is_translated(&self) -> bool {
+        let mut open = self.remarks.iter().filter(|remark| remark.open);
+        open.all(|remark| remark.message == NO_FENCING)
     }
 
     #[track_caller]
@@ -193,6 +199,11 @@ fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("fixtures")
         .join(name)
+}
+
+#[test]
+fn input_without_fencing_needs_a_decision() {
+    import(&corosync_conf(3, ""), None, None).assert_todo("enabled = false in [fence]");
 }
 
 #[test]
@@ -219,7 +230,7 @@ fn every_example_becomes_its_reviewed_result() {
             "{}",
             path.display()
         );
-        if imported.is_complete() {
+        if imported.is_translated() {
             imported.config();
         }
     }

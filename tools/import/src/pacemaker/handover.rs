@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The commands that hand Pacemaker's fencing over to fenced, and its dlm_controld to systemd.
+//! The commands that hand Pacemaker's fencing over to fenced.
 //!
 //! They use Pacemaker's own tools, because a cluster may have either of pcs and crmsh. They add
 //! `fence_conclave` before they delete anything, so that Pacemaker can fence at every step.
@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use cmand_config::Config;
+use cmand_config::stock_dlm;
 use fence_agent::Course;
 use fence_agent::End;
 use fence_agent::Plan;
@@ -42,11 +43,29 @@ pub(crate) fn commands(
         remarks.note(Place::NONE, message);
         return Vec::new();
     };
+    check_controld(configuration, config, remarks);
     let mut plan = Plan::of_checker(config);
     plan.use_metadata(|name| agent::metadata(name, machine));
     let mut commands = create(configuration, config, &parameters(config, &plan, remarks));
     commands.extend(delete(configuration, config, remarks));
     commands
+}
+
+/// A `controld` resource stays, so Conclave's dlm_controld must accept its arguments.
+fn check_controld(configuration: &Item, config: &Config, remarks: &mut Remarks) {
+    let primitives = survey::primitives(configuration).into_iter();
+    let items = primitives
+        .filter(|it| survey::is_controld(it))
+        .flat_map(survey::descendants);
+    for args in items.filter(|item| item.name == "args") {
+        let arguments = Vec::from_iter(args.peek().split_whitespace());
+        if let Err(error) = stock_dlm::check_arguments(&arguments, config) {
+            remarks.todo(
+                args.place,
+                format!("the args of the controld resource: {error}"),
+            );
+        }
+    }
 }
 
 fn parameters(config: &Config, plan: &Plan, remarks: &mut Remarks) -> Vec<(&'static str, String)> {
@@ -118,13 +137,6 @@ fn create(configuration: &Item, config: &Config, parameters: &[(&str, String)]) 
 fn delete(configuration: &Item, config: &Config, remarks: &mut Remarks) -> Vec<String> {
     let primitives = survey::primitives(configuration);
     let (mut commands, mut obsolete) = (Vec::new(), Vec::new());
-    for controld in primitives.iter().filter(|it| survey::is_controld(it)) {
-        let message = "systemd runs Conclave's dlm_controld, so the commands delete this resource \
-                       and its constraints. Stop it first, and restore any order or placement \
-                       that other resources got through it";
-        remarks.note(controld.place, message);
-        obsolete.push(*controld);
-    }
     if let Some(remote) = primitives.iter().find(|it| survey::is_remote(it)) {
         let message = "fenced cannot fence remote nodes, so the commands keep all stonith \
                        resources and levels. Restrict them to the remote nodes, or a failed \

@@ -211,7 +211,7 @@ fn damaged_input_never_panics_or_adds_lines_of_its_own() {
             "{context}"
         );
         assert!(
-            !imported.is_complete() || config::parse(&imported.toml).is_ok(),
+            !imported.is_translated() || config::parse(&imported.toml).is_ok(),
             "{context}"
         );
     }

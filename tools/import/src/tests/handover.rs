@@ -29,7 +29,8 @@ fn deleted(imported: &Imported) -> Vec<&str> {
 #[test]
 fn references_and_empty_parents_are_deleted_before_a_resource() {
     let resources = format!(
-        "<clone id='c'><group id='g'>{DLM}</group></clone>{}",
+        "<clone id='c'><group id='g'>{}</group></clone>{}",
+        pdu().replace("pdu", "spare"),
         web("")
     );
     let sections = "<tags><tag id='t'><obj_ref id='g'/></tag></tags><constraints>\
@@ -51,9 +52,13 @@ fn references_and_empty_parents_are_deleted_before_a_resource() {
 
 #[test]
 fn what_is_still_needed_is_not_deleted() {
-    let group = format!("<group id='g'>{DLM}{}</group>", web(""));
-    let imported = cluster(3, "", &(group + &pdu() + REMOTE), "<fencing-topology/>");
-    assert_eq!(deleted(&imported), ["//primitive[@id='dlm']"]);
+    let imported = cluster(3, "", &(pdu() + REMOTE), "<fencing-topology/>");
+    assert!(deleted(&imported).is_empty());
+    let group = format!("<group id='g'>{DLM}{}</group>", pdu());
+    assert_eq!(
+        deleted(&cluster(3, "", &group, "")),
+        ["//primitive[@id='pdu']"]
+    );
     let imported = cluster(
         3,
         "",
@@ -61,6 +66,17 @@ fn what_is_still_needed_is_not_deleted() {
         "",
     );
     assert_eq!(deleted(&imported), ["//primitive[@id='pdu']"]);
+}
+
+#[test]
+fn the_arguments_of_controld_must_agree_with_the_result() {
+    let with = |args: &str| {
+        let parameters = set("instance_attributes", &format!("args={args}"));
+        let controld = DLM.replace("/>", &format!(">{parameters}</primitive>"));
+        cluster(3, "", &(pdu() + &controld), "")
+    };
+    with("-q 0 -s 0").assert_complete();
+    with("-s 0 -l 100").assert_todo("set plock_rate_limit");
 }
 
 #[test]
@@ -131,7 +147,7 @@ fn fenced_is_disabled_only_where_it_has_no_device() {
         ("stonith-watchdog-timeout=10", pdu()),
     ] {
         let imported = cluster(3, properties, &resources, "");
-        assert!(imported.config().fence.enabled && !imported.is_complete());
+        assert!(imported.config().fence.enabled && !imported.is_translated());
     }
 }
 

@@ -210,7 +210,7 @@ fn a_device_that_no_node_may_run_is_a_todo() {
         let sections = format!("<constraints>{constraints}</constraints>");
         let imported = two(properties, &strip("a", ""), &sections);
         assert_eq!(
-            imported.is_complete(),
+            imported.is_translated(),
             is_usable,
             "{constraints}\n{}",
             imported.toml

@@ -167,7 +167,7 @@ fn every_spelling_of_a_topology_gives_its_methods() {
         let context = format!("seed {seed}\n{cib}\n{}", imported.toml);
         let expected = Vec::from_iter((1..=cluster.count).map(|node| cluster.expected(node)));
         assert_eq!(imported.methods(), expected, "{context}");
-        assert!(imported.is_complete(), "{context}");
+        assert!(imported.is_translated(), "{context}");
         let config = imported.config();
         for strip in cluster.levels.iter().flatten().flatten() {
             let strip = &cluster.strips[*strip];

@@ -26,19 +26,28 @@ const PROCESSES: &str = "processes.log";
 /// go on meanwhile, and their logs with them.
 const PROCESSES_LIMIT: Duration = Duration::from_secs(5);
 
-/// Writes beside the logs what each process of each node waits for. For a node that is off or does
-/// not answer, the file says that.
+/// The scripts that run on each node, with the ends of the names of their results. The locks are
+/// too many to print, so they are no log.
+const SCRIPTS: [(&str, &str); 2] = [
+    (include_str!("evidence/processes.sh"), PROCESSES),
+    (include_str!("evidence/locks.sh"), "locks.txt"),
+];
+
+/// Writes beside the logs what each process of each node waits for, and the node's locks. For a
+/// node that is off or does not answer, the files say that.
 pub async fn save_processes(cluster: &Cluster) {
-    let mut asked = JoinSet::new();
-    for node in cluster.nodes() {
-        let file = cluster.dir().join(format!("{}.{PROCESSES}", node.name()));
-        asked.spawn(save_processes_of(node.clone(), file));
+    for (script, suffix) in SCRIPTS {
+        let mut asked = JoinSet::new();
+        for node in cluster.nodes() {
+            let file = cluster.dir().join(format!("{}.{suffix}", node.name()));
+            asked.spawn(save_output(node.clone(), script, file));
+        }
+        asked.join_all().await;
     }
-    asked.join_all().await;
 }
 
-async fn save_processes_of(node: Node, file: PathBuf) {
-    let asked = node.sh(include_str!("evidence/processes.sh"));
+async fn save_output(node: Node, script: &str, file: PathBuf) {
+    let asked = node.sh(script);
     let text = match tokio::time::timeout(PROCESSES_LIMIT, asked).await {
         Ok(Ok(output)) => output.text(),
         Ok(Err(error)) => format!("{error:#}"),

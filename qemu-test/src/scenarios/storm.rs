@@ -61,7 +61,7 @@ pub(super) const MIXED: Scenario = Scenario {
 /// Without quotas: GFS2's quota thread races with a mount that finds the changes of a dead node,
 /// and can crash the kernel.
 const GFS2: FileSystem = FileSystem {
-    mount: "mount -t gfs2 -o rgrplvb,statfs_quantum=1",
+    mount: "mount -t gfs2 -o rgrplvb,statfs_quantum=1,discard",
     ..GFS2_TOOLS
 };
 
@@ -246,6 +246,8 @@ impl Storm {
         // A killed child of the load's shell keeps waiting for its lock until recovery ends.
         let is_unused = "! grep -qxE 'dd|rm|fsload|ls' /proc/[0-9]*/comm";
         node.wait_for_sh(is_unused, STEP_LIMIT).await?;
+        // The GFS2 of Linux 7.3 can deadlock if it unmounts with inodes that others are deleting.
+        step(node, "sync; echo 2 >/proc/sys/vm/drop_caches").await?;
         step(node, &format!("umount {MOUNT}")).await?;
         let gone = format!("! ls /sys/kernel/dlm/{}", GFS2_TOOLS.lockspace);
         node.wait_for_sh(&gone, STEP_LIMIT).await.map(drop)

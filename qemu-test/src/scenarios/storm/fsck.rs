@@ -7,6 +7,8 @@
 //! - A new inode's block is allocated in one transaction and initialized in another, with two lock
 //!   requests in between. A node that dies there leaves an "invalid inode" that nothing refers to.
 //!   If it dies before a third transaction, the inode is valid but in no directory.
+//!   fsck would take a deleted inode that is still in such a block for a live one, with blocks of
+//!   other files. So the storm mounts with `discard`, which zeroes freed blocks.
 //!
 //! The in-tree module leaves the same. fsck reports such blocks as free, and corrects the counts of
 //! their resource groups. Any other finding is damage, such as a used block that is marked free.

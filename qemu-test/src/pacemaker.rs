@@ -57,7 +57,8 @@ pub(crate) struct Pacemaker {
 }
 
 impl Pacemaker {
-    /// Nothing runs yet. With `has_gfs2`, Pacemaker mounts the shared disk for the web server.
+    /// Nothing runs yet. With `has_gfs2`, Pacemaker mounts the shared volume `data/web` for the web
+    /// server, with the resources that vendors' guides create.
     pub(crate) fn new(
         assets: &Assets,
         cluster: &Arc<Cluster>,

@@ -4,7 +4,6 @@
 use std::net::Ipv4Addr;
 
 use crate::node::Node;
-use crate::shared_fs::DISK;
 use crate::shared_fs::MOUNT;
 
 /// How Pacemaker fences a node.
@@ -47,9 +46,19 @@ pub(super) fn render(
     }
     let mut constraints = "";
     if has_gfs2 {
-        let parameters = format!("device={DISK} directory={MOUNT} fstype=gfs2");
-        let mount = primitive("mount", "ocf:heartbeat:Filesystem", &parameters);
-        resources += &format!("<clone id='mounts'>{mount}</clone>");
+        let volume = "vgname=data lvname=web vg_access_mode=lvmlockd activation_mode=shared";
+        let mount = format!("device=/dev/data/web directory={MOUNT} fstype=gfs2");
+        // The monitor must fall into the time in which a lockspace waits for fencing.
+        let monitor = "<operations><op id='watch' name='monitor' interval='1s'/></operations>";
+        let storage = [
+            primitive("dlm", "ocf:pacemaker:controld", "")
+                .replace("</primitive>", &format!("{monitor}</primitive>")),
+            primitive("lockd", "ocf:heartbeat:lvmlockd", ""),
+            primitive("volume", "ocf:heartbeat:LVM-activate", volume),
+            primitive("mount", "ocf:heartbeat:Filesystem", &mount),
+        ]
+        .concat();
+        resources += &format!("<clone id='mounts'><group id='storage'>{storage}</group></clone>");
         constraints = "<rsc_order id='after' first='mounts' then='service'/>\
             <rsc_colocation id='with' rsc='service' with-rsc='mounts' score='INFINITY'/>";
     }

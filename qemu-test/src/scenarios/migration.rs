@@ -15,7 +15,6 @@ use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::pacemaker::Fencing;
 use crate::pacemaker::Pacemaker;
-use crate::pacemaker::poll;
 use crate::pacemaker::spec;
 use crate::pacemaker::wait_for_status;
 use crate::pacemaker::wait_until_idle;
@@ -101,8 +100,8 @@ async fn follow(cluster: &Cluster, pacemaker: &mut Pacemaker, text: &str) -> Res
         let Step::Command(command) = step else {
             continue;
         };
-        if command.ends_with("enable --now fenced") {
-            poll(n1, "test $(cman_tool nodes | grep -cw M) = 3").await?;
+        if command == "systemctl start pacemaker" {
+            wait_for_full_ring(cluster).await?;
         } else if command.ends_with("maintenance-mode --delete") {
             sh(n1, "sed 1d /root/import.out | sh -ex").await?;
         } else if command.starts_with("stonith_admin") {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Debian's Pacemaker under systemd, with groupd as `corosync.service` and a web server on GFS2.
-//! Every failure hits the node that runs the service.
+//! Pacemaker controls dlm_controld and LVM, and n3 has the in-tree module. Every failure hits the
+//! node that runs the service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +10,16 @@ use anyhow::Result;
 use anyhow::ensure;
 
 use super::corosync_tools::shows;
+use super::lvmlockd::LVM_CONF;
 use super::systemd;
+use super::walkthrough;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::pacemaker::Fencing;
 use crate::pacemaker::Pacemaker;
 use crate::pacemaker::poll;
 use crate::pacemaker::spec;
+use crate::pacemaker::wait_for_status;
 use crate::pacemaker::wait_until_idle;
 use crate::provider::wait_for_full_ring;
 use crate::scenario::Ctx;
@@ -27,23 +31,36 @@ use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::step;
 use crate::spec::Kind;
 use crate::stack::Module;
+use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "pacemaker",
     about: "stock Pacemaker on groupd: power cut, partition, failed stop, standby, restarts",
     rungs: &[Kind::Uml],
-    limit: Duration::from_secs(900),
+    limit: Duration::from_secs(1500),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx)),
 };
 
 const UNIT: &[u8] = include_bytes!("../../../cmand/groupd/systemd/groupd.service");
 
-/// The operator's commands to replace corosync.
-const ACTIVATE: &str = "mkdir -p /etc/systemd/system/corosync.service.d
-    ln -s /usr/lib/systemd/system/groupd.service \
-        /etc/systemd/system/corosync.service.d/conclave.conf";
+const PAGE: &str = include_str!("../../../docs/pacemaker.md");
+
+/// The manual's commands to replace corosync, for a node whose systemd has not started yet.
+fn activation() -> String {
+    let mut script = "set -e\n".to_owned();
+    let (migration, _) = PAGE.split_once("## Going back").expect("a heading");
+    let commands = migration
+        .lines()
+        .filter_map(|it| it.trim().strip_prefix("all# "));
+    for command in
+        commands.filter(|it| it.contains("corosync.service.d") || it.contains("add-wants"))
+    {
+        script += &format!("{}\n", command.replace("systemctl", "systemctl --root=/"));
+    }
+    script
+}
 
 #[derive(Clone, Copy)]
 enum Failure {
@@ -63,12 +80,21 @@ async fn run(ctx: Ctx) -> Result<()> {
     spec.append = "node.init=systemd systemd.unit=multi-user.target".to_owned();
     let cluster = ctx.boot(&spec).await?;
     let mut site = Site {
-        stack: Stack::new(&cluster, |_| Module::Ours),
+        stack: Stack::new(&cluster, |id| {
+            if id == 3 {
+                Module::InTree
+            } else {
+                Module::Ours
+            }
+        }),
         pacemaker: Pacemaker::new(&ctx.host().assets, &cluster, Fencing::Conclave, true)?,
         cluster,
     };
-    step(site.cluster.node(1), &format!("{} {DISK}", GFS2_TOOLS.make)).await?;
-    ctx.timed("start", site.boot(site.cluster.nodes())).await?;
+    let nodes = site.cluster.nodes().to_vec();
+    ctx.timed("boot", site.boot(&nodes)).await?;
+    ctx.timed("storage", make_storage(&nodes[0])).await?;
+    ctx.timed("start", site.start(&nodes)).await?;
+    ctx.timed("leave", site.leave()).await?;
     ctx.timed("kill", site.kill_groupd()).await?;
     ctx.timed("restart", site.restart_groupd()).await?;
     ctx.timed("standby", site.standby()).await?;
@@ -77,46 +103,97 @@ async fn run(ctx: Ctx) -> Result<()> {
         ("stop", Failure::FailedStop),
         ("partition", Failure::Partition),
     ] {
-        let victim = ctx.timed(name, site.fail(failure)).await?;
-        ctx.timed("rejoin", site.boot(&[victim])).await?;
+        let victim = [ctx.timed(name, site.fail(failure)).await?];
+        ctx.timed("boot", site.boot(&victim)).await?;
+        ctx.timed("rejoin", site.start(&victim)).await?;
     }
     ctx.timed("power", site.fail(Failure::PowerCut))
         .await
         .map(drop)
 }
 
+async fn make_storage(node: &Node) -> Result<()> {
+    let script = format!(
+        "set -ex; dlm_controld -s 0; lvmlockd -g dlm
+         vgcreate --shared data {DISK}; lvcreate -Zn -n web -l 100%FREE data
+         {} /dev/data/web
+         vgchange -an data; vgchange --lockstop; lvmlockctl --stop-lockspaces --wait 1
+         until test -z \"$(dlm_tool ls)\"; do sleep 0.2; done
+         pkill lvmlockd; systemctl stop dlm_controld",
+        GFS2_TOOLS.make
+    );
+    walkthrough::sh(node, &script).await.map(drop)
+}
+
 async fn tools(node: &Node) -> Result<()> {
     step(node, "pidof groupd && ! pidof corosync").await?;
+    shows(node, "dlm_tool dump_config", "enable_quorum_lockspace=1").await?;
+    step(node, "dlm_tool set_config enable_quorum_lockspace=0").await?;
     shows(node, "pcs status", "Online: [ n1 n2 n3 ]").await?;
     shows(node, "pcs status nodes corosync", "Online: n1 n2 n3").await?;
     shows(node, "crm status", "Started: [ n1 n2 n3 ]").await
 }
 
 impl Site {
+    /// Starts systemd and `corosync.service`. No unit of Conclave is enabled.
     async fn boot(&self, nodes: &[Node]) -> Result<()> {
         for node in nodes {
             node.wait_until_up().await?;
             node.write_file("/usr/lib/systemd/system/groupd.service", UNIT, 0o644)
                 .await?;
-            step(node, ACTIVATE).await?;
+            // The lvmlockd agent deletes the line with this key.
+            let config = LVM_CONF.replace("locking_type = 1", "");
+            node.write_file("/etc/lvm/lvm.conf", config.as_bytes(), 0o644)
+                .await?;
+            step(node, "modprobe dm_mod; mkdir -p /run/lvm /run/lock/lvm").await?;
             self.pacemaker.prepare(node).await?;
+            let disable = "systemctl --root=/ disable --quiet cmand fenced dlm_controld";
+            systemd::begin_after(node, &self.stack, &format!("{disable}\n{}", activation()))
+                .await?;
         }
-        // Close together, or startup fencing resets the last node.
         for node in nodes {
-            systemd::begin(node, &self.stack).await?;
-        }
-        for node in nodes {
-            poll(node, "systemctl is-active dlm_controld").await?;
+            poll(node, "systemctl is-active multi-user.target").await?;
             let log = "journalctl -f -n all -u cmand -u fenced -u dlm_controld -u corosync";
             node.spawn_argv("journal", &["sh", "-c", log])?;
-            step(node, "systemctl start corosync").await?;
+            step(node, "! pidof cmand && systemctl start corosync").await?;
         }
         // Pacemaker would fence a node that is still booting.
-        wait_for_full_ring(&self.cluster).await?;
+        wait_for_full_ring(&self.cluster).await
+    }
+
+    async fn start(&self, nodes: &[Node]) -> Result<()> {
         for node in nodes {
             step(node, "systemctl start pacemaker").await?;
         }
+        for node in nodes {
+            poll(node, "grep gfs2 /proc/mounts").await?;
+            step(
+                node,
+                "systemctl is-active fenced && systemctl is-active dlm_controld",
+            )
+            .await?;
+        }
         self.pacemaker.settle().await.map(drop)
+    }
+
+    /// `pcs cluster stop` ends a node's membership. With cmand alone, it is still offline for
+    /// Pacemaker, and does not keep a resource from starting.
+    async fn leave(&mut self) -> Result<()> {
+        let node = self.holder().await?;
+        let other = self.cluster.node(node.id() % 3 + 1).clone();
+        walkthrough::sh(&node, "pcs cluster stop").await?;
+        self.pacemaker.fails_over().await?;
+        poll(&node, "! pidof cmand groupd fenced dlm_controld").await?;
+        step(&node, "systemctl start cmand").await?;
+        self.stack
+            .wait_for_view(other.id(), &[1, 2, 3], STEP_LIMIT)
+            .await?;
+        let create = "pcs resource create new ocf:pacemaker:Dummy";
+        walkthrough::sh(&other, create).await?;
+        poll(&other, "crm_resource -r new --locate | grep 'running on'").await?;
+        wait_for_status(&other, &format!("OFFLINE: [ {} ]", node.name())).await?;
+        walkthrough::sh(&node, "pcs cluster start").await?;
+        self.start(&[node]).await
     }
 
     async fn holder(&self) -> Result<Node> {
@@ -163,6 +240,7 @@ impl Site {
         let node = self.holder().await?;
         let server = async || anyhow::Ok(node.sh("pgrep -o busybox").await?.ok()?.text());
         let before = server().await?;
+        let cmand = walkthrough::sh(&node, "systemctl show -P InvocationID cmand").await?;
         step(&node, "crm_attribute -n maintenance-mode -v true").await?;
         wait_until_idle(&node).await?;
         let kill = "old=$(pidof pacemaker-controld) && kill -KILL $(pidof groupd) &&
@@ -172,6 +250,7 @@ impl Site {
         step(&node, "crm_attribute -n maintenance-mode -v false").await?;
         self.pacemaker.settle().await?;
         ensure!(server().await? == before, "the web server was restarted");
+        shows(&node, "systemctl show -P InvocationID cmand", &cmand).await?;
         Ok(())
     }
 }

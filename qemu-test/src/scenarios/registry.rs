@@ -237,7 +237,11 @@ registry! {
         "tools/conclave/examples",
         "tools/conclave/src/group",
     ];
-    Full pacemaker::SCENARIO guards GROUPD, PACEMAKER, &["cmand/groupd/systemd"];
+    Full pacemaker::SCENARIO guards GROUPD, PACEMAKER, &[
+        "cmand/groupd/systemd",
+        "dlm_controld/src/launcher",
+        "docs/pacemaker.md",
+    ];
     Full pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
     Full pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
     Full sbd::SCENARIO guards GROUPD, PACEMAKER;

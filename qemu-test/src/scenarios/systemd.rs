@@ -244,11 +244,17 @@ async fn sh(node: &Node, script: &str) -> Result<String> {
 
 /// Puts our units on a node as a package would, enables them, and lets systemd be PID 1.
 pub(super) async fn begin(node: &Node, stack: &Stack) -> Result<()> {
+    begin_after(node, stack, "").await
+}
+
+/// Like [`begin`], and runs a script once the units are enabled.
+pub(super) async fn begin_after(node: &Node, stack: &Stack, script: &str) -> Result<()> {
     let enable = install(node, stack).await?;
     let script = format!(
         "set -e; echo {:032x} >/etc/machine-id; echo {} >/etc/hostname
          {PRUNE}
          {enable}
+         {script}
          touch {}",
         node.id(),
         node.name(),

@@ -129,6 +129,9 @@ async fn run(ctx: Ctx, third: Module) -> Result<()> {
     let spec = ClusterSpec {
         // See the scenarios of file systems.
         append: "slab_merge".to_owned(),
+        // Under reclaim, `gfs2_drop_inode` inverts two of GFS2's own spinlocks, also on the in-tree
+        // module, and lockdep reports that.
+        memory_mib: 768,
         ..spec.with_shared_disk(DISK_MIB)
     };
     let cluster = ctx.boot(&spec).await?;

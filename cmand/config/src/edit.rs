@@ -2,6 +2,8 @@
 //! Changes single values in the text of a configuration. Comments and layout stay as they are, for
 //! the file is its operator's.
 
+mod layout;
+
 use std::fmt;
 
 use toml_edit::Array;
@@ -66,6 +68,19 @@ impl Edit {
         {
             set(cluster, "expected_votes", (expected + more).into());
         }
+    }
+
+    /// Sets `corosync_conf_stamp`; see [`crate::corosync`].
+    pub fn set_stamp(&mut self, stamp: &str) {
+        if let Some(groupd) = self.section("groupd") {
+            set(groupd, "corosync_conf_stamp", stamp.into());
+        }
+    }
+
+    /// The text with its `config_version` unchanged.
+    #[must_use]
+    pub fn same_version(&self) -> String {
+        self.document.to_string()
     }
 
     /// Adds a placeholder, to check the configuration as it would be with a witness.

@@ -22,6 +22,10 @@ pub struct Groupd {
     pub tie_is_quorate: bool,
     /// The name or number of the Unix group whose members may use the group services.
     pub socket_group: Option<String>,
+    /// Whether a reload of `corosync.conf` is pushed.
+    pub follows_corosync_conf: bool,
+    /// See [`crate::corosync`].
+    pub stamp: Option<String>,
 }
 
 impl Default for Groupd {
@@ -30,6 +34,8 @@ impl Default for Groupd {
             hold_ms: HOLD_MS,
             tie_is_quorate: false,
             socket_group: None,
+            follows_corosync_conf: false,
+            stamp: None,
         }
     }
 }
@@ -56,11 +62,15 @@ pub(super) fn read(
     if let Some(group) = group.as_ref().filter(|group| group.value.is_empty()) {
         mistakes.add(&group.at, "socket_group must name a Unix group");
     }
+    let follows = section.optional::<bool>("follow_corosync_conf", mistakes);
+    let stamp = section.optional::<String>("corosync_conf_stamp", mistakes);
     section.finish(mistakes);
     Groupd {
         hold_ms,
         tie_is_quorate: tie.is_some(),
         socket_group: group.map(|group| group.value),
+        follows_corosync_conf: follows.is_some_and(|follows| follows.value),
+        stamp: stamp.map(|stamp| stamp.value),
     }
 }
 

@@ -108,7 +108,10 @@ impl ConfigFile {
             ConfigTask::CountVotes(id, counts) => Outcome::Parsed(count_votes(active, id, counts)),
             ConfigTask::Check(new) => Outcome::Checked(self.check(active, &new)),
             ConfigTask::Stage(new) => {
-                let checked = check_witness(active, &new).and_then(|()| self.check(active, &new));
+                let read = || std::fs::read(config::corosync::PATH);
+                let checked = config::corosync::check_stamp(&new.settings, read)
+                    .and_then(|()| check_witness(active, &new))
+                    .and_then(|()| self.check(active, &new));
                 Outcome::Checked(checked.and_then(|()| self.write(&staged, &new)))
             }
             ConfigTask::Replace { file, preserve } => {

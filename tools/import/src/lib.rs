@@ -13,6 +13,7 @@ mod document;
 mod draft;
 mod machine;
 mod pacemaker;
+mod proposal;
 mod remarks;
 mod review;
 mod sbd;
@@ -31,6 +32,7 @@ use serde::Serialize;
 use self::draft::Draft;
 use self::machine::Machine;
 use self::machine::ThisMachine;
+pub use self::proposal::Proposal;
 use self::remarks::Remark;
 use self::remarks::Remarks;
 use self::source::Malformed;
@@ -38,7 +40,7 @@ use self::source::Origin;
 use self::source::Place;
 
 /// Where corosync reads its configuration.
-pub const COROSYNC: &str = "/etc/corosync/corosync.conf";
+pub const COROSYNC: &str = cmand_config::corosync::PATH;
 
 /// Where the stock dlm_controld reads its configuration.
 const DLM: &str = "/etc/dlm/dlm.conf";
@@ -135,6 +137,9 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
     if let Some(sbd) = &sbd {
         sbd::translate(sbd, machine, &mut draft, &mut remarks);
     }
+    draft
+        .groupd
+        .push(("follow_corosync_conf", "true".to_owned()));
     review::nodes(&draft, &mut remarks);
     let lacks_fencing = cib.is_none() && sbd.is_none() && draft.devices.is_empty();
     if !lacks_fencing && draft.runs_fenced() {

@@ -9,6 +9,7 @@ mod corosync_and_dlm;
 mod files;
 mod handover;
 mod pacemaker;
+mod proposal;
 mod qdevice;
 mod sbd;
 mod topologies;

@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! What a `corosync.conf` asks of a cluster that follows it.
+//!
+//! Nobody reads remarks here, so a setting that the import would weaken with a remark is an error.
+//! Unknown keys are ignored, as corosync ignores them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use cmand_config::Layout;
+
+use crate::corosync;
+use crate::document::Item;
+use crate::document::Settings;
+use crate::draft::Draft;
+use crate::machine::Machine;
+use crate::machine::ThisMachine;
+use crate::remarks::Remarks;
+use crate::review;
+use crate::source::Malformed;
+use crate::source::Origin;
+use crate::source::Place;
+use crate::toml;
+
+/// Settings that a witness supersedes.
+const TIE_RULES: [&str; 3] = ["two_node", "auto_tie_breaker", "auto_tie_breaker_node"];
+
+/// The meaning of a `corosync.conf`.
+#[derive(Debug, Clone)]
+pub struct Proposal {
+    /// The nodes, links, votes and timeout.
+    pub layout: Layout,
+    /// `keyfile`, if it is set.
+    pub key_file: Option<PathBuf>,
+    /// The line of each node.
+    node_lines: BTreeMap<u32, usize>,
+    root: Item,
+}
+
+impl Proposal {
+    /// Reads a file. In a cluster that `has_witness`, a quorum device stands for the witness.
+    ///
+    /// # Errors
+    /// The first error, as `line N: REASON`.
+    pub fn parse(bytes: &[u8], has_witness: bool) -> Result<Self, String> {
+        Self::read(bytes, has_witness, &ThisMachine::default())
+            .map_err(|error| format!("line {}: {}", error.place.line.max(1), error.message))
+    }
+
+    pub(crate) fn read(
+        bytes: &[u8],
+        has_witness: bool,
+        machine: &dyn Machine,
+    ) -> Result<Self, Malformed> {
+        let mut root = corosync::parse(bytes)?;
+        check_complete(&root, bytes)?;
+        if has_witness {
+            for quorum in root.children.iter_mut().filter(|it| it.name == "quorum") {
+                let has_device = quorum.named("device").next().is_some();
+                quorum.children.retain(|item| match item.name.as_str() {
+                    "device" | "expected_votes" => !has_device,
+                    name => !TIE_RULES.contains(&name),
+                });
+            }
+        }
+        let (mut draft, mut remarks) = (Draft::default(), Remarks::default());
+        corosync::translate(&root, machine, &mut draft, &mut remarks);
+        review::nodes(&draft, &mut remarks);
+        if let Some(todo) = remarks.into_sorted().into_iter().find(|it| it.open) {
+            return Err(todo.place.malformed(todo.message));
+        }
+        // corosync ignores `two_node` in other clusters, and crmsh relies on that.
+        if draft.nodes.iter().filter(|node| node.votes > 0).count() != 2 {
+            draft.quorum.retain(|(key, _)| *key != "two_node");
+        }
+        check_honoured(&root, &draft)?;
+        let body = toml::body(&draft);
+        let config = cmand_config::parse(&body).map_err(|errors| {
+            locate(&body, errors[0].line, &root, &draft).malformed(errors[0].message.as_str())
+        })?;
+        Ok(Self {
+            layout: Layout::of(&config),
+            key_file: setting(&root, "totem", "keyfile").map(|item| item.peek().into()),
+            node_lines: draft
+                .nodes
+                .iter()
+                .map(|it| (it.id, it.place.line))
+                .collect(),
+            root,
+        })
+    }
+
+    /// The first difference from a layout, as `line N: CHANGE`.
+    #[must_use]
+    pub fn difference(&self, old: &Layout) -> Option<String> {
+        let new = &self.layout;
+        let at = |section, key| place(&self.root, section, key).line;
+        let changed = new
+            .nodes
+            .iter()
+            .find(|(id, it)| old.nodes.get(id) != Some(it));
+        let mut gone = old.nodes.iter().filter(|it| !new.nodes.contains_key(it.0));
+        let (line, change) = if new.name != old.name {
+            let change = format!("the cluster is named {}, not {}", old.name, new.name);
+            (at("totem", "cluster_name"), change)
+        } else if let Some((_, node)) = gone.next() {
+            (at("nodelist", ""), format!("node {} is removed", node.name))
+        } else if let Some((id, node)) = changed {
+            let how = old.nodes.get(id).map_or("new", |_| "changed");
+            (self.node_lines[id], format!("node {} is {how}", node.name))
+        } else if new.detection_ms != old.detection_ms {
+            let (old, new) = (old.detection_ms, new.detection_ms);
+            let change = format!("the timeout changes from {old} to {new} ms");
+            (at("totem", "token"), change)
+        } else if (new.port, &new.priorities) != (old.port, &old.priorities) {
+            let change = "a link's port or priority changes".to_owned();
+            (at("totem", "interface"), change)
+        } else if new != old {
+            (at("quorum", ""), "the quorum options change".to_owned())
+        } else {
+            return None;
+        };
+        Some(format!("line {line}: {change}"))
+    }
+}
+
+fn setting<'a>(root: &'a Item, section: &'a str, key: &str) -> Option<&'a Item> {
+    Settings::last_wins(&Vec::from_iter(root.named(section))).get(key)
+}
+
+/// The place of an item in a section, or else of that section.
+fn place(root: &Item, section: &str, name: &str) -> Place {
+    let items = root.named(section).flat_map(|section| &section.children);
+    let item = items.filter(|item| item.name == name).last();
+    item.or(root.named(section).next()).unwrap_or(root).place
+}
+
+/// A file that is cut off between two sections has a valid syntax.
+fn check_complete(root: &Item, bytes: &[u8]) -> Result<(), Malformed> {
+    let end = Origin::Corosync.at(bytes.trim_ascii_end().split(|it| *it == b'\n').count());
+    for (section, key) in [
+        ("totem", "cluster_name"),
+        ("nodelist", "node"),
+        ("quorum", "provider"),
+    ] {
+        let mut items = root.named(section).flat_map(|section| &section.children);
+        if !items.any(|item| item.name == key) {
+            let message =
+                format!("there is no {key} in a {section} section; is the file truncated?");
+            return Err(end.malformed(message));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses what cmand cannot do.
+fn check_honoured(root: &Item, draft: &Draft) -> Result<(), Malformed> {
+    if let Some(key) = setting(root, "totem", "key") {
+        return Err(key
+            .place
+            .malformed("a key in this file is not supported; use authkey"));
+    }
+    // An id that the import chooses could change with the next edit.
+    if let Some(node) = draft.nodes.iter().find(|node| node.old_ids != [node.id]) {
+        let limit = cmand_config::NODE_ID_MAX;
+        let message = format!("node {} needs a nodeid from 1 to {limit}", node.name);
+        return Err(node.place.malformed(message));
+    }
+    let has = |key| draft.has_quorum_option(key);
+    if let Some(item) = setting(root, "quorum", "wait_for_all")
+        && !has("wait_for_all")
+        && (has("two_node") || has("last_man_standing"))
+    {
+        return Err(item.place.malformed(
+            "two_node and last_man_standing need wait_for_all, or two nodes that start apart \
+             would both be quorate; remove this line, and start one node alone with \
+             `pcs quorum unblock`",
+        ));
+    }
+    let votes: u64 = draft.nodes.iter().map(|node| u64::from(node.votes)).sum();
+    if let Some(item) = setting(root, "quorum", "expected_votes")
+        && item.peek().parse() != Ok(votes)
+        && draft.cluster.iter().all(|it| it.0 != "expected_votes")
+    {
+        return Err(item.place.malformed(format!(
+            "expected_votes must be at least the nodes' {votes} votes, or two partitions could \
+             both be quorate, and less than twice as many"
+        )));
+    }
+    Ok(())
+}
+
+/// The place in the file from which a line of the translation comes.
+fn locate(body: &str, line: usize, root: &Item, draft: &Draft) -> Place {
+    let headers = Vec::from_iter(body.lines().take(line).filter(|it| it.starts_with('[')));
+    let nodes = headers.iter().filter(|it| **it == "[[node]]").count();
+    match headers.last() {
+        Some(&"[[node]]") => draft.nodes[nodes - 1].place,
+        Some(&"[quorum]") => place(root, "quorum", ""),
+        Some(_) | None => place(root, "totem", ""),
+    }
+}

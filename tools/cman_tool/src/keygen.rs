@@ -11,9 +11,8 @@ use anyhow::Context;
 use anyhow::bail;
 use cluster_rt::files;
 
-/// Bytes of a new key: twice the strength of the cipher, since it is stretched
-/// into one key per node and incarnation.
-const KEY_LEN: usize = 64;
+/// Bytes of a new key: the least that corosync accepts, because the key also becomes its `authkey`.
+pub(crate) const KEY_LEN: usize = 128;
 
 /// A new key.
 pub(crate) fn draw() -> anyhow::Result<[u8; KEY_LEN]> {

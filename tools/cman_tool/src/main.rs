@@ -8,6 +8,7 @@
 
 mod check;
 mod commands;
+mod corosync;
 mod events;
 mod expected;
 mod health;
@@ -15,6 +16,7 @@ mod hooks;
 mod keygen;
 mod kill;
 mod links;
+mod migrate;
 mod push;
 mod render;
 mod report;
@@ -191,6 +193,11 @@ enum Command {
     Dump,
     /// Convert a corosync configuration, with remarks on what has no equivalent
     Import(Import),
+    /// Make corosync.service run Conclave on this node, or corosync again
+    Migrate(migrate::Arguments),
+    /// Apply corosync.conf and authkey; groupd and the units do this
+    #[command(subcommand)]
+    Corosync(corosync::Command),
     /// Write an archive of this node's logs, status and configuration, without secrets
     Report(Report),
     /// Print the JSON schema of a command's output
@@ -385,6 +392,8 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Config(ConfigCommand::Diff { file }) => commands::diff(options, file),
         Command::Config(ConfigCommand::Push { file }) => commands::push(options, file),
         Command::Import(arguments) => commands::import(options, arguments),
+        Command::Migrate(arguments) => migrate::run(arguments, out).map(|()| exit::OK),
+        Command::Corosync(command) => corosync::run(options, command).map(|()| exit::OK),
         Command::Report(arguments) => commands::report(options, arguments),
         Command::Dump => commands::dump(options),
         Command::Schema { command } => {
@@ -464,7 +473,19 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        let silent = ["hooks", "leave", "top", "wait", "kill", "quorum unblock"];
+        let silent = [
+            "hooks",
+            "leave",
+            "top",
+            "wait",
+            "kill",
+            "quorum unblock",
+            "migrate",
+            "corosync adopt",
+            "corosync prepare",
+            "corosync reload",
+            "corosync sync",
+        ];
         cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &silent);
     }
 }

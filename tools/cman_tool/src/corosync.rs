@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `cman_tool corosync`: corosync's files propose, and `cluster.toml` decides.
+//!
+//! - `local` compares this node's files with the active configuration. Start reading there.
+//! - `reload` pushes the difference, in the steps that `plan` finds.
+//! - `start` prepares a stopped node.
+//! - `render` writes a configuration into a `corosync.conf`.
+//!
+//! `docs/internals/reconfiguration.md` explains why this is safe.
+
+mod local;
+mod plan;
+mod reload;
+mod render;
+pub(crate) mod start;
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use clap::Subcommand;
+use cmand_config::corosync::PATH;
+
+use self::local::Local;
+use crate::Options;
+use crate::expected;
+use crate::push;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Push the changes in this node's files to the running cluster
+    Reload(File),
+    /// Update the files after a push, and fail if they have changes that are not active
+    Sync(File),
+    /// Before cmand starts, configure a node without state from the files
+    Prepare {
+        /// Leave the fencing of a new configuration to Pacemaker or other software
+        #[arg(long)]
+        without_fenced: bool,
+    },
+    /// On a stopped node, accept changes that a reload refuses; all listed nodes must then start
+    Adopt,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct File {
+    /// corosync's configuration
+    #[arg(value_name = "FILE", default_value = PATH)]
+    path: PathBuf,
+}
+
+pub(crate) fn run(options: &Options, command: &Command) -> Result<()> {
+    match command {
+        Command::Reload(file) => reload::run(options, &Local::new(&file.path)),
+        Command::Sync(file) => {
+            let active = push::parse(&expected::present(options)?)?;
+            let local = Local::new(&file.path);
+            local.check_applied(&local.sync(&active)?, &active)
+        }
+        Command::Prepare { without_fenced } => start::prepare(options, *without_fenced),
+        Command::Adopt => start::adopt(options),
+    }
+}

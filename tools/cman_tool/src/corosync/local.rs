@@ -1,0 +1,235 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! This node's `corosync.conf` and `authkey`, compared with the active configuration.
+//!
+//! A record has the digest that each file had when it last agreed with the cluster. It tells why a
+//! file differs:
+//!
+//! | The file is | Meaning | Result |
+//! | --- | --- | --- |
+//! | as recorded, or there is no record | the cluster has changed | the file is updated |
+//! | not as recorded | somebody has edited it | the change is pending until a reload |
+
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::anyhow;
+use anyhow::bail;
+use cluster_import::Proposal;
+use cluster_rt::files;
+use cluster_rt::key;
+use cmand_config::Config;
+use cmand_config::Layout;
+use cmand_config::corosync::digest;
+
+use super::render;
+use crate::keygen::KEY_LEN;
+
+/// The record's word for a file that counts as edited, whatever it contains.
+const EDITED: &str = "edited";
+
+/// A `corosync.conf` that was read and understood.
+pub(super) struct Conf {
+    pub(super) bytes: Vec<u8>,
+    pub(super) proposal: Proposal,
+}
+
+/// The edits that are not active.
+#[derive(Default)]
+pub(super) struct Pending {
+    pub(super) conf: Option<Conf>,
+    pub(super) key: Option<Vec<u8>>,
+}
+
+/// The digests of the two files.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Record {
+    conf: Option<String>,
+    key: Option<String>,
+}
+
+impl Record {
+    pub(super) fn has_edited_conf(&self, bytes: &[u8]) -> bool {
+        self.conf.as_ref().is_some_and(|it| *it != digest(bytes))
+    }
+
+    pub(super) fn has_edited_key(&self, bytes: &[u8]) -> bool {
+        self.key.as_ref().is_some_and(|it| *it != digest(bytes))
+    }
+}
+
+pub(super) struct Local {
+    path: PathBuf,
+}
+
+impl Local {
+    pub(super) fn new(path: &Path) -> Self {
+        let path = path.to_owned();
+        Self { path }
+    }
+
+    /// An error about a line of the file.
+    pub(super) fn error(&self, text: &str) -> anyhow::Error {
+        anyhow!("{}: {text}", self.path.display())
+    }
+
+    pub(super) fn read(&self) -> Result<Vec<u8>> {
+        std::fs::read(&self.path).with_context(|| format!("reading {}", self.path.display()))
+    }
+
+    pub(super) fn parse(&self, bytes: Vec<u8>, active: Option<&Config>) -> Result<Conf> {
+        let has_witness = active.is_some_and(|it| it.quorum.witness.is_some());
+        let proposal = Proposal::parse(&bytes, has_witness).map_err(|it| self.error(&it))?;
+        Ok(Conf { bytes, proposal })
+    }
+
+    pub(super) fn key_path(&self, conf: &Conf) -> PathBuf {
+        let named = conf.proposal.key_file.clone();
+        named.unwrap_or_else(|| self.path.with_file_name("authkey"))
+    }
+
+    fn record_path(&self) -> PathBuf {
+        self.path.with_file_name(".conclave-applied")
+    }
+
+    pub(super) fn record(&self) -> Record {
+        let text = std::fs::read_to_string(self.record_path()).unwrap_or_default();
+        let value = |name| text.lines().find_map(|it| it.strip_prefix(name));
+        Record {
+            conf: value("conf ").map(str::to_owned),
+            key: value("key ").map(str::to_owned),
+        }
+    }
+
+    fn store(&self, record: &Record) -> Result<()> {
+        let lines = [("conf", &record.conf), ("key", &record.key)].into_iter();
+        let lines = lines.filter_map(|(name, it)| Some(format!("{name} {}\n", it.as_ref()?)));
+        write(&self.record_path(), String::from_iter(lines).as_bytes())
+    }
+
+    /// Records that `corosync.conf` is to be applied, and that this key is active.
+    pub(super) fn mark_pending(&self, key: &[u8]) -> Result<()> {
+        self.store(&Record {
+            conf: Some(EDITED.to_owned()),
+            key: Some(digest(key)),
+        })
+    }
+
+    /// Updates the files that the cluster has left behind, and returns the edits.
+    pub(super) fn sync(&self, active: &Config) -> Result<Pending> {
+        let old = self.record();
+        let (mut record, mut pending) = (old.clone(), Pending::default());
+        let Some(conf) = self.sync_conf(active, &mut record)? else {
+            return Ok(pending);
+        };
+        let key = match active.groupd.follows_corosync_conf {
+            true => self.sync_key(&self.key_path(&conf), active, &mut record),
+            false => Ok(None),
+        };
+        if record != old {
+            self.store(&record)?;
+        }
+        pending.key = key?;
+        pending.conf = Some(conf).filter(|it| it.proposal.layout != Layout::of(active));
+        Ok(pending)
+    }
+
+    /// Returns `None` if an unedited file cannot be understood, as during a failure of DNS.
+    fn sync_conf(&self, active: &Config, record: &mut Record) -> Result<Option<Conf>> {
+        let layout = Layout::of(active);
+        // The tools delete the file of a node that they destroy.
+        let is_required = active.groupd.follows_corosync_conf && record.conf.is_some();
+        let is_missing = !is_required && !self.path.exists();
+        let bytes = if is_missing { Vec::new() } else { self.read()? };
+        let is_edited = !is_missing && record.has_edited_conf(&bytes);
+        let conf = match self.parse(bytes.clone(), Some(active)) {
+            Ok(conf) if conf.proposal.layout == layout => conf,
+            conf if is_edited => return conf.map(Some),
+            Err(_) if !is_missing && record.conf.is_some() => return Ok(None),
+            conf => {
+                let base = conf.is_ok().then(|| String::from_utf8_lossy(&bytes));
+                let text = render::conf(&layout, base.as_deref());
+                if !is_missing && !render::is_rendered(&bytes) {
+                    set_aside(&self.path, "before-conclave")?;
+                }
+                files::replace(&self.path, text.as_bytes(), 0o644)
+                    .with_context(|| format!("writing {}", self.path.display()))?;
+                self.parse(text.into_bytes(), Some(active))?
+            }
+        };
+        record.conf = Some(digest(&conf.bytes));
+        Ok(Some(conf))
+    }
+
+    fn sync_key(
+        &self,
+        path: &Path,
+        active: &Config,
+        record: &mut Record,
+    ) -> Result<Option<Vec<u8>>> {
+        let in_use = key::read(&active.cluster.key_file)?;
+        let own = path.exists().then(|| key::read(path)).transpose()?;
+        match own {
+            Some(own) if own == in_use => {}
+            // A rotation appends to the new key what a witness needs.
+            Some(own) if record.has_edited_key(&own) && !in_use.starts_with(&own) => {
+                return Ok(Some(own));
+            }
+            _ if in_use.len() < KEY_LEN => bail!(
+                "the cluster key is too short to become {}, so added nodes could not join; run \
+                 `cman_tool key rotate`",
+                path.display()
+            ),
+            _ => {
+                if own.is_some() && record.key.is_none() {
+                    set_aside(path, "before-conclave")?;
+                }
+                write(path, &in_use)?;
+            }
+        }
+        record.key = Some(digest(&in_use));
+        Ok(None)
+    }
+
+    /// Fails with the first pending edit.
+    pub(super) fn check_applied(&self, pending: &Pending, active: &Config) -> Result<()> {
+        let conf = pending.conf.as_ref();
+        let difference = conf.and_then(|it| it.proposal.difference(&Layout::of(active)));
+        let remedy = match active.groupd.follows_corosync_conf {
+            true => "run `corosync-cfgtool -R` to apply that",
+            false => {
+                "changes have no effect without follow_corosync_conf in cluster.toml. Use \
+                 `cman_tool config push`, and delete this file to have it generated again"
+            }
+        };
+        if let Some(difference) = difference {
+            return Err(self.error(&format!("{difference}; {remedy}")));
+        }
+        if pending.key.is_some() {
+            bail!("corosync's authkey is not the cluster key; {remedy}");
+        }
+        Ok(())
+    }
+}
+
+/// Replaces a file that only root may read.
+pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
+    files::replace(path, bytes, files::PRIVATE_FILE)
+        .with_context(|| format!("writing {}", path.display()))
+}
+
+/// Renames a file, if it exists, to `PATH.SUFFIX`, or else `PATH.SUFFIX.1` and so on.
+pub(super) fn set_aside(path: &Path, suffix: &str) -> Result<()> {
+    let first = path.with_added_extension(suffix);
+    let (mut copy, mut count) = (first.clone(), 0);
+    while copy.symlink_metadata().is_ok() {
+        count += 1;
+        copy = first.with_added_extension(count.to_string());
+    }
+    match files::rename(path, &copy) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.with_context(|| format!("renaming {}", path.display())),
+    }
+}

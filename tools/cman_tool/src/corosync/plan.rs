@@ -1,0 +1,221 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The pushes that take a running cluster to a new layout.
+//!
+//! cmand checks each push itself. The plan only avoids a change that would stop halfway.
+
+use std::collections::BTreeSet;
+
+use cmand_client::NodeId;
+use cmand_config as config;
+use cmand_config::Config;
+use cmand_config::Edit;
+use cmand_config::Layout;
+use cmand_config::Listed;
+
+/// Why there is no plan.
+#[derive(Debug)]
+pub(super) enum Obstacle {
+    /// This node must leave first.
+    Member(String),
+    /// The cluster must be stopped.
+    Running(String),
+    /// The result would be wrong in any case.
+    Invalid(String),
+}
+
+/// A configuration and its text.
+#[derive(Debug)]
+pub(super) struct Step {
+    pub(super) text: String,
+    pub(super) config: Config,
+}
+
+/// The configurations to push, in order. There is at least one.
+///
+/// If the members would lose quorum, as one node does when it gets a second, the new nodes are
+/// added as absent. cmand counts their votes when they have joined.
+pub(super) fn plan(
+    active: &Step,
+    wanted: &Layout,
+    members: &[NodeId],
+) -> Result<Vec<Step>, Obstacle> {
+    let is_new = |id: &u32| active.config.node(*id).is_none() && wanted.nodes[id].votes > 0;
+    let new = Vec::from_iter(wanted.nodes.keys().copied().filter(is_new));
+    let goal = |absent| Goal {
+        wanted,
+        members,
+        absent,
+    };
+    goal(&[])
+        .route(active)
+        .or_else(|obstacle| goal(&new).route(active).map_err(|_| obstacle))
+}
+
+struct Goal<'a> {
+    wanted: &'a Layout,
+    members: &'a [NodeId],
+    absent: &'a [u32],
+}
+
+impl Goal<'_> {
+    /// Each step but the last brings one node a vote closer, so this ends.
+    fn route(&self, active: &Step) -> Result<Vec<Step>, Obstacle> {
+        let mut steps = Vec::new();
+        loop {
+            let from = steps.last().unwrap_or(active);
+            let obstacle = match self.step(from, self.wanted) {
+                Ok(last) => {
+                    steps.push(last);
+                    return Ok(steps);
+                }
+                Err(obstacle @ Obstacle::Running(_)) => obstacle,
+                Err(obstacle @ (Obstacle::Member(_) | Obstacle::Invalid(_))) => {
+                    return Err(obstacle);
+                }
+            };
+            let closer = one_vote_closer(&Layout::of(&from.config), self.wanted);
+            let next = closer.iter().find_map(|it| self.step(from, it).ok());
+            steps.push(next.ok_or(obstacle)?);
+        }
+    }
+
+    fn step(&self, from: &Step, layout: &Layout) -> Result<Step, Obstacle> {
+        let mut edit = Edit::of(&from.text).map_err(Obstacle::Invalid)?;
+        edit.set_layout(layout);
+        for id in self
+            .absent
+            .iter()
+            .filter(|id| layout.nodes.contains_key(id))
+        {
+            edit.count(*id, false);
+        }
+        let text = edit.to_string();
+        let config = config::parse(&text).map_err(|it| Obstacle::Invalid(it[0].message.clone()))?;
+        self.check(&from.config, &config)?;
+        Ok(Step { text, config })
+    }
+
+    fn check(&self, old: &Config, new: &Config) -> Result<(), Obstacle> {
+        let changes = config::changes(old, new);
+        if let Some((what, why)) = changes.iter().find_map(|it| Some((&it.what, it.obstacle?))) {
+            let text = format!("the {what} cannot change while the cluster runs, because {why}");
+            return Err(Obstacle::Running(text));
+        }
+        for member in self.members.iter().filter_map(|id| old.node(id.0)) {
+            if new
+                .node(member.id)
+                .is_none_or(|it| it.address != member.address)
+            {
+                return Err(Obstacle::Member(member.name.clone()));
+            }
+        }
+        check_fence_methods(old, new).map_err(Obstacle::Invalid)?;
+        let (old, new) = (old.quorum_rule(), new.quorum_rule());
+        if old == new {
+            return Ok(());
+        }
+        let result = old.check_change(&new, self.members);
+        result.map_err(|error| Obstacle::Running(error.to_string()))
+    }
+}
+
+/// `corosync.conf` has no fence methods, and a node that fenced cannot fence blocks recovery.
+pub(super) fn check_fence_methods(old: &Config, new: &Config) -> Result<(), String> {
+    let mut added = new.nodes.iter().filter(|it| old.node(it.id).is_none());
+    match added.find(|node| new.fence.enabled && !new.can_fence(node)) {
+        None => Ok(()),
+        Some(node) => Err(format!(
+            "fenced has no method for {}; add its [[node]] with a [[node.fence]] to cluster.toml, \
+             and run `cman_tool config push`",
+            node.name
+        )),
+    }
+}
+
+/// The layouts in which one node has one vote more or less, in the direction of `wanted`.
+fn one_vote_closer(now: &Layout, wanted: &Layout) -> Vec<Layout> {
+    let votes = |layout: &Layout, id| layout.nodes.get(id).map_or(0, |node| node.votes);
+    let ids = BTreeSet::from_iter(now.nodes.keys().chain(wanted.nodes.keys()));
+    let changed = ids
+        .into_iter()
+        .filter(|id| votes(now, id) != votes(wanted, id));
+    let closer = changed.map(|id| {
+        let (has, mut layout) = (votes(now, id), now.clone());
+        let node = layout
+            .nodes
+            .entry(*id)
+            .or_insert_with(|| Listed::clone(&wanted.nodes[id]));
+        node.votes = if has < votes(wanted, id) {
+            has + 1
+        } else {
+            has - 1
+        };
+        layout.two_node = (now.two_node || wanted.two_node) && layout.is_pair();
+        layout
+    });
+    closer.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TWO: &str = "[quorum]\ntwo_node = true";
+
+    fn cluster(count: u32, settings: &str) -> Step {
+        let mut text = format!("[cluster]\nname = 'a'\n{settings}\n[fence]\nenabled = false\n");
+        for id in 1..=count {
+            text += &format!("[[node]]\nid = {id}\nname = 'n{id}'\naddress = '10.0.0.{id}'\n");
+        }
+        let config = config::parse(&text).unwrap();
+        Step { text, config }
+    }
+
+    /// The expected votes after each step, if the first `members` nodes are running.
+    fn votes(old: &Step, new: &Step, members: u32) -> Result<Vec<u32>, Obstacle> {
+        let (wanted, members) = (
+            Layout::of(&new.config),
+            Vec::from_iter((1..=members).map(NodeId)),
+        );
+        let steps = plan(old, &wanted, &members)?;
+        assert_eq!(Layout::of(&steps.last().unwrap().config), wanted);
+        Ok(steps
+            .iter()
+            .map(|it| it.config.cluster.expected_votes)
+            .collect())
+    }
+
+    #[test]
+    fn nodes_come_and_go_in_steps_that_keep_quorum() {
+        for (old, new, members, expected) in [
+            ((1, ""), (2, TWO), 1, &[2][..]),
+            ((1, ""), (2, ""), 1, &[1]),
+            ((2, TWO), (3, ""), 2, &[3]),
+            ((3, ""), (2, TWO), 2, &[2]),
+            ((3, ""), (5, ""), 3, &[4, 5]),
+            ((5, ""), (3, ""), 3, &[4, 3]),
+            ((3, ""), (4, ""), 2, &[3]),
+            ((3, ""), (9, ""), 3, &[3]),
+            (
+                (2, TWO),
+                (2, "detection_ms = 3000\n[quorum]\ntwo_node = true"),
+                1,
+                &[2],
+            ),
+        ] {
+            let found = votes(&cluster(old.0, old.1), &cluster(new.0, new.1), members);
+            assert_eq!(found.unwrap(), expected, "{old:?} to {new:?}");
+        }
+    }
+
+    #[test]
+    fn an_impossible_change_has_no_first_step() {
+        let refusal = |old, new, members| format!("{:?}", votes(&old, &new, members).unwrap_err());
+        assert_eq!(refusal(cluster(5, ""), cluster(3, ""), 4), "Member(\"n4\")");
+        assert!(refusal(cluster(2, TWO), cluster(1, ""), 1).starts_with("Running"));
+        assert!(refusal(cluster(3, ""), cluster(5, "port = 9"), 3).contains("the port cannot"));
+        let text = cluster(3, "").text.replace("false", "true");
+        let config = config::parse(&text).unwrap();
+        assert!(refusal(Step { text, config }, cluster(4, ""), 3).contains("no method for n4"));
+    }
+}

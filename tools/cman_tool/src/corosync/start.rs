@@ -1,0 +1,191 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Configures a stopped node from corosync's files.
+//!
+//! Such a configuration has `wait_for_all`, so it bootstraps a cluster only if every listed node is
+//! present and has the same one. The first reload then removes the option.
+
+use std::path::Path;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::ensure;
+use cluster_cli::tell;
+use cluster_rt::client::CallError;
+use cluster_rt::files;
+use cluster_rt::key;
+use cmand_config as config;
+use cmand_config::Config;
+use cmand_config::Edit;
+use cmand_config::Layout;
+
+use super::local::Conf;
+use super::local::Local;
+use super::local::set_aside;
+use super::local::write;
+use super::plan::check_fence_methods;
+use super::reload::ADOPT;
+use crate::Options;
+
+const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
+
+const VIEW: &str = "/var/lib/cluster/cmand.view";
+
+/// Everything that ties a node to its cluster. The configuration goes last, so that an interrupted
+/// attempt is repeated.
+const STATE: [&str; 4] = [
+    VIEW,
+    "/var/lib/cluster/fenced.state",
+    config::KEY_FILE,
+    config::PATH,
+];
+
+const CIB_DIRECTORY: &str = "/var/lib/pacemaker/cib";
+
+fn local() -> Local {
+    Local::new(config::corosync::PATH.as_ref())
+}
+
+fn is_cmand_running(options: &Options) -> bool {
+    let error = crate::status(options).err();
+    !matches!(
+        error.as_ref().and_then(|it| it.downcast_ref()),
+        Some(CallError::NotRunning { .. })
+    )
+}
+
+/// pcs and crmsh delete the CIB of a node that they destroy or set up, and know no other state.
+fn has_lost_cib() -> bool {
+    let directory = Path::new(CIB_DIRECTORY);
+    directory.exists() && !directory.join("cib.xml").exists()
+}
+
+pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
+    if is_cmand_running(options) {
+        return Ok(());
+    } else if !Path::new(config::PATH).exists() {
+        return create(without_fenced);
+    }
+    let (local, (stored, text)) = (local(), config::load_text(config::PATH.as_ref())?);
+    if !stored.groupd.follows_corosync_conf {
+        return Ok(());
+    } else if text.starts_with(HEAD) && stored.cluster.config_version == 0 {
+        return create(without_fenced);
+    }
+    // groupd reports an invalid file, and the stored configuration stays valid.
+    let Ok(conf) = local.parse(local.read()?, Some(&stored)) else {
+        return Ok(());
+    };
+    let (record, layout) = (local.record(), Layout::of(&stored));
+    let is_new = |key: &Vec<u8>| {
+        record.has_edited_key(key)
+            && !key::read(&stored.cluster.key_file).is_ok_and(|it| it.starts_with(key))
+    };
+    let new_key = key::read(&local.key_path(&conf)).ok().filter(is_new);
+    let difference = conf
+        .proposal
+        .difference(&layout)
+        .filter(|_| record.has_edited_conf(&conf.bytes));
+    if has_lost_cib() && (difference.is_some() || new_key.is_some()) {
+        // Nothing is set aside for files that cannot replace it.
+        draft(without_fenced)?;
+        tell("the CIB is gone and corosync's files are new, so this node starts without state\n");
+        forget()?;
+        return create(without_fenced);
+    }
+    if let Some(difference) = difference.filter(|_| conf.proposal.layout.name != layout.name) {
+        return Err(local.error(&format!("{difference}. {ADOPT}")));
+    }
+    new_key.map_or(Ok(()), |key| write(&stored.cluster.key_file, &key))
+}
+
+/// The text and the key of a new configuration.
+pub(crate) fn draft(without_fenced: bool) -> Result<(String, Vec<u8>)> {
+    let local = local();
+    let conf = local.parse(local.read()?, None)?;
+    let key = read_key(&local, &conf)?;
+    let fence = if without_fenced {
+        "[fence]\nenabled = false\n\n"
+    } else {
+        ""
+    };
+    let base = format!("{HEAD}[cluster]\n\n{fence}[groupd]\nfollow_corosync_conf = true\n");
+    let text = waiting_for_all(&base, &conf)?.same_version();
+    parse(&text)?.local_node(None)?;
+    Ok((text, key))
+}
+
+fn create(without_fenced: bool) -> Result<()> {
+    let (text, key) = draft(without_fenced)?;
+    let path = Path::new(config::PATH);
+    let directory = path.parent().unwrap_or(path);
+    files::make_directory(directory, files::PUBLIC_DIRECTORY)
+        .with_context(|| format!("creating {}", directory.display()))?;
+    // A cluster of version 0 has not got past its bootstrap, and has no history to protect.
+    forget_digest()?;
+    install(config::KEY_FILE.as_ref(), &key, &text)
+}
+
+pub(super) fn adopt(options: &Options) -> Result<()> {
+    ensure!(
+        !is_cmand_running(options),
+        "cmand is running; stop the cluster on all nodes first"
+    );
+    let (local, (stored, text)) = (local(), config::load_text(config::PATH.as_ref())?);
+    let conf = local.parse(local.read()?, Some(&stored))?;
+    let text = waiting_for_all(&text, &conf)?.to_string();
+    check_fence_methods(&stored, &parse(&text)?).map_err(anyhow::Error::msg)?;
+    let key = read_key(&local, &conf)?;
+    install(&stored.cluster.key_file, &key, &text)?;
+    forget_digest()
+}
+
+/// Whether the configuration was made from corosync's files.
+pub(crate) fn is_derived() -> bool {
+    std::fs::read_to_string(config::PATH).is_ok_and(|text| text.starts_with(HEAD))
+}
+
+/// Renames the node's configuration, key and state.
+pub(crate) fn forget() -> Result<()> {
+    STATE
+        .iter()
+        .try_for_each(|path| set_aside(path.as_ref(), "former"))
+}
+
+/// Lets the node bootstrap with other votes. The view number stays, so fencing tokens keep growing.
+fn forget_digest() -> Result<()> {
+    let line = std::fs::read_to_string(VIEW).unwrap_or_default();
+    match line.split_once(' ') {
+        Some((number, _)) => write(VIEW.as_ref(), format!("{number}\n").as_bytes()),
+        None => Ok(()),
+    }
+}
+
+fn read_key(local: &Local, conf: &Conf) -> Result<Vec<u8>> {
+    let path = local.key_path(conf);
+    ensure!(
+        path.exists(),
+        "{} is missing; copy it from another node. If no node has one, run `corosync-keygen` on \
+         one of them",
+        path.display()
+    );
+    Ok(key::read(&path)?)
+}
+
+fn waiting_for_all(base: &str, conf: &Conf) -> Result<Edit> {
+    let mut edit = Edit::of(base).map_err(anyhow::Error::msg)?;
+    edit.set_layout(&Layout {
+        wait_for_all: true,
+        ..conf.proposal.layout.clone()
+    });
+    Ok(edit)
+}
+
+fn parse(text: &str) -> Result<Config> {
+    config::parse(text).map_err(|errors| local().error(&errors[0].message))
+}
+
+fn install(key_file: &Path, key: &[u8], text: &str) -> Result<()> {
+    local().mark_pending(key)?;
+    write(key_file, key)?;
+    write(config::PATH.as_ref(), text.as_bytes())
+}

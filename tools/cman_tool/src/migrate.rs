@@ -1,0 +1,235 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `cman_tool migrate`: switches the daemons behind `corosync.service` on this node.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::bail;
+use anyhow::ensure;
+use clap::Args;
+use cmand_config as config;
+
+use crate::corosync::start;
+
+const UNITS: &str = "/etc/systemd/system";
+
+/// Makes `corosync.service` run groupd. The package's removal deletes the same files.
+const DROP_IN: &str = "corosync.service.d/conclave.conf";
+const MEMBERSHIP: &str = "corosync.service.d/membership.conf";
+const CMAND: &str = "cmand.service.d/corosync.conf";
+const PREPARE: &str = "cmand-prepare.service";
+const FENCED: &str = "pacemaker.service.wants/fenced.service";
+
+const NEEDS_PREPARE: &str = "[Unit]\nRequires=cmand-prepare.service\nAfter=cmand-prepare.service\n";
+
+const STOP_FIRST: &str = "stop pacemaker and corosync on all nodes first; see \
+                          /usr/share/doc/conclave/pacemaker.md";
+
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// Configure the node from corosync's files, and leave fencing to Pacemaker or other software
+    #[arg(long)]
+    without_fenced: bool,
+    /// Go back to corosync
+    #[arg(long)]
+    undo: bool,
+}
+
+pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
+    ensure!(nix::unistd::geteuid().is_root(), "run this command as root");
+    let stored = Path::new(config::PATH)
+        .exists()
+        .then(|| config::load(config::PATH.as_ref()));
+    let stored = stored.transpose()?;
+    let has_fenced = match &stored {
+        Some(stored) => stored.fence.enabled,
+        None => !arguments.without_fenced && !arguments.undo,
+    };
+    if !arguments.undo {
+        check_configuration(stored.as_ref(), arguments.without_fenced)?;
+    }
+    let is_switched = Path::new(UNITS).join(DROP_IN).symlink_metadata().is_ok();
+    let is_switching = is_switched == arguments.undo;
+    let running = Vec::from_iter(
+        ["corosync", "pacemaker"]
+            .into_iter()
+            .filter(|it| is_switching && is_active(it)),
+    );
+    if !running.is_empty() {
+        check_running(has_fenced, running.contains(&"pacemaker"))?;
+    }
+    for unit in running.iter().rev() {
+        systemctl(&["stop", unit])?;
+    }
+    if arguments.undo {
+        uninstall()?;
+    } else {
+        install(has_fenced)?;
+    }
+    systemctl(&["daemon-reload"])?;
+    for unit in &running {
+        systemctl(&["start", unit])?;
+    }
+    let daemons = if arguments.undo {
+        "corosync"
+    } else {
+        "cmand and groupd"
+    };
+    writeln!(out, "corosync.service runs {daemons} on this node.")?;
+    if running.contains(&"pacemaker") {
+        writeln!(
+            out,
+            "Leave maintenance mode only when crm_mon shows every node online."
+        )?;
+    }
+    Ok(())
+}
+
+fn check_configuration(stored: Option<&config::Config>, without_fenced: bool) -> Result<()> {
+    let path = config::PATH;
+    let Some(stored) = stored else {
+        ensure!(
+            without_fenced,
+            "there is no {path}. If Pacemaker or other software keeps fencing the nodes, add \
+             --without-fenced. Otherwise run `cman_tool import` first"
+        );
+        ensure!(
+            systemctl(&["--quiet", "is-enabled", "sbd"]).is_err(),
+            "sbd is enabled, and its timeouts may have to change: run `cman_tool import` first"
+        );
+        let is_configured = Path::new(config::corosync::PATH).exists();
+        return is_configured
+            .then(|| start::draft(true))
+            .transpose()
+            .map(drop);
+    };
+    ensure!(
+        !(without_fenced && stored.fence.enabled),
+        "{path} uses fenced; remove that file, or leave out --without-fenced"
+    );
+    stored.local_node(None)?;
+    cluster_rt::key::read(&stored.cluster.key_file)?;
+    Ok(())
+}
+
+/// While nodes switch one by one, the cluster is partitioned. Nothing may react to that.
+fn check_running(has_fenced: bool, has_pacemaker: bool) -> Result<()> {
+    ensure!(!has_fenced, "fenced resets missing nodes, so {STOP_FIRST}");
+    ensure!(
+        !is_active("sbd"),
+        "sbd resets a node that loses quorum, so {STOP_FIRST}"
+    );
+    let proxmox = "Proxmox VE HA resets a node that loses quorum; stop pve-ha-lrm on all nodes \
+                   first, and then pve-ha-crm";
+    ensure!(
+        !is_active("pve-ha-lrm") && !is_active("pve-ha-crm"),
+        proxmox
+    );
+    let members = output("corosync-cpgtool", &["-n"])?;
+    ensure!(
+        !members.lines().any(|group| group.starts_with("dlm:")),
+        "dlm_controld is running; stop it and everything that uses the DLM on all nodes first"
+    );
+    if has_pacemaker {
+        ensure!(
+            ["true", "yes", "on", "y", "1"].contains(&property("maintenance-mode")?.as_str()),
+            "Pacemaker would fence nodes and stop resources; first run `crm_attribute --name \
+             maintenance-mode --update true`"
+        );
+        let policy = property("no-quorum-policy")?;
+        ensure!(
+            !["suicide", "fence"].contains(&policy.as_str()),
+            "no-quorum-policy is {policy}; set it to stop for the time of the migration"
+        );
+    }
+    Ok(())
+}
+
+fn install(has_fenced: bool) -> Result<()> {
+    let tool = std::env::current_exe()?;
+    let units = tool
+        .ancestors()
+        .nth(2)
+        .unwrap_or(&tool)
+        .join("lib/systemd/system");
+    let flag = if has_fenced { "" } else { " --without-fenced" };
+    let prepare = format!(
+        "[Unit]\nDescription=Cluster configuration from corosync's files\n\
+         Documentation=man:cman_tool(8)\nConditionKernelCommandLine=!nocluster\n\
+         Wants=network-online.target\nAfter=network-online.target\nStartLimitIntervalSec=0\n\n\
+         [Service]\nType=oneshot\nExecStart={} corosync prepare{flag}\n",
+        tool.display()
+    );
+    let membership = format!("{NEEDS_PREPARE}PropagatesStopTo=cmand.service\n");
+    for (name, text) in [
+        (PREPARE, prepare.as_str()),
+        (CMAND, NEEDS_PREPARE),
+        (MEMBERSHIP, &membership),
+    ] {
+        replace(name, |path| std::fs::write(path, text))?;
+    }
+    let link = |name, unit| {
+        replace(name, |path| {
+            std::os::unix::fs::symlink(units.join(unit), path)
+        })
+    };
+    if has_fenced {
+        link(FENCED, "fenced.service")?;
+    }
+    link(DROP_IN, "groupd.service")
+}
+
+fn uninstall() -> Result<()> {
+    systemctl(&["disable", "--now", "fenced", "cmand"])?;
+    // A later migration must not find the nodes of today.
+    if start::is_derived() {
+        start::forget()?;
+    }
+    let names = [DROP_IN, MEMBERSHIP, CMAND, PREPARE, FENCED];
+    names.into_iter().try_for_each(remove)
+}
+
+fn remove(name: &str) -> Result<()> {
+    let path = Path::new(UNITS).join(name);
+    match std::fs::remove_file(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        result => result.with_context(|| format!("removing {}", path.display())),
+    }
+}
+
+fn replace(name: &str, create: impl FnOnce(&Path) -> std::io::Result<()>) -> Result<()> {
+    remove(name)?;
+    let path = Path::new(UNITS).join(name);
+    std::fs::create_dir_all(path.parent().unwrap_or(&path))
+        .and_then(|()| create(&path))
+        .with_context(|| format!("creating {}", path.display()))
+}
+
+fn property(name: &str) -> Result<String> {
+    let arguments = ["--query", "--quiet", "--default", "", "--name", name];
+    Ok(output("crm_attribute", &arguments)?.trim().to_lowercase())
+}
+
+fn is_active(unit: &str) -> bool {
+    systemctl(&["--quiet", "is-active", unit]).is_ok()
+}
+
+fn systemctl(arguments: &[&str]) -> Result<()> {
+    output("systemctl", arguments).map(drop)
+}
+
+fn output(program: &str, arguments: &[&str]) -> Result<String> {
+    let line = format!("{program} {}", arguments.join(" "));
+    let output = Command::new(program).args(arguments).output();
+    let output = output.with_context(|| format!("running `{line}`"))?;
+    if !output.status.success() {
+        bail!(
+            "`{line}` failed: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

@@ -58,12 +58,19 @@ const ENUMS: &[(&str, &str, &[&str])] = &[
     ),
 ];
 
+const OVERRIDE: &str = "no client overrides quorum or fencing; tests/groupd.rs does";
+
 /// The variants that no seed can reach, and why.
 const EXCUSES: &[(&str, &str)] = &[
     (
         "Effect::Reload",
         "there is no corosync.conf; the corosync scenarios reload one",
     ),
+    ("Effect::Reread", "as Effect::Reload"),
+    ("host::Effect::Expect", OVERRIDE),
+    ("host::Effect::Unblock", OVERRIDE),
+    ("host::Effect::Confirm", OVERRIDE),
+    ("host::Effect::Warn", OVERRIDE),
     (
         "host::Effect::Stop",
         "no client shuts groupd down; tests/groupd.rs does",

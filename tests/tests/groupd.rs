@@ -198,6 +198,8 @@ fn one_of_two_waits_for_the_other_groupd_and_survives_its_stop() {
     ] {
         rig.greet(number, nodes, 0);
         assert_eq!(rig.after(0), expected);
+        let warning = rig.core.quorum_warning().unwrap_or_default();
+        assert_eq!(warning.ends_with("does not run on n1"), !expected.1);
     }
 }
 
@@ -481,5 +483,158 @@ fn seeds_are_clean() {
     let seeds = std::env::var("SEEDS").map_or(30, |seeds| seeds.parse().unwrap());
     for seed in 1..=seeds {
         sim::groupd::run(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+    }
+}
+
+/// `votequorum_setexpected`.
+fn set_expected(rig: &mut Rig, votes: u32) -> Option<u8> {
+    rig.host.responses.clear();
+    rig.request(
+        9,
+        Service::Votequorum,
+        &Fields::new().slot(votes).request(1),
+    );
+    rig.status(9)
+}
+
+fn unblock(rig: &mut Rig) -> Option<u8> {
+    let key = Fields::new().name(b"quorum.cancel_wait_for_all", 256);
+    rig.request(
+        8,
+        Service::Cmap,
+        &key.count(1).count(2).bytes(&[1]).request(0),
+    );
+    rig.status(8)
+}
+
+/// The value of a key, as text without its terminator.
+fn get(rig: &mut Rig, key: &str) -> String {
+    let request = Fields::new().name(key.as_bytes(), 256).count(64).request(2);
+    rig.core
+        .handle_request(ClientId(7), Service::Cmap, &request, &mut rig.host)
+        .unwrap();
+    let value = rig
+        .host
+        .responses
+        .last()
+        .unwrap()
+        .1
+        .get(40..)
+        .unwrap_or_default();
+    String::from_utf8_lossy(value)
+        .trim_end_matches('\0')
+        .to_owned()
+}
+
+/// As `Rig::after`, while node 1 is reachable.
+fn beside_peer(rig: &mut Rig, ms: u32) -> (usize, bool) {
+    let reachable = [(NodeId(1), [0].into())].into();
+    rig.core
+        .handle_poll(rig.now.after(ms.into()), reachable, &mut rig.host);
+    rig.stall(ms)
+}
+
+#[test]
+fn a_forced_quorum_lasts_until_a_merge_and_excludes_dlm_controld() {
+    let mut rig = Rig::in_tie(false, false);
+    assert_eq!(rig.after(HOLD_MS), (1, false));
+    assert_eq!([0, 2].map(|it| set_expected(&mut rig, it)), [Some(7); 2]);
+    assert_eq!(set_expected(&mut rig, 1), Some(1));
+    assert_eq!(rig.after(TIE_HOLD_MS), (1, true));
+    assert!(rig.core.quorum_warning().unwrap().contains("forced"));
+    assert_eq!(
+        [rig.stall(DETECTION_MS), rig.after(0)],
+        [(1, false), (1, true)]
+    );
+    rig.request(1, Service::Cpg, &host::join(b"dlm:controld", 1));
+    assert_eq!(rig.status(1), Some(6));
+    rig.host.effects.clear();
+    rig.form(2, &[1, 2], 0);
+    assert!(
+        rig.host
+            .effects
+            .iter()
+            .all(|it| matches!(it, Effect::Ring(ring) if ring.is_quorate))
+    );
+    rig.request(1, Service::Cpg, &host::join(b"dlm:controld", 1));
+    assert_eq!((rig.status(1), rig.core.quorum_warning()), (Some(1), None));
+    rig.core.handle_quorum(false);
+    assert_eq!([rig.after(0), rig.after(HOLD_MS)][1], (1, false));
+    assert_eq!(set_expected(&mut rig, 1), Some(10), "dlm_controld runs");
+}
+
+#[test]
+fn quorum_is_not_forced_beside_fenced_lockspaces_or_a_peer() {
+    let mut rig = Rig::new(true, false);
+    rig.after(0);
+    assert_eq!(set_expected(&mut rig, 1), Some(19));
+    let mut rig = Rig::new(false, false);
+    rig.after(0);
+    rig.host.has_lockspaces = true;
+    assert_eq!(
+        [set_expected(&mut rig, 1), unblock(&mut rig)],
+        [Some(10); 2]
+    );
+    rig.host.has_lockspaces = false;
+    beside_peer(&mut rig, 0);
+    assert_eq!(set_expected(&mut rig, 1), Some(10));
+    assert_eq!((unblock(&mut rig), rig.after(0)), (Some(1), (1, true)));
+    assert_eq!(
+        [0, 9999, 1].map(|ms| beside_peer(&mut rig, ms).1),
+        [true, true, false]
+    );
+    assert_eq!(rig.after(0), (1, false));
+}
+
+#[test]
+fn a_quorate_node_passes_the_expected_votes_to_cmand() {
+    let mut rig = Rig::new(true, false);
+    rig.form(1, &[1, 2], 0);
+    assert_eq!(
+        [set_expected(&mut rig, 2), set_expected(&mut rig, 3)],
+        [Some(1), None]
+    );
+    assert_eq!(rig.host.effects.last(), Some(&Effect::Expect(3)));
+    rig.core.handle_expected(false, &mut rig.host);
+    assert_eq!(rig.status(9), Some(7));
+}
+
+#[test]
+fn pcs_sees_reachable_nodes_as_joined_while_cmand_waits_for_all() {
+    let mut rig = Rig::new(true, false);
+    let cluster = Cluster {
+        wait_for_all: true,
+        ..host::cluster(3)
+    };
+    rig.core = Groupd::new(LOCAL, cluster, &mut rig.host);
+    let state = |rig: &mut Rig| {
+        let keys = [
+            "votequorum.wait_for_all_status",
+            "members.1.status",
+            "members.3.status",
+        ];
+        keys.map(|key| get(rig, &format!("runtime.{key}")))
+    };
+    assert_eq!(state(&mut rig), [""; 3], "nothing is known yet");
+    beside_peer(&mut rig, 0);
+    assert_eq!(state(&mut rig), ["\x01", "joined", ""]);
+    assert_eq!(unblock(&mut rig), Some(1));
+    assert_eq!(rig.host.effects.last(), Some(&Effect::Unblock));
+    assert_eq!(state(&mut rig), ["\x01", "left", ""]);
+    rig.form(1, &[1, 2], 0);
+    assert_eq!(state(&mut rig), ["", "joined", ""]);
+}
+
+#[test]
+fn a_confirmation_reaches_fenced_although_no_message_is_delivered() {
+    let message = br#"<st-reply st_op="st_notify"><st_notify_fence st_target="N1" st_delegate="a human" rc-code="0"/>"#;
+    for has_fenced in [true, false] {
+        let mut rig = Rig::in_tie(has_fenced, false);
+        rig.request(1, Service::Cpg, &host::join(b"stonith-ng\0", 1));
+        rig.request(1, Service::Cpg, &host::mcast(message));
+        assert_eq!(
+            rig.host.effects.contains(&Effect::Confirm(NodeId(1))),
+            has_fenced
+        );
     }
 }

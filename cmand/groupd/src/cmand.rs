@@ -189,5 +189,6 @@ pub(crate) fn cluster(text: &str) -> Result<Cluster> {
         tie_is_quorate: config.groupd.tie_is_quorate,
         has_fenced: config.fence.enabled,
         socket_group: config.groupd.socket_group,
+        key_file: config.cluster.key_file,
     })
 }

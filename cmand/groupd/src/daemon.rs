@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The event loop. Work that can block, such as file I/O and calls to fenced, goes to `worker`.
+//! The event loop. Work that can block goes to `files` and `calls`.
 
 use std::os::fd::AsFd;
 
@@ -10,6 +10,7 @@ use cluster_rt::log;
 use cluster_rt::notify::Manager;
 use cluster_rt::notify::State;
 use cluster_rt::realtime;
+use cmand_client::Request;
 use groupd_core::Cluster;
 use groupd_core::Effect;
 use groupd_core::Groupd;
@@ -22,15 +23,18 @@ use nix::sys::signalfd::SignalFd;
 use nix::time::ClockId;
 
 use crate::Options;
+use crate::calls::Call;
+use crate::calls::Calls;
 use crate::cmand;
 use crate::cmand::Cmand;
+use crate::files;
+use crate::files::Done;
+use crate::files::Files;
+use crate::files::Job;
 use crate::programs;
 use crate::server::Limits;
 use crate::server::Server;
 use crate::server::Source;
-use crate::worker;
-use crate::worker::Done;
-use crate::worker::Job;
 use crate::worker::Worker;
 
 /// Polls of cmand in each detection time, as many as cmand sends heartbeats.
@@ -46,7 +50,6 @@ const BATCH_MS: u16 = 1;
 /// How long a stopping groupd waits until its clients' last messages are delivered.
 const STOP_MS: u64 = 2000;
 
-#[derive(Debug)]
 struct Daemon {
     options: Options,
     core: Groupd,
@@ -54,7 +57,8 @@ struct Daemon {
     cmand: Option<Cmand>,
     /// Dropped after `server` and `cmand`, so that corosync's clients do not wait for it.
     programs: Option<programs::Thread>,
-    worker: Worker,
+    files: Worker<Files>,
+    calls: Worker<Calls>,
     manager: Manager,
     signals: SignalFd,
     next_poll: Instant,
@@ -71,14 +75,15 @@ pub(crate) fn run(options: Options) -> Result<()> {
     let Some((node, cluster)) = wait_for_cmand(&options, &signals)? else {
         return Ok(());
     };
-    worker::generate(&options, &cluster);
-    let files = worker::load(&options, &cluster);
+    let (files, content) = Files::open(&options, &cluster.key_file);
     let programs = programs::Thread::start(&options.cmand, node, &cluster)
         .inspect_err(|error| tracing::error!("the group services are unavailable: {error:#}"))
         .ok();
     let mut core = Groupd::new(node, cluster, &mut server.clients);
-    core.load(&files, &mut server.clients);
-    let worker = Worker::start(options.clone()).context("cannot start a thread")?;
+    core.load(&content, &mut server.clients);
+    let files = Worker::start("files", files).context("cannot start a thread")?;
+    let calls = Worker::start("calls", Calls(options.fenced.clone()));
+    let calls = calls.context("cannot start a thread")?;
     for warning in realtime::enter() {
         tracing::warn!("{warning}");
     }
@@ -91,7 +96,8 @@ pub(crate) fn run(options: Options) -> Result<()> {
         server,
         cmand: None,
         programs,
-        worker,
+        files,
+        calls,
         manager,
         signals,
         next_poll: Instant(0),
@@ -152,6 +158,8 @@ impl Daemon {
             });
             let deadline = self.flush(now);
             if is_stopped {
+                // There is no file without a warning.
+                let _ = std::fs::remove_file(files::warnings_path(&self.options.cmand));
                 return Ok(());
             }
             self.wait(if has_made_room {
@@ -188,8 +196,8 @@ impl Daemon {
         let Some(cmand) = &mut self.cmand else { return };
         match cmand.receive(now, &mut self.core, &mut self.server.clients) {
             Ok(true) => self
-                .worker
-                .submit(Job::Generate(self.core.cluster().clone())),
+                .files
+                .submit(Job::Follow(self.core.cluster().key_file.clone())),
             Ok(false) => {}
             Err(error) => {
                 if log::is_due("cmand lost", "") {
@@ -219,13 +227,16 @@ impl Daemon {
     }
 
     fn collect_results(&mut self) {
-        for done in self.worker.results() {
+        let clients = &mut self.server.clients;
+        for done in self.files.results() {
             match done {
-                Done::Loaded(files) => self.core.load(&files, &mut self.server.clients),
-                Done::Fenced(is_accepted) => self
-                    .core
-                    .handle_fenced(is_accepted, &mut self.server.clients),
+                Done::Loaded(files) => self.core.load(&files, clients),
+                Done::Reloaded(files) => self.core.handle_reloaded(&files, clients),
+                Done::Expected(is_done) => self.core.handle_expected(is_done, clients),
             }
+        }
+        for is_accepted in self.calls.results() {
+            self.core.handle_fenced(is_accepted, clients);
         }
     }
 
@@ -242,9 +253,21 @@ impl Daemon {
                     );
                     tracing::info!("ring: {line}");
                     self.manager.tell(State::Status(line));
+                    let warning = self.core.quorum_warning();
+                    warning.iter().for_each(|it| tracing::warn!("{it}"));
+                    self.files.submit(Job::Ring(ring.is_quorate, warning));
                 }
-                Effect::Fence { member, reason } => self.worker.submit(Job::Fence(member, reason)),
-                Effect::Reload => self.worker.submit(Job::Load(self.core.cluster().clone())),
+                Effect::Fence { member, reason } => self.calls.submit(Call::Fence(member, reason)),
+                Effect::Confirm(node) => self.calls.submit(Call::Confirm(node)),
+                Effect::Reload => self.files.submit(Job::Reload),
+                Effect::Reread => self.files.submit(Job::Reread),
+                Effect::Expect(votes) => self.files.submit(Job::Expect(votes)),
+                Effect::Unblock => {
+                    if let Some(cmand) = &mut self.cmand {
+                        cmand.link.ask(Request::Unblock);
+                    }
+                }
+                Effect::Warn(text) => tracing::warn!("{text}"),
                 Effect::Stop(reason) => self.stop(now, &reason),
             }
         }

@@ -7,11 +7,12 @@
 //! - `server`: libqb's shared-memory transport.
 //! - `cmand`: the connection to cmand.
 //! - `programs`: the thread that serves the `conclave` library.
-//! - `worker`: blocking work, such as the files of `corosync_conf` and `uidgid`.
+//! - `files` and `calls`: work that can block, each on the thread of a `worker`.
 
+mod calls;
 mod cmand;
-mod corosync_conf;
 mod daemon;
+mod files;
 mod programs;
 mod server;
 mod uidgid;
@@ -42,7 +43,7 @@ struct Options {
     /// Memory for the clients' unread events [default: 1024, or half of the RAM if that is less]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(64..))]
     queue_limit: Option<u32>,
-    /// Generate this corosync.conf, and keep the original as PATH.before-conclave
+    /// Keep this corosync.conf in step with the cluster's configuration
     #[arg(long, value_name = "PATH")]
     corosync_conf: Option<PathBuf>,
     /// Also log debug messages

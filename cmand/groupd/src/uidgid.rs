@@ -30,6 +30,9 @@ pub(crate) fn read(directory: &Path) -> LocalFiles {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => files.error = unreadable(directory, error),
     }
+    if let Some(error) = &files.error {
+        tracing::warn!("{error}");
+    }
     files
 }
 

@@ -1,136 +1,94 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A thread of normal priority for work that can block: files, user lookups and calls to fenced.
+//! A thread of normal priority for work that can block.
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::thread::Thread;
-
-use cmand_client::Member;
-use groupd_core::Cluster;
-use groupd_core::LocalFiles;
-
-use crate::Options;
-use crate::corosync_conf;
-use crate::uidgid;
+use std::time::Duration;
 
 /// All memory is locked, so the default of 2 MiB would stay resident.
 pub(crate) const STACK_BYTES: usize = 512 * 1024;
 
-#[derive(Debug)]
-pub(crate) enum Job {
-    Generate(Cluster),
-    Load(Cluster),
-    Fence(Member, String),
-}
+/// The time between two calls of [`Work::poll`].
+const POLL: Duration = Duration::from_secs(1);
 
-#[derive(Debug)]
-pub(crate) enum Done {
-    Loaded(LocalFiles),
-    Fenced(bool),
+/// What a worker does.
+pub(crate) trait Work: Send + 'static {
+    type Job: Send + 'static;
+    type Done: Send + 'static;
+
+    /// Whether `new` makes a waiting job unnecessary. This bounds the queue.
+    fn replaces(new: &Self::Job, waiting: &Self::Job) -> bool;
+
+    fn run(&mut self, job: Self::Job) -> Option<Self::Done>;
+
+    /// Called while there is no job.
+    fn poll(&mut self) -> Option<Self::Done> {
+        None
+    }
 }
 
 /// Not channels: their receiver spins during a send, which starves the sender of a real-time
 /// thread on one processor.
-#[derive(Debug, Default)]
-struct Queues {
-    jobs: VecDeque<Job>,
-    results: Vec<Done>,
+struct Queues<W: Work> {
+    jobs: VecDeque<W::Job>,
+    results: Vec<W::Done>,
 }
 
-fn locked(queues: &Mutex<Queues>) -> MutexGuard<'_, Queues> {
+fn locked<T>(queues: &Mutex<T>) -> MutexGuard<'_, T> {
     queues.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-#[derive(Debug)]
-pub(crate) struct Worker {
-    queues: Arc<Mutex<Queues>>,
+pub(crate) struct Worker<W: Work> {
+    queues: Arc<Mutex<Queues<W>>>,
     thread: Thread,
 }
 
-impl Worker {
-    pub(crate) fn start(options: Options) -> io::Result<Self> {
-        let queues = Arc::default();
+impl<W: Work> Worker<W> {
+    pub(crate) fn start(name: &str, work: W) -> io::Result<Self> {
+        let queues = Arc::new(Mutex::new(Queues {
+            jobs: VecDeque::new(),
+            results: Vec::new(),
+        }));
         let shared = Arc::clone(&queues);
         let builder = std::thread::Builder::new()
-            .name("worker".to_owned())
+            .name(name.to_owned())
             .stack_size(STACK_BYTES);
         let thread = builder
-            .spawn(move || work(&options, &shared))?
+            .spawn(move || serve(work, &shared))?
             .thread()
             .clone();
         Ok(Self { queues, thread })
     }
 
-    /// Queues a job, in place of a waiting job of the same kind.
-    pub(crate) fn submit(&self, job: Job) {
+    pub(crate) fn submit(&self, job: W::Job) {
         let jobs = &mut locked(&self.queues).jobs;
-        jobs.retain(|other| std::mem::discriminant(other) != std::mem::discriminant(&job));
+        jobs.retain(|waiting| !W::replaces(&job, waiting));
         jobs.push_back(job);
         self.thread.unpark();
     }
 
     /// The results so far. They wake nobody; the event loop runs several times a second anyway.
-    pub(crate) fn results(&self) -> Vec<Done> {
+    pub(crate) fn results(&self) -> Vec<W::Done> {
         std::mem::take(&mut locked(&self.queues).results)
     }
 }
 
-fn work(options: &Options, queues: &Mutex<Queues>) {
-    let finish = |done| locked(queues).results.push(done);
+fn serve<W: Work>(mut work: W, queues: &Mutex<Queues<W>>) {
     loop {
         let job = locked(queues).jobs.pop_front();
-        match job {
-            None => std::thread::park(),
-            Some(Job::Generate(cluster)) => generate(options, &cluster),
-            Some(Job::Load(cluster)) => finish(Done::Loaded(load(options, &cluster))),
-            Some(Job::Fence(member, reason)) => {
-                finish(Done::Fenced(fence(options, member, &reason)))
-            }
+        let is_idle = job.is_none();
+        let done = match job {
+            Some(job) => work.run(job),
+            None => work.poll(),
+        };
+        locked(queues).results.extend(done);
+        if is_idle {
+            std::thread::park_timeout(POLL);
         }
     }
-}
-
-pub(crate) fn generate(options: &Options, cluster: &Cluster) {
-    if let Some(path) = &options.corosync_conf
-        && let Err(error) = corosync_conf::write(path, cluster)
-    {
-        tracing::warn!(%error, "cannot write {}; pcs and crm may show old nodes", path.display());
-    }
-}
-
-pub(crate) fn load(options: &Options, cluster: &Cluster) -> LocalFiles {
-    let mut files = uidgid::read(Path::new(uidgid::DIRECTORY));
-    if let Some(path) = &options.corosync_conf
-        && !corosync_conf::is_current(path, cluster)
-    {
-        let path = path.display();
-        files.error = Some(format!(
-            "changes to {path} have no effect; use `cman_tool config push`"
-        ));
-    }
-    if let Some(error) = &files.error {
-        tracing::warn!("{error}");
-    }
-    files
-}
-
-fn fence(options: &Options, member: Member, reason: &str) -> bool {
-    let (node, boot_id) = (member.node, Some(member.boot));
-    let reason: String = reason.escape_default().take(100).collect();
-    let reason = format!("killed through libcfg: {reason}");
-    tracing::info!(%node, reason, "asking fenced to fence a node");
-    let request = fenced_client::Request::Fence {
-        node,
-        boot_id,
-        reason,
-    };
-    let result = fenced_client::call(&options.fenced, &request);
-    result
-        .inspect_err(|error| tracing::warn!(%node, %error, "cannot kill a node"))
-        .is_ok()
 }

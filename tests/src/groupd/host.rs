@@ -57,6 +57,8 @@ pub struct Recorder {
     pub disconnected: Vec<ClientId>,
     /// Everything else.
     pub effects: Vec<Effect>,
+    /// The answer to [`Host::has_lockspaces`].
+    pub has_lockspaces: bool,
 }
 
 impl Host for Recorder {
@@ -83,6 +85,10 @@ impl Host for Recorder {
 
     fn push(&mut self, effect: Effect) {
         self.effects.push(effect);
+    }
+
+    fn has_lockspaces(&self) -> bool {
+        self.has_lockspaces
     }
 
     fn is_own_pid(&self, _: ClientId, _: u32) -> bool {

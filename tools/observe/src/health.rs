@@ -81,6 +81,10 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
             }
         }
     }
+    for (name, message) in snapshot.groupd.lines().filter_map(|it| it.split_once(' ')) {
+        let check = Check::ALL.iter().find(|check| check.name == name);
+        found.add(*check.unwrap_or(&Check::OTHER_WARNING), message);
+    }
     found.file_systems(&snapshot.file_systems);
     found
         .0

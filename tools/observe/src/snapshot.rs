@@ -37,6 +37,8 @@ pub struct Snapshot {
     pub cmand: Result<Cmand, Unavailable>,
     /// Fencing.
     pub fenced: Result<Fenced, Unavailable>,
+    /// groupd's warnings. Each line has the name of a check and a message.
+    pub groupd: String,
     /// Lockspaces.
     pub dlm_controld: Result<DlmControld, Unavailable>,
 }
@@ -96,6 +98,8 @@ impl Snapshot {
                 has_module: Path::new("/sys/kernel/dlm").exists()
                     || Path::new("/sys/module/dlm").exists(),
                 file_systems: FileSystems::read(Path::new("/")),
+                groupd: std::fs::read_to_string(socket.with_file_name("groupd.warnings"))
+                    .unwrap_or_default(),
                 cmand: cmand(&session(Daemon::Cmand)),
                 fenced: fenced.join().expect("a query does not panic"),
                 dlm_controld: dlm_controld.join().expect("a query does not panic"),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use crate::NodeId;
 
@@ -40,6 +41,8 @@ pub struct Cluster {
     pub has_fenced: bool,
     /// The Unix group whose members may use [`crate::programs`].
     pub socket_group: Option<String>,
+    /// The path of the cluster key.
+    pub key_file: PathBuf,
 }
 
 impl Cluster {
@@ -50,7 +53,7 @@ impl Cluster {
     }
 
     /// The names of the enabled votequorum options.
-    pub fn quorum_options(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn quorum_options(&self) -> impl Iterator<Item = &'static str> {
         let options = [
             ("two_node", self.two_node),
             ("wait_for_all", self.wait_for_all),

@@ -19,7 +19,7 @@ use crate::ipc::Fields;
 use crate::ipc::Message;
 use crate::ipc::Outcome;
 
-const SET: u32 = 0;
+pub(crate) const SET: u32 = 0;
 const DELETE: u32 = 1;
 const GET: u32 = 2;
 const ADJUST_INT: u32 = 3;

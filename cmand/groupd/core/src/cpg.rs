@@ -8,6 +8,7 @@ use crate::Host;
 use crate::NodeId;
 use crate::Rejected;
 use crate::Ring;
+use crate::confirmation;
 use crate::groups::FIRST;
 use crate::groups::Group;
 use crate::groups::Groups;
@@ -43,6 +44,9 @@ const ZC_EXECUTE: u32 = 11;
 const PARTIAL_MCAST: u32 = 12;
 
 const RING_EVENT: u32 = 13;
+
+/// The prefix of the groups of the stock dlm_controld.
+const DLM_GROUPS: &[u8] = b"dlm:";
 
 /// Group members on one node. The lists of 64 such nodes fit cmand's queue for one client.
 const PROCESS_LIMIT: usize = 1024;
@@ -86,6 +90,10 @@ pub(crate) struct Cpg {
     memberships: BTreeMap<ClientId, Membership>,
     /// The limit on `memberships` in the present ring.
     process_limit: usize,
+    /// While set, dlm_controld cannot join. It retries without a limit.
+    pub(crate) excludes_dlm: bool,
+    /// The names of the nodes that Pacemaker has confirmed as fenced.
+    confirmed: Vec<String>,
 }
 
 impl Cpg {
@@ -96,11 +104,22 @@ impl Cpg {
             clients: BTreeMap::new(),
             memberships: BTreeMap::new(),
             process_limit: PROCESS_LIMIT,
+            excludes_dlm: false,
+            confirmed: Vec::new(),
         }
     }
 
     pub(crate) fn has_local_members(&self) -> bool {
         !self.memberships.is_empty()
+    }
+
+    pub(crate) fn serves_dlm(&self) -> bool {
+        let mut memberships = self.memberships.values();
+        memberships.any(|it| it.group.starts_with(DLM_GROUPS))
+    }
+
+    pub(crate) fn take_confirmed(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.confirmed)
     }
 
     pub(crate) fn connect(&mut self, client: ClientId) {
@@ -193,6 +212,9 @@ impl Cpg {
         if !host.is_own_pid(client, pid) {
             return Ok(Err(Error::Access));
         }
+        if self.excludes_dlm && group.starts_with(DLM_GROUPS) {
+            return Ok(Err(Error::TryAgain));
+        }
         outbox.check_room(client)?;
         let is_same = |other: &Membership| other.pid == pid && other.group == group;
         let is_full = |group: &Group| group.members().len() >= MEMBER_LIMIT;
@@ -260,8 +282,12 @@ impl Cpg {
             return Ok(Err(Error::TooBig));
         }
         self.check_room(client, outbox)?;
-        Ok(self.joined(client).and_then(|membership| {
+        let target = self.joined(client).map(|membership| {
             outbox.push(client, membership.record(Operation::Send(payload)));
+            confirmation::target(&membership.group, payload)
+        });
+        Ok(target.and_then(|target| {
+            self.confirmed.extend(target);
             DONE
         }))
     }

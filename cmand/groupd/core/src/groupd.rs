@@ -23,6 +23,9 @@ use crate::cmap::Cmap;
 use crate::cpg::Cpg;
 use crate::ipc::Message;
 use crate::keys;
+use crate::overrides::Override;
+use crate::overrides::Overrides;
+use crate::overrides::Target;
 use crate::quorum::Quorum;
 use crate::quorum::Status;
 use crate::rings::Rings;
@@ -50,6 +53,9 @@ pub struct Groupd {
     cmap: Cmap,
     quorum: Quorum,
     cfg: Cfg,
+    overrides: Overrides,
+    /// Whether cmap says that cmand waits for all nodes.
+    is_waiting: bool,
 }
 
 impl Groupd {
@@ -66,6 +72,8 @@ impl Groupd {
             cmap: Cmap::default(),
             quorum: Quorum::default(),
             cfg: Cfg::new(local),
+            overrides: Overrides::default(),
+            is_waiting: false,
         };
         groupd.configure(cluster, host);
         let first = Transition {
@@ -120,7 +128,34 @@ impl Groupd {
     /// Applies the content of the local files.
     pub fn load(&mut self, files: &LocalFiles, host: &mut dyn Host) {
         keys::publish_files(&mut self.cmap, files, host);
+    }
+
+    /// The result of [`Effect::Reload`].
+    pub fn handle_reloaded(&mut self, files: &LocalFiles, host: &mut dyn Host) {
+        self.load(files, host);
         self.cfg.handle_reloaded(host);
+    }
+
+    /// The result of [`Effect::Expect`].
+    pub fn handle_expected(&mut self, is_done: bool, host: &mut dyn Host) {
+        self.overrides.handle_expected(is_done, host);
+    }
+
+    /// Why the clients' quorum state is not cmand's, if that needs an operator.
+    #[must_use]
+    pub fn quorum_warning(&self) -> Option<String> {
+        if self.rings.forced_votes().is_some() {
+            return Some(
+                "quorum is forced for corosync's clients until another node returns".into(),
+            );
+        }
+        let awaited = self.rings.awaited().iter();
+        let names =
+            Vec::from_iter(awaited.filter_map(|id| Some(&*self.cluster.nodes.get(id)?.name)));
+        (!names.is_empty()).then(|| {
+            let names = names.join(", ");
+            format!("corosync's clients are inquorate, because groupd does not run on {names}")
+        })
     }
 
     /// Who may connect.
@@ -156,13 +191,23 @@ impl Groupd {
         host: &mut dyn Host,
     ) -> Result<(), Rejected> {
         let (request, cluster, outbox) = (Message(request), &self.cluster, &mut self.outbox);
-        let status = Status {
-            local: self.local,
-            cluster,
-            ring: self.rings.ring(),
-        };
+        if let Some(request) = Override::of(service, request)? {
+            let target = Target {
+                local: self.local,
+                cluster,
+                rings: &mut self.rings,
+                serves_dlm: self.cpg.serves_dlm(),
+            };
+            return self.overrides.handle(client, request, target, host);
+        }
+        let status = Status::new(self.local, cluster, &self.rings);
         match service {
-            Service::Cpg => self.cpg.handle(client, request, outbox, host),
+            Service::Cpg => {
+                self.cpg.excludes_dlm = self.rings.forced_votes().is_some();
+                self.cpg.handle(client, request, outbox, host)?;
+                self.pass_confirmations(host);
+                Ok(())
+            }
             Service::Cmap => self.cmap.handle(client, request, host),
             Service::Quorum => self.quorum.handle_quorum(client, request, status, host),
             Service::Votequorum => self.quorum.handle_votequorum(
@@ -175,6 +220,19 @@ impl Groupd {
             Service::Cfg => self
                 .cfg
                 .handle(client, request, cluster, &self.rings, outbox, host),
+        }
+    }
+
+    fn pass_confirmations(&mut self, host: &mut dyn Host) {
+        for name in self.cpg.take_confirmed() {
+            let mut nodes = self
+                .cluster
+                .nodes
+                .iter()
+                .filter(|_| self.cluster.has_fenced);
+            if let Some((id, _)) = nodes.find(|(_, node)| node.name.eq_ignore_ascii_case(&name)) {
+                host.push(Effect::Confirm(*id));
+            }
         }
     }
 
@@ -215,12 +273,14 @@ impl Groupd {
             keys::publish_links(&mut self.cmap, &self.cluster, &reachable, host);
         }
         self.rings.handle_poll(sent_at, reachable);
+        self.publish_waiting(host);
     }
 
     /// The connection to cmand is lost, or this node is expelled.
     pub fn handle_disconnect(&mut self, now: Instant, host: &mut dyn Host) {
         self.handle_poll(now, Reachability::new(), host);
         self.rings.handle_disconnect();
+        self.publish_waiting(host);
         self.advance(now, host);
     }
 
@@ -280,6 +340,13 @@ impl Groupd {
         ring.into_iter().chain(self.cfg.next_timeout()).min()
     }
 
+    fn publish_waiting(&mut self, host: &mut dyn Host) {
+        let is_waiting = self.rings.waits_for_all(&self.cluster);
+        if std::mem::replace(&mut self.is_waiting, is_waiting) || is_waiting {
+            keys::publish_waiting(&mut self.cmap, &self.cluster, &self.rings, host);
+        }
+    }
+
     /// Notifies clients of a new ring or quorum state. A loss of quorum precedes the group changes,
     /// so that no client acts on a departure as if it were in the majority.
     fn announce(&mut self, now: Instant, transition: Option<&Transition>, host: &mut dyn Host) {
@@ -287,11 +354,7 @@ impl Groupd {
             return;
         }
         let ring = self.rings.ring();
-        let status = Status {
-            local: self.local,
-            cluster: &self.cluster,
-            ring,
-        };
+        let status = Status::new(self.local, &self.cluster, &self.rings);
         host.push(Effect::Ring(ring.clone()));
         if !ring.is_quorate {
             self.quorum.notify(status, transition, host);
@@ -306,6 +369,7 @@ impl Groupd {
         if ring.is_quorate {
             self.quorum.notify(status, transition, host);
         }
+        self.publish_waiting(host);
     }
 
     fn receive(&mut self, from: NodeId, data: &[u8], host: &mut dyn Host) {
@@ -339,7 +403,7 @@ impl Groupd {
                 "a client on node {from} killed this node"
             )));
         } else if record.operation == Operation::Reload && from != self.local {
-            host.push(Effect::Reload);
+            host.push(Effect::Reread);
         } else {
             self.cpg
                 .apply(from, client, record, self.rings.ring(), host);

@@ -3,6 +3,7 @@
 
 use cmand_view::Member;
 
+use crate::NodeId;
 use crate::Ring;
 
 /// One connection of a client. Ids are never reused.
@@ -30,8 +31,18 @@ pub enum Effect {
         /// The client's reason.
         reason: String,
     },
-    /// Read the local files again, and pass them to [`crate::Groupd::load`].
+    /// Apply the local files to the cluster, and pass them to [`crate::Groupd::handle_reloaded`].
     Reload,
+    /// Another node reloads. Read the local files again, and pass them to [`crate::Groupd::load`].
+    Reread,
+    /// Change the expected votes, and pass the result to [`crate::Groupd::handle_expected`].
+    Expect(u32),
+    /// Let cmand bootstrap without the nodes that it waits for.
+    Unblock,
+    /// Tell fenced that an operator has confirmed this node to be off.
+    Confirm(NodeId),
+    /// Log why a request was refused; its error code cannot say that.
+    Warn(String),
     /// Exit, for the given reason.
     Stop(String),
 }
@@ -55,6 +66,8 @@ pub trait Host {
     fn disconnect(&mut self, client: ClientId, reason: &str);
     /// Queues an action.
     fn push(&mut self, effect: Effect);
+    /// Whether the kernel has DLM lockspaces.
+    fn has_lockspaces(&self) -> bool;
     /// Whether a client may use this process id.
     fn is_own_pid(&self, client: ClientId, pid: u32) -> bool;
     /// Opens a zero-copy buffer and writes its token into it, unless it must be refused.

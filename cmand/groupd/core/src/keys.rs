@@ -10,6 +10,7 @@ use crate::Reachability;
 use crate::cmap::Cmap;
 use crate::cmap::Keys;
 use crate::cmap::Value;
+use crate::rings::Rings;
 use crate::rings::Transition;
 
 pub(crate) fn publish_cluster(
@@ -100,6 +101,31 @@ pub(crate) fn publish_members(
             cmap.set(&key(node, name), Some(value), host);
         }
     }
+}
+
+/// What `pcs quorum unblock` reads. It confirms every node as fenced that is not `joined`, so
+/// reachable nodes count as joined while they wait for the first view.
+pub(crate) fn publish_waiting(
+    cmap: &mut Cmap,
+    cluster: &Cluster,
+    rings: &Rings,
+    host: &mut dyn Host,
+) {
+    let (is_waiting, joined) = (rings.waits_for_all(cluster), Value::text("joined"));
+    let others = cluster
+        .nodes
+        .keys()
+        .filter(|it| !rings.ring().members.contains(it));
+    for node in others {
+        let key = format!("runtime.members.{node}.status");
+        if is_waiting && rings.reachable().contains_key(node) {
+            cmap.set(&key, Some(joined.clone()), host);
+        } else if cmap.get(&key) == Some(&joined) {
+            cmap.set(&key, Some(Value::text("left")), host);
+        }
+    }
+    let status = Value::flag(is_waiting && !rings.ring().is_quorate);
+    cmap.set("runtime.votequorum.wait_for_all_status", Some(status), host);
 }
 
 pub(crate) fn publish_links(

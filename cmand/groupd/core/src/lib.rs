@@ -7,6 +7,7 @@
 //! - `stream` carries records of any size in cmand's messages, which [`wire`] defines.
 //! - `groups` is the replicated table of process groups.
 //! - `cpg`, `cmap`, `quorum` and `cfg` serve the requests, whose layout is in [`ipc`].
+//! - `overrides` and `confirmation` map an administrator's emergency commands.
 //!
 //! The simulator checks these rules:
 //!
@@ -14,7 +15,7 @@
 //! 2. A member receives each of its own messages exactly once, in the order of sending.
 //! 3. Two processes that missed any of each other's events both see the other leave and return.
 //! 4. A node reports quorum only while cmand answers, and for at most the hold time after cmand
-//!    has lost quorum. `tie_is_quorate` is the one exception.
+//!    has lost quorum. `tie_is_quorate` and `forced` are the exceptions.
 //!
 //! [`programs`] is a separate core, for the group services of the `conclave` library.
 //!
@@ -24,13 +25,16 @@ mod access;
 mod cfg;
 mod cluster;
 mod cmap;
+mod confirmation;
 mod cpg;
+mod forced;
 mod groupd;
 mod groups;
 mod handles;
 mod host;
 pub mod ipc;
 mod keys;
+mod overrides;
 pub mod programs;
 mod quorum;
 mod rings;

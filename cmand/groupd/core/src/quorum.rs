@@ -15,6 +15,7 @@ use crate::ipc::Error;
 use crate::ipc::Fields;
 use crate::ipc::Message;
 use crate::ipc::Outcome;
+use crate::rings::Rings;
 use crate::rings::Transition;
 
 const TRACK_CURRENT: u32 = 1;
@@ -27,9 +28,19 @@ pub(crate) struct Status<'a> {
     pub(crate) local: NodeId,
     pub(crate) cluster: &'a Cluster,
     pub(crate) ring: &'a Ring,
+    forced_votes: Option<u32>,
 }
 
-impl Status<'_> {
+impl<'a> Status<'a> {
+    pub(crate) fn new(local: NodeId, cluster: &'a Cluster, rings: &'a Rings) -> Self {
+        Self {
+            local,
+            cluster,
+            ring: rings.ring(),
+            forced_votes: rings.forced_votes(),
+        }
+    }
+
     /// `VOTEQUORUM_NODESTATE_MEMBER` or `VOTEQUORUM_NODESTATE_DEAD`.
     fn state(self, node: NodeId) -> u32 {
         if self.ring.members.contains(&node) {
@@ -43,10 +54,10 @@ impl Status<'_> {
         let Self { cluster, ring, .. } = self;
         let own = cluster.nodes.get(&node).ok_or(Error::NotExist)?.votes;
         let total = cluster.votes(&ring.members);
-        let expected = cluster.expected_votes;
+        let expected = self.forced_votes.unwrap_or(cluster.expected_votes);
         // A half may be able to continue, and pcs uses this number to decide whether one may stop.
         let half_suffices = cluster.two_node || cluster.has_witness && expected.is_multiple_of(2);
-        let quorum = cmand_quorum::majority(expected) - u32::from(half_suffices);
+        let quorum = (cmand_quorum::majority(expected) - u32::from(half_suffices)).max(1);
         let flags = u32::from(cluster.two_node)
             | u32::from(ring.is_quorate) << 1
             | u32::from(cluster.wait_for_all) << 2
@@ -213,7 +224,7 @@ impl Quorum {
                 (0, self.track(client, model, request.u32(24)?, status, host))
             }
             TRACKSTOP => (0, self.untrack(client)),
-            // Setting votes, and quorum devices.
+            // Setting a node's votes, and quorum devices.
             _ => (0, Err(Error::NotSupported)),
         };
         host.respond(client, &ipc::response(id, outcome));

@@ -25,6 +25,7 @@ use crate::Host;
 use crate::Instant;
 use crate::NodeId;
 use crate::Reachability;
+use crate::forced::Forced;
 use crate::turnout::Turnout;
 use crate::wire::ABSENCE_PROTOCOL;
 use crate::wire::Epoch;
@@ -118,6 +119,9 @@ pub(crate) struct Rings {
     /// The nodes whose groupd took part in `ring`.
     participants: BTreeSet<NodeId>,
     turnout: Turnout,
+    /// The ring's quorum state without `forced`.
+    has_quorum: bool,
+    forced: Option<Forced>,
     has_been_quorate: bool,
     /// Nodes that have departed from a view since `ring` was formed.
     departed: BTreeSet<NodeId>,
@@ -141,6 +145,8 @@ impl Rings {
             formed_in: None,
             participants: BTreeSet::new(),
             turnout: Turnout::default(),
+            has_quorum: false,
+            forced: None,
             has_been_quorate: false,
             departed: BTreeSet::new(),
             holding_since: None,
@@ -166,6 +172,40 @@ impl Rings {
             .member(node)
             .copied()
             .filter(|_| is_shown)
+    }
+
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.has_quorum
+    }
+
+    /// Whether cmand answers, and waits for all nodes before it forms its first view.
+    pub(crate) fn waits_for_all(&self, cluster: &Cluster) -> bool {
+        (cluster.wait_for_all || cluster.two_node)
+            && self.cmand.polled_at.is_some()
+            && self.cmand.view.is_none()
+    }
+
+    /// Whether cmand has reported that it reaches no other node, and the ring has none.
+    pub(crate) fn is_alone(&self) -> bool {
+        let is_local = |node: &NodeId| *node == self.local;
+        self.cmand.polled_at.is_some()
+            && self.cmand.reachable.keys().all(is_local)
+            && self.ring.members.iter().all(is_local)
+    }
+
+    pub(crate) fn force(&mut self, expected_votes: u32) {
+        self.forced = Some(Forced::new(expected_votes));
+    }
+
+    /// The expected votes of a forced quorum.
+    pub(crate) fn forced_votes(&self) -> Option<u32> {
+        self.forced.as_ref().map(|it| it.expected_votes)
+    }
+
+    /// The members of a quorate view for whose groupd the ring's quorum waits.
+    pub(crate) fn awaited(&self) -> &[NodeId] {
+        let is_short = self.is_cmand_usable() && self.cmand.is_quorate && !self.has_quorum;
+        if is_short { &self.turnout.absent } else { &[] }
     }
 
     pub(crate) fn is_cmand_usable(&self) -> bool {
@@ -236,6 +276,7 @@ impl Rings {
 
     pub(crate) fn handle_disconnect(&mut self) {
         self.cmand = Session::default();
+        self.forced = None;
     }
 
     pub(crate) fn handle_members(&mut self, from: NodeId, processes: Vec<(u32, Vec<u8>)>) {
@@ -356,7 +397,7 @@ impl Rings {
     /// Updates the ring's quorum state, and returns whether it has changed. Quorum is gained only
     /// in an active ring, so a tie never confers it on a node that has just started.
     pub(crate) fn update_quorum(&mut self, now: Instant, cluster: &Cluster) -> bool {
-        let had_quorum = self.ring.is_quorate;
+        let (had_quorum, was_shown) = (self.has_quorum, self.ring.is_quorate);
         let is_holding = self.formed_in.is_some();
         self.health = self.health(now, cluster);
         self.is_in_quorate_tie = match self.health {
@@ -364,7 +405,7 @@ impl Rings {
             Health::Unresponsive => self.is_in_quorate_tie,
             Health::Usable | Health::Minority | Health::Absent => false,
         };
-        self.ring.is_quorate = match self.health {
+        self.has_quorum = match self.health {
             Health::Usable => {
                 self.cmand.is_quorate
                     && (had_quorum || self.is_active())
@@ -374,8 +415,16 @@ impl Rings {
             Health::Tie | Health::Minority => had_quorum && is_holding,
             Health::Unresponsive | Health::Absent => false,
         };
-        self.has_been_quorate |= self.ring.is_quorate;
-        self.ring.is_quorate != had_quorum
+        self.has_been_quorate |= self.has_quorum;
+        let (has_merged, is_alone) = (
+            self.has_quorum || self.ring.members.len() > 1,
+            self.is_alone(),
+        );
+        self.forced
+            .take_if(|forced| has_merged || !forced.holds(now, !is_alone));
+        let is_forced = self.forced.is_some() && self.lease(cluster).is_some_and(|end| now < end);
+        self.ring.is_quorate = self.has_quorum || is_forced;
+        self.ring.is_quorate != was_shown
     }
 
     pub(crate) fn next_timeout(&self, now: Instant, cluster: &Cluster) -> Option<Instant> {

@@ -201,6 +201,10 @@ impl Host for Clients {
         self.enforce_queue_limit();
     }
 
+    fn has_lockspaces(&self) -> bool {
+        std::fs::read_dir("/sys/kernel/dlm").is_ok_and(|mut all| all.next().is_some())
+    }
+
     fn message_limit(&self) -> usize {
         self.pool.limit() / 2
     }

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! A quorum that an operator has forced on a node that is alone, as with `pvecm expected 1`.
+//!
+//! Only groupd's clients see it. cmand stays inquorate, so no token is issued, and the kernel does
+//! not learn of it.
+
+use crate::Instant;
+
+/// How long it outlasts the return of a peer. If the two have quorum together by then, the clients
+/// see no gap, in which Pacemaker would stop its resources.
+const MERGE_MS: u64 = 10_000;
+
+#[derive(Debug)]
+pub(crate) struct Forced {
+    pub(crate) expected_votes: u32,
+    met_at: Option<Instant>,
+}
+
+impl Forced {
+    pub(crate) fn new(expected_votes: u32) -> Self {
+        Self {
+            expected_votes,
+            met_at: None,
+        }
+    }
+
+    /// Whether it still holds. Nodes of a minority do not see each other, so each could be forced.
+    pub(crate) fn holds(&mut self, now: Instant, reaches_peer: bool) -> bool {
+        self.met_at = reaches_peer.then(|| self.met_at.unwrap_or(now));
+        self.met_at.is_none_or(|at| now.since(at) < MERGE_MS)
+    }
+}

@@ -1,0 +1,379 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! A cluster that follows corosync's files, with real daemons on loopback. Every program of a node
+//! sees that node's own `/etc`, `/run` and `/var/lib`.
+
+#![cfg(test)]
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::net::UdpSocket;
+use std::process::Command;
+
+use lab::Home;
+use lab::Process;
+use lab::wait_until;
+use nix::sys::signal::Signal;
+
+const PORT: u16 = 15407;
+const CONF: &str = "etc/corosync/corosync.conf";
+const AUTHKEY: &str = "etc/corosync/authkey";
+const TOML: &str = "etc/cluster/cluster.toml";
+const CIB: &str = "lib/pacemaker/cib/cib.xml";
+const TWO_NODE: &str = "two_node: 1";
+
+/// A loopback network, which the socket reserves against other tests.
+struct Network(
+    u8,
+    #[expect(dead_code, reason = "it is only held")] UdpSocket,
+);
+
+fn address(net: u8, host: u8) -> Ipv4Addr {
+    Ipv4Addr::new(127, std::process::id() as u8, net, host)
+}
+
+impl Network {
+    fn reserve() -> Option<Self> {
+        let reserve = |net| Some(Self(net, UdpSocket::bind((address(net, 254), PORT)).ok()?));
+        lab::has_namespaces().then(|| (1..255).find_map(reserve).unwrap())
+    }
+
+    fn conf(&self, count: u8, quorum: &str) -> String {
+        let mut text = format!(
+            "totem {{\ncluster_name: a\ntoken: 2000\ninterface {{\nmcastport: {PORT}\n}}\n}}\n\
+             quorum {{\nprovider: corosync_votequorum\n{quorum}\n}}\n\
+             logging {{\ndebug: off\n}}\nnodelist {{\n"
+        );
+        for id in 1..=count {
+            let address = address(self.0, id);
+            text += &format!("node {{\nnodeid: {id}\nname: n{id}\nring0_addr: {address}\n}}\n");
+        }
+        text + "}\n"
+    }
+}
+
+struct Node {
+    daemons: Vec<Process>,
+    name: String,
+    home: Home,
+}
+
+impl Node {
+    fn new(id: u8, conf: &str) -> Self {
+        let name = format!("n{id}");
+        let home = Home::new(&name);
+        for path in [
+            "etc/corosync",
+            "run/cluster",
+            "lib/cluster",
+            "lib/pacemaker/cib",
+        ] {
+            fs::create_dir_all(home.file(path)).unwrap();
+        }
+        home.write(CONF, conf);
+        home.write(AUTHKEY, [1; 256]);
+        home.write(CIB, "");
+        let daemons = Vec::new();
+        Self {
+            daemons,
+            name,
+            home,
+        }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let (program, arguments) = line.split_once(' ').unwrap();
+        let script = "hostname $0; for it in run:/run lib:/var/lib etc:/etc; do
+            mount -n --bind ${it%:*} ${it#*:}; done; exec \"$@\"";
+        let mut command = lab::unshare(if program == "groupd" { "-mun" } else { "-mu" });
+        command.args(["sh", "-ec", script, &self.name]);
+        command.arg(lab::built(program)).args(arguments.split(' '));
+        command.current_dir(self.home.path());
+        command
+    }
+
+    fn tool(&self, line: &str) -> Result<String, String> {
+        let output = self
+            .command(&format!("cman_tool --timeout 30 {line}"))
+            .output()
+            .unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if output.status.success() {
+            Ok(text)
+        } else {
+            Err(text)
+        }
+    }
+
+    fn start(&mut self) {
+        self.tool("corosync prepare --without-fenced").unwrap();
+        let groupd = format!("groupd --buffers . --corosync-conf /{CONF}");
+        for (name, line) in [("cmand", "cmand --kernel off"), ("groupd", &groupd)] {
+            self.daemons
+                .push(self.home.start(name, &mut self.command(line)));
+        }
+        self.daemons[1].prints("ready");
+    }
+
+    fn stop(&mut self) {
+        while let Some(daemon) = self.daemons.pop() {
+            daemon.signal(Signal::SIGTERM);
+            daemon.exits(0);
+        }
+    }
+
+    fn status(&self, field: &str) -> serde_json::Value {
+        let status = self.tool("status --json").unwrap();
+        serde_json::from_str::<serde_json::Value>(&status).unwrap()[field].take()
+    }
+
+    fn health(&self) -> String {
+        self.tool("health").unwrap_or_else(|text| text)
+    }
+
+    #[track_caller]
+    fn refuses(&self, parts: &[&str]) {
+        let before = self.home.read(TOML);
+        let error = self.tool("corosync reload").unwrap_err();
+        assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+        assert_eq!(self.home.read(TOML), before);
+    }
+}
+
+/// Waits until these nodes are the members and all voters, and their files are in effect.
+#[track_caller]
+fn settle(nodes: &[Node]) {
+    for node in nodes {
+        wait_until(&node.name, || {
+            node.status("members") == nodes.len()
+                && node.status("expected_votes") == nodes.len()
+                && node.status("quorate") == true
+                && node.tool("corosync sync").is_ok()
+                && !node.health().contains("CONFIG_MISMATCH")
+        });
+    }
+}
+
+fn cluster(count: u8, conf: &str) -> Vec<Node> {
+    let mut nodes = Vec::from_iter((1..=count).map(|id| Node::new(id, conf)));
+    nodes.iter_mut().for_each(Node::start);
+    settle(&nodes);
+    nodes
+}
+
+fn distribute(nodes: &[Node], path: &str, content: impl AsRef<[u8]>) {
+    for node in nodes {
+        node.home.write(path, &content);
+    }
+}
+
+#[test]
+fn a_cluster_grows_from_one_node_and_shrinks() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(1, &network.conf(1, ""));
+    for (count, quorum) in [(2, ""), (2, TWO_NODE), (4, TWO_NODE)] {
+        let conf = network.conf(count, quorum);
+        distribute(&nodes, CONF, &conf);
+        nodes[0].tool("corosync reload").unwrap();
+        assert_eq!(nodes[0].status("quorate"), true);
+        for id in nodes.len() as u8 + 1..=count {
+            nodes.push(Node::new(id, &conf));
+            nodes.last_mut().unwrap().start();
+        }
+        settle(&nodes);
+        assert!(nodes.iter().all(|node| node.home.read(CONF) == conf));
+    }
+    distribute(&nodes, CONF, network.conf(3, ""));
+    nodes[0].refuses(&["line 15: node n4 is removed", "n4 is a member"]);
+    for (count, quorum) in [(3, ""), (2, TWO_NODE)] {
+        nodes.pop().unwrap().stop();
+        distribute(&nodes, CONF, network.conf(count, quorum));
+        nodes[1].tool("corosync reload").unwrap();
+        settle(&nodes);
+    }
+    assert!(nodes[0].home.read(TOML).contains("tie_is_quorate = true"));
+
+    nodes.pop().unwrap().stop();
+    distribute(&nodes, CONF, network.conf(1, ""));
+    nodes[0].refuses(&["corosync adopt"]);
+    assert!(
+        nodes[0]
+            .tool("corosync adopt")
+            .unwrap_err()
+            .contains("running")
+    );
+    let view = nodes[0].status("view").as_u64();
+    nodes[0].stop();
+    nodes[0].tool("corosync adopt").unwrap();
+    nodes[0].start();
+    settle(&nodes);
+    assert!(nodes[0].status("view").as_u64() > view);
+}
+
+#[test]
+fn nodes_without_state_bootstrap_only_all_together() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let conf = network.conf(3, "");
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, &conf));
+    nodes[2]
+        .home
+        .write(CONF, conf.replace("debug: off", "debug: on"));
+    nodes[..2].iter_mut().for_each(Node::start);
+    wait_until("two nodes", || {
+        let reason = nodes[0].status("reason").to_string();
+        reason.contains("wait_for_all: waiting for n3;")
+    });
+    nodes[2].start();
+    settle(&nodes);
+    nodes.iter_mut().for_each(Node::stop);
+    nodes[..2].iter_mut().for_each(Node::start);
+    wait_until("a majority", || nodes[0].status("quorate") == true);
+
+    let fenced = Node::new(1, &conf);
+    fenced.tool("corosync prepare").unwrap();
+    assert!(!fenced.home.read(TOML).contains("enabled"));
+}
+
+#[test]
+fn bad_files_change_nothing_and_health_reports_them() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let old = network.conf(3, "");
+    let new = old.replace("2000", "3000");
+    let mut nodes = cluster(3, &old);
+    distribute(&nodes, CONF, &new);
+    wait_until("health", || {
+        nodes[2].health().contains("line 3: the timeout changes")
+    });
+    std::thread::scope(|scope| {
+        for node in &nodes {
+            scope.spawn(|| node.tool("corosync reload").unwrap());
+        }
+    });
+    settle(&nodes);
+    assert!(nodes[2].home.read(TOML).contains("detection_ms = 3000"));
+
+    let renamed = new.replace("name: a", "name: b");
+    for (file, parts) in [
+        (
+            old.as_str(),
+            ["line 3: ", "differs from that of the reloading"],
+        ),
+        (&new[..new.len() - 9], ["line 26: ", "truncated"]),
+        (
+            &network.conf(3, "expected_votes: 1"),
+            ["line 10: ", "two partitions"],
+        ),
+        (&renamed, ["line 2: ", "the name cannot change"]),
+    ] {
+        nodes[2].home.write(CONF, file);
+        nodes[2].refuses(&parts);
+    }
+    nodes[2].stop();
+    let error = nodes[2].tool("corosync prepare").unwrap_err();
+    assert!(
+        error.contains("line 2: the cluster is named a, not b"),
+        "{error}"
+    );
+    // Nor does a stale file undo a change when its node starts.
+    nodes[2].home.write(CONF, &old);
+    nodes[2].start();
+    wait_until("health", || {
+        nodes[2].health().contains("differs from that of")
+    });
+    assert!(nodes[0].home.read(TOML).contains("detection_ms = 3000"));
+}
+
+#[test]
+fn keys_and_pushes_flow_in_both_directions() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(3, &network.conf(3, ""));
+    let read = |node: &Node, path| fs::read(node.home.file(path)).unwrap();
+    nodes[2].stop();
+    distribute(&nodes, AUTHKEY, [2; 256]);
+    nodes[0].tool("corosync reload").unwrap();
+    assert_eq!(read(&nodes[1], "etc/cluster/cluster.key"), [2; 256]);
+
+    let toml = nodes[0].home.read(TOML).replace("= 2000", "= 2500");
+    nodes[0]
+        .home
+        .write("new.toml", toml.replace("version = 1", "version = 2"));
+    nodes[0].tool("config push new.toml").unwrap();
+    nodes[2].start();
+    settle(&nodes);
+    nodes[0].tool("key rotate").unwrap();
+    let key = read(&nodes[0], "etc/cluster/cluster.key");
+    for node in &nodes {
+        wait_until("authkey", || read(node, AUTHKEY) == key);
+        let conf = node.home.read(CONF);
+        assert!(
+            conf.contains("token: 2500") && conf.contains("debug: off"),
+            "{conf}"
+        );
+        assert!(
+            node.home
+                .read(&format!("{CONF}.before-conclave"))
+                .contains("2000")
+        );
+    }
+}
+
+#[test]
+fn a_change_while_stopped_takes_effect_and_a_destroyed_cluster_stays_gone() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(3, &network.conf(3, ""));
+    nodes.iter_mut().for_each(Node::stop);
+    distribute(&nodes, CONF, network.conf(3, "auto_tie_breaker: 1"));
+    nodes.iter_mut().for_each(Node::start);
+    settle(&nodes);
+    assert!(nodes[0].home.read(TOML).contains("auto_tie_breaker = true"));
+
+    nodes.iter_mut().for_each(Node::stop);
+    nodes.truncate(1);
+    for path in [CONF, AUTHKEY, CIB] {
+        fs::remove_file(nodes[0].home.file(path)).unwrap();
+    }
+    assert!(nodes[0].tool("corosync prepare").is_err());
+    distribute(
+        &nodes,
+        CONF,
+        network.conf(1, "").replace("name: a", "name: b"),
+    );
+    distribute(&nodes, AUTHKEY, [3; 256]);
+    nodes[0].start();
+    settle(&nodes);
+    assert_eq!(nodes[0].status("cluster"), "b");
+    assert!(nodes[0].home.read(&format!("{TOML}.former")).contains("n3"));
+}
+
+#[test]
+fn without_the_option_an_edit_is_refused_and_never_overwritten() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let conf = network.conf(1, "");
+    let mut nodes = cluster(1, &conf);
+    let node = &mut nodes[0];
+    node.stop();
+    node.home.write(
+        TOML,
+        node.home
+            .read(TOML)
+            .replace("follow_corosync_conf = true", ""),
+    );
+    let edited = conf.replace("2000", "3000");
+    node.home.write(CONF, &edited);
+    node.start();
+    node.refuses(&["line 3: ", "no effect"]);
+    assert_eq!(node.home.read(CONF), edited);
+    fs::remove_file(node.home.file(CONF)).unwrap();
+    wait_until("the file", || node.home.read(CONF).contains("token: 2000"));
+}

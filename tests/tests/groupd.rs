@@ -576,6 +576,10 @@ fn quorum_is_not_forced_beside_fenced_lockspaces_or_a_peer() {
         [Some(10); 2]
     );
     rig.host.has_lockspaces = false;
+    rig.core.handle_mismatches(true, &mut rig.host);
+    assert_eq!(set_expected(&mut rig, 1), Some(10));
+    assert_eq!(get(&mut rig, "runtime.votequorum.wait_for_all_status"), "");
+    rig.core.handle_mismatches(false, &mut rig.host);
     beside_peer(&mut rig, 0);
     assert_eq!(set_expected(&mut rig, 1), Some(10));
     assert_eq!((unblock(&mut rig), rig.after(0)), (Some(1), (1, true)));
@@ -636,5 +640,24 @@ fn a_confirmation_reaches_fenced_although_no_message_is_delivered() {
             rig.host.effects.contains(&Effect::Confirm(NodeId(1))),
             has_fenced
         );
+    }
+}
+
+#[test]
+fn the_votes_of_a_joined_node_are_shown_before_cmand_counts_them() {
+    let mut rig = Rig::new(false, false);
+    let mut cluster = host::cluster(2);
+    (cluster.expected_votes, cluster.absent) = (1, [(NodeId(1), 1)].into());
+    cluster.nodes.entry(NodeId(1)).or_default().votes = 0;
+    rig.core.configure(cluster, &mut rig.host);
+    for (number, nodes) in [(1, &[2][..]), (2, &[1, 2])] {
+        rig.form(number, nodes, 0);
+        rig.request(
+            1,
+            Service::Votequorum,
+            &Fields::new().slot(0_u32).request(0),
+        );
+        let info = &rig.host.responses.last().unwrap().1;
+        assert_eq!([info[36], info[44]], [nodes.len() as u8; 2]);
     }
 }

@@ -86,7 +86,8 @@ impl Cmand {
                         Err(error) => tracing::error!("{error}"),
                     },
                     Ok(Reply::Status(status)) => {
-                        core.handle_blocked(!status.quorate && status.total_votes >= status.quorum)
+                        core.handle_blocked(!status.quorate && status.total_votes >= status.quorum);
+                        core.handle_mismatches(!status.foreign.is_empty(), host);
                     }
                     Ok(Reply::Nodes(nodes)) => {
                         if let Some(sent_at) = self.polled_at.take() {
@@ -178,6 +179,12 @@ pub(crate) fn cluster(text: &str) -> Result<Cluster> {
         name: config.cluster.name,
         config_version: config.cluster.config_version,
         expected_votes: config.cluster.expected_votes,
+        absent: config
+            .quorum
+            .absent
+            .iter()
+            .map(|(id, votes)| (NodeId(*id), *votes))
+            .collect(),
         two_node: config.quorum.two_node,
         has_witness: config.quorum.witness.is_some(),
         has_watchdog: config.watchdog.is_some(),

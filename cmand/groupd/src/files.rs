@@ -9,6 +9,7 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
 
+use cluster_rt::exit;
 use cluster_rt::files;
 use groupd_core::LocalFiles;
 
@@ -39,6 +40,12 @@ pub(crate) enum Done {
     Expected(bool),
 }
 
+struct Failure {
+    message: String,
+    /// The members have not voted on the change.
+    is_premature: bool,
+}
+
 /// The inode, size and time of change of `corosync.conf`, `authkey` and the cluster key.
 type Versions = [Option<(u64, u64, i64, i64)>; 3];
 
@@ -47,7 +54,8 @@ pub(crate) struct Files {
     conf: Option<PathBuf>,
     key_file: PathBuf,
     versions: Versions,
-    /// corosync would have read the files at its start, but a push needs quorum.
+    /// corosync would have read the files at its start, but a push needs quorum. A refusal is final,
+    /// or a stale file would win as soon as the other members are down.
     owes_reload: bool,
     access: LocalFiles,
     /// Why `corosync.conf` or `authkey` is not in effect.
@@ -79,12 +87,11 @@ impl Work for Files {
                 self.quorum_warning = warning;
                 if is_quorate && self.owes_reload {
                     self.compare("reload");
-                    self.owes_reload = self.conf_error.is_some();
                 }
             }
             Job::Expect(votes) => {
                 let result = self.tool(&["expected".as_ref(), votes.to_string().as_ref()]);
-                let result = result.inspect_err(|error| tracing::warn!("{error}"));
+                let result = result.inspect_err(|error| tracing::warn!("{}", error.message));
                 return Some(Done::Expected(result.is_ok()));
             }
         }
@@ -133,6 +140,10 @@ impl Files {
         let is_unchanged = std::mem::replace(&mut self.versions, versions) == versions;
         let Some(conf) = &self.conf else { return };
         let error = self.tool(&["corosync".as_ref(), verb.as_ref(), conf]).err();
+        if verb == "reload" {
+            self.owes_reload &= error.as_ref().is_some_and(|it| it.is_premature);
+        }
+        let error = error.map(|it| it.message);
         // The reason for a refusal says more than the difference that remains.
         if verb == "sync" && is_unchanged && error.is_some() && self.conf_error.is_some() {
             return;
@@ -143,7 +154,7 @@ impl Files {
         self.conf_error = error;
     }
 
-    fn tool(&self, arguments: &[&Path]) -> Result<(), String> {
+    fn tool(&self, arguments: &[&Path]) -> Result<(), Failure> {
         // After an upgrade, the kernel adds to this program's name, but not to its directory.
         let tool = std::env::current_exe()
             .unwrap_or_default()
@@ -151,15 +162,22 @@ impl Files {
         let mut command = Command::new(&tool);
         command.args(["--timeout", VOTE_TIMEOUT_S, "--socket"]);
         let output = command.arg(&self.cmand).args(arguments).output();
-        let output = output.map_err(|error| format!("cannot run {}: {error}", tool.display()))?;
+        let output = output.map_err(|error| Failure {
+            message: format!("cannot run {}: {error}", tool.display()),
+            is_premature: false,
+        })?;
         let text = String::from_utf8_lossy(&output.stderr)
             .trim()
             .replace('\n', " ");
-        match text.strip_prefix("cman_tool: ") {
-            _ if output.status.success() => Ok(()),
-            Some(error) => Err(error.to_owned()),
-            None => Err(format!("cman_tool failed ({}): {text}", output.status)),
-        }
+        let message = match text.strip_prefix("cman_tool: ") {
+            _ if output.status.success() => return Ok(()),
+            Some(error) => error.to_owned(),
+            None => format!("cman_tool failed ({}): {text}", output.status),
+        };
+        Err(Failure {
+            message,
+            is_premature: output.status.code() == Some(exit::NO.into()),
+        })
     }
 
     /// Writes the health warnings, and returns what the core needs.

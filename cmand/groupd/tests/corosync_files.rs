@@ -7,6 +7,7 @@
 use std::fs;
 use std::net::Ipv4Addr;
 use std::net::UdpSocket;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use lab::Home;
@@ -297,6 +298,11 @@ fn keys_and_pushes_flow_in_both_directions() {
     let read = |node: &Node, path| fs::read(node.home.file(path)).unwrap();
     nodes[2].stop();
     distribute(&nodes, AUTHKEY, [2; 256]);
+    fs::set_permissions(
+        nodes[2].home.file(AUTHKEY),
+        fs::Permissions::from_mode(0o644),
+    )
+    .unwrap();
     nodes[0].tool("corosync reload").unwrap();
     assert_eq!(read(&nodes[1], "etc/cluster/cluster.key"), [2; 256]);
 
@@ -309,8 +315,21 @@ fn keys_and_pushes_flow_in_both_directions() {
     settle(&nodes);
     nodes[0].tool("key rotate").unwrap();
     let key = read(&nodes[0], "etc/cluster/cluster.key");
+    wait_until("the record", || {
+        nodes[0]
+            .home
+            .read("etc/corosync/.conclave-applied")
+            .matches("key ")
+            .count()
+            == 3
+    });
+    nodes[0].home.write(AUTHKEY, [1; 256]);
+    nodes[0].refuses(&["retired"]);
+    fs::remove_file(nodes[0].home.file(AUTHKEY)).unwrap();
     for node in &nodes {
-        wait_until("authkey", || read(node, AUTHKEY) == key);
+        wait_until("authkey", || {
+            fs::read(node.home.file(AUTHKEY)).is_ok_and(|it| it == key)
+        });
         let conf = node.home.read(CONF);
         assert!(
             conf.contains("token: 2500") && conf.contains("debug: off"),
@@ -329,12 +348,17 @@ fn a_change_while_stopped_takes_effect_and_a_destroyed_cluster_stays_gone() {
     let Some(network) = Network::reserve() else {
         return;
     };
-    let mut nodes = cluster(3, &network.conf(3, ""));
+    // Pacemaker has never run on n3.
+    let mut nodes = Vec::from([1, 2, 3].map(|id| Node::new(id, &network.conf(3, ""))));
+    fs::remove_file(nodes[2].home.file(CIB)).unwrap();
+    nodes.iter_mut().for_each(Node::start);
+    settle(&nodes);
     nodes.iter_mut().for_each(Node::stop);
     distribute(&nodes, CONF, network.conf(3, "auto_tie_breaker: 1"));
     nodes.iter_mut().for_each(Node::start);
     settle(&nodes);
     assert!(nodes[0].home.read(TOML).contains("auto_tie_breaker = true"));
+    assert_eq!(nodes[2].home.read(&format!("{TOML}.former")), "");
 
     nodes.iter_mut().for_each(Node::stop);
     nodes.truncate(1);
@@ -376,4 +400,25 @@ fn without_the_option_an_edit_is_refused_and_never_overwritten() {
     assert_eq!(node.home.read(CONF), edited);
     fs::remove_file(node.home.file(CONF)).unwrap();
     wait_until("the file", || node.home.read(CONF).contains("token: 2000"));
+}
+
+#[test]
+fn a_refused_file_is_not_applied_when_the_other_node_stops() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let conf = network.conf(2, TWO_NODE);
+    let mut nodes = cluster(2, &conf);
+    nodes[1].stop();
+    nodes[1].home.write(CONF, conf.replace("2000", "3000"));
+    nodes[1].start();
+    wait_until("health", || {
+        nodes[1].health().contains("differs from that of")
+    });
+    nodes[0].stop();
+    nodes[1].daemons[1].prints("members=2 quorate=yes");
+    // groupd handles the ring before it notices this edit.
+    nodes[1].home.write(CONF, "totem {");
+    wait_until("health", || nodes[1].health().contains("truncated"));
+    assert!(nodes[1].home.read(TOML).contains("detection_ms = 2000"));
 }

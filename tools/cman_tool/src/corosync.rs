@@ -2,6 +2,7 @@
 //! `cman_tool corosync`: corosync's files propose, and `cluster.toml` decides.
 //!
 //! - `local` compares this node's files with the active configuration. Start reading there.
+//! - `record` tells an edited file from an outdated one.
 //! - `reload` pushes the difference, in the steps that `plan` finds.
 //! - `start` prepares a stopped node.
 //! - `render` writes a configuration into a `corosync.conf`.
@@ -10,6 +11,7 @@
 
 mod local;
 mod plan;
+mod record;
 mod reload;
 mod render;
 pub(crate) mod start;
@@ -19,6 +21,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use clap::Subcommand;
+use cluster_rt::exit;
 use cmand_config::corosync::PATH;
 
 use self::local::Local;
@@ -49,9 +52,15 @@ pub(crate) struct File {
     path: PathBuf,
 }
 
-pub(crate) fn run(options: &Options, command: &Command) -> Result<()> {
-    match command {
-        Command::Reload(file) => reload::run(options, &Local::new(&file.path)),
+pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
+    let result = match command {
+        Command::Reload(file) => match reload::run(options, &Local::new(&file.path)) {
+            Err(error) if reload::is_premature(&error) => {
+                cluster_cli::complain("cman_tool", &error);
+                return Ok(exit::NO);
+            }
+            result => result,
+        },
         Command::Sync(file) => {
             let active = push::parse(&expected::present(options)?)?;
             let local = Local::new(&file.path);
@@ -59,5 +68,6 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<()> {
         }
         Command::Prepare { without_fenced } => start::prepare(options, *without_fenced),
         Command::Adopt => start::adopt(options),
-    }
+    };
+    result.map(|()| exit::OK)
 }

@@ -72,7 +72,7 @@ const EXIT_STATUS: &str = "Exit status:\n\
      \x20 2  `wait` or `leave` timed out; `links` found a failed link to a reachable node;\n\
      \x20    `quorum what-if` found a single failure that loses quorum; `config diff` found \
      that the\n\
-     \x20    file cannot be pushed; `import` left TO DO items\n\
+     \x20    file cannot be pushed; `import` left TO DO items; `corosync reload` lacks quorum\n\
      `health` exits with 0 (OK), 1 (WARNING) or 2 (CRITICAL).";
 
 /// Commands of the older tool that are not there.
@@ -393,7 +393,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Config(ConfigCommand::Push { file }) => commands::push(options, file),
         Command::Import(arguments) => commands::import(options, arguments),
         Command::Migrate(arguments) => migrate::run(arguments, out).map(|()| exit::OK),
-        Command::Corosync(command) => corosync::run(options, command).map(|()| exit::OK),
+        Command::Corosync(command) => corosync::run(options, command),
         Command::Report(arguments) => commands::report(options, arguments),
         Command::Dump => commands::dump(options),
         Command::Schema { command } => {

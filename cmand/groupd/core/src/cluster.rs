@@ -19,6 +19,8 @@ pub struct Cluster {
     pub nodes: BTreeMap<NodeId, Node>,
     /// A quorum is more than half of these votes.
     pub expected_votes: u32,
+    /// The votes that absent nodes get back once they are members.
+    pub absent: BTreeMap<NodeId, u32>,
     /// Two nodes vote, and fencing decides between them.
     pub two_node: bool,
     /// A witness lets half of the votes continue.

@@ -262,6 +262,12 @@ impl Groupd {
         self.rings.handle_blocked(is_blocked);
     }
 
+    /// Whether an inquorate cmand reaches nodes that have another configuration.
+    pub fn handle_mismatches(&mut self, has_mismatches: bool, host: &mut dyn Host) {
+        self.rings.handle_mismatches(has_mismatches);
+        self.publish_waiting(host);
+    }
+
     /// The members of [`crate::GROUP`] have changed.
     pub fn handle_group(&mut self, group: GroupView) {
         self.rings.handle_group(group);

@@ -53,8 +53,16 @@ impl<'a> Status<'a> {
     fn info(self, node: NodeId) -> Outcome {
         let Self { cluster, ring, .. } = self;
         let own = cluster.nodes.get(&node).ok_or(Error::NotExist)?.votes;
-        let total = cluster.votes(&ring.members);
-        let expected = self.forced_votes.unwrap_or(cluster.expected_votes);
+        // cmand counts these a little after the join. `crm cluster join` looks once, to set `two_node`.
+        let returned: u32 = ring
+            .members
+            .iter()
+            .filter_map(|it| cluster.absent.get(it))
+            .sum();
+        let total = cluster.votes(&ring.members) + returned;
+        let expected = self
+            .forced_votes
+            .unwrap_or(cluster.expected_votes + returned);
         // A half may be able to continue, and pcs uses this number to decide whether one may stop.
         let half_suffices = cluster.two_node || cluster.has_witness && expected.is_multiple_of(2);
         let quorum = (cmand_quorum::majority(expected) - u32::from(half_suffices)).max(1);

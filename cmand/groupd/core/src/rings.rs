@@ -82,6 +82,8 @@ struct Session {
     is_quorate: bool,
     /// cmand has enough votes, but has stopped because it suspects a split brain.
     is_blocked: bool,
+    /// cmand reaches nodes with another configuration, which `reachable` does not list.
+    has_mismatches: bool,
     /// When the last answered poll was sent.
     polled_at: Option<Instant>,
     reachable: Reachability,
@@ -183,12 +185,14 @@ impl Rings {
         (cluster.wait_for_all || cluster.two_node)
             && self.cmand.polled_at.is_some()
             && self.cmand.view.is_none()
+            && !self.cmand.has_mismatches
     }
 
     /// Whether cmand has reported that it reaches no other node, and the ring has none.
     pub(crate) fn is_alone(&self) -> bool {
         let is_local = |node: &NodeId| *node == self.local;
         self.cmand.polled_at.is_some()
+            && !self.cmand.has_mismatches
             && self.cmand.reachable.keys().all(is_local)
             && self.ring.members.iter().all(is_local)
     }
@@ -267,6 +271,10 @@ impl Rings {
 
     pub(crate) fn handle_blocked(&mut self, is_blocked: bool) {
         self.cmand.is_blocked = is_blocked;
+    }
+
+    pub(crate) fn handle_mismatches(&mut self, has_mismatches: bool) {
+        self.cmand.has_mismatches = has_mismatches;
     }
 
     pub(crate) fn handle_poll(&mut self, sent_at: Instant, reachable: Reachability) {

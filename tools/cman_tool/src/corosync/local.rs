@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! This node's `corosync.conf` and `authkey`, compared with the active configuration.
 //!
-//! A record has the digest that each file had when it last agreed with the cluster. It tells why a
-//! file differs:
+//! The [`Record`] tells why a file differs:
 //!
 //! | The file is | Meaning | Result |
 //! | --- | --- | --- |
 //! | as recorded, or there is no record | the cluster has changed | the file is updated |
 //! | not as recorded | somebody has edited it | the change is pending until a reload |
 
+use std::fs::Permissions;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -22,13 +23,10 @@ use cluster_rt::files;
 use cluster_rt::key;
 use cmand_config::Config;
 use cmand_config::Layout;
-use cmand_config::corosync::digest;
 
+use super::record::Record;
 use super::render;
 use crate::keygen::KEY_LEN;
-
-/// The record's word for a file that counts as edited, whatever it contains.
-const EDITED: &str = "edited";
 
 /// A `corosync.conf` that was read and understood.
 pub(super) struct Conf {
@@ -37,27 +35,9 @@ pub(super) struct Conf {
 }
 
 /// The edits that are not active.
-#[derive(Default)]
 pub(super) struct Pending {
     pub(super) conf: Option<Conf>,
     pub(super) key: Option<Vec<u8>>,
-}
-
-/// The digests of the two files.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Record {
-    conf: Option<String>,
-    key: Option<String>,
-}
-
-impl Record {
-    pub(super) fn has_edited_conf(&self, bytes: &[u8]) -> bool {
-        self.conf.as_ref().is_some_and(|it| *it != digest(bytes))
-    }
-
-    pub(super) fn has_edited_key(&self, bytes: &[u8]) -> bool {
-        self.key.as_ref().is_some_and(|it| *it != digest(bytes))
-    }
 }
 
 pub(super) struct Local {
@@ -90,64 +70,40 @@ impl Local {
         named.unwrap_or_else(|| self.path.with_file_name("authkey"))
     }
 
-    fn record_path(&self) -> PathBuf {
+    pub(super) fn record_path(&self) -> PathBuf {
         self.path.with_file_name(".conclave-applied")
-    }
-
-    pub(super) fn record(&self) -> Record {
-        let text = std::fs::read_to_string(self.record_path()).unwrap_or_default();
-        let value = |name| text.lines().find_map(|it| it.strip_prefix(name));
-        Record {
-            conf: value("conf ").map(str::to_owned),
-            key: value("key ").map(str::to_owned),
-        }
-    }
-
-    fn store(&self, record: &Record) -> Result<()> {
-        let lines = [("conf", &record.conf), ("key", &record.key)].into_iter();
-        let lines = lines.filter_map(|(name, it)| Some(format!("{name} {}\n", it.as_ref()?)));
-        write(&self.record_path(), String::from_iter(lines).as_bytes())
-    }
-
-    /// Records that `corosync.conf` is to be applied, and that this key is active.
-    pub(super) fn mark_pending(&self, key: &[u8]) -> Result<()> {
-        self.store(&Record {
-            conf: Some(EDITED.to_owned()),
-            key: Some(digest(key)),
-        })
     }
 
     /// Updates the files that the cluster has left behind, and returns the edits.
     pub(super) fn sync(&self, active: &Config) -> Result<Pending> {
-        let old = self.record();
-        let (mut record, mut pending) = (old.clone(), Pending::default());
-        let Some(conf) = self.sync_conf(active, &mut record)? else {
-            return Ok(pending);
-        };
+        let old = Record::load(&self.record_path());
+        let mut record = old.clone();
+        let conf = self.sync_conf(active, &mut record)?;
         let key = match active.groupd.follows_corosync_conf {
-            true => self.sync_key(&self.key_path(&conf), active, &mut record),
+            true => sync_key(&self.key_path(&conf), active, &mut record),
             false => Ok(None),
         };
         if record != old {
-            self.store(&record)?;
+            record.store(&self.record_path())?;
         }
-        pending.key = key?;
-        pending.conf = Some(conf).filter(|it| it.proposal.layout != Layout::of(active));
-        Ok(pending)
+        Ok(Pending {
+            conf: Some(conf).filter(|it| it.proposal.layout != Layout::of(active)),
+            key: key?,
+        })
     }
 
-    /// Returns `None` if an unedited file cannot be understood, as during a failure of DNS.
-    fn sync_conf(&self, active: &Config, record: &mut Record) -> Result<Option<Conf>> {
+    fn sync_conf(&self, active: &Config, record: &mut Record) -> Result<Conf> {
         let layout = Layout::of(active);
         // The tools delete the file of a node that they destroy.
-        let is_required = active.groupd.follows_corosync_conf && record.conf.is_some();
+        let is_required = active.groupd.follows_corosync_conf && record.has_conf();
         let is_missing = !is_required && !self.path.exists();
         let bytes = if is_missing { Vec::new() } else { self.read()? };
-        let is_edited = !is_missing && record.has_edited_conf(&bytes);
+        let is_edited =
+            !is_missing && (record.has_edited_conf(&bytes) || record.has_layout(&layout));
         let conf = match self.parse(bytes.clone(), Some(active)) {
             Ok(conf) if conf.proposal.layout == layout => conf,
-            conf if is_edited => return conf.map(Some),
-            Err(_) if !is_missing && record.conf.is_some() => return Ok(None),
+            conf if is_edited => return conf,
+            Err(error) if !is_missing && record.has_conf() => return Err(error),
             conf => {
                 let base = conf.is_ok().then(|| String::from_utf8_lossy(&bytes));
                 let text = render::conf(&layout, base.as_deref());
@@ -159,38 +115,8 @@ impl Local {
                 self.parse(text.into_bytes(), Some(active))?
             }
         };
-        record.conf = Some(digest(&conf.bytes));
-        Ok(Some(conf))
-    }
-
-    fn sync_key(
-        &self,
-        path: &Path,
-        active: &Config,
-        record: &mut Record,
-    ) -> Result<Option<Vec<u8>>> {
-        let in_use = key::read(&active.cluster.key_file)?;
-        let own = path.exists().then(|| key::read(path)).transpose()?;
-        match own {
-            Some(own) if own == in_use => {}
-            // A rotation appends to the new key what a witness needs.
-            Some(own) if record.has_edited_key(&own) && !in_use.starts_with(&own) => {
-                return Ok(Some(own));
-            }
-            _ if in_use.len() < KEY_LEN => bail!(
-                "the cluster key is too short to become {}, so added nodes could not join; run \
-                 `cman_tool key rotate`",
-                path.display()
-            ),
-            _ => {
-                if own.is_some() && record.key.is_none() {
-                    set_aside(path, "before-conclave")?;
-                }
-                write(path, &in_use)?;
-            }
-        }
-        record.key = Some(digest(&in_use));
-        Ok(None)
+        record.set_conf(&conf.bytes, &layout);
+        Ok(conf)
     }
 
     /// Fails with the first pending edit.
@@ -212,6 +138,46 @@ impl Local {
         }
         Ok(())
     }
+}
+
+/// Returns the key in `path` if it is to become the cluster key.
+fn sync_key(path: &Path, active: &Config, record: &mut Record) -> Result<Option<Vec<u8>>> {
+    let in_use = key::read(&active.cluster.key_file)?;
+    let (own, name) = (read_authkey(path)?, path.display());
+    match own {
+        Some(own) if own == in_use => {}
+        Some(own) if record.has_retired(&own) => bail!(
+            "{name} has a key that the cluster has retired; delete the file to get the active key"
+        ),
+        // A rotation appends to the new key what a witness needs.
+        Some(own) if record.has_edited_key(&own) && !in_use.starts_with(&own) => {
+            return Ok(Some(own));
+        }
+        _ if in_use.len() < KEY_LEN => bail!(
+            "the cluster key is too short to become {name}, so added nodes could not join; run \
+             `cman_tool key rotate`"
+        ),
+        _ => {
+            if own.is_some() && !record.has_key() {
+                set_aside(path, "before-conclave")?;
+            }
+            write(path, &in_use)?;
+        }
+    }
+    record.set_key(&in_use);
+    Ok(None)
+}
+
+/// Reads an `authkey`, if it exists, and makes it private. `pvecm add` leaves it world-readable.
+pub(super) fn read_authkey(path: &Path) -> Result<Option<Vec<u8>>> {
+    let Ok(metadata) = path.metadata() else {
+        return Ok(None);
+    };
+    if metadata.permissions().mode() & 0o177 != 0 {
+        std::fs::set_permissions(path, Permissions::from_mode(files::PRIVATE_FILE))
+            .with_context(|| format!("changing the mode of {}", path.display()))?;
+    }
+    Ok(Some(key::read(path)?))
 }
 
 /// Replaces a file that only root may read.

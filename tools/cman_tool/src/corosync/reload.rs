@@ -27,9 +27,9 @@ use crate::push;
 
 /// How long a reload waits for a node to leave, or for another change to end. Proxmox VE reloads on
 /// all nodes at once, and removes a node right after it has told it to stop.
-const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// The end of every error that only a stopped cluster can resolve.
 pub(super) const ADOPT: &str = "To apply the file anyway, stop the cluster, and run `cman_tool \
@@ -42,6 +42,20 @@ impl std::fmt::Display for StillMember {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let name = &self.0;
         write!(f, "{name} is a member; stop the cluster on that node first")
+    }
+}
+
+#[derive(Debug)]
+struct Inquorate(String);
+
+impl std::fmt::Display for Inquorate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "cannot apply corosync's files without quorum: {}. If the missing nodes are gone for \
+             good, see `corosync adopt` in cman_tool(8)",
+            self.0
+        )
     }
 }
 
@@ -63,15 +77,24 @@ pub(super) fn run(options: &Options, local: &Local) -> Result<()> {
     }
 }
 
-/// The active configuration and the fingerprint of the key.
-fn state(options: &Options) -> Result<(String, String)> {
-    Ok((present(options)?, crate::status(options)?.key))
+/// The active configuration, the fingerprint of the key, and the view. A change of any can abort a
+/// vote.
+fn state(options: &Options) -> Result<(String, String, u64)> {
+    let status = crate::status(options)?;
+    Ok((present(options)?, status.key, status.view))
+}
+
+fn is_busy(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(CallError::Refused(it)) if it.kind == RefusalKind::Busy)
 }
 
 fn may_pass(error: &anyhow::Error) -> bool {
-    let is_busy =
-        |error: &CallError| matches!(error, CallError::Refused(it) if it.kind == RefusalKind::Busy);
-    error.is::<StillMember>() || error.downcast_ref().is_some_and(is_busy)
+    error.is::<StillMember>() || is_busy(error)
+}
+
+/// Whether the members have not judged the change, so that groupd may try it again.
+pub(super) fn is_premature(error: &anyhow::Error) -> bool {
+    error.is::<Inquorate>() || is_busy(error)
 }
 
 /// Makes one change, or returns true if none is left.
@@ -90,11 +113,7 @@ fn advance(options: &Options, local: &Local, text: &str) -> Result<bool> {
         config,
     };
     if !status.quorate {
-        let reason = status.reason;
-        ensure!(
-            applied.is_ok(),
-            "cannot apply corosync's files without quorum: {reason}"
-        );
+        ensure!(applied.is_ok(), Inquorate(status.reason));
         return Ok(true);
     } else if let Some(conf) = &pending.conf {
         push_step(options, &active, conf).map_err(|error| {

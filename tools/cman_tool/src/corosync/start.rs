@@ -5,6 +5,7 @@
 //! present and has the same one. The first reload then removes the option.
 
 use std::path::Path;
+use std::time::Instant;
 
 use anyhow::Context;
 use anyhow::Result;
@@ -17,13 +18,19 @@ use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Edit;
 use cmand_config::Layout;
+use witness_core::EnrolmentId;
+use witness_core::escrow;
 
 use super::local::Conf;
 use super::local::Local;
+use super::local::read_authkey;
 use super::local::set_aside;
 use super::local::write;
 use super::plan::check_fence_methods;
+use super::record::Record;
 use super::reload::ADOPT;
+use super::reload::PATIENCE;
+use super::reload::PAUSE;
 use crate::Options;
 
 const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
@@ -53,10 +60,12 @@ fn is_cmand_running(options: &Options) -> bool {
     )
 }
 
-/// pcs and crmsh delete the CIB of a node that they destroy or set up, and know no other state.
-fn has_lost_cib() -> bool {
+/// Whether the CIB was deleted after corosync's files were last in effect. pcs and crmsh do that to
+/// a node that they destroy or set up, and know no other state.
+fn has_lost_cib(local: &Local) -> bool {
     let directory = Path::new(CIB_DIRECTORY);
-    directory.exists() && !directory.join("cib.xml").exists()
+    let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+    modified(directory) > modified(&local.record_path()) && !directory.join("cib.xml").exists()
 }
 
 pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
@@ -75,17 +84,17 @@ pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
     let Ok(conf) = local.parse(local.read()?, Some(&stored)) else {
         return Ok(());
     };
-    let (record, layout) = (local.record(), Layout::of(&stored));
+    let (record, layout) = (Record::load(&local.record_path()), Layout::of(&stored));
+    let in_use = key::read(&stored.cluster.key_file).unwrap_or_default();
     let is_new = |key: &Vec<u8>| {
-        record.has_edited_key(key)
-            && !key::read(&stored.cluster.key_file).is_ok_and(|it| it.starts_with(key))
+        record.has_edited_key(key) && !record.has_retired(key) && !in_use.starts_with(key)
     };
-    let new_key = key::read(&local.key_path(&conf)).ok().filter(is_new);
+    let new_key = read_authkey(&local.key_path(&conf))?.filter(is_new);
     let difference = conf
         .proposal
         .difference(&layout)
         .filter(|_| record.has_edited_conf(&conf.bytes));
-    if has_lost_cib() && (difference.is_some() || new_key.is_some()) {
+    if has_lost_cib(&local) && (difference.is_some() || new_key.is_some()) {
         // Nothing is set aside for files that cannot replace it.
         draft(without_fenced)?;
         tell("the CIB is gone and corosync's files are new, so this node starts without state\n");
@@ -95,7 +104,16 @@ pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
     if let Some(difference) = difference.filter(|_| conf.proposal.layout.name != layout.name) {
         return Err(local.error(&format!("{difference}. {ADOPT}")));
     }
-    new_key.map_or(Ok(()), |key| write(&stored.cluster.key_file, &key))
+    new_key.map_or(Ok(()), |key| replace_key(&stored, key))
+}
+
+/// Extends the key as a rotation does, so that a witness stays usable and all nodes get the same.
+fn replace_key(stored: &Config, mut key: Vec<u8>) -> Result<()> {
+    let path = &stored.cluster.key_file;
+    if let (Some(witness), Ok(old)) = (&stored.quorum.witness, key::read(path)) {
+        escrow::carry_over(&old, EnrolmentId(witness.id), &mut key);
+    }
+    write(path, &key)
 }
 
 /// The text and the key of a new configuration.
@@ -122,20 +140,32 @@ fn create(without_fenced: bool) -> Result<()> {
         .with_context(|| format!("creating {}", directory.display()))?;
     // A cluster of version 0 has not got past its bootstrap, and has no history to protect.
     forget_digest()?;
-    install(config::KEY_FILE.as_ref(), &key, &text)
+    if !without_fenced {
+        tell("a new cluster has no fence methods; add them with `cman_tool config push`\n");
+    }
+    Record::of_new_configuration(&key).store(&local().record_path())?;
+    write(config::KEY_FILE.as_ref(), &key)?;
+    write(path, text.as_bytes())
 }
 
 pub(super) fn adopt(options: &Options) -> Result<()> {
-    ensure!(
-        !is_cmand_running(options),
-        "cmand is running; stop the cluster on all nodes first"
-    );
+    // `pcs cluster stop` returns before cmand has left.
+    let deadline = Instant::now() + PATIENCE;
+    while is_cmand_running(options) {
+        ensure!(
+            Instant::now() < deadline,
+            "cmand is running; stop the cluster on all nodes first"
+        );
+        std::thread::sleep(PAUSE);
+    }
     let (local, (stored, text)) = (local(), config::load_text(config::PATH.as_ref())?);
     let conf = local.parse(local.read()?, Some(&stored))?;
     let text = waiting_for_all(&text, &conf)?.to_string();
     check_fence_methods(&stored, &parse(&text)?).map_err(anyhow::Error::msg)?;
     let key = read_key(&local, &conf)?;
-    install(&stored.cluster.key_file, &key, &text)?;
+    Record::of_new_configuration(&key).store(&local.record_path())?;
+    replace_key(&stored, key)?;
+    write(config::PATH.as_ref(), text.as_bytes())?;
     forget_digest()
 }
 
@@ -162,13 +192,13 @@ fn forget_digest() -> Result<()> {
 
 fn read_key(local: &Local, conf: &Conf) -> Result<Vec<u8>> {
     let path = local.key_path(conf);
-    ensure!(
-        path.exists(),
-        "{} is missing; copy it from another node. If no node has one, run `corosync-keygen` on \
-         one of them",
-        path.display()
-    );
-    Ok(key::read(&path)?)
+    read_authkey(&path)?.with_context(|| {
+        format!(
+            "{} is missing; copy it from another node. If no node has one, run `corosync-keygen` \
+             on one of them",
+            path.display()
+        )
+    })
 }
 
 fn waiting_for_all(base: &str, conf: &Conf) -> Result<Edit> {
@@ -182,10 +212,4 @@ fn waiting_for_all(base: &str, conf: &Conf) -> Result<Edit> {
 
 fn parse(text: &str) -> Result<Config> {
     config::parse(text).map_err(|errors| local().error(&errors[0].message))
-}
-
-fn install(key_file: &Path, key: &[u8], text: &str) -> Result<()> {
-    local().mark_pending(key)?;
-    write(key_file, key)?;
-    write(config::PATH.as_ref(), text.as_bytes())
 }

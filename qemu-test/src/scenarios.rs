@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The scenarios, one file per scenario or family, and how a run selects them.
 
+mod administration;
 mod agents;
 mod back_pressure;
 mod bench_module;

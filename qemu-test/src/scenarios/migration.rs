@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Follows `docs/pacemaker.md` from corosync to Conclave and back, with systemd and the packages.
-//! The service keeps running, and fencing works after each switch.
+//! Follows both ways of `docs/pacemaker.md` from corosync to Conclave and back, with systemd and the
+//! packages. The service keeps running, and fencing works after the switch to fenced and from it.
 
 use std::time::Duration;
 
@@ -46,7 +46,9 @@ async fn run(ctx: Ctx) -> Result<()> {
     let boot = async |node: &Node| {
         pacemaker.prepare(node).await?;
         walkthrough::copy_packages(&ctx, node).await?;
-        let config = corosync_conf(&cluster, false);
+        let config = corosync_conf(&cluster, true);
+        node.write_file("/etc/corosync/authkey", &[7; 256], 0o400)
+            .await?;
         let script = format!("echo '{config}' >/etc/corosync/corosync.conf");
         walkthrough::start_systemd(node, &script).await?;
         follow_journal(node).await?;
@@ -62,9 +64,14 @@ async fn run(ctx: Ctx) -> Result<()> {
     let changes = n1.spawn_argv("ip", &["ip", "-4", "monitor", "address"])?;
     let server = sh(n1, "pgrep -o busybox").await?;
 
-    let (there, back) = PAGE.split_once("## Going back").expect("a heading");
+    let (keeping, rest) = PAGE
+        .split_once("## Migrating to fenced")
+        .expect("a heading");
+    let (there, back) = rest.split_once("### Going back").expect("a heading");
+    ctx.timed("one command", follow(&cluster, &mut pacemaker, keeping))
+        .await?;
     let disk = ctx.timed("there", follow(&cluster, &mut pacemaker, there));
-    let disk = disk.await?;
+    let disk = disk.await?.expect("the section tests fencing");
     wait_for_status(n1, "OFFLINE: [ n3 ]").await?;
     wait_until_idle(n1).await?;
     sh(n1, "fence_tool history | grep n3").await?;
@@ -91,9 +98,13 @@ async fn follow_journal(node: &Node) -> Result<()> {
         .map(drop)
 }
 
-/// Runs the commands of a section, and does what its prose asks for between them. The section ends
-/// by fencing n3, whose disk is returned.
-async fn follow(cluster: &Cluster, pacemaker: &mut Pacemaker, text: &str) -> Result<SystemDisk> {
+/// Runs the commands of a section, and does what its prose asks for between them. If it fences
+/// n3, that node's disk is returned.
+async fn follow(
+    cluster: &Cluster,
+    pacemaker: &mut Pacemaker,
+    text: &str,
+) -> Result<Option<SystemDisk>> {
     let (n1, n3) = (cluster.node(1), cluster.node(3));
     let mut disk = None;
     for (who, step) in walkthrough::steps(text) {
@@ -103,7 +114,14 @@ async fn follow(cluster: &Cluster, pacemaker: &mut Pacemaker, text: &str) -> Res
         if command == "systemctl start pacemaker" {
             wait_for_full_ring(cluster).await?;
         } else if command.ends_with("maintenance-mode --delete") {
-            sh(n1, "sed 1d /root/import.out | sh -ex").await?;
+            sh(
+                n1,
+                "test ! -e /root/import.out || sed 1d /root/import.out | sh -ex",
+            )
+            .await?;
+        } else if command.starts_with("cman_tool migrate") {
+            migrate(cluster, pacemaker, command).await?;
+            continue;
         } else if command.starts_with("stonith_admin") {
             pacemaker.settle().await?;
             pacemaker.expect_reset(n3);
@@ -119,7 +137,28 @@ async fn follow(cluster: &Cluster, pacemaker: &mut Pacemaker, text: &str) -> Res
             pacemaker.settle().await?;
         }
     }
-    Ok(disk.expect("the section tests fencing"))
+    Ok(disk)
+}
+
+/// Switches one node after the other, so that the two stacks run side by side.
+async fn migrate(cluster: &Cluster, pacemaker: &Pacemaker, command: &str) -> Result<()> {
+    let is_running = sh(cluster.node(1), "pidof pacemakerd || true")
+        .await?
+        .trim()
+        != "";
+    for node in cluster.nodes() {
+        sh(node, command).await?;
+    }
+    if is_running {
+        let server = if command.ends_with("--undo") {
+            "corosync"
+        } else {
+            "groupd"
+        };
+        walkthrough::run(cluster, "all", &format!("pidof {server}")).await?;
+        pacemaker.settle().await?;
+    }
+    Ok(())
 }
 
 /// Step 2 of the page, for nodes that keep the in-tree module.

@@ -273,7 +273,14 @@ registry! {
     Long bpf::SCENARIO guards &["cmand/bpf", "tools/dlm_tool/src/trace"];
     Long guide::SCENARIO guards UNITS, &["docs/guide.md", "tools/packaging"];
     Long guide::OCFS2 guards &["docs/guide.md", "docs/ocfs2.md"];
+    Long administration::SCENARIO guards &[
+        "cmand/groupd/src/files",
+        "cmand/groupd/core/src/overrides",
+        "tools/cman_tool/src/corosync",
+    ];
+    Long administration::STOCK guards &["qemu-test/src/scenarios/administration.txt"];
     Long migration::SCENARIO guards &[
+        "tools/cman_tool/src/migrate",
         "cmand/groupd/systemd",
         "docs/pacemaker.md",
         "tools/import/src/pacemaker",

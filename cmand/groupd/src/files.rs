@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! corosync's files, changes of the configuration, and the file with groupd's health warnings.
 //!
-//! `cman_tool` reads `corosync.conf` and makes the changes. Its parsers would otherwise stay in this
-//! process's locked memory.
+//! `cman_tool` reads `corosync.conf` and makes the changes. Its parsers would otherwise stay in
+//! this process's locked memory.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -54,8 +54,8 @@ pub(crate) struct Files {
     conf: Option<PathBuf>,
     key_file: PathBuf,
     versions: Versions,
-    /// corosync would have read the files at its start, but a push needs quorum. A refusal is final,
-    /// or a stale file would win as soon as the other members are down.
+    /// corosync would have read the files at its start, but a push needs quorum. A refusal is
+    /// final, or a stale file would win as soon as the other members are down.
     owes_reload: bool,
     access: LocalFiles,
     /// Why `corosync.conf` or `authkey` is not in effect.

@@ -173,7 +173,7 @@ async fn run(ctx: Ctx, is_ours: bool) -> Result<()> {
         .map(drop)
 }
 
-/// Installs both stacks, runs a script, and starts systemd and pcsd. Each node gets a second address.
+/// Installs both stacks, runs a script, and starts systemd and pcsd. A node gets a second address.
 async fn boot(cluster: &Cluster, node: &Node, script: &str) -> Result<()> {
     for (name, text) in UNITS {
         let path = format!("/usr/lib/systemd/system/{name}.service");

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Follows both ways of `docs/pacemaker.md` from corosync to Conclave and back, with systemd and the
-//! packages. The service keeps running, and fencing works after the switch to fenced and from it.
+//! Follows both ways of `docs/pacemaker.md` from corosync to Conclave and back, with systemd and
+//! the packages. The service keeps running, and fencing works after the switch to fenced and back.
 
 use std::time::Duration;
 

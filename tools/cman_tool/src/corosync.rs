@@ -62,8 +62,9 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
             result => result,
         },
         Command::Sync(file) => {
-            let active = push::parse(&expected::present(options)?)?;
             let local = Local::new(&file.path);
+            let _lock = local.lock()?;
+            let active = push::parse(&expected::present(options)?)?;
             local.check_applied(&local.sync(&active)?, &active)
         }
         Command::Prepare { without_fenced } => start::prepare(options, *without_fenced),

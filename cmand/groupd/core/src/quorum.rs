@@ -53,7 +53,7 @@ impl<'a> Status<'a> {
     fn info(self, node: NodeId) -> Outcome {
         let Self { cluster, ring, .. } = self;
         let own = cluster.nodes.get(&node).ok_or(Error::NotExist)?.votes;
-        // cmand counts these a little after the join. `crm cluster join` looks once, to set `two_node`.
+        // cmand counts these a little after the join. crmsh looks once, to set `two_node`.
         let returned: u32 = ring
             .members
             .iter()

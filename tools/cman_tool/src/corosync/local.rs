@@ -8,6 +8,7 @@
 //! | as recorded, or there is no record | the cluster has changed | the file is updated |
 //! | not as recorded | somebody has edited it | the change is pending until a reload |
 
+use std::fs::File;
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -48,6 +49,15 @@ impl Local {
     pub(super) fn new(path: &Path) -> Self {
         let path = path.to_owned();
         Self { path }
+    }
+
+    /// Keeps other commands away from the files. Take it before reading the active configuration,
+    /// or a slow command could write an older one.
+    pub(super) fn lock(&self) -> Result<File> {
+        let directory = self.path.with_file_name(".");
+        File::open(&directory)
+            .and_then(|file| file.lock().map(|()| file))
+            .with_context(|| format!("locking {}", directory.display()))
     }
 
     /// An error about a line of the file.

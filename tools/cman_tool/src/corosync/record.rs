@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
+use anyhow::Context;
 use anyhow::Result;
+use cluster_rt::files;
 use cmand_config::Layout;
 use cmand_config::corosync::digest;
 
-use super::local::write;
 use super::render;
 
 /// How many keys are remembered.
@@ -44,10 +45,9 @@ impl Record {
         let conf = self.conf.iter().map(|it| format!("conf {it}\n"));
         let layout = self.layout.iter().map(|it| format!("layout {it}\n"));
         let keys = self.keys.iter().map(|it| format!("key {it}\n"));
-        write(
-            path,
-            String::from_iter(conf.chain(layout).chain(keys)).as_bytes(),
-        )
+        let text = String::from_iter(conf.chain(layout).chain(keys));
+        files::replace(path, text.as_bytes(), files::PRIVATE_FILE)
+            .with_context(|| format!("writing {}", path.display()))
     }
 
     /// A record by which any `corosync.conf` counts as edited.

@@ -60,6 +60,7 @@ impl std::fmt::Display for Inquorate {
 }
 
 pub(super) fn run(options: &Options, local: &Local) -> Result<()> {
+    let _lock = local.lock()?;
     let mut deadline = Instant::now() + PATIENCE;
     let mut before = state(options)?;
     loop {

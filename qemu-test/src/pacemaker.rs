@@ -14,6 +14,7 @@ use anyhow::ensure;
 
 use self::address::Address;
 pub(crate) use self::cib::Fencing;
+pub(crate) use self::cib::storage;
 use crate::assets::Assets;
 use crate::cluster::Cluster;
 use crate::node::Node;

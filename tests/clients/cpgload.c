@@ -5,6 +5,8 @@
  *   cpgload latency COUNT [BYTES]   sends each message when the previous one is back, and prints
  *                                   percentiles of the round trip in µs: "P50 P90 P99"
  *   cpgload rate SECONDS [BYTES]    sends as fast as it may: prints how many came back in a second
+ *   cpgload all SECONDS NODES       the same beside the processes of the other nodes: prints how
+ *                                   many messages of all of them came in a second
  *
  * Messages have 64 bytes by default and go in agreed order. Exit status 0: the figures are printed.
  */
@@ -22,7 +24,7 @@
 
 static char payload[1 << 20];
 static size_t payload_length = 64;
-static int is_alone;
+static size_t senders = 1, members_now;
 static long delivered;
 
 static void deliver(cpg_handle_t handle, const struct cpg_name *group, uint32_t node, uint32_t pid,
@@ -39,7 +41,7 @@ static void change(cpg_handle_t handle, const struct cpg_name *group,
 {
 	(void)handle; (void)group; (void)members;
 	(void)left; (void)left_count; (void)joined; (void)joined_count;
-	is_alone = member_count == 1;
+	members_now = member_count;
 }
 
 static void check(cs_error_t error, const char *what)
@@ -120,10 +122,15 @@ static int rate(cpg_handle_t handle, double limit)
 
 	delivered = 0;
 	do {
-		for (int i = 0; i < BURST && i < fitting && send_one(handle); i++)
-			;
-		/* Without a wait, as corosync's own cpgbench does: that is faster. */
-		take(handle, 0);
+		int sent = 0;
+
+		while (sent < BURST && sent < fitting && send_one(handle))
+			sent++;
+		/*
+		 * One sender does not wait, as corosync's own cpgbench does not: that is faster.
+		 * Many would take the processors from each other.
+		 */
+		take(handle, senders > 1 && !sent);
 		now = seconds();
 	} while (now < begin + limit);
 	printf("%.1f\n", delivered / (now - begin));
@@ -136,13 +143,19 @@ int main(int argc, char **argv)
 	struct cpg_name group = { .length = 4, .value = "load" };
 	cpg_handle_t handle;
 
-	if (argc == 4)
+	if (argc == 4 && !strcmp(argv[1], "all"))
+		senders = atol(argv[3]);
+	else if (argc == 4)
 		payload_length = atol(argv[3]);
 	if (argc < 3 || argc > 4 || atol(argv[2]) <= 0 || !payload_length ||
 	    payload_length > sizeof(payload)) {
-		fprintf(stderr, "usage: cpgload latency COUNT [BYTES] | rate SECONDS [BYTES]\n");
+		fprintf(stderr, "usage: cpgload latency COUNT [BYTES] | rate SECONDS [BYTES] | "
+				"all SECONDS NODES\n");
 		return 1;
 	}
+	/* A group of its own, which a member of an earlier run cannot be in. */
+	if (senders > 1)
+		strcpy(group.value, "many");
 	memset(payload, 'x', sizeof(payload));
 	check(cpg_initialize(&handle, &callbacks), "connecting to corosync");
 	cs_error_t error;
@@ -150,7 +163,7 @@ int main(int argc, char **argv)
 		poll(NULL, 0, 10);
 	check(error, "joining a group");
 	/* An earlier run stays a member until the messages that it queued have been delivered. */
-	while (!is_alone)
+	while (members_now != senders)
 		take(handle, 1000);
 	if (!strcmp(argv[1], "latency"))
 		return latency(handle, atol(argv[2]));

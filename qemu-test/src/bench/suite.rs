@@ -265,7 +265,7 @@ pub const ALL: &[Suite] = &[
         name: "cpg",
         about: "messages through the stock libcpg; the peer is Debian's corosync",
         figures: cpg::FIGURES,
-        parts: &[Part::Cpg(3), Part::Cpg(8)],
+        parts: &[Part::Cpg(3), Part::Cpg(8), Part::Cpg(16), Part::Cpg(32)],
     },
     Suite {
         name: "pacemaker",

@@ -4,6 +4,7 @@
 use std::net::Ipv4Addr;
 
 use crate::node::Node;
+use crate::shared_fs::DISK;
 use crate::shared_fs::MOUNT;
 
 /// How Pacemaker fences a node.
@@ -15,6 +16,8 @@ pub(crate) enum Fencing {
     Switch { delay_s: u32 },
     /// It waits until diskless sbd must have reset the node.
     Watchdog { timeout_s: u32 },
+    /// It writes sbd's poison pill to the shared disk.
+    Pill,
 }
 
 /// The CIB that every node boots with.
@@ -40,25 +43,17 @@ pub(super) fn render(
             let delay = format!("pcmk_delay_base=n1:{delay_s}s");
             resources += &primitive("fence", "stonith:fence_vm", &delay);
         }
+        Fencing::Pill => {
+            let device = format!("sbd_device={DISK}");
+            resources += &primitive("fence", "stonith:external/sbd", &device);
+        }
         Fencing::Watchdog { timeout_s } => {
             options += &format!(" stonith-watchdog-timeout={timeout_s}s")
         }
     }
     let mut constraints = "";
     if has_gfs2 {
-        let volume = "vgname=data lvname=web vg_access_mode=lvmlockd activation_mode=shared";
-        let mount = format!("device=/dev/data/web directory={MOUNT} fstype=gfs2");
-        // The monitor must fall into the time in which a lockspace waits for fencing.
-        let monitor = "<operations><op id='watch' name='monitor' interval='1s'/></operations>";
-        let storage = [
-            primitive("dlm", "ocf:pacemaker:controld", "")
-                .replace("</primitive>", &format!("{monitor}</primitive>")),
-            primitive("lockd", "ocf:heartbeat:lvmlockd", ""),
-            primitive("volume", "ocf:heartbeat:LVM-activate", volume),
-            primitive("mount", "ocf:heartbeat:Filesystem", &mount),
-        ]
-        .concat();
-        resources += &format!("<clone id='mounts'><group id='storage'>{storage}</group></clone>");
+        resources += &storage(MOUNT);
         constraints = "<rsc_order id='after' first='mounts' then='service'/>\
             <rsc_colocation id='with' rsc='service' with-rsc='mounts' score='INFINITY'/>";
     }
@@ -75,6 +70,23 @@ pub(super) fn render(
          <rsc_defaults>{sticky}</rsc_defaults><op_defaults>{patient}</op_defaults>\
          </configuration><status/></cib>"
     )
+}
+
+/// The clone `mounts`, which mounts the GFS2 on `data/web` as vendors' guides do.
+pub(crate) fn storage(directory: &str) -> String {
+    let volume = "vgname=data lvname=web vg_access_mode=lvmlockd activation_mode=shared";
+    let mount = format!("device=/dev/data/web directory={directory} fstype=gfs2");
+    // The monitor must fall into the time in which a lockspace waits for fencing.
+    let monitor = "<operations><op id='watch' name='monitor' interval='1s'/></operations>";
+    let storage = [
+        primitive("dlm", "ocf:pacemaker:controld", "")
+            .replace("</primitive>", &format!("{monitor}</primitive>")),
+        primitive("lockd", "ocf:heartbeat:lvmlockd", ""),
+        primitive("volume", "ocf:heartbeat:LVM-activate", volume),
+        primitive("mount", "ocf:heartbeat:Filesystem", &mount),
+    ]
+    .concat();
+    format!("<clone id='mounts'><group id='storage'>{storage}</group></clone>")
 }
 
 /// `agent` is `CLASS:TYPE` or `CLASS:PROVIDER:TYPE`.

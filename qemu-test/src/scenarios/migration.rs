@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Follows both ways of `docs/pacemaker.md` from corosync to Conclave and back, with systemd and
-//! the packages. The service keeps running, and fencing works after the switch to fenced and back.
+//! the packages. The web server keeps running. GFS2 on shared LVM is stopped for each switch, and
+//! returns with the same CIB and its data. Fencing works after the switch to fenced and back.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use anyhow::ensure;
 
+use super::pacemaker::make_storage;
+use super::pacemaker::prepare_lvm;
 use super::walkthrough;
 use super::walkthrough::Step;
 use super::walkthrough::SystemDisk;
@@ -15,7 +18,9 @@ use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::pacemaker::Fencing;
 use crate::pacemaker::Pacemaker;
+use crate::pacemaker::poll;
 use crate::pacemaker::spec;
+use crate::pacemaker::storage;
 use crate::pacemaker::wait_for_status;
 use crate::pacemaker::wait_until_idle;
 use crate::provider::corosync_conf;
@@ -23,21 +28,27 @@ use crate::provider::wait_for_full_ring;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
+use crate::shared_fs::DISK_MIB;
 use crate::spec::Kind;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "migration",
     about: "docs/pacemaker.md: from corosync to groupd and back, under a running service",
     rungs: &[Kind::Uml],
-    limit: Duration::from_secs(900),
+    limit: Duration::from_secs(1800),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx)),
 };
 
 const PAGE: &str = include_str!("../../../docs/pacemaker.md");
 
+const SHARED: &str = "/srv/shared";
+
+/// The nodes have no package archive.
+const STOCK_PACKAGE: &str = "/opt/conclave/clients/dlm-controld.deb";
+
 async fn run(ctx: Ctx) -> Result<()> {
-    let mut spec = spec(ctx.kind(), 3);
+    let mut spec = spec(ctx.kind(), 3).with_shared_disk(DISK_MIB);
     spec.append = "node.init=systemd systemd.unit=multi-user.target".to_owned();
     let cluster = ctx.boot(&spec).await?;
     let [n1, n2, n3] = [1, 2, 3].map(|id| cluster.node(id));
@@ -45,6 +56,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     let mut pacemaker = Pacemaker::new(&ctx.host().assets, &cluster, fencing, false)?;
     let boot = async |node: &Node| {
         pacemaker.prepare(node).await?;
+        prepare_lvm(node).await?;
         walkthrough::copy_packages(&ctx, node).await?;
         let config = corosync_conf(&cluster, true);
         node.write_file("/etc/corosync/authkey", &[7; 256], 0o400)
@@ -58,8 +70,13 @@ async fn run(ctx: Ctx) -> Result<()> {
     };
     tokio::try_join!(boot(n1), boot(n2), boot(n3))?;
     wait_for_full_ring(&cluster).await?;
+    ctx.timed("storage", make_storage(n1)).await?;
     walkthrough::run(&cluster, "all", "systemctl start pacemaker").await?;
     ctx.timed("start", pacemaker.settle()).await?;
+    let create = format!("cibadmin -C -o resources -X \"{}\"", storage(SHARED));
+    sh(n1, &create).await?;
+    let mut files = Files::default();
+    ctx.timed("mount", files.start(&cluster)).await?;
     pacemaker.move_to(n1).await?;
     let changes = n1.spawn_argv("ip", &["ip", "-4", "monitor", "address"])?;
     let server = sh(n1, "pgrep -o busybox").await?;
@@ -68,21 +85,26 @@ async fn run(ctx: Ctx) -> Result<()> {
         .split_once("## Migrating to fenced")
         .expect("a heading");
     let (there, back) = rest.split_once("### Going back").expect("a heading");
-    ctx.timed("one command", follow(&cluster, &mut pacemaker, keeping))
-        .await?;
-    let disk = ctx.timed("there", follow(&cluster, &mut pacemaker, there));
+    ctx.timed(
+        "one command",
+        follow(&cluster, &mut pacemaker, &mut files, keeping),
+    )
+    .await?;
+    let disk = ctx.timed("there", follow(&cluster, &mut pacemaker, &mut files, there));
     let disk = disk.await?.expect("the section tests fencing");
     wait_for_status(n1, "OFFLINE: [ n3 ]").await?;
     wait_until_idle(n1).await?;
     sh(n1, "fence_tool history | grep n3").await?;
     n3.wait_until_up().await?;
     pacemaker.prepare(n3).await?;
+    prepare_lvm(n3).await?;
     disk.boot(&ctx, n3, "").await?;
     follow_journal(n3).await?;
     ctx.timed("rejoin", pacemaker.settle()).await?;
     walkthrough::run(&cluster, "all", "pidof groupd && ! pidof corosync").await?;
+    files.start(&cluster).await?;
 
-    ctx.timed("back", follow(&cluster, &mut pacemaker, back))
+    ctx.timed("back", follow(&cluster, &mut pacemaker, &mut files, back))
         .await?;
     sh(n1, "pidof corosync && ! pidof groupd cmand fenced").await?;
     let is_same = sh(n1, "pgrep -o busybox").await? == server;
@@ -90,6 +112,39 @@ async fn run(ctx: Ctx) -> Result<()> {
     let (end, lines) = (changes.end(), changes.lines());
     ensure!(end.is_none() && lines.is_empty(), "ip monitor: {lines:?}");
     Ok(())
+}
+
+/// The GFS2 that Pacemaker mounts, and the number of lines that the nodes have appended to a file.
+#[derive(Default)]
+struct Files {
+    lines: usize,
+}
+
+impl Files {
+    async fn start(&mut self, cluster: &Cluster) -> Result<()> {
+        set_role(cluster, "Started").await?;
+        for node in cluster.nodes() {
+            poll(node, "grep gfs2 /proc/mounts").await?;
+            let append = format!("cd {SHARED}; echo >>log; sync log; wc -l <log");
+            self.lines += 1;
+            let lines = sh(node, &append).await?;
+            ensure!(lines == self.lines.to_string(), "GFS2 has {lines} lines");
+        }
+        wait_until_idle(cluster.node(1)).await
+    }
+
+    async fn stop(&self, cluster: &Cluster) -> Result<()> {
+        set_role(cluster, "Stopped").await?;
+        for node in cluster.nodes() {
+            poll(node, "! pidof dlm_controld").await?;
+        }
+        wait_until_idle(cluster.node(1)).await
+    }
+}
+
+async fn set_role(cluster: &Cluster, role: &str) -> Result<()> {
+    let command = format!("crm_resource -r mounts --meta -p target-role -v {role}");
+    sh(cluster.node(1), &command).await.map(drop)
 }
 
 async fn follow_journal(node: &Node) -> Result<()> {
@@ -103,6 +158,7 @@ async fn follow_journal(node: &Node) -> Result<()> {
 async fn follow(
     cluster: &Cluster,
     pacemaker: &mut Pacemaker,
+    files: &mut Files,
     text: &str,
 ) -> Result<Option<SystemDisk>> {
     let (n1, n3) = (cluster.node(1), cluster.node(3));
@@ -113,6 +169,8 @@ async fn follow(
         };
         if command == "systemctl start pacemaker" {
             wait_for_full_ring(cluster).await?;
+        } else if command.ends_with("maintenance-mode --update true") {
+            files.stop(cluster).await?;
         } else if command.ends_with("maintenance-mode --delete") {
             sh(
                 n1,
@@ -128,6 +186,7 @@ async fn follow(
             disk = Some(SystemDisk::save(n3).await?);
         }
         let script = command
+            .replace("install dlm-controld", &format!("install {STOCK_PACKAGE}"))
             .replace("apt install", "apt install -y -o DPkg::Inhibit-Shutdown=0")
             .replace("cman_tool import", "cman_tool import >import.out");
         walkthrough::run(cluster, who.trim(), &format!("cd /root; {script}")).await?;
@@ -135,6 +194,8 @@ async fn follow(
             distribute(cluster).await?;
         } else if command == "systemctl start pacemaker" {
             pacemaker.settle().await?;
+        } else if command.ends_with("--delete") || command.starts_with("cibadmin --replace") {
+            files.start(cluster).await?;
         }
     }
     Ok(disk)

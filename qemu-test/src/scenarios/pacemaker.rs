@@ -30,6 +30,7 @@ use crate::shared_fs::DISK_MIB;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::step;
 use crate::spec::Kind;
+use crate::stack::BIN;
 use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
 use crate::stack::Stack;
@@ -44,23 +45,6 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 const UNIT: &[u8] = include_bytes!("../../../cmand/groupd/systemd/groupd.service");
-
-const PAGE: &str = include_str!("../../../docs/pacemaker.md");
-
-/// The manual's commands to replace corosync, for a node whose systemd has not started yet.
-fn activation() -> String {
-    let mut script = "set -e\n".to_owned();
-    let (migration, _) = PAGE.split_once("## Going back").expect("a heading");
-    let commands = migration
-        .lines()
-        .filter_map(|it| it.trim().strip_prefix("all# "));
-    for command in
-        commands.filter(|it| it.contains("corosync.service.d") || it.contains("add-wants"))
-    {
-        script += &format!("{}\n", command.replace("systemctl", "systemctl --root=/"));
-    }
-    script
-}
 
 #[derive(Clone, Copy)]
 enum Failure {
@@ -95,7 +79,8 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("storage", make_storage(&nodes[0])).await?;
     ctx.timed("start", site.start(&nodes)).await?;
     ctx.timed("leave", site.leave()).await?;
-    ctx.timed("kill", site.kill_groupd()).await?;
+    ctx.timed("kill", site.kill_groupd("KILL")).await?;
+    ctx.timed("hang", site.kill_groupd("STOP")).await?;
     ctx.timed("restart", site.restart_groupd()).await?;
     ctx.timed("standby", site.standby()).await?;
     ctx.timed("tools", tools(site.cluster.node(1))).await?;
@@ -112,14 +97,26 @@ async fn run(ctx: Ctx) -> Result<()> {
         .map(drop)
 }
 
-async fn make_storage(node: &Node) -> Result<()> {
+pub(super) async fn prepare_lvm(node: &Node) -> Result<()> {
+    // The lvmlockd agent deletes the line with this key.
+    let config = LVM_CONF.replace("locking_type = 1", "");
+    node.write_file("/etc/lvm/lvm.conf", config.as_bytes(), 0o644)
+        .await?;
+    step(node, "modprobe dm_mod; mkdir -p /run/lvm /run/lock/lvm").await
+}
+
+/// Makes the GFS2 on `data/web`, with either stack's dlm_controld.
+pub(super) async fn make_storage(node: &Node) -> Result<()> {
     let script = format!(
-        "set -ex; dlm_controld -s 0; lvmlockd -g dlm
+        "set -ex; dlm_controld -s 0
+         until grep -q . /sys/kernel/config/dlm/cluster/cluster_name; do sleep 0.2; done
+         lvmlockd -g dlm
          vgcreate --shared data {DISK}; lvcreate -Zn -n web -l 100%FREE data
          {} /dev/data/web
          vgchange -an data; vgchange --lockstop; lvmlockctl --stop-lockspaces --wait 1
          until test -z \"$(dlm_tool ls)\"; do sleep 0.2; done
-         pkill lvmlockd; systemctl stop dlm_controld",
+         kill $(pidof lvmlockd dlm_controld)
+         while pidof lvmlockd dlm_controld; do sleep 0.2; done",
         GFS2_TOOLS.make
     );
     walkthrough::sh(node, &script).await.map(drop)
@@ -141,21 +138,21 @@ impl Site {
             node.wait_until_up().await?;
             node.write_file("/usr/lib/systemd/system/groupd.service", UNIT, 0o644)
                 .await?;
-            // The lvmlockd agent deletes the line with this key.
-            let config = LVM_CONF.replace("locking_type = 1", "");
-            node.write_file("/etc/lvm/lvm.conf", config.as_bytes(), 0o644)
-                .await?;
-            step(node, "modprobe dm_mod; mkdir -p /run/lvm /run/lock/lvm").await?;
+            prepare_lvm(node).await?;
             self.pacemaker.prepare(node).await?;
-            let disable = "systemctl --root=/ disable --quiet cmand fenced dlm_controld";
-            systemd::begin_after(node, &self.stack, &format!("{disable}\n{}", activation()))
-                .await?;
+            // `migrate` finds the units relative to its own file.
+            let script = format!(
+                "systemctl --root=/ disable --quiet cmand fenced dlm_controld
+                 cp --remove-destination {BIN}/cman_tool /usr/sbin"
+            );
+            systemd::begin_after(node, &self.stack, &script).await?;
         }
         for node in nodes {
             poll(node, "systemctl is-active multi-user.target").await?;
             let log = "journalctl -f -n all -u cmand -u fenced -u dlm_controld -u corosync";
             node.spawn_argv("journal", &["sh", "-c", log])?;
-            step(node, "! pidof cmand && systemctl start corosync").await?;
+            let start = "cman_tool migrate && ! pidof cmand && systemctl start corosync";
+            walkthrough::sh(node, start).await?;
         }
         // Pacemaker would fence a node that is still booting.
         wait_for_full_ring(&self.cluster).await
@@ -235,17 +232,20 @@ impl Site {
         self.pacemaker.settle().await.map(drop)
     }
 
-    /// In maintenance mode, the service keeps running while systemd replaces a crashed groupd.
-    async fn kill_groupd(&self) -> Result<()> {
+    /// In maintenance mode, the service keeps running while systemd replaces a groupd that has
+    /// crashed or hangs.
+    async fn kill_groupd(&self, signal: &str) -> Result<()> {
         let node = self.holder().await?;
         let server = async || anyhow::Ok(node.sh("pgrep -o busybox").await?.ok()?.text());
         let before = server().await?;
         let cmand = walkthrough::sh(&node, "systemctl show -P InvocationID cmand").await?;
         step(&node, "crm_attribute -n maintenance-mode -v true").await?;
         wait_until_idle(&node).await?;
-        let kill = "old=$(pidof pacemaker-controld) && kill -KILL $(pidof groupd) &&
-                    tail -f --pid $old /dev/null";
-        step(&node, kill).await?;
+        let kill = format!(
+            "old=$(pidof pacemaker-controld); kill -{signal} $(pidof groupd)
+             tail -f --pid $old /dev/null"
+        );
+        walkthrough::sh(&node, &kill).await?;
         wait_until_idle(&node).await?;
         step(&node, "crm_attribute -n maintenance-mode -v false").await?;
         self.pacemaker.settle().await?;

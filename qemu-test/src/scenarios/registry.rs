@@ -245,6 +245,7 @@ registry! {
     Full pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
     Full pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
     Full sbd::SCENARIO guards GROUPD, PACEMAKER;
+    Full sbd::DISK guards GROUPD, PACEMAKER;
     Full file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;
     Full file_system::OCFS2_GROUPD guards &["qemu-test/src/shared_fs"];
     Full md_cluster::GROUPD guards &["kmod/capi"];
@@ -273,12 +274,16 @@ registry! {
     Long bpf::SCENARIO guards &["cmand/bpf", "tools/dlm_tool/src/trace"];
     Long guide::SCENARIO guards UNITS, &["docs/guide.md", "tools/packaging"];
     Long guide::OCFS2 guards &["docs/guide.md", "docs/ocfs2.md"];
-    Long administration::SCENARIO guards &[
+    Long administration::PCS guards &[
         "cmand/groupd/src/files",
         "cmand/groupd/core/src/overrides",
         "tools/cman_tool/src/corosync",
     ];
-    Long administration::STOCK guards &["qemu-test/src/scenarios/administration.txt"];
+    Long administration::PCS_STOCK guards &["qemu-test/src/scenarios/administration/pcs.txt"];
+    Long administration::CRM guards &["tools/cman_tool/src/corosync"];
+    Long administration::CRM_STOCK guards &["qemu-test/src/scenarios/administration/crm.txt"];
+    Long administration::PROXMOX guards &["cmand/groupd/src/server", "tests/clients/cpgfs.c"];
+    Long administration::PROXMOX_STOCK guards &["tests/clients/cpgfs.c"];
     Long migration::SCENARIO guards &[
         "tools/cman_tool/src/migrate",
         "cmand/groupd/systemd",

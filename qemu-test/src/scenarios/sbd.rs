@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Diskless sbd in a cluster without fenced: a node is reset before the others take over its
-//! service. Stopping the service hangs there, so only the reset can take its address down.
+//! sbd in a cluster without fenced: a node is reset before the others take over its service.
+//! Stopping the service hangs there, so only the reset can take its address down.
 //!
 //! sbd and Pacemaker lack the capability to reboot, so the watchdog has to expire. softdog only
 //! reports that, and the scenario resets the machine.
@@ -17,6 +17,7 @@ use crate::provider::Provider;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
+use crate::shared_fs::DISK as SHARED;
 use crate::shared_fs::step;
 use crate::spec::Kind;
 use crate::stack::STEP_LIMIT;
@@ -27,7 +28,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(600),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx)),
+    run: |ctx| Box::pin(run(ctx, false)),
+};
+
+pub(super) const DISK: Scenario = Scenario {
+    name: "sbd-disk",
+    about: "the same with a shared disk, on which Pacemaker writes the poison pill",
+    run: |ctx| Box::pin(run(ctx, true)),
+    ..SCENARIO
 };
 
 const DETECTION_S: u32 = 5;
@@ -37,16 +45,22 @@ const WATCHDOG_S: u32 = 10;
 /// After a stop that fails, Pacemaker would request the reset before sbd has noticed anything.
 const HANG_ON_STOP: &str = "sed -i '/^stop)/a sleep infinity' /usr/lib/ocf/resource.d/test/web";
 
-async fn run(ctx: Ctx) -> Result<()> {
-    let cluster = ctx.boot(&spec(ctx.kind(), 3)).await?;
+async fn run(ctx: Ctx, has_disk: bool) -> Result<()> {
+    let cluster = ctx.boot(&spec(ctx.kind(), 3).with_shared_disk(8)).await?;
     let provider = Provider::unfenced(&cluster, &format!("detection_ms = {DETECTION_S}000"));
-    let fencing = Fencing::Watchdog {
-        timeout_s: 2 * WATCHDOG_S + DETECTION_S + HOLD_S,
+    let (fencing, device) = if has_disk {
+        let wait_s = 2 * WATCHDOG_S;
+        let create = format!("sbd -d {SHARED} -1 {WATCHDOG_S} -4 {wait_s} create");
+        step(cluster.node(1), &create).await?;
+        (Fencing::Pill, format!("SBD_DEVICE={SHARED}"))
+    } else {
+        let timeout_s = 2 * WATCHDOG_S + DETECTION_S + HOLD_S;
+        (Fencing::Watchdog { timeout_s }, String::new())
     };
     let mut pacemaker = Pacemaker::new(&ctx.host().assets, &cluster, fencing, false)?;
     provider.start(&cluster).await?;
     for node in cluster.nodes() {
-        start_on(&pacemaker, node).await?;
+        start_on(&pacemaker, node, &device).await?;
     }
     for is_partition in [true, false] {
         let victim = cluster.node(ctx.timed("start", pacemaker.settle()).await?);
@@ -58,13 +72,17 @@ async fn run(ctx: Ctx) -> Result<()> {
         }
         let expiry = kernel.wait_for_line(STEP_LIMIT, |line| line.contains("softdog: Triggered"));
         ctx.timed("watchdog", expiry).await?;
+        if has_disk {
+            let pill = format!("sbd -d {SHARED} list | grep '{}.reset'", victim.name());
+            step(cluster.node(victim.id() % 3 + 1), &pill).await?;
+        }
         victim.reset().await?;
         ctx.timed("takeover", pacemaker.fails_over()).await?;
         if is_partition {
             victim.wait_until_up().await?;
             victim.rejoin();
             provider.start_on(victim).await?;
-            start_on(&pacemaker, victim).await?;
+            start_on(&pacemaker, victim, &device).await?;
         }
     }
     for node in cluster.nodes() {
@@ -74,10 +92,10 @@ async fn run(ctx: Ctx) -> Result<()> {
     pacemaker.check().await.map(drop)
 }
 
-async fn start_on(pacemaker: &Pacemaker, node: &Node) -> Result<()> {
+async fn start_on(pacemaker: &Pacemaker, node: &Node, device: &str) -> Result<()> {
     pacemaker.prepare(node).await?;
     let script = format!(
-        "set -ae; . /etc/default/sbd; SBD_WATCHDOG_TIMEOUT={WATCHDOG_S}
+        "set -ae; . /etc/default/sbd; SBD_WATCHDOG_TIMEOUT={WATCHDOG_S}; {device}
          modprobe softdog soft_noboot=1
          setpriv --bounding-set -sys_boot sh -ec 'sbd -p /run/sbd.pid watch; exec pacemakerd'"
     );

@@ -124,6 +124,20 @@ pub(super) async fn start_systemd(node: &Node, script: &str) -> Result<()> {
     sh(node, &script).await.map(drop)
 }
 
+/// Lets root log in from every node, by name. All nodes have the image's host key, which also
+/// serves as root's key.
+pub(super) async fn start_sshd(cluster: &Cluster, node: &Node) -> Result<()> {
+    let line = |it: &Node| format!("{} {}\n", it.address(), it.name());
+    let hosts = String::from_iter(cluster.nodes().iter().map(line));
+    let script = format!(
+        "echo '127.0.0.1 localhost\n{hosts}' >/etc/hosts
+         mkdir -p /root/.ssh; cd /root/.ssh; key=/etc/ssh/ssh_host_ed25519_key
+         cp $key id_ed25519; cp $key.pub id_ed25519.pub; cp $key.pub authorized_keys
+         echo \"* $(cat $key.pub)\" >known_hosts; systemctl start ssh"
+    );
+    sh(node, &script).await.map(drop)
+}
+
 pub(super) async fn wait_for_boot(node: &Node) -> Result<()> {
     until(node, "test -S /run/systemd/private").await?;
     let script = "systemctl is-system-running --wait || systemctl is-active multi-user.target

@@ -43,10 +43,18 @@ for file in $2; do
 	mv program.part $program
 done
 [ "$2" = '*.c' ] || { mkdir -p runtime; exit; }
-if [ ! -e ping_pong ]; then
+# Programs of packages that cannot be installed in the node image.
+for wanted in ctdb:bin/ping_pong pacemaker-remote:sbin/pacemaker-remoted; do
+	[ ! -e ${wanted##*/} ] || continue
 	apt-get -qq update
-	(mkdir -p ctdb; cd ctdb; apt-get -qq download ctdb; dpkg-deb -x ctdb_*.deb .)
-	mv ctdb/usr/bin/ping_pong .; rm -r ctdb
+	(mkdir -p package; cd package; apt-get -qq download ${wanted%:*}; dpkg-deb -x ./*.deb .)
+	mv package/usr/${wanted#*:} .; rm -r package
+done
+# For the way back from Conclave's package, which replaces this one.
+if [ ! -e dlm-controld.deb ]; then
+	apt-get -qq update
+	apt-get -qq download dlm-controld
+	mv dlm-controld_*.deb dlm-controld.deb
 fi
 for program in out/*; do
 	[ -e $(basename $program).c ] || rm -f $program
@@ -55,4 +63,4 @@ cp ping_pong out
 rm -rf runtime; mkdir runtime
 ldd out/* 2>/dev/null | grep -oE '/[^ :]+[.]so[^ :]*' | sort -u |
 	xargs -r cp -L --parents -t runtime
-cp $libraries32 out
+cp $libraries32 pacemaker-remoted dlm-controld.deb out

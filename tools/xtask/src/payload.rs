@@ -194,9 +194,8 @@ fn collect(from: &Path, to: &Path, wanted: &dyn Fn(&str) -> bool) -> Result<bool
 }
 
 /// Compiles `tests/clients/*.c`, each a program, inside the root, or `only` one of them. True if
-/// one changed. The program `ping_pong` is added out of ctdb, whose package would bring half of
-/// Samba. The libraries they need, for nodes that have no root image, go to `runtime/`, at their
-/// paths.
+/// one changed. A few files are added out of packages that the image cannot have. The libraries
+/// that the programs need, for nodes that have no root image, go to `runtime/`, at their paths.
 fn clients(kernels: &Kernels<'_>, only: Option<&str>, log: &Log) -> Result<bool> {
     let source = kernels.layout.workspace().join("tests/clients");
     let place = format!("{}/clients", inside::BUILD);

@@ -113,7 +113,7 @@ pub(super) const PARTS: &[Part] = &[
     ])),
     part("stock-storage", Work::StockKernel(&["gfs2", "lvmlockd", "md-cluster-groupd", "ocfs2"])),
     part("corosync", Work::Scenarios(&["corosync-*"])),
-    part("pacemaker", Work::Scenarios(&["pacemaker*", "sbd"])),
+    part("pacemaker", Work::Scenarios(&["pacemaker*", "sbd*"])),
     part("oracle", Work::Oracle),
     part("lock-benches", Work::Benches(&[
         "instructions", "local", "memory", "million", "observe", "programs", "recovery", "remote",

@@ -25,6 +25,14 @@ const FENCED: &str = "pacemaker.service.wants/fenced.service";
 
 const NEEDS_PREPARE: &str = "[Unit]\nRequires=cmand-prepare.service\nAfter=cmand-prepare.service\n";
 
+/// `PartOf=` passes systemd's jobs on to cmand, and this an exit on request, as after
+/// `corosync-cfgtool -H`. `PropagatesStopTo=` would also stop cmand when a hung groupd is killed.
+const STOPS_CMAND: &str = r#"
+[Service]
+ExecStopPost=+/bin/sh -c '[ "$$SERVICE_RESULT$$(systemctl show -P Job %n)" != success ] || \
+    systemctl stop --no-block cmand'
+"#;
+
 const STOP_FIRST: &str = "stop pacemaker and corosync on all nodes first; see \
                           /usr/share/doc/conclave/pacemaker.md";
 
@@ -51,8 +59,7 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     if !arguments.undo {
         check_configuration(stored.as_ref(), arguments.without_fenced)?;
     }
-    let is_switched = Path::new(UNITS).join(DROP_IN).symlink_metadata().is_ok();
-    let is_switching = is_switched == arguments.undo;
+    let is_switching = is_switched() == arguments.undo;
     let running = Vec::from_iter(
         ["corosync", "pacemaker"]
             .into_iter()
@@ -86,6 +93,11 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
         )?;
     }
     Ok(())
+}
+
+/// Whether `corosync.service` runs groupd on this node.
+pub(crate) fn is_switched() -> bool {
+    Path::new(UNITS).join(DROP_IN).symlink_metadata().is_ok()
 }
 
 fn check_configuration(stored: Option<&config::Config>, without_fenced: bool) -> Result<()> {
@@ -163,10 +175,11 @@ fn install(has_fenced: bool) -> Result<()> {
          [Service]\nType=oneshot\nExecStart={} corosync prepare{flag}\n",
         tool.display()
     );
-    let membership = format!("{NEEDS_PREPARE}PropagatesStopTo=cmand.service\n");
+    let membership = format!("{NEEDS_PREPARE}{STOPS_CMAND}");
+    let cmand = format!("{NEEDS_PREPARE}PartOf=corosync.service\n");
     for (name, text) in [
         (PREPARE, prepare.as_str()),
-        (CMAND, NEEDS_PREPARE),
+        (CMAND, &cmand),
         (MEMBERSHIP, &membership),
     ] {
         replace(name, |path| std::fs::write(path, text))?;

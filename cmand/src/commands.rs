@@ -35,6 +35,8 @@ pub(crate) enum Command {
     Change(Call<Config>),
     /// Broadcasts an encoded account of a failure, if all members can read it.
     Account(Vec<u8>),
+    /// Multicast this node's health warnings.
+    Warnings(Vec<u8>),
     Claim(Claim),
     Kernel(Finding),
     Priorities(Priorities),

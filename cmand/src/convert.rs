@@ -181,7 +181,9 @@ pub(crate) fn own_links(node: &config::Node) -> Vec<client::Link> {
 
 pub(crate) fn refusal(error: &core::RequestError) -> Refusal {
     let kind = match error {
-        core::RequestError::GroupName | core::RequestError::PayloadLength => RefusalKind::Invalid,
+        core::RequestError::GroupName
+        | core::RequestError::PayloadLength
+        | core::RequestError::Window(_) => RefusalKind::Invalid,
         core::RequestError::NotMember => RefusalKind::NotFound,
         core::RequestError::AlreadyMember
         | core::RequestError::Full

@@ -66,6 +66,9 @@ const SHORT_WAIT_MS: u64 = 32;
 /// The first protocol whose nodes can read accounts of failures.
 const ACCOUNT_PROTOCOL: u16 = 3;
 
+/// The same for each other's health warnings.
+const WARNINGS_PROTOCOL: u16 = 4;
+
 /// Starts the thread. It ends when the [`Commands`] are dropped.
 ///
 /// # Errors
@@ -287,12 +290,8 @@ impl Thread {
                 // Fails only when the membership has ended already.
                 let _ = core.fail_group(now, &group, outputs);
             }
-            Command::Account(payload) => {
-                if core.status(now).protocol >= ACCOUNT_PROTOCOL {
-                    // Fails only when the membership has ended.
-                    let _ = core.tell(now, &payload, outputs);
-                }
-            }
+            Command::Account(payload) => tell(core, now, ACCOUNT_PROTOCOL, &payload, outputs),
+            Command::Warnings(payload) => tell(core, now, WARNINGS_PROTOCOL, &payload, outputs),
             Command::Claim(claim) => {
                 if let Err(denial) = core.claim(now, claim, outputs) {
                     outputs.notice(Notice::Unsent(claim, denial));
@@ -348,6 +347,14 @@ impl Thread {
             }
             self.outputs.notice(Notice::Outcome(outcome));
         }
+    }
+}
+
+/// Multicasts a payload, if all members have the protocol that it needs.
+fn tell(core: &mut Core, now: Instant, protocol: u16, payload: &[u8], outputs: &mut Outputs) {
+    if core.status(now).protocol >= protocol {
+        // Fails only when the membership has ended.
+        let _ = core.tell(now, payload, outputs);
     }
 }
 

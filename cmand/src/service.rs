@@ -4,6 +4,7 @@
 //! A client receives everything in the core's order. Replies and events share one queue, which
 //! group messages bypass only while it is empty.
 
+mod disk_check;
 mod executor;
 mod fencing;
 mod file_thread;
@@ -11,6 +12,7 @@ mod groups;
 mod health;
 mod heuristics;
 mod journal;
+mod peers;
 mod ports;
 mod programs;
 mod status;
@@ -39,6 +41,7 @@ use cmand_client::Refusal;
 use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::WitnessState;
+use cmand_client::health::Health;
 use cmand_client::health::Topic;
 use cmand_core::Effect;
 use cmand_core::NodeId;
@@ -51,6 +54,9 @@ use cmand_core::seal::Secret;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
+use self::disk_check::DiskCheck;
+use self::executor::Executor;
+use self::peers::Peers;
 use crate::args::Args;
 use crate::clock::clock;
 use crate::commands::Caller;
@@ -63,7 +69,6 @@ use crate::memory::Memory;
 use crate::notices::Notice;
 use crate::notices::Notices;
 use crate::notices::Posted;
-use executor::Executor;
 use fencing::Fencing;
 use groups::Groups;
 use journal::Journal;
@@ -105,6 +110,8 @@ struct Service<'a> {
     join_times: JoinTimes,
     journal: Journal,
     timelines: Timelines,
+    peers: Peers,
+    disk_check: DiskCheck,
     witness: Witness,
     changes: Changes<Config>,
     executor: Executor,
@@ -141,6 +148,8 @@ pub(crate) async fn run(
     let mut service = Service {
         executor: Executor::new(setup.args, setup.me),
         timelines: Timelines::new(setup.me, &setup.args.socket),
+        peers: Peers::new(setup.me, &setup.args.socket),
+        disk_check: DiskCheck::new(),
         programs: Programs::new(setup.me, &setup.args.socket),
         setup,
         ports: Ports { server, core },
@@ -184,6 +193,7 @@ impl Service<'_> {
         signals: &mut Signals,
     ) -> Result<(), Error> {
         self.follow_config();
+        self.allow_pause(0);
         self.run_changes()?;
         let mut handled = 0;
         while !self.is_done {
@@ -243,6 +253,10 @@ impl Service<'_> {
                 self.groups.ping(&self.ports, &self.subscribers, answer_ms);
             }
             Some(account) = self.timelines.next() => self.ports.core.put(Command::Account(account)),
+            Some(warnings) = self.peers.next() => self.ports.core.put(Command::Warnings(warnings)),
+            () = sleep_until(Some(self.disk_check.due())) => {
+                self.disk_check.start(&self.setup.memory);
+            }
             Some(it) = self.programs.next() => self.programs.handle_request(&self.ports.core, it),
         }
         self.run_changes()
@@ -355,6 +369,7 @@ impl Service<'_> {
             | Request::Health
             | Request::RoundTrips
             | Request::AcceptConfig
+            | Request::Maintenance { .. }
             | Request::PillLease { .. }
             | Request::Lease { .. } => {
                 ports.forward(caller, request);
@@ -387,6 +402,8 @@ impl Service<'_> {
             }
             Request::GroupJoin { ref group } | Request::GroupJoinStateless { ref group } => {
                 self.groups.join(caller, group, &self.subscribers)?;
+                self.groups
+                    .note_running(self.subscribers.name(caller.client));
                 ports.forward(caller, request);
             }
             Request::GroupLeave { ref group } | Request::GroupSend { ref group, .. } => {
@@ -466,6 +483,7 @@ impl Service<'_> {
             Notice::Effect(effect) => {
                 let file = self.changes.active();
                 if self.programs.consume(&self.ports.core, &effect)
+                    || self.peers.consume(&effect)
                     || self.timelines.consume(&effect, &|node| file.name(node))
                 {
                     return Ok(());
@@ -537,6 +555,10 @@ impl Service<'_> {
                 self.groups.disconnect(ports, &dropped);
                 self.subscribers.clear_view();
             }
+            Effect::Event(cmand_core::Event::WindowOpened { left_s, .. }) => {
+                self.allow_pause(left_s)
+            }
+            Effect::Event(cmand_core::Event::WindowClosed) => self.allow_pause(0),
             Effect::Refused { reason } => return Err(Error::Refused(reason)),
             Effect::Left => {
                 tracing::info!("left the cluster");
@@ -569,6 +591,12 @@ impl Service<'_> {
         Ok(())
     }
 
+    fn allow_pause(&self, seconds: u64) {
+        if let Err(error) = cluster_rt::pause::allow(&self.setup.args.socket, seconds) {
+            tracing::warn!(%error, "cannot tell the daemons about the maintenance window");
+        }
+    }
+
     fn handle_reply(&mut self, caller: Caller, result: Result<Reply, RequestError>) {
         let is_ok = result.is_ok();
         if self.leave_asked.take_if(|it| *it == caller).is_some() && is_ok {
@@ -594,11 +622,23 @@ impl Service<'_> {
         let mut warnings = health::warnings(me, core, &self.changes, watchdog.settings.as_ref());
         warnings.extend(self.witness.warning().map(|it| (Topic::Witness, it)));
         warnings.extend_from_slice(&watchdog.warnings);
+        if warnings.iter().all(|(topic, _)| *topic != Topic::Storage) {
+            warnings.extend(self.disk_check.warning().map(|it| (Topic::Storage, it)));
+        }
         if matches!(request, Request::Health) {
-            let witness = self.witness.status().map(|it| it.state);
-            let mut health =
-                health::margins(core, self.config(), witness == Some(WitnessState::Ready));
-            (health.warnings, health.silences) = (warnings, self.journal.silences());
+            warnings.extend(realtime::refusal().map(|it| (Topic::Scheduling, it)));
+            let mut health = Health {
+                warnings,
+                silences: self.journal.silences(),
+                peers: self.peers.warnings(),
+                failed_daemons: self.groups.failed_daemons(),
+                ..Health::default()
+            };
+            let is_ready = self
+                .witness
+                .status()
+                .is_some_and(|it| it.state == WitnessState::Ready);
+            health::add_margins(&mut health, (me, is_ready), core, self.config());
             return Reply::Health(Box::new(health));
         }
         let (groups, fencing) = (&self.groups, &self.fencing);

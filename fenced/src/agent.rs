@@ -279,6 +279,19 @@ impl Agents {
         });
     }
 
+    /// Ends any maintenance window. A request to fence would otherwise wait for it, because group
+    /// messages stall while a member is silent.
+    pub(crate) fn end_maintenance(&self) {
+        let (cmand, nodes) = (self.cmand.clone(), Vec::new());
+        let request = cmand_client::Request::Maintenance { nodes, seconds: 0 };
+        // An earlier release refuses the request, and has no window.
+        tokio::spawn(async move {
+            let (mut sender, mut receiver) = cmand_client::connect(&cmand).await?;
+            sender.send(&request).await?;
+            receiver.next().await
+        });
+    }
+
     /// Restores another node's storage access, for the request with this number.
     pub(crate) fn restore(&self, number: u64, calls: Vec<Call>) {
         let sender = self.sender.clone();
@@ -300,19 +313,20 @@ impl Agents {
 
     /// Asks the devices of this plan again and again, each at its interval, whether they answer;
     /// and no others any more.
-    pub(crate) fn watch(&mut self, plan: &Plan) {
+    pub(crate) fn watch(&mut self, plan: &Plan, own: NodeId) {
         let earlier = std::mem::take(&mut self.watches);
         earlier.iter().for_each(AbortHandle::abort);
         for device in &plan.devices {
-            self.watch_one(device, &plan.known);
+            self.watch_one(device, own, &plan.known);
         }
     }
 
-    fn watch_one(&mut self, device: &Device, known: &BTreeMap<String, Metadata>) {
+    fn watch_one(&mut self, device: &Device, own: NodeId, known: &BTreeMap<String, Metadata>) {
         let Some(interval) = device.interval else {
             return;
         };
         let (call, sender) = (device.call.clone(), self.sender.clone());
+        let checks = device.checks(own);
         let can_monitor = known
             .get(&call.agent)
             .is_none_or(|agent| agent.knows(Action::Monitor));
@@ -323,11 +337,7 @@ impl Agents {
         };
         let task = tokio::spawn(async move {
             loop {
-                let result = match fence_agent::run(&call, action).await {
-                    // A device that reports "off" has answered.
-                    Outcome::Success | Outcome::Off => Ok(()),
-                    Outcome::Failure(why) => Err(why),
-                };
+                let result = check(&checks, action).await;
                 let at = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
                 let report = Report::Device {
                     device: call.device.clone(),
@@ -348,6 +358,17 @@ impl Drop for Agents {
     fn drop(&mut self) {
         self.watches.iter().for_each(AbortHandle::abort);
     }
+}
+
+/// Runs a device's checks, and returns the first failure.
+async fn check(checks: &[(String, Call)], action: Action) -> Result<(), String> {
+    for (subject, call) in checks {
+        // A device that reports "off" has answered.
+        if let Outcome::Failure(why) = fence_agent::run(call, action).await {
+            return Err(format!("{subject}{why}"));
+        }
+    }
+    Ok(())
 }
 
 /// Runs the action `on` of each call, in order.

@@ -132,7 +132,7 @@ impl Daemon {
         settings.complain();
 
         let mut agents = Agents::new(&places.cmand);
-        agents.watch(&settings.plan);
+        agents.watch(&settings.plan, settings.domain.node);
         agents.set_watchdog(settings.watchdog.clone());
 
         let mut cmand = cmand_client::connect(&places.cmand).await?;

@@ -105,6 +105,27 @@ fn cycle_machines(cluster: &mut Cluster) {
     }
 }
 
+/// An operator opens a maintenance window for one node or for all, or ends it.
+fn change_window(cluster: &mut Cluster) -> Result<(), Violation> {
+    let (count, env) = (cluster.env.plan.nodes.into(), &mut cluster.env);
+    let [node, covered] = [(); 2].map(|()| env.random.within(1, count) as u32);
+    let nodes = Vec::from_iter(
+        env.random
+            .percent(60)
+            .then_some(cmand_core::NodeId(covered)),
+    );
+    let left_ms = env.random.pick(&[0, 2000, 6000, 12_000]).unwrap_or(0);
+    trace!(
+        env,
+        "node {node}: maintenance of {nodes:?} for {left_ms} ms"
+    );
+    let result = cluster.cmands.call(env, node, |core, now, fx| {
+        core.set_window(now, &nodes, left_ms, fx)
+    })?;
+    env.summary[Count::Windows] += u64::from(left_ms > 0 && result == Some(Ok(())));
+    Ok(())
+}
+
 fn lose_all_power(cluster: &mut Cluster) {
     trace!(cluster.env, "all machines lose power");
     for node in 1..=cluster.env.plan.nodes {
@@ -124,6 +145,9 @@ pub(crate) fn disturb(cluster: &mut Cluster) -> Result<(), Violation> {
     if cluster.env.plan.has(Feature::Shutdowns) && cluster.env.random.percent(85) {
         cycle_machines(cluster);
         return Ok(());
+    }
+    if cluster.env.plan.has(Feature::Maintenance) && cluster.env.random.percent(50) {
+        change_window(cluster)?;
     }
     if cluster.env.plan.has(Feature::Tokens) && cluster.env.random.percent(10) {
         lose_all_power(cluster);

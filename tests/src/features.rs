@@ -59,6 +59,8 @@ pub enum Feature {
     DeviceOutage,
     /// The separate simulation of groupd's services. Excludes all other features.
     Services,
+    /// Maintenance windows, which begin and end at any time.
+    Maintenance,
 }
 
 impl Feature {
@@ -70,7 +72,7 @@ impl Feature {
             Self::PillCopies => 5,
             Self::Deadlocks => 6,
             Self::Pill | Self::LostState | Self::Shutdowns => 8,
-            Self::MixedReleases => 12,
+            Self::MixedReleases | Self::Maintenance => 12,
             Self::Groupd | Self::Watchdog | Self::Rotation | Self::Tokens | Self::SingleFault => 20,
             Self::Unfencing | Self::Pushes | Self::Disks | Self::LostEvents => 25,
             Self::Votes | Self::FalseSuccess | Self::Commands => 30,

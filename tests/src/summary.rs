@@ -79,6 +79,8 @@ pub enum Count {
     Tokens,
     /// Boots with a missing or damaged state file.
     StatesLost,
+    /// Maintenance windows that began.
+    Windows,
     /// Lock operations that completed in a view without quorum.
     RemnantCompletions,
     /// Lockspace starts in such a view.

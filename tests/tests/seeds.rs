@@ -255,6 +255,11 @@ fn tokens_grow() {
 }
 
 #[test]
+fn maintenance_windows_begin_among_the_faults() {
+    exercise(&[Feature::Maintenance], |it| it[Count::Windows] > 5);
+}
+
+#[test]
 fn state_files_are_lost() {
     exercise(&[Feature::LostState], |it| it[Count::StatesLost] > 2);
 }

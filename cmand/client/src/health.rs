@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Health {
-    /// The entries of [`crate::Status::troubles`], each with its topic.
+    /// The entries of [`crate::Status::troubles`], and any refusal of real-time scheduling.
     pub warnings: Vec<(Topic, String)>,
     /// The silence after which a node counts as failed.
     pub detection_ms: u64,
@@ -22,6 +22,30 @@ pub struct Health {
     pub fencing_enabled: bool,
     /// Names of the nodes without a fence method.
     pub unfenceable: Vec<String>,
+    /// The problems that the other members have found on themselves.
+    pub peers: Vec<PeerWarning>,
+    /// Names of the local daemons that have exited without leaving their groups, and are not back.
+    pub failed_daemons: Vec<String>,
+}
+
+impl Health {
+    /// Whether another member reports that it cannot use the witness.
+    #[must_use]
+    pub fn lacks_witness(&self, node: crate::NodeId) -> bool {
+        let mut peers = self.peers.iter();
+        peers.any(|it| it.node == node && it.topic == Topic::Witness)
+    }
+}
+
+/// A warning of another member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerWarning {
+    /// The member.
+    pub node: crate::NodeId,
+    /// What the warning is about.
+    pub topic: Topic,
+    /// Its text, in which "this node" is that member.
+    pub message: String,
 }
 
 /// A silence of at least half the detection time.
@@ -63,6 +87,14 @@ pub enum Topic {
     Watchdog,
     /// This node's watchdog lease.
     Lease,
+    /// A daemon that is not running, or does not answer.
+    Daemon,
+    /// A fence device that fails its check.
+    FenceDevice,
+    /// An error in the configuration of fencing.
+    FenceConfig,
+    /// Real-time scheduling was refused.
+    Scheduling,
     /// A topic that this release does not know.
     #[serde(other)]
     Other,

@@ -199,6 +199,14 @@ pub enum Request {
     WatchRemnant,
     /// Send this connection [`Event::PeerExpelled`] from now on. Needs release 0.3.0.
     WatchExpelled,
+    /// Open, replace or end the maintenance window. [`Status::uninformed`] shows when the other
+    /// members have it. Needs release 0.3.0.
+    Maintenance {
+        /// The members that are not evicted while they are unreachable; none: all members.
+        nodes: Vec<NodeId>,
+        /// The length of the window, of which at most 900 count; 0 ends it.
+        seconds: u32,
+    },
 }
 
 impl Request {
@@ -224,6 +232,7 @@ impl Request {
             | Self::WatchTies
             | Self::WatchRemnant
             | Self::WatchExpelled
+            | Self::Maintenance { .. }
             | Self::TieBroken { .. }
             | Self::Unblock
             | Self::AcceptConfig
@@ -453,6 +462,29 @@ pub struct Status {
     /// This node's watchdog device, if it is armed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<Driver>,
+    /// The maintenance window, if one is open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<Maintenance>,
+    /// Names of the members that have not confirmed the last change of the maintenance window.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub uninformed: Vec<String>,
+}
+
+/// A time in which some members are not evicted for being unreachable.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Maintenance {
+    /// Names of these members.
+    pub nodes: Vec<String>,
+    /// Seconds until it ends.
+    pub left_s: u64,
+}
+
+impl std::fmt::Display for Maintenance {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (nodes, left_s) = (self.nodes.join(", "), self.left_s);
+        write!(f, "evictions of {nodes} are postponed for {left_s} s")
+    }
 }
 
 /// The quorum witness, as this node sees it.

@@ -3,6 +3,7 @@
 //! the file is its operator's.
 
 mod layout;
+mod nodes;
 
 use std::fmt;
 

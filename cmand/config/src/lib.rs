@@ -17,6 +17,7 @@ mod groupd;
 pub mod host_name;
 mod hosts;
 mod layout;
+mod margins;
 mod options;
 mod quorum;
 mod reader;
@@ -48,6 +49,7 @@ pub use groupd::Groupd;
 pub use hosts::resolve;
 pub use layout::Layout;
 pub use layout::Listed;
+pub use margins::Margins;
 pub use options::Options;
 pub use options::OptionsError;
 pub use options::is_secret;
@@ -132,6 +134,11 @@ pub const MONITOR_S_MIN: u32 = 10;
 
 /// Longest such time, a day.
 pub const MONITOR_S_MAX: u32 = 86_400;
+
+/// Why a virtual machine does not arm its watchdog.
+pub const GUEST_REFUSAL: &str = "this is a virtual machine, whose watchdog stands still while it \
+    is paused; use a fence agent, or set allow_guest in [watchdog] if it is never paused or \
+    migrated";
 
 /// Permission bits that let users read the file who are neither its owner nor of its group.
 const FOR_OTHERS: u32 = 0o004;

@@ -221,6 +221,8 @@ pub enum RequestError {
     GroupsJoined,
     /// The watchdog is armed, and the local member of this group has not left it cleanly.
     Armed(String),
+    /// A maintenance window is not possible, for this reason.
+    Window(String),
 }
 
 impl std::fmt::Display for RequestError {
@@ -234,6 +236,7 @@ impl std::fmt::Display for RequestError {
             Self::TooManyGroups => "there are too many groups",
             Self::Ended => "this node is leaving the cluster or was expelled from it",
             Self::NotStarted => "cmand waits for its address or watchdog; see `cman_tool status`",
+            Self::Window(why) => return write!(f, "cannot begin a maintenance window: {why}"),
             Self::Armed(group) => {
                 return write!(
                     f,

@@ -148,6 +148,9 @@ messages! {
         NodeBarred { node: NodeId } => WARN,
             "fabric-fenced node is barred from rejoining: node={node}: reset it, restore its \
              storage access, then run `fence_tool unfence`";
+        WindowOpened { nodes: NodeList, left_s: u64 } => INFO,
+            "maintenance window: nodes {nodes} are not evicted for {left_s} s";
+        WindowClosed => INFO, "the maintenance window has ended";
         TieWon { node: NodeId } => INFO, "node fenced; continuing without it: node={node}";
         TieResultStale { node: NodeId } => WARN,
             "ignoring a fencing result for a tie that has ended: node={node}";

@@ -120,6 +120,8 @@ pub use event::Event;
 pub use event::Level;
 pub use membership::DeadWire;
 pub use membership::Standing;
+pub use membership::WINDOW_MS_MAX;
+pub use membership::WindowStatus;
 pub use node::Core;
 pub use node::PeerStatus;
 pub use node::Status;

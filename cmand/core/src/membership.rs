@@ -29,6 +29,7 @@ mod storage;
 mod tests;
 mod tie;
 mod view;
+mod window;
 mod witness;
 
 pub(crate) use context::Constraints;
@@ -39,6 +40,9 @@ pub use evidence::DeadWire;
 pub use state::Standing;
 pub(crate) use state::State;
 pub(crate) use view::Delivery;
+pub use window::WINDOW_MS_MAX;
+pub(crate) use window::WINDOW_PROTOCOL;
+pub use window::WindowStatus;
 
 use std::collections::BTreeMap;
 
@@ -108,6 +112,7 @@ impl Membership {
     pub(crate) fn restart(&mut self, env: Env, out: &mut Output) {
         self.state.announced.set_peers(BTreeMap::new(), out);
         self.state.petitioner.retain(None, out);
+        self.state.window.close(out);
         *self = Self {
             state: self.state.successor(env),
             proposer: self.proposer.successor(),
@@ -238,6 +243,16 @@ impl Membership {
             Message::Install { value } => return learner::adopt(state, acceptor, cx, from, value),
             Message::Fill { view, entry } => acceptor.handle_fill(state, cx, from, view, entry),
             Message::Refuse { incarnation, text } => self.refused(cx, from, incarnation, &text),
+            Message::Window { view, notice } => {
+                let is_current = state.view_id() == Some(view) && state.member(from).is_some();
+                let now = cx.peers.now;
+                if is_current
+                    && state.window.handle_notice(now, from, notice, cx.out)
+                    && let Some(notice) = state.window.notice(now, false)
+                {
+                    cx.send(from, Message::Window { view, notice });
+                }
+            }
             Message::FetchView { .. }
             | Message::Fetch { .. }
             | Message::Submit { .. }
@@ -433,6 +448,7 @@ impl Membership {
         state.announced.forget_quorum();
         state.evidence.reset(env.now);
         state.tie.note_view(env, &view);
+        std::mem::take(&mut state.window).close(cx.out);
         state.petitioner.retain(None, cx.out);
         state.petitioner = state.petitioner.successor();
         self.acceptor.note_installed();
@@ -510,8 +526,46 @@ impl Membership {
     }
 
     fn announce_tie(&mut self, cx: &mut Context) {
-        let tie = self.state.current_tie(cx.peers);
-        self.state.tie.announce(tie, cx.out);
+        let (state, me) = (&mut self.state, cx.peers.config.me());
+        let tie = state.current_tie(cx.peers);
+        let is_postponed = tie.is_some_and(|tie| {
+            let opponent = Vec::from_iter(state.member(tie.node).copied());
+            state.tie.awaited().is_none() && state.postpones(cx.peers, &[me], &opponent)
+        });
+        let age_ms = tie.map(|it| cx.peers.heartbeat_age_ms(it.node).unwrap_or(0));
+        let overdue_ms = age_ms.map(|it| it.saturating_sub(cx.peers.config.detection_ms));
+        let postponed_ms = state
+            .window
+            .note_tie(cx.peers.now, overdue_ms, is_postponed);
+        let tie = tie.filter(|_| !is_postponed).map(|tie| Tie {
+            postponed_ms,
+            ..tie
+        });
+        state.tie.announce(tie, cx.out);
+    }
+
+    /// See [`crate::Core::set_window`].
+    pub(crate) fn set_window(&mut self, cx: &mut Context, nodes: Vec<NodeId>, left_ms: u32) {
+        let origin = (cx.peers.now, cx.peers.config.node);
+        self.state.window.set(origin, nodes, left_ms, cx.out);
+        self.spread_window(cx);
+    }
+
+    /// Ends a window that is over, and sends its last change to the members that may lack it.
+    pub(crate) fn spread_window(&mut self, cx: &mut Context) {
+        let now = cx.peers.now;
+        self.state.window.expire(now, cx.out);
+        let Some((view, notice)) = self
+            .state
+            .view_id()
+            .zip(self.state.window.notice(now, true))
+        else {
+            return;
+        };
+        for node in self.state.uninformed(cx.peers.config) {
+            let notice = notice.clone();
+            cx.send(node, Message::Window { view, notice });
+        }
     }
 
     /// Reports why this node cannot form a new cluster, whenever the cause changes.

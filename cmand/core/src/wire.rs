@@ -51,6 +51,8 @@
 //! 31 Lease      the same with a report, and marks; from protocol 4 on
 //! 32 Marks      marks; from protocol 4 on
 //! 33 Expelled   boot 16, incarnation u64, time u64; from protocol 4 on
+//! 34 Window     view id, serial (number u64, node u32), list node u32, left_ms u32,
+//!               wants_answer bool; from protocol 4 on
 //!
 //! chunk = more bool, bytes
 //! entry = sequence u64, sender u32, number u64, chunk
@@ -113,7 +115,7 @@ use crate::endpoint::HeardOn;
 
 /// The highest protocol that this build supports. Protocol 2 adds the message `Run`. Protocol 3
 /// adds the health report in heartbeats, contests, and the wait for the state file. Protocol 4 adds
-/// the marks of poison-pill disks.
+/// the marks of poison-pill disks, and maintenance windows.
 ///
 /// Heartbeats announce this number, and a view uses the lowest one among its members. Fields that
 /// need no agreement go at the end of the heartbeat, where a receiver ignores unknown ones.
@@ -408,6 +410,19 @@ impl FileSummary {
     }
 }
 
+/// The last change of a maintenance window.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WindowNotice {
+    /// The number of the change, and the node that made it. The highest one is the last.
+    pub serial: (u64, NodeId),
+    /// The covered members; none if the window is closed.
+    pub nodes: Vec<NodeId>,
+    /// The time until the window ends.
+    pub left_ms: u32,
+    /// The sender does not know whether the receiver has this change.
+    pub wants_answer: bool,
+}
+
 /// A message between cores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
@@ -572,6 +587,13 @@ pub enum Message {
         /// The incarnation and timestamp of the heartbeat that this answers.
         echo: (Incarnation, u64),
     },
+    /// The sender's maintenance window.
+    Window {
+        /// The view that the window belongs to.
+        view: ViewId,
+        /// Its last change.
+        notice: WindowNotice,
+    },
     /// The cluster does not take the receiver.
     Refuse {
         /// Incarnation that is refused; another one of the same node ignores the message.
@@ -606,6 +628,7 @@ impl Message {
             | Self::Lease { .. }
             | Self::Marks(_)
             | Self::Expelled { .. }
+            | Self::Window { .. }
             | Self::Offer { .. } => false,
         }
     }
@@ -623,6 +646,7 @@ impl Message {
             | Self::FetchView { .. }
             | Self::Install { .. }
             | Self::File { .. }
+            | Self::Window { .. }
             | Self::Refuse { .. } => true,
             Self::Heartbeat(_)
             | Self::Submit { .. }

@@ -7,6 +7,7 @@
 pub mod client;
 #[cfg(feature = "daemon")]
 pub mod daemon;
+pub mod daemons;
 pub mod events;
 pub mod exit;
 pub mod files;
@@ -22,6 +23,8 @@ pub mod local_time;
 pub mod log;
 #[cfg(feature = "daemon")]
 pub mod notify;
+#[cfg(feature = "daemon")]
+pub mod pause;
 #[cfg(feature = "daemon")]
 pub mod realtime;
 #[cfg(feature = "daemon")]

@@ -16,8 +16,13 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 use tokio::time::Instant;
 
+use crate::pause;
+
 /// The most notifications that may wait for a manager that does not read.
 const QUEUE: usize = 16;
+
+/// The sending thread needs little, and some daemons lock their memory.
+const STACK_BYTES: usize = 128 * 1024;
 
 /// Keep-alives in the time within which one must come: two may be late.
 const KEEP_ALIVES: u32 = 3;
@@ -35,6 +40,8 @@ pub enum State {
     Alive,
     /// The manager is to wait this long for a keep-alive, in place of the unit's `WatchdogSec=`.
     Watchdog(Duration),
+    /// The machine may be paused for this long, so the manager is to wait longer by as much.
+    Pause(Duration),
 }
 
 /// The service manager, as the loop of a daemon sees it.
@@ -62,12 +69,21 @@ impl Manager {
     /// What the system says of a new thread.
     pub fn of_this_process() -> std::io::Result<Self> {
         let (queue, states) = sync_channel(QUEUE);
+        let limit = sd_notify::watchdog_enabled();
         if std::env::var_os("NOTIFY_SOCKET").is_some() {
             std::thread::Builder::new()
                 .name("notify".to_owned())
-                .spawn(move || send_all(&states))?;
+                .stack_size(STACK_BYTES)
+                .spawn(move || send_all(&states, limit.unwrap_or_default()))?;
         }
-        Ok(Self::new(queue, sd_notify::watchdog_enabled()))
+        if limit.is_some() {
+            let queue = queue.clone();
+            let report = move |length| drop(queue.send(State::Pause(length)));
+            if let Err(error) = pause::watch(pause::DIRECTORY.as_ref(), report) {
+                tracing::warn!(%error, "cannot extend systemd's watchdog for maintenance windows");
+            }
+        }
+        Ok(Self::new(queue, limit))
     }
 
     /// A manager that takes states from a queue, and wants a keep-alive within `limit`.
@@ -120,8 +136,14 @@ impl Manager {
     }
 }
 
-fn send_all(states: &Receiver<State>) {
-    for state in states {
+fn send_all(states: &Receiver<State>, mut limit: Duration) {
+    let mut pause = Duration::ZERO;
+    for mut state in states {
+        match state {
+            State::Watchdog(new) => (limit, state) = (new, State::Watchdog(new + pause)),
+            State::Pause(new) => (pause, state) = (new, State::Watchdog(limit + new)),
+            State::Ready | State::Stopping | State::Status(_) | State::Alive => {}
+        }
         // A missing manager must not stop the cluster.
         if let Err(error) = send(&state) {
             tracing::warn!(%error, ?state, "cannot notify the service manager");
@@ -138,7 +160,7 @@ fn send(state: &State) -> std::io::Result<()> {
             sd_notify::notify(&[NotifyState::Status(&line)])
         }
         State::Alive => sd_notify::notify(&[NotifyState::Watchdog]),
-        State::Watchdog(limit) => {
+        State::Watchdog(limit) | State::Pause(limit) => {
             let micros = u32::try_from(limit.as_micros()).unwrap_or(u32::MAX);
             sd_notify::notify(&[NotifyState::WatchdogUsec(micros)])
         }

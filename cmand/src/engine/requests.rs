@@ -76,6 +76,9 @@ pub(super) fn execute(
         }
         Request::KeepListed { view, nodes } => core.keep_listed(view, &nodes),
         Request::TieBroken { tie, fencing } => core.confirm_fenced(now, &tie, fencing, fx),
+        Request::Maintenance { nodes, seconds } => {
+            result = core.set_window(now, &nodes, seconds.saturating_mul(1000), fx);
+        }
         Request::Unblock => core.waive(now, fx),
         Request::Dump
         | Request::Timeline

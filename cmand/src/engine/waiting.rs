@@ -132,7 +132,10 @@ impl Waiting {
             // If these were held, they could take effect after their caller has given up.
             Command::Request(
                 Some(caller),
-                Request::AcceptConfig | Request::Lease { .. } | Request::PillLease { .. },
+                Request::AcceptConfig
+                | Request::Maintenance { .. }
+                | Request::Lease { .. }
+                | Request::PillLease { .. },
             ) => notices.send(Notice::Reply(caller, Err(RequestError::NotStarted))),
             Command::FailGroup(group) => self.held.retain(|held| !is_for_group(held, &group)),
             // These are repeated, or refer to nothing while there is no core.
@@ -141,6 +144,7 @@ impl Waiting {
             | Command::ClientGone(_)
             | Command::Stored(_)
             | Command::Account(_)
+            | Command::Warnings(_)
             | Command::Claim(_)
             | Command::WitnessAnswered(..)
             | Command::WitnessRecorded(..)

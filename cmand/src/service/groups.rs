@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cluster_rt::daemons::Daemon;
+use cluster_rt::events;
 use cluster_rt::server::ClientId;
 use cmand_client::Event;
 use cmand_client::Refusal;
@@ -33,6 +35,8 @@ pub(super) struct Groups {
     /// Clients that have promised to answer pings.
     pingable: BTreeSet<ClientId>,
     ping_at: Instant,
+    /// The daemons that have disconnected without leaving a group, and have not joined one since.
+    failed: BTreeSet<&'static str>,
 }
 
 impl Groups {
@@ -42,6 +46,7 @@ impl Groups {
             joins: BTreeMap::new(),
             pingable: BTreeSet::new(),
             ping_at: Instant::now(),
+            failed: BTreeSet::new(),
         }
     }
 
@@ -122,11 +127,32 @@ impl Groups {
             );
             ports.core.put(Command::FailGroup(group.clone()));
         }
+        let daemon = Daemon::ALL.into_iter().find(|it| it.name() == client);
+        if let Some(daemon) = daemon.filter(|_| self.owners.values().any(|it| *it == gone))
+            && self.failed.insert(daemon.name())
+            && !Daemon::PUBLIC.contains(&daemon)
+        {
+            let text = format!("{client} has exited without a clean stop");
+            events::publish(events::Event::new(events::Kind::DaemonDown, text));
+        }
         self.owners.retain(|_, owner| *owner != gone);
         self.joins.retain(|caller, _| caller.client != gone);
         if self.pingable.remove(&gone) {
             ports.core.put(Command::ClientGone(gone));
         }
+    }
+
+    /// Records that a client joins a group.
+    pub(super) fn note_running(&mut self, client: &str) {
+        let is_public = Daemon::PUBLIC.iter().any(|it| it.name() == client);
+        if self.failed.remove(client) && !is_public {
+            let text = format!("{client} has restarted");
+            events::publish(events::Event::new(events::Kind::DaemonUp, text));
+        }
+    }
+
+    pub(super) fn failed_daemons(&self) -> Vec<String> {
+        self.failed.iter().map(|it| (*it).to_owned()).collect()
     }
 
     pub(super) fn enable_pings(&mut self, client: ClientId) {

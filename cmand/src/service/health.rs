@@ -21,6 +21,18 @@ pub(super) fn warnings(
     let mut all = Vec::from_iter(core.warnings.iter().map(|it| (topic(it), it.to_string())));
     let stale = watchdog_warning(me, core, &changes.active().settings, armed);
     all.extend(stale.map(|it| (Topic::Watchdog, it)));
+    if let Some(host) = changes
+        .active()
+        .settings
+        .witness_host()
+        .filter(|it| it.id == me.0)
+    {
+        let text = format!(
+            "the witness runs on {}, and so fails with it; move it",
+            host.name
+        );
+        all.push((Topic::Witness, text));
+    }
     for warning in changes.warnings() {
         let is_key = matches!(warning, changes::Warning::KeyNotSaved(_));
         let topic = if is_key { Topic::Key } else { Topic::Config };
@@ -79,29 +91,32 @@ fn watchdog_warning(
     })
 }
 
-/// The fields that follow from the members and the configuration.
-pub(super) fn margins(core: &Status, config: &Config, has_witness: bool) -> Health {
+/// Sets the fields that follow from the members and the configuration. `own` is this node, and
+/// whether its witness is ready.
+pub(super) fn add_margins(
+    health: &mut Health,
+    own: (NodeId, bool),
+    core: &Status,
+    config: &Config,
+) {
     let members = core.nodes.iter().filter(|(_, it)| it.member && it.heard);
     let members: Vec<NodeId> = members.map(|(node, _)| *node).collect();
-    let rule = config.quorum_rule();
-    let is_indispensable =
-        |node| members.contains(&node) && rule.survival(&members, &[node], has_witness).is_none();
-    let indispensable = config
-        .nodes
+    let can_ask = |node: NodeId| match node == own.0 {
+        true => own.1,
+        false => !health.lacks_witness(node),
+    };
+    let margins = config.margins(&members, can_ask);
+    let indispensable = margins
+        .losses
         .iter()
-        .filter(|it| is_indispensable(NodeId(it.id)));
-    let indispensable: Vec<_> = indispensable.map(|it| it.name.clone()).collect();
+        .filter(|(_, survival)| survival.is_none());
+    let name = |(node, _): &(NodeId, _)| Some(config.node(node.0)?.name.clone());
+    health.indispensable = indispensable.filter_map(name).collect();
     // Two nodes survive one failure by fencing.
-    let survives_one = core.quorate && indispensable.is_empty();
+    let survives_one = core.quorate && health.indispensable.is_empty();
     let unfenceable = config.nodes.iter().filter(|node| !config.can_fence(node));
-    Health {
-        detection_ms: config.cluster.detection_ms.into(),
-        losses_survived: rule
-            .failures_tolerated(&members, has_witness)
-            .max(survives_one.into()),
-        indispensable,
-        fencing_enabled: config.fence.enabled,
-        unfenceable: unfenceable.map(|it| it.name.clone()).collect(),
-        ..Health::default()
-    }
+    health.detection_ms = config.cluster.detection_ms.into();
+    health.losses_survived = margins.tolerated.max(survives_one.into());
+    health.fencing_enabled = config.fence.enabled;
+    health.unfenceable = unfenceable.map(|it| it.name.clone()).collect();
 }

@@ -120,6 +120,7 @@ fn record_verbatim(event: &Core) {
         Core::WitnessAsked { .. } | Core::WitnessGranted { .. } | Core::WitnessRefused { .. } => {
             Kind::Witness
         }
+        Core::WindowOpened { .. } | Core::WindowClosed => Kind::Maintenance,
         Core::KeyActivated { .. } => Kind::ConfigChanged,
         _ => return,
     };

@@ -53,6 +53,7 @@ pub(super) fn status(
         }
         None => reason.clone(),
     };
+    let names = |nodes: &[NodeId]| nodes.iter().map(|it| changes.active().name(*it)).collect();
     let counters = core.counters.iter();
     cmand_client::Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -82,6 +83,14 @@ pub(super) fn status(
         counters: counters.map(|(name, n)| (name.to_string(), *n)).collect(),
         witness: None,
         watchdog: None,
+        maintenance: core
+            .window
+            .as_ref()
+            .map(|window| cmand_client::Maintenance {
+                nodes: names(&window.nodes),
+                left_s: window.left_ms.div_ceil(1000),
+            }),
+        uninformed: names(&core.uninformed),
     }
 }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use cluster_rt::client;
 use cluster_rt::client::ServerFrame;
+use cluster_rt::daemons::Daemon;
 use cluster_rt::events;
 use cluster_rt::events::Cursor;
 use cluster_rt::events::Page;
@@ -125,13 +126,13 @@ impl Timelines {
 
 /// Sends the local daemons' new events after each interval, until the receiver is dropped.
 async fn poll(cmand: PathBuf, sender: mpsc::Sender<Vec<Record>>) {
-    let mut cursors = ["cmand", "fenced", "dlm_controld"].map(|it| (it, Cursor::default()));
+    let mut cursors = Daemon::PUBLIC.map(|it| (it, Cursor::default()));
     while let Ok(permit) = sender.reserve().await {
         tokio::time::sleep(INTERVAL).await;
         let mut records = Vec::new();
         for (daemon, cursor) in &mut cursors {
             for _ in 0..events::PAGES {
-                let page = tokio::time::timeout(INTERVAL, fetch(daemon, &cmand, *cursor)).await;
+                let page = tokio::time::timeout(INTERVAL, fetch(*daemon, &cmand, *cursor)).await;
                 let Ok(Some(page)) = page else { break };
                 *cursor = page.cursor;
                 records.extend(page.records);
@@ -144,12 +145,12 @@ async fn poll(cmand: PathBuf, sender: mpsc::Sender<Vec<Record>>) {
     }
 }
 
-async fn fetch(daemon: &'static str, cmand: &Path, cursor: Cursor) -> Option<Page> {
-    if daemon == "cmand" {
+async fn fetch(daemon: Daemon, cmand: &Path, cursor: Cursor) -> Option<Page> {
+    if daemon == Daemon::Cmand {
         return Some(events::page(cursor));
     }
-    let socket = cmand.with_file_name(format!("{daemon}.sock"));
-    let (mut sender, mut receiver) = client::connect(daemon, &socket).await.ok()?;
+    let socket = daemon.socket(cmand);
+    let (mut sender, mut receiver) = client::connect(daemon.name(), &socket).await.ok()?;
     sender.send(&Query { events: cursor }).await.ok()?;
     match receiver.next().await.ok()? {
         ServerFrame::Reply { reply, .. } => reply.ok(),

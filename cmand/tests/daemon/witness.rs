@@ -30,6 +30,8 @@ fn built(program: &str) -> Command {
 fn tool(place: &Place, node: &str, arguments: &str, input: &str, status: i32) -> String {
     let (stdin, mut writer) = std::io::pipe().unwrap();
     writer.write_all(format!("{input}\n").as_bytes()).unwrap();
+    // A valid token is accepted without the end of the input.
+    let _open = (status == 0).then_some(writer);
     let mut command = built("cman_tool");
     command.current_dir(place.home.path()).stdin(stdin);
     command
@@ -183,7 +185,7 @@ fn a_tie_waits_for_an_unreachable_witness_but_a_clean_leave_does_not() {
     witness.kill();
     let [n1, mut n2] = start(&place, |_| config.clone());
     wait_for_witness(&n1, Some(WitnessState::Unreachable));
-    assert!(tool(&place, "n1", "status", "", 0).contains("5406 unreachable\nTrouble: the witness"));
+    assert!(tool(&place, "n1", "status", "", 0).contains("5406 unreachable\nWarning: the witness"));
     assert!(tool(&place, "n1", "quorum what-if", "", 2).contains("n2: quorum is lost"));
     n2.signal(Signal::SIGTERM);
     assert!(n2.wait().0.success());

@@ -32,14 +32,24 @@ pub struct Tie {
         serde(default, skip_serializing_if = "Option::is_none")
     )]
     pub preferred: Option<NodeId>,
+    /// For how long a maintenance window has delayed this notice, in milliseconds. The turns of the
+    /// fence race count from the loss of contact. It does not identify the tie either.
+    #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "is_zero"))]
+    pub postponed_ms: u64,
+}
+
+#[cfg(feature = "serde")]
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl Tie {
-    /// The tie without its preference, for comparisons.
+    /// The tie without its preference and delay, for comparisons.
     #[must_use]
     pub fn identity(self) -> Self {
         Self {
             preferred: None,
+            postponed_ms: 0,
             ..self
         }
     }

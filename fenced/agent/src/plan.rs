@@ -66,11 +66,46 @@ struct Sources {
 pub struct Device {
     /// Asks it, with the options of the device alone.
     pub call: Call,
+    /// Each node's name and call, if the device's own options do not say where it is. Every node
+    /// has its own management controller, for example.
+    pub uses: Vec<(NodeId, String, Call)>,
     /// `None`: never asked.
     pub interval: Option<Duration>,
     /// Line of the configuration file where it begins.
     pub line: usize,
 }
+
+impl Device {
+    /// The calls with which a node checks the device, each with a prefix for its error. A node
+    /// never fences itself, and often cannot reach its own controller.
+    #[must_use]
+    pub fn checks(&self, own: NodeId) -> Vec<(String, Call)> {
+        if self.uses.is_empty() {
+            return vec![(String::new(), self.call.clone())];
+        }
+        let others = self.uses.iter().filter(|(node, ..)| *node != own);
+        others
+            .map(|(_, name, call)| (format!("for {name}: "), call.clone()))
+            .collect()
+    }
+}
+
+/// Whether a use of a device says more than which plug to switch.
+fn locates_device(used: &FenceUse, input: &Input<'_>) -> bool {
+    let is_plug = |name: &str| ["plug", "port", "nodename", "domain", "uuid"].contains(&name);
+    let has_address = input
+        .for_device()
+        .names()
+        .any(|name| ADDRESSES.contains(&name));
+    // With `port_as_ip`, the plug is the address.
+    let needs_address = input
+        .metadata
+        .is_some_and(|it| it.parameters().any(|(name, _)| ADDRESSES.contains(&name)));
+    !used.options.names().all(is_plug) || needs_address && !has_address
+}
+
+/// The options in which agents take the address of their device.
+const ADDRESSES: [&str; 2] = ["ip", "ipaddr"];
 
 /// A device that can be asked about a node.
 #[derive(Debug, Clone)]
@@ -167,7 +202,19 @@ impl Plan {
         };
         let devices = inputs.iter().map(|input| {
             let interval = u64::from(input.device.monitor_s);
+            let mut uses = Vec::new();
+            for node in &self.sources.nodes {
+                let all = node.fence.iter().flat_map(|method| &method.devices);
+                for used in all.filter(|it| it.device == input.device.name) {
+                    let call = device_call(input.device, input.for_node(node, &used.options));
+                    let entry = (NodeId(node.id), node.name.clone(), call);
+                    if locates_device(used, input) && !uses.contains(&entry) {
+                        uses.push(entry);
+                    }
+                }
+            }
             Device {
+                uses,
                 call: device_call(input.device, input.for_device()),
                 interval: (interval > 0).then(|| Duration::from_secs(interval)),
                 line: input.device.line,
@@ -207,7 +254,7 @@ impl Plan {
         let methods = self.methods.get(&node).into_iter().flatten();
         let calls = methods.flat_map(|method| &method.calls);
         let place = |(call, _): &(Call, _)| {
-            let mut names = ["ip", "ipaddr"].iter();
+            let mut names = ADDRESSES.iter();
             let address = names.find_map(|name| call.options.open(name));
             address.unwrap_or(&call.device).to_owned()
         };

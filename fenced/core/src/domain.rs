@@ -342,7 +342,7 @@ impl Domain {
     pub fn handle_tie(&mut self, now: Instant, tie: Option<Tie>, fx: &mut Vec<Effect>) {
         let start = tie.map(|tie| TieStart {
             tie,
-            at_ms: now.0,
+            at_ms: now.0.saturating_sub(tie.postponed_ms),
             yields: match tie.preferred {
                 Some(preferred) => preferred == tie.node,
                 None => self.yields_to(tie.node),

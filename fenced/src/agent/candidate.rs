@@ -10,6 +10,7 @@ use cluster_rt::config;
 use fence_agent::Plan;
 use fenced_client::Finding;
 use fenced_core::NodeId;
+use watchdog_driver::Host;
 
 use crate::watchdog::Watchdog;
 
@@ -32,9 +33,13 @@ pub(super) async fn errors(text: &str, own: NodeId, active: Option<&Watchdog>) -
     if let Some((new, own)) = config.watchdog.as_ref().zip(config.node(own.0))
         && Some(new) != active.map(Watchdog::config)
     {
-        let result = match Watchdog::new(new, &own.name) {
-            Ok(watchdog) => watchdog.check_disks(own.name.clone(), None).await,
-            Err(error) => Err(error.to_string()),
+        let is_guest = cluster_rt::guest::is_this_machine();
+        let device = Host::local().check(&new.device, new.identity.as_deref());
+        let result = match (device, Watchdog::new(new, &own.name)) {
+            _ if is_guest && !new.allow_guest => Err(config::GUEST_REFUSAL.to_owned()),
+            (Err(error), _) => Err(error.to_string()),
+            (Ok(()), Err(error)) => Err(error.to_string()),
+            (Ok(()), Ok(watchdog)) => watchdog.check_disks(own.name.clone(), None).await,
         };
         if let Err(message) = result {
             return vec![finding(0, message)];

@@ -269,13 +269,14 @@ async fn an_agent_starts_when_it_may_and_not_on_an_old_word() {
 async fn a_watched_device_is_reported_with_what_it_said() {
     let mut agents = Agents::new(Path::new("/nonexistent"));
     let device = Device {
+        uses: Vec::new(),
         call: method("m", "false").calls.remove(0).0,
         interval: Some(Duration::from_secs(3600)),
         line: 0,
     };
     let mut plan = Plan::default();
     plan.devices.push(device);
-    agents.watch(&plan);
+    agents.watch(&plan, NodeId(1));
     let Some(Report::Device {
         device: name,
         result,
@@ -287,7 +288,7 @@ async fn a_watched_device_is_reported_with_what_it_said() {
     assert_eq!(name, "test");
     assert!(result.unwrap_err().contains("exit status: 1"));
     plan.devices[0].call.agent = "true".into();
-    agents.watch(&plan);
+    agents.watch(&plan, NodeId(1));
     let Some(Report::Device { result: Ok(()), .. }) = agents.next().await else {
         panic!("it answers")
     };

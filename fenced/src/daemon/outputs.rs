@@ -116,7 +116,7 @@ impl Daemon {
         let (version, settings) = self.reload.take().expect("the core has them too");
         tracing::info!(version, "new configuration applied");
         settings.complain();
-        self.agents.watch(&settings.plan);
+        self.agents.watch(&settings.plan, settings.domain.node);
         self.agents.set_watchdog(settings.watchdog.clone());
         self.devices = Devices::new(&settings.plan);
         let previous = std::mem::replace(&mut self.settings, *settings);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The repairs that the cluster cannot make itself. docs/after-a-failure.md lists each of them. Any
+//! The repairs that the cluster cannot make itself. docs/troubleshooting.md lists each of them. Any
 //! other stuck node fails the run.
 
 use fenced_core::NodeId;

@@ -2,7 +2,7 @@
 //! Validates a configuration file: its syntax, this node's place in it, and its fencing. Starts
 //! nothing but `-o metadata` of the agents. `config diff` and `config push` use the same findings.
 
-mod guest;
+pub(crate) mod guest;
 
 use std::io::Write;
 use std::path::Path;
@@ -84,7 +84,8 @@ impl Findings {
         Ok((findings, plan.known.into_keys().collect()))
     }
 
-    /// Judges this machine's watchdog driver. A missing one may yet be loaded before cmand starts.
+    /// Judges this machine's watchdog driver. A missing one may yet be loaded before cmand starts,
+    /// so that is only a warning.
     fn judge_driver(&mut self, watchdog: &config::Watchdog) {
         match Host::local().select(&watchdog.device, watchdog.identity.as_deref()) {
             Ok(found) => self
@@ -93,12 +94,22 @@ impl Findings {
             Err(error @ watchdog_driver::Error::NeverResets { .. }) => {
                 self.errors.push(Mistake::of_file(error.to_string()));
             }
-            Err(_) => {}
+            Err(error) => self.warnings.push(Mistake::of_file(error.to_string())),
         }
     }
 
     pub(crate) fn is_good(&self) -> bool {
         self.errors.is_empty()
+    }
+
+    /// Whether each finding is an error, and its text.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = (bool, String)> {
+        let errors = self.errors.iter().map(|it| (true, it));
+        let all = errors.chain(self.warnings.iter().map(|it| (false, it)));
+        all.map(|(is_error, Mistake { line, message })| match line {
+            0 => (is_error, message.clone()),
+            line => (is_error, format!("cluster.toml:{line}: {message}")),
+        })
     }
 
     /// Turns the errors into warnings.

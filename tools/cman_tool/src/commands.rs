@@ -11,6 +11,9 @@ use cluster_rt::exit;
 use cluster_rt::local_time::local_time;
 use cmand_client::Reply;
 use cmand_client::Request;
+use cmand_client::Status;
+use cmand_client::WitnessState;
+use cmand_client::health::Health;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -165,8 +168,23 @@ pub(crate) fn version(options: &Options) -> Result<u8> {
 
 pub(crate) fn what_if(options: &Options) -> Result<u8> {
     let config = push::parse(&expected::present(options)?)?;
-    let witness = crate::status(options)?.witness;
-    let what_if = what_if::WhatIf::new(&config, &crate::nodes(options)?, witness);
+    let Status { node, witness, .. } = crate::status(options)?;
+    let is_ready = witness
+        .as_ref()
+        .is_some_and(|it| it.state == WitnessState::Ready);
+    // Release 0.1.0 has neither this request nor a witness.
+    let health = match ask(options, &Request::Health) {
+        Ok(Reply::Health(health)) => *health,
+        Ok(_) | Err(_) => Health::default(),
+    };
+    let can_ask = |it| {
+        if it == node {
+            is_ready
+        } else {
+            !health.lacks_witness(it)
+        }
+    };
+    let what_if = what_if::WhatIf::new(&config, &crate::nodes(options)?, witness, can_ask);
     show(options, &what_if, what_if::render)?;
     Ok(ok_or(what_if.survives_one(), exit::NO))
 }
@@ -195,7 +213,7 @@ pub(crate) fn diff(options: &Options, file: &Path) -> Result<u8> {
 }
 
 pub(crate) fn push(options: &Options, file: &Path) -> Result<u8> {
-    let text = push::checked(file, &crate::status(options)?.name)?;
+    let text = push::checked(file, Some(&crate::status(options)?.name))?;
     execute(options, &Request::PushConfig { text })?;
     let config_version = crate::status(options)?.config_version;
     show(options, &Pushed { config_version }, |out, _| {

@@ -3,14 +3,13 @@
 //!
 //! - `local` compares this node's files with the active configuration. Start reading there.
 //! - `record` tells an edited file from an outdated one.
-//! - `reload` pushes the difference, in the steps that `plan` finds.
+//! - `reload` pushes the difference, in the steps that [`crate::plan`] finds.
 //! - `start` prepares a stopped node.
 //! - `render` writes a configuration into a `corosync.conf`.
 //!
 //! `docs/internals/reconfiguration.md` explains why this is safe.
 
 mod local;
-mod plan;
 mod record;
 mod reload;
 mod render;

@@ -95,6 +95,7 @@ mod tests {
             checks: vec![Finding {
                 check: Check::ALL[0],
                 message,
+                peer: None,
             }],
             watchdog: None,
         };

@@ -8,28 +8,57 @@ mod alert;
 mod hook;
 
 use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::path::PathBuf;
+use std::process::Command;
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use cluster_observe::Daemon;
 use cluster_observe::stream;
+use cluster_observe::stream::Entry;
 use cluster_observe::stream::Stream;
 use cluster_rt::events;
 use cluster_rt::events::Event;
 use cluster_rt::events::Kind;
+use cluster_rt::events::Record;
+use cluster_rt::exit;
 
 use crate::Options;
 use hook::Hook;
 
+const DIRECTORY: &str = "/etc/cluster/hooks.d";
+
+/// A node that boots into a cluster without quorum never loses it, so the alert follows this time.
+const FIRST_QUORUM_MS: u64 = 120_000;
+
+/// How `cman-hooks.service` runs the hooks, apart from its user, which an operator may change.
+const SERVICE: [&str; 4] = [
+    "EnvironmentFile=-/etc/cluster/hooks.env",
+    "Environment=SNMP_PERSISTENT_DIR=/var/lib/cman-hooks",
+    "StateDirectory=cman-hooks",
+    "LogsDirectory=cman-hooks",
+];
+
+const NOBODY: u32 = 65_534;
+
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// Directory of the hook programs
-    #[arg(value_name = "DIRECTORY", default_value = "/etc/cluster/hooks.d")]
+    #[arg(value_name = "DIRECTORY", default_value = DIRECTORY)]
     directory: PathBuf,
+    /// Run every hook once with a test event, and exit
+    #[arg(long)]
+    test: bool,
 }
 
-pub(crate) fn run(options: &Options, Arguments { directory }: &Arguments) -> anyhow::Result<u8> {
+pub(crate) fn run(
+    options: &Options,
+    Arguments { directory, test }: &Arguments,
+) -> anyhow::Result<u8> {
     ensure!(
         !nix::unistd::geteuid().is_root(),
         "hooks must not run as root; use `systemctl start cman-hooks`"
@@ -37,6 +66,9 @@ pub(crate) fn run(options: &Options, Arguments { directory }: &Arguments) -> any
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    if *test {
+        return run_test(&runtime, directory);
+    }
     let mut stream = Stream::new(&options.socket, Duration::from_secs(options.timeout));
     let started = events::boot_ms();
     let count = hook::list(directory)?
@@ -45,24 +77,104 @@ pub(crate) fn run(options: &Options, Arguments { directory }: &Arguments) -> any
         .count();
     cluster_cli::tell(&format!("waiting for events; hooks: {count}\n"));
     let (mut sequence, mut retries) = (0, Retries::default());
+    let mut quorum_due = Some(started + FIRST_QUORUM_MS);
+    // The first quorum after a start is no news.
+    let mut has_lost_quorum = false;
     loop {
-        for entry in stream.poll() {
+        let mut entries = stream.poll();
+        if quorum_due.take_if(|at| *at <= events::boot_ms()).is_some() && !has_lost_quorum {
+            entries.extend(missing_quorum(options));
+        }
+        for entry in entries {
             let (at, event) = (entry.record.boot_ms, &entry.record.event);
             if at < started || retries.is_repeated(at, event) || is_cleared_by_joining(event) {
                 continue;
             }
             sequence += 1;
-            let variables = alert::variables(&entry, sequence)?;
+            has_lost_quorum |= event.kind == Kind::QuorumLost;
+            let is_routine = event.kind == Kind::QuorumGained && !has_lost_quorum;
             for path in logged(hook::list(directory)).unwrap_or_default() {
                 if let Some(hook) = logged(Hook::load(path))
                     && hook.wants(event.kind)
+                    && !(is_routine && hook.has_default_kinds())
                 {
+                    let variables = alert::variables(&entry, sequence, hook.has_default_kinds())?;
                     logged(runtime.block_on(hook.run(&variables)));
                 }
             }
         }
         std::thread::sleep(stream::INTERVAL);
     }
+}
+
+fn missing_quorum(options: &Options) -> Option<Entry> {
+    let status = crate::status(options).ok().filter(|it| !it.quorate)?;
+    let text = format!("is inquorate: {}", status.reason);
+    Some(entry(Event::about(
+        Kind::QuorumLost,
+        status.node.0,
+        &status.name,
+        &text,
+    )))
+}
+
+fn entry(event: Event) -> Entry {
+    Entry {
+        daemon: Daemon::Cmand,
+        record: Record::now(event),
+    }
+}
+
+fn run_test(runtime: &tokio::runtime::Runtime, directory: &Path) -> anyhow::Result<u8> {
+    let entry = entry(Event::new(
+        Kind::Test,
+        "testing its alerts; nothing has failed",
+    ));
+    let variables = alert::variables(&entry, 0, true)?;
+    let run = |path| runtime.block_on(Hook::load(path)?.run(&variables));
+    let failures = hook::list(directory)?
+        .into_iter()
+        .filter(|it| logged(run(it.clone())).is_none());
+    Ok(if failures.count() == 0 {
+        exit::OK
+    } else {
+        exit::FAILED
+    })
+}
+
+pub(crate) fn exist() -> bool {
+    hook::list(DIRECTORY.as_ref()).is_ok_and(|all| !all.is_empty())
+}
+
+/// Sends a test event through this node's hooks, with the identity that they normally have.
+pub(crate) fn test_as_service() -> anyhow::Result<()> {
+    let tool = std::env::current_exe()?;
+    let log = format!("/run/cman-hooks-test.{}", std::process::id());
+    let mut command = Command::new(&tool);
+    if Path::new("/run/systemd/system").exists() {
+        let query = ["show", "--property=DynamicUser,User", "cman-hooks"];
+        let user = String::from_utf8(Command::new("systemctl").args(query).output()?.stdout)?;
+        let errors = format!("StandardError=append:{log}");
+        let properties = SERVICE.into_iter().chain(user.lines()).chain([&*errors]);
+        // Unlike `--wait` and `--pipe`, this needs no D-Bus.
+        command = Command::new("systemd-run");
+        command.args(["--quiet", "--service-type=oneshot", "--collect"]);
+        command.args(properties.flat_map(|it| ["--property", it]));
+        command.arg(tool);
+    } else {
+        command.uid(NOBODY).gid(NOBODY);
+    }
+    let output = command
+        .args(["hooks", "--test"])
+        .stdin(Stdio::null())
+        .output()?;
+    let errors = std::fs::read(&log).unwrap_or(output.stderr);
+    drop(std::fs::remove_file(log));
+    let errors = String::from_utf8_lossy(&errors);
+    let last = errors.lines().last().unwrap_or_default();
+    let last = last.trim_start_matches("cman_tool: ");
+    ensure!(output.status.success(), "the test event failed: {last}");
+    Ok(())
 }
 
 /// A node that starts late is a victim until it joins. An alert would report that as a fencing.

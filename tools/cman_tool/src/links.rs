@@ -78,8 +78,8 @@ fn describe(link: &Link) -> String {
         LinkState::Own => "this node",
         LinkState::Up => "up",
         LinkState::Unsteady => "unsteady: heartbeats were lost recently",
-        LinkState::Mute => "mute: one-way, nothing received from the node",
-        LinkState::Deaf => "deaf: one-way, the node receives nothing from here",
+        LinkState::Mute => "one-way: nothing received from the node",
+        LinkState::Deaf => "one-way: the node receives nothing from here",
         LinkState::Down => "down",
     };
     let silent = match (link.state, link.silent_ms) {

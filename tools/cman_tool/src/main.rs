@@ -6,6 +6,7 @@
 //! Results go to standard output, and diagnostics to standard error. The exit status is 0 for
 //! success, 1 for a failure, and 2 for a negative result or an expired wait.
 
+mod admin;
 mod check;
 mod commands;
 mod corosync;
@@ -16,7 +17,9 @@ mod hooks;
 mod keygen;
 mod kill;
 mod links;
+mod maintenance;
 mod migrate;
+mod plan;
 mod push;
 mod render;
 mod report;
@@ -24,7 +27,9 @@ mod rotate;
 mod select;
 mod services;
 mod timeline;
+#[cfg(feature = "top")]
 mod top;
+mod verify;
 mod wait;
 mod what_if;
 mod witness;
@@ -47,6 +52,9 @@ use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
 use cmand_config as config;
+
+use self::admin::lifecycle;
+use self::admin::progress::Progress;
 
 /// Query and control cluster membership.
 #[derive(Debug, Parser)]
@@ -72,7 +80,8 @@ const EXIT_STATUS: &str = "Exit status:\n\
      \x20 2  `wait` or `leave` timed out; `links` found a failed link to a reachable node;\n\
      \x20    `quorum what-if` found a single failure that loses quorum; `config diff` found \
      that the\n\
-     \x20    file cannot be pushed; `import` left TO DO items; `corosync reload` lacks quorum\n\
+     \x20    file cannot be pushed; `import` left TO DO items; `corosync reload` lacks quorum;\n\
+     \x20    `verify`, `init` or `node add` found an error; `maintenance` was not confirmed\n\
      `health` exits with 0 (OK), 1 (WARNING) or 2 (CRITICAL).";
 
 /// Commands of the older tool that are not there.
@@ -90,6 +99,24 @@ const GONE: &cluster_cli::Gone = &[
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Configure, verify and start a new cluster, over ssh
+    Init(Box<admin::init::Arguments>),
+    /// Check on all nodes whether each single failure would be survived; resets nothing
+    Verify(verify::Arguments),
+    /// Start the daemons on all nodes, in an order that fences none
+    Start(lifecycle::Arguments),
+    /// Stop the daemons on all nodes, unless one is in use
+    Stop(lifecycle::Arguments),
+    /// Restart the daemons node by node, until a node has a problem or is in use
+    Restart(lifecycle::Arguments),
+    /// Add or remove a node
+    #[command(subcommand)]
+    Node(admin::nodes::Command),
+    /// Postpone evictions during a planned pause or network outage
+    #[command(subcommand)]
+    Maintenance(maintenance::Command),
+    /// Serve one request of another node's cman_tool, which runs this over ssh
+    Agent,
     /// Show membership and quorum, and the reason if this node is inquorate
     Status,
     /// Run the health checks, as a monitoring plug-in
@@ -103,6 +130,7 @@ enum Command {
     /// Show the steps of the last node failure, with their durations
     Timeline,
     /// Show a live view of nodes, health, fencing, lockspaces and blockers
+    #[cfg(feature = "top")]
     Top,
     /// Run the hook programs for each new event; cman-hooks.service does this
     Hooks(hooks::Arguments),
@@ -186,7 +214,7 @@ enum Command {
     /// Add, replace or remove the quorum witness
     #[command(subcommand)]
     Witness(witness::Command),
-    /// Check, compare, push or accept a configuration
+    /// Edit, check, compare, push or accept a configuration
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Print the daemon's debug log
@@ -291,6 +319,8 @@ enum QuorumCommand {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
+    /// Edit the configuration, and apply it on all nodes
+    Edit(admin::edit::Arguments),
     /// Let this node bootstrap with its configuration, even if other nodes have a different one
     Accept,
     /// Validate a configuration file, and check its fencing against the agents' metadata
@@ -321,24 +351,34 @@ const SCHEMAS: &schema::Schemas = &[
     ("config accept", schema::of::<Vec<String>>),
     ("config check", schema::of::<check::Checked>),
     ("config diff", schema::of::<push::Differences>),
+    ("config edit", schema::of::<Progress>),
     ("config push", schema::of::<commands::Pushed>),
     ("dump", schema::of::<Vec<String>>),
     ("events", schema::of::<cluster_observe::stream::Entry>),
     ("expected", schema::of::<commands::Votes>),
     ("health", schema::of::<health::Report>),
     ("import", schema::of::<cluster_import::Imported>),
+    ("init", schema::of::<Progress>),
     ("key rotate", schema::of::<rotate::Rotated>),
     ("keygen", schema::of::<commands::Created>),
     ("links", schema::of::<Vec<links::NodeLinks>>),
+    ("maintenance begin", schema::of::<maintenance::Window>),
+    ("maintenance end", schema::of::<maintenance::Window>),
+    ("node add", schema::of::<Progress>),
+    ("node remove", schema::of::<Progress>),
     ("nodes", schema::of::<Vec<Node>>),
     ("quorum what-if", schema::of::<what_if::WhatIf>),
     ("report", schema::of::<commands::Created>),
+    ("restart", schema::of::<Progress>),
     ("services", services::schema),
+    ("start", schema::of::<Progress>),
     ("status", schema::of::<Status>),
+    ("stop", schema::of::<Progress>),
     (
         "timeline",
         schema::of::<Option<cmand_client::timeline::Timeline>>,
     ),
+    ("verify", schema::of::<verify::Verification>),
     ("version", schema::of::<commands::Versions>),
     ("votes", schema::of::<commands::Votes>),
     ("witness add", schema::of::<witness::Edited>),
@@ -352,10 +392,20 @@ fn main() -> ExitCode {
 fn run(options: &Options) -> anyhow::Result<u8> {
     let out = &mut Output::lock();
     match &options.command {
+        Command::Init(arguments) => admin::init::run(options, arguments),
+        Command::Verify(arguments) => verify::run(options, arguments),
+        Command::Start(arguments) => lifecycle::run(options, arguments, lifecycle::start),
+        Command::Stop(arguments) => lifecycle::run(options, arguments, lifecycle::stop),
+        Command::Restart(arguments) => lifecycle::run(options, arguments, lifecycle::restart),
+        Command::Node(command) => admin::nodes::run(options, command),
+        Command::Maintenance(command) => maintenance::run(options, command),
+        Command::Agent => admin::agent::run(options, out),
+        Command::Config(ConfigCommand::Edit(arguments)) => admin::edit::run(options, arguments),
         Command::Status => commands::status(options),
         Command::Health(arguments) => health::run(options, arguments),
         Command::Events { follow } => events::run(options, *follow, out),
         Command::Timeline => timeline::run(options),
+        #[cfg(feature = "top")]
         Command::Top => top::run(&options.socket, options.timeout, options.json),
         Command::Hooks(arguments) => hooks::run(options, arguments),
         Command::Nodes {
@@ -474,6 +524,7 @@ mod tests {
     #[test]
     fn answers_in_json_have_schemas() {
         let silent = [
+            "agent",
             "hooks",
             "leave",
             "top",

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use anyhow::Context;
 use anyhow::bail;
+use cluster_rt::client::CallError;
+use cluster_rt::client::RefusalKind;
 use cmand_config as config;
 use cmand_config::Config;
 use schemars::JsonSchema;
@@ -54,6 +56,11 @@ pub(crate) fn parse(present: &str) -> anyhow::Result<Config> {
         "cannot parse the active configuration; check that cman_tool and cmand are of the same \
          release",
     )
+}
+
+/// Whether cmand refused a request because of another change that is under way.
+pub(crate) fn is_busy(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(CallError::Refused(it)) if it.kind == RefusalKind::Busy)
 }
 
 /// The differences between a file and the configuration with this text.
@@ -135,8 +142,8 @@ pub(crate) fn render(out: &mut impl Write, differences: &Differences) -> std::io
 }
 
 /// The text of a file that the daemons of node `name` could start with.
-pub(crate) fn checked(file: &Path, name: &str) -> anyhow::Result<String> {
-    let found = check::check(file, Some(name), || None)?;
+pub(crate) fn checked(file: &Path, name: Option<&str>) -> anyhow::Result<String> {
+    let found = check::check(file, name, || None)?;
     if !found.is_good() {
         let mut text = Vec::new();
         check::render(&mut text, &found)?;

@@ -55,14 +55,17 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> std::io::Result<(
     if let Some(driver) = &status.watchdog {
         writeln!(out, "Watchdog: {driver}")?;
     }
+    if let Some(window) = &status.maintenance {
+        writeln!(out, "Maintenance: {window}")?;
+    }
     if !status.reason.is_empty() {
         writeln!(out, "Blocked because: {}", status.reason)?;
     }
     for foreign in &status.foreign {
-        writeln!(out, "Not taken in: {foreign}")?;
+        writeln!(out, "Not admitted: {foreign}")?;
     }
     for trouble in &status.troubles {
-        writeln!(out, "Trouble: {trouble}")?;
+        writeln!(out, "Warning: {trouble}")?;
     }
     writeln!(out, "Active subsystems: {}", status.clients.len())?;
     writeln!(out, "Groups: {}", status.groups.join(" "))?;
@@ -170,6 +173,8 @@ mod tests {
             foreign: Vec::new(),
             troubles: Vec::new(),
             longest_pause_ms: 3,
+            maintenance: None,
+            uninformed: Vec::new(),
             witness: None,
             watchdog: None,
             counters: [("sent".to_owned(), 7)].into(),

@@ -25,6 +25,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::Context;
 use cluster_cli::tell;
+use cluster_rt::daemons::Daemon;
 use cmand_config as config;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -45,7 +46,8 @@ const OUTPUT_LIMIT: usize = 64 << 20;
 const LOOK: Duration = Duration::from_millis(20);
 
 /// Each command, and the file its answer goes to. `HOURS` stands for how far logs go back.
-const COMMANDS: [(&str, &[&str]); 29] = [
+/// A word that ends in `UNITS` is repeated for each unit of the daemons.
+const COMMANDS: [(&str, &[&str]); 30] = [
     ("cman_tool/status.json", &["cman_tool", "status", "--json"]),
     ("cman_tool/nodes.json", &["cman_tool", "nodes", "--json"]),
     ("cman_tool/health.txt", &["cman_tool", "health"]),
@@ -65,6 +67,7 @@ const COMMANDS: [(&str, &[&str]); 29] = [
     ),
     ("dlm_tool/ls.json", &["dlm_tool", "ls", "--json"]),
     ("dlm_tool/status.json", &["dlm_tool", "status", "--json"]),
+    ("dlm_tool/blockers.txt", &["dlm_tool", "blockers"]),
     ("dlm_tool/dump.txt", &["dlm_tool", "dump"]),
     (
         "journal/daemons.txt",
@@ -73,10 +76,9 @@ const COMMANDS: [(&str, &[&str]); 29] = [
             "--no-pager",
             "--output=short-iso-precise",
             "--since=HOURS",
-            "--unit=cmand",
-            "--unit=fenced",
-            "--unit=fenced-watchdog",
-            "--unit=dlm_controld",
+            "--unit=UNITS",
+            "--unit=pacemaker",
+            "--unit=cman-hooks",
         ],
     ),
     (
@@ -86,21 +88,13 @@ const COMMANDS: [(&str, &[&str]); 29] = [
             "--no-pager",
             "--output=short-iso-precise",
             "--since=HOURS",
-            "--dmesg",
+            // Unlike --dmesg, this includes the boots that a reset has ended.
+            "_TRANSPORT=kernel",
         ],
     ),
     (
         "system/units.txt",
-        &[
-            "systemctl",
-            "--no-pager",
-            "--lines=0",
-            "status",
-            "cmand",
-            "fenced",
-            "fenced-watchdog",
-            "dlm_controld",
-        ],
+        &["systemctl", "--no-pager", "--lines=0", "status", "UNITS"],
     ),
     ("system/links.txt", &["ip", "-statistics", "address"]),
     (
@@ -238,14 +232,21 @@ fn fill(request: &Request<'_>, file: &mut dyn Write, name: &str, now: u64) -> an
     archive.add("cluster.toml", &shown)?;
     for (file, words) in COMMANDS {
         let since = format!("--since=-{}h", request.hours);
-        let words = words.iter().map(|word| {
-            if *word == "--since=HOURS" {
-                &since
-            } else {
-                *word
-            }
-        });
-        archive.add(file, &said(&words.collect::<Vec<_>>()))?;
+        let words = words
+            .iter()
+            .flat_map(|word| match word.strip_suffix("UNITS") {
+                Some(prefix) => {
+                    let units = Daemon::ALL.into_iter().flat_map(Daemon::units);
+                    units.map(|unit| format!("{prefix}{unit}")).collect()
+                }
+                None if *word == "--since=HOURS" => vec![since.clone()],
+                None => vec![(*word).to_owned()],
+            });
+        let words = Vec::from_iter(words);
+        archive.add(
+            file,
+            &said(&Vec::from_iter(words.iter().map(String::as_str))),
+        )?;
     }
     for path in FILES {
         archive.add_path(Path::new(path), 0)?;

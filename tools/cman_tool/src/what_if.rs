@@ -4,8 +4,8 @@
 use std::io::Write;
 
 use cmand_client::Node;
+use cmand_client::NodeId;
 use cmand_client::Witness;
-use cmand_client::WitnessState;
 use cmand_config::Config;
 use cmand_quorum::Survival;
 use schemars::JsonSchema;
@@ -56,10 +56,13 @@ enum Others {
 
 impl WhatIf {
     /// Derives the consequences from a configuration and the nodes as cmand shows them.
-    pub(crate) fn new(config: &Config, nodes: &[Node], witness: Option<Witness>) -> Self {
-        let has_witness = witness
-            .as_ref()
-            .is_some_and(|it| it.state == WitnessState::Ready);
+    /// `can_ask` says whether a member can use the witness.
+    pub(crate) fn new(
+        config: &Config,
+        nodes: &[Node],
+        witness: Option<Witness>,
+        can_ask: impl Fn(NodeId) -> bool,
+    ) -> Self {
         let members: Vec<&Node> = nodes
             .iter()
             .filter(|node| node.member && node.heard)
@@ -68,21 +71,25 @@ impl WhatIf {
         let rule = config.quorum_rule();
         let quorum = rule.quorum();
         let ids: Vec<_> = members.iter().map(|node| node.node).collect();
-        let losses = members.iter().map(|node| Loss {
-            node: node.node.0,
-            name: node.name.clone(),
-            votes: node.votes,
-            others: match rule.survival(&ids, &[node.node], has_witness) {
-                Some(Survival::AtOnce) => Others::GoOn,
-                Some(Survival::AfterFencing) => Others::GoOnAfterFencing,
-                Some(Survival::WithWitness) => Others::GoOnWithWitness,
-                None => Others::Stop,
-            },
-        });
+        let margins = config.margins(&ids, can_ask);
+        let losses = members
+            .iter()
+            .zip(margins.losses)
+            .map(|(node, (_, survival))| Loss {
+                node: node.node.0,
+                name: node.name.clone(),
+                votes: node.votes,
+                others: match survival {
+                    Some(Survival::AtOnce) => Others::GoOn,
+                    Some(Survival::AfterFencing) => Others::GoOnAfterFencing,
+                    Some(Survival::WithWitness) => Others::GoOnWithWitness,
+                    None => Others::Stop,
+                },
+            });
         Self {
             votes,
             quorum,
-            any: rule.failures_tolerated(&ids, has_witness),
+            any: margins.tolerated,
             nodes: losses.collect(),
             witness,
         }
@@ -135,7 +142,7 @@ mod tests {
             );
             nodes.push(node(id, *votes, id as usize + away <= votes_count));
         }
-        WhatIf::new(&config::parse(&text).unwrap(), &nodes, None)
+        WhatIf::new(&config::parse(&text).unwrap(), &nodes, None, |_| false)
     }
 
     /// Votes of the nodes, how many of them are away, the rule for ties; what follows.
@@ -143,7 +150,7 @@ mod tests {
 
     fn node(id: u32, votes: u32, member: bool) -> Node {
         Node {
-            node: cmand_client::NodeId(id),
+            node: NodeId(id),
             name: format!("n{id}"),
             address: format!("10.0.0.{id}"),
             votes,

@@ -5,6 +5,7 @@ use std::io::BufRead;
 use std::io::IsTerminal;
 use std::io::Read;
 use std::io::Write;
+use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::net::ToSocketAddrs;
 use std::os::unix::fs::MetadataExt;
@@ -23,17 +24,23 @@ use cmand_client::Request;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Edit;
+use cmand_config::Node;
 use schemars::JsonSchema;
 use serde::Serialize;
 use witness_core::Client;
 use witness_core::Enrolment;
+use witness_core::EnrolmentId;
 use witness_core::Health;
 use witness_core::Instant;
+use witness_core::Key;
 use witness_core::escrow;
 use witness_core::wire::DATAGRAM_LIMIT;
 use witness_core::wire::Nonces;
 
 use crate::Options;
+
+/// Enough for a login banner and a token.
+const INPUT_LIMIT: u64 = 64 * 1024;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -80,16 +87,19 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<Edited> {
     if let Command::Add { address, port, .. } = command {
         let cluster = with_any_witness(&text)?.cluster;
         let enrolment = read_token(&cluster.name)?;
-        let sealed = escrow::seal(&key::read(&cluster.key_file)?, enrolment.id, &enrolment.key);
         // The daemons never use a name server, so the file gets the IP address.
         let found = (address.as_str(), *port)
             .to_socket_addrs()
             .ok()
             .and_then(|mut all| all.next());
         let address = found.with_context(|| format!("cannot resolve {address:?}"))?;
-        superseded = edit.set_witness(&address.ip().to_string(), *port, enrolment.id.0, &sealed);
-        parse(&edit)?;
-        ping(address, enrolment, options.timeout)?;
+        superseded = set(
+            &mut edit,
+            address,
+            &enrolment,
+            &key::read(&cluster.key_file)?,
+        )?;
+        ping(address, enrolment.id, enrolment.key, options.timeout)?;
     } else {
         ensure!(edit.remove_witness(), "no witness is configured");
     }
@@ -109,6 +119,28 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<Edited> {
         pushed,
         superseded,
     })
+}
+
+/// Adds or replaces the witness, and returns the keys that it supersedes.
+pub(crate) fn set(
+    edit: &mut Edit,
+    address: SocketAddr,
+    enrolment: &Enrolment,
+    cluster_key: &[u8],
+) -> Result<Vec<&'static str>> {
+    let (ip, sealed) = (
+        address.ip(),
+        escrow::seal(cluster_key, enrolment.id, &enrolment.key),
+    );
+    ensure!(
+        !matches!(ip, IpAddr::V6(it) if it.is_unicast_link_local()),
+        "{ip} is a link-local address, which needs an interface on each node; use another address"
+    );
+    let superseded = edit.set_witness(&ip.to_string(), address.port(), enrolment.id.0, &sealed);
+    if let Some(Node { name, .. }) = parse(edit)?.witness_host() {
+        bail!("{ip} is an address of {name}, so both would fail together; use another machine");
+    }
+    Ok(superseded)
 }
 
 /// A file may be invalid only for lack of a witness, as with two nodes and a watchdog.
@@ -142,16 +174,28 @@ fn parse(edit: &Edit) -> Result<Config> {
 
 /// The token is secret, so it is neither an argument nor quoted in an error.
 fn read_token(cluster: &str) -> Result<Enrolment> {
-    let (input, mut line) = (std::io::stdin().lock(), String::new());
-    if input.is_terminal() {
+    let input = std::io::stdin().lock();
+    let is_terminal = input.is_terminal();
+    if is_terminal {
         write!(std::io::stderr(), "Token from `witnessd enrol {cluster}`: ")?;
     }
-    input
-        .take(1024)
-        .read_line(&mut line)
-        .context("cannot read the token")?;
+    // The writer may keep its end open.
+    for line in input.take(INPUT_LIMIT).split(b'\n') {
+        let line = line.context("cannot read the token")?;
+        let line = String::from_utf8_lossy(&line);
+        if is_terminal || Enrolment::from_token(line.trim()).is_some() {
+            return find_token(&line, cluster);
+        }
+    }
+    find_token("", cluster)
+}
+
+/// Finds the token in the output of `witnessd enrol`, to which a login may have added lines.
+pub(crate) fn find_token(output: &str, cluster: &str) -> Result<Enrolment> {
     let remedy = format!("run `witnessd enrol {cluster}` on the witness");
-    let enrolment = Enrolment::from_token(line.trim());
+    let enrolment = output
+        .lines()
+        .find_map(|line| Enrolment::from_token(line.trim()));
     let enrolment = enrolment.with_context(|| format!("standard input has no token; {remedy}"))?;
     let named = enrolment.cluster();
     ensure!(
@@ -162,11 +206,16 @@ fn read_token(cluster: &str) -> Result<Enrolment> {
 }
 
 /// A wrong address or token must not replace a tie rule that works.
-fn ping(address: SocketAddr, enrolment: Enrolment, timeout_s: u64) -> Result<()> {
+pub(crate) fn ping(
+    address: SocketAddr,
+    id: EnrolmentId,
+    secret: Key,
+    timeout_s: u64,
+) -> Result<()> {
     let socket = cluster_rt::udp::connect(address);
     let socket = socket.with_context(|| format!("cannot reach the witness at {address}"))?;
     socket.set_read_timeout(Some(Duration::from_millis(100)))?;
-    let mut client = Client::new(enrolment.id, enrolment.key, Nonces::new(key::random()?));
+    let mut client = Client::new(id, secret, Nonces::new(key::random()?));
     let (began, mut buffer) = (std::time::Instant::now(), [0; DATAGRAM_LIMIT]);
     while began.elapsed().as_secs() < timeout_s {
         let now = Instant(began.elapsed().as_millis().try_into()?);

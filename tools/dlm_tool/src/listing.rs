@@ -24,8 +24,15 @@ pub(crate) fn lockdump(
     name: &str,
     master_copies: bool,
 ) -> anyhow::Result<()> {
-    let (path, bytes) = listing(common, name, "_locks")?;
-    let locks = locks::parse(&bytes).with_context(|| format!("reading {}", path.display()))?;
+    let locks = match listing(common, name, "_locks") {
+        Ok((path, bytes)) => {
+            locks::parse(&bytes).with_context(|| format!("reading {}", path.display()))?
+        }
+        Err(error) if is_locked_down(&error) => {
+            locks::of_resources(parsed(listing(common, name, "_all")?, debugfs::resources)?)
+        }
+        Err(error) => return Err(error),
+    };
     let shown: Vec<_> = locks
         .into_iter()
         .filter(|lock| master_copies || !lock.is_master_copy())
@@ -45,22 +52,33 @@ pub(crate) fn lockdebug(
     name: &str,
     detail: Detail,
 ) -> anyhow::Result<()> {
-    fn parsed<T>(
-        (path, bytes): (PathBuf, Vec<u8>),
-        parse: fn(&str) -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
-        parse(&String::from_utf8_lossy(&bytes)).with_context(|| path.display().to_string())
-    }
     let all = debugfs::Lockspace {
         resources: parsed(listing(common, name, "_all")?, debugfs::resources)?,
         idle: parsed(listing(common, name, "_toss")?, debugfs::idle)?,
-        waiters: parsed(listing(common, name, "_waiters")?, debugfs::waiters)?,
+        waiters: match listing(common, name, "_waiters") {
+            Err(error) if is_locked_down(&error) => Vec::new(),
+            file => parsed(file?, debugfs::waiters)?,
+        },
         waits: waits(name),
     };
     if common.json {
         return json(out, &all);
     }
     Ok(render::lockdebug(out, &all, detail)?)
+}
+
+fn parsed<T>(
+    (path, bytes): (PathBuf, Vec<u8>),
+    parse: fn(&str) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    parse(&String::from_utf8_lossy(&bytes)).with_context(|| path.display().to_string())
+}
+
+/// Under Secure Boot, the kernel refuses to open a debugfs file that is writable. The in-tree
+/// module's `_locks` and `_waiters` are, and `_all` has the same locks.
+fn is_locked_down(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref::<std::io::Error>();
+    error.and_then(std::io::Error::raw_os_error) == Some(nix::libc::EPERM)
 }
 
 /// The count of waits that our module keeps for a lockspace.

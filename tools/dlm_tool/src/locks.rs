@@ -12,6 +12,8 @@
 use anyhow::Context;
 use anyhow::bail;
 use dlm_waits::debugfs::Mode;
+use dlm_waits::debugfs::Queue;
+use dlm_waits::debugfs::Resource;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -70,6 +72,37 @@ pub(crate) fn parse(bytes: &[u8]) -> anyhow::Result<Vec<Lock>> {
         rest = &rest[length..];
     }
     Ok(locks)
+}
+
+/// The same list from the file `LOCKSPACE_all`.
+pub(crate) fn of_resources(resources: Vec<Resource>) -> Vec<Lock> {
+    let mut all = Vec::new();
+    for Resource {
+        name,
+        master,
+        locks,
+        ..
+    } in resources
+    {
+        let queued = locks.into_iter().filter(|lock| lock.queue != Queue::None);
+        all.extend(queued.map(|lock| Lock {
+            id: lock.id,
+            node: lock.node,
+            remote_id: lock.remote_id,
+            pid: lock.pid,
+            granted: lock.granted,
+            requested: if lock.queue == Queue::Granted {
+                Mode::NONE
+            } else {
+                lock.requested
+            },
+            master,
+            name: name.name.clone(),
+            name_hex: name.name_hex.clone(),
+            raw: name.name.clone().into_bytes(),
+        }));
+    }
+    all
 }
 
 /// The first lock of these bytes, and their length.

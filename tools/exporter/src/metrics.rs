@@ -26,9 +26,9 @@ pub use totals::Totals;
 #[must_use]
 pub fn render(Observation { snapshot, module }: &Observation, totals: &Totals) -> String {
     let mut out = Samples::default();
-    out.set(DAEMON_UP, &["cmand"], snapshot.cmand.is_ok());
-    out.set(DAEMON_UP, &["fenced"], snapshot.fenced.is_ok());
-    out.set(DAEMON_UP, &["dlm_controld"], snapshot.dlm_controld.is_ok());
+    for daemon in cluster_observe::Daemon::ALL {
+        out.set(DAEMON_UP, &[daemon.name()], snapshot.is_up(daemon));
+    }
     out.set(DLM_MODULE_UP, &[], module.is_some());
     let findings = health::check(snapshot);
     for check in Check::ALL {

@@ -9,39 +9,12 @@ use std::time::Instant;
 use cluster_rt::client;
 use cluster_rt::client::CallError;
 use cluster_rt::client::RefusalKind;
-use schemars::JsonSchema;
+use cluster_rt::daemons::Daemon;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// A daemon frees an unprivileged user's connection slot 20 ms after its use.
 const BUSY_PAUSE: Duration = Duration::from_millis(25);
-
-/// A daemon with a public control socket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Daemon {
-    /// Membership and quorum.
-    Cmand,
-    /// Fencing.
-    Fenced,
-    /// Lockspaces.
-    DlmControld,
-}
-
-impl Daemon {
-    /// All daemons, in the order in which they react to a failure.
-    pub const ALL: [Self; 3] = [Self::Cmand, Self::Fenced, Self::DlmControld];
-
-    /// The name of the program and its unit.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Cmand => "cmand",
-            Self::Fenced => "fenced",
-            Self::DlmControld => "dlm_controld",
-        }
-    }
-}
 
 /// Why a daemon gave no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,13 +49,9 @@ pub(crate) struct Session {
 impl Session {
     /// `cmand` is cmand's socket; the others are in the same directory.
     pub(crate) fn new(daemon: Daemon, cmand: &Path, timeout: Duration) -> Self {
-        let mut socket = cmand.to_owned();
-        if daemon != Daemon::Cmand {
-            socket.set_file_name(format!("{}.sock", daemon.name()));
-        }
         Self {
             daemon,
-            socket,
+            socket: daemon.socket(cmand),
             deadline: Instant::now() + timeout,
         }
     }

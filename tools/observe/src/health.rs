@@ -3,6 +3,7 @@
 
 mod checks;
 
+use cluster_rt::daemons::Daemon;
 use cmand_client::Membership;
 use cmand_client::health::Health;
 use cmand_client::health::Topic;
@@ -38,6 +39,9 @@ pub struct Finding {
     pub check: Check,
     /// What is wrong. It can quote a fence agent, so escape it.
     pub message: String,
+    /// The name of the other member that reports the problem; absent for this node's findings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer: Option<String>,
 }
 
 /// Runs all checks, and returns the failures in the order of [`Check::ALL`].
@@ -131,6 +135,10 @@ fn check_of(topic: Topic) -> Check {
         Topic::Witness => Check::WITNESS_UNAVAILABLE,
         Topic::Watchdog => Check::WATCHDOG_DEGRADED,
         Topic::Lease => Check::WATCHDOG_LEASE,
+        Topic::Daemon => Check::DAEMON_DOWN,
+        Topic::FenceDevice => Check::FENCE_DEVICE_FAILING,
+        Topic::FenceConfig => Check::FENCE_CONFIG,
+        Topic::Scheduling => Check::REALTIME_REFUSED,
         Topic::Other => Check::OTHER_WARNING,
     }
 }
@@ -140,7 +148,11 @@ struct Findings(Vec<Finding>);
 impl Findings {
     fn add(&mut self, check: Check, message: impl Into<String>) {
         let message = message.into();
-        self.0.push(Finding { check, message });
+        self.0.push(Finding {
+            check,
+            message,
+            peer: None,
+        });
     }
 
     fn add_all(&mut self, check: Check, messages: &[String]) {
@@ -177,6 +189,9 @@ impl Findings {
                 self.add(Check::NODE_DOWN, format!("{} is not a member", node.name));
             }
         }
+        if let Some(window) = &status.maintenance {
+            self.add(Check::MAINTENANCE, window.to_string());
+        }
         self.add_all(Check::CONFIG_MISMATCH, &status.foreign);
         self.release("cmand", &status.version);
         // cmand assumes the oldest protocol for a member that it knows nothing about.
@@ -191,7 +206,30 @@ impl Findings {
         for (topic, message) in &health.warnings {
             self.add(check_of(*topic), message);
         }
+        let private = Daemon::ALL
+            .into_iter()
+            .filter(|it| !Daemon::PUBLIC.contains(it));
+        for name in private.map(Daemon::name) {
+            if health.failed_daemons.iter().any(|it| it == name) {
+                self.add(Check::DAEMON_DOWN, format!("{name} is not running"));
+            }
+        }
+        self.peers(cmand, health);
         self.margins(cmand, health);
+    }
+
+    /// The problems of other members. Their messages name them.
+    fn peers(&mut self, cmand: &Cmand, health: &Health) {
+        for warning in &health.peers {
+            let is_sender = |it: &&cmand_client::Node| it.node == warning.node && it.heard;
+            if let Some(node) = cmand.nodes.iter().find(is_sender) {
+                self.0.push(Finding {
+                    check: check_of(warning.topic),
+                    message: format!("{} reports: {}", node.name, warning.message),
+                    peer: Some(node.name.clone()),
+                });
+            }
+        }
     }
 
     fn margins(&mut self, Cmand { status, nodes, .. }: &Cmand, health: &Health) {

@@ -12,8 +12,8 @@ pub mod overview;
 pub mod snapshot;
 pub mod stream;
 
+pub use cluster_rt::daemons::Daemon;
 pub use cmand_client::timeline;
 pub use daemon::Cause;
-pub use daemon::Daemon;
 pub use daemon::Unavailable;
 pub use snapshot::Snapshot;

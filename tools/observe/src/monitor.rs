@@ -8,12 +8,12 @@ use std::sync::mpsc;
 use std::time::Duration;
 use std::time::Instant;
 
+use cluster_rt::daemons::Daemon;
 use dlm_controld_client::Reply;
 use dlm_controld_client::Request;
 use dlm_controld_client::blockers;
 
 use crate::daemon::Cause;
-use crate::daemon::Daemon;
 use crate::daemon::Session;
 use crate::daemon::Unavailable;
 use crate::snapshot::Snapshot;

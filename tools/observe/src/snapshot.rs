@@ -4,11 +4,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use cluster_rt::daemons::Daemon;
 use cmand_client::health::Health;
+use cmand_client::health::Topic;
 use cmand_client::timeline::Timeline;
 
 use crate::daemon::Cause;
-use crate::daemon::Daemon;
 use crate::daemon::Session;
 use crate::daemon::Unavailable;
 use crate::file_systems::FileSystems;
@@ -85,6 +86,26 @@ pub struct DlmControld {
 }
 
 impl Snapshot {
+    /// Whether a daemon is running, and answers if it has a public socket.
+    #[must_use]
+    pub fn is_up(&self, daemon: Daemon) -> bool {
+        let status = self.cmand.as_ref().map(|it| &it.status);
+        match daemon {
+            Daemon::Cmand => self.cmand.is_ok(),
+            Daemon::Fenced => self.fenced.is_ok(),
+            Daemon::DlmControld => self.dlm_controld.is_ok(),
+            Daemon::Groupd => {
+                status.is_ok_and(|it| it.clients.iter().any(|it| it == daemon.name()))
+            }
+            Daemon::FencedWatchdog => {
+                let health = self.cmand.iter().flat_map(|it| &it.health);
+                let mut warnings = health.flat_map(|it| &it.warnings);
+                status.is_ok_and(|it| it.watchdog.is_some())
+                    && !warnings.any(|(topic, _)| *topic == Topic::Lease)
+            }
+        }
+    }
+
     /// Queries the daemons in parallel, for about `timeout` at most. `socket` is cmand's;
     /// the others are in the same directory.
     #[must_use]

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cluster_rt::daemons::Daemon;
 use cluster_rt::events;
 use cluster_rt::events::Cursor;
 use cluster_rt::events::Event;
@@ -16,7 +17,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::daemon::Cause;
-use crate::daemon::Daemon;
 use crate::daemon::Session;
 use crate::daemon::Unavailable;
 
@@ -48,7 +48,7 @@ impl Stream {
         Self {
             socket: socket.to_owned(),
             timeout,
-            sources: Daemon::ALL.map(Source::new),
+            sources: Daemon::PUBLIC.map(Source::new),
         }
     }
 

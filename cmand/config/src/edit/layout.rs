@@ -104,7 +104,7 @@ impl Edit {
     }
 
     /// Removes the `[[name]]` sections, or the equivalent inline array.
-    fn take_tables(&mut self, name: &str) -> ArrayOfTables {
+    pub(super) fn take_tables(&mut self, name: &str) -> ArrayOfTables {
         let item = self.document.remove(name).unwrap_or_default();
         item.into_array_of_tables().unwrap_or_default()
     }

@@ -10,6 +10,7 @@ use crate::Member;
 use crate::NodeId;
 use crate::detector::Peers;
 use crate::env::ActiveConfig;
+use crate::event::BootstrapBlocker;
 use crate::event::JoinObstacle;
 use crate::event::Warning;
 use crate::wire::Disk;
@@ -47,6 +48,13 @@ fn member(state: &State, peers: Peers) -> String {
         format!("{STANDBY}; {}", lost_quorum(state, peers))
     } else if state.has_votes(peers) {
         state.mismatches.explain_conflict(peers).unwrap_or_default()
+    } else if let Some(window) = state.window.status(peers.now) {
+        format!(
+            "{}; the maintenance window postpones any eviction for {} s, or until `cman_tool \
+             maintenance end`",
+            missing_votes(state, peers),
+            window.left_ms.div_ceil(1000)
+        )
     } else {
         lost_quorum(state, peers)
     }
@@ -64,7 +72,21 @@ fn lost_quorum(state: &State, peers: Peers) -> String {
 fn joining(state: &State, peers: Peers) -> String {
     let (config, is_first) = (peers.config, !peers.has_cluster());
     if is_first && let Err(blocker) = state.may_bootstrap(peers) {
-        return blocker.to_string();
+        // Only the nodes with the latest configuration can form the cluster.
+        let is_behind = matches!(
+            blocker,
+            BootstrapBlocker::ConfigChanged | BootstrapBlocker::InquorateMismatch { .. }
+        );
+        let is_silent = |node: &NodeId| {
+            !peers.is_reachable(*node) && !peers.record(*node).is_some_and(|it| it.is_mismatched())
+        };
+        let silent = config.names(config.others().filter(is_silent));
+        return match is_behind && !silent.is_empty() {
+            true => {
+                format!("nothing is heard from {silent}, which should be started first; {blocker}")
+            }
+            false => blocker.to_string(),
+        };
     }
     let present = Vec::from_iter(peers.reachable().map(|it| it.0).chain([config.me()]));
     if is_first

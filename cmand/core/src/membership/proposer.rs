@@ -120,7 +120,10 @@ impl Proposer {
             plan.members = rest;
         }
         let is_due = is_recount || state.petitioner.is_view_spent();
+        let (staying, dropped): (Vec<_>, Vec<_>) =
+            current.iter().partition(|old| plan.members.contains(old));
         if plan.members == current && !is_due && !is_stuck(state, acceptor, cx.peers)
+            || state.postpones(cx.peers, &staying, &dropped)
             || state.abstains(cx.peers.config, &plan.members)
         {
             return None;

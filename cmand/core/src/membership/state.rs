@@ -21,6 +21,7 @@ use super::recount::Recount;
 use super::storage::Storage;
 use super::tie::TieState;
 use super::view::Installed;
+use super::window::Window;
 use super::witness::Petitioner;
 use crate::Config;
 use crate::Incarnation;
@@ -103,6 +104,7 @@ pub(crate) struct State {
     pub(super) mismatches: Mismatches,
     pub(super) barred: Barred,
     pub(super) evidence: Evidence,
+    pub(super) window: Window,
     /// [`PROTOCOL`], or an earlier one in tests.
     pub(super) own_protocol: u16,
     /// When the process began to listen.
@@ -126,6 +128,7 @@ impl State {
             mismatches: Mismatches::default(),
             barred: Barred::default(),
             evidence: Evidence::new(env.now),
+            window: Window::default(),
             own_protocol: PROTOCOL,
             started_at: env.now,
         }
@@ -217,6 +220,51 @@ impl State {
         self.leaving().contains(&member.node)
             || peers.has_exited(member.node)
             || self.tie.fencing_of(member).is_some()
+    }
+
+    /// Whether a peer is reachable, and its last heartbeats are not those of a clean leave.
+    pub(crate) fn is_present(&self, peers: Peers, node: NodeId) -> bool {
+        peers
+            .beat(node)
+            .is_some_and(|it| it.joining || !self.history.has_left(node))
+    }
+
+    pub(crate) fn window(&self) -> &Window {
+        &self.window
+    }
+
+    /// The other members that may lack the last change of the maintenance window.
+    pub(crate) fn uninformed(&self, config: &ActiveConfig) -> Vec<NodeId> {
+        let others = self
+            .members()
+            .map(|it| it.node)
+            .filter(|it| *it != config.node);
+        others.filter(|it| self.window.must_inform(*it)).collect()
+    }
+
+    /// Whether the maintenance window keeps some members from continuing without the others. It
+    /// does not protect a member that is known to have ended, or that is barred.
+    pub(super) fn postpones(&self, peers: Peers, staying: &[Member], dropped: &[Member]) -> bool {
+        let may_return = |old: &Member| {
+            let current = peers.get(old.node).map_or(old.incarnation, |(it, _)| it);
+            current == old.incarnation
+                && !self.is_gone(peers, old)
+                && !self.barred.contains(old.node, old.boot)
+        };
+        // A node returns to one peer after the other, and the window may end in between.
+        let is_back = |old: &Member| {
+            peers.is_reachable(old.node)
+                || peers.reachable().any(|it| it.1.heard.contains(&old.node))
+        };
+        let grace_ms = match dropped.iter().all(is_back) {
+            true => peers.config.detection_ms * 2,
+            false => 0,
+        };
+        !dropped.is_empty()
+            && self
+                .window
+                .separates(peers.now, grace_ms, [staying, dropped])
+            && dropped.iter().all(may_return)
     }
 
     /// The reachable peers that are not barred.
@@ -329,6 +377,7 @@ impl State {
             incarnation: member.map(|member| member.incarnation),
             boot_id: member.map(|member| member.boot),
             preferred,
+            postponed_ms: 0,
         })
     }
 

@@ -22,8 +22,10 @@ use crate::groups::Operation;
 use crate::membership::DeadWire;
 use crate::membership::Standing;
 use crate::membership::State;
+use crate::membership::WINDOW_PROTOCOL;
 use crate::seal::Keys;
 use crate::seal::Secret;
+use crate::services::lease::OwnLease;
 use crate::services::local_groups::LocalGroups;
 use crate::services::offers::Offers;
 use crate::services::reconfig::Reconfig;
@@ -167,6 +169,65 @@ impl Core {
     /// from the half that was last quorate.
     pub fn waive(&mut self, now: Instant, fx: &mut dyn Sink) {
         self.update(now, fx, |core, _| core.membership.waive_wait_for_all());
+    }
+
+    /// Opens a maintenance window for these members, or for all if there are none. It replaces an
+    /// open one, and a time of 0 ends it. [`super::Status::uninformed`] shows the progress.
+    ///
+    /// # Errors
+    /// [`RequestError::Window`]; nothing changed.
+    pub fn set_window(
+        &mut self,
+        now: Instant,
+        nodes: &[NodeId],
+        left_ms: u32,
+        fx: &mut dyn Sink,
+    ) -> RequestResult {
+        self.check_open()?;
+        let is_open = self.state().window().status(now).is_some();
+        let mut nodes = nodes.to_vec();
+        if left_ms > 0 {
+            if nodes.is_empty() {
+                nodes.extend(self.state().members().map(|it| it.node));
+            }
+            nodes.sort_unstable();
+            nodes.dedup();
+            let obstacle = self.window_obstacle(now, &nodes);
+            obstacle.map_or(Ok(()), |it| Err(RequestError::Window(it)))?;
+        } else if !is_open {
+            return Ok(());
+        }
+        self.update(now, fx, |core, out| {
+            core.step(now, out, |it, cx| it.set_window(cx, nodes, left_ms));
+        });
+        Ok(())
+    }
+
+    fn window_obstacle(&self, now: Instant, nodes: &[NodeId]) -> Option<String> {
+        let (state, peers) = (self.state(), self.peers(now));
+        let own = self.lease.as_ref().map(OwnLease::armed);
+        let others = state.members().filter_map(|it| self.grants.armed(it.node));
+        let is_silent = |it: &NodeId| *it != self.config.node && !peers.is_reachable(*it);
+        if !state.is_quorate(peers) {
+            Some("this node is inquorate".to_owned())
+        } else if let Some(node) = state.members().map(|it| it.node).find(is_silent) {
+            // It would act at the end of the old window, while the others still hold back.
+            let name = self.config.name(node);
+            Some(format!(
+                "{name} is unreachable, and would not learn of the change"
+            ))
+        } else if let Some(node) = nodes.iter().find(|it| state.member(**it).is_none()) {
+            Some(format!("{} is not a member", self.config.name(*node)))
+        } else if state.protocol(peers) < WINDOW_PROTOCOL {
+            Some("a member runs an earlier release; finish the upgrade".to_owned())
+        } else {
+            let reason = "a node without quorum is reset by its watchdog, whose lease cannot be \
+                          extended; add poison-pill disks, or stop the node instead";
+            let mut armed = own.into_iter().chain(others);
+            armed
+                .any(|it| it.disks.is_none())
+                .then(|| reason.to_owned())
+        }
     }
 
     /// The result of an [`Effect::Remember`]: the write, which is now on disk, or its error.

@@ -16,6 +16,7 @@ use crate::env::Output;
 use crate::event::Subject;
 use crate::event::Warning;
 use crate::membership::Standing;
+use crate::membership::WindowStatus;
 use crate::membership::explain;
 use crate::seal::Drop;
 use crate::seal::Fingerprint;
@@ -55,6 +56,10 @@ pub struct Status {
     pub troubles: Vec<String>,
     /// The same as typed warnings.
     pub warnings: Vec<Warning>,
+    /// The maintenance window, if one is open.
+    pub window: Option<WindowStatus>,
+    /// The members that have not confirmed the last change of the window.
+    pub uninformed: Vec<NodeId>,
     /// All configured nodes.
     pub nodes: BTreeMap<NodeId, PeerStatus>,
 }
@@ -112,6 +117,8 @@ impl Core {
             foreign: state.mismatches().describe(peers),
             troubles: warnings.iter().map(Warning::to_string).collect(),
             warnings,
+            window: state.window().status(now),
+            uninformed: state.uninformed(&self.config),
             nodes: nodes.map(|id| (*id, self.node_status(now, *id))).collect(),
         }
     }
@@ -122,7 +129,7 @@ impl Core {
         let own = self.lease.as_ref().filter(|_| is_local);
         PeerStatus {
             member: state.member(node).is_some(),
-            heard: is_local || peers.is_reachable(node),
+            heard: is_local || state.is_present(peers, node),
             silent_ms: peers.silent_ms(node).or(is_local.then_some(0)),
             longest_silent_ms: peers.record(node).map_or(0, |it| it.longest_silent_ms()),
             incarnation: state.member(node).map(|member| member.incarnation),

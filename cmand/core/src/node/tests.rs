@@ -35,6 +35,7 @@ mod sites;
 mod stateless;
 mod strangers;
 mod ties;
+mod windows;
 mod witness;
 mod witness_seeds;
 mod witness_ties;

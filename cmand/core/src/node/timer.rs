@@ -78,6 +78,7 @@ impl Core {
                 return;
             }
             self.poll_layers(now, out);
+            self.step(now, out, Membership::spread_window);
             self.rearm_heartbeat(now);
             self.broadcast_heartbeat(now, out);
         }

@@ -129,6 +129,15 @@ fn read(from: &mut Reader<'_>) -> Result<Message, Malformed> {
             boot: BootId(from.array16()?),
             echo: (Incarnation(from.u64()?), from.u64()?),
         },
+        34 => Message::Window {
+            view: view(from)?,
+            notice: super::WindowNotice {
+                serial: (from.number()?, node(from)?),
+                nodes: from.list(NODE_LIMIT, node)?,
+                left_ms: from.u32()?,
+                wants_answer: from.bool()?,
+            },
+        },
         19 => Message::Offer {
             part: file_part(from)?,
         },

@@ -147,6 +147,14 @@ impl Message {
                 out.u64(echo.0.0);
                 out.u64(echo.1);
             }
+            Self::Window { view: id, notice } => {
+                view(&mut out, id);
+                out.u64(notice.serial.0);
+                out.u32(notice.serial.1.0);
+                out.list(&notice.nodes, |out, node| out.u32(node.0));
+                out.u32(notice.left_ms);
+                out.bool(notice.wants_answer);
+            }
             Self::Marks(marks) => super::lease::encode_marks(&mut out, marks),
             Self::Offer { part } => {
                 out.u64(part.digest);
@@ -195,6 +203,7 @@ impl Message {
             Self::Lease { .. } => 30,
             Self::Marks(_) => 32,
             Self::Expelled { .. } => 33,
+            Self::Window { .. } => 34,
         }
     }
 }

@@ -239,6 +239,15 @@ fn messages() -> Vec<Message> {
             boot: BootId([5; 16]),
             echo: (Incarnation(7), 9),
         },
+        Message::Window {
+            view: crate::ViewId { number: 3, tag: 4 },
+            notice: super::WindowNotice {
+                serial: (2, NodeId(1)),
+                nodes: vec![NodeId(2), NodeId(3)],
+                left_ms: 120_000,
+                wants_answer: true,
+            },
+        },
     ]
 }
 

@@ -36,6 +36,10 @@ pub enum Kind {
     Witness,
     /// A new configuration or cluster key is active.
     ConfigChanged,
+    /// A maintenance window began or ended.
+    Maintenance,
+    /// A test of the hooks, by `cman_tool verify`. No daemon publishes it.
+    Test,
     /// A problem appeared, such as a failed link or fence device.
     Warning,
     /// A problem ended.
@@ -56,7 +60,7 @@ pub enum Kind {
     RecoveryStarted,
     /// Recovery ended, and waiting requests were granted. The in-tree module does not report this.
     RecoveryDone,
-    /// A daemon's events cannot be read.
+    /// A daemon has exited, or its events cannot be read.
     DaemonDown,
     /// A daemon answers again, or has restarted.
     DaemonUp,

@@ -102,7 +102,7 @@ impl Cluster {
         self.daemons
             .insert((id, daemon), home.start(daemon, &mut command));
         wait_until(daemon, || {
-            std::os::unix::net::UnixStream::connect(&socket).is_ok()
+            daemon == "groupd" || std::os::unix::net::UnixStream::connect(&socket).is_ok()
         });
     }
 

@@ -74,7 +74,8 @@ fn has_in_order(all: &str, texts: &[&str]) -> bool {
 
 fn await_health(cluster: &Cluster, status: i32, summary: &str) {
     // A loaded host causes late heartbeats.
-    let command = "health --timeout 1 --ignore HEARTBEAT_MARGIN,LINK_DOWN,FENCE_DEVICE_UNTESTED";
+    let command = "health --timeout 1 --ignore HEARTBEAT_MARGIN,\
+        LINK_DOWN,FENCE_DEVICE_UNTESTED,REALTIME_REFUSED";
     wait_until(summary, || {
         let (code, text) = run(cluster, 1, command);
         eprintln!("{text}");
@@ -137,8 +138,86 @@ fn a_failure_is_reported_until_the_node_is_back_and_has_one_timeline() {
         &["--boot", "11111111-1111-1111-1111-111111111111"],
     );
     await_timeline(&cluster, &[3, 2, 1]);
+    cluster.start(3, "fenced");
     await_health(&cluster, 0, "OK - all checks passed");
     await_texts(&events, &["n3 was fenced by n1", "n3 joined"]);
+}
+
+#[test]
+fn a_broken_precondition_on_a_peer_is_named_until_it_is_repaired() {
+    type Change = fn(&mut Cluster);
+    fn state_file(cluster: &Cluster) -> PathBuf {
+        cluster.path(2, "cmand.view")
+    }
+    let matrix: [(Change, i32, &str, Change); 3] = [
+        (
+            |it| assert_eq!(it.stop(2, "fenced"), Some(0)),
+            2,
+            "CRITICAL - DAEMON_DOWN",
+            |it| it.start(2, "fenced"),
+        ),
+        (
+            |it| {
+                it.start(2, "groupd");
+                wait_until("groupd", || {
+                    run(it, 2, "status").1.contains("groupd:programs")
+                });
+                it.signal(2, "groupd", Signal::SIGKILL);
+            },
+            2,
+            "CRITICAL - DAEMON_DOWN",
+            |it| it.start(2, "groupd"),
+        ),
+        (
+            |it| {
+                fs::remove_file(state_file(it)).unwrap();
+                fs::create_dir_all(state_file(it).join("obstacle")).unwrap();
+            },
+            2,
+            "CRITICAL - STATE_FILE",
+            |it| fs::remove_dir_all(state_file(it)).unwrap(),
+        ),
+    ];
+    let mut cluster = Cluster::new(3, 3);
+    for (damage, status, summary, repair) in matrix {
+        damage(&mut cluster);
+        await_health(&cluster, status, summary);
+        assert!(run(&cluster, 1, "health").1.contains("n2 reports: "));
+        repair(&mut cluster);
+        await_health(&cluster, 0, "OK - all checks passed");
+    }
+    assert_eq!(cluster.resets(), "");
+}
+
+#[test]
+fn a_request_to_fence_ends_a_maintenance_window() {
+    let mut cluster = Cluster::new(3, 3);
+    let as_root = |cluster: &Cluster, arguments: &str| {
+        let mut command = Command::new(lab::built("cman_tool"));
+        command
+            .args(["--socket", "cmand.sock"])
+            .args(arguments.split(' '));
+        command
+            .current_dir(cluster.path(1, ""))
+            .status()
+            .unwrap()
+            .success()
+    };
+    wait_until("the window", || {
+        as_root(&cluster, "maintenance begin --for 15m n3")
+    });
+    await_health(&cluster, 1, "WARNING - MAINTENANCE");
+    cluster.release_switch();
+    cluster.signal(3, "cmand", Signal::SIGSTOP);
+    await_health(
+        &cluster,
+        1,
+        "WARNING - NODE_DOWN, MAINTENANCE, QUORUM_MARGIN",
+    );
+    assert!(run(&cluster, 2, "status").1.contains("Nodes: 3\n"));
+    let _request = cluster.agent(2, "action=reboot\nplug=n3");
+    wait_until("the reset", || cluster.resets().contains("n3"));
+    cluster.crash(3);
 }
 
 #[test]
@@ -185,7 +264,7 @@ fn a_lease_that_cannot_be_renewed_is_critical() {
     assert!(
         run(&cluster, 1, "status")
             .1
-            .contains("Trouble: cannot renew")
+            .contains("Warning: cannot renew")
     );
 }
 
@@ -225,4 +304,6 @@ fn hooks_run_in_order_and_a_blocked_one_delays_no_fencing() {
         "{log}"
     );
     assert_eq!(log.matches("killed").count(), 1);
+    cluster.crash(2);
+    await_texts(&cluster.path(1, "output"), &["ops node n1 inquorate: "]);
 }

@@ -108,6 +108,17 @@ impl Host {
         Ok(found)
     }
 
+    /// Whether a holder could open the device. A simulated one is an ordinary file.
+    ///
+    /// # Errors
+    /// Any [`Error`].
+    pub fn check(&self, path: &Path, identity: Option<&str>) -> Result<(), Error> {
+        match self.select(path, identity) {
+            Err(Error::NotAWatchdog(_)) if path.is_file() => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
     fn devices(&self) -> impl Iterator<Item = Found> {
         (0..DEVICES_MAX).filter_map(|index| self.device(index))
     }

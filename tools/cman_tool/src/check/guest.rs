@@ -9,7 +9,7 @@ use cmand_config::Config;
 use cmand_config::DETECTION_MS;
 
 /// The warning for this machine, if any.
-pub(super) fn warning(config: &Config) -> Option<String> {
+pub(crate) fn warning(config: &Config) -> Option<String> {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     warning_on(config, read)
 }

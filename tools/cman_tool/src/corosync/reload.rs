@@ -7,23 +7,23 @@ use std::time::Instant;
 use anyhow::Result;
 use anyhow::anyhow;
 use anyhow::ensure;
-use cluster_rt::client::CallError;
 use cmand_client::NewKey;
-use cmand_client::RefusalKind;
 use cmand_client::Request;
+use cmand_client::Status;
 use cmand_config::Edit;
 use cmand_config::Layout;
 use cmand_config::corosync::stamp;
 
 use super::local::Conf;
 use super::local::Local;
-use super::plan::Obstacle;
-use super::plan::Step;
-use super::plan::plan;
 use crate::Options;
 use crate::ask;
 use crate::expected::present;
+use crate::plan::Obstacle;
+use crate::plan::Step;
+use crate::plan::plan;
 use crate::push;
+use crate::push::is_busy;
 
 /// How long a reload waits for a node to leave, or for another change to end. Proxmox VE reloads on
 /// all nodes at once, and removes a node right after it has told it to stop.
@@ -85,10 +85,6 @@ fn state(options: &Options) -> Result<(String, String, u64)> {
     Ok((present(options)?, status.key, status.view))
 }
 
-fn is_busy(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(CallError::Refused(it)) if it.kind == RefusalKind::Busy)
-}
-
 fn may_pass(error: &anyhow::Error) -> bool {
     error.is::<StillMember>() || is_busy(error)
 }
@@ -108,7 +104,7 @@ fn advance(options: &Options, local: &Local, text: &str) -> Result<bool> {
     if !config.groupd.follows_corosync_conf || (applied.is_ok() && !is_unversioned) {
         return applied.map(|()| true);
     }
-    let status = crate::status(options)?;
+    let status = await_first_view(options, config.cluster.detection_ms)?;
     let active = Step {
         text: text.to_owned(),
         config,
@@ -129,6 +125,19 @@ fn advance(options: &Options, local: &Local, text: &str) -> Result<bool> {
         crate::execute(options, &Request::PushConfig { text })?;
     }
     Ok(false)
+}
+
+/// A cluster whose nodes are all present is quorate a moment after `corosync.service` has started.
+fn await_first_view(options: &Options, detection_ms: u32) -> Result<Status> {
+    let deadline = Instant::now() + Duration::from_millis(detection_ms.into());
+    loop {
+        let status = crate::status(options)?;
+        let is_forming = status.view == 0 && crate::nodes(options)?.iter().all(|it| it.heard);
+        if !is_forming || Instant::now() >= deadline {
+            return Ok(status);
+        }
+        std::thread::sleep(PAUSE);
+    }
 }
 
 fn push_step(options: &Options, active: &Step, conf: &Conf) -> Result<()> {

@@ -26,12 +26,12 @@ use super::local::Local;
 use super::local::read_authkey;
 use super::local::set_aside;
 use super::local::write;
-use super::plan::check_fence_methods;
 use super::record::Record;
 use super::reload::ADOPT;
 use super::reload::PATIENCE;
 use super::reload::PAUSE;
 use crate::Options;
+use crate::plan::check_fence_methods;
 
 const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
 

@@ -6,6 +6,8 @@ use cluster_observe::stream::Entry;
 use cluster_rt::events::Kind;
 use cluster_rt::local_time::local_time;
 
+/// Pacemaker's agents print the description of their own kinds only. With `is_for_agent`, an event
+/// that stops this node is therefore an alert of the kind `node`.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "Pacemaker has no other kinds"
@@ -13,12 +15,20 @@ use cluster_rt::local_time::local_time;
 pub(super) fn variables(
     entry: &Entry,
     sequence: u64,
+    is_for_agent: bool,
 ) -> anyhow::Result<Vec<(&'static str, String)>> {
     let (event, time_ms) = (&entry.record.event, entry.record.time_ms);
     let (kind, description) = match event.kind {
         Kind::NodeJoined => ("node", "member"),
         Kind::NodeLeft | Kind::NodeFailed => ("node", "lost"),
         Kind::Fenced | Kind::FenceFailed => ("fencing", &*event.message),
+        Kind::QuorumLost | Kind::QuorumGained | Kind::Expelled | Kind::DaemonDown | Kind::Test
+            if is_for_agent =>
+        {
+            let name = event.node.as_ref().map_or("", |it| &it.name);
+            let predicate = event.message.trim_start_matches(name).trim_start();
+            ("node", predicate.trim_start_matches("is "))
+        }
         _ => ("cluster", &*event.message),
     };
     let (seconds, usec) = (time_ms / 1000, format!("{:03}000", time_ms % 1000));
@@ -41,6 +51,12 @@ pub(super) fn variables(
     if let Some(node) = &event.node {
         all.push(("CRM_alert_node", cluster_cli::one_line(&node.name)));
         all.push(("CRM_alert_nodeid", node.id.to_string()));
+    } else if kind == "node" {
+        let host = nix::unistd::gethostname()?;
+        all.push((
+            "CRM_alert_node",
+            cluster_cli::one_line(&host.to_string_lossy()),
+        ));
     }
     if kind == "fencing" {
         all.push(("CRM_alert_task", "st_notify_fence".to_owned()));
@@ -70,6 +86,7 @@ mod tests {
                 record,
             },
             1,
+            true,
         )
         .unwrap();
         assert!(

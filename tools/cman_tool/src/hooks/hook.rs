@@ -22,8 +22,13 @@ use tokio::process::Command;
 /// Pacemaker's default.
 const TIMEOUT_S: u64 = 30;
 
-/// The events that Pacemaker's agents know, and the notice that some were lost.
-const DEFAULT_KINDS: [Kind; 6] = [
+/// The events that Pacemaker's agents know, those that stop the cluster or this node, and the
+/// notice that some were lost.
+const DEFAULT_KINDS: [Kind; 10] = [
+    Kind::QuorumLost,
+    Kind::QuorumGained,
+    Kind::Expelled,
+    Kind::DaemonDown,
     Kind::NodeJoined,
     Kind::NodeLeft,
     Kind::NodeFailed,
@@ -116,6 +121,10 @@ impl Hook {
             None => bail!("expected NAME=VALUE"),
         }
         Ok(())
+    }
+
+    pub(super) fn has_default_kinds(&self) -> bool {
+        self.kinds.as_deref() == Some(&DEFAULT_KINDS)
     }
 
     pub(super) fn wants(&self, kind: Kind) -> bool {

@@ -70,8 +70,10 @@ checks! {
     MOUNT_WAITING: Warning, "read the kernel log, and run `dlm_tool blockers`";
     LOCKSPACE_RECOVERING: Warning, "if this lasts, run `dlm_tool ls -n` on each member";
     NODE_DOWN: Warning, "start the node, or read `cman_tool status` on it";
+    MAINTENANCE: Warning, "run `cman_tool maintenance end` when the work is done";
     QUORUM_MARGIN: Warning, "start the missing nodes, or add a node or a witness";
     HEARTBEAT_MARGIN: Warning, "find the packet loss or the pause, or raise detection_ms";
+    REALTIME_REFUSED: Warning, "give cmand a real-time budget, and restart it";
     LINK_DOWN: Warning, "run `cman_tool links`, and repair the network";
     LINK_MTU: Warning, "set the same MTU along the whole path";
     WITNESS_UNAVAILABLE: Warning, "check witnessd and the network to it";

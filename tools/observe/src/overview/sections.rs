@@ -78,7 +78,7 @@ fn section(title: &'static str, if_empty: &str, rows: Result<Vec<Row>, &Unavaila
 }
 
 pub(super) fn health(findings: &[Finding]) -> Section {
-    let rows = findings.iter().map(|Finding { check, message }| {
+    let rows = findings.iter().map(|Finding { check, message, .. }| {
         let remedy = format!("→ {}", check.remedy);
         Row::new(check.severity.into(), [check.name, message, &remedy])
     });

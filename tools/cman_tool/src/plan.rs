@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The pushes that take a running cluster to a new layout.
+//! The pushes that take a running cluster to a new layout, or to a new configuration.
 //!
 //! cmand checks each push itself. The plan only avoids a change that would stop halfway.
 
@@ -14,7 +14,7 @@ use cmand_config::Listed;
 
 /// Why there is no plan.
 #[derive(Debug)]
-pub(super) enum Obstacle {
+pub(crate) enum Obstacle {
     /// This node must leave first.
     Member(String),
     /// The cluster must be stopped.
@@ -25,24 +25,74 @@ pub(super) enum Obstacle {
 
 /// A configuration and its text.
 #[derive(Debug)]
-pub(super) struct Step {
-    pub(super) text: String,
-    pub(super) config: Config,
+pub(crate) struct Step {
+    pub(crate) text: String,
+    pub(crate) config: Config,
 }
+
+impl Step {
+    pub(crate) fn new(text: String) -> Result<Self, Obstacle> {
+        let config = config::parse(&text).map_err(|it| Obstacle::Invalid(it[0].message.clone()))?;
+        Ok(Self { text, config })
+    }
+}
+
+impl std::fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Member(name) => write!(f, "{name} is a member; stop the cluster there first"),
+            Self::Running(reason) | Self::Invalid(reason) => f.write_str(reason),
+        }
+    }
+}
+
+impl std::error::Error for Obstacle {}
 
 /// The configurations to push, in order. There is at least one.
 ///
 /// If the members would lose quorum, as one node does when it gets a second, the new nodes are
 /// added as absent. cmand counts their votes when they have joined.
-pub(super) fn plan(
+pub(crate) fn plan(
     active: &Step,
     wanted: &Layout,
+    members: &[NodeId],
+) -> Result<Vec<Step>, Obstacle> {
+    route(active, wanted, None, members)
+}
+
+/// The same for a whole configuration, whose `config_version` does not matter. If the witness keeps
+/// the votes from changing, it is left out until the last step.
+pub(crate) fn plan_text(
+    active: &Step,
+    text: &str,
+    members: &[NodeId],
+) -> Result<Vec<Step>, Obstacle> {
+    let wanted = &Layout::of(&Step::new(text.to_owned())?.config);
+    let direct = route(active, wanted, Some(text), members);
+    let mut edit = Edit::of(text).map_err(Obstacle::Invalid)?;
+    if !matches!(direct, Err(Obstacle::Running(_))) || !edit.remove_witness() {
+        return direct;
+    }
+    let detour =
+        route(active, wanted, Some(&edit.same_version()), members).and_then(|mut steps| {
+            let rest = route(steps.last().unwrap_or(active), wanted, Some(text), members)?;
+            steps.extend(rest);
+            Ok(steps)
+        });
+    detour.or(direct)
+}
+
+fn route(
+    active: &Step,
+    wanted: &Layout,
+    text: Option<&str>,
     members: &[NodeId],
 ) -> Result<Vec<Step>, Obstacle> {
     let is_new = |id: &u32| active.config.node(*id).is_none() && wanted.nodes[id].votes > 0;
     let new = Vec::from_iter(wanted.nodes.keys().copied().filter(is_new));
     let goal = |absent| Goal {
         wanted,
+        text,
         members,
         absent,
     };
@@ -53,6 +103,8 @@ pub(super) fn plan(
 
 struct Goal<'a> {
     wanted: &'a Layout,
+    /// The wanted configuration, if more than the layout may change.
+    text: Option<&'a str>,
     members: &'a [NodeId],
     absent: &'a [u32],
 }
@@ -80,8 +132,14 @@ impl Goal<'_> {
     }
 
     fn step(&self, from: &Step, layout: &Layout) -> Result<Step, Obstacle> {
-        let mut edit = Edit::of(&from.text).map_err(Obstacle::Invalid)?;
-        edit.set_layout(layout);
+        // Only the old text has the fence methods of the nodes that are still to be removed.
+        let is_kept = |id| self.wanted.nodes.contains_key(id);
+        let text = self.text.filter(|_| layout.nodes.keys().all(is_kept));
+        let mut edit = Edit::of(text.unwrap_or(&from.text)).map_err(Obstacle::Invalid)?;
+        edit.follow_version(from.config.cluster.config_version);
+        if text.is_none() || layout != self.wanted {
+            edit.set_layout(layout);
+        }
         for id in self
             .absent
             .iter()
@@ -89,10 +147,9 @@ impl Goal<'_> {
         {
             edit.count(*id, false);
         }
-        let text = edit.to_string();
-        let config = config::parse(&text).map_err(|it| Obstacle::Invalid(it[0].message.clone()))?;
-        self.check(&from.config, &config)?;
-        Ok(Step { text, config })
+        let step = Step::new(edit.to_string())?;
+        self.check(&from.config, &step.config)?;
+        Ok(step)
     }
 
     fn check(&self, old: &Config, new: &Config) -> Result<(), Obstacle> {
@@ -120,7 +177,7 @@ impl Goal<'_> {
 }
 
 /// `corosync.conf` has no fence methods, and a node that fenced cannot fence blocks recovery.
-pub(super) fn check_fence_methods(old: &Config, new: &Config) -> Result<(), String> {
+pub(crate) fn check_fence_methods(old: &Config, new: &Config) -> Result<(), String> {
     let mut added = new.nodes.iter().filter(|it| old.node(it.id).is_none());
     match added.find(|node| new.fence.enabled && !new.can_fence(node)) {
         None => Ok(()),
@@ -206,6 +263,28 @@ mod tests {
             let found = votes(&cluster(old.0, old.1), &cluster(new.0, new.1), members);
             assert_eq!(found.unwrap(), expected, "{old:?} to {new:?}");
         }
+    }
+
+    #[test]
+    fn a_witness_is_left_out_while_the_votes_become_even() {
+        let [three, two] = [3, 2].map(|count| {
+            let mut edit = Edit::of(&cluster(count, "").text).unwrap();
+            edit.set_any_witness();
+            Step::new(edit.to_string()).unwrap()
+        });
+        let steps = plan_text(&three, &two.text, &[NodeId(1), NodeId(2)]).unwrap();
+        let summary = |it: &Step| {
+            let config = &it.config;
+            (
+                config.cluster.config_version,
+                config.nodes.len(),
+                config.quorum.witness.is_some(),
+            )
+        };
+        assert_eq!(
+            Vec::from_iter(steps.iter().map(summary)),
+            [(2, 2, false), (3, 2, true)]
+        );
     }
 
     #[test]

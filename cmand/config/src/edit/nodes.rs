@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Adds a node that is fenced in the same way as the others.
+
+use std::collections::BTreeMap;
+
+use toml_edit::InlineTable;
+use toml_edit::Item;
+use toml_edit::Table;
+use toml_edit::Value;
+
+use super::Edit;
+
+impl Edit {
+    /// Adds a `[[node]]` without addresses, with the fence methods of the last node.
+    ///
+    /// An option that has that node's name gets the new name, and one that all nodes share is kept.
+    /// `own` has the values of the others, such as the address of a management controller.
+    ///
+    /// # Errors
+    /// `own` lacks an option, or has one that no method uses.
+    pub fn add_node(
+        &mut self,
+        (id, name): (u32, &str),
+        is_in_tree: bool,
+        own: &BTreeMap<String, String>,
+    ) -> Result<(), String> {
+        let mut nodes = self.take_tables("node");
+        let all = Vec::from_iter(nodes.iter().map(|it| inline(it.get("fence"))));
+        let model = nodes.iter().last().and_then(|it| it.get("name")?.as_str());
+        let mut methods = all.last().cloned().flatten();
+        let mut unused = own.clone();
+        for (place, used) in methods.iter_mut().flat_map(uses).enumerate() {
+            for (key, value) in used.iter_mut() {
+                let (key, text) = (key.get(), plain(value));
+                let has_it = |other: &Option<Value>| {
+                    let mut other = other.clone();
+                    let used = other.iter_mut().flat_map(uses).nth(place);
+                    used.and_then(|it| it.get(key)).map(plain) == Some(text.clone())
+                };
+                let is_shared = all.iter().all(has_it);
+                if key == "device" && is_shared {
+                    continue;
+                } else if let Some(given) = own.get(key) {
+                    *value = given.into();
+                    unused.remove(key);
+                } else if Some(text.as_str()) == model {
+                    *value = name.into();
+                } else if key != "action" && (all.len() == 1 || !is_shared) {
+                    return Err(format!(
+                        "each node has its own {key} for fencing; add --each {key}=VALUE"
+                    ));
+                }
+            }
+        }
+        if let Some(key) = unused.keys().next() {
+            return Err(format!(
+                "the other nodes' fence methods have no option {key}"
+            ));
+        }
+        let mut table = Table::new();
+        let wire = is_in_tree.then(|| "in-tree".into());
+        let values = [Some(i64::from(id).into()), Some(name.into()), wire, methods];
+        for (key, value) in ["id", "name", "wire", "fence"].into_iter().zip(values) {
+            table.extend(value.map(|value| (key, value)));
+        }
+        nodes.push(table);
+        self.document.insert("node", Item::ArrayOfTables(nodes));
+        Ok(())
+    }
+
+    /// Removes a section that has no keys.
+    pub fn remove_empty(&mut self, section: &str) {
+        let table = self.document.get(section).and_then(Item::as_table_like);
+        if table.is_some_and(|it| it.is_empty()) {
+            self.document.remove(section);
+        }
+    }
+
+    /// Sets `config_version`. The text of an edit has the next one.
+    pub fn follow_version(&mut self, version: u32) {
+        if let Some(cluster) = self.section("cluster") {
+            super::set(cluster, "config_version", i64::from(version).into());
+        }
+    }
+}
+
+/// Tables keep their place in the document when they are copied, and values do not.
+fn inline(item: Option<&Item>) -> Option<Value> {
+    let mut value = item?.clone().into_value().ok()?;
+    value.decor_mut().clear();
+    Some(value)
+}
+
+/// The uses of devices in a node's methods.
+fn uses(methods: &mut Value) -> impl Iterator<Item = &mut InlineTable> {
+    fn tables(list: &mut Value) -> impl Iterator<Item = &mut InlineTable> {
+        let items = list.as_array_mut().into_iter().flat_map(|it| it.iter_mut());
+        items.filter_map(Value::as_inline_table_mut)
+    }
+    tables(methods)
+        .filter_map(|it| it.get_mut("devices"))
+        .flat_map(tables)
+}
+
+fn plain(value: &Value) -> String {
+    let text = || value.clone().decorated("", "").to_string();
+    value.as_str().map_or_else(text, str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Layout;
+    use crate::Listed;
+
+    fn added(own: &[(&str, &str)]) -> Result<crate::Config, String> {
+        let mut text = "[cluster]\nname = 'a'\n".to_owned();
+        for id in 1..=2 {
+            text += &format!(
+                "[[node]]\nid = {id}\nname = 'n{id}'\naddress = '192.0.2.{id}'\n\
+                 [[node.fence]]\nname = 'power' # first\n\
+                 devices = [ {{ device = 'bmc', ip = 'b{id}', plug = 'n{id}', lanplus = 1 }} ]\n"
+            );
+        }
+        text += "[[fence_device]]\nname = 'bmc'\nagent = 'fence_x'\n";
+        let mut layout = Layout::of(&crate::parse(&text).unwrap());
+        let (name, addresses) = ("n3".to_owned(), [(0, [192, 0, 2, 3].into())].into());
+        layout.nodes.insert(
+            3,
+            Listed {
+                name,
+                addresses,
+                votes: 1,
+            },
+        );
+        let mut edit = Edit::of(&text)?;
+        let own = own
+            .iter()
+            .map(|(key, value)| (key.to_string(), value.to_string()));
+        edit.add_node((3, "n3"), false, &own.collect())?;
+        edit.set_layout(&layout);
+        Ok(crate::parse(&edit.to_string()).unwrap())
+    }
+
+    #[test]
+    fn a_new_node_gets_the_methods_and_never_another_nodes_plug() {
+        let config = added(&[("ip", "b3")]).unwrap();
+        for node in &config.nodes {
+            let [method] = &node.fence[..] else {
+                panic!("{node:?}")
+            };
+            let option = |name| method.devices[0].options.open(name).unwrap().to_owned();
+            let expected = [format!("b{}", node.id), node.name.clone(), "1".to_owned()];
+            assert_eq!(["ip", "plug", "lanplus"].map(option), expected);
+        }
+        assert!(added(&[]).unwrap_err().contains("--each ip=VALUE"));
+        assert!(
+            added(&[("ip", "b3"), ("pulg", "3")])
+                .unwrap_err()
+                .contains("no option pulg")
+        );
+    }
+}

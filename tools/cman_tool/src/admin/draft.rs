@@ -1,0 +1,220 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The options of `cman_tool init` that shape a configuration, and its commented text.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use anyhow::ensure;
+use clap::Args;
+use cmand_config as config;
+
+/// Where the agent's secrets are on every node.
+pub(super) const SECRETS: &str = "/etc/cluster/fence.options";
+
+/// As corosync's default. It outlasts the failover of a bond, and most firmware stalls.
+const DETECTION_MS: u32 = 3000;
+
+/// A host pauses its guests for seconds during snapshots and migrations.
+const GUEST_DETECTION_MS: u32 = 10_000;
+
+/// Stands for the UUID of a disk that is not formatted yet.
+pub(super) fn unknown_uuid(place: usize) -> String {
+    format!("00000000-0000-0000-0000-{place:012}")
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Settings {
+    /// Fence with this agent, such as fence_ipmilan
+    #[arg(long, value_name = "AGENT", value_parser = super::host::name,
+          required_unless_present_any = ["watchdog", "disks"])]
+    agent: Option<String>,
+    /// An option of the agent for all nodes; may be repeated
+    #[arg(short = 'o', long = "option", value_name = "KEY=VALUE", value_parser = pair,
+          requires = "agent")]
+    options: Vec<(String, String)>,
+    /// An option of the agent with one value for each node, in their order; may be repeated
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = pair, requires = "agent")]
+    each: Vec<(String, String)>,
+    /// File with the agent's passwords as KEY=VALUE lines, or - for standard input
+    #[arg(long, value_name = "FILE", requires = "agent")]
+    pub(super) secrets: Option<PathBuf>,
+    /// Timeout of the agent [default: 30]
+    #[arg(long, value_name = "SECONDS", requires = "agent")]
+    agent_timeout: Option<u32>,
+    /// Fence with the watchdog, after any agent; IDENTITY selects it by its driver's name
+    #[arg(long, value_name = "IDENTITY", require_equals = true)]
+    watchdog: Option<Option<String>>,
+    /// Format this blank shared disk for poison pills, and use the watchdog; up to three
+    #[arg(long = "disk", value_name = "DEVICE")]
+    pub(super) disks: Vec<String>,
+    /// Use the watchdog of virtual machines, which must then never be paused or migrated
+    #[arg(long)]
+    allow_guest: bool,
+    /// Silence after which a node has failed [default: 3000, and 10000 for virtual machines]
+    #[arg(long, value_name = "MS")]
+    detection_ms: Option<u32>,
+}
+
+pub(super) fn pair(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-".contains(it);
+    let is_valid =
+        !key.is_empty() && key.chars().all(is_plain) && !value.contains(char::is_control);
+    is_valid
+        .then(|| (key.to_owned(), value.to_owned()))
+        .ok_or("expected KEY=VALUE".to_owned())
+}
+
+/// A usage error would print the value.
+pub(super) fn refuse_secrets(pairs: &[(String, String)]) -> Result<()> {
+    for (key, _) in pairs {
+        ensure!(
+            !config::is_secret(key),
+            "other users can see a command's arguments; put {key} into a file, and use --secrets"
+        );
+    }
+    Ok(())
+}
+
+/// A node of a new cluster.
+#[derive(Debug)]
+pub(super) struct NewNode {
+    pub(super) name: String,
+    /// By link.
+    pub(super) addresses: Vec<IpAddr>,
+    pub(super) is_in_tree: bool,
+    pub(super) is_guest: bool,
+}
+
+/// A JSON string without control characters is a TOML string.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+fn assignments<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a str)>) -> String {
+    let pairs = pairs
+        .into_iter()
+        .map(|(key, value)| format!("{key} = {}", quoted(value)));
+    Vec::from_iter(pairs).join(", ")
+}
+
+impl Settings {
+    /// The files in `/etc/cluster` that options name, such as an agent's ssh key.
+    pub(super) fn named_files(&self) -> Vec<PathBuf> {
+        let paths = self.options.iter().map(|(_, value)| PathBuf::from(value));
+        paths.filter(|it| it.starts_with("/etc/cluster")).collect()
+    }
+
+    /// The configuration, without a witness. `uuids` are those of the disks.
+    pub(super) fn text(&self, name: &str, nodes: &[NewNode], uuids: &[String]) -> Result<String> {
+        refuse_secrets(&self.options)?;
+        refuse_secrets(&self.each)?;
+        let mut text = format!(
+            "# See cluster.toml(5). Change this file with `cman_tool config edit`.\n\n\
+             [cluster]\nname = {}\n{}",
+            quoted(name),
+            self.detection(nodes)
+        );
+        if nodes.len() == 2 {
+            text += "\n[quorum]\n# One node continues alone once it has fenced the other.\n\
+                     two_node = true\n";
+        }
+        for (place, node) in nodes.iter().enumerate() {
+            text += &self.node(place, node, nodes.len())?;
+        }
+        Ok(text + &self.device() + &self.watchdog(uuids))
+    }
+
+    fn detection(&self, nodes: &[NewNode]) -> String {
+        let is_paused = nodes.iter().any(|it| it.is_guest) && !self.allow_guest;
+        let (default, reason) = match is_paused {
+            true => (GUEST_DETECTION_MS, " Hosts pause their guests for seconds."),
+            false => (DETECTION_MS, ""),
+        };
+        let detection_ms = self.detection_ms.unwrap_or(default);
+        format!(
+            "# A node that is silent for this long is fenced.{reason}\ndetection_ms = {detection_ms}\n"
+        )
+    }
+
+    fn node(&self, place: usize, node: &NewNode, count: usize) -> Result<String> {
+        let mut text = format!(
+            "\n[[node]]\nid = {}\nname = {}\n",
+            place + 1,
+            quoted(&node.name)
+        );
+        for (link, address) in node.addresses.iter().enumerate() {
+            let key = if link == 0 {
+                "address".to_owned()
+            } else {
+                format!("ring{link}_addr")
+            };
+            text += &format!("{key} = \"{address}\"\n");
+        }
+        if node.is_in_tree {
+            text += "wire = \"in-tree\" # it has the kernel's own dlm.ko\n";
+        }
+        if self.agent.is_none() {
+            return Ok(text);
+        }
+        let mut own = String::new();
+        for (key, list) in &self.each {
+            let values = Vec::from_iter(list.split(','));
+            ensure!(
+                values.len() == count,
+                "--each {key} needs {count} values, one for each node"
+            );
+            own += &format!(", {}", assignments([(key, values[place])]));
+        }
+        Ok(text
+            + &format!(
+                "[[node.fence]]\nname = \"agent\"\ndevices = [ {{ device = \"fence\"{own} }} ]\n"
+            ))
+    }
+
+    fn device(&self) -> String {
+        let Some(agent) = &self.agent else {
+            return String::new();
+        };
+        let mut text = format!(
+            "\n[[fence_device]]\nname = \"fence\"\nagent = {}\n\
+             # Every node checks the device at this interval, for `cman_tool health`.\n\
+             monitor_s = 300\n",
+            quoted(agent)
+        );
+        let options = BTreeMap::from_iter(self.options.iter().map(|(key, it)| (key, it.as_str())));
+        if !options.is_empty() {
+            text += &format!("options = {{ {} }}\n", assignments(options));
+        }
+        if let Some(seconds) = self.agent_timeout {
+            text += &format!("timeout_s = {seconds}\n");
+        }
+        if self.secrets.is_some() {
+            text += &format!("options_file = \"{SECRETS}\"\n");
+        }
+        text
+    }
+
+    fn watchdog(&self, uuids: &[String]) -> String {
+        if self.watchdog.is_none() && self.disks.is_empty() {
+            return String::new();
+        }
+        let mut text =
+            "\n# A node is reset by its watchdog when its lease ends.\n[watchdog]\n".to_owned();
+        if let Some(Some(identity)) = &self.watchdog {
+            text += &format!("identity = {}\n", quoted(identity));
+        }
+        if self.allow_guest {
+            text += "allow_guest = true # never pause, snapshot or migrate a node\n";
+        }
+        let disks = self.disks.iter().zip(uuids);
+        let disks = disks
+            .map(|(path, uuid)| format!("  {{ path = {}, uuid = \"{uuid}\" }},\n", quoted(path)));
+        if !self.disks.is_empty() {
+            text += &format!("disks = [\n{}]\n", String::from_iter(disks));
+        }
+        text
+    }
+}

@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `cman_tool maintenance`: postpones the eviction of nodes for a planned pause or network outage.
+
+use std::io::Write;
+use std::time::Duration;
+use std::time::Instant;
+
+use anyhow::Result;
+use clap::Subcommand;
+use cluster_cli::choose;
+use cluster_cli::tell;
+use cluster_rt::daemons::Daemon;
+use cluster_rt::exit;
+use cmand_client::Maintenance;
+use cmand_client::Request;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::Options;
+use crate::commands::show;
+
+const SECONDS_MAX: u32 = 15 * 60;
+const PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Keep unreachable nodes from being evicted and fenced for a while; replaces an open window
+    Begin {
+        /// Length of the window, such as 120s or 5m; at most 15m
+        #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
+        seconds: u32,
+        /// Names or ids of the nodes; the default is all members
+        #[arg(value_name = "NODE")]
+        nodes: Vec<String>,
+    },
+    /// End the window; a node that is still unreachable is fenced
+    End,
+}
+
+/// The maintenance window after the command.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Window {
+    /// Null if none is open.
+    maintenance: Option<Maintenance>,
+    /// Names of the members that have not confirmed the change.
+    uninformed: Vec<String>,
+}
+
+fn seconds(text: &str) -> Result<u32, &'static str> {
+    let (number, unit) = match text.strip_suffix("min").or(text.strip_suffix('m')) {
+        Some(number) => (number, 60),
+        None => (text.strip_suffix('s').unwrap_or(text), 1),
+    };
+    let seconds = number
+        .parse::<u32>()
+        .ok()
+        .and_then(|it| it.checked_mul(unit));
+    seconds
+        .filter(|it| (1..=SECONDS_MAX).contains(it))
+        .ok_or("expected 1s to 15m")
+}
+
+pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
+    let all = crate::nodes(options)?;
+    let names = Vec::from_iter(all.iter().map(|it| (it.node.0, it.name.as_str())));
+    let (seconds, nodes) = match command {
+        Command::Begin { seconds, nodes } => (*seconds, &nodes[..]),
+        Command::End => (0, &[][..]),
+    };
+    let nodes = nodes
+        .iter()
+        .map(|it| Ok(all[choose(&names, it)?].node))
+        .collect::<Result<_>>()?;
+    crate::execute(options, &Request::Maintenance { nodes, seconds })?;
+    // An unreachable node learns of the end when it returns, or its own window ends.
+    let is_awaited =
+        |name: &String| seconds > 0 || all.iter().any(|it| it.name == *name && it.heard);
+    let deadline = Instant::now() + Duration::from_secs(options.timeout);
+    let mut status = crate::status(options)?;
+    while status.uninformed.iter().any(is_awaited) && Instant::now() < deadline {
+        std::thread::sleep(PAUSE);
+        status = crate::status(options)?;
+    }
+    if seconds > 0 && status.clients.iter().any(|it| it == Daemon::Groupd.name()) {
+        tell("groupd still reports a loss of quorum; put Pacemaker into maintenance mode too\n");
+    }
+    let is_done =
+        !status.uninformed.iter().any(is_awaited) && status.maintenance.is_some() == (seconds > 0);
+    let window = Window {
+        maintenance: status.maintenance,
+        uninformed: status.uninformed,
+    };
+    show(options, &window, |out, window| {
+        match &window.maintenance {
+            Some(open) => writeln!(out, "{open}")?,
+            None => writeln!(out, "no maintenance window is open")?,
+        }
+        match window.uninformed.join(", ").as_str() {
+            "" => Ok(()),
+            names => writeln!(out, "not confirmed by {names}"),
+        }
+    })?;
+    Ok(if is_done { exit::OK } else { exit::NO })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_is_as_reviewed() {
+        let (nodes, left_s) = (vec!["n3".to_owned()], 120);
+        let window = Window {
+            maintenance: Some(Maintenance { nodes, left_s }),
+            uninformed: vec!["n2".to_owned()],
+        };
+        let json = serde_json::to_string_pretty(&window).unwrap();
+        assert_eq!(
+            json,
+            include_str!("../fixtures/maintenance-begin.json").trim_end()
+        );
+    }
+
+    #[test]
+    fn a_time_has_a_unit_and_a_limit() {
+        assert_eq!(
+            ["90", "120s", "2m", "15min"].map(seconds),
+            [90, 120, 120, 900].map(Ok)
+        );
+        for text in ["0s", "16m", "1h", "-1", "", "4294967295m"] {
+            assert!(seconds(text).is_err(), "{text}");
+        }
+    }
+}

@@ -24,6 +24,8 @@ pub(crate) enum Profile {
     Dev,
     /// What users install.
     Release,
+    /// The quickest to build, for a first look.
+    Trial,
 }
 
 impl Profile {
@@ -32,6 +34,7 @@ impl Profile {
         layout.target().join(match self {
             Profile::Dev => "debug",
             Profile::Release => "release",
+            Profile::Trial => "trial",
         })
     }
 }
@@ -69,7 +72,11 @@ pub(crate) fn targets<'a>(
         "--quiet",
         "--message-format=json-render-diagnostics",
     ]);
-    command.args((profile == Profile::Release).then_some("--release"));
+    command.args(match profile {
+        Profile::Dev => &[][..],
+        Profile::Release => &["--release"],
+        Profile::Trial => &["--profile", "trial"],
+    });
     command.args(selection);
     eprintln!("build: {what}");
     let mut progress = Progress::new();

@@ -26,13 +26,7 @@ use crate::paths::Layout;
 use crate::step::seconds;
 
 /// The programs that a run needs.
-const PROGRAMS: [&str; 5] = [
-    "cmand",
-    "fenced",
-    "cman_tool",
-    "fence_tool",
-    "conclave-exporter",
-];
+const PROGRAMS: [&str; 4] = ["cmand", "fenced", "cman_tool", "fence_tool"];
 
 /// Arguments of `cargo xtask try`.
 #[derive(Debug, Default, clap::Args)]
@@ -49,7 +43,7 @@ pub(crate) struct Args {
 pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
     let programs = match &args.programs {
         Some(dir) => dir.clone(),
-        None => build::programs(layout, Profile::Dev, &PROGRAMS)?,
+        None => compile(layout, args.shell)?,
     };
     if args.shell {
         stay_up(pass(&programs)?)
@@ -84,13 +78,26 @@ fn pass(programs: &Path) -> Result<Cluster> {
     Ok(cluster)
 }
 
+/// The status page and `cman_tool top` are a third of the build, and only `--shell` leaves time to
+/// look at them.
+fn compile(layout: &Layout, has_displays: bool) -> Result<PathBuf> {
+    let names = PROGRAMS
+        .into_iter()
+        .chain(has_displays.then_some(node::EXPORTER));
+    let selection = names.flat_map(|name| ["--package", name, "--bin", name]);
+    let selection = selection.chain((!has_displays).then_some("--no-default-features"));
+    build::targets(layout, Profile::Trial, "the daemons and tools", selection)
+}
+
 fn scenario(cluster: &mut Cluster, begin: Instant) -> Result<()> {
     let say = |text: &str| println!("[{:4.1} s] {text}", begin.elapsed().as_secs_f64());
     let port = cluster.port()?;
     say("Starting nodes n1, n2 and n3. Each runs cmand (membership) and fenced (fencing).");
     println!("         They use UDP port {port} on 127.0.0.11 to 127.0.0.13.");
-    let page = cluster.start_exporter()?;
-    println!("         The live status page of n1 is at {page}");
+    if cluster.programs().join(node::EXPORTER).exists() {
+        let page = cluster.start_exporter()?;
+        println!("         The live status page of n1 is at {page}");
+    }
     cluster.boot(&NAMES)?;
     say("The cluster is quorate. In the list, M is a member and X is not.");
     show(cluster, "cman_tool", "n1", "nodes")?;

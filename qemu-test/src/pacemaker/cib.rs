@@ -44,8 +44,8 @@ pub(super) fn render(
             resources += &primitive("fence", "stonith:fence_vm", &delay);
         }
         Fencing::Pill => {
-            let device = format!("sbd_device={DISK}");
-            resources += &primitive("fence", "stonith:external/sbd", &device);
+            let device = format!("devices={DISK}");
+            resources += &primitive("fence", "stonith:fence_sbd", &device);
         }
         Fencing::Watchdog { timeout_s } => {
             options += &format!(" stonith-watchdog-timeout={timeout_s}s")

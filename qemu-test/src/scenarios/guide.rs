@@ -5,7 +5,6 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use anyhow::Context;
 use anyhow::Result;
 
 use super::bmc;
@@ -26,7 +25,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "guide",
     about: "docs/guide.md: packages, IPMI, GFS2, our module on Debian 13's kernel, a crash",
     rungs: &[Kind::Qemu],
-    limit: Duration::from_secs(1800),
+    limit: Duration::from_secs(3000),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx, GUIDE.to_owned())),
 };
@@ -61,7 +60,13 @@ fn with_ocfs2() -> String {
 async fn run(ctx: Ctx, page: String) -> Result<()> {
     let cluster = ctx.boot(&walkthrough::spec(&ctx, Some("6.12"))).await?;
     let [n1, n2, n3] = [1, 2, 3].map(|id| cluster.node(id));
-    let booted = async { tokio::try_join!(boot(&ctx, n1), boot(&ctx, n2), boot(&ctx, n3)) };
+    let booted = async {
+        tokio::try_join!(
+            boot(&ctx, &cluster, n1),
+            boot(&ctx, &cluster, n2),
+            boot(&ctx, &cluster, n3)
+        )
+    };
     ctx.timed("systemd", booted).await?;
     let network = n1.address().octets()[2];
     for id in 1..=3 {
@@ -74,8 +79,7 @@ async fn run(ctx: Ctx, page: String) -> Result<()> {
         .replace(DKMS, "/root/conclave-dlm-module-*.deb")
         .replace("virtio-shared", "virtio-shared1")
         .replace("10.77.1.", &format!("10.77.{network}."))
-        .replace("[cluster]\n", "[cluster]\ndetection_ms = 5000\n")
-        .replace("[[fence_device]]\n", "[[fence_device]]\ntimeout_s = 120\n");
+        .replace("--agent ", "--agent-timeout 120 --agent ");
     let mut crashed: Option<SystemDisk> = None;
     for (who, step) in steps(&page) {
         if let Some(disk) = crashed.take_if(|_| who == "n3") {
@@ -92,32 +96,16 @@ async fn run(ctx: Ctx, page: String) -> Result<()> {
                 crashed = Some(SystemDisk::save(n3).await?);
                 n3.spawn_argv("sysrq", &["sh", "-c", command])?;
             }
-            Step::Command(command) => follow(&cluster, who, command).await?,
+            Step::Command(command) => walkthrough::run(&cluster, who, command).await?,
         }
     }
     Ok(())
 }
 
-async fn boot(ctx: &Ctx, node: &Node) -> Result<()> {
+async fn boot(ctx: &Ctx, cluster: &Cluster, node: &Node) -> Result<()> {
     walkthrough::copy_packages(ctx, node).await?;
     // Python's first run compiles its modules, which takes an emulated machine very long.
     walkthrough::start_systemd(node, "fence_ipmilan -o metadata >/dev/null").await?;
-    walkthrough::wait_for_boot(node).await
-}
-
-/// Runs a command. The nodes have no ssh, so `scp` is done for them.
-async fn follow(cluster: &Cluster, who: &str, command: &str) -> Result<()> {
-    let words: Vec<&str> = command.split(' ').collect();
-    let ["scp", files @ .., to] = &words[..] else {
-        return walkthrough::run(cluster, who, command).await;
-    };
-    let node = named(cluster, who)?;
-    let (to, directory) = to.split_once(':').context("scp without a node")?;
-    for file in files {
-        let path = format!("{directory}{}", file.rsplit('/').next().unwrap_or(file));
-        named(cluster, to)?
-            .write_file(&path, &node.read_file(file).await?, 0o600)
-            .await?;
-    }
-    Ok(())
+    walkthrough::wait_for_boot(node).await?;
+    walkthrough::start_sshd(cluster, node).await
 }

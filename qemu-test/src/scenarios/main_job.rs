@@ -95,7 +95,7 @@ async fn run_on(ctx: Ctx, spec: ClusterSpec, module: fn(u32) -> Module) -> Resul
     ctx.tell("three machines are up, with Debian's stock kernel and our dlm.ko");
     let stack = Stack::new(&cluster, module);
     ctx.timed("view", stack.start()).await?;
-    ctx.tell("n1, n2 and n3 have found each other and agree: 3 of 3 votes, quorate");
+    ctx.tell("n1, n2 and n3 have formed a view: 3 of 3 votes, quorate");
     let mut clients = join(&ctx, &cluster).await?;
     hand_over(&ctx, &clients).await?;
     quiet_value(&clients).await?;
@@ -107,7 +107,7 @@ async fn run_on(ctx: Ctx, spec: ClusterSpec, module: fn(u32) -> Module) -> Resul
         minority(&ctx, &cluster, &stack, &clients).await?;
     }
     if ctx.is_kept() {
-        ctx.tell("the cluster is left at work");
+        ctx.tell("the cluster keeps running");
         let address = crate::exporter::start(cluster.node(1)).await?;
         ctx.tell(&format!(
             "the live status page of n1 is at http://{address}/"
@@ -119,7 +119,7 @@ async fn run_on(ctx: Ctx, spec: ClusterSpec, module: fn(u32) -> Module) -> Resul
     }
     ctx.phase("silence", stack.longest_silence().await?);
     stack.stop().await?;
-    ctx.tell("all programs and daemons have ended in good order; the module is unloaded");
+    ctx.tell("all programs and daemons have stopped cleanly; the module is unloaded");
     Ok(())
 }
 
@@ -137,7 +137,7 @@ async fn join(ctx: &Ctx, cluster: &Cluster) -> Result<Vec<Client>> {
     Ok(clients)
 }
 
-/// n1 holds EX, n2 waits, n3 does not want to wait; n1 steps down and n2 reads what it wrote.
+/// n1 holds EX, n2 waits, n3 does not want to wait; n1 converts down, and n2 reads what it wrote.
 async fn hand_over(ctx: &Ctx, clients: &[Client]) -> Result<()> {
     let [n1, n2, n3] = clients else {
         unreachable!("three clients")
@@ -145,12 +145,12 @@ async fn hand_over(ctx: &Ctx, clients: &[Client]) -> Result<()> {
     let start = Instant::now();
     n1.say("lock a door EX valblk").await?;
     n1.expect("ast a status=0 mode=EX").await?;
-    ctx.tell("n1 holds \"door\" exclusively");
+    ctx.tell("n1 holds \"door\" in mode EX");
     n2.say("lock b door EX valblk").await?;
     n1.expect_any("bast a").await?;
     n3.say("lock c door EX noqueue").await?;
     n3.expect("ast c status=EAGAIN").await?;
-    ctx.tell("n2 waits for it, n3 would not wait and is refused; n1 hears that it is in the way");
+    ctx.tell("n2 waits for EX, and n3's try-lock fails; n1 gets a blocking callback");
     ensure!(!n2.has("ast b "), "n2 was granted EX while n1 held it");
     n1.say("convert a NL valblk lvb written-by-n1").await?;
     n1.expect("ast a status=0 mode=NL").await?;
@@ -159,7 +159,7 @@ async fn hand_over(ctx: &Ctx, clients: &[Client]) -> Result<()> {
         granted.contains("lvb=written-by-n1"),
         "n2 reads another value: {granted}"
     );
-    ctx.tell("n1 writes \"written-by-n1\" and steps down; n2 gets the lock and reads it");
+    ctx.tell("n1 writes the value block and converts down; n2 is granted EX and reads it");
     ctx.phase("locks", start.elapsed());
     Ok(())
 }
@@ -192,7 +192,7 @@ async fn fail(ctx: &Ctx, cluster: &Cluster, stack: &Stack, clients: &[Client]) -
     };
     n3.say("lock d door EX valblk").await?;
     clients[1].expect_any("bast b").await?;
-    ctx.tell("n2 holds \"door\", n3 waits for it; n2 loses its power now");
+    ctx.tell("n2 holds \"door\" in mode EX, and n3 waits for it; n2 loses power");
     let fenced = stack.daemons(1)?.fenced;
     let since = fenced.position();
     let dead = Instant::now();
@@ -202,20 +202,20 @@ async fn fail(ctx: &Ctx, cluster: &Cluster, stack: &Stack, clients: &[Client]) -
         .wait_for_line_after(since, STEP_LIMIT, accused)
         .await?;
     ctx.phase("detected", dead.elapsed());
-    ctx.tell("n1 and n3 agree on a view without n2: it must be fenced before anybody recovers");
+    ctx.tell("n1 and n3 install a view without n2, which must be fenced before recovery");
     let cleared = |line: &str| line.contains("fenced node=2") && line.contains("how=agent");
     fenced
         .wait_for_line_after(since, STEP_LIMIT, cleared)
         .await?;
     ctx.phase("fenced", dead.elapsed());
-    ctx.tell("the agent has reset n2, and both know it: recovery may begin");
+    ctx.tell("the fence agent has reset n2; recovery begins");
     let granted = n3.expect_any("ast d status=0 mode=EX").await?;
     ctx.phase("granted", dead.elapsed());
     ensure!(
         granted.contains("VALNOTVALID"),
         "the value n2 may have changed passes: {granted}"
     );
-    ctx.tell("n3 holds \"door\"; its value is marked invalid, as n2 may have changed it");
+    ctx.tell("n3 is granted EX; the value block is invalid, because n2 may have changed it");
     n3.say("convert q3 PR valblk").await?;
     let kept = n3.expect("ast q3 status=0 mode=PR").await?;
     let is_kept = kept.contains("flags=- ") && kept.contains("lvb=stays");
@@ -311,7 +311,9 @@ async fn minority(
         reason.contains("n2") && reason.contains("n3"),
         "the reason names nobody: {status}"
     );
-    ctx.tell(&format!("all links are cut; n1 stops: {reason}"));
+    ctx.tell(&format!(
+        "the network is partitioned; n1 loses quorum: {reason}"
+    ));
     stack.wait_for_closed(1, "story").await?;
     n1.say("convert h EX").await?;
     n1.say("lock g attic EX").await?;
@@ -326,13 +328,13 @@ async fn minority(
     for id in [1, 2, 3] {
         stack.wait_for_quorate(id, true).await?;
     }
-    ctx.tell("the links are healed; all three go on in the view they had, nobody was fenced");
+    ctx.tell("the partition heals; all three continue in the same view, and none was fenced");
     n1.expect_any("ast h status=0 mode=EX").await?;
     n2.expect_any("bast f").await?;
     ensure!(!n1.has("ast g "), "n1 was granted what n2 holds");
     n2.say("unlock f").await?;
     n1.expect_any("ast g status=0 mode=EX").await?;
-    ctx.tell("n1, which had asked while it was alone, now gets its lock from n2");
+    ctx.tell("n1 is granted the lock that it requested while it was inquorate");
     let events = cluster.power_log().events();
     ensure!(
         events.len() == power,

@@ -128,6 +128,7 @@ const IN_TREE: &[&str] = &[
 ];
 const LIBRARY_LOCKS: &[&str] = &["tools/conclave", "tools/dlm_tool/src/lock"];
 const GFS2: &[&str] = &["qemu-test/src/shared_fs", "kmod/capi", "kmod/plock"];
+const ADMIN: &[&str] = &["tools/cman_tool/src/admin", "tools/cman_tool/src/verify"];
 const GROUPD: &[&str] = &[
     "cmand/groupd/src",
     "cmand/groupd/core/src",
@@ -244,6 +245,10 @@ registry! {
     ];
     Full pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
     Full pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
+    Full init::SCENARIO guards ADMIN;
+    Full init::WITNESS guards ADMIN;
+    Full init::DISK_PILL guards ADMIN;
+    Full maintenance::SCENARIO guards &["cmand/core/src/membership/window", "cmand/rt/src/pause"];
     Full sbd::SCENARIO guards GROUPD, PACEMAKER;
     Full sbd::DISK guards GROUPD, PACEMAKER;
     Full file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;

@@ -16,7 +16,7 @@ use crate::shared_fs::DISK_MIB;
 use crate::spec::ClusterSpec;
 
 /// More time than one command or a boot takes on an emulated machine.
-pub(super) const LIMIT: Duration = Duration::from_secs(400);
+pub(super) const LIMIT: Duration = Duration::from_secs(900);
 
 /// What mounts need from the early boot. Emulation is slow, so udev handles only the devices that
 /// matter here, and only the generator for fstab runs.

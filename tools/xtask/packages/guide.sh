@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-only
-# Follows docs/guide.md in three containers with a systemd each: commands and files come out of the
-# document. It ends where the document makes a file system, which needs a kernel of the nodes' own.
+# Follows docs/guide.md in three containers with a systemd each: the commands come out of the
+# document. It ends before the file system, which needs a kernel of the nodes' own.
 #
 #   $1 root of Debian with systemd   $2 the packages   $3 the document   $4 a place for copies of $1
 #
@@ -59,18 +59,18 @@ on() {
 		sh -euc "cd; $2"
 }
 
-# One command of the document.
-follow() {
-	case $2 in
-	"scp "*)
-		files=${2#scp }
-		to=${files##* }
-		for file in ${files% *}; do
-			on "$1" "cat $file" | on "${to%%:*}" "umask 077; cat >${to#*:}${file##*/}"
-		done
-		;;
-	*) on "$1" "$2" ;;
-	esac
+# The containers have no ssh, so `cman_tool init` writes a folder, as docs/planning.md describes.
+init() {
+	on n1 'for id in 1 2 3; do echo "10.77.1.$id n$id"; done >/etc/hosts'
+	on n1 "$1 --output folder"
+	for one in n1 n2 n3; do
+		on n1 'tar c -C folder .' | on $one 'tar x -C /etc/cluster; cman_tool config check'
+		on $one 'systemctl enable --now cmand'
+	done
+	on n1 'until [ "$(cman_tool nodes | grep -c " M ")" = 3 ]; do sleep 0.2; done'
+	for one in n1 n2 n3; do
+		on $one 'systemctl enable --now fenced'
+	done
 }
 
 mkdir -p "$place/groups"
@@ -99,40 +99,19 @@ for id in $nodes; do
 	until on "n$id" 'systemctl is-active multi-user.target' 2>/dev/null; do sleep 0.2; done
 done
 
-# Lines `NODE COMMAND` and `NODE <PATH`, the latter with the number of the block that has the file.
-awk '
-	/^<!-- file: / { file = $3 " <" $4; next }
-	/^```/ && is_block { is_block = 0; next }
-	/^```/ { is_block = 1; block++; is_console = /console/ && !file
-		if (file) print file, block; file = ""; next }
-	is_block && is_console && /^(all|n[0-9]+)# / { sub(/# /, " "); print }
-' "$guide" >"$place/steps"
+sed -nE 's/^(all|n[0-9]+)# /\1 /p' "$guide" >"$place/steps"
 while read -r who line <&3; do
 	case $line in
-	*mkfs.gfs2*) break ;;
-	# The containers have no package archive and no management controllers.
-	*gfs2-utils* | *conclave-dlm-* | "fence_tool test "*) continue ;;
-	"<"*)
-		path=${line#<}
-		awk -v want="${path##* }" '
-			/^```/ && is_block { is_block = 0; next }
-			/^```/ { is_block = 1; block++; next }
-			is_block && block == want' "$guide" |
-			on "$who" "mkdir -p /etc/cluster; cat >${path%% *}"
-		continue
-		;;
-	"systemctl "*dlm_controld)
-		# The kernel here is not that of the nodes.
-		modprobe --dry-run dlm 2>/dev/null || line=${line% dlm_controld}
-		;;
+	"cman_tool init "*) init "$line"; break ;;
+	# The containers have no package archive.
+	*gfs2-utils* | *conclave-dlm-*) continue ;;
 	esac
 	[ "$who" != all ] || who="n1 n2 n3"
 	for one in $who; do
 		echo "$one# $line"
-		follow "$one" "$line"
+		on "$one" "$line"
 	done
 done 3<"$place/steps"
-on n1 'until [ "$(cman_tool nodes | grep -c " M ")" = 3 ]; do sleep 0.2; done'
 on n1 'until fence_tool ls | grep -q "victim count  0"; do sleep 0.2; done'
 on n1 'cman_tool status; cman_tool nodes; fence_tool ls'
 # An upgrade restarts no daemon: that could have a node reset.

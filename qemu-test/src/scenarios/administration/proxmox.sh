@@ -16,6 +16,7 @@ conf() {
 }
 
 start_fs() {
+	: >/run/cpgfs
 	systemd-run --unit cpgfs -p StandardOutput=append:/run/cpgfs /opt/conclave/clients/cpgfs "$1"
 }
 
@@ -31,7 +32,7 @@ propose() {
 	members=$1; shift
 	conf "$@" >/run/proposal
 	for node in $members; do ssh "$node" 'echo proposed >>/run/cpgfs'; done
-	systemctl kill --signal HUP cpgfs
+	systemctl kill --kill-whom main --signal HUP cpgfs
 	for node in $members; do
 		says "$node" 'reloaded.*' | grep 'reloaded 0' || ! ssh "$node" cat /run/cpgfs || return
 	done

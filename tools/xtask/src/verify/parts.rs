@@ -66,6 +66,7 @@ pub(super) const PARTS: &[Part] = &[
     ])),
     part("sim-fencing", Work::Simulation(&[
         ("simulation with a witness", "--with=witness,commands"),
+        ("simulation with maintenance windows", "--with=maintenance"),
         ("simulation with watchdogs", "--with=watchdog"),
         ("simulation with copied pill disks", "--with=pill-copies"),
     ])),
@@ -86,6 +87,7 @@ pub(super) const PARTS: &[Part] = &[
     part("membership", Work::Scenarios(&[
         "exporter", "links", "quorum-lost", "reconfigure", "systemd*",
     ])),
+    part("setup", Work::Scenarios(&["init*", "maintenance"])),
     part("witness", Work::Scenarios(&["witness"])),
     part("fencing", Work::Scenarios(&["fence-*", "unfence"])),
     part("watchdog", Work::Scenarios(&["watchdog", "poison-pill"])),

@@ -54,8 +54,8 @@ fn described(title: &str) -> Quorum {
         ..Quorum::default()
     };
     match title {
-        "Three nodes" => Quorum::default(),
-        "Two nodes" => Quorum {
+        "Three nodes" | "A watchdog as the last resort" => Quorum::default(),
+        "Two nodes" | "Two links" => Quorum {
             two_node: true,
             fences_ties: true,
             ..Quorum::default()
@@ -109,8 +109,9 @@ fn examples_pass_the_validation_without_warnings() {
         fs::remove_file(&path).unwrap();
         assert!(output.status.success(), "{title}: {output:?}");
         let text = String::from_utf8_lossy(&output.stdout);
-        // The warning about `detection_ms` depends on whether this test runs in a virtual machine.
-        let is_warning = |line: &str| line.contains("warning:") && !line.contains("detection_ms");
+        // These warnings depend on the machine that runs this test.
+        let is_local = |line: &str| line.contains("detection_ms") || line.contains("watchdog");
+        let is_warning = |line: &str| line.contains("warning:") && !is_local(line);
         assert!(!text.lines().any(is_warning), "{title}: {text}");
     }
 }

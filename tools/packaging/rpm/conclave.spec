@@ -142,6 +142,7 @@ fi
 %{_unitdir}/fenced-watchdog.service
 %{_unitdir}/groupd.service
 %{_mandir}/man5/*.5*
+%{_mandir}/man7/*.7*
 %{_mandir}/man8/cman*
 %{_mandir}/man8/fence*
 %{_mandir}/man8/groupd.8*

@@ -19,8 +19,9 @@ use crate::paths::Layout;
 use crate::run;
 
 /// Files of the checkout, and their places below `share`.
-const SHARED: [(&str, &str); 5] = [
+const SHARED: [(&str, &str); 6] = [
     ("cmand/man/cluster.toml.5", "man/man5/cluster.toml.5"),
+    ("cmand/man/conclave.7", "man/man7/conclave.7"),
     (
         "tools/packaging/etc/cluster.toml",
         "doc/conclave/examples/cluster.toml",

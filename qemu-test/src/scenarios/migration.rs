@@ -65,7 +65,7 @@ async fn run(ctx: Ctx) -> Result<()> {
         walkthrough::start_systemd(node, &script).await?;
         follow_journal(node).await?;
         let script = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload corosync pacemaker
-            systemctl start corosync";
+            modprobe dlm; systemctl start corosync";
         sh(node, script).await
     };
     tokio::try_join!(boot(n1), boot(n2), boot(n3))?;

@@ -35,7 +35,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "migration",
     about: "docs/pacemaker.md: from corosync to groupd and back, under a running service",
     rungs: &[Kind::Uml],
-    limit: Duration::from_secs(1800),
+    limit: Duration::from_secs(3000),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx)),
 };

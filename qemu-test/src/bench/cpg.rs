@@ -92,11 +92,13 @@ async fn start_groupd(nodes: &Namespaces) -> Result<Vec<Daemon>> {
     let begin = Instant::now();
     let mut daemons = Vec::new();
     for node in nodes.all() {
-        let mut daemon = nodes.start(node, &[&format!("{BIN}/groupd")]).await?;
+        daemons.push(nodes.start(node, &[&format!("{BIN}/groupd")]).await?);
+    }
+    // Only the nodes that run groupd count towards its quorum.
+    for daemon in &mut daemons {
         daemon
             .said(begin, LIMIT, |line| line.contains("quorate=yes"))
             .await?;
-        daemons.push(daemon);
     }
     Ok(daemons)
 }

@@ -215,12 +215,13 @@ where
     };
     let unframed = |source| CallError::Frame { daemon, source };
     let connected = connect_preferred(path, |path| connect_in_time(path, limit));
-    let mut stream = connected.map_err(|source| {
+    let connected = connected.map(Hangup).map_err(|source| {
         if is_late(&source) {
             return late();
         }
         connect_error(daemon, path, source)
     })?;
+    let mut stream = &connected.0;
     let envelope = Envelope {
         id: 1,
         request,
@@ -258,6 +259,15 @@ where
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(broken(sent.err().unwrap_or(error))),
         }
+    }
+}
+
+/// Ends the connection on drop, even if a child that another thread is starting has a copy of it.
+struct Hangup(std::os::unix::net::UnixStream);
+
+impl Drop for Hangup {
+    fn drop(&mut self) {
+        let _ = self.0.shutdown(std::net::Shutdown::Both);
     }
 }
 

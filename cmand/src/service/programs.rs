@@ -11,6 +11,7 @@ use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use cluster_rt::listener::Socket;
 use cmand_core::Effect;
@@ -96,7 +97,10 @@ struct QuorumFifo {
 impl QuorumFifo {
     fn set(&mut self, is_quorate: bool) {
         if !is_quorate {
-            self.writer = None;
+            // The stamp tells readers since when, and that cmand has not died.
+            if let Some(writer) = self.writer.take() {
+                let _ = writer.set_modified(SystemTime::now());
+            }
         } else if self.writer.is_none() {
             match self.create() {
                 Ok(writer) => self.writer = Some(writer),
@@ -117,6 +121,8 @@ impl QuorumFifo {
         // Unlike a write-only open, this does not wait for a reader.
         let writer = File::options().read(true).write(true).open(&new)?;
         writer.set_permissions(Permissions::from_mode(0o444))?;
+        let epoch = SystemTime::UNIX_EPOCH;
+        writer.set_times(fs::FileTimes::new().set_accessed(epoch).set_modified(epoch))?;
         fs::rename(&new, &self.path)?;
         Ok(writer)
     }

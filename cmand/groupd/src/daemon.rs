@@ -50,6 +50,12 @@ const BATCH_MS: u16 = 1;
 /// How long a stopping groupd waits until its clients' last messages are delivered.
 const STOP_MS: u64 = 2000;
 
+/// How long readiness waits for the state of the group services. A peer's groupd may be hung.
+const STATE_MS: u64 = 30_000;
+
+/// The time between two checks whether that state has arrived.
+const STATE_POLL_MS: u64 = 10;
+
 struct Daemon {
     options: Options,
     core: Groupd,
@@ -62,6 +68,8 @@ struct Daemon {
     manager: Manager,
     signals: SignalFd,
     next_poll: Instant,
+    /// `None` once the service manager has been told that groupd is ready.
+    ready_by: Option<Instant>,
     stop_by: Option<Instant>,
 }
 
@@ -70,7 +78,8 @@ pub(crate) fn run(options: Options) -> Result<()> {
     let signals = SignalFd::new(&(Signal::SIGTERM | Signal::SIGINT))?;
     let manager = Manager::of_this_process()?;
     let limits = Limits::claim(options.queue_limit)?;
-    let mut server = Server::bind("", &options.buffers, limits)?;
+    let prefix = (!options.no_corosync).then_some("");
+    let mut server = Server::bind(prefix, &options.buffers, limits)?;
     server.watch(&signals, Source::Signals)?;
     let Some((node, cluster)) = wait_for_cmand(&options, &signals)? else {
         return Ok(());
@@ -88,8 +97,6 @@ pub(crate) fn run(options: Options) -> Result<()> {
         tracing::warn!("{warning}");
     }
     realtime::enter_below();
-    manager.tell(State::Ready);
-    tracing::info!(%node, "ready");
     Daemon {
         options,
         core,
@@ -101,6 +108,7 @@ pub(crate) fn run(options: Options) -> Result<()> {
         manager,
         signals,
         next_poll: Instant(0),
+        ready_by: Some(clock()?.after(STATE_MS)),
         stop_by: None,
     }
     .serve()
@@ -148,6 +156,7 @@ impl Daemon {
             if self.next_poll <= now {
                 self.poll(now)?;
             }
+            self.announce_readiness(now);
             self.collect_results();
             self.core.advance(now, &mut self.server.clients);
             self.server.serve(now, &mut self.core);
@@ -168,6 +177,28 @@ impl Daemon {
                 deadline.since(now)
             })?;
         }
+    }
+
+    /// A rolling restart may stop the only other replica as soon as this node is ready.
+    fn announce_readiness(&mut self, now: Instant) {
+        let Some(deadline) = self.ready_by else {
+            return;
+        };
+        if self
+            .programs
+            .as_ref()
+            .is_some_and(programs::Thread::is_starting)
+        {
+            if now < deadline {
+                return;
+            }
+            tracing::warn!(
+                "group services: no peer has sent the state yet; do not stop its groupd"
+            );
+        }
+        self.ready_by = None;
+        self.manager.tell(State::Ready);
+        tracing::info!(node = %self.core.node(), "ready");
     }
 
     /// Starts or continues the leave, and returns whether groupd can exit.
@@ -294,6 +325,7 @@ impl Daemon {
             clients.flush(now, &mut self.core),
             self.core.next_timeout(now),
             (!is_sent).then(|| now.after(1)),
+            self.ready_by.map(|_| now.after(STATE_POLL_MS)),
         ];
         deadlines
             .into_iter()

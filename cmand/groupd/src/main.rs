@@ -46,6 +46,9 @@ struct Options {
     /// Keep this corosync.conf in step with the cluster's configuration
     #[arg(long, value_name = "PATH")]
     corosync_conf: Option<PathBuf>,
+    /// Serve only the group services, and leave corosync's sockets alone
+    #[arg(long, conflicts_with = "corosync_conf")]
+    no_corosync: bool,
     /// Also log debug messages
     #[arg(long)]
     debug: bool,

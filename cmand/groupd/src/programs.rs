@@ -4,6 +4,7 @@
 //! It has normal priority and its own connection to cmand, and answers no pings. So a busy program
 //! can neither preempt the service of corosync's clients nor get the node evicted.
 
+mod memory;
 mod sockets;
 
 use std::io::Read;
@@ -11,6 +12,8 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::Weak;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -37,6 +40,7 @@ use nix::sys::epoll::EpollTimeout;
 use crate::cmand;
 use crate::cmand::Link;
 use crate::worker::STACK_BYTES;
+use memory::MemoryWarning;
 use sockets::Sockets;
 
 /// The time between two attempts to connect or join.
@@ -54,6 +58,7 @@ pub(crate) struct Thread {
     /// End of file means "stop" in one direction, and "stopped" in the other.
     pipe: UnixStream,
     stop_by: Option<Instant>,
+    starting: Weak<()>,
 }
 
 impl Thread {
@@ -68,7 +73,11 @@ impl Thread {
         let mut sockets = Sockets::bind(&path, &epoll)
             .with_context(|| format!("cannot listen on {}", path.display()))?;
         sockets.admit(cluster.socket_group.as_deref());
+        let alive = Arc::new(());
+        let starting = Arc::downgrade(&alive);
         let server = Server {
+            starting: Some(alive),
+            memory: MemoryWarning::new(cmand),
             cmand: cmand.to_owned(),
             node,
             core: Programs::new(node),
@@ -92,7 +101,13 @@ impl Thread {
         Ok(Self {
             pipe,
             stop_by: None,
+            starting,
         })
+    }
+
+    /// Whether the state of the groups is yet to come from another node.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.starting.strong_count() > 0
     }
 
     pub(crate) fn stop(&mut self, limit_ms: u64) {
@@ -123,6 +138,9 @@ struct Server {
     link: Option<Link>,
     /// cmand has yet to report its quorum state, so new programs wait.
     is_connecting: bool,
+    /// Dropped once this node has the state or cannot get it, or with the thread.
+    starting: Option<Arc<()>>,
+    memory: MemoryWarning,
 }
 
 impl Server {
@@ -134,6 +152,10 @@ impl Server {
                 retry_at = Instant::now() + Duration::from_millis(RETRY_MS.into());
                 self.join()?;
             }
+            if !self.is_connecting && !self.core.awaits_state() {
+                self.starting = None;
+            }
+            let is_current = self.memory.follow(&self.core);
             // The main thread limits this wait.
             if is_stopping && !self.core.is_needed() && self.link.as_mut().is_none_or(Link::leave) {
                 return Ok(());
@@ -142,7 +164,7 @@ impl Server {
                 self.is_connecting || self.sockets.accept(&mut self.core, &self.epoll);
             let timeout = match self.flush() && has_accepted_all {
                 false => 1_u16.into(),
-                true if self.core.registry().is_none() => RETRY_MS.into(),
+                true if self.core.registry().is_none() || !is_current => RETRY_MS.into(),
                 true => EpollTimeout::NONE,
             };
             let count = match self.epoll.wait(&mut events, timeout) {

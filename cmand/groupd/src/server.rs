@@ -64,8 +64,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Binds the services' sockets. Only tests use a `prefix`.
-    pub(crate) fn bind(prefix: &str, directory: &Path, limits: Limits) -> Result<Self> {
+    /// Binds the services' sockets, unless `prefix` is `None`. Only tests use one that is not empty.
+    pub(crate) fn bind(prefix: Option<&str>, directory: &Path, limits: Limits) -> Result<Self> {
         ensure!(
             cfg!(all(
                 target_endian = "little",
@@ -81,8 +81,9 @@ impl Server {
         );
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
         let (mut listeners, door) = (Vec::new(), Door::default());
-        for (token, service) in (0..).zip(Service::ALL) {
-            let listener = listener::bind(format!("{prefix}{}", service.name()))?;
+        let names = Service::ALL.map(|service| Some(format!("{}{}", prefix?, service.name())));
+        for (token, name) in (0..).zip(names.into_iter().flatten()) {
+            let listener = listener::bind(name)?;
             let listener = Listener::start(listener, door.another())?;
             epoll.add(&listener, EpollEvent::new(EpollFlags::EPOLLIN, token))?;
             listeners.push(listener);

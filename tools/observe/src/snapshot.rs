@@ -119,8 +119,10 @@ impl Snapshot {
                 has_module: Path::new("/sys/kernel/dlm").exists()
                     || Path::new("/sys/module/dlm").exists(),
                 file_systems: FileSystems::read(Path::new("/")),
-                groupd: std::fs::read_to_string(socket.with_file_name("groupd.warnings"))
-                    .unwrap_or_default(),
+                groupd: ["groupd.warnings", "groupd.memory"]
+                    .iter()
+                    .flat_map(|name| std::fs::read_to_string(socket.with_file_name(name)))
+                    .collect(),
                 cmand: cmand(&session(Daemon::Cmand)),
                 fenced: fenced.join().expect("a query does not panic"),
                 dlm_controld: dlm_controld.join().expect("a query does not panic"),

@@ -46,6 +46,9 @@ const LIMITS: Limits = Limits {
     snapshot_bytes: 4 * STATE_LIMIT,
 };
 
+/// The most groups in a listing, so that it fits a program's backlog.
+const LIST_LIMIT: usize = 16_384;
+
 /// A message in [`GROUP`], encoded with postcard. Unknown variants are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message<'a> {
@@ -118,6 +121,28 @@ impl Programs {
         self.transfer.is_known() && self.transfer.knowing().count() < self.transfer.members().len()
     }
 
+    /// Whether this node waits for a state that another may have.
+    #[must_use]
+    pub fn awaits_state(&self) -> bool {
+        self.is_quorate && !self.transfer.is_known()
+    }
+
+    /// A warning if the groups use three quarters of their memory.
+    #[must_use]
+    pub fn memory_warning(&self) -> Option<String> {
+        let registry = self.registry()?;
+        let percent = registry.bytes() / (STATE_LIMIT / 100);
+        let summaries = (percent >= 75).then(|| registry.summaries())?;
+        let largest = summaries.iter().take(3);
+        let largest: Vec<_> = largest
+            .map(|it| format!("{} {:?}", it.kind.name(), it.name))
+            .collect();
+        Some(format!(
+            "the group services use {percent} % of their memory; the largest users are {}",
+            largest.join(", ")
+        ))
+    }
+
     /// Admits a program's connection.
     ///
     /// # Errors
@@ -137,6 +162,10 @@ impl Programs {
                 Departure::Left,
                 &ToProgram::Closed(GroupError::Disconnected),
             );
+        } else if decode(packet) == Ok(ToDaemon::List)
+            && let Some(member) = self.sessions.begin_call(client)
+        {
+            self.list(member);
         } else if packet.len() <= PACKET_LIMIT
             && let Some(member) = self.sessions.begin_call(client)
         {
@@ -248,6 +277,19 @@ impl Programs {
             Err(_) => {}
         }
         Ok(())
+    }
+
+    /// Answers a request for the list of groups.
+    fn list(&mut self, member: Member) {
+        let Some(summaries) = self.registry().map(Registry::summaries) else {
+            let reason = "groupd is still fetching the state; try again later".to_owned();
+            let refusal = ToProgram::Refused(GroupError::Full(reason));
+            return self.sessions.answer_locally(member, &[refusal]);
+        };
+        let notices: Vec<_> = summaries.iter().take(LIST_LIMIT).map(encode).collect();
+        let notices = notices.iter().map(|notice| ToProgram::Notice(notice));
+        let packets: Vec<_> = notices.chain([ToProgram::Done(0)]).collect();
+        self.sessions.answer_locally(member, &packets);
     }
 
     /// Departures precede later requests, so that a restarted program does not meet its old self.

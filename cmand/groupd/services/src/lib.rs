@@ -26,6 +26,7 @@ pub use error::GroupError;
 pub use error::Result;
 pub use registry::Registry;
 pub use registry::STATE_LIMIT;
+pub use registry::Summary;
 pub use service::Context;
 pub use service::Departure;
 pub use service::Member;

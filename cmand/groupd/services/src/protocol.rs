@@ -48,6 +48,22 @@ pub enum Kind {
     Checkpoint,
 }
 
+impl Kind {
+    /// The name in listings and messages.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Group => "group",
+            Self::Barrier => "barrier",
+            Self::Vote => "vote",
+            Self::Transaction => "transaction",
+            Self::Events => "events",
+            Self::Queue => "queue",
+            Self::Checkpoint => "checkpoint",
+        }
+    }
+}
+
 /// A packet from a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToDaemon<'a> {
@@ -57,6 +73,9 @@ pub enum ToDaemon<'a> {
     Call(#[serde(serialize_with = "as_bytes")] &'a [u8]),
     /// Ends the membership, without an answer. Any other end of the connection is a failure.
     Leave,
+    /// In place of a join: asks for one notice with a [`crate::Summary`] for each group. The node
+    /// answers from its own replica.
+    List,
 }
 
 /// A packet from groupd.

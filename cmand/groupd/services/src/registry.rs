@@ -42,6 +42,25 @@ enum Input<'a> {
     Depart(Departure),
 }
 
+/// The most members that a [`Summary`] names.
+const NAMED_MEMBERS: usize = 4;
+
+/// One group in a listing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Its service.
+    pub kind: Kind,
+    /// Its name.
+    pub name: String,
+    /// What it counts against [`STATE_LIMIT`].
+    pub bytes: usize,
+    /// The number of its members.
+    pub members: usize,
+    /// The first few of them.
+    pub first_members: Vec<Member>,
+}
+
 /// The groups of one service, by name.
 type Table<S> = BTreeMap<String, (BTreeSet<Member>, S)>;
 
@@ -87,6 +106,27 @@ impl Registry {
         }
     }
 
+    /// The bytes that count against [`STATE_LIMIT`].
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// All groups, the largest first.
+    #[must_use]
+    pub fn summaries(&self) -> Vec<Summary> {
+        let mut all: Vec<_> = summarize(&self.groups)
+            .chain(summarize(&self.barriers))
+            .chain(summarize(&self.votes))
+            .chain(summarize(&self.transactions))
+            .chain(summarize(&self.events))
+            .chain(summarize(&self.queues))
+            .chain(summarize(&self.checkpoints))
+            .collect();
+        all.sort_by_key(|summary| std::cmp::Reverse(summary.bytes));
+        all
+    }
+
     /// Removes a member, if it has joined.
     pub fn depart(&mut self, member: Member, how: Departure, output: &mut dyn Output) {
         if let Some(group) = self.members.remove(&member) {
@@ -122,6 +162,16 @@ impl Registry {
             Kind::Checkpoint => step(&mut self.checkpoints, bytes, name, from, input, output),
         }
     }
+}
+
+fn summarize<S: Service>(table: &Table<S>) -> impl Iterator<Item = Summary> {
+    table.iter().map(|(name, (members, service))| Summary {
+        kind: S::KIND,
+        name: name.clone(),
+        bytes: cost(service),
+        members: members.len(),
+        first_members: members.iter().take(NAMED_MEMBERS).copied().collect(),
+    })
 }
 
 /// Passes an input to a group, which exists for as long as it has members or data.

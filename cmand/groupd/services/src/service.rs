@@ -79,7 +79,7 @@ impl Context<'_> {
     }
 
     pub(crate) fn reserve_beyond(&self, extra: usize) -> Result<()> {
-        let reason = "the memory of the group services is full; drain queues, or empty checkpoints";
+        let reason = "the memory of the group services is full; `cman_tool groups` shows its users";
         require_room(self.stored < STATE_LIMIT + extra, reason)
     }
 }

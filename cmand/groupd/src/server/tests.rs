@@ -63,7 +63,7 @@ impl Rig {
         let name = format!("groupd-{test}-{}", std::process::id());
         let directory = std::env::temp_dir().join(&name);
         std::fs::create_dir_all(&directory).unwrap();
-        let mut server = Server::bind(&name, &directory, limits).unwrap();
+        let mut server = Server::bind(Some(&name), &directory, limits).unwrap();
         let core = Groupd::new(NodeId(1), Cluster::default(), &mut server.clients);
         Self {
             name,
@@ -372,7 +372,7 @@ fn a_process_gets_a_thousand_connections() {
 fn the_holder_of_a_socket_name_is_named() {
     let rig = Rig::new("holder");
     let limits = Limits::claim(None).unwrap();
-    let error = Server::bind(&rig.name, &rig.server.directory, limits).unwrap_err();
+    let error = Server::bind(Some(&rig.name), &rig.server.directory, limits).unwrap_err();
     assert!(error.is::<InUse>());
     assert!(
         error

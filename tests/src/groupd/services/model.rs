@@ -99,6 +99,7 @@ impl Model {
             ToDaemon::Join(kind, _, terms) => return self.join(from, kind, terms),
             ToDaemon::Call(request) => request,
             ToDaemon::Leave => unreachable!("groupd sends a departure instead"),
+            ToDaemon::List => unreachable!("groupd answers it without the others"),
         };
         let mut number = 0;
         match self.members[&from] {

@@ -81,6 +81,7 @@ checks! {
     FENCE_CONFIG: Warning, "run `cman_tool config check`, and push a corrected file";
     FENCE_DEVICE_FAILING: Warning, "repair the device, then run `fence_tool test NODE`";
     FENCE_DEVICE_UNTESTED: Warning, "set monitor_s, or run `fence_tool test NODE`";
+    GROUP_MEMORY: Warning, "run `cman_tool groups`, and delete what is abandoned";
     CONFIG_MISMATCH: Warning, "compare the nodes' files with `cman_tool config diff`";
     KEY_MISMATCH: Warning, "compare the key in `cman_tool status` on the nodes";
     MIXED_RELEASES: Warning, "finish the upgrade: on one node at a time, stop its services and restart the daemons";

@@ -131,6 +131,33 @@ impl Sessions {
         }
     }
 
+    /// Ends a call that was not replicated.
+    pub(super) fn answer_locally(&mut self, member: Member, packets: &[ToProgram<'_>]) {
+        let Some(session) = self.of(member) else {
+            return;
+        };
+        // A program that repeats the call without reading would grow its backlog without limit.
+        if !session.backlog.is_empty() {
+            let last = ToProgram::Closed(GroupError::Protocol);
+            return self.end(ClientId(member.serial), Departure::Failed, &last);
+        }
+        session.stage = Stage::Idle;
+        let cost: usize = packets.iter().map(|packet| session.push(packet)).sum();
+        self.bytes += cost;
+        self.ready.insert(ClientId(member.serial));
+        self.shed(false);
+    }
+
+    /// Removes the member with the most unread packets, if a limit is exceeded.
+    fn shed(&mut self, is_lagging: bool) {
+        if (is_lagging || self.bytes > TOTAL_LIMIT)
+            && let Some((serial, _)) = self.table.iter().max_by_key(|(_, it)| it.bytes)
+        {
+            let last = ToProgram::Closed(GroupError::Lagged);
+            self.end(ClientId(*serial), Departure::Failed, &last);
+        }
+    }
+
     /// Ends a membership, and replaces its unread packets by a last one.
     pub(super) fn end(&mut self, client: ClientId, how: Departure, last: &ToProgram<'_>) {
         if let Some(session) = self.table.get_mut(&client.0).filter(|it| it.is_live()) {
@@ -214,14 +241,6 @@ impl Output for Sessions {
         let (cost, is_lagging) = (session.push(packet), session.bytes > BACKLOG_LIMIT);
         self.bytes += cost;
         self.ready.insert(ClientId(member.serial));
-        if (is_lagging || self.bytes > TOTAL_LIMIT)
-            && let Some((serial, _)) = self.table.iter().max_by_key(|(_, it)| it.bytes)
-        {
-            self.end(
-                ClientId(*serial),
-                Departure::Failed,
-                &ToProgram::Closed(GroupError::Lagged),
-            );
-        }
+        self.shed(is_lagging);
     }
 }

@@ -18,6 +18,7 @@ mod gather;
 mod local;
 mod module;
 mod peers;
+mod processes;
 mod readers;
 mod watched;
 

@@ -55,6 +55,13 @@ pub struct Epoch {
 }
 
 impl Epoch {
+    /// The only epoch of a lockspace that never has another member.
+    #[must_use]
+    pub fn alone(node: NodeId) -> Self {
+        let members = [node].into();
+        Self { change: 0, members }
+    }
+
     /// The current epoch, or `None` if the lockspace is not running.
     #[must_use]
     pub fn of(report: &LockspaceReport) -> Option<Self> {

@@ -21,8 +21,10 @@ use dlm_waits::report::Wanted;
 
 use super::files::Lines;
 use super::files::entries;
+use super::files::field;
 use super::files::share;
 use super::files::text;
+use super::processes::Processes;
 
 /// Longer paths are shortened at the front, to this many bytes.
 const PATH_LIMIT: usize = 256;
@@ -57,9 +59,14 @@ pub(super) fn read(root: &Path, node: NodeId, wanted: &Wanted, deadline: Instant
     let threads = threads
         .into_iter()
         .take_while(|_| Instant::now() < deadline);
-    search.found.threads = threads
-        .filter_map(|id| Some((id, search.thread(id)?)))
-        .collect();
+    let processes = Processes::new(root);
+    for id in threads.filter(|id| *id != 0) {
+        search.found.threads.insert(id, processes.describe(id));
+        let commands = processes.commands_around(id);
+        if !commands.is_empty() {
+            search.found.commands.insert(id, commands);
+        }
+    }
     for (lockspace, objects) in &wanted.objects {
         let mut paths = match search.device(lockspace) {
             Some(device) => search.open_files(device),
@@ -75,14 +82,6 @@ pub(super) fn read(root: &Path, node: NodeId, wanted: &Wanted, deadline: Instant
 }
 
 impl Search<'_> {
-    fn thread(&self, id: u32) -> Option<(u32, String)> {
-        let directory = self.root.join(format!("proc/{id}"));
-        let pid = field(&text(&directory.join("status"))?, "Tgid:")?
-            .parse()
-            .ok()?;
-        Some((pid, text(&self.root.join(format!("proc/{pid}/comm")))?))
-    }
-
     /// GFS2 names its directories `CLUSTER:LOCKSPACE`.
     fn gfs2_table(&self, lockspace: &str) -> Option<String> {
         let tables = entries(self.root.join("sys/fs/gfs2"));
@@ -189,12 +188,6 @@ impl Search<'_> {
             .filter_map(volume)
             .collect()
     }
-}
-
-/// The first word after `key` at the start of a line.
-fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    text.lines()
-        .find_map(|line| line.strip_prefix(key)?.split_whitespace().next())
 }
 
 fn device(text: &str) -> Option<Device> {

@@ -69,3 +69,9 @@ pub(super) fn entries(directory: PathBuf) -> impl Iterator<Item = std::fs::DirEn
         .flatten()
         .map_while(Result::ok)
 }
+
+/// The first word after `key` at the start of a line.
+pub(super) fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    text.lines()
+        .find_map(|line| line.strip_prefix(key)?.split_whitespace().next())
+}

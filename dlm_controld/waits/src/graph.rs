@@ -24,6 +24,8 @@ type AllDetails = BTreeMap<NodeId, Details>;
 enum Key<'a> {
     Process(u32),
     Thread(u32),
+    /// A descendant of this command of `dlm_tool lock`, which keeps its lock.
+    Under(u32),
     Lock(&'a str, u32),
 }
 
@@ -39,7 +41,10 @@ pub(crate) fn link(entries: &[Entry], details: &AllDetails) -> Vec<Waiter> {
                 .request
                 .map(|lock| Key::Lock(entry.lockspace, lock.id)),
         ];
-        for key in keys.into_iter().flatten() {
+        let own = details.get(&entry.waiter.node);
+        let commands = own.and_then(|details| details.commands.get(&entry.waiter.thread));
+        let commands = commands.into_iter().flatten().map(|pid| Key::Under(*pid));
+        for key in keys.into_iter().flatten().chain(commands) {
             index.entry((entry.waiter.node, key)).or_default().push(id);
         }
     }
@@ -56,8 +61,15 @@ pub(crate) fn link(entries: &[Entry], details: &AllDetails) -> Vec<Waiter> {
                 Needs::Process if !is_sibling => Key::Process(pid.unwrap_or(0)),
                 Needs::Process | Needs::Thread => Key::Thread(party.thread),
             };
-            let waits = index.get(&(party.node, key)).into_iter().flatten();
-            let waits: Vec<usize> = waits.take(EDGE_LIMIT).copied().collect();
+            let nested = pid.filter(|_| needs == Needs::Process).map(Key::Under);
+            let waits = nested.and_then(|key| index.get(&(party.node, key)));
+            let waits = waits.or_else(|| index.get(&(party.node, key)));
+            let waits: Vec<usize> = waits
+                .into_iter()
+                .flatten()
+                .take(EDGE_LIMIT)
+                .copied()
+                .collect();
             let queued = matches!(needs, Needs::Grant(_));
             if queued && let Some(ahead) = waits.first() {
                 party = entries[*ahead].waiter;

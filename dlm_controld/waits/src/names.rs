@@ -6,6 +6,9 @@ use serde::Serialize;
 
 use crate::gfs2::GlockId;
 
+/// The process name under which `dlm_tool lock` holds a lock for its command.
+pub const WATCHER: &str = "dlm-lock-watch";
+
 /// Something that has a path.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Object {

@@ -62,6 +62,9 @@ pub struct Wanted {
 pub struct Details {
     /// Process id and command name, by thread id.
     pub threads: BTreeMap<u32, (u32, String)>,
+    /// By thread id: the commands of `dlm_tool lock` that it descends from, as `threads` names them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub commands: BTreeMap<u32, Vec<u32>>,
     /// The wanted glocks and all that have a waiter, by lockspace.
     pub glocks: BTreeMap<String, Vec<Glock>>,
     /// Lockspace, object and path.
@@ -133,6 +136,8 @@ impl Details {
             while details.threads.len() > 2 * quota {
                 details.threads.pop_last();
             }
+            let threads = &details.threads;
+            details.commands.retain(|id, _| threads.contains_key(id));
             &mut details.problems
         })
     }

@@ -127,6 +127,14 @@ impl Graph {
                 let holders = holders.filter_map(blocker).map(|(_, owner, _)| owner);
                 let ahead = resource.ahead_of(lock).filter_map(blocker);
                 edges[request].extend(holders.chain(ahead.map(|(request, ..)| request)));
+                // A thread may have passed the guard of that lock to another thread.
+                let is_own = |other: &Lock| {
+                    let same = |(index, holder, _)| index != request && holder == owner;
+                    other.granted.is_some() && find(other).is_some_and(same)
+                };
+                if facts.owner.is_thread() && resource.locks.iter().any(is_own) {
+                    continue;
+                }
                 edges[owner].push(request);
                 let victim = (facts.on_owner.key, facts.on_owner.stamp);
                 requests.push((tried.contains(&victim), lock.age_ms, victim, request, owner));

@@ -116,6 +116,13 @@ pub(super) enum Owner {
     File(NodeId, u64),
 }
 
+impl Owner {
+    /// Whether the library has chosen this owner for a thread, as opposed to its program.
+    pub(super) fn is_thread(self) -> bool {
+        matches!(self, Self::Xid(xid) if xid >> 48 == 0xC0C1)
+    }
+}
+
 /// Answers a question on `node`. Returns `None` in another epoch, or if the kernel cannot be read.
 ///
 /// The caller must answer the questions of a lockspace one at a time, in the order received.

@@ -187,3 +187,16 @@ fn a_cycle_is_found_ahead_of_a_convoy_and_the_answers_fit() {
     };
     assert_eq!(victims(&text, 0, widen), [!3]);
 }
+
+#[test]
+fn a_threads_wait_for_its_own_lock_is_no_cycle() {
+    let as_threads: Change = |table| {
+        for program in table.locks.iter_mut().flat_map(|lock| &mut lock.program) {
+            program.xid = 0xC0C1 << 48 | program.file;
+        }
+    };
+    assert_eq!(victims(PAIR, 0, as_threads), [3]);
+    for text in ["a 1 EX -, a 1 - EX", "a 1 EX -, a 2 - EX, a 1 - EX"] {
+        assert!(victims(text, 0, as_threads).is_empty(), "{text}");
+    }
+}

@@ -16,6 +16,7 @@ pub mod groupd_requests;
 pub mod groupd_wire;
 pub mod input;
 pub mod insider;
+pub mod library;
 pub mod lock_wire;
 pub mod metadata;
 pub mod netlink;
@@ -38,7 +39,12 @@ pub struct Target {
 }
 
 /// All targets, by which tests and tools find them.
-pub const TARGETS: [Target; 14] = [
+pub const TARGETS: [Target; 15] = [
+    Target {
+        name: "library",
+        run: library::run,
+        seeds: library::seeds,
+    },
     Target {
         name: "group_services",
         run: group_services::run,

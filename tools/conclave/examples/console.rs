@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
-//! `console LOCKSPACE` runs one library call for each input line, and prints its result. Start it
-//! on two nodes to experiment with modes, conversions and value blocks.
+//! `console LOCKSPACE [GRACE_MS]` runs one library call for each input line, and prints its result.
+//! Start it on two nodes to experiment with modes, conversions and value blocks.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -18,7 +18,7 @@ use conclave::Options;
 use conclave::Request;
 use nix::unistd::Pid;
 
-const USAGE: &str = "commands: lock|convert NAME MODE [MS]; try|try-convert|request NAME MODE; \
+const USAGE: &str = "commands: lock|try|convert NAME MODE [MS]; try-convert|request NAME MODE; \
     wait|contended|lost|token NAME [MS]; set NAME TEXT; \
     mode|value|invalidate|check|unlock|drop|fork NAME. MODE is NL, CR, CW, PR, PW or EX; \
     a new lock with EX+ and so on has a value block";
@@ -32,9 +32,10 @@ struct Console {
 fn main() -> Result<()> {
     let name = std::env::args()
         .nth(1)
-        .context("usage: console LOCKSPACE")?;
+        .context("usage: console LOCKSPACE [GRACE_MS]")?;
+    let grace_ms = std::env::args().nth(2).map_or(Ok(0), |ms| ms.parse())?;
     let mut console = Console {
-        lockspace: Lockspace::open(&name)?,
+        lockspace: Lockspace::open_with_grace(&name, Duration::from_millis(grace_ms))?,
         guards: BTreeMap::new(),
         requests: BTreeMap::new(),
     };
@@ -58,6 +59,10 @@ impl Console {
                 .lockspace
                 .try_lock(name, options(how)?)?
                 .context("in use")?,
+            ("try", [how, ms]) => {
+                let how = options(how)?.busy_after(Duration::from_millis(ms.parse()?));
+                self.lockspace.lock(name, how, None)?
+            }
             ("request", [how]) => {
                 let request = self.lockspace.request(name, options(how)?)?;
                 self.requests.insert(name.into(), request);

@@ -55,7 +55,7 @@ impl Leader {
         [&token, self.id.as_bytes()].concat()
     }
 
-    fn decode(value: Value) -> Option<Self> {
+    pub(crate) fn decode(value: Value) -> Option<Self> {
         let Value::Valid(block) = value else {
             return None;
         };

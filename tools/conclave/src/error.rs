@@ -13,8 +13,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     /// The daemon that provides the service is not running on this node.
     #[error(
-        "{daemon} is not listening on {}; start {daemon} of Conclave 0.2.0 or later, or \
-         see its log if it is running",
+        "{daemon} is not listening on {}; start {daemon}, upgrade it, or see its log if it is \
+         running",
         path.display()
     )]
     NoDaemon {
@@ -62,7 +62,7 @@ pub enum Error {
         path: PathBuf,
     },
     /// The process has run out of file descriptors.
-    #[error("too many open files, and each lock needs one; release locks, or raise `ulimit -n`")]
+    #[error("too many open files for another lock; close some, or raise `ulimit -n`")]
     TooManyLocks,
     /// A request that must not queue conflicts with another lock.
     #[error("the lock is in use; try again later, or wait for it")]

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! A handle is one member of one group. Dropping it leaves the group. An exit without a drop, or a
-//! drop during a panic, counts as a failure. groupd keeps all state in memory, on every node.
+//! drop during a panic, counts as a failure. After [`Membership::fail_on_drop`], so does every other
+//! drop, such as that of an early return with `?`. groupd keeps all state in memory, on every node.
 //!
 //! # Errors
 //! After [`Error::Timeout`](crate::Error::Timeout) or a dropped future, a request may still take
@@ -48,7 +49,9 @@ mod barrier;
 mod checkpoint;
 mod connection;
 mod events;
-mod log;
+mod inventory;
+pub(crate) mod log;
+mod membership;
 mod process;
 mod queue;
 mod transaction;
@@ -60,8 +63,11 @@ pub use checkpoint::Checkpoint;
 pub use conclave_services::Departure;
 pub use conclave_services::GroupError;
 pub use conclave_services::Member;
+pub use conclave_services::STATE_LIMIT;
+pub use conclave_services::Summary;
 pub use conclave_services::events::Event;
 pub use conclave_services::group::Delivery;
+pub use conclave_services::protocol::Kind;
 pub use conclave_services::protocol::MESSAGE_LIMIT;
 pub use conclave_services::protocol::NAME_LIMIT;
 pub use conclave_services::queue::Message;
@@ -72,6 +78,8 @@ pub use conclave_services::vote::Poll;
 pub use conclave_services::vote::Tally;
 pub use connection::Address;
 pub use events::Events;
+pub use inventory::list_in;
+pub use membership::Membership;
 pub use process::Group;
 pub use queue::Queue;
 pub use transaction::Participant;

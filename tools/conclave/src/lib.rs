@@ -15,10 +15,14 @@
 //! ```
 //!
 //! Start at [`Lockspace`], [`Election`] or [`group`]. A timeout of `None` waits indefinitely. The
-//! feature `tokio` adds the `*_async` methods.
+//! feature `tokio` adds the `*_async` methods. `conclave-local run PROGRAM` runs a program without
+//! a cluster.
 
 mod election;
 mod error;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod group;
 mod lock;
 mod paths;
@@ -36,8 +40,10 @@ pub use lock::Guard;
 pub use lock::Lockspace;
 pub use lock::Mode;
 pub use lock::Options;
+pub use lock::Owner;
 pub use lock::Request;
 pub use lock::Value;
+pub use lock::disown_locks;
 pub use quorum::QuorumWatch;
 pub use token::Token;
 

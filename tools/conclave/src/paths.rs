@@ -10,9 +10,16 @@ use nix::sys::socket;
 use nix::sys::socket::SockFlag;
 use nix::sys::socket::SockType;
 
-/// `$CONCLAVE_RUNTIME_DIR`, or else `/run/cluster`.
+/// The directory of the stand-in that `conclave-local` runs, if the program was told to use it.
+pub(crate) fn stand_in_dir() -> Option<PathBuf> {
+    let dir = std::env::var_os("CONCLAVE_LOCAL");
+    dir.filter(|dir| !dir.is_empty()).map(PathBuf::from)
+}
+
+/// The stand-in's directory, `$CONCLAVE_RUNTIME_DIR`, or else `/run/cluster`.
 pub(crate) fn runtime_dir() -> PathBuf {
-    std::env::var_os("CONCLAVE_RUNTIME_DIR").map_or_else(|| "/run/cluster".into(), PathBuf::from)
+    let dir = stand_in_dir().or_else(|| std::env::var_os("CONCLAVE_RUNTIME_DIR").map(Into::into));
+    dir.unwrap_or_else(|| "/run/cluster".into())
 }
 
 /// Connects without blocking. Root gets the socket's twin, whose queue other users cannot fill, if

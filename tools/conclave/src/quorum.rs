@@ -6,15 +6,29 @@ use std::io::ErrorKind;
 use std::io::Read;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::time::SystemTime;
 
+use nix::errno::Errno;
+use nix::fcntl::AT_FDCWD;
 use nix::fcntl::OFlag;
+use nix::sys::stat::Mode;
 
 use crate::Error;
 use crate::Result;
 use crate::paths::runtime_dir;
 use crate::token::TokenRequest;
+
+pub(crate) const FIFO: &str = "cmand.quorate";
+
+/// How a period of quorum has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Exit,
+    Loss(SystemTime),
+    /// cmand 0.2.0 does not record it.
+    Unknown,
+}
 
 /// Reports the next loss of quorum on this node. Its descriptor then polls as hung up.
 ///
@@ -36,15 +50,30 @@ impl QuorumWatch {
     /// # Errors
     /// As for [`Self::open`].
     pub fn open_in(directory: &Path) -> Result<Self> {
-        let mut options = File::options();
-        options.read(true).custom_flags(OFlag::O_NONBLOCK.bits());
-        match options.open(directory.join("cmand.quorate")).map(Self) {
-            Ok(watch) if !watch.is_lost() => Ok(watch),
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(Error::system("open cmand.quorate")(error))
-            }
+        match Self::open_at(AT_FDCWD, &directory.join(FIFO))? {
+            Some(watch) if !watch.is_lost() => Ok(watch),
             // Only a running cmand accepts a connection.
-            Ok(_) | Err(_) => TokenRequest::send_in(directory).and(Err(Error::NoQuorum)),
+            Some(_) | None => TokenRequest::send_in(directory).and(Err(Error::NoQuorum)),
+        }
+    }
+
+    /// The FIFO of the latest period of quorum, which may have ended.
+    pub(crate) fn open_at(directory: BorrowedFd<'_>, path: &Path) -> Result<Option<Self>> {
+        let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+        match nix::fcntl::openat(directory, path, flags, Mode::empty()) {
+            Ok(fd) => Ok(Some(Self(fd.into()))),
+            Err(Errno::ENOENT) => Ok(None),
+            Err(errno) => Err(Error::system("open cmand.quorate")(errno)),
+        }
+    }
+
+    /// Why a lost watch was lost, from the FIFO's timestamps as cmand(8) describes them.
+    pub(crate) fn ending(&self) -> Ending {
+        let times = (self.0.metadata()).and_then(|it| Ok((it.accessed()?, it.modified()?)));
+        match times {
+            Ok((SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH)) => Ending::Exit,
+            Ok((SystemTime::UNIX_EPOCH, at)) => Ending::Loss(at),
+            Ok(_) | Err(_) => Ending::Unknown,
         }
     }
 

@@ -94,7 +94,7 @@ fn refused(reason: &str) -> Error {
     Error::NoToken { reason }
 }
 
-fn parse(answer: &[u8]) -> Result<Token> {
+pub(crate) fn parse(answer: &[u8]) -> Result<Token> {
     match String::from_utf8_lossy(answer).strip_suffix('\n') {
         None => Err(refused("cmand exited before it answered; check its log")),
         Some("inquorate") => Err(Error::NoQuorum),

@@ -6,6 +6,11 @@
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
+use std::sync::Condvar;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::task::Waker;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -17,7 +22,7 @@ use crate::Error;
 use crate::Result;
 
 /// How often a wait checks for what its descriptor does not report, such as a removed lockspace.
-const RECHECK: Duration = Duration::from_millis(250);
+pub(crate) const RECHECK: Duration = Duration::from_millis(250);
 
 pub(crate) enum Step<T> {
     Done(T),
@@ -27,11 +32,51 @@ pub(crate) enum Step<T> {
 /// When to call an operation again. An earlier call is harmless.
 pub(crate) enum Wake {
     Readable(Arc<dyn AsFd + Send + Sync>),
+    Rung(Arc<Bell>),
     After(Duration),
 }
 
 impl Wake {
     pub(crate) const LATER: Self = Self::After(RECHECK);
+}
+
+/// Wakes one waiter, which needs no descriptor. A ring before the wait is not lost.
+#[derive(Debug, Default)]
+pub(crate) struct Bell {
+    /// Whether it has rung, and the waiting task.
+    state: Mutex<(bool, Option<Waker>)>,
+    threads: Condvar,
+}
+
+impl Bell {
+    pub(crate) fn ring(&self) {
+        let (_, task) = std::mem::replace(&mut *locked(&self.state), (true, None));
+        self.threads.notify_one();
+        task.into_iter().for_each(Waker::wake);
+    }
+
+    fn wait(&self, timeout: Duration) {
+        let state = locked(&self.state);
+        let woken = self.threads.wait_timeout_while(state, timeout, |it| !it.0);
+        woken.unwrap_or_else(PoisonError::into_inner).0.0 = false;
+    }
+
+    #[cfg(feature = "tokio")]
+    async fn rung(&self) {
+        std::future::poll_fn(|context| {
+            let waiting = (false, Some(context.waker().clone()));
+            match std::mem::replace(&mut *locked(&self.state), waiting) {
+                (true, _) => std::task::Poll::Ready(()),
+                (false, _) => std::task::Poll::Pending,
+            }
+        })
+        .await;
+    }
+}
+
+/// Locks a mutex whose data stays valid after a panic.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Takes the result of a step, or returns its wait to the caller.
@@ -62,6 +107,7 @@ pub(crate) fn block<T>(
         match wake {
             _ if left.is_zero() => return Err(Error::Timeout),
             Wake::Readable(fd) => _ = is_readable(fd.as_fd(), left.min(RECHECK))?,
+            Wake::Rung(bell) => bell.wait(left.min(RECHECK)),
             Wake::After(pause) => std::thread::sleep(left.min(pause)),
         }
     }
@@ -83,27 +129,41 @@ pub(crate) async fn drive<T>(mut step: impl FnMut() -> Result<Step<T>>) -> Resul
         match step()? {
             Step::Done(result) => return Ok(result),
             Step::Wait(Wake::After(pause)) => tokio::time::sleep(pause).await,
+            Step::Wait(Wake::Rung(bell)) => _ = tokio::time::timeout(RECHECK, bell.rung()).await,
             Step::Wait(Wake::Readable(fd)) => {
-                let woken = tokio::time::timeout(RECHECK, readable(fd.as_fd())).await;
-                woken.unwrap_or(Ok(()))?;
+                _ = tokio::time::timeout(RECHECK, readable(fd.as_fd())).await;
             }
         }
     }
 }
 
-/// Completes when `fd` is readable or hung up.
+/// Completes when `fd` is readable or hung up, or earlier.
 #[cfg(feature = "tokio")]
-pub(crate) async fn readable(fd: BorrowedFd<'_>) -> Result<()> {
+#[allow(
+    deprecated,
+    reason = "sound while the descriptor is borrowed; the replacement is unsafe"
+)]
+pub(crate) async fn readable(fd: BorrowedFd<'_>) {
     use tokio::io::Interest;
     use tokio::io::unix::AsyncFd;
 
-    let failed = Error::system("wait for a descriptor");
-    // epoll accepts a descriptor only once, and several tasks may wait for this one.
-    let copy = fd.try_clone_to_owned().map_err(&failed)?;
-    #[allow(
-        deprecated,
-        reason = "sound for an owned descriptor; the replacement is unsafe"
-    )]
-    let registered = AsyncFd::with_interest(copy, Interest::READABLE).map_err(&failed)?;
-    registered.readable().await.map(drop).map_err(&failed)
+    /// The polling period of a process that has run out of descriptors or memory.
+    const POLL: Duration = Duration::from_millis(20);
+
+    let copy;
+    let registered = match AsyncFd::with_interest(fd, Interest::READABLE) {
+        Ok(registered) => Some(registered),
+        // epoll accepts a descriptor only once, and several tasks may wait for this one.
+        Err(_) => {
+            copy = fd.try_clone_to_owned().ok();
+            let copy = copy.as_ref().map(AsFd::as_fd);
+            copy.and_then(|copy| AsyncFd::with_interest(copy, Interest::READABLE).ok())
+        }
+    };
+    if let Some(registered) = &registered
+        && registered.readable().await.is_ok()
+    {
+        return;
+    }
+    tokio::time::sleep(POLL).await;
 }

@@ -11,7 +11,7 @@ use super::connection::Connection;
 /// A member of a reusable barrier.
 #[derive(Debug)]
 pub struct Barrier {
-    connection: Connection<barrier::Barrier>,
+    pub(super) connection: Connection<barrier::Barrier>,
     has_arrived: bool,
 }
 

@@ -13,7 +13,7 @@ use crate::Result;
 
 /// A map of up to 1 MiB in the memory of every groupd. It outlives its members.
 #[derive(Debug)]
-pub struct Checkpoint(Connection<checkpoint::Checkpoint>);
+pub struct Checkpoint(pub(super) Connection<checkpoint::Checkpoint>);
 
 impl Checkpoint {
     calls! {

@@ -10,9 +10,11 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::path::PathBuf;
 
+use conclave_services::Departure;
 use conclave_services::GroupError;
 use conclave_services::Member;
 use conclave_services::Service;
+use conclave_services::Summary;
 use conclave_services::protocol;
 use conclave_services::protocol::BACKLOG_LIMIT;
 use conclave_services::protocol::OVERHEAD;
@@ -67,6 +69,8 @@ pub(super) struct Connection<S> {
     socket: OwnedFd,
     owner: u32,
     member: Member,
+    /// What a drop means.
+    pub(super) departure: Departure,
     state: State,
     /// Notices that have arrived ahead of an answer.
     notices: VecDeque<Vec<u8>>,
@@ -129,12 +133,26 @@ impl<S: Service> Connection<S> {
     }
 }
 
+impl Connection<()> {
+    pub(super) async fn list(socket: PathBuf, wait: Wait) -> Result<Vec<Summary>> {
+        let mut connection = Self::new(connect(socket)?);
+        connection.send(ToDaemon::List)?;
+        connection.answer(wait).await?;
+        connection
+            .notices
+            .iter()
+            .map(|it| Ok(decode(it)?))
+            .collect()
+    }
+}
+
 impl<S> Connection<S> {
     fn new(socket: OwnedFd) -> Self {
         Self {
             socket,
             owner: std::process::id(),
             member: Member::default(),
+            departure: Departure::Left,
             state: State::Idle,
             notices: VecDeque::new(),
             notice_bytes: 0,
@@ -238,7 +256,7 @@ impl<S> Connection<S> {
 impl<S> Drop for Connection<S> {
     fn drop(&mut self) {
         if self.check().is_ok() {
-            if !std::thread::panicking() {
+            if self.departure == Departure::Left && !std::thread::panicking() {
                 // Without this packet, the member counts as failed.
                 let _ = self.send(ToDaemon::Leave);
             }

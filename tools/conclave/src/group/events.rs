@@ -10,7 +10,7 @@ use super::connection::Connection;
 
 /// A member of an event channel. Events are not stored for later subscribers.
 #[derive(Debug)]
-pub struct Events(Connection<events::Events>);
+pub struct Events(pub(super) Connection<events::Events>);
 
 impl Events {
     calls! {

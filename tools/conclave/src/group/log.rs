@@ -37,12 +37,12 @@ fn unusable(path: &Path) -> impl Fn(io::Error) -> GroupError {
     move |error| GroupError::Log(format!("{}: {error}", path.display()))
 }
 
-fn hash(bytes: &[u8]) -> [u8; 8] {
+pub(crate) fn hash(bytes: &[u8]) -> [u8; 8] {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step).to_le_bytes()
 }
 
-fn parse(id: &str, bytes: &[u8]) -> Option<(TransactionId, Record)> {
+pub(crate) fn parse(id: &str, bytes: &[u8]) -> Option<(TransactionId, Record)> {
     let (record, _) = bytes
         .split_last_chunk()
         .filter(|(record, sum)| hash(record) == **sum)?;

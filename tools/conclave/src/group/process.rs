@@ -10,7 +10,7 @@ use super::connection::Connection;
 
 /// A member of a process group. All members receive the same deliveries in the same order.
 #[derive(Debug)]
-pub struct Group(Connection<group::Group>);
+pub struct Group(pub(super) Connection<group::Group>);
 
 impl Group {
     /// This member, as the others see it.

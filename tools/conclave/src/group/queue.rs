@@ -11,7 +11,7 @@ use super::connection::Connection;
 /// A producer or consumer of a queue. Messages are kept in the memory of every groupd.
 #[derive(Debug)]
 pub struct Queue {
-    connection: Connection<queue::Queue>,
+    pub(super) connection: Connection<queue::Queue>,
     is_waiting: bool,
 }
 

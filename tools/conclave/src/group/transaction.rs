@@ -28,7 +28,7 @@ use crate::Result;
 #[derive(Debug)]
 pub struct Participant {
     name: String,
-    connection: Connection<Coordinator>,
+    pub(super) connection: Connection<Coordinator>,
     core: transaction::Participant,
     log: Directory,
 }

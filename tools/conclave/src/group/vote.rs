@@ -11,7 +11,7 @@ use super::connection::Connection;
 
 /// A member of a group that votes on proposals.
 #[derive(Debug)]
-pub struct Vote(Connection<vote::Vote>);
+pub struct Vote(pub(super) Connection<vote::Vote>);
 
 impl Vote {
     /// This member, as it appears in a tally.

@@ -37,7 +37,10 @@ impl Wait {
                 }
             }
             #[cfg(feature = "tokio")]
-            Self::Async => crate::wait::readable(fd).await,
+            Self::Async => {
+                crate::wait::readable(fd).await;
+                Ok(())
+            }
         }
     }
 }

@@ -5,21 +5,22 @@
 //! leaves it to the worker. Conclave's module also has *direct requests*, which never sleep, refuse
 //! a forked child, and report an immediate completion in the return value.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::fcntl::OFlag;
-use nix::unistd;
 
+use super::anchor::Anchor;
+use super::port::Port;
 use super::record::Record;
+use super::source::Source;
+use super::stand_in;
+use super::stand_in::Session;
 use super::validity;
-use super::validity::Anchor;
 use super::validity::Validity;
 use super::worker::Worker;
 use crate::Error;
@@ -66,39 +67,60 @@ pub(super) struct Device {
 }
 
 impl Device {
-    pub(super) fn open(name: &str, path: PathBuf, runtime_dir: PathBuf) -> Result<(Self, File)> {
+    /// Opens the device at `path`, and its first file.
+    pub(super) fn open(
+        name: &str,
+        path: PathBuf,
+        runtime_dir: PathBuf,
+        grace: Duration,
+    ) -> Result<(Self, Port)> {
         let anchor = Anchor::new(&path).map_err(|error| not_opened(name, &path, error))?;
-        let mut device = Self {
-            name: name.to_owned(),
-            path,
-            is_direct: false,
-            validity: Validity::new(anchor, runtime_dir)?,
-            worker: Worker::default(),
-        };
-        let file = device.open_file()?;
+        let validity = Validity::new(Source::Device(anchor), runtime_dir, grace)?;
+        let (mut device, file) = Self::new(name, path, validity)?;
         // The version and a word of features. Other modules refuse a read of this size.
         let mut words = [[0; 4]; 4];
         device.is_direct = cfg!(target_pointer_width = "64")
-            && unistd::read(&file, words.as_flattened_mut()) == Ok(16)
+            && nix::unistd::read(&file, words.as_flattened_mut()) == Ok(16)
             && u32::from_ne_bytes(words[3]) & 1 != 0;
         Ok((device, file))
     }
 
-    pub(super) fn open_file(&self) -> Result<File> {
-        let mut options = File::options();
-        options.read(true).write(true);
-        let file = options
-            .custom_flags(OFlag::O_NONBLOCK.bits())
-            .open(&self.path);
+    /// Like [`Self::open`], for the stand-in in `dir`.
+    pub(super) fn open_stand_in(name: &str, dir: PathBuf, grace: Duration) -> Result<(Self, Port)> {
+        let (daemon, path) = ("conclave-local", dir.join(stand_in::SOCKET));
+        let session = Session::open(&path, name).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+                let path = path.clone();
+                Error::NoDaemon { daemon, path }
+            }
+            _ => not_opened(name, &path, error),
+        })?;
+        let source = Source::StandIn(Arc::new(session));
+        Self::new(name, path, Validity::new(source, dir, grace)?)
+    }
+
+    fn new(name: &str, path: PathBuf, validity: Validity) -> Result<(Self, Port)> {
+        let device = Self {
+            name: name.to_owned(),
+            path,
+            is_direct: false,
+            validity,
+            worker: Worker::default(),
+        };
+        device.open_file().map(|file| (device, file))
+    }
+
+    pub(super) fn open_file(&self) -> Result<Port> {
+        let file = self.validity.source.open();
         // The path may by now belong to a new lockspace of the same name.
         self.validity.check_device()?;
         file.map_err(|error| not_opened(&self.name, &self.path, error))
     }
 
-    /// Writes a request, or has it written. Fails if the node is not quorate.
+    /// Writes a request, or has it written. Fails without quorum, after the grace.
     pub(super) fn submit(
         &self,
-        file: &Arc<File>,
+        file: &Arc<Port>,
         record: &mut Record,
         caller: Caller,
     ) -> Result<Submission> {
@@ -112,7 +134,9 @@ impl Device {
                 written => return Ok(Submission::Written(written)),
             }
         }
-        self.validity.check()?;
+        if !self.validity.is_quorate()? {
+            return Ok(Submission::Deferred);
+        }
         if !self.is_direct && backlog == 0 && caller == Caller::Patient {
             return Ok(Submission::Written(write(file, record)));
         }
@@ -124,10 +148,10 @@ impl Device {
     }
 
     /// Writes an unlock on this thread, if the caller can afford that.
-    pub(super) fn release(&self, file: &File, record: &mut Record, caller: Caller) -> Written {
+    pub(super) fn release(&self, file: &Port, record: &mut Record, caller: Caller) -> Written {
         if self.is_direct {
             write_direct(file, record)
-        } else if caller == Caller::Patient && self.validity.check().is_ok() {
+        } else if caller == Caller::Patient && self.validity.is_quorate().unwrap_or(false) {
             write(file, record)
         } else {
             Err(Errno::EAGAIN)
@@ -136,7 +160,7 @@ impl Device {
 
     pub(super) fn queue(
         &self,
-        file: Arc<File>,
+        file: Arc<Port>,
         mut record: Record,
     ) -> Result<Arc<OnceLock<Written>>> {
         let result = Arc::new(OnceLock::new());
@@ -156,8 +180,8 @@ impl Drop for Device {
     }
 }
 
-fn write_direct(file: &File, record: &mut Record) -> Written {
-    let returned = unistd::write(file, record.bytes(true))?;
+fn write_direct(file: &Port, record: &mut Record) -> Written {
+    let returned = file.write(record.bytes(true))?;
     Ok(Accepted {
         id: (returned >> 1) as u32,
         is_complete: returned & 1 != 0,
@@ -165,9 +189,9 @@ fn write_direct(file: &File, record: &mut Record) -> Written {
 }
 
 /// A standard write.
-pub(super) fn write(file: &File, record: &mut Record) -> Written {
+pub(super) fn write(file: &Port, record: &mut Record) -> Written {
     loop {
-        match unistd::write(file, record.bytes(false)) {
+        match file.write(record.bytes(false)) {
             Err(Errno::EINTR) => {}
             written => {
                 return written.map(|id| Accepted {

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Mode;
+use super::Owner;
 use super::Value;
 use super::device::Caller;
 use super::handle::Handle;
 use super::record;
+use super::validity;
 use crate::Error;
 use crate::Result;
 use crate::Token;
@@ -125,6 +127,15 @@ impl Guard {
         }
     }
 
+    /// Gives the lock to another [`Owner`], by a conversion to its current mode.
+    ///
+    /// # Errors
+    /// As for [`Self::convert`].
+    pub fn set_owner(&mut self, owner: Owner, timeout: Option<Duration>) -> Result<()> {
+        self.0.parts().0.rename_owner(owner);
+        self.convert(self.mode(), timeout)
+    }
+
     /// Submits a conversion without blocking. [`Self::wait_converted`] returns its result.
     ///
     /// # Errors
@@ -135,7 +146,9 @@ impl Guard {
             let reason = "a conversion is pending; wait for its result first";
             return Err(Error::Misuse { reason });
         }
-        self.0.parts().0.begin(Some(mode), record::CONVERT);
+        let (slot, _) = self.0.parts();
+        slot.attribute(None);
+        slot.begin(Some(mode), record::CONVERT);
         self.step_idle().map(drop)
     }
 
@@ -191,7 +204,8 @@ impl Guard {
 
     fn convert_with(&mut self, mode: Mode, flags: u32, timeout: Option<Duration>) -> Result<()> {
         let caller = timeout.map_or(Caller::Patient, |_| Caller::Impatient);
-        let mut conversion = Conversion::new(self, mode, flags)?;
+        let thread = Some(Owner::thread_of(self.0.device().validity.pid));
+        let mut conversion = Conversion::new(self, mode, flags, thread)?;
         let result = wait::block(timeout, || conversion.step(caller));
         if matches!(result, Err(Error::Timeout)) && conversion.next.is_none() {
             conversion.guard.cancel_convert()?;
@@ -225,12 +239,14 @@ impl Guard {
         pending: &mut Option<Arc<TokenRequest>>,
     ) -> Result<Step<Token>> {
         if self.mode() != Mode::Exclusive {
-            let reason = "only an exclusive lock has a fencing token; convert it first";
+            let reason = "only an exclusive lock has a fencing token; lock in that mode";
             return Err(Error::Misuse { reason });
         }
+        let validity = &self.0.device().validity;
         let request = match pending.take() {
             Some(request) => request,
-            None => Arc::new(self.check().and_then(|()| TokenRequest::send())?),
+            None if validity.is_quorate()? => Arc::new(TokenRequest::send()?),
+            None => return Ok(Step::Wait(validity::IN_GRACE)),
         };
         let is_answered = wait::is_readable(request.as_fd(), Duration::ZERO)?;
         // A token that was issued after the lock was lost could exceed the next holder's.
@@ -239,7 +255,10 @@ impl Guard {
             return Ok(Step::Wait(Wake::Readable(pending.insert(request).clone())));
         }
         let request = Arc::into_inner(request).expect("a wait ends before the next step");
-        request.wait(None).map(Step::Done)
+        match request.wait(None) {
+            Err(Error::NoQuorum) if !validity.grace.is_zero() => Ok(Step::Wait(validity::IN_GRACE)),
+            result => result.map(Step::Done),
+        }
     }
 }
 
@@ -267,7 +286,7 @@ impl Guard {
     /// Like [`Self::convert`]. Dropping the future withdraws the conversion. If it was granted
     /// first, the guard keeps the new mode.
     pub async fn convert_async(&mut self, mode: Mode) -> Result<()> {
-        let mut conversion = Conversion::new(self, mode, 0)?;
+        let mut conversion = Conversion::new(self, mode, 0, None)?;
         wait::drive(|| conversion.step(Caller::Impatient)).await
     }
 
@@ -279,8 +298,10 @@ impl Guard {
     }
 }
 
-/// The open file that owns this lock and no other. If the guard is never dropped, the lock lasts
-/// until every copy of the descriptor is closed. Do not read or write it.
+/// The open file that owns this lock. If the guard is never dropped, the lock lasts until every
+/// copy of the descriptor is closed. Do not read or write it.
+///
+/// It owns no other lock, unless the process had used three quarters of its descriptors.
 impl AsFd for Guard {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.slot().file.as_fd()
@@ -292,19 +313,27 @@ struct Conversion<'a> {
     guard: &'a mut Guard,
     /// The mode and flags, until the conversion begins.
     next: Option<(Mode, u32)>,
+    /// The caller, if it blocks.
+    thread: Option<Owner>,
 }
 
 impl<'a> Conversion<'a> {
-    fn new(guard: &'a mut Guard, mode: Mode, flags: u32) -> Result<Self> {
+    fn new(guard: &'a mut Guard, mode: Mode, flags: u32, thread: Option<Owner>) -> Result<Self> {
         guard.withdraw()?;
         let next = Some((mode, flags | record::CONVERT));
-        Ok(Self { guard, next })
+        Ok(Self {
+            guard,
+            next,
+            thread,
+        })
     }
 
     fn step(&mut self, caller: Caller) -> Result<Step<()>> {
         if let Some((mode, flags)) = self.next {
             wait::ready!(self.guard.step_idle()?);
-            self.guard.0.parts().0.begin(Some(mode), flags);
+            let (slot, _) = self.guard.0.parts();
+            slot.attribute(self.thread);
+            slot.begin(Some(mode), flags);
             self.next = None;
         }
         let (slot, device) = self.guard.0.parts();

@@ -1,20 +1,26 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! The pool of open files, and the owner of one of them.
 
-use std::fs::File;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
+use super::Options;
+use super::Owner;
 use super::Value;
+use super::check_name;
 use super::device::Caller;
 use super::device::Device;
+use super::port::Port;
+use super::record::NAME_MAX;
+use super::shared::Shared;
 use super::slot::Slot;
 use super::worker;
 use crate::Error;
 use crate::Result;
 use crate::wait::block;
+use crate::wait::locked;
 
 /// The number of unused files that stay open.
 const IDLE_MAX: usize = 64;
@@ -28,20 +34,29 @@ type Slots = Vec<Box<Slot>>;
 pub(super) struct Pool {
     pub(super) device: Device,
     idle: Mutex<Slots>,
+    shared: Mutex<Option<Arc<Shared>>>,
 }
 
 impl Pool {
-    pub(super) fn new(device: Device, file: File) -> Arc<Self> {
-        let idle = Mutex::new(vec![Box::new(Slot::new(file))]);
-        Arc::new(Self { device, idle })
+    pub(super) fn new(device: Device, file: Port) -> Arc<Self> {
+        Arc::new(Self {
+            device,
+            idle: Mutex::new(vec![Box::new(Slot::new(file))]),
+            shared: Mutex::default(),
+        })
     }
 
-    pub(super) fn take(self: &Arc<Self>) -> Result<Handle> {
+    /// A slot with an unsent request. `thread` is the caller, if it blocks until the grant.
+    pub(super) fn prepare(
+        self: &Arc<Self>,
+        name: &[u8],
+        options: &Options,
+        thread: Option<Owner>,
+    ) -> Result<Handle> {
+        check_name("lock name", name, NAME_MAX)?;
         let idle = self.idle().and_then(|mut idle| idle.pop());
-        let slot = match idle {
-            Some(slot) => slot,
-            None => Box::new(Slot::new(self.device.open_file()?)),
-        };
+        let mut slot = idle.map_or_else(|| self.new_slot(), Ok)?;
+        slot.begin_request(name, options, thread);
         Ok(Handle {
             pool: self.clone(),
             slot: Some(slot),
@@ -49,8 +64,25 @@ impl Pool {
         })
     }
 
+    #[cold]
+    fn new_slot(&self) -> Result<Box<Slot>> {
+        self.device.validity.check_device()?;
+        if !self.device.validity.source.are_descriptors_scarce() {
+            return Ok(Box::new(Slot::new(self.device.open_file()?)));
+        }
+        let shared = match &mut *locked(&self.shared) {
+            Some(shared) => shared.clone(),
+            none => none
+                .insert(Shared::start(self.device.open_file()?)?)
+                .clone(),
+        };
+        Ok(Box::new(Slot::sharing(shared)))
+    }
+
     fn put(&self, slot: Box<Slot>) {
-        if let Some(mut idle) = self.idle().filter(|idle| idle.len() < IDLE_MAX) {
+        if slot.is_reusable()
+            && let Some(mut idle) = self.idle().filter(|idle| idle.len() < IDLE_MAX)
+        {
             idle.push(slot);
         }
     }
@@ -87,6 +119,10 @@ pub(super) struct Handle {
 }
 
 impl Handle {
+    pub(super) fn pool(&self) -> &Arc<Pool> {
+        &self.pool
+    }
+
     pub(super) fn device(&self) -> &Device {
         &self.pool.device
     }

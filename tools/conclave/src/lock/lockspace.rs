@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use super::Guard;
 use super::Options;
+use super::Owner;
+use super::Request;
 use super::check_name;
 use super::device::Caller;
 use super::device::Device;
-use super::handle::Handle;
 use super::handle::Pool;
 use super::record::NAME_MAX;
 use crate::Error;
 use crate::Result;
-use crate::paths::runtime_dir;
+use crate::paths;
 use crate::wait;
-use crate::wait::Step;
 
 /// A namespace of locks that this node has joined. Clones share it, also between threads.
 ///
-/// Locks are not reentrant: two requests of one thread conflict like those of two nodes. Each lock
-/// or request uses one file descriptor. A forked child must open the lockspace again.
+/// Locks are not reentrant: two requests of one thread conflict like those of two nodes. A forked
+/// child must open the lockspace again, and should call [`disown_locks`](crate::disown_locks).
 #[derive(Debug, Clone)]
 pub struct Lockspace(pub(super) Arc<Pool>);
 
@@ -37,6 +37,18 @@ impl Lockspace {
     /// [`Error::InvalidName`], [`Error::NoLockspace`] or [`Error::Permission`], and
     /// [`Error::NoDaemon`] if cmand has exited.
     pub fn open(name: &str) -> Result<Self> {
+        Self::open_with_grace(name, Duration::ZERO)
+    }
+
+    /// Like [`Self::open`], but a loss of quorum is no error until it has lasted for `grace`.
+    /// Meanwhile guards and leaders pass their checks, and new requests and tokens wait.
+    ///
+    /// The survivor of two nodes needs this while it fences its peer. It is safe if fencing stops
+    /// a node. If fencing only cuts off storage, the next holder can start within the grace.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    pub fn open_with_grace(name: &str, grace: Duration) -> Result<Self> {
         let what = "lockspace name";
         check_name(what, name.as_bytes(), NAME_MAX)?;
         // /dev/dlm_plock is dlm_controld's device.
@@ -44,14 +56,19 @@ impl Lockspace {
             let reason = "use one without '/' or NUL, and other than \"plock\"".into();
             return Err(Error::InvalidName { what, reason });
         }
-        let (device, file) = Device::open(name, format!("/dev/dlm_{name}").into(), runtime_dir())?;
+        let path = format!("/dev/dlm_{name}").into();
+        let (device, file) = match paths::stand_in_dir() {
+            Some(dir) => Device::open_stand_in(name, dir, grace)?,
+            None => Device::open(name, path, paths::runtime_dir(), grace)?,
+        };
         Ok(Self(Pool::new(device, file)))
     }
 
     /// Waits for a lock on the resource `name`, which has 1 to 64 bytes.
     ///
-    /// The timeout includes the round trip to the resource's master. To avoid waiting for other
-    /// holders, use [`Self::try_lock`] and not a timeout of zero.
+    /// The timeout includes the round trip to the resource's master and any recovery, so it can
+    /// expire on a free lock. To learn that a lock is in use, use [`Self::try_lock`] or
+    /// [`Options::busy_after`].
     ///
     /// # Errors
     /// [`Error::Timeout`], [`Error::InvalidName`], [`Error::TooManyLocks`], [`Error::Deadlock`], or
@@ -62,7 +79,7 @@ impl Lockspace {
         how: impl Into<Options>,
         timeout: Option<Duration>,
     ) -> Result<Guard> {
-        self.acquire(name.as_ref(), how.into(), timeout)
+        self.acquire(name.as_ref(), &how.into(), timeout)
     }
 
     /// Takes a lock unless it would have to wait for another. It does wait for a running recovery.
@@ -100,13 +117,7 @@ impl Lockspace {
     /// # Errors
     /// As for [`Self::lock`].
     pub fn request(&self, name: impl AsRef<[u8]>, how: impl Into<Options>) -> Result<Request> {
-        let mut handle = self.prepare(name.as_ref(), how.into())?;
-        let (slot, device) = handle.parts();
-        match slot.step(device, Caller::Impatient) {
-            // `wait` reports a refusal, whichever node is the master.
-            Ok(_) | Err(Error::WouldBlock) => Ok(Request(Some(handle))),
-            Err(error) => Err(error),
-        }
+        Request::submit(&self.0, name.as_ref(), &how.into(), None)
     }
 
     /// Checks that this process's locks in the lockspace can be trusted. Without cmand, quorum is
@@ -119,51 +130,15 @@ impl Lockspace {
         self.0.device.validity.check().map(drop)
     }
 
-    fn prepare(&self, name: &[u8], options: Options) -> Result<Handle> {
-        check_name("lock name", name, NAME_MAX)?;
-        let mut handle = self.0.take()?;
-        handle.parts().0.begin_request(name, options);
-        Ok(handle)
-    }
-
-    fn acquire(&self, name: &[u8], options: Options, timeout: Option<Duration>) -> Result<Guard> {
-        let mut handle = self.prepare(name, options)?;
+    fn acquire(&self, name: &[u8], options: &Options, timeout: Option<Duration>) -> Result<Guard> {
+        let thread = Some(Owner::thread_of(self.0.device.validity.pid));
+        if options.busy_after.is_some() {
+            return Request::submit(&self.0, name, options, thread)?.wait(timeout);
+        }
+        let mut handle = self.0.prepare(name, options, thread)?;
         let (slot, device) = handle.parts();
         let caller = timeout.map_or(Caller::Patient, |_| Caller::Impatient);
         wait::block(timeout, || slot.step(device, caller))?;
         Ok(Guard(handle))
-    }
-}
-
-/// A request for a lock. Dropping it withdraws the request, or releases the lock.
-#[derive(Debug)]
-#[must_use = "dropping a request withdraws it"]
-pub struct Request(Option<Handle>);
-
-impl Request {
-    /// Waits for the grant. After [`Error::Timeout`] the request keeps its queue position, and this
-    /// can be called again.
-    ///
-    /// # Errors
-    /// As for [`Lockspace::lock`], and [`Error::Misuse`] once the guard has been returned.
-    pub fn wait(&mut self, timeout: Option<Duration>) -> Result<Guard> {
-        wait::block(timeout, || self.step())
-    }
-
-    /// Ensures that dropping the request or its guard does not sleep, even on the in-tree module.
-    pub fn never_blocking(mut self) -> Self {
-        if let Some(handle) = &mut self.0 {
-            handle.dropper = Caller::Impatient;
-        }
-        self
-    }
-
-    pub(crate) fn step(&mut self) -> Result<Step<Guard>> {
-        if let Some((slot, device)) = self.0.as_mut().map(Handle::parts) {
-            wait::ready!(slot.step(device, Caller::Impatient)?);
-        }
-        let reason = "the request has already returned its guard; make a new request";
-        let handle = self.0.take().ok_or(Error::Misuse { reason })?;
-        Ok(Step::Done(Guard(handle)))
     }
 }

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! Modes, options, values and names.
 
+use std::time::Duration;
+
+use super::Owner;
 use crate::Error;
 use crate::Result;
 
@@ -66,6 +69,8 @@ pub struct Options {
     pub(super) mode: Mode,
     pub(super) has_value: bool,
     pub(super) may_queue: bool,
+    pub(super) busy_after: Option<Duration>,
+    pub(super) owner: Option<Owner>,
 }
 
 impl Options {
@@ -76,6 +81,8 @@ impl Options {
             mode,
             has_value: false,
             may_queue: true,
+            busy_after: None,
+            owner: None,
         }
     }
 
@@ -89,7 +96,27 @@ impl Options {
     /// Fails with [`Error::WouldBlock`] instead of waiting for other locks.
     #[must_use]
     pub const fn no_queue(mut self) -> Self {
-        self.may_queue = false;
+        (self.may_queue, self.busy_after) = (false, None);
+        self
+    }
+
+    /// Waits this long for other locks, and then fails with [`Error::WouldBlock`].
+    ///
+    /// Unlike a timeout, this never refuses a free lock: when the time is over, the request still
+    /// waits for the cluster's answer, and so for a running recovery.
+    #[must_use]
+    pub const fn busy_after(mut self, time: Duration) -> Self {
+        if time.is_zero() {
+            return self.no_queue();
+        }
+        (self.may_queue, self.busy_after) = (true, Some(time));
+        self
+    }
+
+    /// Names the lock's owner for deadlock detection, in place of the calling thread.
+    #[must_use]
+    pub const fn owned_by(mut self, owner: Owner) -> Self {
+        self.owner = Some(owner);
         self
     }
 }

@@ -7,6 +7,7 @@
 //! | 12, 13 | command, 64-bit flag | 24 | callback parameter |
 //! | 16, 17 | mode, name length | 40 | status |
 //! | 20, 24 | flags, lock id | 44 | lock id |
+//! | 32 | transaction id | | |
 //! | 48, 56 | completion parameter, address | 48 | status flags |
 //! | 64, 72 | blocking parameter, address | 64 | blocked mode |
 //! | 80 | status block address | 68 | offset of the value block, or 0 |
@@ -16,10 +17,11 @@
 //! and a parameter is the serial number of the lock within its file.
 
 use super::Mode;
+use super::Owner;
 use super::Value;
 
 pub(super) const NAME_MAX: usize = 64;
-pub(super) const RESULT_LEN: usize = 104;
+pub(crate) const RESULT_LEN: usize = 104;
 const HEAD_LEN: usize = 120;
 
 pub(super) const NOQUEUE: u32 = 0x1;
@@ -76,6 +78,10 @@ impl Record {
         self.put(HEAD_LEN, name);
     }
 
+    pub(super) fn set_owner(&mut self, owner: Owner) {
+        self.put(32, &owner.get().get().to_ne_bytes());
+    }
+
     pub(super) fn set_value(&mut self, block: &[u8; Value::LEN]) {
         self.put(88, block);
     }
@@ -86,16 +92,21 @@ impl Record {
     }
 }
 
+/// The serial number of the lock that a result is for.
+pub(crate) fn serial(result: &[u8; RESULT_LEN]) -> u64 {
+    u64::from_ne_bytes(std::array::from_fn(|index| result[24 + index]))
+}
+
 /// A result from the kernel.
 #[derive(Debug)]
-pub(super) enum Event {
+pub(crate) enum Event {
     Completion { status: i32, id: u32, value: Value },
     Blocking(Mode),
 }
 
 impl Event {
     /// Decodes a result that was read into a zeroed buffer, if it is for the lock `serial`.
-    pub(super) fn decode(bytes: &[u8; RESULT_LEN], serial: u64) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8; RESULT_LEN], serial: u64) -> Option<Self> {
         if bytes[24..32] != serial.to_ne_bytes() {
             return None;
         }

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! An open file and the state of the one lock that uses it.
 
-use std::fs::File;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -10,15 +9,19 @@ use nix::errno::Errno;
 
 use super::Mode;
 use super::Options;
+use super::Owner;
 use super::Value;
 use super::device;
 use super::device::Caller;
 use super::device::Device;
 use super::device::Submission;
 use super::device::Written;
+use super::port::Port;
 use super::record;
 use super::record::Event;
 use super::record::Record;
+use super::shared::Inbox;
+use super::shared::Shared;
 use crate::Error;
 use crate::Result;
 use crate::wait::Step;
@@ -41,7 +44,13 @@ enum Phase {
 
 #[derive(Debug)]
 pub(super) struct Slot {
-    pub(super) file: Arc<File>,
+    pub(super) file: Arc<Port>,
+    /// Set if other locks use the file too. Such a slot serves only one lock.
+    inbox: Option<Inbox>,
+    /// The owner that the program has named.
+    owner: Option<Owner>,
+    /// The owner of a lock that has none. With 0, the DLM would assume the file or the process.
+    nobody: Owner,
     /// `None` if the lock does not use the value block.
     pub(super) value: Option<Value>,
     record: Record,
@@ -64,12 +73,23 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub(super) fn new(file: File) -> Self {
+    pub(super) fn new(file: Port) -> Self {
+        Self::with(Arc::new(file), None)
+    }
+
+    pub(super) fn sharing(shared: Arc<Shared>) -> Self {
+        Self::with(shared.port.clone(), Some(Inbox::new(shared)))
+    }
+
+    fn with(file: Arc<Port>, inbox: Option<Inbox>) -> Self {
         Self {
-            file: Arc::new(file),
+            file,
+            serial: inbox.as_ref().map_or(0, |inbox| inbox.serial - 1),
+            inbox,
+            owner: None,
+            nobody: Owner::unique(),
             value: None,
             record: Record::new(),
-            serial: 0,
             id: 0,
             granted: None,
             target: None,
@@ -80,6 +100,10 @@ impl Slot {
             blocked: None,
             unread: 0,
         }
+    }
+
+    pub(super) fn is_reusable(&self) -> bool {
+        self.inbox.is_none()
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -98,8 +122,21 @@ impl Slot {
             .map_or(Mode::Null, |(old, new)| old.common(new))
     }
 
-    pub(super) fn begin_request(&mut self, name: &[u8], options: Options) {
+    /// Sets the owner for the next operation. `thread` is the caller, if it blocks until the end.
+    #[inline]
+    pub(super) fn attribute(&mut self, thread: Option<Owner>) {
+        let owner = self.owner.or(thread).unwrap_or(self.nobody);
+        self.record.set_owner(owner);
+    }
+
+    pub(super) fn rename_owner(&mut self, owner: Owner) {
+        self.owner = Some(owner);
+    }
+
+    pub(super) fn begin_request(&mut self, name: &[u8], options: &Options, thread: Option<Owner>) {
         self.serial += 1;
+        self.owner = options.owner;
+        self.attribute(thread);
         (self.id, self.blocked, self.was_cancelled) = (0, None, false);
         self.value = options.has_value.then_some(Value::Empty);
         let flags = match (options.mode, options.may_queue) {
@@ -158,9 +195,14 @@ impl Slot {
                 if !is_new {
                     self.check_waiting(device, caller)?;
                 }
-                Ok(Step::Wait(Wake::Readable(self.file.clone())))
+                Ok(Step::Wait(self.wake()))
             }
         }
+    }
+
+    fn wake(&self) -> Wake {
+        let own = || Wake::Readable(self.file.clone());
+        self.inbox.as_ref().map_or_else(own, Inbox::wake)
     }
 
     /// A queued request keeps its position while quorum is lost. Other operations give up.
@@ -176,7 +218,7 @@ impl Slot {
         while self.read()? {}
         Ok(match self.blocked {
             Some(mode) => Step::Done(mode),
-            None => Step::Wait(Wake::Readable(self.file.clone())),
+            None => Step::Wait(self.wake()),
         })
     }
 
@@ -286,14 +328,14 @@ impl Slot {
 
     /// Handles one result. Returns `false` if there is none.
     fn read(&mut self) -> Result<bool> {
-        let mut bytes = [0; record::RESULT_LEN];
-        match nix::unistd::read(&self.file, &mut bytes) {
-            Ok(0) => return Err(device::failure(Errno::ENODEV)),
-            Ok(_) => {}
-            Err(Errno::EAGAIN) => return Ok(false),
-            Err(errno) => return Err(device::failure(errno)),
-        }
-        match Event::decode(&bytes, self.serial) {
+        let result = match &self.inbox {
+            None => self.file.read(),
+            Some(inbox) => inbox.read(),
+        };
+        let Some(bytes) = &result.map_err(device::failure)? else {
+            return Ok(false);
+        };
+        match Event::decode(bytes, self.serial) {
             Some(Event::Blocking(mode)) => self.blocked = Some(mode),
             Some(Event::Completion { status, id, value }) if self.is_busy() => {
                 // The write is about to return. The in-tree module records the lock's owner only

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 use super::device::Device;
 use super::handle::Pool;
+use super::port::Port;
 use super::record::*;
 use super::*;
 use crate::Error;
@@ -40,11 +41,14 @@ impl Kernel {
     fn within(dir: TempDir) -> Self {
         let path = dir.path().join("device");
         File::create(&path).unwrap();
-        let (device, _) = Device::open("test", path, dir.path().into()).unwrap();
+        let (device, _) = Device::open("test", path, dir.path().into(), Duration::ZERO).unwrap();
         let (socket, file) = UnixDatagram::pair().unwrap();
         socket.set_read_timeout(HUNG).unwrap();
         file.set_nonblocking(true).unwrap();
-        let lockspace = Lockspace(Pool::new(device, OwnedFd::from(file).into()));
+        let lockspace = Lockspace(Pool::new(
+            device,
+            Port::new(OwnedFd::from(file).into(), None),
+        ));
         Self {
             lockspace,
             socket,
@@ -244,4 +248,36 @@ fn bad_names_are_refused() {
         let refused = Kernel::new().lockspace.try_lock(name, WRITER);
         assert!(matches!(refused, Err(Error::InvalidName { .. })));
     }
+}
+
+#[test]
+fn only_a_blocking_call_names_the_thread_as_the_owner() {
+    let kernel = Kernel::new();
+    let owner = |request: &Bytes| u64::from_ne_bytes(*request[32..].first_chunk().unwrap());
+    let thread = Owner::current_thread();
+    let mut guard = kernel.grant(Mode::ProtectedRead, Value::Empty);
+    assert!(guard.convert(Mode::Exclusive, NOW).is_err());
+    let conversion = kernel.expect(LOCK, VALBLK | CONVERT);
+    assert_eq!(owner(&conversion), thread.get().get());
+    kernel.expect(UNLOCK, CANCEL);
+    kernel.complete(&conversion, CANCELLED, Value::Empty);
+    guard.start_convert(Mode::Exclusive).unwrap();
+    let nobody = owner(&kernel.expect(LOCK, VALBLK | CONVERT));
+    assert!(![0, thread.get().get()].contains(&nobody));
+    let other = std::thread::spawn(Owner::current_thread).join().unwrap();
+    assert!(thread != other && thread != Owner::thread_of(std::process::id() + 1));
+}
+
+/// cmand's FIFO closes before its sockets when it is killed.
+#[test]
+fn a_dying_cmand_is_not_taken_for_a_loss_of_quorum() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_cmand, quorum) = (start_cmand(dir.path()), gain_quorum(dir.path()));
+    let epoch = std::time::SystemTime::UNIX_EPOCH;
+    let unstamped = fs::FileTimes::new().set_accessed(epoch).set_modified(epoch);
+    quorum.set_times(unstamped).unwrap();
+    let kernel = Kernel::within(dir);
+    drop(quorum);
+    let error = kernel.lockspace.check().unwrap_err();
+    assert!(matches!(error, Error::LockLost { .. }), "{error}");
 }

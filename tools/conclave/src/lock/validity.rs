@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! Decides whether the locks of a lockspace can still be trusted.
 
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::PoisonError;
+use std::time::Duration;
+use std::time::Instant;
 
-use nix::fcntl::OFlag;
-
+use super::anchor::Anchor;
+use super::source::Source;
 use crate::Error;
 use crate::QuorumWatch;
 use crate::Result;
+use crate::quorum;
+use crate::quorum::Ending;
+use crate::token::TokenRequest;
 use crate::wait::Wake;
+use crate::wait::locked;
 
 pub(super) const LEFT: Error = Error::LockLost {
     reason: "this node has left the lockspace",
@@ -25,39 +25,21 @@ const CMAND_EXITED: Error = Error::LockLost {
     reason: "cmand has exited, or this node was evicted",
 };
 
-/// A reference to a file that tells whether the file has been removed, renamed or replaced.
-#[derive(Debug)]
-pub(super) struct Anchor(File, PathBuf);
-
-impl Anchor {
-    pub(super) fn new(path: &Path) -> io::Result<Self> {
-        let flags = OFlag::O_PATH.bits();
-        File::options()
-            .read(true)
-            .custom_flags(flags)
-            .open(path)
-            .map(|file| Self(file, path.into()))
-    }
-
-    fn exists(&self) -> bool {
-        // A bind mount keeps the path of a removed file.
-        let both = self.0.metadata().ok().zip(self.1.metadata().ok());
-        both.is_some_and(|(held, named)| held.nlink() > 0 && held.ino() == named.ino())
-    }
-}
+/// When to look again whether quorum is back.
+pub(super) const IN_GRACE: Wake = Wake::After(Duration::from_millis(50));
 
 #[derive(Debug)]
 pub(super) struct Validity {
-    pid: u32,
-    /// Both modules remove the device before they give up the node's locks. The in-tree module
-    /// gives no other sign. dlm-lockspace@.service renames it to announce a leave.
-    device: Anchor,
+    pub(super) pid: u32,
+    pub(super) source: Source,
+    /// How long a loss of quorum is not an error.
+    pub(super) grace: Duration,
     /// `None` under another cluster manager.
     cmand: Option<Cmand>,
 }
 
 impl Validity {
-    pub(super) fn new(device: Anchor, runtime_dir: PathBuf) -> Result<Self> {
+    pub(super) fn new(source: Source, runtime_dir: PathBuf, grace: Duration) -> Result<Self> {
         let cmand = match QuorumWatch::open_in(&runtime_dir) {
             // The socket of a cmand that has died still exists.
             Err(Error::NoDaemon { path, .. }) if !path.exists() => None,
@@ -65,12 +47,19 @@ impl Validity {
             watch => Some(Cmand {
                 socket: Anchor::new(&runtime_dir.join("cmand.tokens"))
                     .map_err(Error::system("open cmand.tokens"))?,
-                watch: Mutex::new(watch.ok().map(Arc::new)),
+                seen: Mutex::new(Seen {
+                    watch: watch.ok().map(Arc::new),
+                    loss: None,
+                }),
                 runtime_dir,
             }),
         };
-        let pid = std::process::id();
-        Ok(Self { pid, device, cmand })
+        Ok(Self {
+            pid: std::process::id(),
+            source,
+            grace,
+            cmand,
+        })
     }
 
     pub(super) fn check_process(&self) -> Result<()> {
@@ -83,7 +72,7 @@ impl Validity {
 
     pub(super) fn check_device(&self) -> Result<()> {
         self.check_process()?;
-        if self.device.exists() {
+        if self.source.exists() {
             Ok(())
         } else {
             Err(LEFT)
@@ -92,12 +81,28 @@ impl Validity {
 
     /// Checks everything, and returns when to check again.
     pub(super) fn check(&self) -> Result<Wake> {
+        Ok(self.quorum()?.unwrap_or(IN_GRACE))
+    }
+
+    /// Checks everything. Returns false during the grace.
+    pub(super) fn is_quorate(&self) -> Result<bool> {
+        Ok(self.quorum()?.is_some())
+    }
+
+    fn quorum(&self) -> Result<Option<Wake>> {
         self.check_device()?;
-        match &self.cmand {
-            Some(cmand) => Ok(Wake::Readable(cmand.check()?)),
-            None => Ok(Wake::LATER),
+        match self.cmand.as_ref().map(Cmand::check).transpose()? {
+            None => Ok(Some(Wake::LATER)),
+            Some(Quorum::Held(watch)) => Ok(Some(Wake::Readable(watch))),
+            Some(Quorum::LostFor(time)) if time < self.grace => Ok(None),
+            Some(Quorum::LostFor(_)) => Err(Error::NoQuorum),
         }
     }
+}
+
+enum Quorum {
+    Held(Arc<QuorumWatch>),
+    LostFor(Duration),
 }
 
 #[derive(Debug)]
@@ -106,21 +111,52 @@ struct Cmand {
     /// A restarted cmand replaces its socket. It may be quorate, but the cluster has by then
     /// reassigned this node's locks.
     socket: Anchor,
-    watch: Mutex<Option<Arc<QuorumWatch>>>,
+    seen: Mutex<Seen>,
+}
+
+#[derive(Debug)]
+struct Seen {
+    watch: Option<Arc<QuorumWatch>>,
+    /// The current loss, and when this process first saw it.
+    loss: Option<(Ending, Instant)>,
 }
 
 impl Cmand {
-    fn check(&self) -> Result<Arc<QuorumWatch>> {
-        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(current) = watch.as_ref().filter(|watch| !watch.is_lost()) {
-            return Ok(current.clone());
+    fn check(&self) -> Result<Quorum> {
+        let mut seen = locked(&self.seen);
+        match &seen.watch {
+            Some(watch) if !watch.is_lost() => return Ok(Quorum::Held(watch.clone())),
+            // The sockets of a dying cmand can outlast the FIFO.
+            Some(watch) if watch.ending() == Ending::Exit => return Err(CMAND_EXITED),
+            Some(_) | None => {}
         }
-        match QuorumWatch::open_in(&self.runtime_dir) {
-            _ if !self.socket.exists() => Err(CMAND_EXITED),
-            Ok(new) => Ok(watch.insert(Arc::new(new)).clone()),
-            Err(Error::NoDaemon { .. }) => Err(CMAND_EXITED),
-            Err(error @ Error::System { .. }) => Err(error),
-            Err(_) => Err(Error::NoQuorum),
+        let latest = QuorumWatch::open_at(self.socket.directory(), quorum::FIFO.as_ref())?;
+        if !self.socket.exists() {
+            return Err(CMAND_EXITED);
         }
+        match latest {
+            Some(watch) if !watch.is_lost() => {
+                seen.loss = None;
+                Ok(Quorum::Held(seen.watch.insert(Arc::new(watch)).clone()))
+            }
+            _ if self.has_exited() => Err(CMAND_EXITED),
+            latest => {
+                let ending = latest.map_or(Ending::Unknown, |it| it.ending());
+                seen.loss.take_if(|(known, _)| *known != ending);
+                let (_, noticed) = seen.loss.get_or_insert_with(|| (ending, Instant::now()));
+                // The program may have looked late, and the wall clock may have been set back.
+                let recorded = match ending {
+                    Ending::Loss(at) => at.elapsed().unwrap_or_default(),
+                    Ending::Exit | Ending::Unknown => Duration::ZERO,
+                };
+                Ok(Quorum::LostFor(recorded.max(noticed.elapsed())))
+            }
+        }
+    }
+
+    /// Only a running cmand accepts a connection. After a `chroot` the path leads nowhere.
+    fn has_exited(&self) -> bool {
+        let request = TokenRequest::send_in(&self.runtime_dir);
+        matches!(request, Err(Error::NoDaemon { path, .. }) if path.exists())
     }
 }

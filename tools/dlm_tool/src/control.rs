@@ -120,7 +120,7 @@ pub(crate) fn set_mode(name: &str, mode: u32) -> anyhow::Result<()> {
         .with_context(|| format!("setting the permissions of {}", node.display()))
 }
 
-fn check(name: &str) -> anyhow::Result<()> {
+pub(crate) fn check(name: &str) -> anyhow::Result<()> {
     if name.is_empty() || name.len() > NAME_LIMIT || name.contains(['\0', '/']) {
         bail!(
             "invalid lockspace name {name:?}: it must have 1 to {NAME_LIMIT} bytes, without NUL or \

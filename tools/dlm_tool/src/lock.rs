@@ -1,16 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `dlm_tool lock`: flock(1) for the cluster.
 //!
-//! As with flock, the command inherits the lock's open file. A separate process watches quorum,
-//! so nothing depends on the wrapper's life.
+//! The process that the caller starts is the `wrapper`. It starts the `watcher`, which takes the
+//! lock, runs the command and supervises it, so nothing depends on the wrapper's life. As with
+//! flock, the command inherits the lock's open file.
 
-mod processes;
+mod acquisition;
+mod channel;
+mod descendants;
+pub(crate) mod nesting;
 mod relay;
 mod watcher;
+mod wrapper;
 
 use std::ffi::OsString;
 use std::io::Write;
 use std::mem::ManuallyDrop;
+use std::os::fd::AsFd;
+use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -20,13 +27,12 @@ use std::time::Instant;
 use clap::Args;
 use conclave::Error;
 use conclave::Guard;
-use conclave::Lockspace;
 use conclave::Mode;
-use conclave::Options;
-use conclave::Token;
 use nix::fcntl::FcntlArg;
 
-use self::watcher::Watcher;
+use self::acquisition::Acquisition;
+use self::descendants::Policy;
+use self::nesting::Nesting;
 
 // Exit statuses from sysexits.h, as flock uses them.
 pub(crate) const USAGE: u8 = 64;
@@ -36,11 +42,9 @@ const OS_ERROR: u8 = 71;
 const TEMPORARY: u8 = 75;
 
 const TOKEN_VARIABLE: &str = "CONCLAVE_TOKEN";
-/// How long `--nonblock` waits for the cluster's answers.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
-/// The least time for the token, so that a grant just before the timeout is not wasted.
-const TOKEN_TIME: Duration = Duration::from_secs(1);
-const QUORUM_RETRY: Duration = Duration::from_millis(100);
+/// The first argument of the watcher, and of the process that becomes the command.
+const WATCHER: &str = "dlm_tool-watcher";
+const STARTER: &str = "dlm_tool-starter";
 /// Shell scripts redirect, and so close, the descriptors below this one.
 const INHERITED_FD_MIN: i32 = 10;
 
@@ -52,7 +56,7 @@ const INHERITED_FD_MIN: i32 = 10;
                   CONCLAVE_TOKEN.\n\n\
                   Exit status: that of the command; 1 lock in use; 64 usage error; 66 cannot open \
                   the lockspace; 69 cannot run the command; 71 system error; 75 no quorum, no \
-                  token, or lock lost."
+                  answer, no token, deadlock, or lock lost."
 )]
 pub(crate) struct Lock {
     /// Take a shared lock (PR)
@@ -64,11 +68,17 @@ pub(crate) struct Lock {
     /// Fail if the lock is in use
     #[arg(short, long, aliases = ["nb", "nonblocking"])]
     nonblock: bool,
-    /// Wait at most this long; 0 means --nonblock
+    /// Wait at most this long for other holders; 0 means --nonblock
     // As a primary name, -w would also take a value in `dlm_tool -w lockdebug`.
     #[arg(long, visible_short_alias = 'w', visible_alias = "wait", value_name = "SECONDS",
           value_parser = parse_seconds)]
     timeout: Option<Duration>,
+    /// With -n or -w, wait this long for a recovery or for quorum [default: 50, for a recovery]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    settle: Option<Duration>,
+    /// Do not run the command without a fencing token
+    #[arg(long, conflicts_with = "shared")]
+    require_token: bool,
     /// Exit status if the lock is in use
     #[arg(short = 'E', long, value_name = "NUMBER", default_value_t = 1)]
     conflict_exit_code: u8,
@@ -90,7 +100,7 @@ pub(crate) struct Lock {
     #[arg(long)]
     verbose: bool,
     #[command(flatten)]
-    policy: watcher::Policy,
+    policy: Policy,
     #[arg(short, long, alias = "fcntl", hide = true, num_args = 0, default_missing_value = "",
           value_parser = refuse)]
     unlock: Option<String>,
@@ -134,81 +144,99 @@ fn exec(mut command: Command) -> u8 {
     fail(UNAVAILABLE, format!("cannot run {program}: {error}"))
 }
 
-fn with_token(mut command: Command, token: Option<Token>) -> Command {
-    // An outer `dlm_tool lock` may have set the variable for another lock.
-    command.env_remove(TOKEN_VARIABLE);
-    command.envs(token.map(|token| (TOKEN_VARIABLE, token.to_string())));
+fn this_program_as(name: &str) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(name).args(std::env::args_os().skip(1));
     command
+}
+
+/// A copy of a descriptor that the command inherits.
+fn inheritable(fd: impl AsFd) -> nix::Result<RawFd> {
+    nix::fcntl::fcntl(fd, FcntlArg::F_DUPFD(INHERITED_FD_MIN))
+}
+
+/// A granted lock, and the command's environment. `None` removes a variable.
+struct Held {
+    /// Never unlocked: the lock ends with the last process that has its file open.
+    guard: ManuallyDrop<Guard>,
+    variables: Vec<(&'static str, Option<String>)>,
+}
+
+impl Held {
+    fn prepare(&self, mut command: Command) -> Command {
+        for (name, value) in &self.variables {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        command
+    }
 }
 
 impl Lock {
     /// Returns the exit status.
     pub(crate) fn run(&self) -> u8 {
         let name = std::env::args_os().next().unwrap_or_default();
-        if name == watcher::NAME {
-            return watcher::run(&self.lockspace, &self.policy);
-        } else if name == watcher::STARTER {
-            let mut command = self.command();
-            return watcher::register(&mut command).map_or_else(unsupervised, |()| exec(command));
-        }
-        let start = Instant::now();
-        match self.acquire(start) {
-            Ok((guard, token)) => {
-                let seconds = start.elapsed().as_secs_f64();
-                self.report(&format!("getting the lock took {seconds:.6} seconds"));
-                // Never unlocked: the lock ends with the last process that has its file open.
-                let status = self.execute(&ManuallyDrop::new(guard), token);
-                status.unwrap_or_else(unsupervised)
-            }
-            Err(error) => self.explain(&error),
-        }
-    }
-
-    fn is_nonblocking(&self) -> bool {
-        self.nonblock || self.timeout == Some(Duration::ZERO)
-    }
-
-    fn acquire(&self, start: Instant) -> conclave::Result<(Guard, Option<Token>)> {
-        // On the in-tree module, closing a stopped lockspace would delay the error message.
-        let lockspace = ManuallyDrop::new(Lockspace::open(&self.lockspace)?);
-        let mode = if self.shared {
-            Mode::ProtectedRead
+        let status = if name == WATCHER {
+            watcher::run(&self.policy, self.close, || self.acquire())
+        } else if name == STARTER {
+            watcher::release(self.command()).map(exec)
+        } else if self.no_fork {
+            self.replace_process()
         } else {
-            Mode::Exclusive
+            wrapper::run(&self.policy)
         };
-        let (options, limit) = match self.is_nonblocking() {
-            true => (Options::new(mode).no_queue(), Some(ANSWER_TIME)),
-            false => (Options::new(mode), self.timeout),
+        status.unwrap_or_else(unsupervised)
+    }
+
+    fn replace_process(&self) -> std::io::Result<u8> {
+        Ok(match self.acquire() {
+            Ok(held) => inheritable(&*held.guard).map(|_| exec(held.prepare(self.command())))?,
+            Err(status) => status,
+        })
+    }
+
+    /// Takes the lock, or explains the failure and returns the exit status.
+    fn acquire(&self) -> Result<Held, u8> {
+        let acquisition = Acquisition {
+            name: self.name.as_bytes(),
+            mode: match self.shared {
+                true => Mode::ProtectedRead,
+                false => Mode::Exclusive,
+            },
+            patience: self.nonblock.then_some(Duration::ZERO).or(self.timeout),
+            settle: self.settle,
+            needs_token: self.require_token,
+            nesting: Nesting::inherited(),
+            start: Instant::now(),
         };
-        let left = || limit.map(|limit| limit.saturating_sub(start.elapsed()));
-        let attempt = || {
-            let guard = lockspace.lock(self.name.as_bytes(), options, left());
-            lockspace.check()?;
-            let guard = guard?;
-            let token = token(&guard, left().map(|left| left.max(TOKEN_TIME)))?;
-            Ok((guard, token))
-        };
-        let may_retry = || !self.is_nonblocking() && left() != Some(Duration::ZERO);
-        let notice = std::sync::Once::new();
-        loop {
-            match attempt() {
-                Err(Error::NoQuorum) if may_retry() => {
-                    notice.call_once(|| say("waiting for quorum"));
-                    std::thread::sleep(QUORUM_RETRY);
-                }
-                result => return result,
-            }
+        let acquired = acquisition.run(&self.lockspace, || say("waiting for quorum"));
+        let (guard, token) = acquired.map_err(|error| self.explain(&error))?;
+        let seconds = acquisition.start.elapsed().as_secs_f64();
+        self.report(&format!("getting the lock took {seconds:.6} seconds"));
+        self.report(&format!(
+            "executing {}",
+            self.command().get_program().display()
+        ));
+        // An outer `dlm_tool lock` may have set the token for another lock.
+        let mut variables = vec![(TOKEN_VARIABLE, token.map(|token| token.to_string()))];
+        // With --close, a nested request need not delay the release of this lock.
+        if !self.close {
+            variables.push((nesting::VARIABLE, Some(acquisition.nesting.for_command())));
         }
+        let guard = ManuallyDrop::new(guard);
+        Ok(Held { guard, variables })
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is not exhaustive")]
     fn explain(&self, error: &Error) -> u8 {
         match error {
-            Error::Timeout if self.is_nonblocking() => fail(
+            Error::Timeout => fail(
                 TEMPORARY,
                 "the lockspace does not answer; `dlm_tool ls` shows what it waits for",
             ),
-            Error::Timeout | Error::WouldBlock => {
+            Error::WouldBlock => {
                 if self.verbose {
                     say(error);
                 }
@@ -240,31 +268,5 @@ impl Lock {
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
         command
-    }
-
-    fn execute(&self, guard: &Guard, token: Option<Token>) -> std::io::Result<u8> {
-        let command = self.command();
-        self.report(&format!("executing {}", command.get_program().display()));
-        if !self.close {
-            nix::fcntl::fcntl(guard, FcntlArg::F_DUPFD(INHERITED_FD_MIN))?;
-        }
-        if self.no_fork {
-            return Ok(exec(with_token(command, token)));
-        }
-        Watcher::start(guard)?.run_command(token, &self.policy)
-    }
-}
-
-/// The token, or `None` for a shared lock or in a cluster without cmand.
-fn token(guard: &Guard, timeout: Option<Duration>) -> conclave::Result<Option<Token>> {
-    if guard.mode() != Mode::Exclusive {
-        return Ok(None);
-    }
-    match guard.token(timeout) {
-        Err(Error::NoDaemon { .. }) => guard.check().map(|()| None),
-        Err(Error::Timeout) => Err(Error::NoToken {
-            reason: "cmand did not answer in time; check `cman_tool status`".into(),
-        }),
-        result => result.map(Some),
     }
 }

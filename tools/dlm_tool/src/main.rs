@@ -16,6 +16,7 @@ mod results;
 mod stock_config;
 mod trace;
 mod waiting;
+mod withdrawal;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -206,7 +207,7 @@ enum Command {
     },
     /// Join a lockspace, creating it if necessary
     Join(Join),
-    /// Leave a lockspace, dropping the locks that local programs hold in it
+    /// Leave a lockspace: end the commands of `lock`, and drop the locks of other local programs
     Leave {
         /// Lockspace name
         name: String,
@@ -523,6 +524,9 @@ fn leave(out: &mut impl Write, common: &Common, name: &str) -> anyhow::Result<()
         writeln!(out, "Leaving lockspace \"{name}\"")?;
         out.flush()?;
     }
+    control::check(name)?;
+    common.ask(&Request::Status)?;
+    let _withdrawal = withdrawal::Withdrawal::begin(name, common.timeout)?;
     let asked = name.to_owned();
     let remove = move || Control::open()?.remove(&asked);
     common.through_the_daemon(name, "leaving", remove)?;

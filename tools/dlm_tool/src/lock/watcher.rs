@@ -1,219 +1,262 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The process that ends a command whose lock is in doubt.
+//! The process that takes the lock, runs the command, and ends it if the lock is in doubt.
 //!
-//! It is this program with the same arguments under another name. It reads the command's process
-//! id from standard input, and keeps the lock open as standard output. The lock therefore outlives
-//! a killed wrapper even if the command closes its descriptors.
-//!
-//! The command's process begins as a third copy, the starter, which sends that id before it execs.
-//! So the command never runs unwatched, whenever the wrapper is killed.
+//! It is this program with the same arguments under another name, and with all signals blocked. It
+//! stays for as long as a background process keeps the lock. Such a process has also inherited the
+//! write end of a pipe, which is how the watcher knows.
 
 use std::io;
-use std::io::Read;
-use std::mem::ManuallyDrop;
 use std::os::fd::AsFd;
-use std::os::fd::AsRawFd;
 use std::os::fd::RawFd;
-use std::os::unix::process::CommandExt;
-use std::os::unix::process::ExitStatusExt;
-use std::process::Child;
+use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 use std::time::Duration;
 use std::time::Instant;
 
-use clap::Args;
 use conclave::Error;
-use conclave::Guard;
-use conclave::Lockspace;
-use conclave::Token;
-use nix::fcntl::FcntlArg;
-use nix::fcntl::FdFlag;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
+use nix::sys::prctl;
 use nix::sys::signal::SigSet;
-use nix::sys::signal::SigmaskHow;
 use nix::sys::signal::Signal;
+use nix::sys::signalfd::SfdFlags;
+use nix::sys::signalfd::SignalFd;
 
-use super::OS_ERROR;
+use super::Held;
+use super::STARTER;
 use super::TEMPORARY;
-use super::parse_seconds;
-use super::processes::Processes;
-use super::relay;
+use super::channel;
+use super::channel::Channel;
+use super::channel::Message;
+use super::descendants::Descendants;
+use super::descendants::Policy;
+use super::inheritable;
+use super::relay::Receiver;
 use super::relay::Relay;
 use super::say;
-use super::with_token;
+use super::this_program_as;
+use super::unsupervised;
 
-pub(super) const NAME: &str = "dlm_tool-watcher";
-pub(super) const STARTER: &str = "dlm_tool-starter";
-/// The starter's descriptor of the watcher's input.
-const PIPE_VARIABLE: &str = "CONCLAVE_WATCHER_FD";
-const PERIOD: Duration = Duration::from_millis(100);
-/// Replaces `--kill-after 0` if no later loss could be reported to the command.
-const UNWATCHED_LIMIT: Duration = Duration::from_secs(5);
+/// The time between two checks of the lock.
+const PERIOD_MS: u8 = 100;
 
-#[derive(Debug, Args)]
-pub(super) struct Policy {
-    /// How long the command may run without quorum
-    // The survivor of two nodes has no quorum until it has fenced its peer.
-    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_seconds)]
-    grace: Duration,
-    /// The signal that the command and its descendants then get
-    #[arg(long, default_value = "TERM", value_parser = parse_signal)]
-    signal: Signal,
-    /// Send KILL this long after the signal; with 0, signal only the command
-    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = parse_seconds)]
-    kill_after: Duration,
+/// The watcher's main function. `acquire` fails with an exit status.
+pub(super) fn run(
+    policy: &Policy,
+    is_closed: bool,
+    acquire: impl FnOnce() -> Result<Held, u8>,
+) -> io::Result<u8> {
+    let channel = Channel::inherited()?;
+    let (status, is_last) = match Watcher::start(channel, is_closed, acquire) {
+        Ok(Ok(watcher)) => (watcher.supervise(policy), true),
+        // On the in-tree module, the exit waits for a running recovery.
+        Ok(Err(status)) => (status, false),
+        Err(error) => (unsupervised(error), false),
+    };
+    channel.send(Message::Exit { status, is_last }, None);
+    Ok(status)
 }
 
-fn parse_signal(text: &str) -> Result<Signal, &'static str> {
-    let name = format!("SIG{}", text.to_uppercase().trim_start_matches("SIG"));
-    let signal = text
-        .parse::<i32>()
-        .map_or_else(|_| name.parse(), Signal::try_from);
-    signal.or(Err("not a signal, such as TERM or 15"))
+/// In the starter: removes what the command must not inherit from the watcher.
+pub(super) fn release(mut command: Command) -> io::Result<Command> {
+    nix::unistd::close(Channel::inherited()?.0)?;
+    command.env_remove(channel::VARIABLE);
+    SigSet::empty().thread_set_mask()?;
+    Ok(command)
 }
 
-fn this_program_as(name: &str) -> Command {
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0(name).args(std::env::args_os().skip(1));
-    command
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Running,
+    /// SIGTERM was forwarded to the command.
+    Stopping,
+    /// The command has then exited, and the rest have got SIGTERM.
+    Sweeping,
+    /// The caller has the exit status, but background processes keep the lock.
+    Detached,
 }
 
-/// The wrapper's end.
-pub(super) struct Watcher {
-    process: Child,
-    pipe: io::PipeWriter,
+struct Watcher {
+    held: Held,
+    descendants: Descendants,
+    /// Hangs up when no other process has the lock's file.
+    holders: io::PipeReader,
+    /// The caller's descriptors, except the standard ones and the channel.
+    inherited: Vec<RawFd>,
+    channel: Channel,
+    has_wrapper: bool,
+    signals: SignalFd,
+    relay: Relay,
+    phase: Phase,
 }
 
 impl Watcher {
-    pub(super) fn start(guard: &Guard) -> io::Result<Self> {
-        // If the caller ignores SIGCHLD, the kernel discards exit statuses. Any handler ends that.
-        signal_hook::flag::register(signal_hook::consts::SIGCHLD, Default::default())?;
-        let (input, pipe) = io::pipe()?;
-        let mut command = this_program_as(NAME);
-        command
-            .stdin(input)
-            .stdout(guard.as_fd().try_clone_to_owned()?);
-        // The watcher inherits this mask, and so survives signals to the process group or unit.
-        let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-        let started = command.spawn().map(|process| Self { process, pipe });
-        mask.thread_set_mask()?;
-        started
-    }
-
-    /// Returns the exit status, once the command and the watcher have exited.
-    pub(super) fn run_command(self, token: Option<Token>, policy: &Policy) -> io::Result<u8> {
-        let Self { mut process, pipe } = self;
-        nix::fcntl::fcntl(&pipe, FcntlArg::F_SETFD(FdFlag::empty()))?;
-        let mut child = with_token(this_program_as(STARTER), token)
-            .env(PIPE_VARIABLE, pipe.as_raw_fd().to_string())
-            .spawn()?;
-        let mut command = Watched {
-            processes: Processes::of(child.id().cast_signed()),
-            has_wrapper: false,
+    /// Takes the lock and starts the command, or returns an exit status.
+    fn start(
+        channel: Channel,
+        is_closed: bool,
+        acquire: impl FnOnce() -> Result<Held, u8>,
+    ) -> io::Result<Result<Self, u8>> {
+        prctl::set_name(&std::ffi::CString::new(dlm_waits::names::WATCHER)?)?;
+        prctl::set_pdeathsig(Signal::SIGKILL)?;
+        if channel.try_receive().is_some() {
+            return Ok(Err(TEMPORARY));
+        }
+        let mut inherited = open_descriptors()?;
+        inherited.retain(|fd| *fd > 2 && *fd != channel.0);
+        let mut descendants = Descendants::adopt()?;
+        let held = match acquire() {
+            Ok(held) => held,
+            Err(status) => return Ok(Err(status)),
         };
-        if let Err(error) = relay::start(&process) {
-            say(format!("cannot forward SIGTERM: {error}"));
+        prctl::set_pdeathsig(None)?;
+        channel.send(Message::Locked, Some(held.guard.as_fd()));
+        if channel.receive() != Message::Start {
+            return Ok(Err(TEMPORARY));
         }
-        let exit = std::thread::Builder::new().spawn(move || child.wait().inspect(|_| drop(pipe)));
-        let verdict = process.wait()?;
-        if verdict.code() == Some(TEMPORARY.into()) {
-            return Ok(TEMPORARY);
-        } else if command.processes.are_running() {
-            return Ok(command.end(format!("{NAME} has died ({verdict})"), policy));
-        }
-        let status = exit?.join().expect("waiting does not panic")?;
-        let code = status.code().or(status.signal().map(|signal| 128 + signal));
-        Ok(code.map_or(OS_ERROR, |code| code as u8))
-    }
-}
-
-/// Sends the starter's process id to the watcher, and keeps the pipe from the command.
-pub(super) fn register(command: &mut Command) -> io::Result<()> {
-    let pipe = std::env::var(PIPE_VARIABLE).unwrap_or_default();
-    let pipe: RawFd = pipe.parse().map_err(io::Error::other)?;
-    command.env_remove(PIPE_VARIABLE);
-    let pid = std::process::id().to_ne_bytes();
-    std::fs::write(format!("/proc/self/fd/{pipe}"), pid)?;
-    Ok(nix::unistd::close(pipe)?)
-}
-
-/// The watcher's main function. Returns its exit status.
-pub(super) fn run(lockspace: &str, policy: &Policy) -> u8 {
-    // On the in-tree module, closing a stopped lockspace blocks. The command must be ended first.
-    let lockspace = Lockspace::open(lockspace).map(ManuallyDrop::new);
-    let mut pid = [0; 4];
-    if io::stdin().read_exact(&mut pid).is_err() {
-        return 0;
-    }
-    let mut command = Watched {
-        processes: Processes::of(i32::from_ne_bytes(pid)),
-        has_wrapper: true,
-    };
-    match lockspace.and_then(|lockspace| command.follow(&lockspace, policy)) {
-        Ok(()) => 0,
-        Err(error) => command.end(error, policy),
-    }
-}
-
-struct Watched {
-    processes: Processes,
-    has_wrapper: bool,
-}
-
-impl Watched {
-    /// Pauses, and returns whether the command is still running.
-    fn tick(&mut self) -> bool {
-        // The wrapper closes the pipe when the command exits, which ends the pause early.
-        let input = io::stdin();
-        let mut pipe = self
-            .has_wrapper
-            .then(|| PollFd::new(input.as_fd(), PollFlags::POLLIN));
-        self.has_wrapper &=
-            nix::poll::ppoll(pipe.as_mut_slice(), Some(PERIOD.into()), None) != Ok(1);
-        self.processes.are_running()
+        let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
+        let signals = SignalFd::with_flags(&(Signal::SIGTERM | Signal::SIGCHLD), flags)?;
+        let (holders, writer) = io::pipe()?;
+        let copies = match is_closed {
+            true => Vec::new(),
+            false => vec![inheritable(&*held.guard)?, inheritable(&writer)?],
+        };
+        // A signal for the whole group has come too early for the command. The wrapper reports it.
+        signals.read_signal()?;
+        descendants.set_command(held.prepare(this_program_as(STARTER)).spawn()?.id());
+        copies.into_iter().for_each(|fd| _ = nix::unistd::close(fd));
+        Ok(Ok(Self {
+            held,
+            descendants,
+            holders,
+            inherited,
+            channel,
+            has_wrapper: true,
+            signals,
+            relay: Relay::default(),
+            phase: Phase::Running,
+        }))
     }
 
-    /// Returns when the command has exited, or with the reason to end it.
-    fn follow(&mut self, lockspace: &Lockspace, policy: &Policy) -> Result<(), Error> {
+    /// Returns the exit status, once no process has the lock.
+    fn supervise(mut self, policy: &Policy) -> u8 {
         let (mut lost_at, mut is_told) = (None, false);
-        let mut relay = Relay::new();
-        while self.tick() {
-            if relay.as_mut().is_ok_and(Relay::is_due) {
-                // A shell would exit and leave its children running.
-                self.processes.signal_tree(Signal::SIGTERM);
+        loop {
+            self.pause();
+            if let Some(status) = self.follow_command() {
+                return status;
             }
-            match lockspace.check() {
+            match self.held.guard.check() {
                 Ok(()) => (lost_at, is_told) = (None, false),
                 Err(Error::NoQuorum)
                     if lost_at.get_or_insert_with(Instant::now).elapsed() < policy.grace => {}
-                Err(error) if !policy.kill_after.is_zero() => return Err(error),
+                Err(error) if policy.kill_after > Duration::ZERO => {
+                    self.descendants.end(policy);
+                    // Only now, because a write to a full pipe would block.
+                    self.report(&format!("ended the command: {error}"));
+                    return TEMPORARY;
+                }
                 Err(error) if !is_told => {
-                    self.processes.signal(policy.signal);
-                    say(format!("sent {} to the command: {error}", policy.signal));
+                    self.descendants.signal_command(policy.signal);
+                    self.report(&format!("sent {} to the command: {error}", policy.signal));
                     is_told = true;
                 }
                 Err(_) => {}
             }
         }
-        Ok(())
     }
 
-    fn end(&mut self, reason: impl std::fmt::Display, policy: &Policy) -> u8 {
-        self.processes.signal_tree(policy.signal);
-        let start = Instant::now();
-        let patience = match policy.kill_after {
-            Duration::ZERO => UNWATCHED_LIMIT,
-            time => time,
-        };
-        while self.tick() {
-            self.processes.add_descendants();
-            if start.elapsed() >= patience {
-                self.processes.signal_tree(Signal::SIGKILL);
+    /// Waits for a signal or for the next check, and notes each SIGTERM.
+    fn pause(&mut self) {
+        let mut fds = [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
+        let _ = nix::poll::poll(&mut fds, PERIOD_MS);
+        for signal in &mut self.signals {
+            if signal.ssi_signo == TERM {
+                self.relay.note(Receiver::Watcher);
             }
         }
-        // Only now, because a write to a full pipe would block.
-        say(format!("ended the command: {reason}"));
-        TEMPORARY
+        while self.has_wrapper
+            && let Some(message) = self.channel.try_receive()
+        {
+            match message {
+                Message::Terminate => self.relay.note(Receiver::Wrapper),
+                Message::Locked | Message::Start | Message::Exit { .. } | Message::Closed => {
+                    self.has_wrapper = false;
+                }
+            }
+        }
     }
+
+    /// Returns the command's status when there is nothing left to supervise.
+    fn follow_command(&mut self) -> Option<u8> {
+        let are_running = self.descendants.reap();
+        if self.relay.is_due(self.has_wrapper) && self.phase != Phase::Detached {
+            self.descendants.signal_command(Signal::SIGTERM);
+            self.phase = Phase::Stopping;
+        }
+        let status = self.descendants.status()?;
+        match self.phase {
+            _ if !are_running => return Some(status),
+            // A shell exits and leaves its children running.
+            Phase::Stopping => {
+                self.descendants.signal_all(Signal::SIGTERM);
+                self.phase = Phase::Sweeping;
+            }
+            Phase::Running | Phase::Detached if !self.has_holders() => return Some(status),
+            Phase::Running => self.detach(status),
+            Phase::Sweeping | Phase::Detached => {}
+        }
+        None
+    }
+
+    fn has_holders(&self) -> bool {
+        let mut fds = [PollFd::new(self.holders.as_fd(), PollFlags::empty())];
+        nix::poll::poll(&mut fds, PollTimeout::ZERO) != Ok(1)
+    }
+
+    /// Leaves the lock to the background processes, and lets the caller's pipes end.
+    fn detach(&mut self, status: u8) {
+        // After a failure, the lock or a pipe merely lasts until this process exits.
+        let _ = conclave::disown_locks();
+        if let Ok(null) = std::fs::File::options()
+            .read(true)
+            .write(true)
+            .open("/dev/null")
+        {
+            let _ = nix::unistd::dup2_stdin(&null);
+            let _ = nix::unistd::dup2_stdout(&null);
+            let _ = nix::unistd::dup2_stderr(&null);
+        }
+        self.inherited
+            .drain(..)
+            .for_each(|fd| _ = nix::unistd::close(fd));
+        let is_last = false;
+        self.channel.send(Message::Exit { status, is_last }, None);
+        self.phase = Phase::Detached;
+    }
+
+    fn report(&self, message: &str) {
+        if self.phase != Phase::Detached {
+            return say(message);
+        }
+        // The priority is user.warning. A host may have no system log.
+        let line = format!("<12>dlm_tool[{}]: {message}", std::process::id());
+        let _ = UnixDatagram::unbound().and_then(|socket| {
+            socket.set_nonblocking(true)?;
+            socket.send_to(line.as_bytes(), "/dev/log")
+        });
+    }
+}
+
+const TERM: u32 = Signal::SIGTERM as u32;
+
+fn open_descriptors() -> io::Result<Vec<RawFd>> {
+    let entries = std::fs::read_dir("/proc/self/fd")?.flatten();
+    let paths: Vec<_> = entries.map(|entry| entry.path()).collect();
+    // The directory's own descriptor is closed by now.
+    let open = paths.iter().filter(|path| path.is_symlink());
+    Ok(open
+        .filter_map(|it| it.file_name()?.to_str()?.parse().ok())
+        .collect())
 }

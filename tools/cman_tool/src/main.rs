@@ -12,6 +12,7 @@ mod commands;
 mod corosync;
 mod events;
 mod expected;
+mod groups;
 mod health;
 mod hooks;
 mod keygen;
@@ -208,6 +209,11 @@ enum Command {
     },
     /// Show the fence domain and the lockspaces, as fence_tool ls and dlm_tool ls do
     Services,
+    /// List the groups, queues and checkpoints of programs with their memory, or delete one
+    Groups {
+        #[command(subcommand)]
+        action: Option<groups::Action>,
+    },
     /// Show which failures quorum survives, or override wait_for_all
     #[command(subcommand)]
     Quorum(QuorumCommand),
@@ -356,6 +362,8 @@ const SCHEMAS: &schema::Schemas = &[
     ("dump", schema::of::<Vec<String>>),
     ("events", schema::of::<cluster_observe::stream::Entry>),
     ("expected", schema::of::<commands::Votes>),
+    ("groups", schema::of::<groups::Listing>),
+    ("groups delete", schema::of::<groups::Group>),
     ("health", schema::of::<health::Report>),
     ("import", schema::of::<cluster_import::Imported>),
     ("init", schema::of::<Progress>),
@@ -430,6 +438,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Version { reload: None } => commands::version(options),
         Command::Version { reload: Some(_) } => commands::push(options, config::PATH.as_ref()),
         Command::Services => services::list(options, out),
+        Command::Groups { action } => groups::run(options, action.as_ref(), out),
         Command::Quorum(QuorumCommand::Unblock) => {
             execute(options, &Request::Unblock).map(|()| exit::OK)
         }

@@ -4,6 +4,7 @@
 use std::fs;
 use std::net::Ipv4Addr;
 use std::net::UdpSocket;
+use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -56,6 +57,21 @@ impl Node {
         self.groupd.kill();
         self.groupd = Process::start(&mut self.home.command("groupd"));
         self.wait_until_ready();
+    }
+
+    /// Restarts groupd without waiting, under a service manager that listens on `socket`.
+    pub(crate) fn restart_groupd_under(&mut self, socket: &Path) {
+        self.groupd.kill();
+        self.groupd = Process::start(self.home.command("groupd").env("NOTIFY_SOCKET", socket));
+    }
+
+    pub(crate) fn cman_tool(&self, line: &str) -> Process {
+        let mut command = self.home.command("cman_tool");
+        Process::start(
+            command
+                .args(["--socket", "./cmand.sock", "--timeout", "60"])
+                .args(line.split(' ')),
+        )
     }
 
     /// Starts an example, and waits until it has printed `text`.

@@ -14,5 +14,6 @@ mod bad_input;
 mod cluster;
 mod failures;
 mod local_users;
+mod operator;
 #[path = "../../../rt/tests/support/stranger.rs"]
 mod stranger;

@@ -62,6 +62,7 @@ mod power;
 mod programs;
 mod quorum_lost;
 mod read_ahead;
+mod recipes;
 mod reconfigure;
 mod registry;
 mod release;

@@ -10,7 +10,7 @@ use super::figure::Of;
 /// The peer of the library's local figures is libdlm on the in-tree module.
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("libdlm lock+unlock instructions", "instr").with_bar(Of::Ratio, 0.8),
-    Figure::cost("library lock+unlock instructions", "instr").with_bar(Of::Ratio, 0.6),
+    Figure::cost("library lock+unlock instructions", "instr").with_bar(Of::Ratio, 0.55),
     Figure::cost("4 empty system calls instructions", "instr"),
     Figure::cost("libdlm lock+unlock", "µs").with_bar(Of::Ratio, 0.8),
     Figure::cost("library lock+unlock", "µs").with_bar(Of::Ratio, 0.6),

@@ -7,6 +7,8 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
+use crate::node::Node;
+use crate::node::program_of;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -18,9 +20,9 @@ use crate::stack::Stack;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "consumers",
-    about: "a crate outside the checkout and the Python wheel take locks",
+    about: "a crate outside the checkout and the Python wheel, on the stand-in and on three nodes",
     rungs: &[Kind::Uml],
-    limit: Duration::from_secs(400),
+    limit: Duration::from_secs(900),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx)),
 };
@@ -32,7 +34,7 @@ const PYTHON: &str = "/tmp/env/bin/python";
 
 /// The nodes have no pip, so it runs from its own wheel.
 const INSTALL: &str = "cd /opt/conclave/consumers && python3 -m venv --without-pip /tmp/env &&
-    /tmp/env/bin/python $(echo pip-*.whl)/pip install --no-index conclave-*.whl";
+    /tmp/env/bin/python $(echo pip-*.whl)/pip install --no-index conclave_cluster-*.whl";
 
 async fn run(ctx: Ctx) -> Result<()> {
     let cluster = ctx
@@ -41,7 +43,12 @@ async fn run(ctx: Ctx) -> Result<()> {
     for node in cluster.nodes() {
         node.sh(INSTALL).await?.ok()?;
     }
+    let source = PAGE.split("```").find_map(|it| it.strip_prefix("python"));
+    let source = source.context("no Python example")?;
+    ctx.timed("stand-in", on_stand_in(cluster.node(1), source))
+        .await?;
     let stack = Stack::new(&cluster, |_| Module::Ours).with_groupd();
+    let stack = stack.with_dlm("deadlock_detection = [\"apps\"]\ndeadlock_wait_ms = 500");
     stack.start().await?;
     for id in 1..=3 {
         stack.tool(id, "dlm_tool join apps").await?.ok()?;
@@ -53,10 +60,10 @@ async fn run(ctx: Ctx) -> Result<()> {
             .ok()?
             .text(),
     )?;
-    n1.exec(&[PYTHON, "-c", TESTS]).await?.ok()?;
+    let tests = n1.run(program_of(&[PYTHON, "-c", TESTS]), 4 * STEP_LIMIT);
+    ctx.timed("tests", tests).await?.ok()?;
 
-    let source = PAGE.split("```").find_map(|it| it.strip_prefix("python"));
-    let argv = [PYTHON, "-c", source.context("no Python example")?];
+    let argv = [PYTHON, "-c", source];
     let mut programs = Vec::new();
     for node in cluster.nodes() {
         programs.push((node, node.spawn_argv("python", &argv)?));
@@ -82,6 +89,20 @@ async fn run(ctx: Ctx) -> Result<()> {
     }
     ensure!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
     Ok(())
+}
+
+/// An ordinary user runs the same programs before the node has a module or a daemon.
+async fn on_stand_in(node: &Node, program: &str) -> Result<()> {
+    let script = r#"set -e; cd "$CONCLAVE_LOCAL"; /opt/conclave/consumers/first-lock | grep token
+        "$0" -c "$1"
+        for copy in 1 2 3; do "$0" -c "$2" >>output & copies="$copies $!"; done
+        until grep leading output; do sleep 0.1; done
+        kill $copies"#;
+    let user = "setpriv --reuid 65534 --regid 65534 --clear-groups";
+    let start = format!("{user} conclave-local run --deadlock-wait-ms 500 sh -c");
+    let argv = start.split(' ').chain([script, PYTHON, TESTS, program]);
+    let output = node.run(program_of(&Vec::from_iter(argv)), 6 * STEP_LIMIT);
+    output.await?.ok().map(drop)
 }
 
 fn token(line: &str) -> Result<u64> {

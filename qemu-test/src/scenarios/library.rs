@@ -39,12 +39,18 @@ pub(super) const INTREE: Scenario = Scenario {
 const EXAMPLES: &str = "/opt/conclave/examples";
 const SIGKILL: i32 = 9;
 
+/// The conformance suite, which also runs on the stand-in.
+const MODES: &str = include_str!("../../../tools/conclave/conformance/modes.txt");
+const CALLS: &str = include_str!("../../../tools/conclave/conformance/calls.txt");
+const COMMAND: &str = include_str!("../../../tools/conclave/conformance/command.sh");
+
 async fn run(ctx: Ctx, module: Module) -> Result<()> {
     let cluster = ctx
         .boot(&ClusterSpec::new(ctx.kind(), 3).with_image())
         .await?;
     // Fencing leaves the node running, so that its programs must notice the loss.
     let stack = Stack::new(&cluster, |_| module).fenced_by("agent = \"/run/switch\"\n");
+    let stack = stack.with_dlm("deadlock_detection = [\"apps\"]\ndeadlock_wait_ms = 500");
     for id in 1..=3 {
         quorum_lost::install(&cluster, id).await?;
     }
@@ -55,9 +61,8 @@ async fn run(ctx: Ctx, module: Module) -> Result<()> {
         consoles.push(spawn(&stack, id, "console apps")?);
     }
     let test = Test { stack, consoles };
-    ctx.timed("modes", test.modes()).await?;
-    ctx.timed("calls", test.play(include_str!("library/calls.txt")))
-        .await?;
+    ctx.timed("modes", test.play(MODES)).await?;
+    ctx.timed("calls", test.play(CALLS)).await?;
     ctx.timed("races", test.races()).await?;
     ctx.timed("examples", test.examples()).await?;
     ctx.timed("command", test.command()).await?;
@@ -113,7 +118,7 @@ impl Test {
         Ok(program)
     }
 
-    /// Runs a script in the format of `library/calls.txt`.
+    /// Runs a script in the format of [`CALLS`].
     async fn play(&self, script: &str) -> Result<()> {
         let mut positions = [0; 3];
         let lines = script.lines().map(str::trim);
@@ -130,29 +135,6 @@ impl Test {
                 let answer = answer.await.with_context(|| line.to_owned())?;
                 ensure!(answer.contains(expected), "{line}: got {answer:?}");
             }
-        }
-        Ok(())
-    }
-
-    async fn modes(&self) -> Result<()> {
-        let table = [
-            ("NL", "NL CR CW PR PW EX"),
-            ("CR", "NL CR CW PR PW"),
-            ("CW", "NL CR CW"),
-            ("PR", "NL CR PR"),
-            ("PW", "NL CR"),
-            ("EX", "NL"),
-        ];
-        for (held, compatible) in table {
-            self.play(&format!("1 lock m {held} -> granted")).await?;
-            for (asked, _) in table {
-                let answer = match compatible.contains(asked) {
-                    true => "granted\n2 unlock m -> done",
-                    false => "in use",
-                };
-                self.play(&format!("2 try m {asked} -> {answer}")).await?;
-            }
-            self.play("1 unlock m -> done").await?;
         }
         Ok(())
     }
@@ -199,9 +181,12 @@ impl Test {
     }
 
     async fn command(&self) -> Result<()> {
-        let script = program_of(&["sh", "-c", include_str!("library/command.sh")]);
-        let output = self.stack.node(1).run(script, 4 * STEP_LIMIT).await?;
-        output.ok().map(drop)
+        for script in [COMMAND, include_str!("library/operator.sh")] {
+            let script = format!("PATH={EXAMPLES}:$PATH\n{script}");
+            let script = program_of(&["sh", "-c", &script]);
+            self.stack.node(1).run(script, 4 * STEP_LIMIT).await?.ok()?;
+        }
+        Ok(())
     }
 
     /// Runs a script under a lock on n3, until it prints "ready".
@@ -231,7 +216,7 @@ impl Test {
         let patient = self
             .wrap("--grace 999 apps p3", "echo ready; sleep 999")
             .await?;
-        let script = r#"trap "touch /run/ended" TERM; echo ready $PPID; exec 2>&-; sleep 999"#;
+        let script = r#"trap "touch /run/ended" TERM; echo ready $(ps -o ppid= $PPID); exec 2>&-; sleep 999"#;
         let orphan = self.wrap("--grace 0 apps p4", script).await?;
         node.sh(&format!("kill -KILL {}", number(&orphan, "ready").await?))
             .await?
@@ -287,11 +272,24 @@ impl Test {
         self.stack.node(2).wait_for_sh(stopped, STEP_LIMIT).await?;
         self.play("2 lock p EX 100 -> timeout\n2 request t EX -> done\n2 wait t 100 -> timeout")
             .await?;
+        // A free lock is not called busy, and a late answer is not mistaken for a refusal.
+        let patient = ["-n", "-w 0.1"].map(|how| {
+            self.spawn(
+                2,
+                &format!("dlm_tool lock {how} -E 0 apps '{how}' -c 'exit 7'"),
+            )
+        });
+        let hasty = self.spawn(2, "dlm_tool lock -w 0.1 --settle 1 -E 0 apps hasty true")?;
+        expect(&hasty, "does not answer").await?;
         self.stack.node(1).sh("touch /run/fence").await?.ok()?;
+        exits(&hasty, 75).await?;
+        for program in patient {
+            exits(&program?, 7).await?;
+        }
         self.play("2 wait t -> granted").await
     }
 
-    /// `dlm_tool leave` takes the locks away from their holders.
+    /// `dlm_tool leave` takes the locks away from programs.
     async fn leave(&self) -> Result<()> {
         self.play("2 lock l EX -> granted\n2 request p EX -> done")
             .await?;

@@ -164,7 +164,10 @@ registry! {
     Full watchdog_tco::SCENARIO guards WATCHDOG;
     Full poison_pill::SCENARIO guards WATCHDOG, FENCED;
     Full witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
-    Full consumers::SCENARIO guards &["tools/conclave", "docs/programming.md", "docs/python.md"];
+    Full consumers::SCENARIO guards LIBRARY_LOCKS, &[
+        "docs/programming.md", "docs/python.md", "tools/local",
+    ];
+    Full recipes::SCENARIO guards LIBRARY_LOCKS, &["docs/programming.md"];
     Full exporter::SCENARIO guards &["tools/exporter/src", "tools/observe"];
     Full fence_ipmi::SCENARIO guards FENCED, AGENTS;
     Full fence_scsi::SCENARIO guards FENCED, AGENTS;

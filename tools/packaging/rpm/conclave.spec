@@ -132,6 +132,7 @@ fi
 %license LICENSE THIRD-PARTY
 %dir %{_sysconfdir}/cluster
 %{_sbindir}/cman*
+%{_sbindir}/conclave-local
 %{_sbindir}/fence*
 %{_sbindir}/groupd
 %{_libexecdir}/%{name}
@@ -144,6 +145,7 @@ fi
 %{_mandir}/man5/*.5*
 %{_mandir}/man7/*.7*
 %{_mandir}/man8/cman*
+%{_mandir}/man8/conclave-local.8*
 %{_mandir}/man8/fence*
 %{_mandir}/man8/groupd.8*
 %{_datadir}/%{name}

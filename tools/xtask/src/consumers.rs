@@ -53,7 +53,7 @@ impl<'a> Python<'a> {
 /// Checks the Python and the Rust code of the binding, which is not a member of the workspace.
 pub(crate) fn lint(layout: &Layout) -> Result<()> {
     let python = Python::prepare(layout, &Log::create(&layout.own_logs(), "python")?)?;
-    for words in ["ruff check --no-cache", "mypy --strict conclave.pyi"] {
+    for words in ["ruff check --no-cache", "mypy --strict conclave"] {
         run::visible(words, &mut python.module(words))?;
     }
     for words in ["fmt --check", "clippy --quiet --locked -- -D warnings"] {
@@ -72,12 +72,12 @@ pub(crate) fn build(layout: &Layout) -> Result<PathBuf> {
     let out = python.dir.join("out");
     let _ = fs::remove_dir_all(&out);
     log.run("pip", python.module("pip wheel . pip -w").arg(&out))?;
-    let install = "pip install --force-reinstall --no-index conclave --find-links";
+    // 0.2.0's wheel had this name, and the same files.
+    log.run("pip", &mut python.module("pip uninstall --yes conclave"))?;
+    let install = "pip install --force-reinstall --no-index conclave-cluster --find-links";
     log.run("pip", python.module(install).arg(&out))?;
-    let mut stubtest = python.module("mypy.stubtest conclave --allowlist");
-    // maturin wraps the module in a package of the same name.
-    fs::write(python.dir.join("allowed"), "conclave.conclave\n")?;
-    run::visible("stubtest", stubtest.arg("allowed").current_dir(&python.dir))?;
+    let mut stubtest = python.module("mypy.stubtest conclave");
+    run::visible("stubtest", stubtest.current_dir(&python.dir))?;
     fs::copy(first_lock(layout, &log)?, out.join("first-lock"))?;
     Ok(out)
 }

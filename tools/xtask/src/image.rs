@@ -32,6 +32,7 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
         "corosync-qnetd",
         "cpio",
         "crmsh",
+        "cron",
         "csync2",
         "dlm-controld",
         "fence-agents-ipmilan",

@@ -13,7 +13,7 @@ use anyhow::ensure;
 use crate::paths::Layout;
 
 /// Programs, and where their pages are.
-pub(crate) const PAGES: [(&str, &str); 12] = [
+pub(crate) const PAGES: [(&str, &str); 13] = [
     ("cmand", "cmand/man/cmand.8"),
     ("groupd", "cmand/groupd/man/groupd.8"),
     ("witnessd", "cmand/witness/man/witnessd.8"),
@@ -29,6 +29,7 @@ pub(crate) const PAGES: [(&str, &str); 12] = [
         "conclave-exporter",
         "tools/exporter/man/conclave-exporter.8",
     ),
+    ("conclave-local", "tools/local/man/conclave-local.8"),
     ("cman_tool", "tools/cman_tool/man/cman_tool.8"),
     ("fence_tool", "tools/fence_tool/man/fence_tool.8"),
     ("dlm_tool", "tools/dlm_tool/man/dlm_tool.8"),

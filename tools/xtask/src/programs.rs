@@ -3,7 +3,7 @@
 
 /// Our programs. Each of [`PRODUCT`] has a package of its name, and the rest are in the package
 /// `guest-programs`. An earlier release has a prefix of this list.
-pub(crate) const PROGRAMS: [&str; 17] = [
+pub(crate) const PROGRAMS: [&str; 18] = [
     "cmand",
     "fenced",
     "dlm_controld",
@@ -16,6 +16,7 @@ pub(crate) const PROGRAMS: [&str; 17] = [
     "witnessd",
     "fence_conclave",
     "conclave-exporter",
+    "conclave-local",
     "dlm-steer",
     "dlm-forge",
     "group-load",
@@ -24,4 +25,4 @@ pub(crate) const PROGRAMS: [&str; 17] = [
 ];
 
 /// The programs that users get.
-pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(12).0;
+pub(crate) const PRODUCT: &[&str] = PROGRAMS.split_at(13).0;

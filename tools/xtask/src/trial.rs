@@ -2,7 +2,9 @@
 //! `cargo xtask try`: three nodes on loopback go through a node failure, without root or a VM.
 //!
 //! cmand, fenced and the tools are the real programs. A node is a process group, and the fence
-//! agent kills it. This file has the scenario and its output; the nodes are in `cluster`.
+//! agent kills it. Locks follow on the stand-in.
+//!
+//! This file has the scenario and its output; the nodes are in `cluster`.
 
 mod cluster;
 mod directory;
@@ -10,6 +12,7 @@ mod node;
 
 use std::path::Path;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::Result;
@@ -23,10 +26,19 @@ use self::cluster::socket;
 use crate::build;
 use crate::build::Profile;
 use crate::paths::Layout;
+use crate::run;
 use crate::step::seconds;
 
 /// The programs that a run needs.
-const PROGRAMS: [&str; 4] = ["cmand", "fenced", "cman_tool", "fence_tool"];
+const PROGRAMS: [&str; 7] = [
+    "cmand",
+    "fenced",
+    "groupd",
+    "cman_tool",
+    "dlm_tool",
+    "fence_tool",
+    "conclave-local",
+];
 
 /// Arguments of `cargo xtask try`.
 #[derive(Debug, Default, clap::Args)]
@@ -69,13 +81,25 @@ fn pass(programs: &Path) -> Result<Cluster> {
         let logs = cluster.abandon();
         return Err(anyhow!("FAILED: {error:#}\nlogs: {}", logs.display()));
     }
+    pass_lock(programs)?;
     println!(
-        "This cluster has no locks, because the lock manager needs a kernel per node.\n\
-         `cargo xtask demo` shows locks, on three virtual machines.\n\n\
-         PASSED in {}: n3 failed, was fenced and rejoined.",
+        "\nPASSED in {}: n3 failed, was fenced and rejoined, and a lock passed to its waiter.",
         seconds(begin.elapsed())
     );
     Ok(cluster)
+}
+
+/// Shows a lock that passes from a failed holder to a waiter.
+fn pass_lock(programs: &Path) -> Result<()> {
+    println!(
+        "The lock manager is a kernel module, so locks follow on the stand-in conclave-local.\n\
+         Its lock core and its tokens are real. The kernel and the holder's failure are simulated;\n\
+         `cargo xtask demo` shows those on three virtual machines.\n"
+    );
+    let programs = std::path::absolute(programs)?;
+    let mut command = Command::new(programs.join("conclave-local"));
+    command.args(["run", "sh", "-c", include_str!("trial/locks.sh")]);
+    run::visible("the lock's handover", command.arg(programs))
 }
 
 /// The status page and `cman_tool top` are a third of the build, and only `--shell` leaves time to

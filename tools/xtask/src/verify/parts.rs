@@ -99,7 +99,9 @@ pub(super) const PARTS: &[Part] = &[
     part("lockspaces", Work::Scenarios(&[
         "blockers*", "daemon-death", "deadlock", "interrupted", "main-job*",
     ])),
-    part("library", Work::Scenarios(&["consumers", "group-services", "library*", "programs"])),
+    part("library", Work::Scenarios(&[
+        "consumers", "group-services", "library*", "programs", "recipes",
+    ])),
     part("storage", Work::Scenarios(&["gfs2*", "lvmlockd", "md-cluster*", "ocfs2*"])),
     part("administration", Work::Scenarios(&["shared-vg", "storage-operations"])),
     part("upgrade", Work::Scenarios(&["module-switch", "upgrade*"])),

@@ -88,7 +88,7 @@ fn list(tree: &Path) -> BTreeSet<String> {
     }
     add(
         "Python",
-        python::stubs(&file("tools/conclave/python/conclave.pyi")),
+        python::stubs(&file("tools/conclave/python/conclave/conclave.pyi")),
     );
     add(
         "health check",

@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! Barriers.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
+
 use conclave::Error;
 use conclave::group;
+use conclave::group::Membership;
 use parking_lot::Mutex;
+use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 
@@ -11,6 +16,34 @@ use crate::error::Result;
 use crate::slot::Slot;
 use crate::wait::REPEATED;
 use crate::wait::RESUMED;
+
+/// The program is exiting because of an uncaught exception.
+static HAS_CRASHED: AtomicBool = AtomicBool::new(false);
+
+#[pyfunction]
+pub(crate) fn _note_crash() {
+    HAS_CRASHED.store(true, Ordering::Relaxed);
+}
+
+/// Whether an exception is the reason that an object is being dropped.
+fn is_crashing(py: Python<'_>) -> bool {
+    // A traceback keeps its frames until these runners of threading and multiprocessing drop it.
+    let is_runner = || {
+        let frame = py.import("sys")?.call_method0("_getframe")?;
+        let name: String = frame.getattr("f_code")?.getattr("co_name")?.extract()?;
+        PyResult::Ok(["_bootstrap", "_bootstrap_inner"].contains(&&*name))
+    };
+    PyErr::occurred(py) || is_runner().unwrap_or(false)
+}
+
+/// Whether the arguments of `__exit__` carry no exception, or that of `sys.exit(0)`.
+fn is_success(exception: &Bound<'_, PyTuple>) -> bool {
+    let is_exit = |value: Bound<'_, PyAny>| {
+        let code = value.cast::<PySystemExit>().ok()?.getattr("code").ok()?;
+        Some(code.is_none() || code.extract::<i64>().is_ok_and(|code| code == 0))
+    };
+    exception.iter().all(|it| it.is_none()) || exception.iter().any(|it| is_exit(it) == Some(true))
+}
 
 /// A member of a reusable barrier.
 #[pyclass(module = "conclave", frozen)]
@@ -45,13 +78,30 @@ impl Barrier {
         py.detach(|| drop(self.member.take()));
     }
 
+    fn fail(&self, py: Python<'_>) {
+        py.detach(|| self.member.take().map(Membership::fail));
+    }
+
     fn __enter__(this: Bound<'_, Self>) -> Bound<'_, Self> {
         this
     }
 
     #[pyo3(signature = (*exception))]
     fn __exit__(&self, exception: &Bound<'_, PyTuple>) {
-        self.member.fail_on(exception);
-        self.leave(exception.py());
+        match is_success(exception) {
+            true => self.leave(exception.py()),
+            false => self.fail(exception.py()),
+        }
+    }
+}
+
+impl Drop for Barrier {
+    fn drop(&mut self) {
+        if let Some(member) = self.member.take()
+            && (HAS_CRASHED.load(Ordering::Relaxed)
+                || Python::try_attach(is_crashing) == Some(true))
+        {
+            member.fail();
+        }
     }
 }

@@ -8,6 +8,7 @@ use pyo3::types::PyTuple;
 use crate::error::Result;
 use crate::lock::Lockspace;
 use crate::slot::Slot;
+use crate::usage::Usage;
 use crate::wait;
 use crate::wait::REPEATED;
 use crate::wait::RESUMED;
@@ -30,6 +31,9 @@ impl Election {
         Ok(Leadership {
             token: term.token().map(Token::get),
             term: Slot::new(term),
+            usage: Usage::new(
+                c"a leader has resigned because its term was dropped unused; use `with`",
+            ),
         })
     }
 
@@ -78,29 +82,43 @@ impl Leader {
 #[pyclass(module = "conclave", frozen)]
 pub(crate) struct Leadership {
     term: Slot<conclave::Leadership>,
-    #[pyo3(get)]
     token: Option<u64>,
+    usage: Usage,
+}
+
+impl Leadership {
+    fn used(&self) -> &Slot<conclave::Leadership> {
+        self.usage.note();
+        &self.term
+    }
 }
 
 #[pymethods]
 impl Leadership {
+    #[getter]
+    fn token(&self) -> Option<u64> {
+        self.usage.note();
+        self.token
+    }
+
     fn check(&self, py: Python<'_>) -> Result<()> {
-        Ok(py.detach(|| self.term.with(conclave::Leadership::check))?)
+        Ok(py.detach(|| self.used().with(conclave::Leadership::check))?)
     }
 
     #[pyo3(signature = (timeout = None))]
     fn wait_lost(&self, py: Python<'_>, timeout: Option<f64>) -> Result<bool> {
         wait::is_lost(py, timeout, |it| {
-            self.term.with(|term| Ok(term.wait_lost(it)))
+            self.used().with(|term| Ok(term.wait_lost(it)))
         })
     }
 
     fn resign(&self, py: Python<'_>) -> Result<()> {
-        Ok(py.detach(|| self.term.take().map_or(Ok(()), |term| term.check()))?)
+        Ok(py.detach(|| self.used().take().map_or(Ok(()), |term| term.check()))?)
     }
 
     fn __enter__(this: Bound<'_, Self>) -> Result<Bound<'_, Self>> {
         let term = this.get();
+        term.usage.enter()?;
         term.check(this.py())
             .inspect_err(|_| drop(term.resign(this.py())))?;
         Ok(this)
@@ -108,7 +126,7 @@ impl Leadership {
 
     #[pyo3(signature = (*exception))]
     fn __exit__(&self, exception: &Bound<'_, PyTuple>) -> Result<()> {
-        self.term.fail_on(exception);
+        self.used().fail_on(exception);
         self.resign(exception.py())
     }
 }

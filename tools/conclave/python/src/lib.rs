@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
-//! The Python module. `conclave.pyi` has its types and documentation.
+//! The native part of the Python package. `conclave.pyi` has its types and documentation.
 
 mod barrier;
 mod election;
 mod error;
 mod lock;
 mod slot;
+mod usage;
 mod wait;
 
 use pyo3::prelude::*;
@@ -20,5 +21,8 @@ fn define(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<lock::Guard>()?;
     module.add_class::<lock::Lockspace>()?;
     module.add_class::<lock::Mode>()?;
+    module.add_class::<lock::Request>()?;
+    module.add_function(wrap_pyfunction!(lock::_disown_locks, module)?)?;
+    module.add_function(wrap_pyfunction!(barrier::_note_crash, module)?)?;
     error::add_exceptions(module)
 }

@@ -29,11 +29,7 @@ impl Slices {
         timeout: Option<f64>,
         mut wait: impl FnMut(Option<Duration>) -> conclave::Result<T> + Send,
     ) -> Result<T> {
-        let (start, seconds) = (Instant::now(), timeout.unwrap_or(f64::INFINITY));
-        if seconds.is_nan() || seconds < 0.0 {
-            return Err(InvalidArgument::new_err("the timeout must be None or at least 0").into());
-        }
-        let timeout = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
+        let (start, timeout) = (Instant::now(), duration(timeout.unwrap_or(f64::INFINITY))?);
         loop {
             let left = timeout.saturating_sub(start.elapsed());
             match py.detach(|| wait(Some(left.min(self.0)))) {
@@ -42,6 +38,13 @@ impl Slices {
             }
         }
     }
+}
+
+pub(crate) fn duration(seconds: f64) -> Result<Duration> {
+    if seconds.is_nan() || seconds < 0.0 {
+        return Err(InvalidArgument::new_err("a timeout or grace must be at least 0").into());
+    }
+    Ok(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
 }
 
 /// Whether `wait_lost` reports a loss, or fails, within `timeout` seconds.

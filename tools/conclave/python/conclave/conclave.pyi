@@ -1,8 +1,5 @@
 # SPDX-License-Identifier: MIT OR Apache-2.0
-"""Cluster locks, fencing tokens, leader election and barriers.
-
-Timeouts are in seconds, and None waits indefinitely.
-"""
+"""The part of the package that is written in Rust."""
 
 from typing import ClassVar, final
 
@@ -12,7 +9,17 @@ __all__ = [
     "Barrier", "BarrierBroken", "Deadlock", "Disconnected", "Election", "Error", "Forked", "Guard",
     "InvalidArgument", "Leader", "Leadership", "LockLost", "Lockspace", "Misuse", "Mode",
     "NoDaemon", "NoLockspace", "NoQuorum", "NoToken", "PermissionDenied", "Timeout", "WouldBlock",
+    "_Request", "_disown_locks", "_note_crash",
 ]
+
+def _disown_locks() -> None: ...
+def _note_crash() -> None: ...
+
+@final
+class _Request:
+    def wait(self) -> Guard: ...
+    def poll(self) -> Guard | None: ...
+    def cancel(self) -> None: ...
 
 class Error(Exception):
     """The base of this module's exceptions. Each message names the cause and the remedy."""
@@ -46,8 +53,16 @@ class Mode:
 
 @final
 class Lockspace:
-    def __new__(cls, name: str) -> Self:
-        """Open a lockspace that this node has joined with `dlm_tool join`."""
+    def __new__(cls, name: str, *, grace: float = 0.0) -> Self:
+        """Open a lockspace that this node has joined with `dlm_tool join`.
+
+        A loss of quorum is no error until it has lasted for `grace`. Meanwhile holders and leaders
+        continue, and new requests wait.
+        """
+
+    def _request(
+        self, name: str | bytes, mode: Mode, patience: float | None, owner: int | None
+    ) -> _Request: ...
 
     def lock(
         self,
@@ -56,15 +71,16 @@ class Lockspace:
         *,
         blocking: bool = True,
         timeout: float | None = None,
+        owner: int | None = None,
     ) -> Guard:
-        """Wait for a lock, by default an exclusive one.
+        """Wait for a lock, by default an exclusive one, and return it for one use. See also Lock.
 
         With blocking=False, raise WouldBlock instead of waiting for other holders.
         """
 
 @final
 class Guard:
-    """A granted lock. It is released at the end of its `with` block, or with its last reference."""
+    """A granted lock. Its one `with` block releases it, and so does the end of its last reference."""
 
     def check(self) -> None:
         """Raise NoQuorum, LockLost, Forked or Misuse unless the lock can be trusted now."""
@@ -118,7 +134,7 @@ class Leadership:
 
 @final
 class Barrier:
-    """One member of a barrier. An exception that ends its `with` block counts as its failure."""
+    """One member of a barrier. It fails if an exception ends its `with` block or its thread."""
 
     def __new__(cls, name: str, size: int, timeout: float | None = None) -> Self:
         """Join a barrier that opens whenever `size` members are waiting."""
@@ -131,5 +147,8 @@ class Barrier:
         """
 
     def leave(self) -> None: ...
+    def fail(self) -> None:
+        """Depart as a failed member, so that the others get BarrierBroken."""
+
     def __enter__(self) -> Self: ...
     def __exit__(self, *exception: object) -> None: ...

@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+"""Cluster locks, fencing tokens, leader election and barriers.
+
+Timeouts are in seconds, and None waits indefinitely.
+"""
+
+import atexit
+import os
+import sys
+
+from ._lock import Lock
+from .conclave import (
+    Barrier,
+    BarrierBroken,
+    Deadlock,
+    Disconnected,
+    Election,
+    Error,
+    Forked,
+    Guard,
+    InvalidArgument,
+    Leader,
+    Leadership,
+    LockLost,
+    Lockspace,
+    Misuse,
+    Mode,
+    NoDaemon,
+    NoLockspace,
+    NoQuorum,
+    NoToken,
+    PermissionDenied,
+    Timeout,
+    WouldBlock,
+    _disown_locks,
+    _note_crash,
+)
+
+__all__ = [
+    "Barrier", "BarrierBroken", "Deadlock", "Disconnected", "Election", "Error", "Forked", "Guard",
+    "InvalidArgument", "Leader", "Leadership", "Lock", "LockLost", "Lockspace", "Misuse", "Mode",
+    "NoDaemon", "NoLockspace", "NoQuorum", "NoToken", "PermissionDenied", "Timeout", "WouldBlock",
+]
+
+
+def _at_exit() -> None:
+    # The interpreter sets last_value when it prints an uncaught exception.
+    if hasattr(sys, "last_value") and not hasattr(sys, "ps1"):
+        _note_crash()
+
+
+atexit.register(_at_exit)
+os.register_at_fork(after_in_child=_disown_locks)

@@ -152,7 +152,7 @@ impl Server {
                 retry_at = Instant::now() + Duration::from_millis(RETRY_MS.into());
                 self.join()?;
             }
-            if !self.is_connecting && !self.core.awaits_state() {
+            if self.link.is_some() && !self.is_connecting && !self.core.awaits_state() {
                 self.starting = None;
             }
             let is_current = self.memory.follow(&self.core);

@@ -48,6 +48,7 @@ async fn run(ctx: Ctx) -> Result<()> {
         spec.append = "node.init=systemd systemd.unit=multi-user.target".to_owned();
         let cluster = ctx.boot(&spec).await?;
         let stack = Stack::new(&cluster, |_| Module::Ours).with_sections(sections);
+        let stack = stack.with_cluster("detection_ms = 8000");
         let stack = stack.fenced_by("agent = \"/usr/local/bin/switch\"\n");
         ctx.timed("start", start(&cluster, &stack)).await?;
         ctx.timed("failure", fail_standby(&cluster)).await?;
@@ -98,7 +99,7 @@ async fn start(cluster: &Cluster, stack: &Stack) -> Result<()> {
     Ok(())
 }
 
-/// The last node fails. cron fires on the others before it is fenced.
+/// The last node fails. cron fires on the others before they have detected that.
 async fn fail_standby(cluster: &Cluster) -> Result<()> {
     let (failed, survivors) = cluster.nodes().split_last().context("there are no nodes")?;
     let line = block("text\n")?.replace("0 3 * * *", "MINUTE * * * *");
@@ -112,7 +113,7 @@ async fn fail_standby(cluster: &Cluster) -> Result<()> {
         step(node, "systemctl start cron").await?;
     }
     failed
-        .wait_for_sh(&format!("test $(date +%s) -ge {}", due - 8), LIMIT)
+        .wait_for_sh(&format!("test $(date +%s) -ge {}", due - 3), LIMIT)
         .await?;
     failed.power_off().await?;
     for node in survivors {

@@ -8,7 +8,7 @@
 mod acquisition;
 mod channel;
 mod descendants;
-pub(crate) mod nesting;
+mod nesting;
 mod relay;
 mod watcher;
 mod wrapper;
@@ -46,7 +46,7 @@ const TOKEN_VARIABLE: &str = "CONCLAVE_TOKEN";
 const WATCHER: &str = "dlm_tool-watcher";
 const STARTER: &str = "dlm_tool-starter";
 /// Shell scripts redirect, and so close, the descriptors below this one.
-const INHERITED_FD_MIN: i32 = 10;
+pub(crate) const INHERITED_FD_MIN: i32 = 10;
 
 #[derive(Debug, Args)]
 #[command(
@@ -159,6 +159,8 @@ fn inheritable(fd: impl AsFd) -> nix::Result<RawFd> {
 struct Held {
     /// Never unlocked: the lock ends with the last process that has its file open.
     guard: ManuallyDrop<Guard>,
+    /// The command's descriptor of the lock.
+    copy: Option<RawFd>,
     variables: Vec<(&'static str, Option<String>)>,
 }
 
@@ -179,22 +181,16 @@ impl Lock {
     pub(crate) fn run(&self) -> u8 {
         let name = std::env::args_os().next().unwrap_or_default();
         let status = if name == WATCHER {
-            watcher::run(&self.policy, self.close, || self.acquire())
+            watcher::run(&self.policy, || self.acquire())
         } else if name == STARTER {
             watcher::release(self.command()).map(exec)
         } else if self.no_fork {
-            self.replace_process()
+            let run = |held: Held| exec(held.prepare(self.command()));
+            Ok(self.acquire().map_or_else(|status| status, run))
         } else {
             wrapper::run(&self.policy)
         };
         status.unwrap_or_else(unsupervised)
-    }
-
-    fn replace_process(&self) -> std::io::Result<u8> {
-        Ok(match self.acquire() {
-            Ok(held) => inheritable(&*held.guard).map(|_| exec(held.prepare(self.command())))?,
-            Err(status) => status,
-        })
     }
 
     /// Takes the lock, or explains the failure and returns the exit status.
@@ -211,7 +207,7 @@ impl Lock {
             nesting: Nesting::inherited(),
             start: Instant::now(),
         };
-        let acquired = acquisition.run(&self.lockspace, || say("waiting for quorum"));
+        let acquired = acquisition.run(&self.lockspace);
         let (guard, token) = acquired.map_err(|error| self.explain(&error))?;
         let seconds = acquisition.start.elapsed().as_secs_f64();
         self.report(&format!("getting the lock took {seconds:.6} seconds"));
@@ -222,11 +218,15 @@ impl Lock {
         // An outer `dlm_tool lock` may have set the token for another lock.
         let mut variables = vec![(TOKEN_VARIABLE, token.map(|token| token.to_string()))];
         // With --close, a nested request need not delay the release of this lock.
-        if !self.close {
-            variables.push((nesting::VARIABLE, Some(acquisition.nesting.for_command())));
-        }
-        let guard = ManuallyDrop::new(guard);
-        Ok(Held { guard, variables })
+        let copy = (!self.close).then(|| inheritable(&guard)).transpose();
+        let copy = copy.map_err(|errno| unsupervised(errno.into()))?;
+        let owners = copy.map(|fd| acquisition.nesting.for_command(fd));
+        variables.extend(owners.map(|owners| (nesting::VARIABLE, Some(owners))));
+        Ok(Held {
+            guard: ManuallyDrop::new(guard),
+            copy,
+            variables,
+        })
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is not exhaustive")]

@@ -18,10 +18,11 @@ use anyhow::Result;
 use anyhow::ensure;
 use dlm_client::device;
 use dlm_waits::names::WATCHER;
+use nix::fcntl::OFlag;
 use signal_hook::consts;
 use signal_hook::flag;
 
-use crate::lock::nesting;
+use crate::lock::INHERITED_FD_MIN;
 
 /// How long the commands may take by default. Their watchers kill them after 5 s.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -40,6 +41,18 @@ impl Withdrawal {
     pub(crate) fn begin(lockspace: &str, limit: Option<Duration>) -> Result<Self> {
         let name = format!("dlm_{lockspace}");
         device::minor(&name)?;
+        let refusal = |pids: &[u32]| {
+            format!(
+                "this node stays in {lockspace:?}, because commands of `dlm_tool lock` still run \
+                 there; end the processes {}",
+                Vec::from_iter(pids.iter().map(u32::to_string)).join(", ")
+            )
+        };
+        let mut unwatched = commands(&name);
+        unwatched.retain(|pid| !std::iter::successors(Some(*pid), parent).any(is_watcher));
+        // One may have exited since it was found.
+        unwatched.retain(|pid| parent(pid).is_some());
+        ensure!(unwatched.is_empty(), refusal(&unwatched));
         let signals = Signals::catch()?;
         let [public, hidden] = ["", "."].map(|dot| PathBuf::from(format!("/dev/{dot}{name}")));
         let public = match fs::rename(&public, &hidden) {
@@ -57,34 +70,14 @@ impl Withdrawal {
             Instant::now(),
         );
         loop {
-            let pids = this.commands();
+            let pids = commands(&this.name);
             if pids.is_empty() {
                 return Ok(this);
             }
-            ensure!(
-                start.elapsed() < limit.unwrap_or(LIMIT) && !signals.have_arrived(),
-                "this node stays in {lockspace:?}, because commands of `dlm_tool lock` still run \
-                 there; end the processes {}",
-                pids.join(", ")
-            );
+            let may_wait = start.elapsed() < limit.unwrap_or(LIMIT) && !signals.have_arrived();
+            ensure!(may_wait, refusal(&pids));
             std::thread::sleep(PERIOD);
         }
-    }
-
-    /// The watchers and commands that have the device open.
-    fn commands(&self) -> Vec<String> {
-        let is_device = |fd: fs::DirEntry| {
-            fs::read_link(fd.path()).is_ok_and(|it| it.file_name() == self.hidden.file_name())
-        };
-        let has_device = |process: &Path| entries(&process.join("fd")).any(is_device);
-        entries("/proc".as_ref())
-            .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
-            .filter(|pid| {
-                let process = PathBuf::from(format!("/proc/{pid}"));
-                has_device(&process) && is_command(&process)
-            })
-            .map(|pid| pid.to_string())
-            .collect()
     }
 }
 
@@ -103,11 +96,42 @@ fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten()
 }
 
-fn is_command(process: &Path) -> bool {
-    let read = |name| fs::read(process.join(name)).unwrap_or_default();
-    let is_owners = |variable: &[u8]| variable.starts_with(nesting::VARIABLE.as_bytes());
-    read("comm").trim_ascii_end() == WATCHER.as_bytes()
-        || read("environ").split(|byte| *byte == 0).any(is_owners)
+/// The watchers that have the device open, and the processes that have inherited a lock on it.
+fn commands(device: &str) -> Vec<u32> {
+    // A container that has mounted the device sees no rename.
+    let is_device = |path: PathBuf| {
+        let name = path.file_name().and_then(|name| name.to_str());
+        name.is_some_and(|name| name.trim_start_matches('.') == device)
+    };
+    let is_command = |pid: &u32| {
+        let fds = entries(format!("/proc/{pid}/fd").as_ref());
+        let mut fds = fds.filter(|fd| fs::read_link(fd.path()).is_ok_and(is_device));
+        fds.any(|fd| is_watcher(*pid) || is_inherited(*pid, &fd.file_name().to_string_lossy()))
+    };
+    let pids = entries("/proc".as_ref()).filter_map(|it| it.file_name().to_str()?.parse().ok());
+    pids.filter(is_command).collect()
+}
+
+/// The library and libdlm close their own descriptors on `exec`.
+fn is_inherited(pid: u32, fd: &str) -> bool {
+    let flags = field(&format!("/proc/{pid}/fdinfo/{fd}"), "flags:");
+    let flags = flags.and_then(|flags| i32::from_str_radix(&flags, 8).ok());
+    fd.parse().is_ok_and(|fd: i32| fd >= INHERITED_FD_MIN)
+        && flags.is_some_and(|flags| flags & OFlag::O_CLOEXEC.bits() == 0)
+}
+
+fn is_watcher(pid: u32) -> bool {
+    field(&format!("/proc/{pid}/status"), "Name:").is_some_and(|name| name == WATCHER)
+}
+
+fn parent(pid: &u32) -> Option<u32> {
+    field(&format!("/proc/{pid}/status"), "PPid:")?.parse().ok()
+}
+
+fn field(path: &str, key: &str) -> Option<String> {
+    let text = String::from_utf8_lossy(&fs::read(path).ok()?).into_owned();
+    text.lines()
+        .find_map(|line| Some(line.strip_prefix(key)?.trim().to_owned()))
 }
 
 /// Postpones the signals that end this process, for as long as it exists.

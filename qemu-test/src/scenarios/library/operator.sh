@@ -33,9 +33,10 @@ test ! -e /dev/.dlm_jobs
 
 # It is refused while a command runs that nothing ends.
 dlm_tool join jobs
-dlm_tool lock -F jobs a -c 'touch unwatched; exec sleep 999' &
+dlm_tool lock -F jobs a -c 'touch unwatched; exec env -i sleep 999' &
 await test -e unwatched
-dlm_tool leave --timeout 1 jobs 2>&1 | grep "end the processes $!"
+dlm_tool leave jobs 2>&1 | grep "end the processes $!"
 dlm_tool lock -n -E 0 jobs a false
 kill $!
+wait $! || true
 dlm_tool leave jobs

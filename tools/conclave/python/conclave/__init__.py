@@ -7,6 +7,7 @@ Timeouts are in seconds, and None waits indefinitely.
 import atexit
 import os
 import sys
+import threading
 
 from ._lock import Lock
 from .conclave import (
@@ -46,8 +47,15 @@ __all__ = [
 def _at_exit() -> None:
     # The interpreter sets last_value when it prints an uncaught exception.
     if hasattr(sys, "last_value") and not hasattr(sys, "ps1"):
-        _note_crash()
+        _note_crash(is_thread=False)
 
 
+def _on_thread_exception(arguments: threading.ExceptHookArgs) -> None:
+    if arguments.exc_type is not SystemExit:
+        _note_crash(is_thread=True)
+    _next_hook(arguments)
+
+
+_next_hook, threading.excepthook = threading.excepthook, _on_thread_exception
 atexit.register(_at_exit)
 os.register_at_fork(after_in_child=_disown_locks)

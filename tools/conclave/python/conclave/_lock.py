@@ -21,6 +21,9 @@ _PAUSE_MAX = 0.02
 
 _task_owners: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()
 
+# An acquired lock stays held even if the program has no reference to it.
+_held: set[Guard] = set()
+
 
 def _caller() -> object:
     """The running task, or else the thread."""
@@ -136,6 +139,7 @@ class Lock:
 
     def _keep(self, guard: Guard) -> None:
         self._guards[guard.__enter__()] = _caller()
+        _held.add(guard)
 
     def _own(self) -> Guard | None:
         caller = _caller()
@@ -153,6 +157,7 @@ class Lock:
         guard = self._guard()
         if self._guards.pop(guard, None) is None:
             raise Misuse("the lock was already released; release it only once")
+        _held.discard(guard)
         return guard
 
     def _refuse_nesting(self) -> None:

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! Barriers.
 
+use std::cell::Cell;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 
@@ -20,20 +21,29 @@ use crate::wait::RESUMED;
 /// The program is exiting because of an uncaught exception.
 static HAS_CRASHED: AtomicBool = AtomicBool::new(false);
 
+thread_local! {
+    /// The same for this thread.
+    static HAS_THREAD_CRASHED: Cell<bool> = const { Cell::new(false) };
+}
+
 #[pyfunction]
-pub(crate) fn _note_crash() {
-    HAS_CRASHED.store(true, Ordering::Relaxed);
+pub(crate) fn _note_crash(is_thread: bool) {
+    match is_thread {
+        true => HAS_THREAD_CRASHED.set(true),
+        false => HAS_CRASHED.store(true, Ordering::Relaxed),
+    }
 }
 
 /// Whether an exception is the reason that an object is being dropped.
 fn is_crashing(py: Python<'_>) -> bool {
-    // A traceback keeps its frames until these runners of threading and multiprocessing drop it.
-    let is_runner = || {
+    // multiprocessing has no hook. Its runner has chosen the exit code when it drops the traceback.
+    let is_failed_worker = || {
         let frame = py.import("sys")?.call_method0("_getframe")?;
-        let name: String = frame.getattr("f_code")?.getattr("co_name")?.extract()?;
-        PyResult::Ok(["_bootstrap", "_bootstrap_inner"].contains(&&*name))
+        let name = frame.getattr("f_code")?.getattr("co_name")?;
+        let code = || frame.getattr("f_locals")?.get_item("exitcode")?.is_truthy();
+        PyResult::Ok(name.eq("_bootstrap")? && code()?)
     };
-    PyErr::occurred(py) || is_runner().unwrap_or(false)
+    HAS_THREAD_CRASHED.get() || PyErr::occurred(py) || is_failed_worker().unwrap_or(false)
 }
 
 /// Whether the arguments of `__exit__` carry no exception, or that of `sys.exit(0)`.

@@ -78,7 +78,13 @@ impl Lockspace {
     ) -> Result<Guard> {
         timeout.map(wait::duration).transpose()?;
         let short = timeout.filter(|timeout| *timeout < ANSWER_TIME);
-        let request = self._request(name, mode, if blocking { short } else { Some(0.0) }, owner)?;
+        let request = self._request(
+            py,
+            name,
+            mode,
+            if blocking { short } else { Some(0.0) },
+            owner,
+        )?;
         let timeout = timeout.map(|timeout| timeout.max(ANSWER_TIME));
         match request.wait_for(py, timeout) {
             Err(Failure::Library(Error::WouldBlock)) if blocking => Err(Error::Timeout.into()),
@@ -88,12 +94,13 @@ impl Lockspace {
 
     fn _request(
         &self,
+        py: Python<'_>,
         name: Name,
         mode: Mode,
         patience: Option<f64>,
         owner: Option<NonZeroU64>,
     ) -> Result<Request> {
-        let owner = owner.map_or_else(Owner::current_thread, Owner::new);
+        let owner = owner.map_or_else(|| default_owner(py), Owner::new);
         let how = Options::new(conclave::Mode::ALL[mode as usize]).owned_by(owner);
         let patience = patience.map(wait::duration).transpose()?;
         let how = patience.map_or(how, |time| how.busy_after(time));
@@ -103,6 +110,18 @@ impl Lockspace {
         };
         // Python may drop the request or its guard while it holds the interpreter lock.
         Ok(Request(Slot::new(request.never_blocking())))
+    }
+}
+
+/// The calling thread, unless it only locks on behalf of a task, as in `asyncio.to_thread`.
+fn default_owner(py: Python<'_>) -> Owner {
+    let name = || {
+        let thread = py.import("threading")?.call_method0("current_thread")?;
+        thread.getattr("name")?.extract::<String>()
+    };
+    match name().is_ok_and(|name| name.starts_with("asyncio_")) {
+        true => Owner::unique(),
+        false => Owner::current_thread(),
     }
 }
 

@@ -53,11 +53,17 @@ class Node(unittest.TestCase):
 
     def test_a_child_neither_holds_nor_releases_the_lock(self):
         with self.space.lock("d") as guard:
+            self.space.lock("d2").release()
             if (child := os.fork()) == 0:
                 is_lost = guard.wait_lost(0)
                 guard.release()
                 del guard
-                os._exit(0 if is_lost else 1)
+                try:
+                    self.space.lock("d2")
+                except conclave.Forked:
+                    os._exit(0 if is_lost else 1)
+                finally:
+                    os._exit(2)
             self.assertEqual(os.waitpid(child, 0)[1], 0)
             self.assertRaises(conclave.WouldBlock, self.space.lock, "d", blocking=False)
 
@@ -109,6 +115,8 @@ class Node(unittest.TestCase):
             self.assertRaises(conclave.Timeout, Lock(self.space, "h", timeout=0).__enter__)
         self.assertRaises(conclave.Misuse, lock.release)
         self.assertFalse(lock.locked())
+        Lock(self.space, "unkept").acquire()
+        self.assertFalse(Lock(self.space, "unkept").acquire(timeout=0.2))
 
     def test_a_cancelled_task_leaves_no_request(self):
         lock = Lock(self.space, "i")
@@ -199,7 +207,13 @@ class Node(unittest.TestCase):
             "multiprocessing.get_context('fork').Process(target=work).start()",
             "with conclave.Barrier('q', 2): sys.exit(3)",
         ]
-        exits = ["member = conclave.Barrier('q', 2)", "with conclave.Barrier('q', 2): sys.exit()"]
+        finish = "\n def run(self): member = conclave.Barrier('q', 2)\nWorker().start()"
+        exits = [
+            "member = conclave.Barrier('q', 2)",
+            "with conclave.Barrier('q', 2): sys.exit()",
+            "class Worker(threading.Thread):" + finish,
+            "class Worker(multiprocessing.get_context('fork').Process):" + finish,
+        ]
         for script in crashes + exits:
             with self.subTest(script), Barrier("q", 2) as member:
                 argv = [sys.executable, "-c", head + script]

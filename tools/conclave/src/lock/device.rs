@@ -209,7 +209,8 @@ pub(super) fn failure(errno: Errno) -> Error {
     match errno {
         Errno::EAGAIN => Error::WouldBlock,
         Errno::EDEADLK => Error::Deadlock,
-        Errno::ECHILD => Error::Forked,
+        // `disown_locks` has replaced the file.
+        Errno::ECHILD | Errno::EBADF => Error::Forked,
         Errno::ENODEV => validity::LEFT,
         _ => Error::system("complete a DLM operation")(errno),
     }

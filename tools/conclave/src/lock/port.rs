@@ -88,8 +88,9 @@ fn position(file: &File) -> Option<(&'static AtomicU64, u64)> {
 pub fn disown_locks() -> Result<()> {
     let failed = Error::system("close the files of locks");
     let mut placeholder = None;
-    for (index, word) in OPEN.iter().enumerate() {
-        let word = word.load(Ordering::SeqCst);
+    let is_used = |(_, word): &(_, &AtomicU64)| word.load(Ordering::SeqCst) != 0;
+    for (index, word) in OPEN.iter().enumerate().filter(is_used) {
+        let word = word.swap(0, Ordering::SeqCst);
         for bit in (0..u64::BITS - word.leading_zeros()).filter(|bit| word >> bit & 1 != 0) {
             let empty = match &placeholder {
                 Some(empty) => empty,

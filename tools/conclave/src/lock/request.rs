@@ -67,8 +67,8 @@ impl Request {
         })
     }
 
-    /// Waits for the grant. After [`Error::Timeout`] the request keeps its queue position, and this
-    /// can be called again.
+    /// Waits for the grant. After [`Error::Timeout`] or [`Error::NoQuorum`] the request keeps its
+    /// queue position, and this can be called again.
     ///
     /// # Errors
     /// As for [`Lockspace::lock`](super::Lockspace::lock), and [`Error::Misuse`] once the request
@@ -95,6 +95,7 @@ impl Request {
             match probe.step(handle, wake) {
                 Ok(Step::Wait(wake)) => return Ok(Step::Wait(wake)),
                 Ok(Step::Done(())) => {}
+                Err(Error::NoQuorum) => return Err(Error::NoQuorum),
                 Err(error) => {
                     (self.handle, self.probe) = (None, None);
                     return Err(error);

@@ -2,6 +2,7 @@
 //! Takes the lock and its token. Only the master's refusal counts as "in use".
 
 use std::mem::ManuallyDrop;
+use std::sync::Once;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -35,21 +36,42 @@ pub(super) struct Acquisition<'a> {
 }
 
 impl Acquisition<'_> {
-    /// Calls `on_no_quorum` once if it has to wait for quorum.
-    pub(super) fn run(
-        &self,
-        lockspace: &str,
-        on_no_quorum: impl FnOnce(),
-    ) -> Result<(Guard, Option<Token>)> {
+    pub(super) fn run(&self, lockspace: &str) -> Result<(Guard, Option<Token>)> {
         // On the in-tree module, closing a stopped lockspace would delay the error message.
         let lockspace = ManuallyDrop::new(Lockspace::open(lockspace)?);
-        let mut notice = Some(on_no_quorum);
+        let guard = self.lock(&lockspace)?;
+        self.with_quorum(|| guard.check())?;
+        let token = self.with_quorum(|| self.token(&guard))?;
+        Ok((guard, token))
+    }
+
+    /// Makes one request. A second one could be refused because of the first.
+    fn lock(&self, lockspace: &Lockspace) -> Result<Guard> {
+        let options = Options::new(self.mode).owned_by(self.nesting.requester());
+        if self.patience.is_none() && !self.nesting.is_nested() {
+            return self.with_quorum(|| lockspace.lock(self.name, options, None));
+        }
+        let mut request = self.with_quorum(|| {
+            let patience = self.left(Duration::ZERO);
+            lockspace.request(
+                self.name,
+                patience.map_or(options, |it| options.busy_after(it)),
+            )
+        })?;
+        let wait = || (self.nesting).wait(lockspace, &mut request, self.answer_time());
+        let mut guard = self.with_quorum(wait)?;
+        self.with_quorum(|| self.nesting.take_over(&mut guard, self.answer_time()))?;
+        Ok(guard)
+    }
+
+    /// Repeats a step for as long as it may wait for quorum.
+    fn with_quorum<T>(&self, mut step: impl FnMut() -> Result<T>) -> Result<T> {
+        static NOTICE: Once = Once::new();
+        let may_wait = || self.left(self.settle.unwrap_or_default()) != Some(Duration::ZERO);
         loop {
-            match self.attempt(&lockspace) {
-                Err(Error::NoQuorum)
-                    if self.left(self.settle.unwrap_or_default()) != Some(Duration::ZERO) =>
-                {
-                    notice.take().into_iter().for_each(|notice| notice());
+            match step() {
+                Err(Error::NoQuorum) if may_wait() => {
+                    NOTICE.call_once(|| super::say("waiting for quorum"));
                     std::thread::sleep(QUORUM_RETRY);
                 }
                 result => return result,
@@ -66,17 +88,6 @@ impl Acquisition<'_> {
     fn answer_time(&self) -> Option<Duration> {
         let left = self.left(self.settle.unwrap_or(SETTLE).max(ANSWER_TIME));
         left.map(|left| left.max(ANSWER_TIME))
-    }
-
-    fn attempt(&self, lockspace: &Lockspace) -> Result<(Guard, Option<Token>)> {
-        let options = Options::new(self.mode);
-        let patience = self.left(Duration::ZERO);
-        let options = patience.map_or(options, |time| options.busy_after(time));
-        let guard = (self.nesting).lock(lockspace, self.name, options, self.answer_time());
-        lockspace.check()?;
-        let guard = guard?;
-        let token = self.token(&guard)?;
-        Ok((guard, token))
     }
 
     /// The token, or `None` for a shared lock or in a cluster without cmand.

@@ -31,6 +31,7 @@ use super::channel::Channel;
 use super::channel::Message;
 use super::descendants::Descendants;
 use super::descendants::Policy;
+use super::fail;
 use super::inheritable;
 use super::relay::Receiver;
 use super::relay::Relay;
@@ -42,13 +43,9 @@ use super::unsupervised;
 const PERIOD_MS: u8 = 100;
 
 /// The watcher's main function. `acquire` fails with an exit status.
-pub(super) fn run(
-    policy: &Policy,
-    is_closed: bool,
-    acquire: impl FnOnce() -> Result<Held, u8>,
-) -> io::Result<u8> {
+pub(super) fn run(policy: &Policy, acquire: impl FnOnce() -> Result<Held, u8>) -> io::Result<u8> {
     let channel = Channel::inherited()?;
-    let (status, is_last) = match Watcher::start(channel, is_closed, acquire) {
+    let (status, is_last) = match Watcher::start(channel, acquire) {
         Ok(Ok(watcher)) => (watcher.supervise(policy), true),
         // On the in-tree module, the exit waits for a running recovery.
         Ok(Err(status)) => (status, false),
@@ -95,7 +92,6 @@ impl Watcher {
     /// Takes the lock and starts the command, or returns an exit status.
     fn start(
         channel: Channel,
-        is_closed: bool,
         acquire: impl FnOnce() -> Result<Held, u8>,
     ) -> io::Result<Result<Self, u8>> {
         prctl::set_name(&std::ffi::CString::new(dlm_waits::names::WATCHER)?)?;
@@ -115,17 +111,24 @@ impl Watcher {
         if channel.receive() != Message::Start {
             return Ok(Err(TEMPORARY));
         }
+        // The wrapper may have been stopped for a long time.
+        if let Err(error) = held.guard.check() {
+            return Ok(Err(fail(TEMPORARY, error)));
+        }
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         let signals = SignalFd::with_flags(&(Signal::SIGTERM | Signal::SIGCHLD), flags)?;
         let (holders, writer) = io::pipe()?;
-        let copies = match is_closed {
-            true => Vec::new(),
-            false => vec![inheritable(&*held.guard)?, inheritable(&writer)?],
-        };
-        // A signal for the whole group has come too early for the command. The wrapper reports it.
-        signals.read_signal()?;
+        let marker = held.copy.map(|_| inheritable(&writer)).transpose()?;
         descendants.set_command(held.prepare(this_program_as(STARTER)).spawn()?.id());
-        copies.into_iter().for_each(|fd| _ = nix::unistd::close(fd));
+        (held.copy.into_iter().chain(marker)).for_each(|fd| _ = nix::unistd::close(fd));
+        // A signal for the whole group may have come too early for the command.
+        let mut relay = Relay::default();
+        if signals
+            .read_signal()?
+            .is_some_and(|signal| signal.ssi_signo == TERM)
+        {
+            relay.note(Receiver::Wrapper);
+        }
         Ok(Ok(Self {
             held,
             descendants,
@@ -134,7 +137,7 @@ impl Watcher {
             channel,
             has_wrapper: true,
             signals,
-            relay: Relay::default(),
+            relay,
             phase: Phase::Running,
         }))
     }
@@ -192,7 +195,9 @@ impl Watcher {
     fn follow_command(&mut self) -> Option<u8> {
         let are_running = self.descendants.reap();
         if self.relay.is_due(self.has_wrapper) && self.phase != Phase::Detached {
-            self.descendants.signal_command(Signal::SIGTERM);
+            if self.descendants.status().is_none() {
+                self.descendants.signal_command(Signal::SIGTERM);
+            }
             self.phase = Phase::Stopping;
         }
         let status = self.descendants.status()?;

@@ -64,7 +64,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Binds the services' sockets, unless `prefix` is `None`. Only tests use one that is not empty.
+    /// Binds the services' sockets, unless `prefix` is `None`. It is empty except in tests.
     pub(crate) fn bind(prefix: Option<&str>, directory: &Path, limits: Limits) -> Result<Self> {
         ensure!(
             cfg!(all(

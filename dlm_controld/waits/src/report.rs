@@ -62,7 +62,7 @@ pub struct Wanted {
 pub struct Details {
     /// Process id and command name, by thread id.
     pub threads: BTreeMap<u32, (u32, String)>,
-    /// By thread id: the commands of `dlm_tool lock` that it descends from, as `threads` names them.
+    /// By thread id: the commands of `dlm_tool lock` above it, as `threads` names them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub commands: BTreeMap<u32, Vec<u32>>,
     /// The wanted glocks and all that have a waiter, by lockspace.

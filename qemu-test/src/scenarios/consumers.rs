@@ -47,7 +47,8 @@ async fn run(ctx: Ctx) -> Result<()> {
     let source = source.context("no Python example")?;
     ctx.timed("stand-in", on_stand_in(cluster.node(1), source))
         .await?;
-    let stack = Stack::new(&cluster, |_| Module::Ours).with_groupd();
+    let module = |id| [Module::InTree, Module::Ours][id as usize % 2];
+    let stack = Stack::new(&cluster, module).with_groupd();
     let stack = stack.with_dlm("deadlock_detection = [\"apps\"]\ndeadlock_wait_ms = 500");
     stack.start().await?;
     for id in 1..=3 {
@@ -60,8 +61,10 @@ async fn run(ctx: Ctx) -> Result<()> {
             .ok()?
             .text(),
     )?;
-    let tests = n1.run(program_of(&[PYTHON, "-c", TESTS]), 4 * STEP_LIMIT);
-    ctx.timed("tests", tests).await?.ok()?;
+    for node in [n1, cluster.node(2)] {
+        let tests = node.run(program_of(&[PYTHON, "-c", TESTS]), 4 * STEP_LIMIT);
+        ctx.timed("tests", tests).await?.ok()?;
+    }
 
     let argv = [PYTHON, "-c", source];
     let mut programs = Vec::new();

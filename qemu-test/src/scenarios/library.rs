@@ -276,7 +276,7 @@ impl Test {
         let patient = ["-n", "-w 0.1"].map(|how| {
             self.spawn(
                 2,
-                &format!("dlm_tool lock {how} -E 0 apps '{how}' -c 'exit 7'"),
+                &format!("dlm_tool lock {how} -E 0 apps 'free{how}' -c 'exit 7'"),
             )
         });
         let hasty = self.spawn(2, "dlm_tool lock -w 0.1 --settle 1 -E 0 apps hasty true")?;

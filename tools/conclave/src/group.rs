@@ -10,7 +10,7 @@
 //! ```
 //!
 //! A handle is one member of one group. Dropping it leaves the group. An exit without a drop, or a
-//! drop during a panic, counts as a failure. After [`Membership::fail_on_drop`], so does every other
+//! drop during a panic, counts as a failure. After [`Membership::fail_on_drop`], so does any
 //! drop, such as that of an early return with `?`. groupd keeps all state in memory, on every node.
 //!
 //! # Errors

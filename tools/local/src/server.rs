@@ -82,7 +82,7 @@ impl<'a> Server<'a> {
         })
     }
 
-    /// Serves until the command exits. It gets the terminal's signals itself, and SIGTERM from here.
+    /// Serves until the command exits. Only SIGTERM is forwarded: a terminal signals both.
     pub(crate) fn serve(mut self, mut command: Child) -> Result<ExitStatus> {
         let (_, most) = resource::getrlimit(resource::Resource::RLIMIT_NOFILE)?;
         resource::setrlimit(resource::Resource::RLIMIT_NOFILE, most, most)?;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The library and `dlm_tool lock` on the stand-in. The scenarios `library` and `library-intree` run
-//! the same conformance suite on both modules.
+//! The library and `dlm_tool lock` on the stand-in. The scenarios `library` and `library-intree`
+//! run the same conformance suite on both modules.
 
 #![cfg(test)]
 

@@ -93,7 +93,7 @@ fn pass(programs: &Path) -> Result<Cluster> {
 fn pass_lock(programs: &Path) -> Result<()> {
     println!(
         "The lock manager is a kernel module, so locks follow on the stand-in conclave-local.\n\
-         Its lock core and its tokens are real. The kernel and the holder's failure are simulated;\n\
+         Its lock core and its tokens are real. The kernel and the failure are simulated;\n\
          `cargo xtask demo` shows those on three virtual machines.\n"
     );
     let programs = std::path::absolute(programs)?;

@@ -66,7 +66,9 @@ impl Lockspace {
     /// Wait for a lock, by default an exclusive one, and return it for one use. See also Lock.
     ///
     /// With blocking=False, raise WouldBlock instead of waiting for other holders.
-    #[pyo3(signature = (name, mode = Mode::Exclusive, *, blocking = true, timeout = None, owner = None))]
+    #[pyo3(signature = (
+        name, mode = Mode::Exclusive, *, blocking = true, timeout = None, owner = None
+    ))]
     fn lock(
         &self,
         py: Python<'_>,

@@ -128,7 +128,7 @@ class Node(unittest.TestCase):
         async def main():
             async with lock:
                 with self.assertRaises(asyncio.TimeoutError):
-                    await asyncio.wait_for(enter(), 0.2)
+                    await asyncio.wait_for(asyncio.create_task(enter()), 0.2)
                 self.assertFalse(self.is_free("i"))
             return await asyncio.wait_for(asyncio.gather(enter(), enter()), 30)
 
@@ -161,6 +161,12 @@ class Node(unittest.TestCase):
         with subprocess.Popen([sys.executable, "-c", script], stdin=subprocess.PIPE) as leader:
             self.assertEqual(leader.wait(), -9)
             Election(self.space, "l").campaign("second", 30).resign()
+
+    @unittest.skipUnless(os.geteuid() == 0, "it needs root")
+    def test_a_lock_survives_a_chroot(self):
+        script = "with Lock(Lockspace('apps'), 't') as lock: os.chroot('/usr'); lock.check()"
+        head = "import os; from conclave import *\n"
+        subprocess.run([sys.executable, "-c", head + script], check=True)
 
     def test_crossed_locks_are_a_deadlock(self):
         both = threading.Barrier(2)

@@ -88,12 +88,13 @@ impl Device {
     /// Like [`Self::open`], for the stand-in in `dir`.
     pub(super) fn open_stand_in(name: &str, dir: PathBuf, grace: Duration) -> Result<(Self, Port)> {
         let (daemon, path) = ("conclave-local", dir.join(stand_in::SOCKET));
-        let session = Session::open(&path, name).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
-                let path = path.clone();
-                Error::NoDaemon { daemon, path }
+        let session = Session::open(&path, name).map_err(|error| {
+            let absent = [io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused];
+            let path = path.clone();
+            match absent.contains(&error.kind()) {
+                true => Error::NoDaemon { daemon, path },
+                false => not_opened(name, &path, error),
             }
-            _ => not_opened(name, &path, error),
         })?;
         let source = Source::StandIn(Arc::new(session));
         Self::new(name, path, Validity::new(source, dir, grace)?)

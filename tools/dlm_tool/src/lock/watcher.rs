@@ -222,6 +222,8 @@ impl Watcher {
 
     /// Leaves the lock to the background processes, and lets the caller's pipes end.
     fn detach(&mut self, status: u8) {
+        // Otherwise its exit could orphan the caller's process group, which would then get SIGHUP.
+        let _ = nix::unistd::setsid();
         // After a failure, the lock or a pipe merely lasts until this process exits.
         let _ = conclave::disown_locks();
         if let Ok(null) = std::fs::File::options()

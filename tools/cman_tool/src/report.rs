@@ -47,10 +47,11 @@ const LOOK: Duration = Duration::from_millis(20);
 
 /// Each command, and the file its answer goes to. `HOURS` stands for how far logs go back.
 /// A word that ends in `UNITS` is repeated for each unit of the daemons.
-const COMMANDS: [(&str, &[&str]); 30] = [
+const COMMANDS: [(&str, &[&str]); 31] = [
     ("cman_tool/status.json", &["cman_tool", "status", "--json"]),
     ("cman_tool/nodes.json", &["cman_tool", "nodes", "--json"]),
     ("cman_tool/health.txt", &["cman_tool", "health"]),
+    ("cman_tool/groups.txt", &["cman_tool", "groups"]),
     ("cman_tool/events.txt", &["cman_tool", "events"]),
     ("cman_tool/timeline.txt", &["cman_tool", "timeline"]),
     ("cman_tool/dump.txt", &["cman_tool", "dump"]),

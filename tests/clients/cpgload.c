@@ -162,9 +162,12 @@ int main(int argc, char **argv)
 	while ((error = cpg_join(handle, &group)) == CS_ERR_TRY_AGAIN)
 		poll(NULL, 0, 10);
 	check(error, "joining a group");
-	/* An earlier run stays a member until the messages that it queued have been delivered. */
+	/*
+	 * An earlier run stays a member until the messages that it queued have been delivered.
+	 * One event at a time: a slow process would otherwise read on until the others have left.
+	 */
 	while (members_now != senders)
-		take(handle, 1000);
+		check(cpg_dispatch(handle, CS_DISPATCH_ONE), "waiting for the members");
 	if (!strcmp(argv[1], "latency"))
 		return latency(handle, atol(argv[2]));
 	return rate(handle, atol(argv[2]));

@@ -68,7 +68,7 @@ pub(crate) struct Lock {
     /// Fail if the lock is in use
     #[arg(short, long, aliases = ["nb", "nonblocking"])]
     nonblock: bool,
-    /// Wait at most this long for other holders; 0 means --nonblock
+    /// Longest wait for other holders; 0 means -n
     // As a primary name, -w would also take a value in `dlm_tool -w lockdebug`.
     #[arg(long, visible_short_alias = 'w', visible_alias = "wait", value_name = "SECONDS",
           value_parser = parse_seconds)]

@@ -183,7 +183,9 @@ impl Test {
     async fn command(&self) -> Result<()> {
         for script in [COMMAND, include_str!("library/operator.sh")] {
             let script = format!("PATH={EXAMPLES}:$PATH\n{script}");
-            let script = program_of(&["sh", "-c", &script]);
+            // In init's session, any orphan that exits while a watcher has stopped its command
+            // makes the kernel hang up the script's process group.
+            let script = program_of(&["setsid", "--wait", "sh", "-c", &script]);
             self.stack.node(1).run(script, 4 * STEP_LIMIT).await?.ok()?;
         }
         Ok(())

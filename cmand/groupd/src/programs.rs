@@ -46,6 +46,10 @@ use sockets::Sockets;
 /// The time between two attempts to connect or join.
 const RETRY_MS: u16 = 250;
 
+/// How long readiness waits for quorum. A cmand that has just started needs a moment to find its
+/// peers, but the first node of a cluster must not wait for the others.
+const JOIN_TIME: Duration = Duration::from_secs(5);
+
 /// epoll tokens. All others belong to [`Sockets`].
 const CMAND: u64 = u64::MAX;
 const STOP: u64 = u64::MAX - 1;
@@ -147,12 +151,13 @@ impl Server {
     fn run(mut self) -> Result<()> {
         let mut events = [EpollEvent::empty(); 64];
         let (mut retry_at, mut is_stopping) = (Instant::now(), false);
+        let join_by = Instant::now() + JOIN_TIME;
         loop {
             if retry_at <= Instant::now() {
                 retry_at = Instant::now() + Duration::from_millis(RETRY_MS.into());
                 self.join()?;
             }
-            if self.link.is_some() && !self.is_connecting && !self.core.awaits_state() {
+            if self.starting.is_some() && !self.may_get_state(join_by) {
                 self.starting = None;
             }
             let is_current = self.memory.follow(&self.core);
@@ -179,6 +184,12 @@ impl Server {
                 }
             }
         }
+    }
+
+    /// Whether a peer may still send the state, if this node becomes quorate before `join_by`.
+    fn may_get_state(&self, join_by: Instant) -> bool {
+        let may_join = self.core.registry().is_none() && Instant::now() < join_by;
+        self.link.is_none() || self.is_connecting || self.core.awaits_state() || may_join
     }
 
     fn join(&mut self) -> Result<()> {

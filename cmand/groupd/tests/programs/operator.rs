@@ -2,6 +2,7 @@
 //! What an operator and a service manager see of the group services.
 
 use std::os::unix::net::UnixDatagram;
+use std::time::Instant;
 
 use conclave::Error;
 use conclave::group::*;
@@ -68,12 +69,33 @@ fn groupd_is_ready_only_with_the_state() {
         });
         assert!(!n1.groupd.output().contains("ready"));
         n2.groupd.signal(Signal::SIGCONT);
-        let mut buffer = [0; 256];
-        while !buffer.starts_with(b"READY=1") {
-            manager.recv(&mut buffer).unwrap();
-        }
+        wait_for_readiness(&manager);
         assert!(n1.cman_tool("groups").exits(0).contains("state"));
     });
+}
+
+#[test]
+fn without_quorum_groupd_gives_cmand_time_to_join() {
+    on_nodes(|[mut n1, n2, n3]| {
+        drop((n2, n3));
+        wait_until("the loss of quorum", || {
+            matches!(Checkpoint::join(n1.at("a"), LIMIT), Err(Error::NoQuorum))
+        });
+        let manager = UnixDatagram::bind(n1.file("notify")).unwrap();
+        manager.set_read_timeout(LIMIT).unwrap();
+        let start = Instant::now();
+        n1.restart_groupd_under(&n1.file("notify"));
+        wait_for_readiness(&manager);
+        assert!(start.elapsed().as_secs() >= 5);
+        assert!(!n1.groupd.output().contains("no peer has sent"));
+    });
+}
+
+fn wait_for_readiness(manager: &UnixDatagram) {
+    let mut buffer = [0; 256];
+    while !buffer.starts_with(b"READY=1") {
+        manager.recv(&mut buffer).unwrap();
+    }
 }
 
 #[test]

@@ -281,3 +281,33 @@ fn a_dying_cmand_is_not_taken_for_a_loss_of_quorum() {
     let error = kernel.lockspace.check().unwrap_err();
     assert!(matches!(error, Error::LockLost { .. }), "{error}");
 }
+
+/// The descriptor limit applies to the whole process, so the test runs itself in another.
+#[tokio::test]
+async fn a_lack_of_descriptors_is_not_a_lost_lock() {
+    const NAME: &str = "a_lack_of_descriptors_is_not_a_lost_lock";
+    if std::env::var_os(NAME).is_none() {
+        let mut child = std::process::Command::new("sh");
+        child.args(["-c", r#"ulimit -n 64 && exec "$@""#, "sh"]);
+        child.arg(std::env::current_exe().unwrap()).arg(NAME);
+        let output = child.env(NAME, "1").output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        return assert!(text.contains("ok. 1 passed"), "{text}");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (_cmand, quorum) = (start_cmand(dir.path()), gain_quorum(dir.path()));
+    let kernel = Kernel::within(dir);
+    let guard = kernel.grant(Mode::Exclusive, Value::Empty);
+    let files: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
+    // The second wait for the same descriptor needs a copy of it.
+    let mut losses = std::pin::pin!(async {
+        tokio::select! {
+            error = guard.wait_lost_async() => error,
+            error = guard.wait_lost_async() => error,
+        }
+    });
+    let early = tokio::time::timeout(Duration::from_millis(50), &mut losses).await;
+    assert!(early.is_err(), "{early:?}");
+    drop((files, quorum));
+    assert!(matches!(losses.await, Error::NoQuorum));
+}

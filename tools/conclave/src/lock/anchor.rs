@@ -46,6 +46,11 @@ impl Anchor {
         both.is_some_and(|(held, named)| held.st_nlink > 0 && held.st_ino == named.st_ino)
     }
 
+    /// Whether the file still has any name.
+    pub(super) fn is_linked(&self) -> bool {
+        stat::fstat(&self.file).is_ok_and(|held| held.st_nlink > 0)
+    }
+
     /// Opens whichever file now has the name, for reads and writes that do not block.
     pub(super) fn open(&self) -> io::Result<File> {
         let flags = OFlag::O_RDWR | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;

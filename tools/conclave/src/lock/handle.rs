@@ -99,12 +99,9 @@ impl Pool {
     /// process may keep the file open, and the kernel would invalidate the value block.
     fn release(self: Arc<Self>, mut slot: Box<Slot>, timeout: Option<Duration>) {
         let (device, caller) = (&self.device, Caller::Worker);
-        // A shared file stays open, and a leave that has hidden the device may be called off.
-        let exists = match slot.is_reusable() {
-            true => device.validity.check_device(),
-            false => Ok(()),
-        };
-        let released = exists
+        let released = device
+            .validity
+            .check_presence()
             .and_then(|()| slot.cancel(device, caller))
             .and_then(|()| block(timeout, || slot.step_release(device, caller)));
         match released {

@@ -183,7 +183,8 @@ impl Slot {
         while self.is_busy() && self.read()? {}
         match self.phase {
             // The grant may have been unread for a long time.
-            Phase::Ended(0) if !is_new => match device.validity.check() {
+            Phase::Ended(0) if !is_new && caller != Caller::Worker => match device.validity.check()
+            {
                 Err(error @ Error::LockLost { .. }) => Err(error),
                 Ok(_) | Err(_) => Ok(Step::Done(())),
             },
@@ -207,8 +208,11 @@ impl Slot {
 
     /// A queued request keeps its position while quorum is lost. Other operations give up.
     fn check_waiting(&self, device: &Device, caller: Caller) -> Result<()> {
+        if caller == Caller::Worker {
+            return device.validity.check_presence();
+        }
         match device.validity.check() {
-            Err(Error::NoQuorum) if self.may_queue() || caller == Caller::Worker => Ok(()),
+            Err(Error::NoQuorum) if self.may_queue() => Ok(()),
             result => result.map(drop),
         }
     }

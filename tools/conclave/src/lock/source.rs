@@ -29,6 +29,14 @@ impl Source {
         }
     }
 
+    /// Like [`Self::exists`], but also true while the device is renamed.
+    pub(super) fn is_present(&self) -> bool {
+        match self {
+            Self::Device(anchor) => anchor.is_linked(),
+            Self::StandIn(session) => session.is_open(),
+        }
+    }
+
     pub(super) fn open(&self) -> io::Result<Port> {
         match self {
             Self::Device(anchor) => Ok(Port::new(anchor.open()?, None)),

@@ -98,6 +98,19 @@ fn a_grant_that_beats_the_cancel_is_released_with_its_value() {
     assert_eq!(kernel.expect(UNLOCK, VALBLK)[88..120], [7; 32]);
 }
 
+/// The leave may be called off, and a file that other locks share is never closed.
+#[test]
+fn a_grant_that_beats_the_cancel_is_released_while_the_device_is_hidden() {
+    let kernel = Kernel::new();
+    drop(kernel.lockspace.request("a", WRITER).unwrap());
+    let request = kernel.expect(LOCK, VALBLK);
+    kernel.expect(UNLOCK, CANCEL);
+    let dir = kernel.dir.path();
+    fs::rename(dir.join("device"), dir.join(".device")).unwrap();
+    kernel.complete(&request, 0, Value::Empty);
+    kernel.expect(UNLOCK, VALBLK);
+}
+
 #[tokio::test]
 async fn a_dropped_future_cancels_its_request() {
     let kernel = Kernel::new();

@@ -79,6 +79,13 @@ impl Validity {
         }
     }
 
+    /// The check for a release. That goes on without quorum, and while a leave that may still be
+    /// called off has renamed the device.
+    pub(super) fn check_presence(&self) -> Result<()> {
+        self.check_process()?;
+        self.source.is_present().then_some(()).ok_or(LEFT)
+    }
+
     /// Checks everything, and returns when to check again.
     pub(super) fn check(&self) -> Result<Wake> {
         Ok(self.quorum()?.unwrap_or(IN_GRACE))

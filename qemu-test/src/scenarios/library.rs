@@ -297,11 +297,14 @@ impl Test {
             .await?;
         let command = "dlm_tool lock apps l2 -c 'echo ready; sleep 999'";
         let command = self.start(2, command, "ready").await?;
-        self.spawn(2, "dlm_tool leave apps")?;
+        let leave = self.spawn(2, "dlm_tool leave apps")?;
         self.play("1 lock l EX -> granted\n2 check l -> has left")
             .await?;
         self.play("2 wait p -> has left\n2 lock new EX -> has left")
             .await?;
-        exits(&command, 75).await
+        exits(&command, 75).await?;
+        // The in-tree module waits until the device is closed.
+        self.play("2 close -> closed").await?;
+        exits(&leave, 0).await
     }
 }

@@ -20,7 +20,7 @@ use nix::unistd::Pid;
 
 const USAGE: &str = "commands: lock|try|convert NAME MODE [MS]; try-convert|request NAME MODE; \
     wait|contended|lost|token NAME [MS]; set NAME TEXT; \
-    mode|value|invalidate|check|unlock|drop|fork NAME. MODE is NL, CR, CW, PR, PW or EX; \
+    mode|value|invalidate|check|unlock|drop|fork NAME; close. MODE is NL, CR, CW, PR, PW or EX; \
     a new lock with EX+ and so on has a value block";
 
 struct Console {
@@ -39,8 +39,15 @@ fn main() -> Result<()> {
         guards: BTreeMap::new(),
         requests: BTreeMap::new(),
     };
-    for line in stdin().lines() {
-        match console.run(&line?.split_whitespace().collect::<Vec<_>>()) {
+    let mut lines = stdin().lines();
+    while let Some(line) = lines.next() {
+        let line = line?;
+        if line.trim() == "close" {
+            drop(console);
+            writeln!(stdout(), "closed")?;
+            return Ok(lines.try_for_each(|line| line.map(drop))?);
+        }
+        match console.run(&line.split_whitespace().collect::<Vec<_>>()) {
             Ok(answer) => writeln!(stdout(), "{answer}")?,
             Err(error) => writeln!(stdout(), "error: {error}")?,
         }

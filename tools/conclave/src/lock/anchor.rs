@@ -46,9 +46,13 @@ impl Anchor {
         both.is_some_and(|(held, named)| held.st_nlink > 0 && held.st_ino == named.st_ino)
     }
 
-    /// Whether the file still has any name.
-    pub(super) fn is_linked(&self) -> bool {
-        stat::fstat(&self.file).is_ok_and(|held| held.st_nlink > 0)
+    /// Whether the kernel still has this device. It removes only a file with the original name.
+    pub(super) fn is_registered(&self) -> bool {
+        let entry = stat::fstat(&self.file).ok().and_then(|held| {
+            let (major, minor) = (stat::major(held.st_rdev), stat::minor(held.st_rdev));
+            std::fs::read_link(format!("/sys/dev/char/{major}:{minor}")).ok()
+        });
+        entry.is_some_and(|entry| entry.ends_with(&self.name))
     }
 
     /// Opens whichever file now has the name, for reads and writes that do not block.

@@ -29,10 +29,10 @@ impl Source {
         }
     }
 
-    /// Like [`Self::exists`], but also true while the device is renamed.
+    /// Like [`Self::exists`], but also true for a renamed device whose removal has not begun.
     pub(super) fn is_present(&self) -> bool {
         match self {
-            Self::Device(anchor) => anchor.is_linked(),
+            Self::Device(anchor) => anchor.exists() || anchor.is_registered(),
             Self::StandIn(session) => session.is_open(),
         }
     }

@@ -39,7 +39,7 @@ impl Kernel {
     }
 
     fn within(dir: TempDir) -> Self {
-        let path = dir.path().join("device");
+        let path = dir.path().join("null");
         File::create(&path).unwrap();
         let (device, _) = Device::open("test", path, dir.path().into(), Duration::ZERO).unwrap();
         let (socket, file) = UnixDatagram::pair().unwrap();
@@ -98,17 +98,41 @@ fn a_grant_that_beats_the_cancel_is_released_with_its_value() {
     assert_eq!(kernel.expect(UNLOCK, VALBLK)[88..120], [7; 32]);
 }
 
-/// The leave may be called off, and a file that other locks share is never closed.
-#[test]
-fn a_grant_that_beats_the_cancel_is_released_while_the_device_is_hidden() {
-    let kernel = Kernel::new();
+/// Renames the device as a leave does, while a dropped request waits for its result.
+fn hide_during_a_cancel(kernel: &Kernel) -> Bytes {
     drop(kernel.lockspace.request("a", WRITER).unwrap());
     let request = kernel.expect(LOCK, VALBLK);
     kernel.expect(UNLOCK, CANCEL);
     let dir = kernel.dir.path();
-    fs::rename(dir.join("device"), dir.join(".device")).unwrap();
-    kernel.complete(&request, 0, Value::Empty);
-    kernel.expect(UNLOCK, VALBLK);
+    fs::rename(dir.join("null"), dir.join(".null")).unwrap();
+    request
+}
+
+/// The leave may be called off, and a file that other locks share is never closed.
+#[test]
+fn a_release_continues_while_the_kernel_has_the_hidden_device() {
+    let dir = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink("/dev/null", dir.path().join("null")).unwrap();
+    let kernel = Kernel::within(dir);
+    kernel.complete(&hide_during_a_cancel(&kernel), 0, Value::Empty);
+    // Some containers have no sysfs.
+    if Path::new("/sys/dev/char/1:3").exists() {
+        kernel.expect(UNLOCK, VALBLK);
+    }
+}
+
+/// The in-tree module answers no more, and its leave waits until all files are closed.
+#[test]
+fn a_release_closes_its_file_once_the_hidden_device_is_removed() {
+    let kernel = Kernel::new();
+    let pool = std::sync::Arc::downgrade(&kernel.lockspace.0);
+    hide_during_a_cancel(&kernel);
+    drop(kernel.lockspace);
+    let start = std::time::Instant::now();
+    while pool.strong_count() > 0 {
+        assert!(Some(start.elapsed()) < HUNG);
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }
 
 #[tokio::test]
@@ -198,7 +222,7 @@ fn requests_do_not_pile_up_behind_a_stalled_write() {
 fn a_removed_lockspace_ends_a_wait() {
     let kernel = Kernel::new();
     let mut request = kernel.lockspace.request("a", WRITER).unwrap();
-    fs::remove_file(kernel.dir.path().join("device")).unwrap();
+    fs::remove_file(kernel.dir.path().join("null")).unwrap();
     assert!(matches!(request.wait(HUNG), Err(Error::LockLost { .. })));
 }
 
@@ -207,7 +231,7 @@ fn a_grant_that_is_read_after_a_leave_gives_no_guard() {
     let kernel = Kernel::new();
     let mut request = kernel.lockspace.request("a", WRITER).unwrap();
     kernel.complete(&kernel.expect(LOCK, VALBLK), 0, Value::Empty);
-    let device = kernel.dir.path().join("device");
+    let device = kernel.dir.path().join("null");
     fs::rename(&device, device.with_extension("leaving")).unwrap();
     assert!(matches!(request.wait(HUNG), Err(Error::LockLost { .. })));
 }

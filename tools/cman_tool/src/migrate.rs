@@ -11,6 +11,8 @@ use anyhow::bail;
 use anyhow::ensure;
 use clap::Args;
 use cmand_config as config;
+use nix::sys::signal::SigSet;
+use nix::sys::signal::Signal;
 
 use crate::corosync::start;
 
@@ -68,6 +70,8 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     if !running.is_empty() {
         check_running(has_fenced, running.contains(&"pacemaker"))?;
     }
+    // A second run could not know which units to start.
+    SigSet::from_iter([Signal::SIGINT, Signal::SIGHUP]).thread_block()?;
     for unit in running.iter().rev() {
         systemctl(&["stop", unit])?;
     }
@@ -196,10 +200,13 @@ fn install(has_fenced: bool) -> Result<()> {
 }
 
 fn uninstall() -> Result<()> {
-    systemctl(&["disable", "--now", "fenced", "cmand"])?;
-    // A later migration must not find the nodes of today.
-    if start::is_derived() {
-        start::forget()?;
+    // Otherwise the daemons belong to a cluster without corosync.
+    if is_switched() {
+        systemctl(&["disable", "--now", "fenced", "cmand"])?;
+        // A later migration must not find the nodes of today.
+        if start::is_derived() {
+            start::forget()?;
+        }
     }
     let names = [DROP_IN, MEMBERSHIP, CMAND, PREPARE, FENCED];
     names.into_iter().try_for_each(remove)

@@ -87,14 +87,13 @@ async fn run(ctx: Ctx) -> Result<()> {
     for (name, failure) in [
         ("stop", Failure::FailedStop),
         ("partition", Failure::Partition),
+        ("power", Failure::PowerCut),
     ] {
         let victim = [ctx.timed(name, site.fail(failure)).await?];
         ctx.timed("boot", site.boot(&victim)).await?;
         ctx.timed("rejoin", site.start(&victim)).await?;
     }
-    ctx.timed("power", site.fail(Failure::PowerCut))
-        .await
-        .map(drop)
+    ctx.timed("confirm", site.confirm()).await
 }
 
 pub(super) async fn prepare_lvm(node: &Node) -> Result<()> {
@@ -214,6 +213,26 @@ impl Site {
         step(other, "crm_resource -r service --clear").await?;
         victim.rejoin();
         Ok(victim)
+    }
+
+    /// The power switch fails together with the node, and the operator confirms that it is off.
+    async fn confirm(&mut self) -> Result<()> {
+        let victim = self.holder().await?;
+        let other = self.cluster.node(victim.id() % 3 + 1).clone();
+        for node in self.cluster.nodes() {
+            step(node, &format!("mount --bind /bin/false {BIN}/fence_vm")).await?;
+        }
+        victim.power_off().await?;
+        let is_blocked = "dlm_tool ls | grep 'new status.*fencing'";
+        poll(&other, is_blocked).await?;
+        wait_for_status(&other, "UNCLEAN").await?;
+        let confirm = format!(
+            "{is_blocked}; pcs stonith confirm {} --force",
+            victim.name()
+        );
+        walkthrough::sh(&other, &confirm).await?;
+        self.pacemaker.fails_over().await?;
+        poll(&other, &format!("! {is_blocked}")).await
     }
 
     async fn standby(&mut self) -> Result<()> {

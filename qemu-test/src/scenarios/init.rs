@@ -249,12 +249,25 @@ async fn restart(cluster: &Cluster) -> Result<()> {
     .await?;
     expect(n1, "cman_tool restart n2", 1, "cluster.toml").await?;
     sh(n2, "pidof cmand; mv /root/cluster.toml /etc/cluster").await?;
+    keep_group_data(n1, n2).await?;
+    // This node was never migrated, so there is nothing to undo.
+    let undo = "cman_tool migrate --undo; pidof cmand && systemctl is-enabled fenced";
+    sh(n1, undo).await?;
     expect(n1, "cman_tool stop", 0, "stop cmand on n1").await?;
     expect(n1, "cman_tool stop", 0, UNCHANGED).await?;
     let edit = "EDITOR='sed -i s/600/900/' cman_tool config edit";
     expect(n2, edit, 0, "cluster.toml on n3").await?;
     expect(n1, "cman_tool start n1 n2", 1, "fenced would reset n3").await?;
     expect(n3, "cman_tool start", 0, "start dlm_controld on n1, n2, n3").await
+}
+
+async fn keep_group_data(n1: &Node, n2: &Node) -> Result<()> {
+    let checkpoint = "/opt/conclave/examples/checkpoint state";
+    sh(n1, &format!("systemctl start groupd; {checkpoint} a=1")).await?;
+    expect(n2, "cman_tool restart n1", 1, "n1 has the only copy").await?;
+    sh(n2, "systemctl start groupd").await?;
+    expect(n2, "cman_tool restart n1 n2", 0, "start groupd on n2").await?;
+    expect(n2, checkpoint, 0, "a=1").await
 }
 
 async fn with_witness(ctx: Ctx) -> Result<()> {

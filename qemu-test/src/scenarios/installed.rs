@@ -21,7 +21,7 @@ use crate::spec::ClusterSpec;
 use crate::stack::BIN;
 use crate::stack::Module;
 
-const UNITS: [(&str, &str); 6] = [
+const UNITS: [(&str, &str); 7] = [
     (
         "cmand",
         include_str!("../../../cmand/systemd/cmand.service"),
@@ -37,6 +37,10 @@ const UNITS: [(&str, &str); 6] = [
     (
         "dlm_controld",
         include_str!("../../../dlm_controld/systemd/dlm_controld.service"),
+    ),
+    (
+        "groupd",
+        include_str!("../../../cmand/groupd/systemd/groupd.service"),
     ),
     (
         "cman-hooks",

@@ -80,6 +80,20 @@ pub(crate) fn run(options: &Options, action: Option<&Action>, out: &mut impl Wri
     Ok(exit::OK)
 }
 
+/// The number of queues and checkpoints, or `None` unless the local groupd has the state.
+pub(crate) fn count_stores(options: &Options) -> Option<usize> {
+    /// A groupd that takes longer is of no use to its peers either.
+    const LIMIT: Duration = Duration::from_secs(5);
+
+    let is_store = |it: &&group::Summary| ["queue", "checkpoint"].contains(&it.kind.name());
+    match group::list_in(options.socket.parent()?, Some(LIMIT)) {
+        Ok(summaries) => Some(summaries.iter().filter(is_store).count()),
+        // groupd 0.2.0 has a copy, but cannot list it.
+        Err(conclave::Error::Group(group::GroupError::Protocol)) => Some(0),
+        Err(_) => None,
+    }
+}
+
 fn print(listing: &Listing, out: &mut impl Write) -> Result<()> {
     writeln!(out, "{:<12} {:>9} {:>8}  Name", "Kind", "Bytes", "Members")?;
     for Group {

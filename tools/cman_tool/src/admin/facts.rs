@@ -33,6 +33,8 @@ pub(crate) struct Facts {
     pub(crate) key: Option<NewKey>,
     pub(crate) cmand: Option<Running>,
     pub(crate) lockspaces: Vec<String>,
+    /// The number of queues and checkpoints, if groupd has the state of the group services.
+    pub(crate) stores: Option<usize>,
     units: Vec<Unit>,
 }
 
@@ -67,6 +69,7 @@ impl Facts {
             lockspaces: lockspaces
                 .map(|it| it.file_name().display().to_string())
                 .collect(),
+            stores: crate::groups::count_stores(options),
             units: units::list(),
         })
     }

@@ -219,6 +219,19 @@ fn check_may_stop(machine: &Machine) -> Result<()> {
     Ok(())
 }
 
+/// Queues and checkpoints exist only in the memory of the groupd instances.
+fn check_group_data(cluster: &Cluster, machine: &Machine) -> Result<()> {
+    let has_copy =
+        |it: &Machine| it.id != machine.id && it.facts().is_ok_and(|it| it.stores.is_some());
+    ensure!(
+        machine.facts()?.stores.unwrap_or(0) == 0 || cluster.machines.iter().any(has_copy),
+        "{} has the only copy of the queues and checkpoints; start groupd on another node, or \
+         discard them with `cman_tool stop` and `start`",
+        machine.host.name
+    );
+    Ok(())
+}
+
 pub(crate) fn restart(
     cluster: &Cluster,
     targets: &[&Machine],
@@ -239,6 +252,7 @@ pub(crate) fn restart(
             continue;
         }
         check_may_stop(machine)?;
+        check_group_data(&now, machine)?;
         verify::check_restart(&now, machine)?;
         check_startup_fencing(&now, &[machine], Some(id))?;
         stop(&now, &[machine], progress)?;

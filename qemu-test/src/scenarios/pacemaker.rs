@@ -246,7 +246,7 @@ impl Site {
 
     /// An upgrade of Debian's corosync package does this. systemd restarts Pacemaker as well.
     async fn restart_groupd(&mut self) -> Result<()> {
-        step(&self.holder().await?, "systemctl restart corosync").await?;
+        walkthrough::sh(&self.holder().await?, "systemctl restart corosync").await?;
         self.pacemaker.fails_over().await?;
         self.pacemaker.settle().await.map(drop)
     }

@@ -7,9 +7,6 @@
 use std::fs;
 use std::path::Path;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -19,8 +16,11 @@ use anyhow::ensure;
 use dlm_client::device;
 use dlm_waits::names::WATCHER;
 use nix::fcntl::OFlag;
-use signal_hook::consts;
-use signal_hook::flag;
+use nix::sys::signal::SigSet;
+use nix::sys::signal::SigmaskHow;
+use nix::sys::signal::Signal;
+use nix::sys::signalfd::SfdFlags;
+use nix::sys::signalfd::SignalFd;
 
 use crate::lock::INHERITED_FD_MIN;
 
@@ -71,11 +71,14 @@ impl Withdrawal {
         );
         loop {
             let pids = commands(&this.name);
+            ensure!(
+                !signals.have_arrived(),
+                "interrupted; this node stays in {lockspace:?}"
+            );
             if pids.is_empty() {
                 return Ok(this);
             }
-            let may_wait = start.elapsed() < limit.unwrap_or(LIMIT) && !signals.have_arrived();
-            ensure!(may_wait, refusal(&pids));
+            ensure!(start.elapsed() < limit.unwrap_or(LIMIT), refusal(&pids));
             std::thread::sleep(PERIOD);
         }
     }
@@ -135,31 +138,29 @@ fn field(path: &str, key: &str) -> Option<String> {
 }
 
 /// Postpones the signals that end this process, for as long as it exists.
+///
+/// It installs no handler, because only a fatal signal interrupts the leave in the kernel.
 struct Signals {
-    has_arrived: Arc<AtomicBool>,
-    is_over: Arc<AtomicBool>,
+    pending: SignalFd,
+    old_mask: SigSet,
 }
 
 impl Signals {
     fn catch() -> Result<Self> {
-        let (has_arrived, is_over) = (Arc::default(), Arc::default());
-        for signal in [consts::SIGHUP, consts::SIGINT, consts::SIGTERM] {
-            flag::register_conditional_default(signal, Arc::clone(&is_over))?;
-            flag::register(signal, Arc::clone(&has_arrived))?;
-        }
+        let mask = SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM]);
         Ok(Self {
-            has_arrived,
-            is_over,
+            pending: SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,
+            old_mask: mask.thread_swap_mask(SigmaskHow::SIG_BLOCK)?,
         })
     }
 
     fn have_arrived(&self) -> bool {
-        self.has_arrived.load(Ordering::SeqCst)
+        matches!(self.pending.read_signal(), Ok(Some(_)))
     }
 }
 
 impl Drop for Signals {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::SeqCst);
+        let _ = self.old_mask.thread_set_mask();
     }
 }

@@ -6,6 +6,7 @@
 //! total order, which stalls while a member is silent. The highest serial number wins, each node
 //! counts the time on its own clock, and the next view ends the window.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use crate::Event;
@@ -40,6 +41,8 @@ pub(crate) struct Window {
     is_open: bool,
     /// When it ends, or has ended.
     until: Instant,
+    /// When the windows before that one ended for their members.
+    ended: BTreeMap<NodeId, Instant>,
     /// The peers that are known to have this serial number.
     informed: BTreeSet<NodeId>,
     /// When the tie began that the window has kept from being announced.
@@ -74,6 +77,8 @@ impl Window {
             self.until = self.until.min(now);
             return self.close(out);
         }
+        let end = self.until.min(now);
+        self.ended.extend(self.nodes.iter().map(|it| (*it, end)));
         (self.nodes, self.is_open, self.until) = (nodes.clone(), true, now.after(left_ms));
         let (nodes, left_s) = (NodeList(nodes), left_ms.div_ceil(1000));
         out.report(Event::WindowOpened { nodes, left_s });
@@ -131,11 +136,15 @@ impl Window {
 
     /// Whether the window explains that these two sets of members have lost contact. A covered node
     /// that is unplugged must not evict the others through the witness or a fence race. The
-    /// window counts until `grace_ms` after its end.
+    /// window counts until `grace_ms` after its end, even if another has begun.
     pub(super) fn separates(&self, now: Instant, grace_ms: u64, sides: [&[Member]; 2]) -> bool {
-        let is_covered = |side: &[Member]| side.iter().all(|it| self.nodes.contains(&it.node));
-        now < self.until.after(grace_ms)
-            && sides.into_iter().any(|it| !it.is_empty() && is_covered(it))
+        let is_covered = |member: &Member| {
+            let current = self.nodes.contains(&member.node).then_some(&self.until);
+            let until = current.or_else(|| self.ended.get(&member.node));
+            until.is_some_and(|until| now < until.after(grace_ms))
+        };
+        let mut sides = sides.into_iter();
+        sides.any(|side| !side.is_empty() && side.iter().all(is_covered))
     }
 
     /// Records the state of a tie. Returns for how long its announcement has been postponed.

@@ -120,8 +120,8 @@ fn both_nodes_of_a_tie_count_from_the_loss_of_contact() {
     }
 }
 
-#[test]
-fn a_window_may_end_while_a_node_returns_to_one_peer_after_the_other() {
+/// n2 returns to one peer after the other. In between, the operator changes the window.
+fn survives_during_its_return(change: fn(&mut Cluster, u32)) {
     for (first, delay_ms) in [1, 3]
         .into_iter()
         .flat_map(|it| [0, 300, 900].map(|ms| (it, ms)))
@@ -135,13 +135,32 @@ fn a_window_may_end_while_a_node_returns_to_one_peer_after_the_other() {
             .cut
             .retain(|(from, to)| ![from.0, to.0].contains(&first));
         cluster.run(600 + delay_ms);
-        request(&mut cluster, 1, &[], 0).unwrap();
-        cluster.run(500);
+        change(&mut cluster, first);
+        cluster.run(1500);
         cluster.heal();
         cluster.run(5000);
         assert!(cluster.is_whole(), "{first} {delay_ms}");
         assert_eq!(cluster.history.last_view(1).number, view);
     }
+}
+
+#[test]
+fn a_window_may_end_while_a_node_returns() {
+    survives_during_its_return(|cluster, _| request(cluster, 1, &[], 0).unwrap());
+}
+
+#[test]
+fn the_next_nodes_window_may_begin_while_a_node_returns() {
+    survives_during_its_return(|cluster, at| request(cluster, at, &[3], WINDOW_MS).unwrap());
+}
+
+#[test]
+fn a_replaced_window_does_not_protect_a_node_that_then_fails() {
+    let mut cluster = whole(3);
+    open(&mut cluster, &[2]);
+    open(&mut cluster, &[3]);
+    cluster.reset(2);
+    assert!(until_members(&mut cluster, 1, &[1, 3]) < 2000);
 }
 
 #[test]

@@ -264,7 +264,9 @@ async fn restart(cluster: &Cluster) -> Result<()> {
 async fn keep_group_data(n1: &Node, n2: &Node) -> Result<()> {
     let checkpoint = "/opt/conclave/examples/checkpoint state";
     sh(n1, &format!("systemctl start groupd; {checkpoint} a=1")).await?;
-    expect(n2, "cman_tool restart n1", 1, "n1 has the only copy").await?;
+    for command in ["cman_tool restart n1", "cman_tool node remove n1"] {
+        expect(n2, command, 1, "n1 has the only copy").await?;
+    }
     sh(n2, "systemctl start groupd").await?;
     expect(n2, "cman_tool restart n1 n2", 0, "start groupd on n2").await?;
     expect(n2, checkpoint, 0, "a=1").await

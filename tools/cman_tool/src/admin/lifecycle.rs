@@ -220,13 +220,13 @@ fn check_may_stop(machine: &Machine) -> Result<()> {
 }
 
 /// Queues and checkpoints exist only in the memory of the groupd instances.
-fn check_group_data(cluster: &Cluster, machine: &Machine) -> Result<()> {
+pub(super) fn check_group_data(cluster: &Cluster, machine: &Machine) -> Result<()> {
     let has_copy =
         |it: &Machine| it.id != machine.id && it.facts().is_ok_and(|it| it.stores.is_some());
     ensure!(
         machine.facts()?.stores.unwrap_or(0) == 0 || cluster.machines.iter().any(has_copy),
         "{} has the only copy of the queues and checkpoints; start groupd on another node, or \
-         discard them with `cman_tool stop` and `start`",
+         discard them with `systemctl stop groupd`",
         machine.host.name
     );
     Ok(())

@@ -260,6 +260,7 @@ fn remove(cluster: &Cluster, name: &str, common: &Common, progress: &mut Progres
         cluster.push_request(&without_node(cluster, id)?, &members)?;
     }
     if is_member || machine.facts().is_ok() {
+        lifecycle::check_group_data(cluster, machine)?;
         lifecycle::stop_clients(&[machine], progress)?;
         if drops_votes {
             progress.step(format!("stop counting the vote of {name}"), || {

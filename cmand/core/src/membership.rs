@@ -439,6 +439,7 @@ impl Membership {
             let mark = site::mark(env.config, decided.value.nodes());
             state.storage.set_half(env.now, mark, cx.out);
         }
+        let old_members = Vec::from_iter(state.members());
         let (installed, changes) = Installed::new(env.config.node, decided, state.view.take());
         state.view = Some(installed);
         if state.standing == Standing::Joining {
@@ -448,7 +449,9 @@ impl Membership {
         state.announced.forget_quorum();
         state.evidence.reset(env.now);
         state.tie.note_view(env, &view);
-        std::mem::take(&mut state.window).close(cx.out);
+        if !state.members().eq(old_members) {
+            std::mem::take(&mut state.window).close(cx.out);
+        }
         state.petitioner.retain(None, cx.out);
         state.petitioner = state.petitioner.successor();
         self.acceptor.note_installed();

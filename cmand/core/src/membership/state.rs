@@ -111,6 +111,15 @@ pub(crate) struct State {
     started_at: Instant,
 }
 
+/// Whether `member` is known not to hear `other`.
+fn misses(peers: Peers, member: &Member, other: &Member) -> bool {
+    if member.node == peers.config.node {
+        return !peers.is_reachable(other.node);
+    }
+    let beat = peers.beat_of(member.node, member.incarnation);
+    beat.is_some_and(|beat| !beat.heard.contains(&other.node))
+}
+
 impl State {
     pub(super) fn new(env: Env) -> Self {
         Self {
@@ -260,10 +269,17 @@ impl State {
             true => peers.config.detection_ms * 2,
             false => 0,
         };
+        let is_covered = |it: &Member| self.window.covers(peers.now, grace_ms, it.node);
+        // Symmetric, so that an unplugged node does not evict the others by witness or fence race.
+        let is_side = |side: &[Member]| !side.is_empty() && side.iter().all(is_covered);
+        // Work on a covered node may cut only some of its links, and either end can lose.
+        let is_bystander = |old: &Member| {
+            let is_cut = |it: &&Member| misses(peers, it, old) || misses(peers, old, it);
+            let mut cut = staying.iter().filter(is_cut).peekable();
+            is_back(old) && cut.peek().is_some() && cut.all(is_covered)
+        };
         !dropped.is_empty()
-            && self
-                .window
-                .separates(peers.now, grace_ms, [staying, dropped])
+            && (is_side(staying) || dropped.iter().all(|it| is_covered(it) || is_bystander(it)))
             && dropped.iter().all(may_return)
     }
 

@@ -4,14 +4,13 @@
 //! The window only delays proposals, petitions and the announcement of a tie. Every run with it is
 //! a legal run with a slow proposer, so nodes need not agree on it. They exchange it outside the
 //! total order, which stalls while a member is silent. The highest serial number wins, each node
-//! counts the time on its own clock, and the next view ends the window.
+//! counts the time on its own clock, and a change of members ends the window.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use crate::Event;
 use crate::Instant;
-use crate::Member;
 use crate::NodeId;
 use crate::env::Output;
 use crate::event::NodeList;
@@ -134,17 +133,12 @@ impl Window {
         })
     }
 
-    /// Whether the window explains that these two sets of members have lost contact. A covered node
-    /// that is unplugged must not evict the others through the witness or a fence race. The
-    /// window counts until `grace_ms` after its end, even if another has begun.
-    pub(super) fn separates(&self, now: Instant, grace_ms: u64, sides: [&[Member]; 2]) -> bool {
-        let is_covered = |member: &Member| {
-            let current = self.nodes.contains(&member.node).then_some(&self.until);
-            let until = current.or_else(|| self.ended.get(&member.node));
-            until.is_some_and(|until| now < until.after(grace_ms))
-        };
-        let mut sides = sides.into_iter();
-        sides.any(|side| !side.is_empty() && side.iter().all(is_covered))
+    /// Whether a member is covered. A window counts until `grace_ms` after its end, even if
+    /// another has begun.
+    pub(super) fn covers(&self, now: Instant, grace_ms: u64, node: NodeId) -> bool {
+        let current = self.nodes.contains(&node).then_some(&self.until);
+        let until = current.or_else(|| self.ended.get(&node));
+        until.is_some_and(|until| now < until.after(grace_ms))
     }
 
     /// Records the state of a tie. Returns for how long its announcement has been postponed.

@@ -15,7 +15,7 @@ use super::files::file;
 type Votes<'a> = &'a [(u32, u32)];
 
 /// So many machines, of which those in the file are in one view.
-fn cluster(seed: u64, machines: u32, votes: Votes<'_>, ties: Ties) -> Cluster {
+pub(super) fn cluster(seed: u64, machines: u32, votes: Votes<'_>, ties: Ties) -> Cluster {
     let mut cluster = Cluster::new(seed, machines);
     cluster.history.has_ties = true;
     let present = file(votes, ties);
@@ -29,7 +29,7 @@ fn cluster(seed: u64, machines: u32, votes: Votes<'_>, ties: Ties) -> Cluster {
 }
 
 /// Pushes a file on the first node, and waits for what becomes of it.
-fn push(cluster: &mut Cluster, votes: Votes<'_>, ties: Ties) -> Result<(), String> {
+pub(super) fn push(cluster: &mut Cluster, votes: Votes<'_>, ties: Ties) -> Result<(), String> {
     let before = cluster.desk.answers.len();
     cluster.push(NodeId(1), file(votes, ties));
     let answered = |cluster: &Cluster| cluster.desk.answers.len() > before;

@@ -2,6 +2,7 @@
 //! Maintenance windows: what they postpone, and what ends them.
 
 use super::cluster::Cluster;
+use super::recount;
 use super::scenarios::whole;
 use super::ties;
 use super::ties::members;
@@ -161,6 +162,45 @@ fn a_replaced_window_does_not_protect_a_node_that_then_fails() {
     open(&mut cluster, &[3]);
     cluster.reset(2);
     assert!(until_members(&mut cluster, 1, &[1, 3]) < 2000);
+}
+
+#[test]
+fn the_failure_of_one_link_waits_only_if_it_belongs_to_a_covered_node() {
+    for (covered, cut) in (1..=3).flat_map(|it| [(1, 2), (1, 3), (2, 3)].map(|cut| (it, cut))) {
+        let mut cluster = whole(3);
+        open(&mut cluster, &[covered]);
+        let view = cluster.history.last_view(covered).number;
+        let (a, b) = (NodeId(cut.0), NodeId(cut.1));
+        cluster.cut.extend([(a, b), (b, a)]);
+        cluster.run(20_000);
+        cluster.heal();
+        cluster.run(15_000);
+        assert_eq!(
+            cluster.history.last_view(covered).number == view,
+            [cut.0, cut.1].contains(&covered),
+            "{covered} {cut:?}"
+        );
+    }
+}
+
+#[test]
+fn a_deaf_node_is_evicted_despite_the_window_of_another() {
+    let mut cluster = whole(3);
+    open(&mut cluster, &[2]);
+    cluster.cut.extend([1, 2].map(|it| (NodeId(it), NodeId(3))));
+    assert!(until_members(&mut cluster, 1, &[1, 2]) < 10_000);
+}
+
+#[test]
+fn a_change_of_votes_keeps_the_window() {
+    let mut cluster = recount::cluster(1, 3, &[(1, 1), (2, 1), (3, 1)], Ties::Nobody);
+    open(&mut cluster, &[3]);
+    let view = cluster.history.last_view(1).number;
+    recount::push(&mut cluster, &[(1, 2), (2, 1), (3, 1)], Ties::Nobody).unwrap();
+    cluster.run(2000);
+    assert!(cluster.history.last_view(1).number > view);
+    cluster.reset(3);
+    assert!(until_members(&mut cluster, 1, &[1, 2]) > 20_000);
 }
 
 #[test]

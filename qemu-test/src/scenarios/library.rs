@@ -67,6 +67,8 @@ async fn run(ctx: Ctx, module: Module) -> Result<()> {
     ctx.timed("examples", test.examples()).await?;
     ctx.timed("command", test.command()).await?;
     ctx.timed("partition", test.partition(module)).await?;
+    // The in-tree module warns when a close unlocks after the leave has ended its connections.
+    ctx.watchdog().allow("at dlm_midcomms_get_mhandle");
     ctx.timed("leave", test.leave()).await
 }
 

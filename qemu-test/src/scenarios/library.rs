@@ -174,6 +174,7 @@ impl Test {
             .await?;
         two.ask("second", STEP_LIMIT, |line| line == "first")
             .await?;
+        two.kill(SIGKILL).await?;
 
         let leader = self.start(1, "election apps e one", "leading").await?;
         let observer = self.start(2, "election apps e", "leader: one").await?;

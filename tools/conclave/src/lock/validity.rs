@@ -79,8 +79,8 @@ impl Validity {
         }
     }
 
-    /// The check for a release. That goes on without quorum, and while a leave that may still be
-    /// called off has renamed the device.
+    /// The check for a release, which continues without quorum, and while a leave that can still
+    /// be refused has renamed the device.
     pub(super) fn check_presence(&self) -> Result<()> {
         self.check_process()?;
         self.source.is_present().then_some(()).ok_or(LEFT)

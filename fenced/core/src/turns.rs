@@ -108,6 +108,8 @@ pub(crate) struct Turns {
     leads: bool,
     /// The start of this node's first attempt, in milliseconds from `start`.
     first_ms: u64,
+    /// By how much the two nodes' views of the time may differ.
+    margin_ms: u64,
 }
 
 impl TieTimes {
@@ -137,6 +139,7 @@ impl TieTimes {
             follower,
             leads: pair.yields == is_swapped,
             first_ms: own.earliest.saturating_add(self.chance % choices),
+            margin_ms,
         }
     }
 
@@ -156,6 +159,20 @@ impl Turns {
     /// The first time from `at` on at which an attempt may start.
     pub(crate) fn next(&self, at: Instant) -> Instant {
         self.turn(at).opens.max(at)
+    }
+
+    /// The same for a tie that was postponed until `at`. That can be anywhere in the timetable, so
+    /// the follower lets the leader's next turn pass.
+    pub(crate) fn resume(&self, at: Instant) -> Instant {
+        let leader = Self {
+            leads: true,
+            first_ms: self.leader.latest,
+            ..*self
+        };
+        match self.leads {
+            true => self.next(at),
+            false => self.next(leader.next(at.after(self.margin_ms))),
+        }
     }
 
     /// When to try again after an attempt has failed. A turn is used up to its end.

@@ -285,9 +285,13 @@ impl Open {
         };
         let start = Instant(at_ms).after(config.post_fail_delay_ms);
         let turns = (tie.view > 0).then(|| config.tie.turns(start, pair, config.detection_ms));
+        let first = |turns: Turns| match tie.postponed_ms {
+            0 => turns.next(now),
+            ms => turns.next(now.max(turns.resume(Instant(at_ms).after(ms)))),
+        };
         Self {
             tie,
-            stage: turns.map_or(Stage::Idle, |turns| Stage::Waiting(turns.next(now))),
+            stage: turns.map(first).map_or(Stage::Idle, Stage::Waiting),
             attempts: 0,
             turns,
         }

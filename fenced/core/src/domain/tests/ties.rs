@@ -81,6 +81,21 @@ fn the_lower_id_fences_at_once_and_the_higher_one_later() {
 }
 
 #[test]
+fn the_preferred_node_goes_first_whenever_a_maintenance_window_ends() {
+    for postponed_ms in (500..40_000).step_by(500) {
+        let mut bus = two();
+        bus.advance(postponed_ms);
+        for (node, other) in [(N2, N1), (N1, N2)] {
+            let mut tie = tie_with(&bus, other);
+            tie.postponed_ms = postponed_ms;
+            tell(&mut bus, node, Some(tie));
+        }
+        (0..300).for_each(|_| bus.advance(100));
+        assert_eq!(bus.fenced, [(N1, N2), (N2, N1)], "after {postponed_ms} ms");
+    }
+}
+
+#[test]
 fn who_is_spared_is_said_by_the_configuration() {
     let mut bus = two();
     for (node, yields_to) in [(N1, vec![N2]), (N2, vec![])] {

@@ -318,6 +318,8 @@ impl Thread {
     fn change(&mut self, core: &mut Core, now: Instant, call: Call<Config>) {
         let mut proposed = None;
         let conflict = |new| self.outputs.watchdog.as_ref()?.conflict(new);
+        // A node that joined unarmed could not be fenced by its watchdog.
+        let must_arm = |new: &Config| new.watchdog.is_some() && self.outputs.watchdog.is_none();
         match &call {
             Call::ExpectConfig(of, file) => {
                 if let Some(why) = conflict(&file.settings) {
@@ -327,7 +329,9 @@ impl Thread {
                 }
                 proposed = Some(file.clone());
             }
-            Call::AdoptConfig(file) if conflict(&file.settings).is_some() => {
+            Call::AdoptConfig(file)
+                if must_arm(&file.settings) || conflict(&file.settings).is_some() =>
+            {
                 return self.outputs.notice(Notice::Failed(Error::Rearm));
             }
             Call::TakeConfig(file) | Call::AdoptConfig(file) => self.outputs.adopt(&file.settings),

@@ -50,7 +50,7 @@ pub enum Error {
     #[error("cannot arm the watchdog: {0}{remedy}", remedy = arm_remedy(.0))]
     Watchdog(CallError),
     /// This node has adopted a configuration that needs different watchdog settings.
-    #[error("the armed watchdog does not suit the cluster's configuration; start cmand again")]
+    #[error("the cluster's configuration needs other watchdog settings; start cmand again")]
     Rearm,
     /// The cluster does not take this node.
     #[error("join rejected: {0}")]

@@ -207,6 +207,21 @@ fn a_node_that_missed_a_push_does_not_undo_it_when_the_cluster_starts() {
 }
 
 #[test]
+fn a_node_that_is_offered_a_watchdog_does_not_join_unarmed() {
+    let place = Place::new();
+    let old = config(&place, 1, GOOD);
+    let [n1, _n2] = cluster(&place, [1, 2], &old);
+    let mut edit = Edit::of(&(old.clone() + "[watchdog]\nlease_ms = 60000\n")).unwrap();
+    edit.give_votes(1, 2);
+    let new = edit.to_string();
+    push(&n1, &new).unwrap();
+    let (status, log) = start(&place, 3, &old).wait();
+    assert!(log.contains("start cmand again"), "{log}");
+    assert_eq!((status.code(), file(&place, 3, "")), (Some(1), new));
+    assert_eq!(n1.status().members, 2);
+}
+
+#[test]
 fn a_setting_that_needs_a_restart_stays_on_the_node_that_was_restarted() {
     let place = Place::new();
     let old = config(&place, 1, GOOD);

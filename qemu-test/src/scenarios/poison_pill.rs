@@ -73,6 +73,14 @@ async fn run(ctx: Ctx) -> Result<()> {
     )
     .await?;
 
+    let (health, begin) = (
+        format!("{BIN}/cman_tool health | grep WATCHDOG_DEGRADED"),
+        "cman_tool maintenance begin --for 1m n3",
+    );
+    n1.wait_for_sh(&format!("! {health}"), STEP_LIMIT).await?;
+    let window = format!("{BIN}/{begin} && {BIN}/cman_tool maintenance end");
+    n1.sh(&window).await?.ok()?;
+
     tools(n1, "dmsetup wipe_table pill0").await?;
     tools(n2, "dmsetup wipe_table pill0").await?;
     tools(n3, "dmsetup suspend pill0").await?;
@@ -80,6 +88,8 @@ async fn run(ctx: Ctx) -> Result<()> {
         let warns = format!("{BIN}/fence_tool watchdog status | grep 'warning.*pill0'");
         node.wait_for_sh(&warns, STEP_LIMIT).await?;
     }
+    n1.wait_for_sh(&health, STEP_LIMIT).await?;
+    refused(n1, begin, "depends on its pill disks").await?;
     watchdog::fence(&ctx, &stack, "partition", "ip link set eth0 down").await?;
     tools(
         n2,

@@ -6,9 +6,12 @@ use std::time::Duration;
 use std::time::Instant;
 
 use anyhow::Result;
+use anyhow::bail;
 use clap::Subcommand;
 use cluster_cli::choose;
 use cluster_cli::tell;
+use cluster_observe::Snapshot;
+use cluster_observe::health;
 use cluster_rt::daemons::Daemon;
 use cluster_rt::exit;
 use cmand_client::Maintenance;
@@ -18,6 +21,7 @@ use serde::Serialize;
 
 use crate::Options;
 use crate::commands::show;
+use crate::migrate::check_no_self_fencing;
 
 const SECONDS_MAX: u32 = 15 * 60;
 const PAUSE: Duration = Duration::from_millis(50);
@@ -60,6 +64,20 @@ fn seconds(text: &str) -> Result<u32, &'static str> {
         .ok_or("expected 1s to 15m")
 }
 
+/// A node can be without quorum for the whole window, even one that it does not cover.
+fn check_watchdogs(options: &Options) -> Result<()> {
+    check_no_self_fencing("stop the cluster on the node instead")?;
+    let snapshot = Snapshot::take(&options.socket, Duration::from_secs(options.timeout));
+    let mut findings = health::check(&snapshot).into_iter();
+    match findings.find(|it| it.check.name == "WATCHDOG_DEGRADED") {
+        None => Ok(()),
+        Some(finding) => bail!(
+            "a node without quorum depends on its pill disks; repair this first: {}",
+            finding.message
+        ),
+    }
+}
+
 pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
     let all = crate::nodes(options)?;
     let names = Vec::from_iter(all.iter().map(|it| (it.node.0, it.name.as_str())));
@@ -71,6 +89,9 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
         .iter()
         .map(|it| Ok(all[choose(&names, it)?].node))
         .collect::<Result<_>>()?;
+    if seconds > 0 {
+        check_watchdogs(options)?;
+    }
     crate::execute(options, &Request::Maintenance { nodes, seconds })?;
     // An unreachable node learns of the end when it returns, or its own window ends.
     let is_awaited =

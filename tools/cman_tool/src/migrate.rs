@@ -134,16 +134,7 @@ fn check_configuration(stored: Option<&config::Config>, without_fenced: bool) ->
 /// While nodes switch one by one, the cluster is partitioned. Nothing may react to that.
 fn check_running(has_fenced: bool, has_pacemaker: bool) -> Result<()> {
     ensure!(!has_fenced, "fenced resets missing nodes, so {STOP_FIRST}");
-    ensure!(
-        !is_active("sbd"),
-        "sbd resets a node that loses quorum, so {STOP_FIRST}"
-    );
-    let proxmox = "Proxmox VE HA resets a node that loses quorum; stop pve-ha-lrm on all nodes \
-                   first, and then pve-ha-crm";
-    ensure!(
-        !is_active("pve-ha-lrm") && !is_active("pve-ha-crm"),
-        proxmox
-    );
+    check_no_self_fencing(STOP_FIRST)?;
     let members = output("corosync-cpgtool", &["-n"])?;
     ensure!(
         !members.lines().any(|group| group.starts_with("dlm:")),
@@ -226,6 +217,20 @@ fn replace(name: &str, create: impl FnOnce(&Path) -> std::io::Result<()>) -> Res
     std::fs::create_dir_all(path.parent().unwrap_or(&path))
         .and_then(|()| create(&path))
         .with_context(|| format!("creating {}", path.display()))
+}
+
+/// Fails if other software resets this node when it loses quorum. `for_sbd` is the remedy for sbd.
+pub(crate) fn check_no_self_fencing(for_sbd: &str) -> Result<()> {
+    ensure!(
+        !is_active("sbd"),
+        "sbd resets a node that loses quorum, so {for_sbd}"
+    );
+    ensure!(
+        !is_active("pve-ha-lrm") && !is_active("pve-ha-crm"),
+        "Proxmox VE HA resets a node that loses quorum; stop pve-ha-lrm on all nodes first, and \
+         then pve-ha-crm"
+    );
+    Ok(())
 }
 
 fn property(name: &str) -> Result<String> {

@@ -221,6 +221,19 @@ fn a_request_to_fence_ends_a_maintenance_window() {
 }
 
 #[test]
+fn a_maintenance_window_is_refused_while_sbd_runs() {
+    let cluster = Cluster::new(2, 2);
+    sh(
+        &cluster,
+        "printf '#!/bin/sh\\n[ $3 = sbd ]' >systemctl; chmod 755 systemctl",
+    );
+    let mut begin = tool(&cluster, 1, "maintenance begin --for 1m");
+    let output = begin.env("PATH", ".").output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(error.contains("sbd resets a node"), "{error}");
+}
+
+#[test]
 fn a_tie_is_survivable_and_its_fencing_precedes_the_view() {
     let mut cluster = Cluster::new(2, 2);
     await_health(&cluster, 0, "OK - all checks passed");

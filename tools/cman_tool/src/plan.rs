@@ -11,6 +11,7 @@ use cmand_config::Config;
 use cmand_config::Edit;
 use cmand_config::Layout;
 use cmand_config::Listed;
+use cmand_config::Node;
 
 /// Why there is no plan.
 #[derive(Debug)]
@@ -166,7 +167,8 @@ impl Goal<'_> {
                 return Err(Obstacle::Member(member.name.clone()));
             }
         }
-        check_fence_methods(old, new).map_err(Obstacle::Invalid)?;
+        let can_fence = |node: &Node| self.text.is_some() && new.can_fence(node);
+        check_added_nodes(old, new, can_fence).map_err(Obstacle::Invalid)?;
         let (old, new) = (old.quorum_rule(), new.quorum_rule());
         if old == new {
             return Ok(());
@@ -176,14 +178,19 @@ impl Goal<'_> {
     }
 }
 
-/// `corosync.conf` has no fence methods, and a node that fenced cannot fence blocks recovery.
-pub(crate) fn check_fence_methods(old: &Config, new: &Config) -> Result<(), String> {
+/// A node that fenced cannot fence blocks recovery. One from `corosync.conf` has no fence method,
+/// and no slot on a pill disk.
+pub(crate) fn check_added_nodes(
+    old: &Config,
+    new: &Config,
+    can_fence: impl Fn(&Node) -> bool,
+) -> Result<(), String> {
     let mut added = new.nodes.iter().filter(|it| old.node(it.id).is_none());
-    match added.find(|node| new.fence.enabled && !new.can_fence(node)) {
+    match added.find(|node| new.fence.enabled && !can_fence(node)) {
         None => Ok(()),
         Some(node) => Err(format!(
-            "fenced has no method for {}; add its [[node]] with a [[node.fence]] to cluster.toml, \
-             and run `cman_tool config push`",
+            "fenced has no method for {}; add its [[node]] and its fencing with `cman_tool config \
+             edit`",
             node.name
         )),
     }
@@ -293,8 +300,9 @@ mod tests {
         assert_eq!(refusal(cluster(5, ""), cluster(3, ""), 4), "Member(\"n4\")");
         assert!(refusal(cluster(2, TWO), cluster(1, ""), 1).starts_with("Running"));
         assert!(refusal(cluster(3, ""), cluster(5, "port = 9"), 3).contains("the port cannot"));
-        let text = cluster(3, "").text.replace("false", "true");
-        let config = config::parse(&text).unwrap();
-        assert!(refusal(Step { text, config }, cluster(4, ""), 3).contains("no method for n4"));
+        for watchdog in ["", "[watchdog]"] {
+            let old = Step::new(cluster(3, "").text.replace("false", "true") + watchdog);
+            assert!(refusal(old.unwrap(), cluster(4, ""), 3).contains("no method for n4"));
+        }
     }
 }

@@ -154,15 +154,14 @@ impl Local {
 fn sync_key(path: &Path, active: &Config, record: &mut Record) -> Result<Option<Vec<u8>>> {
     let in_use = key::read(&active.cluster.key_file)?;
     let (own, name) = (read_authkey(path)?, path.display());
+    // A rotation appends to the new key what a witness needs.
+    let is_in_use = own.as_ref().is_some_and(|own| in_use.starts_with(own));
     match own {
         Some(own) if own == in_use => {}
-        Some(own) if record.has_retired(&own) => bail!(
+        Some(own) if record.has_retired(&own) && !is_in_use => bail!(
             "{name} has a key that the cluster has retired; delete the file to get the active key"
         ),
-        // A rotation appends to the new key what a witness needs.
-        Some(own) if record.has_edited_key(&own) && !in_use.starts_with(&own) => {
-            return Ok(Some(own));
-        }
+        Some(own) if record.has_edited_key(&own) && !is_in_use => return Ok(Some(own)),
         _ if in_use.len() < KEY_LEN => bail!(
             "the cluster key is too short to become {name}, so added nodes could not join; run \
              `cman_tool key rotate`"
@@ -172,6 +171,9 @@ fn sync_key(path: &Path, active: &Config, record: &mut Record) -> Result<Option<
                 set_aside(path, "before-conclave")?;
             }
             write(path, &in_use)?;
+            if let Some(own) = own.filter(|_| is_in_use) {
+                record.set_key(&own);
+            }
         }
     }
     record.set_key(&in_use);
@@ -207,5 +209,31 @@ pub(super) fn set_aside(path: &Path, suffix: &str) -> Result<()> {
     match files::rename(path, &copy) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result.with_context(|| format!("renaming {}", path.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_was_extended_for_a_witness_is_retired_in_both_forms() {
+        let directory = tempfile::tempdir().unwrap();
+        let [authkey, key_file] = ["authkey", "key"].map(|name| directory.path().join(name));
+        let text = format!(
+            "[cluster]\nname = 'a'\nkey_file = {key_file:?}\n\
+             [[node]]\nid = 1\nname = 'a'\naddress = '10.0.0.1'"
+        );
+        let (config, mut record) = (cmand_config::parse(&text).unwrap(), Record::default());
+        let mut sync = |own: u8, in_use: u8| {
+            write(&authkey, &[own; 256]).unwrap();
+            write(&key_file, &[&[in_use; 256][..], &[9; 48]].concat()).unwrap();
+            sync_key(&authkey, &config, &mut record)
+        };
+        assert_eq!(sync(1, 1).unwrap(), None);
+        assert_eq!(sync(1, 1).unwrap(), None);
+        assert_eq!(sync(2, 1).unwrap(), Some(vec![2; 256]));
+        assert_eq!(sync(2, 2).unwrap(), None);
+        assert!(sync(1, 2).unwrap_err().to_string().contains("retired"));
     }
 }

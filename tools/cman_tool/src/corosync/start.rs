@@ -31,7 +31,7 @@ use super::reload::ADOPT;
 use super::reload::PATIENCE;
 use super::reload::PAUSE;
 use crate::Options;
-use crate::plan::check_fence_methods;
+use crate::plan::check_added_nodes;
 
 const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
 
@@ -161,12 +161,36 @@ pub(super) fn adopt(options: &Options) -> Result<()> {
     let (local, (stored, text)) = (local(), config::load_text(config::PATH.as_ref())?);
     let conf = local.parse(local.read()?, Some(&stored))?;
     let text = waiting_for_all(&text, &conf)?.to_string();
-    check_fence_methods(&stored, &parse(&text)?).map_err(anyhow::Error::msg)?;
+    check_fencing(&stored, &parse(&text)?)?;
     let key = read_key(&local, &conf)?;
     Record::of_new_configuration(&key).store(&local.record_path())?;
     replace_key(&stored, key)?;
     write(config::PATH.as_ref(), text.as_bytes())?;
     forget_digest()
+}
+
+/// Refuses changes after which the old fencing would not work. No member validates an adopted file.
+fn check_fencing(old: &Config, new: &Config) -> Result<()> {
+    check_added_nodes(old, new, |_| false).map_err(anyhow::Error::msg)?;
+    for node in old.nodes.iter().filter(|it| old.can_fence(it)) {
+        let (id, was) = (node.id, &node.name);
+        let name = new.node(id).map_or(was, |it| &it.name);
+        ensure!(
+            name == was,
+            "{name} would get the fencing of {was}, which has the same id; first correct the name \
+             and the fencing of node {id} in cluster.toml"
+        );
+    }
+    let wait_ms = |config: &Config| {
+        let watchdog = config.watchdog.as_ref().filter(|it| !it.disks.is_empty());
+        watchdog.map(|it| it.terms.wait_ms())
+    };
+    ensure!(
+        wait_ms(new) <= wait_ms(old),
+        "the new token lengthens the watchdog lease, which the msgwait of the pill disks must \
+         cover; first set lease_ms in cluster.toml"
+    );
+    Ok(())
 }
 
 /// Whether the configuration was made from corosync's files.
@@ -212,4 +236,44 @@ fn waiting_for_all(base: &str, conf: &Conf) -> Result<Edit> {
 
 fn parse(text: &str) -> Result<Config> {
     config::parse(text).map_err(|errors| local().error(&errors[0].message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const METHOD: &str = "[[node.fence]]\nname = 'power'\ndevices = [{ device = 'd' }]
+        [[fence_device]]\nname = 'd'\nagent = 'fence_x'";
+    const DISK: &str = "[watchdog]
+        disks = [{ path = '/dev/pill', uuid = '5b1c7a0e-3f42-4d8b-9a66-0c2d9e41f7b3' }]";
+
+    fn cluster(names: &[&str], detection_ms: u32, rest: &str) -> Config {
+        let mut text = format!("[cluster]\nname = 'a'\ndetection_ms = {detection_ms}\n");
+        for (id, name) in (1..).zip(names) {
+            text += &format!("[[node]]\nid = {id}\nname = '{name}'\naddress = '10.0.0.{id}'\n");
+        }
+        config::parse(&(text + rest)).unwrap()
+    }
+
+    #[test]
+    fn adopting_keeps_the_fencing_usable() {
+        let lease = &format!("{DISK}\nlease_ms = 10000");
+        for (names, detection_ms, rest, refusal) in [
+            (&["a", "b", "x"][..], 1000, METHOD, Some("the fencing of c")),
+            (&["a", "b", "x"], 1000, DISK, Some("the fencing of c")),
+            (&["a", "b", "x"], 1000, "[fence]\nenabled = false", None),
+            (&["a", "b", "c", "d"], 1000, DISK, Some("no method for d")),
+            (&["a", "b"], 1000, DISK, None),
+            (&["a", "b", "c"], 10_000, DISK, Some("msgwait")),
+            (&["a", "b", "c"], 10_000, lease, None),
+            (&["a", "b", "c"], 10_000, "[watchdog]", None),
+        ] {
+            let old = cluster(&["a", "b", "c"], 1000, rest);
+            let error = check_fencing(&old, &cluster(names, detection_ms, rest)).err();
+            match (error, refusal) {
+                (Some(error), Some(part)) => assert!(error.to_string().contains(part), "{error}"),
+                (error, part) => assert!(error.is_none() && part.is_none(), "{error:?} {part:?}"),
+            }
+        }
+    }
 }

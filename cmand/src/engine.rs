@@ -80,6 +80,7 @@ pub(crate) fn start(
     kernel: Option<mpsc::Sender<known::Update>>,
     mut watchdog: Option<Watchdog>,
     bpf: bool,
+    awaits_all: bool,
 ) -> Result<Commands, Error> {
     let system = |source| Error::System {
         what: "cannot start the membership thread",
@@ -122,7 +123,11 @@ pub(crate) fn start(
             commands: queue,
             observer,
         };
-        thread.run(config, held);
+        let mut core = Core::new(config, clock());
+        if awaits_all {
+            core.await_all();
+        }
+        thread.run(core, held);
     };
     std::thread::Builder::new()
         .name("membership".to_owned())
@@ -162,8 +167,7 @@ struct Outputs {
 
 impl Thread {
     /// Runs a core; `held` was commanded before it began.
-    fn run(mut self, config: cmand_core::Config, held: Vec<Command>) {
-        let mut core = Core::new(config, clock());
+    fn run(mut self, mut core: Core, held: Vec<Command>) {
         if let Some(watchdog) = &self.outputs.watchdog {
             core.arm(watchdog.armed());
         }

@@ -619,6 +619,10 @@ impl Membership {
         self.state.barred = Barred::new(nodes);
     }
 
+    pub(crate) fn await_all(&mut self) {
+        self.state.awaits_all = true;
+    }
+
     pub(crate) fn waive_wait_for_all(&mut self) {
         self.state.skips_wait = true;
     }

@@ -10,6 +10,7 @@ use cluster_rt::log;
 use cluster_rt::notify::Manager;
 use cluster_rt::notify::State;
 use cluster_rt::realtime;
+use cluster_rt::wait_for_all;
 use cmand_client::Request;
 use groupd_core::Cluster;
 use groupd_core::Effect;
@@ -90,6 +91,9 @@ pub(crate) fn run(options: Options) -> Result<()> {
         .ok();
     let mut core = Groupd::new(node, cluster, &mut server.clients);
     core.load(&content, &mut server.clients);
+    if wait_for_all::is_set(&options.cmand) {
+        core.await_all();
+    }
     let files = Worker::start("files", files).context("cannot start a thread")?;
     let calls = Worker::start("calls", Calls(options.fenced.clone()));
     let calls = calls.context("cannot start a thread")?;

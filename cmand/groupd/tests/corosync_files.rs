@@ -239,6 +239,32 @@ fn nodes_without_state_bootstrap_only_all_together() {
 }
 
 #[test]
+fn wait_for_all_applies_to_the_start_after_the_edit() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    for is_unblocked in [false, true] {
+        let mut nodes = cluster(3, &network.conf(3, ""));
+        nodes.iter_mut().for_each(Node::stop);
+        distribute(&nodes, CONF, network.conf(3, "wait_for_all: 1"));
+        nodes[..2].iter_mut().for_each(Node::start);
+        wait_until("two waiting nodes", || {
+            assert_eq!(nodes[0].status("quorate"), false);
+            let reason = nodes[0].status("reason").to_string();
+            reason.contains("wait_for_all: waiting for n3;")
+        });
+        if is_unblocked {
+            nodes[1].tool("quorum unblock").unwrap();
+            wait_until("a majority", || nodes[0].status("quorate") == true);
+        }
+        nodes[2].start();
+        settle(&nodes);
+        assert!(nodes[2].home.read(TOML).contains("wait_for_all = true"));
+        nodes.iter_mut().for_each(Node::stop);
+    }
+}
+
+#[test]
 fn bad_files_change_nothing_and_health_reports_them() {
     let Some(network) = Network::reserve() else {
         return;

@@ -104,7 +104,8 @@ fn joining(state: &State, peers: Peers) -> String {
     }
     let voters = config.rule().voters();
     let missing = config.names(voters.filter(|node| !state.counts(peers, *node)));
-    if is_first && config.wait_for_all && !state.skips_wait && !missing.is_empty() {
+    let waits = config.wait_for_all || state.awaits_all;
+    if is_first && waits && !state.skips_wait && !missing.is_empty() {
         return format!(
             "wait_for_all: waiting for {missing}; start them, or run `cman_tool quorum unblock` to \
              form the cluster without them"

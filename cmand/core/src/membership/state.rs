@@ -92,6 +92,8 @@ pub(crate) struct State {
     pub(super) recount: Option<Recount>,
     /// An operator has waived `wait_for_all`.
     pub(super) skips_wait: bool,
+    /// See [`crate::Core::await_all`].
+    pub(super) awaits_all: bool,
     /// The watchdog is armed but still fed without a lease, so this node could survive its fencing.
     pub(super) is_standby: bool,
     /// A new cluster fences every absent node before it starts a lockspace.
@@ -127,6 +129,7 @@ impl State {
             view: None,
             recount: None,
             skips_wait: false,
+            awaits_all: false,
             is_standby: false,
             has_startup_fencing: false,
             announced: Announced::default(),
@@ -158,6 +161,7 @@ impl State {
             own_protocol: self.own_protocol,
             is_standby: self.is_standby,
             has_startup_fencing: self.has_startup_fencing,
+            awaits_all: self.awaits_all && self.view.is_none(),
             started_at: self.started_at,
             ..Self::new(env)
         }
@@ -420,6 +424,11 @@ impl State {
         let (members, departed) = (self.arrivals(next), self.departures(next, leaving));
         let mut proposal = self.proposal(self.view.is_none(), &members, &departed);
         proposal.resumes = self.has_marked(config, next.iter().map(|it| it.node));
+        if self.awaits_all && proposal.is_first {
+            let mut rule = config.rule().clone();
+            rule.wait_for_all = true;
+            return rule.decide(&proposal);
+        }
         config.rule().decide(&proposal)
     }
 

@@ -165,6 +165,12 @@ impl Core {
         self.membership.limit_protocol(protocol);
     }
 
+    /// Proposes a first view only as `wait_for_all` allows, even if the configuration lacks that
+    /// option. Other nodes need not agree, because this node still accepts their proposals.
+    pub fn await_all(&mut self) {
+        self.membership.await_all();
+    }
+
     /// Lets the first view form without nodes that were never seen, despite `wait_for_all`, or
     /// from the half that was last quorate.
     pub fn waive(&mut self, now: Instant, fx: &mut dyn Sink) {

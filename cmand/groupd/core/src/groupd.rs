@@ -125,6 +125,11 @@ impl Groupd {
         self.cluster = cluster;
     }
 
+    /// Notes that cmand applies `wait_for_all` to this start, so that clients can cancel the wait.
+    pub fn await_all(&mut self) {
+        self.rings.await_all();
+    }
+
     /// Applies the content of the local files.
     pub fn load(&mut self, files: &LocalFiles, host: &mut dyn Host) {
         keys::publish_files(&mut self.cmap, files, host);

@@ -125,6 +125,8 @@ pub(crate) struct Rings {
     has_quorum: bool,
     forced: Option<Forced>,
     has_been_quorate: bool,
+    /// cmand applies `wait_for_all` to this start, whatever the configuration says.
+    awaits_all: bool,
     /// Nodes that have departed from a view since `ring` was formed.
     departed: BTreeSet<NodeId>,
     holding_since: Option<Instant>,
@@ -150,6 +152,7 @@ impl Rings {
             has_quorum: false,
             forced: None,
             has_been_quorate: false,
+            awaits_all: false,
             departed: BTreeSet::new(),
             holding_since: None,
             health: Health::Absent,
@@ -180,9 +183,13 @@ impl Rings {
         self.has_quorum
     }
 
+    pub(crate) fn await_all(&mut self) {
+        self.awaits_all = true;
+    }
+
     /// Whether cmand answers, and waits for all nodes before it forms its first view.
     pub(crate) fn waits_for_all(&self, cluster: &Cluster) -> bool {
-        (cluster.wait_for_all || cluster.two_node)
+        (cluster.wait_for_all || cluster.two_node || self.awaits_all)
             && self.cmand.polled_at.is_some()
             && self.cmand.view.is_none()
             && !self.cmand.has_mismatches
@@ -314,6 +321,7 @@ impl Rings {
         self.turnout = Turnout {
             absent,
             is_established: cmand.hellos.values().any(|hello| hello.has_been_quorate),
+            awaits_all: self.awaits_all,
         };
         let hellos = std::mem::take(&mut cmand.hellos);
         let mut surplus = std::mem::take(&mut cmand.surplus);
@@ -424,6 +432,7 @@ impl Rings {
             Health::Unresponsive | Health::Absent => false,
         };
         self.has_been_quorate |= self.has_quorum;
+        self.awaits_all &= !self.has_quorum;
         let (has_merged, is_alone) = (
             self.has_quorum || self.ring.members.len() > 1,
             self.is_alone(),

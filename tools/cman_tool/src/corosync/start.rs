@@ -14,6 +14,7 @@ use cluster_cli::tell;
 use cluster_rt::client::CallError;
 use cluster_rt::files;
 use cluster_rt::key;
+use cluster_rt::wait_for_all;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Edit;
@@ -71,7 +72,12 @@ fn has_lost_cib(local: &Local) -> bool {
 pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
     if is_cmand_running(options) {
         return Ok(());
-    } else if !Path::new(config::PATH).exists() {
+    }
+    let await_all = |is_wanted| {
+        wait_for_all::set(&options.socket, is_wanted).context("passing wait_for_all to cmand")
+    };
+    await_all(false)?;
+    if !Path::new(config::PATH).exists() {
         return create(without_fenced);
     }
     let (local, (stored, text)) = (local(), config::load_text(config::PATH.as_ref())?);
@@ -101,6 +107,7 @@ pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
         forget()?;
         return create(without_fenced);
     }
+    await_all(difference.is_some() && conf.proposal.layout.wait_for_all)?;
     if let Some(difference) = difference.filter(|_| conf.proposal.layout.name != layout.name) {
         return Err(local.error(&format!("{difference}. {ADOPT}")));
     }

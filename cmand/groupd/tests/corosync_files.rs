@@ -310,7 +310,7 @@ fn bad_files_change_nothing_and_health_reports_them() {
     nodes[2].home.write(CONF, &old);
     nodes[2].start();
     wait_until("health", || {
-        nodes[2].health().contains("differs from that of")
+        [0, 2].map(|at| nodes[at].health().contains("differs from that of")) == [true; 2]
     });
     assert!(nodes[0].home.read(TOML).contains("detection_ms = 3000"));
 }

@@ -108,11 +108,15 @@ impl Node {
     fn start(&mut self) {
         self.tool("corosync prepare --without-fenced").unwrap();
         let groupd = format!("groupd --buffers . --corosync-conf /{CONF}");
-        for (name, line) in [("cmand", "cmand --kernel off"), ("groupd", &groupd)] {
-            self.daemons
-                .push(self.home.start(name, &mut self.command(line)));
-        }
-        self.daemons[1].prints("ready");
+        self.spawn("cmand --kernel off");
+        self.spawn(&groupd).prints("ready");
+    }
+
+    fn spawn(&mut self, line: &str) -> &Process {
+        let name = line.split(' ').next().unwrap();
+        self.daemons
+            .push(self.home.start(name, &mut self.command(line)));
+        self.daemons.last().unwrap()
     }
 
     fn stop(&mut self) {
@@ -366,6 +370,99 @@ fn keys_and_pushes_flow_in_both_directions() {
                 .read(&format!("{CONF}.before-conclave"))
                 .contains("2000")
         );
+    }
+}
+
+#[test]
+fn a_witness_decides_a_tie_after_new_keys_and_a_new_node() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(2, &network.conf(2, TWO_NODE));
+    let (mut witness, at) = (Node::new(9, ""), address(network.0, 9));
+    witness.spawn(&format!("witnessd --state w serve --listen {at}:5406"));
+    let token = witness
+        .command("witnessd --state w enrol a")
+        .output()
+        .unwrap();
+    let token = fs::File::open(witness.home.write("token", token.stdout)).unwrap();
+    let mut add = nodes[0].command(&format!("cman_tool --timeout 30 witness add {at}"));
+    assert!(add.stdin(token).status().unwrap().success());
+    settle(&nodes);
+
+    distribute(&nodes, AUTHKEY, [2; 256]);
+    nodes[0].tool("corosync reload").unwrap();
+    settle(&nodes);
+    nodes.iter_mut().for_each(Node::stop);
+    distribute(&nodes, AUTHKEY, [3; 256]);
+    nodes.iter_mut().for_each(Node::start);
+    settle(&nodes);
+    let key = fs::read(nodes[1].home.file("etc/cluster/cluster.key")).unwrap();
+    assert!(key.starts_with(&[3; 256]));
+    nodes[0].daemons.clear();
+    wait_until("the grant", || {
+        nodes[1].status("members") == 1 && nodes[1].status("quorate") == true
+    });
+    nodes[0].start();
+    settle(&nodes);
+
+    let conf = network.conf(3, "");
+    distribute(&nodes, CONF, &conf);
+    nodes[0].tool("corosync reload").unwrap();
+    nodes.push(Node::new(3, &conf));
+    nodes[2]
+        .home
+        .write(AUTHKEY, fs::read(nodes[0].home.file(AUTHKEY)).unwrap());
+    nodes[2].start();
+    settle(&nodes);
+    wait_until("the witness", || {
+        nodes[2].status("witness")["state"] == "ready"
+    });
+
+    nodes.pop().unwrap().stop();
+    distribute(&nodes, CONF, network.conf(2, TWO_NODE));
+    nodes[0].refuses(&["cman_tool config edit"]);
+}
+
+#[test]
+fn armed_nodes_change_their_key_and_remove_a_node() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = Vec::from([1, 2, 3, 4].map(|id| Node::new(id, &network.conf(4, ""))));
+    for node in &mut nodes {
+        node.tool("corosync prepare").unwrap();
+        node.home.write("run/device", "");
+        let watchdog = "[watchdog]\ndevice = '/run/device'\nlease_ms = 20000\nallow_guest = true";
+        node.home
+            .write(TOML, format!("\n{}\n{watchdog}", node.home.read(TOML)));
+        node.spawn("fenced-watchdog --simulate --socket /run/cluster/fenced-watchdog.sock");
+        wait_until("the holder", || {
+            node.home.file("run/cluster/fenced-watchdog.sock").exists()
+        });
+        node.start();
+        node.spawn("fenced --debug");
+    }
+    settle(&nodes);
+    distribute(&nodes, AUTHKEY, [2; 256]);
+    nodes[0].tool("corosync reload").unwrap();
+    distribute(&nodes, CONF, network.conf(5, ""));
+    nodes[0].refuses(&["no method for n5"]);
+    distribute(&nodes, CONF, network.conf(4, "").replace("2000", "30000"));
+    nodes[0].refuses(&["line 3: ", "lease_ms"]);
+
+    let mut removed = nodes.pop().unwrap();
+    removed.stop();
+    assert!(removed.home.read("cmand.log").contains("watchdog disarmed"));
+    distribute(&nodes, CONF, network.conf(3, ""));
+    nodes[0].tool("corosync reload").unwrap();
+    settle(&nodes);
+    for node in &nodes {
+        assert_eq!(
+            fs::read(node.home.file("etc/cluster/cluster.key")).unwrap(),
+            [2; 256]
+        );
+        assert!(!node.health().contains("WATCHDOG"), "{}", node.health());
     }
 }
 

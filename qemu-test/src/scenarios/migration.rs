@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Follows both ways of `docs/pacemaker.md` from corosync to Conclave and back, with systemd and
 //! the packages. The web server keeps running. GFS2 on shared LVM is stopped for each switch, and
-//! returns with the same CIB and its data. Fencing works after the switch to fenced and back.
+//! returns with the same CIB and its data. Fencing works after the switch to fenced and back. In
+//! between, pcs changes the cluster.
+
+mod changes;
 
 use std::time::Duration;
 
@@ -30,6 +33,7 @@ use crate::scenario::Expect;
 use crate::scenario::Scenario;
 use crate::shared_fs::DISK_MIB;
 use crate::spec::Kind;
+use crate::spec::MEMORY_MAX_MIB;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "migration",
@@ -49,6 +53,7 @@ const STOCK_PACKAGE: &str = "/opt/conclave/clients/dlm-controld.deb";
 
 async fn run(ctx: Ctx) -> Result<()> {
     let mut spec = spec(ctx.kind(), 3).with_shared_disk(DISK_MIB);
+    spec.memory_mib = MEMORY_MAX_MIB;
     spec.append = "node.init=systemd systemd.unit=multi-user.target".to_owned();
     let cluster = ctx.boot(&spec).await?;
     let [n1, n2, n3] = [1, 2, 3].map(|id| cluster.node(id));
@@ -102,6 +107,9 @@ async fn run(ctx: Ctx) -> Result<()> {
     follow_journal(n3).await?;
     ctx.timed("rejoin", pacemaker.settle()).await?;
     walkthrough::run(&cluster, "all", "pidof groupd && ! pidof corosync").await?;
+    files.start(&cluster).await?;
+    ctx.timed("changes", changes::run(&cluster)).await?;
+    pacemaker.settle().await?;
     files.start(&cluster).await?;
 
     ctx.timed("back", follow(&cluster, &mut pacemaker, &mut files, back))

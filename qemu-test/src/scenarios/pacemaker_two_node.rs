@@ -1,18 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Pacemaker on two nodes, of which n1 wins every fence race. It keeps its own service running,
-//! and takes over that of n2 only after the reset. A node that boots into a partition does nothing.
+//! and takes over that of n2 only after the reset. A node that boots into a partition does nothing,
+//! unless the operator unblocks it.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use anyhow::ensure;
 
+use super::walkthrough;
+use crate::cluster::Cluster;
+use crate::node::Node;
 use crate::pacemaker::Fencing;
 use crate::pacemaker::Pacemaker;
 use crate::pacemaker::spec;
 use crate::pacemaker::wait_for_status;
 use crate::pacemaker::wait_until_idle;
 use crate::provider::Provider;
+use crate::provider::corosync_conf;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -77,7 +82,24 @@ async fn run(ctx: Ctx, fencing: Fencing) -> Result<()> {
     pacemaker.move_to(loser).await?;
     loser.isolate();
     pacemaker.expect_reset(loser);
-    ctx.timed("takeover", pacemaker.fails_over())
-        .await
-        .map(drop)
+    ctx.timed("takeover", pacemaker.fails_over()).await?;
+
+    winner.power_off().await?;
+    loser.wait_until_up().await?;
+    provider.start_on(loser).await?;
+    pacemaker.start_on(loser).await?;
+    ctx.timed("unblock", unblock(&cluster, loser)).await?;
+    pacemaker.fails_over().await.map(drop)
+}
+
+/// The operator starts one node while the other stays off.
+async fn unblock(cluster: &Cluster, node: &Node) -> Result<()> {
+    // pcs takes the names of the missing nodes from this file.
+    let config = corosync_conf(cluster, false);
+    node.write_file("/etc/corosync/corosync.conf", config.as_bytes(), 0o644)
+        .await?;
+    wait_for_status(node, "partition WITHOUT quorum").await?;
+    wait_until_idle(node).await?;
+    walkthrough::sh(node, "pcs quorum unblock --yes").await?;
+    wait_for_status(node, "partition with quorum").await
 }

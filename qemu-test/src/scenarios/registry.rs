@@ -293,6 +293,7 @@ registry! {
     Long administration::PROXMOX guards &["cmand/groupd/src/server", "tests/clients/cpgfs.c"];
     Long administration::PROXMOX_STOCK guards &["tests/clients/cpgfs.c"];
     Long migration::SCENARIO guards &[
+        "tools/cman_tool/src/corosync",
         "tools/cman_tool/src/migrate",
         "cmand/groupd/systemd",
         "docs/pacemaker.md",

@@ -8,6 +8,7 @@ use anyhow::Result;
 use anyhow::anyhow;
 use anyhow::ensure;
 use cmand_client::NewKey;
+use cmand_client::NodeId;
 use cmand_client::Request;
 use cmand_client::Status;
 use cmand_config::Edit;
@@ -22,6 +23,7 @@ use crate::expected::present;
 use crate::plan::Obstacle;
 use crate::plan::Step;
 use crate::plan::plan;
+use crate::plan::plan_text;
 use crate::push;
 use crate::push::is_busy;
 
@@ -140,11 +142,23 @@ fn await_first_view(options: &Options, detection_ms: u32) -> Result<Status> {
     }
 }
 
+/// Whether the change is possible without the witness. A reload does not take that route, because
+/// nothing would restore the witness after an interruption.
+fn can_edit(active: &Step, conf: &Conf, members: &[NodeId]) -> bool {
+    Edit::of(&active.text).is_ok_and(|mut edit| {
+        edit.set_layout(&conf.proposal.layout);
+        plan_text(active, &edit.to_string(), members).is_ok()
+    })
+}
+
 fn push_step(options: &Options, active: &Step, conf: &Conf) -> Result<()> {
     let members = crate::nodes(options)?.into_iter().filter(|it| it.member);
     let members = Vec::from_iter(members.map(|it| it.node));
     let steps = plan(active, &conf.proposal.layout, &members).map_err(|it| match it {
         Obstacle::Member(name) => anyhow!(StillMember(name)),
+        Obstacle::Running(reason) if can_edit(active, conf, &members) => anyhow!(
+            "{reason}. Make this change with `cman_tool config edit`, which suspends the witness"
+        ),
         Obstacle::Running(reason) => anyhow!("{reason}. {ADOPT}"),
         Obstacle::Invalid(reason) => anyhow!(reason),
     })?;

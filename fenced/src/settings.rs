@@ -9,7 +9,6 @@ use std::hash::Hasher;
 use std::hash::RandomState;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster_rt::config::Config;
 use cluster_rt::config::IdentityError;
@@ -17,10 +16,8 @@ use cluster_rt::config::Node;
 use fence_agent::Call;
 use fence_agent::Plan;
 use fence_agent::PlanError;
-use fence_agent::Purpose;
 use fenced_core::NodeId;
 use fenced_core::node::Digest;
-use fenced_core::turns::Attempt;
 use fenced_core::turns::TieTimes;
 use pill_disk::Disks;
 use sha2::Digest as _;
@@ -128,21 +125,8 @@ impl Settings {
 
     /// Notes how long an attempt against each node may take in a tie.
     fn time_attempts(&mut self) {
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         for node in &self.domain.nodes {
-            let mut course = self.plan.course(Purpose::Tie, *node, 0);
-            let delay = std::mem::take(&mut course.delay);
-            let limit = match &course.levels[..] {
-                // A node that has a pill writes none, so a turn need not cover the wait.
-                [only] if only.watchdog.is_some() => only.disk_timeout.unwrap_or(Disks::TIMEOUT),
-                // The node of a tie is silent already, so the proof of that takes no time.
-                _ => course.limit(Duration::ZERO),
-            };
-            let attempt = Attempt {
-                delay_ms_min: ms(delay.least),
-                delay_ms_max: ms(delay.most),
-                limit_ms: ms(limit),
-            };
+            let attempt = self.plan.tie_attempt(*node, Disks::TIMEOUT);
             self.domain.tie.attempts.insert(*node, attempt);
         }
     }

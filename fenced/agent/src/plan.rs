@@ -20,6 +20,7 @@ use fence_device::Complaint;
 use fence_device::Credentials;
 use fence_device::SecretsError as PlanError;
 use fence_device::add_secrets;
+use fenced_core::turns::Attempt;
 
 use crate::Call;
 use crate::Course;
@@ -222,6 +223,25 @@ impl Plan {
         });
         self.devices = devices.collect();
         self.methods = self.sources.nodes.iter().map(methods).collect();
+    }
+
+    /// The times of an attempt against a node in a tie. `disk_timeout` is the pill disks' default.
+    #[must_use]
+    pub fn tie_attempt(&self, node: NodeId, disk_timeout: Duration) -> Attempt {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let mut course = self.course(Purpose::Tie, node, 0);
+        let delay = std::mem::take(&mut course.delay);
+        let limit = match &course.levels[..] {
+            // A node that has a pill writes none, so a turn need not cover the wait.
+            [only] if only.watchdog.is_some() => only.disk_timeout.unwrap_or(disk_timeout),
+            // The node of a tie is silent already, so the proof of that takes no time.
+            _ => course.limit(Duration::ZERO),
+        };
+        Attempt {
+            delay_ms_min: ms(delay.least),
+            delay_ms_max: ms(delay.most),
+            limit_ms: ms(limit),
+        }
     }
 
     /// All that a run against a node does. `first`: the method it begins with.

@@ -143,6 +143,17 @@ impl TieTimes {
         }
     }
 
+    /// The time from the start of a tie to the first attempt of `own`, if `other` is preferred.
+    #[must_use]
+    pub fn longest_wait_ms(&self, own: NodeId, other: NodeId, detection_ms: u64) -> u64 {
+        let yields = true;
+        let turns = self.turns(Instant(0), Pair { own, other, yields }, detection_ms);
+        match turns.leads {
+            true => turns.leader.latest,
+            false => turns.follower.latest,
+        }
+    }
+
     /// The part of the node that fences `target` after waiting for `wait_ms`.
     fn side(&self, target: NodeId, wait_ms: u64, margin_ms: u64) -> Side {
         let attempt = self.attempts.get(&target).copied().unwrap_or_default();

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use anyhow::Result;
+use anyhow::anyhow;
 use anyhow::bail;
 use anyhow::ensure;
 use clap::Args;
@@ -68,14 +69,17 @@ pub(crate) fn run(options: &Options, arguments: &Arguments) -> Result<u8> {
     })
 }
 
-/// Fails with the errors of a cluster that has not started yet.
+/// Fails with the errors of a cluster that has not started yet, and may lack its files.
 pub(crate) fn require(cluster: &Cluster, consequence: &str) -> Result<()> {
-    fail_with(&Verification::of(cluster, false).problems, consequence)
+    fail_with(&Survey::of(cluster, false).problems, consequence)
 }
 
 /// Fails unless a machine could join this cluster, fence the others, and be fenced by them.
 pub(crate) fn require_for(cluster: &Cluster, name: &str) -> Result<()> {
     let mut survey = Survey::new(cluster);
+    survey.check_links();
+    let to_it = format!("connect to {name} ");
+    survey.problems.retain(|it| it.message.contains(&to_it));
     for machine in cluster.machines.iter().filter(|it| it.facts().is_ok()) {
         let before = survey.problems.len();
         survey.check_node(machine, false);
@@ -129,12 +133,15 @@ fn fail_with(problems: &[Problem], consequence: &str) -> Result<()> {
 
 impl Verification {
     pub(crate) fn of(cluster: &Cluster, tests_hooks: bool) -> Self {
-        let mut survey = Survey::new(cluster);
-        survey.check_links();
-        // One at a time, because some fence devices allow only one login.
+        let mut survey = Survey::of(cluster, tests_hooks);
         for machine in &cluster.machines {
-            survey.check_node(machine, tests_hooks);
-            survey.check_files(machine);
+            if machine.facts().is_ok_and(|it| it.file.is_none()) {
+                survey.add_failure(&machine.host.name, &anyhow!("its cluster.toml is missing"));
+            }
+        }
+        let running = survey.ids(|it| it.cmand.is_some());
+        if !running.is_empty() {
+            survey.reports.retain(|id, _| running.contains(id));
         }
         Self {
             failures: table::rows(&cluster.config, &survey.reports, &survey.broken_links),
@@ -174,6 +181,17 @@ impl<'a> Survey<'a> {
             broken_links: Vec::new(),
             problems: Vec::new(),
         }
+    }
+
+    fn of(cluster: &'a Cluster, tests_hooks: bool) -> Self {
+        let mut survey = Self::new(cluster);
+        survey.check_links();
+        // One at a time, because some fence devices allow only one login.
+        for machine in &cluster.machines {
+            survey.check_node(machine, tests_hooks);
+            survey.check_files(machine);
+        }
+        survey
     }
 
     fn ids(&self, is_selected: impl Fn(&Facts) -> bool) -> Vec<u32> {
@@ -252,7 +270,6 @@ impl<'a> Survey<'a> {
             Some(Ok(own)) if !config::changes(config, &own).is_empty() => {
                 problems.error("its cluster.toml differs; see `cman_tool config diff` there");
             }
-            None if facts.cmand.is_some() => problems.error("its cluster.toml is missing"),
             Some(Ok(_)) | None => {}
         }
         check_module_and_key(self.cluster, machine, facts, &mut problems);

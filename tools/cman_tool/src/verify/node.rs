@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The checks that each node runs on itself. They include those of `config check` and `health`.
 
+use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::net::IpAddr;
 use std::net::UdpSocket;
@@ -26,7 +27,10 @@ use fence_agent::Metadata;
 use fence_agent::Outcome;
 use fence_agent::Plan;
 use fenced_client::Answer;
+use fenced_core::turns::TieTimes;
 use nix::unistd::AccessFlags;
+use pill_disk::Disks;
+use pill_disk::Fault;
 use serde::Deserialize;
 use serde::Serialize;
 use watchdog_driver::Host;
@@ -59,8 +63,10 @@ pub(crate) struct Report {
     pub(super) problems: Vec<Problem>,
     /// The nodes for which this one has a method whose devices all answer.
     pub(super) can_fence: Vec<u32>,
-    /// Whether a watchdog is configured, and this node's can reset it.
-    pub(super) has_watchdog: bool,
+    /// How long the others wait for this node's watchdog, if it is configured and works.
+    pub(super) watchdog_wait_ms: Option<u64>,
+    /// For each other node, the longest time that this one would wait for its turn in a fence race.
+    pub(super) turn_ms: BTreeMap<u32, u64>,
     pub(super) reaches_witness: bool,
     pub(super) broken_links: Vec<u8>,
     pub(super) has_hooks: bool,
@@ -87,7 +93,7 @@ pub(crate) fn check(
     let (mut report, mut problems) = (Report::default(), Problems::new(&own.name));
     let is_active = crate::expected::present(options).is_ok_and(|active| active == text);
     check_files(&config, text, own, &mut problems)?;
-    report.has_watchdog = check_watchdog(&config, own, &mut problems);
+    report.watchdog_wait_ms = check_watchdog(&config, own, &mut problems);
     let fencing = Fencing::new(options, &config, is_active)?;
     for target in config
         .nodes
@@ -97,6 +103,9 @@ pub(crate) fn check(
         if fencing.test(target, running.contains(&target.id), &mut problems) {
             report.can_fence.push(target.id);
         }
+        report
+            .turn_ms
+            .insert(target.id, fencing.turn_ms(own, target));
     }
     if let Some(witness) = &config.quorum.witness {
         let result = check_witness(&config, witness, options.timeout, &mut problems);
@@ -155,18 +164,17 @@ fn check_files(config: &Config, text: &str, own: &Node, problems: &mut Problems)
     Ok(())
 }
 
-/// Returns whether the watchdog can fence this node.
-fn check_watchdog(config: &Config, own: &Node, problems: &mut Problems) -> bool {
-    let Some(watchdog) = &config.watchdog else {
-        return false;
-    };
-    let before = problems.error_count();
+/// Returns the fencing wait, if the watchdog can fence this node.
+fn check_watchdog(config: &Config, own: &Node, problems: &mut Problems) -> Option<u64> {
+    let watchdog = config.watchdog.as_ref()?;
+    let (before, mut armed) = (problems.error_count(), watchdog.terms);
     match Host::local().select(&watchdog.device, watchdog.identity.as_deref()) {
-        Ok(found) => found
-            .profile
-            .warning()
-            .into_iter()
-            .for_each(|it| problems.warning(it)),
+        Ok(found) => {
+            armed = armed.with_timeout(found.profile.expiry_ms(armed.timeout_ms));
+            if let Some(warning) = found.profile.warning() {
+                problems.warning(warning);
+            }
+        }
         Err(error) => problems.error(error),
     }
     if cluster_rt::guest::is_this_machine() && !watchdog.allow_guest {
@@ -183,15 +191,16 @@ fn check_watchdog(config: &Config, own: &Node, problems: &mut Problems) -> bool 
         }
     }
     for disk in &watchdog.disks {
-        if let Err(error) = check_disk(&disk.path, &disk.uuid, &own.name) {
+        if let Err(error) = check_disk(&disk.path, &disk.uuid, &own.name, watchdog.terms.wait_ms())
+        {
             problems.error(format!("{error:#}"));
         }
     }
-    problems.error_count() == before
+    (problems.error_count() == before).then(|| armed.wait_ms())
 }
 
 /// A clone has the UUID too. Only the marks of a running cluster show that a disk is shared.
-fn check_disk(path: &Path, uuid: &str, name: &str) -> Result<()> {
+fn check_disk(path: &Path, uuid: &str, name: &str, wait_ms: u64) -> Result<()> {
     let (table, shown) = (pill_disk::read(path)?, path.display());
     ensure!(
         table.header.uuid.to_string() == uuid,
@@ -201,6 +210,10 @@ fn check_disk(path: &Path, uuid: &str, name: &str) -> Result<()> {
         table.slot(name).is_ok(),
         "{shown} has no slot for {name}; run `fence_tool disk add`"
     );
+    let msgwait_s = table.header.msgwait_s;
+    if u64::from(msgwait_s) * 1000 < wait_ms {
+        bail!("{shown}: {}", Fault::Msgwait { msgwait_s, wait_ms });
+    }
     let device = path.canonicalize()?;
     let flag = Path::new("/sys/class/block")
         .join(device.file_name().unwrap_or_default())
@@ -242,6 +255,17 @@ impl<'a> Fencing<'a> {
             runtime,
             fenced,
         })
+    }
+
+    fn turn_ms(&self, own: &Node, target: &Node) -> u64 {
+        let [own, target] = [own.id, target.id].map(NodeId);
+        let attempt = |node| (node, self.plan.tie_attempt(node, Disks::TIMEOUT));
+        let times = TieTimes {
+            head_start_ms: self.config.fence.tie_delay_ms.map(u64::from),
+            attempts: [own, target].map(attempt).into(),
+            chance: 0,
+        };
+        times.longest_wait_ms(own, target, self.config.cluster.detection_ms.into())
     }
 
     /// The method, the device, the answer and the error of each question.
@@ -371,4 +395,19 @@ fn check_health(options: &Options, problems: &mut Problems) -> Vec<u8> {
         .flat_map(|it| &it.links)
         .filter(|it| !working.contains(&it.state));
     broken.map(|it| it.link).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pill_disk_must_allow_the_fencing_wait() {
+        let disk = tempfile::NamedTempFile::new().unwrap();
+        disk.as_file().set_len(4 << 20).unwrap();
+        let header = pill_disk::create(disk.path(), 30, &["n1"]).unwrap().header;
+        let check = |wait_ms| check_disk(disk.path(), &header.uuid.to_string(), "n1", wait_ms);
+        check(30_000).unwrap();
+        assert!(check(30_001).unwrap_err().to_string().contains("msgwait"));
+    }
 }

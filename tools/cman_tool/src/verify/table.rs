@@ -25,7 +25,7 @@ pub(super) struct Row {
     survived: bool,
     /// Whether the configuration has the redundancy to survive it. A single link has none.
     promised: bool,
-    /// Milliseconds until the cluster reacts. A fence agent's own time follows.
+    /// Milliseconds until the cluster reacts, at most. A fence agent's own time follows.
     after_ms: u64,
     /// What happens.
     effect: String,
@@ -37,7 +37,7 @@ impl Row {
     }
 }
 
-/// `reports` lacks the nodes that could not be checked.
+/// `reports` lacks the nodes that could not be checked, and the stopped ones of a running cluster.
 pub(super) fn rows(
     config: &Config,
     reports: &BTreeMap<u32, Report>,
@@ -83,7 +83,7 @@ fn of_node(
     let watchdog = config
         .watchdog
         .as_ref()
-        .filter(|_| reports[&node.id].has_watchdog);
+        .zip(reports[&node.id].watchdog_wait_ms);
     let mut after_ms = u64::from(config.cluster.detection_ms);
     let fencing = if !config.fence.enabled {
         Some("other software must fence it".to_owned())
@@ -91,11 +91,15 @@ fn of_node(
         after_ms += u64::from(config.fence.post_fail_delay_ms);
         Some("its fence device fences it".to_owned())
     } else {
-        watchdog.map(|it| {
-            after_ms += it.terms.wait_ms();
+        watchdog.map(|(it, wait_ms)| {
+            after_ms += wait_ms;
             format!("{} fencing resets it", it.method())
         })
     };
+    if survival == Some(Survival::AfterFencing) {
+        let turns = reports.values().filter_map(|it| it.turn_ms.get(&node.id));
+        after_ms += turns.max().unwrap_or(&0);
+    }
     let effect = match (survival, &fencing) {
         (None, _) => "the cluster loses quorum, and stops".to_owned(),
         (Some(_), None) => "it cannot be fenced, so its locks stay blocked".to_owned(),

@@ -163,9 +163,22 @@ async fn with_agent(ctx: Ctx) -> Result<()> {
         "no option pulg",
     )
     .await?;
+    let other_plug = "cman_tool node add n3 --each plug=n4";
+    expect(n1, other_plug, 1, "configured with another plug").await?;
+    let firewall = |verb| {
+        format!(
+            "ip rule {verb} to {} ipproto tcp dport 21064 prohibit",
+            cluster.node(4).address()
+        )
+    };
+    sh(n2, &firewall("add")).await?;
+    expect(n1, "cman_tool node add n4", 1, "n2: cannot connect to n4").await?;
+    sh(n2, &firewall("del")).await?;
     ctx.timed("nodes", add_and_remove(&cluster, 4)).await?;
     sh(n2, "cp -p /etc/cluster/cluster.toml /root/stale.toml").await?;
     let edit = "EDITOR='sed -i s/300/600/' cman_tool config edit";
+    let dry = format!("{edit} --dry-run; grep monitor_s /etc/cluster/cluster.toml.edit-*");
+    expect(n2, &dry, 0, "monitor_s = 600").await?;
     ctx.timed("edit", expect(n2, edit, 0, "push the changes"))
         .await?;
     expect(n3, "grep monitor_s /etc/cluster/cluster.toml", 0, "600").await?;
@@ -253,12 +266,19 @@ async fn restart(cluster: &Cluster) -> Result<()> {
     // This node was never migrated, so there is nothing to undo.
     let undo = "cman_tool migrate --undo; pidof cmand && systemctl is-enabled fenced";
     sh(n1, undo).await?;
+    expect(n1, "cman_tool stop n3; cman_tool verify", 2, "node n1  NO").await?;
     expect(n1, "cman_tool stop", 0, "stop cmand on n1").await?;
     expect(n1, "cman_tool stop", 0, UNCHANGED).await?;
+    sh(n3, "rm /etc/cluster/cluster.toml").await?;
+    expect(n1, "cman_tool verify", 2, "n3: its cluster.toml is missing").await?;
     let edit = "EDITOR='sed -i s/600/900/' cman_tool config edit";
     expect(n2, edit, 0, "cluster.toml on n3").await?;
     expect(n1, "cman_tool start n1 n2", 1, "fenced would reset n3").await?;
-    expect(n3, "cman_tool start", 0, "start dlm_controld on n1, n2, n3").await
+    expect(n3, "cman_tool start", 0, "start dlm_controld on n1, n2, n3").await?;
+    // The other node's turn adds 30 s and a second detection time, which is 3 s or a guest's 10 s.
+    let pair = "cman_tool node remove n3; cman_tool verify | grep -E '(36|50).0 s'";
+    expect(n1, pair, 0, "node n1  yes").await?;
+    expect(n1, "cman_tool node add n3", 0, VERIFIED).await
 }
 
 async fn keep_group_data(n1: &Node, n2: &Node) -> Result<()> {

@@ -102,6 +102,12 @@ impl Findings {
         self.errors.is_empty()
     }
 
+    /// The first error that `old` does not have.
+    pub(crate) fn new_error(&self, old: &Self) -> Option<&str> {
+        let mut messages = self.errors.iter().map(|it| it.message.as_str());
+        messages.find(|new| old.errors.iter().all(|it| it.message != *new))
+    }
+
     /// Whether each finding is an error, and its text.
     pub(crate) fn messages(&self) -> impl Iterator<Item = (bool, String)> {
         let errors = self.errors.iter().map(|it| (true, it));

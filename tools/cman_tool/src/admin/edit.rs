@@ -46,7 +46,14 @@ pub(crate) fn run(options: &Options, arguments: &Arguments) -> Result<u8> {
         let draft = draft.display();
         format!("your edit is in {draft}; correct it, and run `cman_tool config edit --file {draft}`")
     })?;
-    std::fs::remove_file(&draft)?;
+    if progress.is_dry() && std::fs::read_to_string(&draft)? != text.same_version() {
+        let draft = draft.display();
+        cluster_cli::tell(&format!(
+            "to apply your edit, run `cman_tool config edit --file {draft}`\n"
+        ));
+    } else {
+        std::fs::remove_file(&draft)?;
+    }
     progress.finish(options)
 }
 

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use anyhow::Result;
+use anyhow::bail;
 use anyhow::ensure;
 use clap::Args;
 use clap::Subcommand;
@@ -17,6 +18,7 @@ use cmand_config::Config;
 use cmand_config::Edit;
 use cmand_config::Layout;
 use cmand_config::Listed;
+use cmand_config::Node;
 
 use super::cluster;
 use super::cluster::Cluster;
@@ -33,6 +35,8 @@ use super::progress::Progress;
 use super::request::File;
 use super::request::Request;
 use crate::Options;
+use crate::check::Findings;
+use crate::push;
 use crate::verify;
 
 #[derive(Debug, Subcommand)]
@@ -109,7 +113,11 @@ fn add(cluster: &Cluster, arguments: &Add, progress: &mut Progress) -> Result<()
         "{name} runs corosync; stop and disable it there"
     );
     let (text, push) = match listed {
-        Some(_) => (cluster.text.clone(), None),
+        Some(machine) => {
+            let node = cluster.config.node(machine.id);
+            check_unchanged(node.expect("each machine is a node"), arguments)?;
+            (cluster.text.clone(), None)
+        }
         None => {
             ensure!(
                 facts.cmand.is_none() && has_no_other_key(cluster, &facts),
@@ -150,12 +158,36 @@ fn add(cluster: &Cluster, arguments: &Add, progress: &mut Progress) -> Result<()
         }
     }
     let new = [find(&after, name)?.context("the node is not in the configuration")?];
-    lifecycle::start(&after, &new, progress)?;
+    lifecycle::start(&after, &new, progress).with_context(|| {
+        let port = after.config.cluster.port;
+        format!(
+            "{name} has not started, but quorum expects its vote; correct the cause, such as a \
+             closed UDP port {port}, and repeat the command, or run `cman_tool node remove {name}`"
+        )
+    })?;
     lifecycle::enable(&after, &new, progress)?;
     if !progress.is_dry() {
         progress.verification = Some(verify::Verification::of(&after.refresh()?, false));
     }
     Ok(())
+}
+
+/// A listed node keeps its settings. To ignore another plug would get the wrong machine reset.
+fn check_unchanged(node: &Node, arguments: &Add) -> Result<()> {
+    let uses = || node.fence.iter().flat_map(|method| &method.devices);
+    let is_set = |key: &str, value: &str| match key {
+        "device" => uses().any(|it| it.device == value),
+        _ => uses().any(|it| it.options.open(key) == Some(value)),
+    };
+    let what = match arguments.each.iter().find(|it| !is_set(&it.0, &it.1)) {
+        Some((key, _)) => key,
+        None if arguments.node.address.is_some_and(|it| it != node.address) => "address",
+        None => return Ok(()),
+    };
+    bail!(
+        "{} is configured with another {what}; change that with `cman_tool config edit` first",
+        node.name
+    )
 }
 
 fn with_node(cluster: &Cluster, arguments: &Add, facts: &Facts) -> Result<String> {
@@ -257,7 +289,9 @@ fn remove(cluster: &Cluster, name: &str, common: &Common, progress: &mut Progres
         "run `cman_tool witness remove` first, and set two_node with `cman_tool config edit`"
     );
     if !drops_votes {
-        cluster.push_request(&without_node(cluster, id)?, &members)?;
+        let text = without_node(cluster, id)?;
+        cluster.push_request(&text, &members)?;
+        check_fencing(&cluster.text, &text)?;
     }
     if is_member || machine.facts().is_ok() {
         lifecycle::check_group_data(cluster, machine)?;
@@ -280,6 +314,15 @@ fn remove(cluster: &Cluster, name: &str, common: &Common, progress: &mut Progres
         return Ok(());
     }
     forget(cluster, &machine.host, progress)
+}
+
+/// The members would refuse such a file too, but only after the node has stopped.
+fn check_fencing(old: &str, new: &str) -> Result<()> {
+    let findings = |text| anyhow::Ok(Findings::of(&push::parse(text)?, text, || false)?.0);
+    match findings(new)?.new_error(&findings(old)?) {
+        Some(error) => bail!("the remaining nodes would need other fencing, or a witness: {error}"),
+        None => Ok(()),
+    }
 }
 
 fn without_node(cluster: &Cluster, id: NodeId) -> Result<String> {
@@ -305,4 +348,22 @@ fn forget(cluster: &Cluster, host: &Host, progress: &mut Progress) -> Result<()>
     progress.step(format!("set the configuration of {name} aside"), || {
         host.call(&Request::Forget)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_nodes_that_could_not_decide_a_tie_keep_the_third() {
+        let text = |count: u32| {
+            let node =
+                |id| format!("[[node]]\nid = {id}\nname = 'n{id}'\naddress = '10.0.0.{id}'\n");
+            let (nodes, is_pair) = (String::from_iter((1..=count).map(node)), count == 2);
+            format!("[cluster]\nname = 'a'\n[quorum]\ntwo_node = {is_pair}\n{nodes}")
+        };
+        check_fencing(&text(4), &text(3)).unwrap();
+        let error = check_fencing(&text(3), &text(2)).unwrap_err().to_string();
+        assert!(error.contains("cuts its power"), "{error}");
+    }
 }

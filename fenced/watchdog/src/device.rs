@@ -19,6 +19,7 @@ use watchdog_device::Watchdog;
 use watchdog_driver::Found;
 use watchdog_driver::Host;
 use watchdog_driver::Profile;
+use watchdog_driver::pretimeout_warning;
 
 use self::timer::Times;
 
@@ -165,13 +166,8 @@ impl Device {
         let Some(Times { pretimeout_s, .. }) = self.times else {
             return Vec::new();
         };
-        let early = (pretimeout_s > 0).then(|| {
-            format!(
-                "the watchdog {} keeps a pretimeout, and may panic this node {pretimeout_s} s \
-                 before its timeout",
-                self.found.identity
-            )
-        });
+        let early =
+            (pretimeout_s > 0).then(|| pretimeout_warning(&self.found.identity, pretimeout_s));
         Vec::from_iter(self.found.profile.warning().into_iter().chain(early))
     }
 

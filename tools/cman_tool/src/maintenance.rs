@@ -12,12 +12,14 @@ use cluster_cli::choose;
 use cluster_cli::tell;
 use cluster_observe::Snapshot;
 use cluster_observe::health;
+use cluster_observe::health::Finding;
 use cluster_rt::daemons::Daemon;
 use cluster_rt::exit;
 use cmand_client::Maintenance;
 use cmand_client::Request;
 use schemars::JsonSchema;
 use serde::Serialize;
+use watchdog_driver::is_driver_warning;
 
 use crate::Options;
 use crate::commands::show;
@@ -68,14 +70,17 @@ fn seconds(text: &str) -> Result<u32, &'static str> {
 fn check_watchdogs(options: &Options) -> Result<()> {
     check_no_self_fencing("stop the cluster on the node instead")?;
     let snapshot = Snapshot::take(&options.socket, Duration::from_secs(options.timeout));
-    let mut findings = health::check(&snapshot).into_iter();
-    match findings.find(|it| it.check.name == "WATCHDOG_DEGRADED") {
+    match health::check(&snapshot).into_iter().find(endangers_lease) {
         None => Ok(()),
         Some(finding) => bail!(
             "a node without quorum depends on its pill disks; repair this first: {}",
             finding.message
         ),
     }
+}
+
+fn endangers_lease(finding: &Finding) -> bool {
+    finding.check.name == "WATCHDOG_DEGRADED" && !is_driver_warning(&finding.message)
 }
 
 pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
@@ -139,6 +144,27 @@ mod tests {
         assert_eq!(
             json,
             include_str!("../fixtures/maintenance-begin.json").trim_end()
+        );
+    }
+
+    #[test]
+    fn a_failed_pill_disk_prevents_a_window_but_a_weak_driver_does_not() {
+        let mut checks = health::Check::ALL.iter();
+        let check = *checks.find(|it| it.name == "WATCHDOG_DEGRADED").unwrap();
+        let softdog = watchdog_driver::Profile::of("Software Watchdog", None);
+        let messages = [
+            "pill disk /dev/pill: stalled".to_owned(),
+            softdog.warning().unwrap(),
+            watchdog_driver::pretimeout_warning("wdat_wdt", 2),
+        ];
+        let findings = messages.map(|message| Finding {
+            check,
+            message,
+            peer: None,
+        });
+        assert_eq!(
+            findings.each_ref().map(endangers_lease),
+            [true, false, false]
         );
     }
 

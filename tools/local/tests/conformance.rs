@@ -148,6 +148,28 @@ fn a_loss_of_quorum_ends_only_what_has_no_grace() {
 }
 
 #[test]
+fn a_script_that_joins_and_leaves_runs_unchanged() {
+    let script = "dlm_tool join apps && dlm_tool lock apps a true && dlm_tool leave apps";
+    StandIn::start().sh(script).exits(0);
+}
+
+#[test]
+fn a_command_that_cannot_be_killed_is_reported() {
+    if !nix::unistd::geteuid().is_root() {
+        return;
+    }
+    let stand_in = StandIn::start();
+    let command = stand_in.sh(
+        "exec setpriv --bounding-set -kill --inh-caps -kill dlm_tool lock --kill-after 0.2 apps a \
+         setpriv --reuid 65534 /bin/sh -c 'echo ready; read line'",
+    );
+    let pid = command.prints("ready").child.id();
+    stand_in.sh(&format!("conclave-local fail {pid}")).exits(0);
+    command.prints("still runs").types("");
+    command.exits(75);
+}
+
+#[test]
 fn a_hidden_or_foreign_proc_does_not_hide_the_command() {
     if !nix::unistd::geteuid().is_root() {
         return;

@@ -24,6 +24,9 @@ const PERIOD: Duration = Duration::from_millis(50);
 /// Replaces `--kill-after 0` if no later loss could be reported to the command.
 const UNWATCHED_LIMIT: Duration = Duration::from_secs(5);
 
+/// How long a killed process may take to exit before that is reported.
+const EXIT_LIMIT: Duration = Duration::from_secs(3);
+
 #[derive(Debug, Args)]
 pub(super) struct Policy {
     /// How long the command may run without quorum
@@ -155,8 +158,10 @@ impl Descendants {
             .for_each(|pid| self.signal(*pid, Signal::SIGCONT));
     }
 
-    /// Signals all, kills those that stay too long, and waits until none is left.
-    pub(super) fn end(&mut self, policy: &Policy) {
+    /// Signals all, kills those that stay too long, and waits until none is left. `report` is
+    /// called if some outlast SIGKILL.
+    pub(super) fn end(&mut self, policy: &Policy, report: impl FnOnce(&str)) {
+        let mut report = Some(report);
         self.signal_all(policy.signal);
         let start = Instant::now();
         let patience = match policy.kill_after {
@@ -166,6 +171,13 @@ impl Descendants {
         while self.reap() {
             if start.elapsed() >= patience {
                 self.signal_all(Signal::SIGKILL);
+            }
+            let is_overdue = start.elapsed() >= patience.saturating_add(EXIT_LIMIT);
+            if let Some(report) = report.take_if(|_| is_overdue) {
+                report(
+                    "the command still runs without a trusted lock, because it belongs to another \
+                     user or hangs in the kernel; kill it as root",
+                );
             }
             std::thread::sleep(PERIOD);
         }

@@ -155,14 +155,15 @@ impl Watcher {
                 Err(Error::NoQuorum)
                     if lost_at.get_or_insert_with(Instant::now).elapsed() < policy.grace => {}
                 Err(error) if policy.kill_after > Duration::ZERO => {
-                    self.descendants.end(policy);
+                    self.descendants.end(policy, |it| self.phase.report(it));
                     // Only now, because a write to a full pipe would block.
-                    self.report(&format!("ended the command: {error}"));
+                    self.phase.report(&format!("ended the command: {error}"));
                     return TEMPORARY;
                 }
                 Err(error) if !is_told => {
                     self.descendants.signal_command(policy.signal);
-                    self.report(&format!("sent {} to the command: {error}", policy.signal));
+                    self.phase
+                        .report(&format!("sent {} to the command: {error}", policy.signal));
                     is_told = true;
                 }
                 Err(_) => {}
@@ -242,9 +243,11 @@ impl Watcher {
         self.channel.send(Message::Exit { status, is_last }, None);
         self.phase = Phase::Detached;
     }
+}
 
-    fn report(&self, message: &str) {
-        if self.phase != Phase::Detached {
+impl Phase {
+    fn report(self, message: &str) {
+        if self != Self::Detached {
             return say(message);
         }
         // The priority is user.warning. A host may have no system log.

@@ -49,7 +49,7 @@ pub(super) fn run(policy: &Policy) -> io::Result<u8> {
         return Ok(status);
     }
     let verdict = watcher.wait()?;
-    descendants.end(policy);
+    descendants.end(policy, |it| super::say(it));
     let text = format!("ended the command: {WATCHER} has died ({verdict})");
     Ok(fail(TEMPORARY, text))
 }

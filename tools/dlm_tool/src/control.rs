@@ -85,17 +85,30 @@ impl Control {
         minor.with_context(|| format!("joining lockspace {name:?}"))
     }
 
+    /// Undoes one join, unless it is the last and the lockspace has locks; false means that.
+    pub(crate) fn remove_gently(&mut self, name: &str) -> anyhow::Result<bool> {
+        self.request_removal(name, 0)
+    }
+
     /// Releases a lockspace; returns when this node has left.
     pub(crate) fn remove(&mut self, name: &str) -> anyhow::Result<()> {
-        check(name)?;
-        let minor = u32::try_from(device::minor(&device_name(name))?)?;
-        let request = request(self.version, REMOVE, FORCE, minor, name);
-        let done = self.file.write(&request);
-        if matches!(&done, Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy) {
+        if !self.request_removal(name, FORCE)? {
             bail!("lockspace {name:?} belongs to a file system or array; unmount or stop that");
         }
-        done.map(|_| ())
-            .with_context(|| format!("leaving lockspace {name:?}"))
+        Ok(())
+    }
+
+    fn request_removal(&mut self, name: &str, flags: u32) -> anyhow::Result<bool> {
+        check(name)?;
+        let minor = u32::try_from(device::minor(&device_name(name))?)?;
+        match self
+            .file
+            .write(&request(self.version, REMOVE, flags, minor, name))
+        {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => Ok(false),
+            Err(error) => Err(error).with_context(|| format!("leaving lockspace {name:?}")),
+        }
     }
 }
 

@@ -501,6 +501,11 @@ fn peers() -> Vec<dlm_client::Node> {
     nodes.into_iter().filter(|node| !node.local).collect()
 }
 
+/// Every lockspace exists on the stand-in, and its scripts must not touch the node's own.
+fn uses_stand_in() -> bool {
+    std::env::var_os("CONCLAVE_LOCAL").is_some_and(|dir| !dir.is_empty())
+}
+
 fn join(out: &mut impl Write, common: &Common, how: &Join) -> anyhow::Result<()> {
     let Join { name, mode, .. } = how;
     let flags = control::flags(how.exclusive == "1", how.fs == "1");
@@ -508,10 +513,13 @@ fn join(out: &mut impl Write, common: &Common, how: &Join) -> anyhow::Result<()>
         render::joining(out, name, *mode, flags)?;
         out.flush()?;
     }
-    let asked = name.to_owned();
-    let create = move || Control::open()?.create(&asked, flags);
-    let minor = common.through_the_daemon(name, "joining", create)?;
-    control::set_mode(name, *mode)?;
+    let mut minor = 0;
+    if !uses_stand_in() {
+        let asked = name.to_owned();
+        let create = move || Control::open()?.create(&asked, flags);
+        minor = common.through_the_daemon(name, "joining", create)?;
+        control::set_mode(name, *mode)?;
+    }
     if common.json {
         let lockspace = name;
         return json(out, &results::Joined { lockspace, minor });
@@ -525,11 +533,15 @@ fn leave(out: &mut impl Write, common: &Common, name: &str) -> anyhow::Result<()
         out.flush()?;
     }
     control::check(name)?;
-    common.ask(&Request::Status)?;
-    let _withdrawal = withdrawal::Withdrawal::begin(name, common.timeout)?;
     let asked = name.to_owned();
-    let remove = move || Control::open()?.remove(&asked);
-    common.through_the_daemon(name, "leaving", remove)?;
+    // Only the kernel knows whether another join keeps the lockspace, and with it the locks.
+    let remove = move || Control::open()?.remove_gently(&asked);
+    if !uses_stand_in() && !common.through_the_daemon(name, "leaving", remove)? {
+        let _withdrawal = withdrawal::Withdrawal::begin(name, common.timeout)?;
+        let asked = name.to_owned();
+        let remove = move || Control::open()?.remove(&asked);
+        common.through_the_daemon(name, "leaving", remove)?;
+    }
     if common.json {
         return json(out, &results::Left { lockspace: name });
     }

@@ -86,7 +86,7 @@ impl Withdrawal {
 
 impl Drop for Withdrawal {
     fn drop(&mut self) {
-        // A lockspace that was joined twice outlasts the first leave.
+        // A lockspace that was joined again meanwhile outlasts the leave.
         let _ = match (&self.public, device::minor(&self.name)) {
             (None, _) => Ok(()),
             (Some(public), Ok(_)) => fs::rename(&self.hidden, public),

@@ -25,6 +25,10 @@ await 'dlm_tool blockers jobs | grep deadlock'
 dlm_tool lock --kill-after 2 jobs b -c 'trap "" TERM; (sleep 999 & echo $! >orphan)
     echo $$ >stubborn; exec sleep 999' &
 await test -s stubborn
+# One that only undoes a second join ends nothing.
+dlm_tool join jobs
+dlm_tool leave jobs
+test -e "/proc/$(cat background)/exe"
 dlm_tool leave jobs
 for process in background orphan stubborn; do
     test ! -e "/proc/$(cat $process)/exe"

@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 _PAUSE_MIN = 0.0005
 _PAUSE_MAX = 0.02
 
+# Marks an owner that may have passed a lock on, so that its wait for that lock is no deadlock.
+_PASSES_ON = 0xC0C1 << 48
+
 _task_owners: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()
 
 # An acquired lock stays held even if the program has no reference to it.
@@ -61,6 +64,8 @@ class Lock:
         self._pid = os.getpid()
         # In a shared mode there can be several holders. Each dict operation is atomic.
         self._guards: dict[Guard, object] = {}
+        # The callers in a `with` block. After an early release, they must not find another's guard.
+        self._inside: weakref.WeakSet[object] = weakref.WeakSet()
 
     def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
         """Wait for the lock. Return False only if another holder is in the way.
@@ -79,7 +84,7 @@ class Lock:
 
     async def acquire_async(self, blocking: bool = True, timeout: float | None = None) -> bool:
         """Like acquire(). Cancelling it withdraws the request."""
-        owner = self._owner or _task_owners.setdefault(_caller(), secrets.randbits(63) | 1)
+        owner = self._owner or _task_owners.setdefault(_caller(), _PASSES_ON | secrets.randbits(48))
         patience = _patience(blocking, timeout)
         request = self._lockspace._request(self._name, self._mode, patience, owner)
         pause = _PAUSE_MIN
@@ -122,16 +127,21 @@ class Lock:
         self._refuse_nesting()
         if not self.acquire(timeout=self._timeout):
             raise self._timed_out()
+        self._inside.add(_caller())
         return self
 
     def __exit__(self, *exception: object) -> None:
-        if self._pid == os.getpid():
-            self._take().__exit__(*exception)
+        try:
+            if self._pid == os.getpid():
+                self._take().__exit__(*exception)
+        finally:
+            self._inside.discard(_caller())
 
     async def __aenter__(self) -> Self:
         self._refuse_nesting()
         if not await self.acquire_async(timeout=self._timeout):
             raise self._timed_out()
+        self._inside.add(_caller())
         return self
 
     async def __aexit__(self, *exception: object) -> None:
@@ -149,7 +159,7 @@ class Lock:
         """The caller's guard, or else the only one."""
         if (guard := self._own()) is not None:
             return guard
-        if len(guards := list(self._guards)) != 1:
+        if len(guards := list(self._guards)) != 1 or _caller() in self._inside:
             raise Misuse("the lock is not held here; use it inside its `with` block")
         return guards[0]
 

@@ -118,6 +118,16 @@ class Node(unittest.TestCase):
         Lock(self.space, "unkept").acquire()
         self.assertFalse(Lock(self.space, "unkept").acquire(timeout=0.2))
 
+    def test_an_early_release_gives_no_access_to_the_next_holder(self):
+        lock = Lock(self.space, "u")
+        with ThreadPoolExecutor(1) as pool:
+            with self.assertRaises(conclave.Misuse), lock:
+                lock.release()
+                pool.submit(lock.acquire).result()
+                self.assertTrue(lock.wait_lost(0))
+            self.assertFalse(self.is_free("u"))
+            pool.submit(lock.release).result()
+
     def test_a_cancelled_task_leaves_no_request(self):
         lock = Lock(self.space, "i")
 
@@ -180,15 +190,25 @@ class Node(unittest.TestCase):
                 except conclave.Deadlock:
                     return "deadlock"
 
+        async def dispatch():
+            await job.acquire_async()
+            has_job.set()
+            await job.acquire_async()
+            job.release()
+
         # These waits are older than the cycle, so its search has seen them.
-        passed_on = self.space.lock("o")
-        with ThreadPoolExecutor(3) as pool:
+        passed_on, job, has_job = self.space.lock("o"), Lock(self.space, "v"), threading.Event()
+        with ThreadPoolExecutor(4) as pool:
+            dispatcher = pool.submit(asyncio.run, dispatch())
+            has_job.wait()
             turn = pool.submit(lambda: self.space.lock("o").release())
             crossed = pool.map(cross, ["mn", "nm"])
             results = []
             threading.Thread(target=lambda: (results.extend(crossed), passed_on.release())).start()
             self.space.lock("o").release()
+            job.release()
             turn.result()
+            dispatcher.result()
         self.assertEqual(sorted(results), ["deadlock", "granted"])
 
     def test_locks_can_outnumber_descriptors(self):

@@ -2,8 +2,12 @@
 //! Barriers.
 
 use std::cell::Cell;
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::Weak;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
+use std::thread::ThreadId;
 
 use conclave::Error;
 use conclave::group;
@@ -24,13 +28,37 @@ static HAS_CRASHED: AtomicBool = AtomicBool::new(false);
 thread_local! {
     /// The same for this thread.
     static HAS_THREAD_CRASHED: Cell<bool> = const { Cell::new(false) };
+
+    /// The members that this thread has used. Other threads may still refer to them when it dies.
+    static USED: RefCell<Vec<Weak<Member>>> = const { RefCell::new(Vec::new()) };
+}
+
+struct Member {
+    slot: Slot<group::Barrier>,
+    /// The thread that has created it, or last waited on it. Locked during a wait, because two
+    /// threads would otherwise share one arrival.
+    user: Mutex<ThreadId>,
+}
+
+fn note_use(member: &Arc<Member>) {
+    let member = Arc::downgrade(member);
+    USED.with_borrow_mut(|used| {
+        used.retain(|it| it.strong_count() > 0 && !it.ptr_eq(&member));
+        used.push(member);
+    });
 }
 
 #[pyfunction]
-pub(crate) fn _note_crash(is_thread: bool) {
-    match is_thread {
-        true => HAS_THREAD_CRASHED.set(true),
-        false => HAS_CRASHED.store(true, Ordering::Relaxed),
+pub(crate) fn _note_crash(py: Python<'_>, is_thread: bool) {
+    if !is_thread {
+        return HAS_CRASHED.store(true, Ordering::Relaxed);
+    }
+    HAS_THREAD_CRASHED.set(true);
+    let this = std::thread::current().id();
+    for member in USED.take().iter().filter_map(Weak::upgrade) {
+        if member.user.try_lock().is_some_and(|user| *user == this) {
+            py.detach(|| member.slot.take().map(Membership::fail));
+        }
     }
 }
 
@@ -57,11 +85,7 @@ fn is_success(exception: &Bound<'_, PyTuple>) -> bool {
 
 /// A member of a reusable barrier.
 #[pyclass(module = "conclave", frozen)]
-pub(crate) struct Barrier {
-    member: Slot<group::Barrier>,
-    /// Held during a wait. Two threads would otherwise share one arrival.
-    waiter: Mutex<()>,
-}
+pub(crate) struct Barrier(Arc<Member>);
 
 #[pymethods]
 impl Barrier {
@@ -69,27 +93,31 @@ impl Barrier {
     #[pyo3(signature = (name, size, timeout = None))]
     fn new(py: Python<'_>, name: &str, size: u32, timeout: Option<f64>) -> Result<Self> {
         let member = REPEATED.run(py, timeout, |it| group::Barrier::join(name, size, it))?;
-        Ok(Self {
-            member: Slot::new(member),
-            waiter: Mutex::default(),
-        })
+        let member = Arc::new(Member {
+            slot: Slot::new(member),
+            user: Mutex::new(std::thread::current().id()),
+        });
+        note_use(&member);
+        Ok(Self(member))
     }
 
     #[pyo3(signature = (timeout = None))]
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> Result<u64> {
         let reason = "another thread is waiting as this member; create a Barrier for each thread";
-        let _waiter = self.waiter.try_lock().ok_or(Error::Misuse { reason })?;
+        let mut user = self.0.user.try_lock().ok_or(Error::Misuse { reason })?;
+        *user = std::thread::current().id();
+        note_use(&self.0);
         RESUMED.run(py, timeout, |it| {
-            self.member.with_mut(|member| member.wait(it))
+            self.0.slot.with_mut(|member| member.wait(it))
         })
     }
 
     fn leave(&self, py: Python<'_>) {
-        py.detach(|| drop(self.member.take()));
+        py.detach(|| drop(self.0.slot.take()));
     }
 
     fn fail(&self, py: Python<'_>) {
-        py.detach(|| self.member.take().map(Membership::fail));
+        py.detach(|| self.0.slot.take().map(Membership::fail));
     }
 
     fn __enter__(this: Bound<'_, Self>) -> Bound<'_, Self> {
@@ -107,7 +135,7 @@ impl Barrier {
 
 impl Drop for Barrier {
     fn drop(&mut self) {
-        if let Some(member) = self.member.take()
+        if let Some(member) = self.0.slot.take()
             && (HAS_CRASHED.load(Ordering::Relaxed)
                 || Python::try_attach(is_crashing) == Some(true))
         {

@@ -226,7 +226,9 @@ class Node(unittest.TestCase):
     def test_only_a_crash_breaks_the_barrier(self):
         head = "import conclave, multiprocessing, sys, threading\n"
         head += "def work(): member = conclave.Barrier('q', 2); 1 / 0\n"
+        head += "def keep(): sys.member = conclave.Barrier('q', 2); 1 / 0\n"
         crashes = [
+            "threading.Thread(target=keep).start()",
             "member = conclave.Barrier('q', 2); 1 / 0",
             "work()",
             "threading.Thread(target=work).start()",

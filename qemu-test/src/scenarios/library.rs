@@ -206,7 +206,7 @@ impl Test {
 
     async fn partition(&self, module: Module) -> Result<()> {
         let node = self.stack.node(3);
-        let old = self.start(3, "election apps p three", "leading").await?;
+        let old = self.start(3, "election apps p three 0", "leading").await?;
         let observer = self.start(2, "election apps p", "leader: three").await?;
         let new = self.spawn(1, "election apps p one")?;
         let future = self.start(3, "async_lock apps p0 999", "token").await?;

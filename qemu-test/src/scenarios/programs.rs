@@ -72,7 +72,7 @@ fn with_tool(writer: &str, command: &str) -> String {
 
 fn candidate(name: &str) -> String {
     format!(
-        "{{ /opt/conclave/examples/election programs leader {name} & echo $! >/run/election.pid; \
+        "{{ /opt/conclave/examples/election programs leader {name} 0 & echo $! >/run/election.pid
          }} | while read -r line; do lock-load {name} ${{line##* }} once {LEADER_DISK}; done"
     )
 }

@@ -1,18 +1,21 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
-//! `election LOCKSPACE NAME ID` campaigns and then leads. Without an id, it observes.
+//! `election LOCKSPACE NAME ID [GRACE]` campaigns and then leads. Without an id, it observes.
 
 use std::io::Write;
 use std::io::stdout;
+use std::time::Duration;
 
 use conclave::Election;
 use conclave::Lockspace;
 
 fn main() -> anyhow::Result<()> {
-    let [_, lockspace, name, id @ ..] = &std::env::args().collect::<Vec<_>>()[..] else {
-        anyhow::bail!("usage: election LOCKSPACE NAME [ID]");
+    let [_, lockspace, name, rest @ ..] = &std::env::args().collect::<Vec<_>>()[..] else {
+        anyhow::bail!("usage: election LOCKSPACE NAME [ID [GRACE]]");
     };
-    let election = Election::new(&Lockspace::open(lockspace)?, name)?;
-    if let Some(id) = id.first() {
+    // The survivor of two nodes has no quorum until it has fenced its peer.
+    let grace = Duration::from_secs(rest.get(1).map_or(Ok(30), |it| it.parse())?);
+    let election = Election::new(&Lockspace::open_with_grace(lockspace, grace)?, name)?;
+    if let Some(id) = rest.first() {
         let leadership = election.campaign(id)?.wait(None)?;
         match leadership.token() {
             Some(token) => writeln!(stdout(), "leading with token {token}")?,

@@ -85,10 +85,23 @@ impl Election {
     /// # Errors
     /// As for [`Lockspace::request`].
     pub fn campaign(&self, id: &str) -> Result<Campaign> {
+        self.start_campaign(id, Mode::Exclusive.into())
+    }
+
+    /// Like [`Self::campaign`], but the campaign ends with [`Error::WouldBlock`] if another
+    /// candidate is still in the way after `patience`. See [`Options::busy_after`].
+    ///
+    /// # Errors
+    /// As for [`Lockspace::request`].
+    pub fn try_campaign(&self, id: &str, patience: Duration) -> Result<Campaign> {
+        self.start_campaign(id, Options::new(Mode::Exclusive).busy_after(patience))
+    }
+
+    fn start_campaign(&self, id: &str, seat: Options) -> Result<Campaign> {
         let id = id.trim_end_matches('\0');
         check_name("candidate id", id.as_bytes(), ID_MAX)?;
         Ok(Campaign {
-            stage: Some(Stage::Queued(self.request("seat", Mode::Exclusive.into())?)),
+            stage: Some(Stage::Queued(self.request("seat", seat)?)),
             election: self.clone(),
             leader: Leader {
                 id: id.into(),

@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! Leader election.
 
+use conclave::Error;
 use conclave::Token;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 
+use crate::error::Failure;
 use crate::error::Result;
 use crate::lock::Lockspace;
 use crate::slot::Slot;
 use crate::usage::Usage;
 use crate::wait;
+use crate::wait::ANSWER_TIME;
 use crate::wait::REPEATED;
 use crate::wait::RESUMED;
 
@@ -26,8 +29,15 @@ impl Election {
 
     #[pyo3(signature = (id, timeout = None))]
     fn campaign(&self, py: Python<'_>, id: &str, timeout: Option<f64>) -> Result<Leadership> {
-        let mut campaign = self.0.campaign(id)?;
-        let term = RESUMED.run(py, timeout, |it| campaign.wait(it))?;
+        let mut campaign = match timeout.map(wait::duration).transpose()? {
+            Some(short) if short.as_secs_f64() < ANSWER_TIME => self.0.try_campaign(id, short)?,
+            Some(_) | None => self.0.campaign(id)?,
+        };
+        let timeout = timeout.map(|timeout| timeout.max(ANSWER_TIME));
+        let term = match RESUMED.run(py, timeout, |it| campaign.wait(it)) {
+            Err(Failure::Library(Error::WouldBlock)) => return Err(Error::Timeout.into()),
+            result => result?,
+        };
         Ok(Leadership {
             token: term.token().map(Token::get),
             term: Slot::new(term),

@@ -16,11 +16,9 @@ use crate::error::Result;
 use crate::slot::Slot;
 use crate::usage::Usage;
 use crate::wait;
+use crate::wait::ANSWER_TIME;
 use crate::wait::REPEATED;
 use crate::wait::RESUMED;
-
-/// The seconds that even a shorter timeout allows for the cluster's answer.
-const ANSWER_TIME: f64 = 2.0;
 
 #[pyfunction]
 pub(crate) fn _disown_locks() -> Result<()> {

@@ -11,6 +11,9 @@ use crate::error::Failure;
 use crate::error::InvalidArgument;
 use crate::error::Result;
 
+/// The seconds that even a shorter timeout allows for the cluster's answer.
+pub(crate) const ANSWER_TIME: f64 = 2.0;
+
 /// Divides a wait into calls of at most this length.
 #[derive(Clone, Copy)]
 pub(crate) struct Slices(Duration);

@@ -79,6 +79,7 @@ class Node(unittest.TestCase):
             leader = election.wait_changed(None)
             self.assertEqual((leader.id, leader.token), ("first", term.token))
             self.assertRaises(conclave.Timeout, election.campaign, "second", 0.2)
+            self.assertRaises(conclave.Timeout, election.campaign, "second", 0)
         self.assertIsNone(election.wait_changed(leader, 30))
         self.assertIsNone(election.leader())
 
@@ -157,6 +158,7 @@ class Node(unittest.TestCase):
         for number in range(20):
             timeout = number % 2 * 1e-6
             self.space.lock(f"k{number}", timeout=timeout).release()
+            Election(self.space, f"k{number}").campaign("me", timeout).resign()
             with Lock(self.space, f"K{number}", timeout=timeout):
                 pass
 

@@ -125,7 +125,7 @@ impl Lockspace {
     ///
     /// # Errors
     /// [`Error::NoQuorum`], which passes if the node regains quorum before it is evicted.
-    /// [`Error::LockLost`] and [`Error::Forked`] are final.
+    /// [`Error::Forked`] is final, and so is [`Error::LockLost`] unless a leave is abandoned.
     pub fn check(&self) -> Result<()> {
         self.0.device.validity.check().map(drop)
     }

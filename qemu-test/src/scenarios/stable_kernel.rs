@@ -47,6 +47,14 @@ const CHURN: &str = "mkdir /srv/web/$(hostname); cd /srv/web/$(hostname); sync .
     until [ -e /run/stop ]; do i=$((i + 1)); touch $i & stat $i-no 2>&1 | grep -q 'No such'
         wait $!; echo $i; done; echo done";
 
+/// Secure Boot locks the kernel down, which closes some of the module's files in debugfs.
+const DUMP_UNDER_LOCKDOWN: &str = "cd /sys/kernel; dump() { dlm_tool lockdump lvm_data | sort; }
+    mountpoint debug || mount -t debugfs none debug
+    mountpoint security || mount -t securityfs none security
+    dump >/run/before; grep 'gr PR' /run/before; echo integrity >security/lockdown
+    if cat debug/dlm/lvm_data_locks; then exit 1; fi
+    dump | diff /run/before -; dlm_tool lockdebug lvm_data | grep Granted";
+
 /// Holds once a node has mounted the file system.
 const IS_MOUNTED: &str = "test -s /srv/web/large.name";
 
@@ -77,6 +85,7 @@ async fn run(ctx: Ctx, series: &'static str) -> Result<()> {
     ctx.timed("how-to", run.follow_how_to()).await?;
     ctx.timed("refresh", run.refresh_on_request()).await?;
     ctx.timed("waiter", run.kill_waiter()).await?;
+    sh(run.cluster.node(1), DUMP_UNDER_LOCKDOWN).await?;
     let [n2, n3] = [2, 3].map(|id| SystemDisk::save(run.cluster.node(id)));
     let (n2, n3) = tokio::try_join!(n2, n3)?;
     ctx.timed("churn", run.die_under_churn()).await?;

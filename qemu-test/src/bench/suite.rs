@@ -77,13 +77,19 @@ pub struct Suite {
 
 impl Suite {
     /// A quick run leaves out the last parts if they only repeat another with other numbers. The
-    /// parts of such a bench have equally many figures, in the same order.
+    /// figures of such a bench are in the order of its parts, and except in `cpg` each has as many.
     fn at(self, size: Size) -> Self {
         let is_run = |part: &&Part| size == Size::Full || !part.is_repetition();
         let count = self.parts.iter().take_while(is_run).count();
+        let figures = if let Some(Part::Cpg(nodes)) = self.parts.get(count) {
+            let is_earlier = |it: &&Figure| !it.name.ends_with(&format!(", {nodes}"));
+            self.figures.iter().take_while(is_earlier).count()
+        } else {
+            self.figures.len() * count / self.parts.len()
+        };
         Self {
             parts: &self.parts[..count],
-            figures: &self.figures[..self.figures.len() * count / self.parts.len()],
+            figures: &self.figures[..figures],
             ..self
         }
     }
@@ -716,6 +722,14 @@ mod tests {
              ocfs2, release, steady, observe, failover, failover-witness, failover-watchdog, \
              cluster, witness, cpg, pacemaker"
         );
+    }
+
+    #[test]
+    fn a_quick_run_has_all_figures_of_the_smallest_cluster() {
+        for suite in ["cluster", "cpg"].map(|name| find(name).unwrap()) {
+            let of_three = suite.figures.iter().filter(|it| it.name.ends_with(", 3"));
+            assert_eq!(suite.at(Size::Quick).figures.len(), of_three.count());
+        }
     }
 
     #[test]

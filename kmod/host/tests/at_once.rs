@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Operations that end at once, as the module's shell asks for them: without a sink of effects.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod support;
-
+use crate::support::shard::{name_in, shard_of, Sink};
 use dlm_core::lockcore::flags::*;
 use dlm_core::lockcore::hash::name_hash;
 use dlm_core::lockcore::lkb::LockId;
@@ -12,7 +10,6 @@ use dlm_core::lockcore::mode::Mode;
 use dlm_core::lockcore::name::{HashedName, ResourceName};
 use dlm_core::lockcore::shard::{Conversion, PlainRequest, Request, Shard};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
-use support::shard::{name_in, shard_of, Sink};
 
 /// Shard 1 of 2 of node 1 among nodes 1 to `count`.
 fn shard(count: u32) -> (Shard<u32>, Sink) {

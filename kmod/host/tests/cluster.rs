@@ -1,16 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Shards of several nodes with each other, without recovery: random operations under a checker,
 //! and the few properties that users build on.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-#[path = "support/cluster.rs"]
-mod nodes;
-mod support;
-
+use crate::support::cluster::{Cluster, Told, LVB_LEN};
 use dlm_core::lockcore::flags::*;
 use dlm_core::lockcore::mode::Mode;
 use dlm_core::lockcore::shard::Status;
-use nodes::{Cluster, Told, LVB_LEN};
 
 const FLAGS: [LockFlags; 9] = [
     NOQUEUE,

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! How a node finds a master in few messages: forwarded LOOKUPs, and masters that it remembers.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod support;
-
+use crate::support::members;
+use crate::support::shard::{asking, name_of, reply, shard, Sink};
 use dlm_core::lockcore::errno::EBADR;
 use dlm_core::lockcore::flags::LockFlags;
 use dlm_core::lockcore::hash::name_hash;
@@ -14,8 +13,6 @@ use dlm_core::lockcore::name::ResourceName;
 use dlm_core::lockcore::shard::{Drained, Shard, Status, Stop, Sweep};
 use dlm_core::lockcore::wire::message::Message;
 use dlm_core::lockcore::wire::message::MessageKind::{self, *};
-use support::members;
-use support::shard::{asking, name_of, reply, shard, Sink};
 
 type Sent = Vec<(u32, MessageKind)>;
 
@@ -173,7 +170,7 @@ fn a_guess_is_not_named_as_the_new_master_in_a_recovery() {
     let moves = |name: &ResourceName| {
         directory(&[1, 2, 3, 4], name) == 2 && directory(&[1, 2, 3], name) == 1
     };
-    let name = (0..).map(support::name).find(moves).unwrap();
+    let name = (0..).map(crate::support::name).find(moves).unwrap();
     let mut node = former_holder(name);
     assert_eq!(node.request().1, [(3, Request)]);
     // Node 4 was the master, and node 2 has a lock that needs a new one.

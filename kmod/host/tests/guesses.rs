@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The guesses of lock read-ahead in one shard, and the expiry of idle resources.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod support;
-
+use crate::support::shard::{asking, name_of, reply, shard, shard_of, Sink};
 use dlm_core::lockcore::flags::LockFlags;
 use dlm_core::lockcore::lkb::LockId;
 use dlm_core::lockcore::members::NodeId;
@@ -12,7 +10,6 @@ use dlm_core::lockcore::peer::Backlog;
 use dlm_core::lockcore::shard::{Refused, Shard, Status, Stop};
 use dlm_core::lockcore::wire::message::{Message, MessageKind::*};
 use dlm_core::platform::fail;
-use support::shard::{asking, name_of, reply, shard, shard_of, Sink};
 
 /// Node 1 of three, after it has sent a guess to the directory node 2.
 struct Node {
@@ -202,7 +199,7 @@ fn recovery_backlog_and_lack_of_memory_refuse_a_guess() {
 #[test]
 fn unused_guesses_are_bounded() {
     let (mut shard, mut fx) = shard_of(0, 7, 3);
-    for name in (0..5000).map(support::name) {
+    for name in (0..5000).map(crate::support::name) {
         let _ = shard.guess(0, (&name).into(), &mut fx);
     }
     assert_eq!(fx.sent.len(), 262_144 / 128);

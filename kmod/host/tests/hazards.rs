@@ -1,15 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Known bugs of other implementations, one test each; and the value block through failures.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-#[path = "support/cluster.rs"]
-mod nodes;
-mod support;
-
+use crate::support::cluster::{Cluster, Told, LVB_LEN};
 use dlm_core::lockcore::flags::*;
 use dlm_core::lockcore::mode::Mode;
 use dlm_core::lockcore::shard::Status;
-use nodes::{Cluster, Told, LVB_LEN};
 
 type Bytes = Option<Vec<u8>>;
 

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One shard, message by message: who is master of a resource, and which of two words about a lock
 //! counts.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod support;
-
+use crate::support::shard::{asking, name_of, reply, shard, Sink};
+use crate::support::{members, name};
 use dlm_core::lockcore::errno::{EBADR, EINPROGRESS};
 use dlm_core::lockcore::flags::*;
 use dlm_core::lockcore::hash::name_hash;
@@ -16,8 +15,6 @@ use dlm_core::lockcore::shard::dump::Format;
 use dlm_core::lockcore::shard::{Conversion, Drained, Shard, Stop, Sweep};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
 use dlm_core::lockcore::wire::rcom::RcomLock;
-use support::shard::{asking, name_of, reply, shard, Sink};
-use support::{members, name};
 
 /// Node 2 has a lock here, of which it knows as 0x77, in this mode.
 fn with_lock_of_node_2(mode: Mode) -> (Shard<u32>, Sink, ResourceName) {

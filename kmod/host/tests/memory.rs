@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A shard on a machine where only allocations that may wait get more than a page.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
 
 use std::cell::RefCell;
 
+use crate::support::shard::{asking, shard, Sink};
 use dlm_core::lockcore::flags::LockFlags;
 use dlm_core::lockcore::hash::name_hash;
 use dlm_core::lockcore::members::NodeId;
@@ -15,7 +13,6 @@ use dlm_core::lockcore::room::Guarded;
 use dlm_core::lockcore::shard::{Received, Refused, Shard, Stop};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
 use dlm_core::platform::fail;
-use support::shard::{asking, shard, Sink};
 
 /// Enough objects for every vector of a shard to outgrow a page.
 const MANY: u32 = 20_000;

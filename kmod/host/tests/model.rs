@@ -1,14 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One shard against the reference model: random operations, every answer and every callback must
 //! be the same, in the same order, also when allocations fail.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "support/model.rs"]
-mod reference;
-mod support;
 
 use std::collections::BTreeMap;
 
+use crate::support::model::{Answer, Event, Model};
+use crate::support::{members, name, Random};
 use dlm_core::lockcore::flags::*;
 use dlm_core::lockcore::lkb::LockId;
 use dlm_core::lockcore::members::NodeId;
@@ -18,8 +15,6 @@ use dlm_core::lockcore::shard::{
 };
 use dlm_core::lockcore::wire::message::Message;
 use dlm_core::platform::fail;
-use reference::{Answer, Event, Model};
-use support::{members, name, Random};
 
 const LVB_LEN: usize = 8;
 

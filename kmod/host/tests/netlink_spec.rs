@@ -2,8 +2,6 @@
 //! The numbers of the control family against `uapi/dlm.yaml`, in both directions: what the module
 //! knows is described, and what is described the module knows.
 
-#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use dlm_core::uapi::netlink::{
     self, Attr, Command, Kind, LinkAttr, LsState, MemberAttr, PeerState, Policy, Role, Suspicion,
     Wire,

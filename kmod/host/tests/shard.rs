@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One shard, message by message: what it sends, what it makes of answers, and what it shows.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod support;
-
+use crate::support::shard::{asking, name_of, reply, shard};
+use crate::support::{members, name};
 use dlm_core::lockcore::errno::{EBADR, EINPROGRESS, ENOMEM};
 use dlm_core::lockcore::flags::*;
 use dlm_core::lockcore::hash::name_hash;
@@ -16,8 +15,6 @@ use dlm_core::lockcore::shard::{Conversion, Drained, Received, Refused, Shard, S
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
 use dlm_core::lockcore::wire::rcom::RcomLock;
 use dlm_core::platform::fail;
-use support::shard::{asking, name_of, reply, shard};
-use support::{members, name};
 
 #[test]
 fn an_answer_that_no_operation_can_end_with_is_asked_again() {
@@ -311,7 +308,7 @@ fn messages_from_strangers_and_about_other_locks_change_nothing() {
 
 #[test]
 fn random_messages_never_harm() {
-    let mut random = support::Random::new(77);
+    let mut random = crate::support::Random::new(77);
     for _ in 0..200 {
         let (mut shard, mut fx) = shard(3);
         let mut names: Vec<ResourceName> = (0..3).map(name).collect();
@@ -331,7 +328,7 @@ fn random_messages_never_harm() {
                 1 => names[at].as_bytes(),
                 _ => &[],
             };
-            let mode = |random: &mut support::Random| {
+            let mode = |random: &mut crate::support::Random| {
                 let mode = random.mode();
                 (!random.one_in(8)).then_some(mode)
             };
@@ -531,7 +528,7 @@ fn orphans_are_adopted_by_name_and_mode_and_purged_by_process() {
         shard.adopt(&name, asking(Mode::Ex, ORPHAN, 3)),
         Err(Refused::Again)
     );
-    let unknown = support::name(1);
+    let unknown = crate::support::name(1);
     assert_eq!(
         shard.adopt(&unknown, asking(Mode::Pr, ORPHAN, 3)),
         Err(Refused::NotFound)
@@ -597,7 +594,7 @@ fn a_record_that_makes_no_sense_is_refused() {
         assert_eq!(rebuild(&wrong), -22, "{wrong:?}");
     }
     let unknown = RcomLock {
-        name: support::name(999),
+        name: crate::support::name(999),
         ..record
     };
     assert_eq!(rebuild(&unknown), EBADR);
@@ -667,7 +664,7 @@ fn a_series_of_searches_for_owners_takes_one_pass() {
         shard
             .request(
                 0,
-                &support::name(0),
+                &crate::support::name(0),
                 asking(Mode::Nl, LockFlags::NONE, owner),
                 &mut fx,
             )

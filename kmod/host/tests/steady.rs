@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! A steady flow of remote operations allocates nothing, from one shard over the conversation,
 //! compression and framing to the other one and back.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod support;
-
+use crate::support::shard::Sink;
+use crate::support::{members, name};
 use dlm_core::lockcore::flags::LockFlags;
 use dlm_core::lockcore::framer::Framer;
 use dlm_core::lockcore::lkb::LockId;
@@ -17,8 +16,6 @@ use dlm_core::lockcore::wire::compress::Compressor;
 use dlm_core::lockcore::wire::header::ack;
 use dlm_core::lockcore::wire::message::Message;
 use dlm_core::platform::fail;
-use support::shard::Sink;
-use support::{members, name};
 
 /// Operations under way at once.
 const DEPTH: usize = 64;
@@ -75,7 +72,7 @@ impl Node {
     fn request(&mut self, name: &ResourceName, mode: Mode) -> LockId {
         let request = Request {
             lvb: None,
-            ..support::shard::asking(mode, LockFlags::NONE, 1)
+            ..crate::support::shard::asking(mode, LockFlags::NONE, 1)
         };
         self.shard
             .request(0, name, request, &mut self.sink)

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The operations that continue in a shard while locking is stopped, and the events that end this.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod support;
-
+use crate::support::shard::{asking, name_of, shard, Sink};
+use crate::support::{members, name};
 use dlm_core::lockcore::flags::{LockFlags, NOQUEUE};
 use dlm_core::lockcore::lkb::LockId;
 use dlm_core::lockcore::members::NodeId;
@@ -11,8 +10,6 @@ use dlm_core::lockcore::mode::Mode;
 use dlm_core::lockcore::name::ResourceName;
 use dlm_core::lockcore::shard::{Drained, Received, Refused, Shard, Stop, Sweep};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
-use support::shard::{asking, name_of, shard, Sink};
-use support::{members, name};
 
 type Asked = Result<LockId, Refused>;
 
@@ -65,7 +62,7 @@ fn what_one_node_has_alone_goes_on_until_the_end_and_is_named() {
     shard.begin(members(1, &[1, 2]), &[], &mut Sweep::default());
     assert_eq!(mastered(&shard), 1, "it is idle, and may be locked again");
     ask(&mut shard, &mut fx, &name, Mode::Ex).unwrap();
-    let unknown = ask(&mut shard, &mut fx, &support::name(9999), Mode::Ex);
+    let unknown = ask(&mut shard, &mut fx, &crate::support::name(9999), Mode::Ex);
     assert_eq!(unknown, Err(Refused::Blocked));
     assert_eq!((fx.sent(), shard.counts().waits), (vec![], 0));
     shard.enable();
@@ -103,7 +100,7 @@ fn nothing_goes_on_for_another_reason_than_a_change_of_members() {
         },
         |shard| {
             shard.begin(
-                support::members_of(1, &[1, 2], true),
+                crate::support::members_of(1, &[1, 2], true),
                 &[],
                 &mut Sweep::default(),
             )

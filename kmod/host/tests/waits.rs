@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Reports of contended resources, stamps and counters.
 
-#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-mod support;
-
+use crate::support::name;
+use crate::support::shard::{asking, name_of, reply, shard, Sink};
 use dlm_core::lockcore::errno::EINPROGRESS;
 use dlm_core::lockcore::flags::{LockFlags, CANCEL, SHARED_USER};
 use dlm_core::lockcore::lkb::LockId;
@@ -14,8 +12,6 @@ use dlm_core::lockcore::name::ResourceName;
 use dlm_core::lockcore::shard::{Conversion, Shard};
 use dlm_core::lockcore::wire::message::{Message, MessageKind};
 use dlm_core::uapi::waits::{Lock, Program};
-use support::name;
-use support::shard::{asking, name_of, reply, shard, Sink};
 
 const NONE: LockFlags = LockFlags::NONE;
 

@@ -4,8 +4,6 @@
 //!
 //! Checked after every step: what owners may rely on goes together pairwise, and each operation is
 //! completed once, as the interface promises. Messages cross the wire as bytes.
-#![allow(dead_code, reason = "each test uses its part")]
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Shared support for the tests of the lock manager core: seeded randomness, and names for what
 //! they say.
-#![allow(dead_code, reason = "each test uses its part")]
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+pub(crate) mod cluster;
+pub(crate) mod model;
 pub(crate) mod shard;
 
 use dlm_core::lockcore::members::{Member, Members, NodeId};

@@ -3,7 +3,6 @@
 //!
 //! Every question is answered by looking at all locks. It shares nothing with the real one but the
 //! flag values.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use dlm_core::lockcore::flags::*;
 use std::collections::BTreeMap;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Compares the command lines in a page with the programs' help. Only `--help` is ever run.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use crate::page::Page;
@@ -85,19 +84,12 @@ fn first_unknown(line: &str) -> Option<&str> {
     None
 }
 
-/// The path of a program that was built together with this test.
-pub(crate) fn built(program: &str) -> PathBuf {
-    let test = std::env::current_exe().expect("the test has a path");
-    let programs = test.ancestors().nth(2).expect("it is in PROFILE/deps");
-    programs.join(program)
-}
-
 fn help_of(path: &[&str]) -> String {
-    let output = Command::new(built(path[0]))
+    let output = Command::new(lab::built_in_workspace(path[0]))
         .args(&path[1..])
         .arg("--help")
         .output();
-    let output = output.expect("a program is missing; run `cargo build --workspace`");
+    let output = output.expect("the program is built");
     assert!(output.status.success(), "{path:?} --help: {output:?}");
     String::from_utf8(output.stdout).expect("UTF-8")
 }

@@ -12,7 +12,6 @@ use cluster_rt::config;
 use cluster_rt::config::Quorum;
 use cluster_rt::config::TieBreaker;
 
-use crate::commands::built;
 use crate::page::root;
 
 const PAGE: &str = include_str!("../../cmand/man/cluster.toml.5");
@@ -101,7 +100,7 @@ fn examples_pass_the_validation_without_warnings() {
     for Example { title, file, .. } in examples() {
         fs::write(&path, file).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        let mut tool = Command::new(built("cman_tool"));
+        let mut tool = Command::new(lab::built_in_workspace("cman_tool"));
         tool.args(["config", "check", "--node", "n1"]).arg(&path);
         tool.arg("--socket").arg(directory.join("no-cmand.sock"));
         tool.env("PATH", format!("{}:/usr/bin:/bin", agents.display()));

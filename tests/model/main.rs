@@ -84,6 +84,7 @@ fn two_nodes_agree() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_and_four_nodes_agree() {
     let cases: &[Case] = &[
         &[(&[1, 1, 1], NOBODY), (&[1, 1, 0], FENCING)],
@@ -127,6 +128,7 @@ fn mistakes_in_the_agreement_are_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_state_file_revives_no_view_and_repeats_no_number() {
     let cases: [(Case, u8); 7] = [
         (&[(&[1, 1], NOBODY)], 3),
@@ -152,6 +154,7 @@ fn a_lost_state_file_revives_no_view_and_repeats_no_number() {
 /// The witness is never asked here, so it may as well be unreachable. With two nodes, an operator
 /// may start either one alone.
 #[test]
+#[ignore = "slow"]
 fn a_surviving_half_resumes_and_removes_nodes() {
     let site = |case, ballots, loses_state, mistake| {
         check(Agreement {

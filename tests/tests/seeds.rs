@@ -163,6 +163,7 @@ fn exercise(features: &[Feature], is_enough: impl Fn(&Summary) -> bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_planted_mistake_is_found() {
     let all = Mistake::all();
     let missed = all
@@ -190,6 +191,7 @@ fn a_seed_decides_everything() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn runs_are_worth_their_time() {
     exercise(&[], |it| {
         let counts = [
@@ -279,7 +281,7 @@ fn agents_lie_in_ties_and_are_found_out() {
 }
 
 #[test]
-#[ignore = "takes too long without --release; `cargo xtask test --long` runs it"]
+#[ignore = "very slow; `cargo xtask test --long` runs it"]
 fn sixty_four_nodes_lock_lose_nodes_and_recover() {
     let options = Options {
         nodes: Some(64),

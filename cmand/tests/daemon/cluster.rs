@@ -31,9 +31,6 @@ pub(crate) const DETECTION: Duration = Duration::from_secs(5);
 /// The longest detection time allowed, for tests which show that no timer is waited for.
 pub(crate) const LONGEST_DETECTION: Duration = Duration::from_millis(DETECTION_MS_MAX as u64);
 
-/// Path of the daemon under test.
-pub(crate) const CMAND: &str = env!("CARGO_BIN_EXE_cmand");
-
 pub(crate) const PORT: u16 = 15405;
 
 /// Waits for a value.
@@ -134,7 +131,7 @@ impl Place {
 
     /// Starts a daemon with a configuration of its own.
     pub(crate) fn start(&self, label: &str, node: &str, config: &str) -> Daemon {
-        self.start_with(label, node, config, Command::new(CMAND))
+        self.start_with(label, node, config, Command::new(lab::built("cmand")))
     }
 
     /// The same with the beginning of a command: the program, perhaps behind another.

@@ -10,7 +10,6 @@ use cmand_client::LinkState;
 use cmand_client::Request;
 use nix::sys::signal::Signal;
 
-use super::cluster::CMAND;
 use super::cluster::DETECTION;
 use super::cluster::Daemon;
 use super::cluster::PORT;
@@ -44,10 +43,10 @@ impl Network {
     }
 
     /// The beginning of a command in it.
-    fn command(&self, program: &str) -> Command {
+    fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--preserve-credentials", "--user", "--net", "--target"]);
-        command.args([&self.0.id().to_string(), program]);
+        command.arg(self.0.id().to_string()).arg(program);
         command
     }
 
@@ -105,7 +104,7 @@ fn a_killed_daemon_is_missed_at_once_without_the_first_network() {
     let config = config(&place);
     let [n1, _n2, n3] = [1, 2, 3].map(|id| {
         let name = format!("n{id}");
-        place.start_with(&name, &name, &config, network.command(CMAND))
+        place.start_with(&name, &name, &config, network.command(lab::built("cmand")))
     });
     n1.wait_for_members(3);
     for node in 1..=3 {
@@ -132,7 +131,7 @@ fn a_network_that_fails_costs_no_view_and_messages_go_on() {
     let config = config(&place);
     let daemons = [1, 2, 3].map(|id| {
         let name = format!("n{id}");
-        place.start_with(&name, &name, &config, network.command(CMAND))
+        place.start_with(&name, &name, &config, network.command(lab::built("cmand")))
     });
     // One has its second address later than the daemon begins.
     let views = daemons

@@ -10,7 +10,6 @@ use cmand_client::Membership;
 use cmand_client::Request;
 use nix::sys::signal::Signal;
 
-use super::cluster::CMAND;
 use super::cluster::Place;
 use super::cluster::has_namespaces;
 use super::cluster::wait_for;
@@ -87,7 +86,8 @@ fn in_a_network() -> Command {
     let mut command = Command::new("unshare");
     // A user's own namespace lets them make the network. Without any address every one is free.
     let script = "ip link set lo up && exec \"$@\"";
-    command.args(["--map-root-user", "--net", "sh", "-c", script, "sh", CMAND]);
+    command.args(["--map-root-user", "--net", "sh", "-c", script, "sh"]);
+    command.arg(lab::built("cmand"));
     command
 }
 

@@ -12,7 +12,6 @@ use nix::sys::wait::WaitPidFlag;
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 
-use super::cluster::CMAND;
 use super::cluster::Daemon;
 use super::cluster::LIMIT;
 use super::cluster::Place;
@@ -29,7 +28,7 @@ impl Manager {
     fn start(place: &Place, config: &str) -> (Self, Daemon) {
         let path = place.file("notify");
         let manager = Self(UnixDatagram::bind(&path).unwrap());
-        let mut command = Command::new(CMAND);
+        let mut command = Command::new(lab::built("cmand"));
         command
             .env("NOTIFY_SOCKET", &path)
             .env("WATCHDOG_USEC", WATCHDOG.as_micros().to_string());

@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::io::Write;
-use std::path::Path;
 use std::path::PathBuf;
 use std::process::Child;
 use std::process::Command;
@@ -15,15 +14,12 @@ use nix::sys::signal::Signal;
 use witness_core::NodeId;
 use witness_core::stored;
 
-use super::cluster::CMAND;
 use super::cluster::Daemon;
 use super::cluster::Place;
 use super::cluster::wait_for;
 
 fn built(program: &str) -> Command {
-    let path = Path::new(CMAND).with_file_name(program);
-    assert!(path.exists(), "no {path:?}; run `cargo build`");
-    Command::new(path)
+    Command::new(lab::built(program))
 }
 
 /// Runs cman_tool for a node, checks its exit status and returns all output.

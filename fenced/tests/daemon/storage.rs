@@ -157,6 +157,7 @@ async fn without_quorum_the_boot_continues_and_subscribers_know_that_storage_is_
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn metadata_that_timed_out_is_fetched_again() {
     let dir = place();
     let hang_once = format!("mkdir {}/hung && exec sleep 60", dir.display());

@@ -13,14 +13,13 @@ use crate::read;
 /// For each command of a tool, the fields of its schema: their possible types, their constants, and
 /// whether they are required.
 pub(super) fn of_tool(tool: &str) -> Vec<(String, Vec<String>)> {
-    let test = std::env::current_exe().unwrap();
     let program = match std::env::var_os("COMPAT_TREE") {
         Some(tree) => Path::new(&tree).join("target/debug").join(tool),
-        None => test.ancestors().nth(2).unwrap().join(tool),
+        None => lab::built(tool),
     };
     let schema = |command: Option<&str>| {
         let output = Command::new(&program).arg("schema").args(command).output();
-        let output = output.expect("run `cargo build --workspace` first");
+        let output = output.unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     };

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Runs the real programs for tests. They are taken from the target directory of the running test,
-//! so the whole workspace must be built. Every function panics if the lab itself fails.
+//! Runs the real programs for tests. Every function panics if the lab itself fails.
 
 mod home;
 mod process;
+mod programs;
 
 use std::io::Write;
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 use std::time::Instant;
@@ -14,6 +13,8 @@ use std::time::Instant;
 pub use home::Home;
 pub use home::command;
 pub use process::Process;
+pub use programs::built;
+pub use programs::built_in_workspace;
 
 /// A wait that takes longer has hung, even on a loaded host.
 pub const LIMIT: Duration = Duration::from_secs(60);
@@ -26,17 +27,6 @@ pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
         assert!(start.elapsed() < LIMIT, "timeout waiting for {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
-}
-
-/// The path of a built program.
-#[must_use]
-pub fn built(program: &str) -> PathBuf {
-    let own = std::env::current_exe().expect("/proc is mounted");
-    let mut candidates = own.ancestors().skip(1).take(2).map(|it| it.join(program));
-    let hint = "run `cargo build --workspace --bins --examples`";
-    candidates
-        .find(|path| path.exists())
-        .unwrap_or_else(|| panic!("{program} is missing; {hint}"))
 }
 
 /// `unshare` with these flags, and with a user namespace unless this is root.

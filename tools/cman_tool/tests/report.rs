@@ -2,7 +2,6 @@
 //! `cman_tool report --all`, with a script in place of ssh that runs the command on this machine.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::process::Command;
 
 const SSH: &str = "#!/bin/sh\nshift 3\n[ $1 = up ] || { echo no route >&2; exit 255; }\nexec $2\n";
@@ -18,7 +17,7 @@ fn a_node_that_is_down_is_named_and_the_others_are_in_the_archive() {
     std::fs::write(place.join("cluster.toml"), CONFIG).unwrap();
     std::fs::write(place.join("ssh"), SSH).unwrap();
     std::fs::set_permissions(place.join("ssh"), PermissionsExt::from_mode(0o755)).unwrap();
-    let tools = Path::new(env!("CARGO_BIN_EXE_cman_tool")).parent().unwrap();
+    let tools = lab::built("");
     let script = "PATH=$PWD:$0:$PATH; cman_tool report --all --config cluster.toml -o all.tgz && \
                   tar xf all.tgz && cat */nodes/down.txt && tar tf */nodes/up.tar.gz";
     let mut shell = Command::new("sh");

@@ -278,7 +278,10 @@ fn stranger() {
     use std::io::Read;
     use std::io::Write;
     use std::os::unix::net::UnixStream;
-    let path = PathBuf::from(std::env::var_os(STRANGER_SOCKET).unwrap());
+    // `--include-ignored` starts it too.
+    let Some(path) = std::env::var_os(STRANGER_SOCKET).map(PathBuf::from) else {
+        return;
+    };
     let lock = File::open(path.with_extension("lock"));
     assert_eq!(lock.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
     let asked = client::ClientFrame {

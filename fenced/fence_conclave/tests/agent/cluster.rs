@@ -16,8 +16,6 @@ use lab::Process;
 use lab::wait_until;
 use nix::sys::signal::Signal;
 
-const AGENT: &str = env!("CARGO_BIN_EXE_fence_conclave");
-
 const SWITCH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/agent/switch.sh");
 
 pub(crate) struct Cluster {
@@ -115,7 +113,7 @@ impl Cluster {
 
     /// Starts the agent on a node, with these space-separated options on its standard input.
     pub(crate) fn agent(&self, id: u32, options: &str) -> Process {
-        let mut agent = Process::start(&mut Command::new(AGENT));
+        let mut agent = Process::start(&mut Command::new(lab::built("fence_conclave")));
         let (socket, options) = (self.path(id, "fenced.sock"), options.replace(' ', "\n"));
         let mut input = agent.child.stdin.take().unwrap();
         writeln!(input, "socket={}\n{options}", socket.display()).unwrap();

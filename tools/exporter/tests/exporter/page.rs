@@ -32,7 +32,7 @@ fn text_is_escaped_and_bounded() {
 #[ignore = "needs Chromium"]
 fn the_page_follows_real_daemons_through_a_node_failure() {
     let browser = Browser::start();
-    let mut command = Command::new(built("xtask"));
+    let mut command = Command::new(lab::built_in_workspace("xtask"));
     command
         .args(["try", "--shell", "--programs"])
         .arg(built(""));

@@ -6,22 +6,17 @@ use std::io::Read;
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
-use std::path::PathBuf;
 use std::process::Child;
 use std::process::Command;
 use std::time::Duration;
 use std::time::Instant;
 
+pub(crate) use lab::built;
 use nix::unistd::Pid;
 use tempfile::NamedTempFile;
 
 /// A step that takes this long has hung.
 const HUNG: Duration = Duration::from_secs(180);
-
-/// A program of the workspace's build.
-pub(crate) fn built(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_BIN_EXE_conclave-exporter")).with_file_name(name)
-}
 
 /// Reads a text until it meets a condition.
 #[track_caller]

@@ -166,6 +166,7 @@ fn run(seed: u64, waits_for_all: bool) -> u32 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_parts_never_act_whoever_is_away() {
     if let Ok(seed) = std::env::var("CORE_TEST_SEED") {
         run(seed.parse().unwrap(), true);
@@ -186,6 +187,7 @@ fn two_parts_never_act_whoever_is_away() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_begins_without_all_is_found() {
     let found = |seed| {
         let ended = std::panic::catch_unwind(|| run(seed, false));

@@ -62,6 +62,7 @@ fn load(seed: u64, flaw: Option<Planted>) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_change_the_key_under_load_and_lose_no_view_and_no_message() {
     for seed in 0..30 {
         assert!(load(seed, None), "seed {seed}");
@@ -69,6 +70,7 @@ fn members_change_the_key_under_load_and_lose_no_view_and_no_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_goes_over_before_all_have_agreed_is_found() {
     let found =
         |seed| !std::panic::catch_unwind(|| load(seed, Some(Planted::EarlyKey))).unwrap_or(false);
@@ -194,6 +196,7 @@ fn fail_after(ms: u64, late_ms: u64, victims: &[u32]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_is_killed_at_any_step_comes_back_with_what_is_on_its_disk() {
     for late_ms in [0, 20] {
         for ms in 0..60 {

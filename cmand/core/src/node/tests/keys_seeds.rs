@@ -122,6 +122,7 @@ fn run(seed: u64) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_change_whatever_fails_and_never_back() {
     if let Ok(seed) = std::env::var("CORE_TEST_SEED") {
         run(seed.parse().unwrap());

@@ -95,6 +95,7 @@ fn a_pause_of_five_eighths_of_the_detection_time_costs_no_view() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn half_an_hour_of_loss_and_pauses_costs_no_view() {
     let mut cluster = whole(NODES);
     cluster.faults.loss_percent = 1;

@@ -152,6 +152,7 @@ fn messages_go_on_one_link_while_all_is_well() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stream_of_messages_has_no_longer_gap_when_a_link_fails() {
     for seed in 0..20 {
         let mut cluster = whole(seed, 4, 2);
@@ -609,6 +610,7 @@ fn a_node_with_another_file_is_one_on_all_links_and_what_it_said_dies_with_no_li
 /// Between every two nodes something passes in each direction at any time, on whichever link: no
 /// view is lost, and every message gets through.
 #[test]
+#[ignore = "slow"]
 fn whatever_happens_to_links_costs_no_view_while_one_passes_in_each_direction() {
     for seed in 0..12 {
         let count = 2 + (seed % 4) as u32;

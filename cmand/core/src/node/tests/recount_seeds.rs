@@ -282,6 +282,7 @@ fn two_parts_never_act_whatever_changes_and_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_of_any_votes_at_once_is_found() {
     let found = |seed| {
         let run = || run(seed, Some(Planted::AnyVotes));

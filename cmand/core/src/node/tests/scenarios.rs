@@ -656,6 +656,7 @@ fn pause_around_a_join(pauses: &[(u32, u64)]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pause_while_a_node_joins_is_no_failure() {
     for node in 1..=3 {
         pause_around_a_join(&[(node, DETECTION_MS * 3 / 4)]);
@@ -832,6 +833,7 @@ fn a_node_without_our_module_is_named_by_all() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_largest_cluster_orders_messages_and_survives_the_loss_of_a_minority() {
     let mut cluster = whole(64);
     for node in 1..=64 {

@@ -250,6 +250,7 @@ fn seeded_runs_keep_every_rule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stateless_nodes_keep_every_rule_and_are_never_expelled() {
     run_seeds(SEEDS / 2, true);
 }

@@ -61,6 +61,12 @@ fn arguments_for(options: &Options) -> String {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if !cfg!(debug_assertions) {
+        eprintln!(
+            "sim: this build would miss overflows and failed assertions; use `cargo xtask sim`"
+        );
+        return ExitCode::FAILURE;
+    }
     match arguments.seed {
         Some(seed) => one(seed, &arguments),
         None => many(&arguments),
@@ -117,7 +123,7 @@ fn many(arguments: &Arguments) -> ExitCode {
         Some((seed, violation)) => {
             println!("seed {seed}: VIOLATION: {violation}");
             let options = arguments_for(&arguments.options);
-            println!("again: cargo run --release -p sim -- --seed {seed}{options}");
+            println!("again: cargo xtask sim --seed {seed}{options}");
             ExitCode::FAILURE
         }
     }

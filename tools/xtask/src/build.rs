@@ -24,6 +24,8 @@ pub(crate) enum Profile {
     Dev,
     /// What users install.
     Release,
+    /// Optimized, with overflow checks and assertions.
+    Checked,
     /// The quickest to build, for a first look.
     Trial,
 }
@@ -34,6 +36,7 @@ impl Profile {
         layout.target().join(match self {
             Profile::Dev => "debug",
             Profile::Release => "release",
+            Profile::Checked => "checked",
             Profile::Trial => "trial",
         })
     }
@@ -75,6 +78,7 @@ pub(crate) fn targets<'a>(
     command.args(match profile {
         Profile::Dev => &[][..],
         Profile::Release => &["--release"],
+        Profile::Checked => &["--profile", "checked"],
         Profile::Trial => &["--profile", "trial"],
     });
     command.args(selection);

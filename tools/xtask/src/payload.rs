@@ -58,7 +58,7 @@ pub(crate) fn build(
         kmod::build_all(layout, prepared, Kind::X86, &["kmod", kmod::BENCH])?;
     }
     let programs = match profile {
-        Profile::Dev | Profile::Trial => build::workspace(layout)?,
+        Profile::Dev | Profile::Trial | Profile::Checked => build::workspace(layout)?,
         Profile::Release => compile(layout, "")?,
     };
     pack(layout, prepared, &programs, None)

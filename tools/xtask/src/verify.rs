@@ -632,7 +632,7 @@ fn use_idle_time() -> Result<()> {
 
 /// Builds the optimized simulator, and returns the command that runs it.
 pub(crate) fn sim(layout: &Layout) -> Result<Command> {
-    let programs = build::programs(layout, Profile::Release, &["sim"])?;
+    let programs = build::programs(layout, Profile::Checked, &["sim"])?;
     Ok(Command::new(programs.join("sim")))
 }
 

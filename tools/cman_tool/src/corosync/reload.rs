@@ -27,8 +27,8 @@ use crate::plan::plan_text;
 use crate::push;
 use crate::push::is_busy;
 
-/// How long a reload waits for a node to leave, or for another change to end. Proxmox VE reloads on
-/// all nodes at once, and removes a node right after it has told it to stop.
+/// How long a reload waits for a node to leave, or for another change to end. Proxmox VE removes a
+/// node right after it has told it to stop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) const PAUSE: Duration = Duration::from_millis(100);

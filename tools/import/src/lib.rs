@@ -52,8 +52,8 @@ pub const CIB_ADVICE: &str =
 /// Such a cluster would run until its first failure, and then wait for an operator.
 const NO_FENCING: &str = "no fencing is configured, so a failed node could not rejoin. To import \
     Pacemaker's, add --cib FILE with the output of `cibadmin --query`, or write [[fence_device]] \
-    and [[node.fence]]. If other software fences and the nodes use no DLM, as with Proxmox VE, \
-    set enabled = false in [fence]";
+    and [[node.fence]]. If other software fences and the nodes use no DLM, set enabled = false \
+    in [fence]";
 
 /// The input files: their paths, or their contents.
 #[derive(Debug, Clone, Copy)]

@@ -12,6 +12,9 @@
 //! | `kmod/uml/dlm.ko` | kmod with `--uml`; with `--fast` below `uml-fast` |
 //! | `kmod/planted-uml/planted.ko` | kmod with `--uml --source qemu-test/planted` |
 //! | `kmod/bench-uml/dlmbench.ko` | kmod with `--uml --source qemu-test/bench` |
+//!
+//! `kernel`, `payload` and `kmod` exist once for each variant: a kernel series with a build of the
+//! module. `CONCLAVE_VARIANT` names their directory if it is not the target directory.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -26,24 +29,27 @@ use crate::spec::Kind;
 #[derive(Clone, Debug)]
 pub struct Assets {
     target: PathBuf,
-    /// The directory of the kernel that QEMU nodes boot, below `target`.
-    kernel: String,
+    variant: PathBuf,
+    /// The directory of the kernel that nodes boot.
+    kernel: PathBuf,
 }
 
 impl Assets {
     /// `target` is the workspace's target directory.
     pub fn new(target: &Path) -> Self {
+        let variant = target.join(std::env::var_os("CONCLAVE_VARIANT").unwrap_or_default());
         Assets {
             target: target.to_owned(),
-            kernel: "kernel".to_owned(),
+            kernel: variant.join("kernel"),
+            variant,
         }
     }
 
     /// The same with the kernel of a stable Debian release.
     pub fn of_series(&self, series: &str) -> Self {
         Assets {
-            target: self.target.clone(),
-            kernel: format!("setup/linux-{series}"),
+            kernel: self.target.join(format!("setup/linux-{series}")),
+            ..self.clone()
         }
     }
 
@@ -51,7 +57,8 @@ impl Assets {
     pub fn of_arm64(&self) -> Self {
         Assets {
             target: self.target.join("arm64"),
-            kernel: "node".to_owned(),
+            variant: self.target.join("arm64"),
+            kernel: self.target.join("arm64/node"),
         }
     }
 
@@ -62,27 +69,27 @@ impl Assets {
 
     /// Kernel of QEMU nodes.
     pub fn kernel(&self) -> Result<PathBuf> {
-        self.find(&format!("{}/stock/vmlinuz", self.kernel), "setup")
+        find(&self.kernel, "stock/vmlinuz", "setup")
     }
 
     /// Initramfs of QEMU nodes.
     pub fn initramfs(&self) -> Result<PathBuf> {
-        self.find(&format!("{}/initramfs.cpio", self.kernel), "setup")
+        find(&self.kernel, "initramfs.cpio", "setup")
     }
 
     /// Root file system of QEMU nodes.
     pub fn root_image(&self) -> Result<PathBuf> {
-        self.find(&format!("{}/root.erofs", self.kernel), "setup")
+        find(&self.kernel, "root.erofs", "setup")
     }
 
     /// Our own programs and modules for QEMU nodes; nodes boot without it as well.
     pub fn payload(&self) -> Option<PathBuf> {
-        self.find("payload/payload.erofs", "payload").ok()
+        find(&self.variant, "payload/payload.erofs", "payload").ok()
     }
 
     /// Files of that file system, as a tree.
     pub fn image_tree(&self) -> Result<PathBuf> {
-        self.find("setup/image/root/usr/sbin/corosync", "setup")?;
+        find(&self.target, "setup/image/root/usr/sbin/corosync", "setup")?;
         // The path to mount must not be a symbolic link.
         let tree = self.target.join("setup/image/root");
         tree.canonicalize()
@@ -101,15 +108,16 @@ impl Assets {
 
     /// Files of the payload, as a tree.
     pub fn payload_tree(&self) -> Result<PathBuf> {
-        self.find("payload/bin/group-load", "payload")?;
-        self.find("payload/clients/cpgload", "payload")?;
-        Ok(self.target.join("payload"))
+        find(&self.variant, "payload/bin/group-load", "payload")?;
+        find(&self.variant, "payload/clients/cpgload", "payload")?;
+        Ok(self.variant.join("payload"))
     }
 
     /// A User Mode Linux kernel.
     pub fn uml(&self, kind: Kind) -> Result<PathBuf> {
         let (dir, option, _) = names(kind)?;
-        self.find(
+        find(
+            &self.variant,
             &format!("kernel/uml/{dir}/linux"),
             &format!("setup {option}"),
         )
@@ -118,44 +126,56 @@ impl Assets {
     /// The lock manager's module for User Mode Linux.
     pub fn uml_module(&self, kind: Kind) -> Result<PathBuf> {
         let (_, option, build) = names(kind)?;
-        self.find(&format!("kmod/{build}/dlm.ko"), &format!("kmod {option}"))
+        find(
+            &self.variant,
+            &format!("kmod/{build}/dlm.ko"),
+            &format!("kmod {option}"),
+        )
     }
 
     /// Directory with the modules of a User Mode Linux kernel, the in-tree lock manager among them.
     pub fn uml_modules(&self, kind: Kind) -> Result<PathBuf> {
         let (dir, option, _) = names(kind)?;
         let modules = format!("kernel/uml/{dir}/modules");
-        self.find(&format!("{modules}/dlm.ko"), &format!("setup {option}"))?;
-        Ok(self.target.join(modules))
+        find(
+            &self.variant,
+            &format!("{modules}/dlm.ko"),
+            &format!("setup {option}"),
+        )?;
+        Ok(self.variant.join(modules))
     }
 
     /// The module with planted faults for User Mode Linux.
     pub fn uml_planted_module(&self) -> Result<PathBuf> {
         let command = "kmod --uml --source qemu-test/planted";
-        self.find("kmod/planted-uml/planted.ko", command)
+        find(&self.variant, "kmod/planted-uml/planted.ko", command)
     }
 
     /// The module of an earlier release, for User Mode Linux.
     pub fn uml_released_module(&self, version: &str) -> Result<PathBuf> {
         let path = format!("kmod/release-{version}-uml/dlm.ko");
-        self.find(&path, "vm run upgrade upgrade-0.2.0")
+        find(&self.variant, &path, "vm run")
     }
 
     /// The module that measures lock managers, for User Mode Linux.
     pub fn uml_bench_module(&self, kind: Kind) -> Result<PathBuf> {
         let (_, option, build) = names(kind)?;
         let command = format!("kmod {option} --source qemu-test/bench");
-        self.find(&format!("kmod/bench-{build}/dlmbench.ko"), &command)
+        find(
+            &self.variant,
+            &format!("kmod/bench-{build}/dlmbench.ko"),
+            &command,
+        )
     }
 
     /// Init as a static program.
     pub fn init(&self) -> Result<PathBuf> {
-        self.find("setup/image/init", "setup")
+        find(&self.target, "setup/image/init", "setup")
     }
 
     /// Busybox as a static program.
     pub fn busybox(&self) -> Result<PathBuf> {
-        self.find("setup/image/busybox", "setup")
+        find(&self.target, "setup/image/busybox", "setup")
     }
 
     /// The result file that `cargo xtask bench` writes for a bench.
@@ -167,17 +187,17 @@ impl Assets {
     pub fn bench_addresses(&self, name: &str) -> PathBuf {
         self.target.join("bench").join(format!("{name}.txt"))
     }
+}
 
-    fn find(&self, name: &str, command: &str) -> Result<PathBuf> {
-        let path = self.target.join(name);
-        if !path.is_file() {
-            bail!(
-                "{} is missing; `cargo xtask {command}` makes it",
-                path.display()
-            );
-        }
-        Ok(path)
+fn find(dir: &Path, name: &str, command: &str) -> Result<PathBuf> {
+    let path = dir.join(name);
+    if !path.is_file() {
+        bail!(
+            "{} is missing; `cargo xtask {command}` makes it",
+            path.display()
+        );
     }
+    Ok(path)
 }
 
 /// The names for a kind of User Mode Linux: the directory of its kernel, the option of commands

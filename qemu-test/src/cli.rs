@@ -88,12 +88,15 @@ pub enum VmCommand {
 /// Arguments of `vm list`.
 #[derive(Clone, Debug, Args)]
 pub struct ListArgs {
-    /// Only those that this test tier runs
+    /// Only those of this test tier and the ones before it
     #[arg(long, value_name = "TIER", default_value = "long")]
     pub tier: Tier,
     /// Only those that `test --changed` adds for these paths, relative to the checkout
     #[arg(long, value_name = "PATH", num_args = 1.., conflicts_with = "tier")]
     pub guarding: Vec<String>,
+    /// Print one JSON object for each
+    #[arg(long)]
+    pub json: bool,
 }
 
 /// Arguments of `vm run`.
@@ -186,6 +189,10 @@ fn list(args: &ListArgs) -> Result<ExitCode> {
     };
     let mut out = std::io::stdout().lock();
     for scenario in selected {
+        if let Some(entry) = scenarios::describe(scenario.name).filter(|_| args.json) {
+            writeln!(out, "{entry}")?;
+            continue;
+        }
         let rungs: Vec<_> = scenario.rungs.iter().map(Kind::to_string).collect();
         let (name, rungs) = (scenario.name, rungs.join(","));
         writeln!(out, "{name:<16} {rungs:<10} {}", scenario.about)?;

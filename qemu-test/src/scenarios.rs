@@ -106,11 +106,17 @@ pub fn of_tier(tier: Tier) -> impl Iterator<Item = &'static Scenario> {
     entries.map(|entry| &entry.scenario)
 }
 
-/// The scenarios outside the default tier that guard any of these paths.
+/// A scenario's entry in the registry, as JSON.
+pub fn describe(name: &str) -> Option<serde_json::Value> {
+    let entry = REGISTRY.iter().find(|entry| entry.scenario.name == name)?;
+    Some(entry.describe())
+}
+
+/// The scenarios that guard any of these paths.
 pub fn guarding(paths: &[String]) -> impl Iterator<Item = &'static Scenario> {
     let entries = REGISTRY
         .iter()
-        .filter(|entry| entry.tier > Tier::Default && paths.iter().any(|path| entry.guards(path)));
+        .filter(|entry| paths.iter().any(|path| entry.guards(path)));
     entries.map(|entry| &entry.scenario)
 }
 

@@ -26,7 +26,7 @@ use crate::spec::UML_MODULE;
 /// Where our programs are on a node.
 pub const BIN: &str = "/opt/conclave/bin";
 
-/// Where nodes have our programs with all cargo features: BPF, and the protocols of a next release.
+/// Where nodes have the daemons with the protocols of a future release.
 pub const FEATURED: &str = "/opt/conclave/featured";
 
 /// More time than any step of a cluster takes on a busy host.

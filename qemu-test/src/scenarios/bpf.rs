@@ -48,9 +48,6 @@ async fn run(ctx: Ctx) -> Result<()> {
         "bpf = true\ndetection_ms = {}",
         DETECTION.as_millis()
     ));
-    for id in [1, 2] {
-        stack.use_featured(id).await?;
-    }
     ctx.timed("view", stack.start()).await?;
     ctx.timed("trace", trace_both(&stack)).await?;
 

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The list of scenarios in the order of a run, each with its tier and the paths that it guards.
+//! The list of scenarios, each with its tier, its load and the paths that it guards.
 //!
 //! `cargo xtask test --changed` runs a scenario when a guarded path or the scenario's own source
 //! has changed. The default tier has a time budget: adding a scenario means removing another.
 
 use clap::ValueEnum;
+use serde_json::Value;
+use serde_json::json;
 
 use crate::scenario::Scenario;
 
@@ -15,9 +17,14 @@ pub enum Tier {
     Default,
     /// `cargo xtask test --full`.
     Full,
+    /// `cargo xtask test --platforms`: other kernels, architectures and older releases.
+    Platforms,
     /// `cargo xtask test --long`: scenarios that take minutes, or repeat another with a variation.
     Long,
 }
+
+/// The load of a scenario that tests timing, or races between processors.
+const ALONE: u32 = 400;
 
 /// A scenario in the registry.
 #[derive(Debug)]
@@ -26,6 +33,9 @@ pub(super) struct Entry {
     pub(super) scenario: Scenario,
     /// The first tier that runs it.
     pub(super) tier: Tier,
+    /// The processor time that a test run reserves for it, in percent of a core. This is about its
+    /// CPU time over its wall time, or [`ALONE`].
+    load: u32,
     /// Its source module.
     module: &'static str,
     /// Sets of guarded paths. A path also stands for the Rust module of that name.
@@ -33,6 +43,17 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// What `cargo xtask test` plans with.
+    pub(super) fn describe(&self) -> Value {
+        json!({
+            "name": self.scenario.name,
+            "kinds": Vec::from_iter(self.scenario.rungs.iter().map(ToString::to_string)),
+            "tier": format!("{:?}", self.tier).to_lowercase(),
+            "load": self.load,
+            "module": self.module,
+        })
+    }
+
     /// Whether the scenario guards this path, which is relative to the workspace.
     pub(super) fn guards(&self, path: &str) -> bool {
         let mut guarded = self.guards.iter().copied().flatten().chain([&self.module]);
@@ -137,11 +158,12 @@ const GROUPD: &[&str] = &[
 const PACEMAKER: &[&str] = &["qemu-test/src/pacemaker", "fenced/fence_conclave/src"];
 
 macro_rules! registry {
-    ($($tier:ident $module:ident::$scenario:ident guards $($guards:expr),*;)*) => {
+    ($($tier:ident $load:tt $module:ident::$scenario:ident guards $($guards:expr),*;)*) => {
         /// All scenarios.
         pub(super) static REGISTRY: &[Entry] = &[$(Entry {
             scenario: super::$module::$scenario,
             tier: Tier::$tier,
+            load: $load,
             module: concat!("qemu-test/src/scenarios/", stringify!($module)),
             guards: &[$($guards),*],
         }),*];
@@ -149,157 +171,157 @@ macro_rules! registry {
 }
 
 registry! {
-    Full boot::SCENARIO guards RIG, SWITCH, &["tools/xtask/kernel", "tools/xtask/src/uml"];
-    Full control::SCENARIO guards RIG;
-    Full isolation::SCENARIO guards SWITCH;
-    Full network::SCENARIO guards SWITCH;
-    Full planted::REPORT guards ALARM;
-    Default planted::LOCK_ORDER guards ALARM;
-    Full planted::SLEEP guards ALARM;
-    Full power::SCENARIO guards RIG, POWER;
-    Full fence_agent::SCENARIO guards POWER;
-    Full fence_levels::SCENARIO guards FENCED, AGENTS;
-    Full watchdog::SCENARIO guards WATCHDOG, CMAND, FENCED;
-    Full watchdog_node::SCENARIO guards WATCHDOG, UNITS, &["tools/fence_tool/src/watchdog"];
-    Full watchdog_tco::SCENARIO guards WATCHDOG;
-    Full poison_pill::SCENARIO guards WATCHDOG, FENCED;
-    Full witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
-    Full consumers::SCENARIO guards LIBRARY_LOCKS, &[
+    Full 100 boot::SCENARIO guards RIG, SWITCH, &["tools/xtask/kernel", "tools/xtask/src/uml"];
+    Full 50 control::SCENARIO guards RIG;
+    Full 50 isolation::SCENARIO guards SWITCH;
+    Full 100 network::SCENARIO guards SWITCH;
+    Full 50 planted::REPORT guards ALARM;
+    Full 50 planted::LOCK_ORDER guards ALARM;
+    Full 50 planted::SLEEP guards ALARM;
+    Full 100 power::SCENARIO guards RIG, POWER;
+    Full 50 fence_agent::SCENARIO guards POWER;
+    Full 50 fence_levels::SCENARIO guards FENCED, AGENTS;
+    Full 150 watchdog::SCENARIO guards WATCHDOG, CMAND, FENCED;
+    Full 100 watchdog_node::SCENARIO guards WATCHDOG, UNITS, &["tools/fence_tool/src/watchdog"];
+    Full 150 watchdog_tco::SCENARIO guards WATCHDOG;
+    Full 150 poison_pill::SCENARIO guards WATCHDOG, FENCED;
+    Full 100 witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
+    Full 100 consumers::SCENARIO guards LIBRARY_LOCKS, &[
         "docs/programming.md", "docs/python.md", "tools/local",
     ];
-    Full recipes::SCENARIO guards LIBRARY_LOCKS, &["docs/programming.md"];
-    Full exporter::SCENARIO guards &["tools/exporter/src", "tools/observe"];
-    Full fence_ipmi::SCENARIO guards FENCED, AGENTS;
-    Full fence_scsi::SCENARIO guards FENCED, AGENTS;
-    Default fence_race::SHORT guards CMAND, FENCED;
-    Default module_load::SCENARIO guards MODULE, &["qemu-test/programs/src/bin/dlm-steer"];
-    Full daemon_death::OURS guards CMAND, CONTROLD, &["kmod/control"];
-    Full blockers::OURS guards CONTROLD, WAITS, MODULE;
-    Full blockers::INTREE guards WAITS;
-    Full interrupted::SCENARIO guards CONTROLD, &["kmod/lockspace"];
-    Default wire_forged::SCENARIO guards WIRE, &["qemu-test/programs/src/bin/dlm-forge"];
-    Default devices::SCENARIO guards MODULE, &["tests/clients"];
-    Full bench_module::OURS guards MODULE, &["qemu-test/bench"];
-    Full bench_module::INTREE guards &["qemu-test/bench"];
-    Full configfs::SCENARIO guards STOCK, &["kmod/controller", "kmod/ffi"];
-    Full tracepoints::SCENARIO guards &["kmod/trace.c", "kmod/ffi/trace", "kmod/lockspace"];
-    Full load::SCENARIO guards MODULE, &["tests/clients"];
-    Full short_memory::SCENARIO guards MODULE;
-    Default main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
-    Default quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
-    Full outage::SCENARIO guards WIRE, &["kmod/ffi"];
-    Full back_pressure::SCENARIO guards MODULE;
-    Full user_limit::SCENARIO guards &["kmod/callback", "kmod/device", "tests/clients/lockhoard.c"];
-    Full programs::SCENARIO guards CMAND, &[
+    Full 50 recipes::SCENARIO guards LIBRARY_LOCKS, &["docs/programming.md"];
+    Full 50 exporter::SCENARIO guards &["tools/exporter/src", "tools/observe"];
+    Full 100 fence_ipmi::SCENARIO guards FENCED, AGENTS;
+    Full 100 fence_scsi::SCENARIO guards FENCED, AGENTS;
+    Full ALONE fence_race::SHORT guards CMAND, FENCED;
+    Full 100 module_load::SCENARIO guards MODULE, &["qemu-test/programs/src/bin/dlm-steer"];
+    Full 100 daemon_death::OURS guards CMAND, CONTROLD, &["kmod/control"];
+    Full 50 blockers::OURS guards CONTROLD, WAITS, MODULE;
+    Full 50 blockers::INTREE guards WAITS;
+    Full 50 interrupted::SCENARIO guards CONTROLD, &["kmod/lockspace"];
+    Full 100 wire_forged::SCENARIO guards WIRE, &["qemu-test/programs/src/bin/dlm-forge"];
+    Default 100 devices::SCENARIO guards MODULE, &["tests/clients"];
+    Full 100 bench_module::OURS guards MODULE, &["qemu-test/bench"];
+    Full 100 bench_module::INTREE guards &["qemu-test/bench"];
+    Full 100 configfs::SCENARIO guards STOCK, &["kmod/controller", "kmod/ffi"];
+    Full 100 tracepoints::SCENARIO guards &["kmod/trace.c", "kmod/ffi/trace", "kmod/lockspace"];
+    Full ALONE load::SCENARIO guards MODULE, &["tests/clients"];
+    Full 100 short_memory::SCENARIO guards MODULE;
+    Default 150 main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
+    Full 100 quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
+    Full 50 outage::SCENARIO guards WIRE, &["kmod/ffi"];
+    Full 100 back_pressure::SCENARIO guards MODULE;
+    Full 100 user_limit::SCENARIO guards &["kmod/callback", "kmod/device", "tests/clients/lockhoard.c"];
+    Full 100 programs::SCENARIO guards CMAND, &[
         "kmod/device",
         "qemu-test/programs/src/bin/lock-load",
         "qemu-test/src/disk_log",
         "tools/conclave",
         "tools/dlm_tool/src",
     ];
-    Full library::OURS guards LIBRARY_LOCKS, &["kmod/device", "kmod/callback"];
-    Full library::INTREE guards LIBRARY_LOCKS;
-    Full unshared::SCENARIO guards MODULE;
-    Full links::SCENARIO guards CMAND, WIRE;
-    Full reconfigure::SCENARIO guards CMAND, FENCED, CONTROLD, &["tools/cman_tool/src"];
-    Full main_job::MIXED guards CONTROLD, MODULE;
-    Full main_job::ARM64 guards &["kmod/runtime", "tools/xtask/arm64", "tools/xtask/src/arm64"];
-    Full directory::SCENARIO guards &["kmod/lockcore"];
-    Default file_system::GFS2 guards CONTROLD, MODULE, GFS2;
-    Full file_system::GFS2_FAULTS guards CONTROLD, MODULE;
-    Full file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];
-    Full file_system::GFS2_STOCK_CONTROL guards STOCK, GFS2;
-    Full file_system::MODULE_SWITCH guards WIRE, &["cmand/src/known", "cmand/core/src/services"];
-    Full file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, RELEASES;
-    Full file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
+    Full 100 library::OURS guards LIBRARY_LOCKS, &["kmod/device", "kmod/callback"];
+    Full 100 library::INTREE guards LIBRARY_LOCKS;
+    Full 100 unshared::SCENARIO guards MODULE;
+    Full ALONE links::SCENARIO guards CMAND, WIRE;
+    Full 100 reconfigure::SCENARIO guards CMAND, FENCED, CONTROLD, &["tools/cman_tool/src"];
+    Full 100 main_job::MIXED guards CONTROLD, MODULE;
+    Platforms 150 main_job::ARM64 guards &["kmod/runtime", "tools/xtask/arm64", "tools/xtask/src/arm64"];
+    Full 100 directory::SCENARIO guards &["kmod/lockcore"];
+    Default 150 file_system::GFS2 guards CONTROLD, MODULE, GFS2;
+    Full 150 file_system::GFS2_FAULTS guards CONTROLD, MODULE;
+    Full 150 file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];
+    Full 150 file_system::GFS2_STOCK_CONTROL guards STOCK, GFS2;
+    Full 150 file_system::MODULE_SWITCH guards WIRE, &["cmand/src/known", "cmand/core/src/services"];
+    Platforms 150 file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, RELEASES;
+    Platforms 150 file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
-    Full lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
-    Full systemd::EXPELLED guards UNITS;
-    Full systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"],
+    Full 100 lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
+    Full 100 systemd::EXPELLED guards UNITS;
+    Full 100 systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"],
         &["docs/programming.md", "tools/dlm_tool/src/lock"],
         &["tools/packaging/etc/dlm-lockspace@.service"],
         &["tools/cman_tool/src/hooks", "tools/cman_tool/systemd"];
-    Full shared_vg::SCENARIO guards UNITS, &["tools/packaging/etc"];
-    Full storage_operations::SCENARIO guards CONTROLD, GFS2, &["tools/packaging/etc"];
-    Full read_ahead::SCENARIO guards MODULE;
-    Full many_cpus::SCENARIO guards MODULE;
-    Full gfs2_hangs::SCENARIO guards CONTROLD, MODULE, &["tools/observe"];
-    Full ocfs2_sharing::SCENARIO guards CMAND, CONTROLD, &["kmod/device", "kmod/lockspace"];
-    Full stable_kernel::LINUX_6_1 guards IN_TREE;
-    Full stable_kernel::LINUX_6_12 guards IN_TREE;
-    Full deadlock::SCENARIO guards &[
+    Full 100 shared_vg::SCENARIO guards UNITS, &["tools/packaging/etc"];
+    Full 150 storage_operations::SCENARIO guards CONTROLD, GFS2, &["tools/packaging/etc"];
+    Full 150 read_ahead::SCENARIO guards MODULE;
+    Full ALONE many_cpus::SCENARIO guards MODULE;
+    Full 100 gfs2_hangs::SCENARIO guards CONTROLD, MODULE, &["tools/observe"];
+    Full 100 ocfs2_sharing::SCENARIO guards CMAND, CONTROLD, &["kmod/device", "kmod/lockspace"];
+    Platforms 150 stable_kernel::LINUX_6_1 guards IN_TREE;
+    Platforms 150 stable_kernel::LINUX_6_12 guards IN_TREE;
+    Full 50 deadlock::SCENARIO guards &[
         "dlm_controld/core/src/deadlock",
         "dlm_controld/src/waits",
         "kmod/client/src/waits",
         "kmod/control/waits",
         "kmod/lockspace/waits",
     ];
-    Full corosync_oracle::SCENARIO guards GROUPD, &["tests/clients/corotest.c"];
-    Full corosync_tools::SCENARIO guards GROUPD, CMAND;
-    Full group_services::SCENARIO guards GROUPD, &[
+    Full 150 corosync_oracle::SCENARIO guards GROUPD, &["tests/clients/corotest.c"];
+    Full 50 corosync_tools::SCENARIO guards GROUPD, CMAND;
+    Full 100 group_services::SCENARIO guards GROUPD, &[
         "cmand/groupd/services/src",
         "tools/conclave/examples",
         "tools/conclave/src/group",
     ];
-    Full pacemaker::SCENARIO guards GROUPD, PACEMAKER, &[
+    Full 100 pacemaker::SCENARIO guards GROUPD, PACEMAKER, &[
         "cmand/groupd/systemd",
         "dlm_controld/src/launcher",
         "docs/pacemaker.md",
     ];
-    Full pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
-    Full pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
-    Full init::SCENARIO guards ADMIN;
-    Full init::WITNESS guards ADMIN;
-    Full init::DISK_PILL guards ADMIN;
-    Full maintenance::SCENARIO guards &["cmand/core/src/membership/window", "cmand/rt/src/pause"];
-    Full sbd::SCENARIO guards GROUPD, PACEMAKER;
-    Full sbd::DISK guards GROUPD, PACEMAKER;
-    Full file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;
-    Full file_system::OCFS2_GROUPD guards &["qemu-test/src/shared_fs"];
-    Full md_cluster::GROUPD guards &["kmod/capi"];
+    Full 50 pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
+    Full 50 pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
+    Full 100 init::SCENARIO guards ADMIN;
+    Full 100 init::WITNESS guards ADMIN;
+    Full 100 init::DISK_PILL guards ADMIN;
+    Full 50 maintenance::SCENARIO guards &["cmand/core/src/membership/window", "cmand/rt/src/pause"];
+    Full 50 sbd::SCENARIO guards GROUPD, PACEMAKER;
+    Full 50 sbd::DISK guards GROUPD, PACEMAKER;
+    Full 150 file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;
+    Full 150 file_system::OCFS2_GROUPD guards &["qemu-test/src/shared_fs"];
+    Full 150 md_cluster::GROUPD guards &["kmod/capi"];
 
-    Long main_job::MIXED_INTREE guards WIRE, &["kmod/lockcore/recovery"];
-    Long daemon_death::INTREE guards &["dlm_controld/src/kernel"];
-    Long agents::SCENARIO guards AGENTS;
-    Long fence_virt::SCENARIO guards &["fenced/agent", "fenced/device"];
-    Long fence_race::LONG guards &["cmand/core/src/membership/tie", "fenced/core/src/domain/tie"];
-    Long hung_daemon::SCENARIO guards &["cmand/src/companion", "cmand/src/last_words"];
-    Long mtu::SCENARIO guards &["cmand/core/src/transport/sizes", "cmand/core/src/wire/pieces"];
-    Long healed::SCENARIO guards WIRE;
-    Long file_system::GFS2_OWNED guards &["dlm_controld/core/src/plock"];
-    Long file_system::GFS2_MIXED guards WIRE;
-    Long file_system::GFS2_MIXED_STOCK_CONTROL guards STOCK;
-    Long file_system::OCFS2 guards GFS2;
-    Long storm::SCENARIO guards &["kmod/lockspace/lifecycle"];
-    Long storm::MIXED guards &["kmod/lockcore/shard/guess"];
-    Long md_cluster::SCENARIO guards &["kmod/capi"];
-    Long next_protocol::SCENARIO guards &[
+    Long 100 main_job::MIXED_INTREE guards WIRE, &["kmod/lockcore/recovery"];
+    Long 100 daemon_death::INTREE guards &["dlm_controld/src/kernel"];
+    Long 100 agents::SCENARIO guards AGENTS;
+    Long 100 fence_virt::SCENARIO guards &["fenced/agent", "fenced/device"];
+    Long ALONE fence_race::LONG guards &["cmand/core/src/membership/tie", "fenced/core/src/domain/tie"];
+    Long 100 hung_daemon::SCENARIO guards &["cmand/src/companion", "cmand/src/last_words"];
+    Long 100 mtu::SCENARIO guards &["cmand/core/src/transport/sizes", "cmand/core/src/wire/pieces"];
+    Long 100 healed::SCENARIO guards WIRE;
+    Long 150 file_system::GFS2_OWNED guards &["dlm_controld/core/src/plock"];
+    Long 150 file_system::GFS2_MIXED guards WIRE;
+    Long 150 file_system::GFS2_MIXED_STOCK_CONTROL guards STOCK;
+    Long 150 file_system::OCFS2 guards GFS2;
+    Full 150 storm::SCENARIO guards &["kmod/lockspace/lifecycle"];
+    Long 150 storm::MIXED guards &["kmod/lockcore/shard/guess"];
+    Long 150 md_cluster::SCENARIO guards &["kmod/capi"];
+    Long 100 next_protocol::SCENARIO guards &[
         "cmand/core/src/membership/state",
         "cmand/core/src/wire",
         "fenced/core/src/domain/versions",
         "dlm_controld/core/src/own_group",
     ];
-    Long bpf::SCENARIO guards &["cmand/bpf", "tools/dlm_tool/src/trace"];
-    Long guide::SCENARIO guards UNITS, &["docs/guide.md", "tools/packaging"];
-    Long guide::OCFS2 guards &["docs/guide.md", "docs/ocfs2.md"];
-    Long administration::PCS guards &[
+    Long ALONE bpf::SCENARIO guards &["cmand/bpf", "tools/dlm_tool/src/trace"];
+    Full 150 guide::SCENARIO guards UNITS, &["docs/guide.md", "tools/packaging"];
+    Long 150 guide::OCFS2 guards &["docs/guide.md", "docs/ocfs2.md"];
+    Full 150 administration::PCS guards &[
         "cmand/groupd/src/files",
         "cmand/groupd/core/src/overrides",
         "tools/cman_tool/src/corosync",
     ];
-    Long administration::PCS_STOCK guards &["qemu-test/src/scenarios/administration/pcs.txt"];
-    Long administration::CRM guards &["tools/cman_tool/src/corosync"];
-    Long administration::CRM_STOCK guards &["qemu-test/src/scenarios/administration/crm.txt"];
-    Long administration::PROXMOX guards &["cmand/groupd/src/server", "tests/clients/cpgfs.c"];
-    Long administration::PROXMOX_STOCK guards &["tests/clients/cpgfs.c"];
-    Long migration::SCENARIO guards &[
+    Long 150 administration::PCS_STOCK guards &["qemu-test/src/scenarios/administration/pcs.txt"];
+    Long 150 administration::CRM guards &["tools/cman_tool/src/corosync"];
+    Long 150 administration::CRM_STOCK guards &["qemu-test/src/scenarios/administration/crm.txt"];
+    Long 150 administration::PROXMOX guards &["cmand/groupd/src/server", "tests/clients/cpgfs.c"];
+    Long 150 administration::PROXMOX_STOCK guards &["tests/clients/cpgfs.c"];
+    Full 100 migration::SCENARIO guards &[
         "tools/cman_tool/src/corosync",
         "tools/cman_tool/src/migrate",
         "cmand/groupd/systemd",
         "docs/pacemaker.md",
         "tools/import/src/pacemaker",
     ];
-    Long soak::SCENARIO guards &["cmand/core/src/detector"];
+    Long ALONE soak::SCENARIO guards &["cmand/core/src/detector"];
 }
 
 #[cfg(test)]

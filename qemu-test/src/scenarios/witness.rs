@@ -26,14 +26,15 @@ use crate::stack::Stack;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "witness",
-    about: "two nodes with a witness, fence_scsi and GFS2 survive 20 partitions and a lost site",
+    about: "two nodes with a witness, fence_scsi and GFS2 survive six partitions and a lost site",
     rungs: &[Kind::Uml, Kind::Qemu],
     limit: Duration::from_secs(3600),
     expect: Expect::Success,
     run: |ctx| Box::pin(run(ctx)),
 };
 
-const PARTITIONS: u32 = 20;
+/// Both cases occur before and after a restart of the witness.
+const PARTITIONS: u32 = 6;
 const WITNESS: u32 = 3;
 const DISK: &str = "/dev/sda";
 const CONFIG: &str = "/etc/cluster/cluster.toml";
@@ -58,7 +59,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     ctx.timed("partitions", async {
         for round in 1..=PARTITIONS {
             partition(&cluster, &stack, round).await?;
-            if round % 5 == 0 {
+            if round % 3 == 0 {
                 witness.kill(9).await?;
                 witness.wait(STEP_LIMIT).await?;
                 witness = serve(&stack).await?;

@@ -12,8 +12,7 @@ use std::time::Duration;
 use anyhow::Context;
 use anyhow::Result;
 
-use crate::build;
-use crate::build::Profile;
+use crate::install;
 use crate::paths::Layout;
 use crate::root;
 use crate::root::Recipe;
@@ -49,7 +48,7 @@ pub(crate) fn command(layout: &Layout, prepared: &Prepared) -> Result<Command> {
 
 /// A directory with nothing but the tool.
 fn place(layout: &Layout) -> Result<PathBuf> {
-    let programs = build::programs(layout, Profile::Dev, &["fence_tool"])?;
+    let programs = install::packaged_programs(layout)?;
     let place = layout.target().join("agents");
     fs::create_dir_all(&place).with_context(|| format!("creating {}", place.display()))?;
     let (tool, copy) = (programs.join("fence_tool"), place.join("fence_tool"));

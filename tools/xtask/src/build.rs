@@ -4,6 +4,7 @@
 //! Cargo resolves features per invocation, so each new selection of packages compiles some crates
 //! again. A command therefore builds all that it needs in one call and runs the programs by path.
 
+use std::fs;
 use std::io::IsTerminal;
 use std::path::Path;
 use std::path::PathBuf;
@@ -11,14 +12,25 @@ use std::process::Command;
 use std::time::Duration;
 use std::time::Instant;
 
+use anyhow::Context;
 use anyhow::Result;
+use serde_json::Value;
 
 use crate::paths::Layout;
 use crate::run;
 use crate::step::seconds;
 
+/// Cargo's messages about the test programs of a profile, in its directory.
+const TESTS: &str = "tests.jsonl";
+
+/// The packages with long simulations among their tests.
+pub(crate) const SIMULATIONS: [&str; 3] = ["sim", "cmand-core", "dlm_controld-core"];
+
+/// Tells tests/lab not to run cargo.
+pub(crate) const PREBUILT: &str = "LAB_PREBUILT";
+
 /// A cargo profile.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Profile {
     /// Quick to build, with assertions.
     Dev,
@@ -62,6 +74,33 @@ pub(crate) fn workspace(layout: &Layout) -> Result<PathBuf> {
     )
 }
 
+/// Builds the simulator and the tests of [`SIMULATIONS`].
+pub(crate) fn simulations(layout: &Layout) -> Result<PathBuf> {
+    let packages = SIMULATIONS.into_iter().flat_map(|name| ["--package", name]);
+    let selection = packages.chain(["--bins", "--tests"]);
+    targets(layout, Profile::Checked, "the simulations", selection)
+}
+
+/// The built test programs of the package in `dir`. They run without cargo, whose lock would make
+/// them wait for other builds.
+pub(crate) fn tests(layout: &Layout, profile: Profile, dir: &str) -> Result<Vec<Command>> {
+    let list = fs::read_to_string(profile.dir(layout).join(TESTS)).context("no tests are built")?;
+    let dir = layout.workspace().join(dir);
+    let mut tests = Vec::new();
+    for line in list.lines() {
+        let artifact: Value = serde_json::from_str(line)?;
+        if artifact["manifest_path"].as_str() == dir.join("Cargo.toml").to_str() {
+            let mut test = Command::new(artifact["executable"].as_str().context("no program")?);
+            test.current_dir(&dir)
+                .env("CARGO_MANIFEST_DIR", &dir)
+                .env(PREBUILT, "1");
+            tests.push(test);
+        }
+    }
+    anyhow::ensure!(!tests.is_empty(), "no tests of {} are built", dir.display());
+    Ok(tests)
+}
+
 /// Builds what the cargo arguments `selection` select, and returns the directory of the programs.
 pub(crate) fn targets<'a>(
     layout: &Layout,
@@ -84,13 +123,23 @@ pub(crate) fn targets<'a>(
     command.args(selection);
     eprintln!("build: {what}");
     let mut progress = Progress::new();
+    let mut tests = Vec::new();
     let result = run::each_line("the build", &mut command, |line| {
-        if line.contains(r#""reason":"compiler-artifact""#) && line.contains(r#""fresh":false"#) {
+        let artifact: Value = serde_json::from_str(line).unwrap_or_default();
+        if artifact["fresh"] == false {
             progress.advance();
+        }
+        if artifact["profile"]["test"] == true {
+            tests.push(line.to_owned());
         }
     });
     progress.finish();
-    result.map(|()| profile.dir(layout))
+    result?;
+    let dir = profile.dir(layout);
+    if !tests.is_empty() {
+        fs::write(dir.join(TESTS), tests.join("\n")).context("listing the test programs")?;
+    }
+    Ok(dir)
 }
 
 /// The cargo that started this program, in `dir`.

@@ -18,12 +18,11 @@ use crate::kmod::Kind;
 use crate::kmod::Request;
 use crate::licences;
 use crate::paths::Layout;
-use crate::report::Report;
+use crate::report::Tally;
 use crate::rules;
 use crate::run;
 use crate::scripts;
 use crate::setup;
-use crate::setup::Prepared;
 
 /// Arguments of `cargo xtask check`.
 #[derive(Debug, clap::Args)]
@@ -36,28 +35,21 @@ pub(crate) struct Args {
     full: bool,
 }
 
-/// Runs the checks and prints their report.
+/// Runs the checks; a failed one does not stop the others.
 pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
-    let mut report = Report::default();
-    form(layout, &mut report);
+    let mut tally = Tally::default();
+    tally.check("formatting", formatting(layout));
+    tally.check("rules", rules::violations(layout).and_then(none_of));
+    tally.check("licences", licences::violations(layout).and_then(none_of));
     if !args.quick {
-        report.step("clippy", |_| clippy(layout, args.full));
+        tally.check("clippy", clippy(layout, args.full));
     }
     if args.full {
-        report.step("lints of the scripts", |_| scripts::lint(layout));
-        report.step("lints of the Python module", |_| consumers::lint(layout));
-        report.step("clippy of the modules", |_| {
-            clippy_of_modules(layout, &setup::run(layout, setup::Options::default())?)
-        });
+        tally.check("lints of the scripts", scripts::lint(layout));
+        tally.check("lints of the Python module", consumers::lint(layout));
+        tally.check("clippy of the modules", clippy_of_modules(layout));
     }
-    report.close()
-}
-
-/// The checks that compile nothing.
-pub(crate) fn form(layout: &Layout, report: &mut Report) {
-    report.step("formatting", |_| formatting(layout));
-    report.step("rules", |_| none_of(rules::violations(layout)?));
-    report.step("licences", |_| none_of(licences::violations(layout)?));
+    tally.close()
 }
 
 /// Prints the violations, and fails if there are any.
@@ -80,11 +72,17 @@ pub(crate) fn clippy(layout: &Layout, with_bpf: bool) -> Result<()> {
     run::visible("clippy", command.args(["--", "-D", "warnings"]))
 }
 
-/// Lints `dlm.ko` and the benchmark module.
-pub(crate) fn clippy_of_modules(layout: &Layout, prepared: &Prepared) -> Result<()> {
-    if layout.uses_own_runtime(&prepared.kernel) {
-        eprintln!("without Rust for Linux, only the own runtime is linted, as part of its build");
-        return kmod::build_all(layout, prepared, Kind::X86, &["kmod"]);
+/// Builds and lints `dlm.ko` and the benchmark module as Rust for Linux. The own runtime is linted
+/// by each of its builds.
+pub(crate) fn clippy_of_modules(layout: &Layout) -> Result<()> {
+    let layout = &layout.clone().with_rust_for_linux(true);
+    let prepared = &setup::run(layout, setup::Options::default())?;
+    if !prepared.kernel.has_source {
+        eprintln!(
+            "SKIPPED: kernel {} has no Rust-for-Linux build",
+            prepared.kernel.series
+        );
+        return Ok(());
     }
     ["kmod", kmod::BENCH].into_iter().try_for_each(|source| {
         let request = Request {

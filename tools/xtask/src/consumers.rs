@@ -13,6 +13,7 @@ use crate::host;
 use crate::paths::Layout;
 use crate::run;
 use crate::run::Log;
+use crate::step::Turn;
 
 const BINDING: &str = "tools/conclave/python";
 
@@ -25,6 +26,7 @@ struct Python<'a> {
 impl<'a> Python<'a> {
     fn prepare(layout: &'a Layout, log: &Log) -> Result<Self> {
         let dir = layout.target().join("python");
+        let _turn = Turn::take_in(&layout.target(), "python")?;
         let python = Self { layout, dir };
         if !python.dir.join("bin/mypy").exists() {
             let mut venv = Command::new("python3");

@@ -20,10 +20,10 @@ use crate::paths::Layout;
 use crate::run;
 
 /// Inputs of each target in a test.
-pub(crate) const RUNS: u64 = 50_000;
+const RUNS: u64 = 50_000;
 
 /// The same with `--long`.
-pub(crate) const RUNS_LONG: u64 = 1_000_000;
+const RUNS_LONG: u64 = 1_000_000;
 
 /// Inputs in which a planted mistake must be found. Each is in a tenth of it; readers that hash
 /// with chance make runs differ.
@@ -125,7 +125,7 @@ pub(crate) fn command(layout: &Layout, names: &[String], long: bool, planted: bo
 }
 
 /// Runs targets by name, all without one; prints a line for each and says what was counted.
-pub(crate) fn run(layout: &Layout, names: &[String], runs: u64) -> Result<(u64, u64)> {
+fn run(layout: &Layout, names: &[String], runs: u64) -> Result<(u64, u64)> {
     let names = chosen(layout, names)?;
     build(layout, &names)?;
     let (mut passed, mut failed) = (0, 0);
@@ -158,7 +158,7 @@ pub(crate) fn run(layout: &Layout, names: &[String], runs: u64) -> Result<(u64, 
 }
 
 /// Mistakes are planted in all targets: each must be found.
-pub(crate) fn run_planted(layout: &Layout, names: &[String]) -> Result<(u64, u64)> {
+fn run_planted(layout: &Layout, names: &[String]) -> Result<(u64, u64)> {
     let names = chosen(layout, names)?;
     build(layout, &names)?;
     let (mut passed, mut failed) = (0, 0);

@@ -18,6 +18,7 @@ use crate::apt::Source;
 use crate::paths::Layout;
 use crate::run;
 use crate::run::Log;
+use crate::step::Turn;
 
 /// Programs we call on the host, and the Debian 12 package that has each.
 const PROGRAMS: [(&str, &str); 5] = [
@@ -81,6 +82,8 @@ pub(crate) fn install(packages: &[&str], log: &Log) -> Result<()> {
              ask an administrator to run: apt-get install {list}"
         );
     };
+    // apt fails instead of waiting for another apt.
+    let _turn = Turn::take(&Layout::find(), "apt")?;
     let apt = |args: &[&str]| {
         let mut words = prefix.to_vec();
         words.extend(["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-y"]);

@@ -25,7 +25,7 @@ use crate::step::seconds;
 use crate::uml::Flavour;
 
 /// Directories below `kmod/` that belong to userspace.
-const NOT_KERNEL: [&str; 3] = ["host", "client", "target"];
+pub(crate) const NOT_KERNEL: [&str; 3] = ["host", "client", "target"];
 
 /// The sources of the module that measures lock managers.
 pub(crate) const BENCH: &str = "qemu-test/bench";
@@ -102,7 +102,6 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
         );
     }
     let name = build_name(request)?;
-    let _turn = Turn::take_in(&layout.kmod(), &name)?;
     let begin = Instant::now();
     let kernels = Kernels {
         layout,
@@ -110,13 +109,17 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
     };
     let series = prepared.kernel.series;
     let is = |source: &str| request.source == layout.workspace().join(source);
-    let has_own_runtime = layout.uses_own_runtime(&prepared.kernel) && (is("kmod") || is(BENCH));
+    let has_own_runtime = !layout.is_rust_for_linux() && (is("kmod") || is(BENCH));
+    if !has_own_runtime && !prepared.kernel.has_source {
+        bail!("kernel {series} has no Rust-for-Linux build; choose another with --kernel");
+    }
     let (all, variant) = (
         own_place(&kernels)?,
         if has_own_runtime { "-own" } else { "" },
     );
     let place = format!("{all}/{name}-{series}{variant}");
     let copy = kernels.in_root(&place);
+    let _turn = Turn::take_in(&kernels.in_root(&all), &format!("{name}-{series}{variant}"))?;
     sync(&request.source, &copy)?;
     let log = Log::create(&layout.own_logs(), &name)?;
     let release = &prepared.kernel.release;
@@ -130,7 +133,6 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
         request.kind.name()
     );
     match has_own_runtime {
-        true if request.clippy => bail!("only the Rust-for-Linux build can lint the modules"),
         true => args.extend(["DLM_BUILD=own-runtime", "DLM_LINT=y", &runtime]),
         false => args.push("DLM_BUILD=rust-for-linux"),
     }
@@ -178,26 +180,12 @@ pub(crate) fn build(layout: &Layout, prepared: &Prepared, request: &Request) -> 
     Ok(())
 }
 
-/// Builds what scenarios on User Mode Linux load: the module, the one with planted faults that
-/// proves the kernel would find such faults in ours, and the one that measures lock managers.
-pub(crate) fn build_for_uml(layout: &Layout, prepared: &Prepared) -> Result<()> {
-    let sources = ["kmod", "qemu-test/planted", BENCH];
-    build_all(layout, prepared, Kind::Uml(Flavour::Smp), &sources)
-}
-
-/// Builds what scenarios on User Mode Linux with KASAN load.
-pub(crate) fn build_for_kasan(layout: &Layout, prepared: &Prepared) -> Result<()> {
-    build_all(
-        layout,
-        prepared,
-        Kind::Uml(Flavour::Kasan),
-        &["kmod", BENCH],
-    )
-}
-
-/// Builds what benches on the User Mode Linux for figures load.
-pub(crate) fn build_for_figures(layout: &Layout, prepared: &Prepared) -> Result<()> {
-    build_all(layout, prepared, Kind::Uml(Flavour::Fast), &["kmod", BENCH])
+/// Builds what nodes of this kind load: the module and the one that measures lock managers. Under
+/// lockdep, a third with planted faults proves that the kernel would find such faults in ours.
+pub(crate) fn build_for_nodes(layout: &Layout, prepared: &Prepared, kind: Kind) -> Result<()> {
+    let mut sources = vec!["kmod", BENCH];
+    sources.extend((kind == Kind::Uml(Flavour::Smp)).then_some("qemu-test/planted"));
+    build_all(layout, prepared, kind, &sources)
 }
 
 /// Builds the modules of these directories of the workspace.

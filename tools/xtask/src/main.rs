@@ -25,6 +25,7 @@ mod changes;
 mod checks;
 mod consumers;
 mod deb;
+mod extras;
 mod fuzz;
 mod hazards;
 mod host;
@@ -65,8 +66,11 @@ struct Cli {
     /// builds as Rust for Linux, and 6.12 for packages.
     #[arg(long, global = true, value_name = "SERIES")]
     kernel: Option<series::Series>,
-    /// Build the module with its own runtime, even where Rust for Linux is possible.
+    /// Build the module as Rust for Linux.
     #[arg(long, global = true)]
+    rust_for_linux: bool,
+    /// Build the module with its own runtime, which is the default.
+    #[arg(long, global = true, conflicts_with = "rust_for_linux")]
     own_runtime: bool,
     #[command(subcommand)]
     command: Command,
@@ -137,6 +141,9 @@ enum Command {
     Check(checks::Args),
     /// Run the checks and tests that CI runs; the last line is "N passed, N failed".
     Test(verify::Args),
+    /// Run one job of `test`, without building what it needs.
+    #[command(subcommand, hide = true)]
+    Task(verify::Task),
     /// Run the simulator: --seeds N, --seed S.
     #[command(disable_help_flag = true)]
     Sim {
@@ -202,7 +209,7 @@ fn main() -> std::process::ExitCode {
     let is_packaging = matches!(cli.command, Command::Deb { .. } | Command::Rpm);
     let layout = Layout::find()
         .for_series(cli.kernel.or(is_packaging.then_some(series::STOCK)))
-        .with_own_runtime(cli.own_runtime);
+        .with_rust_for_linux(cli.rust_for_linux);
     match dispatch(layout, cli.command) {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
@@ -238,6 +245,14 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
             clippy,
             source,
         } => {
+            // Only the prepared tree can lint, or build another module for Debian's kernel.
+            let is_foreign = source
+                .as_ref()
+                .is_some_and(|dir| !dir.ends_with(kmod::BENCH));
+            let layout = match clippy || is_foreign && !(uml || kasan || fast) {
+                true => layout.with_rust_for_linux(true),
+                false => layout,
+            };
             let options = setup::Options {
                 uml,
                 kasan,
@@ -251,7 +266,8 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
                 (.., true) => kmod::Kind::Uml(uml::Flavour::Fast),
                 (false, false, false) => kmod::Kind::X86,
             };
-            let source = source.unwrap_or_else(|| layout.workspace().join("kmod"));
+            let source =
+                std::path::absolute(source.unwrap_or_else(|| layout.workspace().join("kmod")))?;
             kmod::build(
                 &layout,
                 &prepared,
@@ -264,11 +280,14 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
         }
         Command::Payload { without_module } => {
             let prepared = setup::run(&layout, setup::Options::default())?;
-            payload::build(&layout, &prepared, build::Profile::Release, !without_module)
+            if !without_module {
+                kmod::build_for_nodes(&layout, &prepared, kmod::Kind::X86)?;
+            }
+            payload::build(&layout, &prepared, &payload::compile(&layout)?)
         }
         Command::Monitoring => {
             build::workspace(&layout)?;
-            run::visible("monitoring", &mut monitoring::command(&layout)?)
+            monitoring::run(&layout)
         }
         Command::Agents => {
             let prepared = setup::run(&layout, setup::Options::default())?;
@@ -296,11 +315,20 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
         }
         Command::Check(args) => checks::run(&layout, &args),
         Command::Test(args) => verify::run(&layout, &args),
+        Command::Task(task) => task.run(&layout),
         Command::Nemesis { seed, rounds } => {
             let args = [format!("--seed={seed}"), format!("--rounds={rounds}")];
-            run::become_command("nemesis", verify::nemesis(&layout)?.args(args))
+            let mut command =
+                std::process::Command::new(payload::compile(&layout)?.join("nemesis"));
+            run::become_command("nemesis", command.args(args).env(build::PREBUILT, "1"))
         }
-        Command::Sim { args } => run::become_command("sim", verify::sim(&layout)?.args(args)),
+        Command::Sim { args } => {
+            let programs = build::programs(&layout, build::Profile::Checked, &["sim"])?;
+            run::become_command(
+                "sim",
+                std::process::Command::new(programs.join("sim")).args(args),
+            )
+        }
         Command::Fuzz {
             names,
             long,

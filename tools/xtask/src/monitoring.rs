@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::build;
+use crate::build::Profile;
 use crate::host;
 use crate::paths::Layout;
 use crate::run;
@@ -16,8 +17,8 @@ const UNPACK: &str = "for name in prometheus promtool; do
     [ -x usr/bin/$name ] || { apt-get download $name && dpkg-deb -x ${name}_*.deb . && rm *.deb; }
 done";
 
-/// Installs what is missing, and returns the command that runs the tests on a built workspace.
-pub(crate) fn command(layout: &Layout) -> Result<Command> {
+/// Installs what is missing, and runs the tests on a built workspace.
+pub(crate) fn run(layout: &Layout) -> Result<()> {
     let log = run::Log::create(&layout.own_logs(), "monitoring")?;
     if !["chromedriver", "tmux"].into_iter().all(run::has_program) {
         host::install(&["chromium", "chromium-driver", "tmux"], &log)?;
@@ -33,16 +34,11 @@ pub(crate) fn command(layout: &Layout) -> Result<Command> {
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::split_paths(&path).chain([dir.join("usr/bin")]);
-    let mut command = build::cargo(layout.workspace());
-    command.env("PATH", std::env::join_paths(path)?);
-    command.args([
-        "test",
-        "--workspace",
-        "--test",
-        "exporter",
-        "--",
-        "--ignored",
-        "--test-threads=1",
-    ]);
-    Ok(command)
+    let tests = build::tests(layout, Profile::Dev, "tools/exporter")?;
+    let path = std::env::join_paths(path)?;
+    tests.into_iter().try_for_each(|mut test| {
+        test.env("PATH", &path)
+            .args(["--ignored", "--test-threads=1"]);
+        run::visible("monitoring", &mut test)
+    })
 }

@@ -3,6 +3,7 @@
 //!
 //! Each builds what its nodes need and then hands over to the runner, the crate `qemu-test`.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,37 +11,25 @@ use std::process::Command;
 use anyhow::Result;
 use anyhow::ensure;
 
-use crate::arm64::Cross;
 use crate::build;
 use crate::build::Profile;
-use crate::consumers;
-use crate::deb;
+use crate::extras;
 use crate::kmod;
 use crate::kmod::Kind;
 use crate::paths::Layout;
 use crate::payload;
-use crate::released::RELEASES;
 use crate::run;
 use crate::setup;
-use crate::setup::Prepared;
-use crate::stable;
+use crate::uml::Flavour;
 
 /// The package and the program of the runner.
 const RUNNER: &str = "qemu-test";
-
-/// The scenarios that install the Debian packages, or boot Debian 13's kernel whichever is chosen.
-const WITH_PACKAGES: [&str; 5] = [
-    "guide",
-    "linux-6.1",
-    "linux-6.12",
-    "migration",
-    "ocfs2-6.12",
-];
 
 /// The built runner.
 #[derive(Debug)]
 pub(crate) struct Runner {
     program: PathBuf,
+    variant: PathBuf,
 }
 
 impl Runner {
@@ -48,6 +37,7 @@ impl Runner {
     pub(crate) fn of_workspace(layout: &Layout) -> Runner {
         Runner {
             program: Profile::Dev.dir(layout).join(RUNNER),
+            variant: layout.variant(),
         }
     }
 
@@ -59,29 +49,13 @@ impl Runner {
     /// One of the runner's commands.
     pub(crate) fn command(&self, name: &str) -> Command {
         let mut command = Command::new(&self.program);
-        command.arg(name);
+        command.arg(name).env("CONCLAVE_VARIANT", &self.variant);
         command
     }
 
     /// The names of the scenarios that these arguments of `vm list` select.
-    pub(crate) fn scenarios(&self, selection: &[&str]) -> Result<Vec<String>> {
+    fn scenarios(&self, selection: &[&str]) -> Result<Vec<String>> {
         Ok(first_words(&self.list(selection)?))
-    }
-
-    /// These scenarios as cases on QEMU. Those that cannot run there are reported and left out.
-    pub(crate) fn on_qemu(&self, names: &[String]) -> Result<Vec<String>> {
-        let mut cases = Vec::new();
-        for mut words in self.list(&[])?.lines().map(str::split_whitespace) {
-            let name = words
-                .next()
-                .filter(|name| names.iter().any(|it| it == name));
-            match name.zip(words.next()) {
-                Some((name, kinds)) if kinds.contains("qemu") => cases.push(format!("{name}@qemu")),
-                Some((name, _)) => eprintln!("not run: {name} needs User Mode Linux"),
-                None => {}
-            }
-        }
-        Ok(cases)
     }
 
     /// The names of all benches.
@@ -90,7 +64,8 @@ impl Runner {
         Ok(first_words(&list))
     }
 
-    fn list(&self, selection: &[&str]) -> Result<String> {
+    /// The output of `vm list` with these arguments.
+    pub(crate) fn list(&self, selection: &[&str]) -> Result<String> {
         let mut command = self.command("vm");
         run::output("listing the scenarios", command.arg("list").args(selection))
     }
@@ -103,30 +78,21 @@ fn first_words(list: &str) -> Vec<String> {
 
 /// What nodes need beside Debian's kernel, the node image and the payload.
 #[derive(Debug, Default)]
-pub(crate) struct Needs {
+struct Needs {
     /// User Mode Linux with lockdep.
-    pub(crate) uml: bool,
+    uml: bool,
     /// User Mode Linux with KASAN.
-    pub(crate) kasan: bool,
+    kasan: bool,
     /// User Mode Linux without debugging, for benches.
-    pub(crate) fast: bool,
-    /// No QEMU node loads a module of ours.
-    pub(crate) is_uml_only: bool,
-    /// Debian's etcd, for the bench `programs`.
-    pub(crate) etcd: bool,
+    fast: bool,
     /// The programs of the default tier's build instead of release programs.
-    pub(crate) is_tolerant: bool,
-    /// The scenarios that will run; a few need programs of their own.
-    pub(crate) scenarios: Vec<String>,
+    is_tolerant: bool,
+    extras: BTreeSet<String>,
 }
 
 impl Needs {
-    /// Runs the setup, and then builds.
+    /// Runs the setup, and builds the modules and the payload.
     fn prepare(&self, layout: &Layout) -> Result<()> {
-        self.build(layout, &self.set_up(layout)?)
-    }
-
-    fn set_up(&self, layout: &Layout) -> Result<Prepared> {
         let options = setup::Options {
             image: true,
             uml: self.uml,
@@ -134,63 +100,33 @@ impl Needs {
             fast: self.fast,
             refresh: false,
         };
-        setup::run(layout, options)
-    }
-
-    /// Builds the modules and the payload.
-    pub(crate) fn build(&self, layout: &Layout, prepared: &Prepared) -> Result<()> {
-        let runs = |name: &str| self.scenarios.iter().any(|scenario| scenario == name);
+        let prepared = &setup::run(layout, options)?;
         ensure!(
             prepared.kernel.has_source || !(self.uml || self.kasan || self.fast),
             "kernel {} has no User Mode Linux; use NAME@qemu for a scenario, the bench \
              `instructions`, or --kind qemu for the oracle",
             prepared.kernel.series
         );
-        if self.uml {
-            let sources: &[&str] = if self.is_uml_only { &[] } else { &["kmod"] };
-            // Each build is one rustc, which uses one processor.
-            std::thread::scope(|scope| {
-                let stock = scope.spawn(|| kmod::build_all(layout, prepared, Kind::X86, sources));
-                kmod::build_for_uml(layout, prepared)?;
-                stock.join().expect("a build does not panic")
-            })?;
-        }
-        if self.kasan {
-            kmod::build_for_kasan(layout, prepared)?;
-        }
-        if self.fast {
-            kmod::build_for_figures(layout, prepared)?;
-        }
-        if self.etcd {
-            payload::add_etcd(layout, prepared)?;
-        }
-        if runs("bpf") || runs("next-protocol") {
-            payload::add_featured(layout)?;
-        }
-        if runs("consumers") {
-            payload::add_consumers(layout, &consumers::build(layout)?)?;
-        }
-        for release in RELEASES.iter().filter(|release| runs(release.scenario)) {
-            payload::add_release(layout, prepared, release)?;
-        }
-        if runs("linux-6.1") {
-            setup::add_stable(layout, prepared, stable::BOOKWORM)?;
-        }
-        if WITH_PACKAGES.into_iter().any(runs) {
-            let stock = layout.for_stock();
-            deb::build(&stock, &Needs::default().set_up(&stock)?)?;
-        }
-        if runs("arm64") {
-            let stock = layout.for_stock();
-            Cross::prepare(&stock, &Needs::default().set_up(&stock)?)?.build_node()?;
-        }
-        setup::select(layout, prepared)?;
-        let profile = if self.is_tolerant {
-            Profile::Dev
-        } else {
-            Profile::Release
+        let kinds = [
+            Some(Kind::X86),
+            self.uml.then_some(Kind::Uml(Flavour::Smp)),
+            self.kasan.then_some(Kind::Uml(Flavour::Kasan)),
+            self.fast.then_some(Kind::Uml(Flavour::Fast)),
+        ];
+        // Each build is one rustc, which uses one processor.
+        std::thread::scope(|scope| {
+            let start = |kind| scope.spawn(move || kmod::build_for_nodes(layout, prepared, kind));
+            let mut builds = kinds.map(|kind| kind.map(start)).into_iter().flatten();
+            builds.try_for_each(|build| build.join().expect("a build does not panic"))
+        })?;
+        let programs = match self.is_tolerant {
+            true => build::workspace(layout)?,
+            false => payload::compile(layout)?,
         };
-        payload::build(layout, prepared, profile, !self.is_uml_only)
+        payload::build(layout, prepared, &programs)?;
+        self.extras
+            .iter()
+            .try_for_each(|name| extras::build(layout, name))
     }
 }
 
@@ -210,17 +146,12 @@ pub(crate) fn vm(layout: &Layout, args: &[OsString]) -> Result<()> {
         if verb == "run" && scenarios.is_empty() {
             scenarios = runner.scenarios(&["--tier", "full"])?;
         }
-        let uml = needs_uml(&list, &args);
-        // The modules of earlier releases are built for User Mode Linux.
-        scenarios.retain(|name| uml || RELEASES.iter().all(|release| release.scenario != name));
         let needs = Needs {
-            uml,
+            uml: needs_uml(&list, &args),
             kasan: needs_kasan(&args),
             fast: false,
-            is_uml_only: false,
-            etcd: false,
             is_tolerant: args.contains(&"--tolerant"),
-            scenarios,
+            extras: scenarios.iter().flat_map(|name| extras::of(name)).collect(),
         };
         needs.prepare(layout)?;
     }
@@ -247,10 +178,11 @@ pub(crate) fn bench(layout: &Layout, args: &[OsString]) -> Result<()> {
     let has = |words: &[&str]| args.iter().any(|arg| words.iter().any(|word| arg == word));
     if !has(&["--help", "-h", "--list"]) {
         let boots = !needs_no_uml(args);
+        let etcd = !has(&["--profile"]) && (has(&["programs"]) || bench_names(args).count() == 0);
         let needs = Needs {
             uml: boots && has(&["--quick"]),
             fast: boots && !has(&["--quick", "--profile"]),
-            etcd: !has(&["--profile"]) && (has(&["programs"]) || bench_names(args).count() == 0),
+            extras: etcd.then(|| "etcd".to_owned()).into_iter().collect(),
             ..Needs::default()
         };
         needs.prepare(layout)?;

@@ -7,7 +7,6 @@
 use std::path::Path;
 use std::path::PathBuf;
 
-use crate::apt::Kernel;
 use crate::series;
 use crate::series::Series;
 
@@ -17,7 +16,7 @@ pub(crate) struct Layout {
     workspace: PathBuf,
     target: PathBuf,
     wanted_series: Option<Series>,
-    wants_own_runtime: bool,
+    is_rust_for_linux: bool,
 }
 
 impl Layout {
@@ -36,7 +35,7 @@ impl Layout {
             workspace,
             target,
             wanted_series: None,
-            wants_own_runtime: false,
+            is_rust_for_linux: false,
         }
     }
 
@@ -50,20 +49,31 @@ impl Layout {
 
     /// The same checkout, built for Debian 13's own kernel.
     pub(crate) fn for_stock(&self) -> Layout {
-        self.clone().for_series(Some(series::STOCK))
+        self.clone()
+            .for_series(Some(series::STOCK))
+            .with_rust_for_linux(false)
     }
 
-    /// The same checkout; if `wants_own_runtime`, its module is never built as Rust for Linux.
-    pub(crate) fn with_own_runtime(self, wants_own_runtime: bool) -> Layout {
+    /// The same checkout, with the module built as Rust for Linux instead of with its own runtime.
+    pub(crate) fn with_rust_for_linux(self, is_rust_for_linux: bool) -> Layout {
         Layout {
-            wants_own_runtime,
+            is_rust_for_linux,
             ..self
         }
     }
 
-    /// Whether the module for this kernel is built with its own runtime.
-    pub(crate) fn uses_own_runtime(&self, kernel: &Kernel) -> bool {
-        self.wants_own_runtime || !kernel.has_source
+    /// Whether the module is built as Rust for Linux.
+    pub(crate) fn is_rust_for_linux(&self) -> bool {
+        self.is_rust_for_linux
+    }
+
+    /// The directory of this kernel series and this build of the module. Each variant has its own
+    /// modules and payload, so nodes of several can run at once.
+    pub(crate) fn variant(&self) -> PathBuf {
+        let mut dir = self.target();
+        dir.extend(self.wanted_series.map(|series| format!("linux-{series}")));
+        dir.extend(self.is_rust_for_linux.then_some("rust-for-linux"));
+        dir
     }
 
     /// A layout below any directory, for tests.
@@ -73,7 +83,7 @@ impl Layout {
             workspace: workspace.to_path_buf(),
             target: workspace.join("target"),
             wanted_series: None,
-            wants_own_runtime: false,
+            is_rust_for_linux: false,
         }
     }
 
@@ -104,12 +114,17 @@ impl Layout {
 
     /// Outputs of what is built for this checkout alone.
     pub(crate) fn own_logs(&self) -> PathBuf {
-        self.target().join("logs")
+        self.variant().join("logs")
     }
 
-    /// The results of the full test tier, one file for each source tree.
-    pub(crate) fn full_results(&self) -> PathBuf {
-        self.target().join("full")
+    /// The results of test jobs. Their keys are valid for any checkout.
+    pub(crate) fn results(&self) -> PathBuf {
+        self.setup().join("results")
+    }
+
+    /// The copy of the checkout in which the long tiers run.
+    pub(crate) fn snapshot(&self) -> PathBuf {
+        self.target().join("tree")
     }
 
     /// Name of this checkout among those that build in one root.
@@ -129,9 +144,9 @@ impl Layout {
         self.setup().join(format!("linux-{series}"))
     }
 
-    /// A link to the [`Layout::kernel`] that this checkout last built for; the runner follows it.
+    /// A link to the [`Layout::kernel`] of this variant; the runner follows it.
     pub(crate) fn current_kernel(&self) -> PathBuf {
-        self.target().join("kernel")
+        self.variant().join("kernel")
     }
 
     /// The parts of the node image that all series share: `root/`, `init` and `busybox`.
@@ -146,12 +161,12 @@ impl Layout {
 
     /// Finished kernel modules of ours.
     pub(crate) fn kmod(&self) -> PathBuf {
-        self.target().join("kmod")
+        self.variant().join("kmod")
     }
 
     /// The directory that changes with our code and is mounted at `/opt/conclave` in a node.
     pub(crate) fn payload(&self) -> PathBuf {
-        self.target().join("payload")
+        self.variant().join("payload")
     }
 }
 

@@ -14,15 +14,12 @@ use anyhow::Result;
 
 use crate::build;
 use crate::build::Profile;
-use crate::host;
+use crate::install;
 use crate::kernel::Kernels;
 use crate::kmod;
-use crate::kmod::Kind;
 use crate::paths::Layout;
 use crate::paths::inside;
-use crate::programs::PRODUCT;
 use crate::programs::PROGRAMS;
-use crate::released::Release;
 use crate::run::Log;
 use crate::setup::Prepared;
 use crate::step::Turn;
@@ -31,13 +28,11 @@ use crate::step::seconds;
 /// The only test client that the demo uses.
 const DEMO_CLIENT: &str = "dlmtest.c";
 
-/// The programs that have cargo features, and all of those.
-const FEATURED: [&str; 4] = ["cmand", "fenced", "dlm_controld", "dlm_tool"];
-const FEATURES: &str =
-    "cmand/bpf,cmand/next-release,fenced/next-release,dlm_controld/next-release,dlm_tool/bpf";
+/// The programs that can speak the protocols of a future release.
+const FEATURED: [&str; 3] = ["cmand", "fenced", "dlm_controld"];
 
 /// Packs the image from what is in the directories beside it.
-const PACK: &str = "cd /mnt; rm -f payload.part payload.old
+const PACK: &str = "cd /mnt; rm -f payload.part
     mkfs.erofs --quiet -T 0 --ignore-mtime --exclude-regex='^(payload[.]|runtime)' payload.part .
     mv payload.part payload.erofs";
 
@@ -46,22 +41,17 @@ const FETCH_ETCD: &str = "[ ! -e $1 ] || exit 0; rm -rf $1.part; mkdir -p $1.par
     apt-get -qq update; apt-get -qq download etcd-server
     dpkg-deb -x etcd-server_*.deb .; rm etcd-server_*.deb; mv $1.part $1";
 
-/// Builds everything that goes in, and packs it if something changed. Without `module` the modules
-/// for QEMU are what the last build made, or none.
-pub(crate) fn build(
-    layout: &Layout,
-    prepared: &Prepared,
-    profile: Profile,
-    module: bool,
-) -> Result<()> {
-    if module {
-        kmod::build_all(layout, prepared, Kind::X86, &["kmod", kmod::BENCH])?;
-    }
-    let programs = match profile {
-        Profile::Dev | Profile::Trial | Profile::Checked => build::workspace(layout)?,
-        Profile::Release => compile(layout, "")?,
-    };
-    pack(layout, prepared, &programs, None)
+/// Builds the programs of the packages and the test programs, and returns their directory. They are
+/// two builds, so that no feature of a test program ends up in the packages.
+pub(crate) fn compile(layout: &Layout) -> Result<PathBuf> {
+    install::packaged_programs(layout)?;
+    let selection = "-p guest-programs -p nemesis -p conclave --bins --examples".split(' ');
+    build::targets(layout, Profile::Release, "the test programs", selection)
+}
+
+/// Packs these built programs, the test clients, and the modules that were last built for QEMU.
+pub(crate) fn build(layout: &Layout, prepared: &Prepared, programs: &Path) -> Result<()> {
+    pack(layout, prepared, programs, None)
 }
 
 /// Packs the built programs and module with the one test client that the demo uses.
@@ -70,105 +60,76 @@ pub(crate) fn pack_for_demo(layout: &Layout, prepared: &Prepared, programs: &Pat
 }
 
 fn pack(layout: &Layout, prepared: &Prepared, programs: &Path, client: Option<&str>) -> Result<()> {
-    let _turn = Turn::take(layout, "payload")?;
-    let begin = Instant::now();
-    let kernels = Kernels {
-        layout,
-        rights: prepared.rights,
-    };
-    let log = Log::create(&layout.logs(), "payload")?;
-    let to = layout.payload();
-    let image = to.join("payload.erofs");
-    // Without the image in place, an interrupted run is repeated from here.
-    let unchanged = to.join("payload.old");
-    let had_image = fs::rename(&image, &unchanged).is_ok();
-    let mut is_changed = collect(programs, &to.join("bin"), &|name| PROGRAMS.contains(&name))?;
     let sources = layout.workspace().join("tools/conclave/examples");
     let is_example = |name: &str| sources.join(format!("{name}.rs")).exists();
-    is_changed |= collect(
-        &programs.join("examples"),
-        &to.join("examples"),
-        &is_example,
-    )?;
-    let modules = layout.kmod().join("x86");
-    is_changed |= collect(&modules, &to.join("kmod"), &|name| name.ends_with(".ko"))?;
-    let modules = layout.kmod().join("bench-x86");
-    is_changed |= collect(&modules, &to.join("bench"), &|name| name.ends_with(".ko"))?;
-    is_changed |= clients(&kernels, client, &log)?;
-    if had_image && !is_changed {
-        return fs::rename(&unchanged, &image).context("renaming the payload image");
+    let is_module = |name: &str| name.ends_with(".ko");
+    let (to, modules) = (layout.payload(), layout.kmod());
+    change(layout, prepared, |kernels, log| {
+        Ok(
+            collect(programs, &to.join("bin"), &|name| PROGRAMS.contains(&name))?
+                | collect(
+                    &programs.join("examples"),
+                    &to.join("examples"),
+                    &is_example,
+                )?
+                | collect(&modules.join("x86"), &to.join("kmod"), &is_module)?
+                | collect(&modules.join("bench-x86"), &to.join("bench"), &is_module)?
+                | clients(kernels, client, log)?,
+        )
+    })
+}
+
+/// Replaces the image atomically if `edit` has changed its files. Nodes can boot meanwhile.
+fn change(
+    layout: &Layout,
+    prepared: &Prepared,
+    edit: impl FnOnce(&Kernels<'_>, &Log) -> Result<bool>,
+) -> Result<()> {
+    let _turn = Turn::take(layout, "payload")?;
+    let (begin, rights, to) = (Instant::now(), prepared.rights, layout.payload());
+    let (kernels, log) = (
+        Kernels { layout, rights },
+        Log::create(&layout.own_logs(), "payload")?,
+    );
+    // An interrupted run leaves no stamp.
+    let stamp = to.join("payload.stamp");
+    let was_current = fs::remove_file(&stamp).is_ok();
+    if edit(&kernels, &log)? || !was_current {
+        kernels.shell_with(&to, "mkfs.erofs", PACK, &[], &log)?;
+        eprintln!("payload: packed ({})", seconds(begin.elapsed()));
     }
-    kernels.shell_with(&to, "mkfs.erofs", PACK, &[], &log)?;
-    eprintln!("payload: packed ({})", seconds(begin.elapsed()));
-    Ok(())
+    fs::write(&stamp, "").with_context(|| format!("writing {}", stamp.display()))
 }
 
-/// Builds the programs with all their features, for the next [`build`] to pack beside the others.
-pub(crate) fn add_featured(layout: &Layout) -> Result<()> {
-    host::install_for_bpf(&Log::create(&layout.logs(), "bpf")?)?;
-    add(layout, &compile(layout, FEATURES)?, "featured", &FEATURED)
+/// Builds and adds the daemons of a future release. Their profile keeps them out of the packages.
+pub(crate) fn add_featured(layout: &Layout, prepared: &Prepared) -> Result<()> {
+    let packages = FEATURED.into_iter().flat_map(|name| ["--package", name]);
+    let selection = packages.chain(["--features=next-release"]);
+    let programs = build::targets(layout, Profile::Checked, "the next release", selection)?;
+    change(layout, prepared, |_, _| {
+        collect(&programs, &layout.payload().join("featured"), &|name| {
+            FEATURED.contains(&name)
+        })
+    })
 }
 
-/// Builds an earlier release, and adds its programs for the next [`build`] to pack.
-pub(crate) fn add_release(layout: &Layout, prepared: &Prepared, release: &Release) -> Result<()> {
-    let programs = release.build(layout, prepared)?;
-    add(layout, &programs, &release.name(), release.programs)
-}
-
-/// Adds Debian's etcd, the peer of the bench `programs`, for the next [`build`] to pack.
+/// Adds Debian's etcd, the peer of the bench `programs`.
 pub(crate) fn add_etcd(layout: &Layout, prepared: &Prepared) -> Result<()> {
-    let rights = prepared.rights;
-    let kernels = Kernels { layout, rights };
-    let place = format!("{}/etcd", inside::BUILD);
-    let log = Log::create(&layout.logs(), "etcd")?;
-    kernels.shell("downloading etcd", FETCH_ETCD, &[&place], &log)?;
-    let programs = kernels.in_root(&place).join("usr/bin");
-    add(layout, &programs, "peers", &["etcd"])
+    change(layout, prepared, |kernels, log| {
+        let place = format!("{}/etcd", inside::BUILD);
+        kernels.shell("downloading etcd", FETCH_ETCD, &[&place], log)?;
+        let programs = kernels.in_root(&place).join("usr/bin");
+        collect(&programs, &layout.payload().join("peers"), &|name| {
+            name == "etcd"
+        })
+    })
 }
 
-/// Adds all files of a directory with users of the library.
-pub(crate) fn add_consumers(layout: &Layout, dir: &Path) -> Result<()> {
-    let files = fs::read_dir(dir)?.filter_map(|it| it.ok()?.file_name().into_string().ok());
-    let names = Vec::from_iter(files);
-    add(
-        layout,
-        dir,
-        "consumers",
-        &Vec::from_iter(names.iter().map(String::as_str)),
-    )
-}
-
-fn add(layout: &Layout, from: &Path, dir: &str, names: &[&str]) -> Result<()> {
-    let to = layout.payload();
-    let image = to.join("payload.erofs");
-    if collect(from, &to.join(dir), &|name| names.contains(&name))? && image.exists() {
-        fs::remove_file(&image).with_context(|| format!("removing {}", image.display()))?;
-    }
-    Ok(())
-}
-
-fn compile(layout: &Layout, features: &str) -> Result<PathBuf> {
-    let packages = PRODUCT
-        .iter()
-        .chain(&["guest-programs"])
-        .map(|name| ["--package", name]);
-    let programs = packages
-        .chain(PROGRAMS.map(|name| ["--bin", name]))
-        .flatten();
-    let selection = [
-        "--features",
-        features,
-        "--package",
-        "conclave",
-        "--examples",
-    ];
-    let selection = selection.into_iter().chain(programs);
-    build::targets(
-        layout,
-        Profile::Release,
-        "the programs of the nodes",
-        selection,
-    )
+/// Adds all files of `from` as the directory `name`.
+pub(crate) fn add(layout: &Layout, prepared: &Prepared, from: &Path, name: &str) -> Result<()> {
+    change(layout, prepared, |_, _| {
+        collect(from, &layout.payload().join(name), &|_| true)
+    })
 }
 
 /// Makes `to` hold the files of `from` that are `wanted`, and no others. True if it changed.

@@ -164,7 +164,7 @@ fn shown(command: &Command) -> String {
 }
 
 /// The last `count` lines of `text`, indented.
-fn tail(text: &str, count: usize) -> String {
+pub(crate) fn tail(text: &str, count: usize) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let from = lines.len().saturating_sub(count);
     let last: Vec<String> = lines[from..]

@@ -124,10 +124,6 @@ enum Work {
 }
 
 impl Work {
-    fn needs_source(self) -> bool {
-        matches!(self, Work::Source | Work::Tree | Work::Sizes | Work::Uml(_))
-    }
-
     fn is_long(self) -> bool {
         matches!(self, Work::Uml(_))
     }
@@ -166,11 +162,12 @@ pub(crate) fn run(layout: &Layout, options: Options) -> Result<Prepared> {
 }
 
 /// Makes the runner boot this kernel.
-pub(crate) fn select(layout: &Layout, prepared: &Prepared) -> Result<()> {
+fn select(layout: &Layout, prepared: &Prepared) -> Result<()> {
     let (link, kernel) = (
         layout.current_kernel(),
         layout.kernel(prepared.kernel.series),
     );
+    let _turn = Turn::take_in(&layout.variant(), "kernel")?;
     if fs::read_link(&link).ok().as_ref() != Some(&kernel) {
         // There is none before the first setup.
         let _ = fs::remove_file(&link);
@@ -376,6 +373,13 @@ fn chosen(ledger: &Ledger, kernels: &Kernels<'_>, refresh: bool) -> Result<Kerne
     Ok(kernel)
 }
 
+/// The versions of the kernel, the compilers and the packages that nodes of this variant get.
+pub(crate) fn versions(layout: &Layout) -> String {
+    let packages = layout.image().join("root/var/lib/dpkg/status");
+    let lists = [compilers_file(layout), packages].map(|it| fs::read_to_string(it).ok());
+    format!("{:?} {lists:?}", read_choice(layout).ok())
+}
+
 fn offers_file(layout: &Layout) -> std::path::PathBuf {
     layout.setup().join("kernel.offers")
 }
@@ -416,7 +420,7 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
         fetched,
         Work::Packages,
     );
-    if layout.uses_own_runtime(kernel) {
+    if !layout.is_rust_for_linux() {
         add(
             "kernel-headers",
             of("headers"),
@@ -485,7 +489,14 @@ fn steps(layout: &Layout, kernel: &Kernel, options: Options) -> Result<Vec<(Step
         let name = format!("uml-{}", flavour.name());
         add(&name, what, 560, key, Work::Uml(flavour));
     }
-    list.retain(|(_, work)| kernel.has_source || !work.needs_source());
+    let has_uml = flavours.iter().any(|(is_wanted, _)| *is_wanted);
+    list.retain(|(_, work)| match work {
+        Work::Source => kernel.has_source && (has_uml || layout.is_rust_for_linux()),
+        Work::Tree | Work::Sizes => kernel.has_source && layout.is_rust_for_linux(),
+        Work::Uml(_) => kernel.has_source,
+        Work::Stock | Work::NodeRoot | Work::NodeImage | Work::Initramfs => options.image,
+        Work::Packages | Work::Headers => true,
+    });
     Ok(list)
 }
 
@@ -549,7 +560,12 @@ mod tests {
             uml: true,
             ..Options::default()
         };
-        let steps = steps(&Layout::below(dir), kernel, options).unwrap();
+        let steps = steps(
+            &Layout::below(dir).with_rust_for_linux(true),
+            kernel,
+            options,
+        )
+        .unwrap();
         steps.into_iter().map(|(step, _)| step.key).collect()
     }
 
@@ -570,8 +586,8 @@ mod tests {
             .zip(keys(&dir, &kernel()))
             .map(|(a, b)| *a != b)
             .collect();
-        // packages, source, tree, sizes, stock, uml
-        assert_eq!(changed, [false, false, true, true, false, true]);
+        // packages, source, tree, sizes, uml
+        assert_eq!(changed, [false, false, true, true, true]);
         fs::remove_dir_all(dir).unwrap();
     }
 

@@ -1,108 +1,94 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The results of the full tier's parts, kept for each source tree in `target/full`.
+//! The results of jobs, each under the hash of its inputs.
 //!
-//! A tree's file has one line for each run of a part: its name, `passed` or `failed`, the numbers
-//! of passed and failed tests, and the seconds. Lines are only appended, so a part that passes on
-//! its second run still shows its first.
+//! The file has one line for each run of a job: its name, its key, the numbers of passed and failed
+//! tests, and the wall and CPU seconds. Lines are only appended, so a job that passes on its second
+//! run still shows its first, and the files of two machines can be concatenated.
 
-use std::fs;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::Read;
 use std::io::Write;
-use std::path::PathBuf;
-use std::process::Command;
-use std::time::Duration;
+use std::path::Path;
 
-use anyhow::Context;
 use anyhow::Result;
 
-use crate::paths::Layout;
-use crate::run;
+use super::job::Job;
+use crate::report::Tally;
 
-/// The result of one run of a part.
+/// The result of one run of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Run {
-    pub(super) is_passed: bool,
-    pub(super) passed: u64,
-    pub(super) failed: u64,
-    pub(super) time: Duration,
+pub(super) struct Outcome {
+    pub(super) tally: Tally,
+    pub(super) wall_s: u64,
+    pub(super) cpu_s: u64,
 }
 
-/// The results for one source tree.
-#[derive(Debug, PartialEq, Eq)]
+impl Outcome {
+    pub(super) fn is_passed(self) -> bool {
+        self.tally.failed == 0
+    }
+}
+
+/// All recorded results.
+#[derive(Debug)]
 pub(super) struct Record {
-    /// Git's id of the tree, and the kernel series if one was chosen.
-    name: String,
-    path: PathBuf,
+    file: File,
+    lines: Vec<(String, u64, Outcome)>,
 }
 
 impl Record {
-    /// The record of the checkout as it is now, with uncommitted changes and new files.
-    pub(super) fn of_checkout(layout: &Layout) -> Result<Record> {
-        let mut name = tree_id(layout)?;
-        if let Some(series) = layout.wanted_series() {
-            name += &format!("-linux-{series}");
-        }
-        let path = layout.full_results().join(&name);
-        Ok(Record { name, path })
-    }
-
-    pub(super) fn name(&self) -> &str {
-        &self.name
-    }
-
-    /// The runs of a part, the oldest first.
-    pub(super) fn runs(&self, part: &str) -> Result<Vec<Run>> {
-        let text = match fs::read_to_string(&self.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-            text => text.with_context(|| format!("reading {}", self.path.display()))?,
-        };
-        Ok(text.lines().filter_map(|line| parse(line, part)).collect())
-    }
-
-    pub(super) fn add(&self, part: &str, run: Run) -> Result<()> {
-        let verdict = if run.is_passed { "passed" } else { "failed" };
-        let (passed, failed, seconds) = (run.passed, run.failed, run.time.as_secs());
-        // The line begins a new one even if a full disk has cut the last one short.
-        let line = format!("\n{part} {verdict} {passed} {failed} {seconds}s");
-        let file = fs::File::options()
+    pub(super) fn open(path: &Path) -> Result<Record> {
+        let mut file = File::options()
+            .read(true)
             .append(true)
             .create(true)
-            .open(&self.path);
-        file.and_then(|mut file| file.write_all(line.as_bytes()))
-            .with_context(|| format!("writing {}", self.path.display()))
+            .open(path)?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        let lines = String::from_utf8_lossy(&bytes)
+            .lines()
+            .filter_map(parse)
+            .collect();
+        Ok(Record { file, lines })
+    }
+
+    /// The runs of a job with its present inputs, the oldest first.
+    pub(super) fn runs(&self, job: &Job) -> Vec<Outcome> {
+        let lines = self
+            .lines
+            .iter()
+            .filter(|(name, key, _)| *name == job.name && *key == job.key);
+        lines.map(|(.., outcome)| *outcome).collect()
+    }
+
+    /// Whether the job's last run failed, whatever its inputs were.
+    pub(super) fn has_failed(&self, job: &Job) -> bool {
+        let last = self.lines.iter().rfind(|(name, ..)| *name == job.name);
+        last.is_some_and(|(.., outcome)| !outcome.is_passed())
+    }
+
+    pub(super) fn add(&mut self, job: &Job, outcome: Outcome) -> Result<()> {
+        let (Job { name, key, .. }, Tally { passed, failed }) = (job, outcome.tally);
+        let Outcome { wall_s, cpu_s, .. } = outcome;
+        // The line begins a new one even if a full disk has cut the last one short.
+        let line = format!("\n{name} {key:016x} {passed} {failed} {wall_s}s {cpu_s}s");
+        self.lines.push((name.clone(), *key, outcome));
+        Ok(self.file.write_all(line.as_bytes())?)
     }
 }
 
 /// A damaged line counts as no run.
-fn parse(line: &str, part: &str) -> Option<Run> {
-    let words: Vec<&str> = line.split(' ').collect();
-    let [name, verdict, passed, failed, seconds] = words[..] else {
+fn parse(line: &str) -> Option<(String, u64, Outcome)> {
+    let [name, key, passed, failed, wall, cpu] = Vec::from_iter(line.split(' '))[..] else {
         return None;
     };
-    let run = Run {
-        is_passed: verdict == "passed",
-        passed: passed.parse().ok()?,
-        failed: failed.parse().ok()?,
-        time: Duration::from_secs(seconds.strip_suffix('s')?.parse().ok()?),
+    let (passed, failed) = (passed.parse().ok()?, failed.parse().ok()?);
+    let outcome = Outcome {
+        tally: Tally { passed, failed },
+        wall_s: wall.strip_suffix('s')?.parse().ok()?,
+        cpu_s: cpu.strip_suffix('s')?.parse().ok()?,
     };
-    (name == part).then_some(run)
-}
-
-/// The id that the checkout's tree would have after `git add --all`. The index and the objects
-/// are temporary, so the repository does not change.
-fn tree_id(layout: &Layout) -> Result<String> {
-    let scratch = format!("git-{}", std::process::id());
-    let scratch = layout.full_results().join(scratch);
-    fs::create_dir_all(&scratch).with_context(|| format!("creating {}", scratch.display()))?;
-    let git = |args: &[&str]| {
-        let mut command = Command::new("git");
-        command.current_dir(layout.workspace()).args(args);
-        command.env("GIT_INDEX_FILE", scratch.join("index"));
-        run::output("git", command.env("GIT_OBJECT_DIRECTORY", &scratch))
-    };
-    let id = git(&["add", "--all"]).and_then(|_| git(&["write-tree"]));
-    fs::remove_dir_all(&scratch).with_context(|| format!("removing {}", scratch.display()))?;
-    Ok(id?.trim().to_owned())
+    Some((name.to_owned(), u64::from_str_radix(key, 16).ok()?, outcome))
 }
 
 #[cfg(test)]
@@ -110,42 +96,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_belong_to_the_contents_of_a_tree() {
-        let dir = std::env::temp_dir().join(format!("xtask-record-{}", std::process::id()));
-        let shell = |script: &str| {
-            fs::create_dir_all(&dir).unwrap();
-            let mut command = Command::new("sh");
-            run::output("sh", command.current_dir(&dir).args(["-ec", script])).unwrap()
-        };
-        let record = || Record::of_checkout(&Layout::below(&dir)).unwrap();
-        let commit = "git add .; git -c user.name=t -c user.email=t@t.invalid commit -qm t";
-        shell("git init -q; echo /target >.gitignore; echo 1 >source");
-        let failed = Run {
-            is_passed: false,
-            passed: 3,
-            failed: 1,
-            time: Duration::from_secs(70),
-        };
-        let passed = Run {
-            is_passed: true,
-            ..failed
-        };
-        record().add("rig", failed).unwrap();
-        shell(&format!(
-            "printf '\\nrig passed 3 0 7' >>target/full/{}",
-            record().name()
-        ));
-        record().add("rig", passed).unwrap();
-        assert_eq!(record().runs("deb").unwrap(), []);
-
-        shell(commit);
-        assert_eq!(record().name(), shell("git rev-parse HEAD^{tree}").trim());
-        for (change, undo) in [("echo 2 >source", "git checkout -q ."), (">new", "rm new")] {
-            shell(change);
-            assert_eq!(record().runs("rig").unwrap(), []);
-            shell(undo);
-            assert_eq!(record().runs("rig").unwrap(), [failed, passed]);
-        }
-        fs::remove_dir_all(&dir).unwrap();
+    fn a_result_belongs_to_the_inputs_of_a_job_and_of_its_builds() {
+        let path = std::env::temp_dir().join(format!("xtask-record-{}", std::process::id()));
+        let job = |source| Job::new("gfs2", "run").after(&Job::new("build:a", "").reading(source));
+        let [failed, passed] = [false, true].map(|is_passed| Outcome {
+            tally: Tally::of_output("", is_passed),
+            wall_s: 70,
+            cpu_s: 30,
+        });
+        let record = || Record::open(&path).unwrap();
+        record().add(&job("old"), failed).unwrap();
+        write!(record().file, "\ngfs2 {:016x} 1 0 70s 3", job("old").key).unwrap();
+        assert!(record().has_failed(&job("new")));
+        record().add(&job("old"), passed).unwrap();
+        assert_eq!(record().runs(&job("old")), [failed, passed]);
+        assert_eq!(record().runs(&job("new")), []);
+        assert!(!record().has_failed(&job("new")));
+        std::fs::remove_file(&path).unwrap();
     }
 }

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! What only a few scenarios and benches need, beside the modules and the payload.
+
+use anyhow::Context;
+use anyhow::Result;
+
+use crate::arm64::Cross;
+use crate::consumers;
+use crate::deb;
+use crate::paths::Layout;
+use crate::payload;
+use crate::released::RELEASES;
+use crate::setup;
+use crate::stable;
+
+/// The names of the extras that a scenario needs.
+pub(crate) fn of(scenario: &str) -> Vec<String> {
+    let names: &[&str] = match scenario {
+        "arm64" | "consumers" | "next-protocol" => &[scenario],
+        "guide" | "linux-6.12" | "migration" | "ocfs2-6.12" => &["deb"],
+        "linux-6.1" => &["deb", scenario],
+        _ => &[],
+    };
+    let releases = RELEASES.iter().filter(|it| it.scenario == scenario);
+    let names = names.iter().map(|name| (*name).to_owned());
+    names.chain(releases.map(|it| it.name())).collect()
+}
+
+/// Builds the extra of this name.
+pub(crate) fn build(layout: &Layout, name: &str) -> Result<()> {
+    let layout = &match name {
+        "arm64" | "deb" => layout.for_stock(),
+        _ => layout.clone(),
+    };
+    let options = setup::Options {
+        image: true,
+        uml: name.starts_with("release-"),
+        ..setup::Options::default()
+    };
+    let prepared = &setup::run(layout, options)?;
+    match name {
+        "arm64" => Cross::prepare(layout, prepared)?.build_node(),
+        "consumers" => payload::add(layout, prepared, &consumers::build(layout)?, name),
+        "deb" => deb::build(layout, prepared),
+        "etcd" => payload::add_etcd(layout, prepared),
+        "linux-6.1" => setup::add_stable(layout, prepared, stable::BOOKWORM),
+        "next-protocol" => payload::add_featured(layout, prepared),
+        _ => {
+            let release = RELEASES.iter().find(|it| it.name() == name);
+            let release = release.with_context(|| format!("no extra {name:?}"))?;
+            payload::add(layout, prepared, &release.build(layout, prepared)?, name)
+        }
+    }
+}

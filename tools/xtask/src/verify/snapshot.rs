@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Runs a tier in a copy of the checkout, so that work can continue in the original.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::build::cargo;
+use crate::paths::Layout;
+use crate::run;
+use crate::step::Turn;
+
+/// Makes `$2` a clone of `$1`, with one more commit for uncommitted and new files, and links the
+/// setup `$3`. git rewrites only the files that differ, so builds stay incremental.
+const COPY: &str = r#"unset $(git rev-parse --local-env-vars)
+    git init -q "$2"; cd "$2"
+    git fetch -q --update-shallow "$1" HEAD
+    commit=FETCH_HEAD date=$(git log -1 --format=%cI FETCH_HEAD)
+    tree=$(export GIT_DIR="$PWD/.git" GIT_INDEX_FILE="$PWD/.git/next" GIT_WORK_TREE="$1"
+        cd "$1" && git read-tree $commit && git add --all && git write-tree)
+    [ $tree = $(git rev-parse $commit^{tree}) ] ||
+        commit=$(GIT_AUTHOR_DATE=$date GIT_COMMITTER_DATE=$date git -c user.name=xtask \
+            -c user.email=xtask@conclave.invalid commit-tree -p $commit -m uncommitted $tree)
+    git reset -q --hard $commit; git clean -qfd
+    mkdir -p target; ln -sfn "$3" target/setup
+    echo $tree"#;
+
+/// Updates the copy, and runs this command line there.
+pub(super) fn run_again(layout: &Layout) -> Result<()> {
+    let _turn = Turn::take_in(&layout.target(), "tree")?;
+    let (tree, copy) = (update(layout)?, layout.snapshot());
+    println!("testing tree {} in {}", tree.trim(), copy.display());
+    let mut command = cargo(&copy);
+    command.env("CARGO_TARGET_DIR", copy.join("target"));
+    // Nobody debugs or edits here, so choose the least total work, as `.ci/run` does.
+    command.envs([
+        ("CARGO_INCREMENTAL", "0"),
+        ("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1"),
+        ("CARGO_PROFILE_DEV_DEBUG", "0"),
+    ]);
+    command.arg("xtask").args(std::env::args_os().skip(1));
+    run::visible("the tier", command.arg("--in-place"))
+}
+
+/// Returns git's id of the copied tree.
+fn update(layout: &Layout) -> Result<String> {
+    fs::create_dir_all(layout.setup())?;
+    let mut command = Command::new("sh");
+    command.args(["-euc", COPY, "sh"]).arg(layout.workspace());
+    run::output(
+        "copying the checkout",
+        command.args([layout.snapshot(), layout.setup()]),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_copy_follows_uncommitted_work_and_keeps_unchanged_files() {
+        let dir = std::env::temp_dir().join(format!("xtask snapshot {}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        let shell = |script: &str| {
+            run::output(
+                "sh",
+                Command::new("sh").current_dir(&dir).args(["-ec", script]),
+            )
+            .unwrap()
+        };
+        shell(
+            "git init -q; echo /target >.gitignore; echo 1 | tee same edited removed
+            git add .; git -c user.name=t -c user.email=t@t.invalid commit -qm t",
+        );
+        let layout = Layout::below(&dir);
+        assert_eq!(update(&layout).unwrap(), shell("git rev-parse HEAD^{tree}"));
+        shell("echo 2 >edited; echo 3 >new; rm removed");
+        let untouched = || shell("git status --short; stat -c %y target/tree/same");
+        let before = untouched();
+        update(&layout).unwrap();
+        assert_eq!(untouched(), before);
+        assert_eq!(
+            shell("cd target/tree; echo * $(cat edited new)"),
+            "edited new same target 2 3\n"
+        );
+        fs::remove_dir_all(&dir).unwrap();
+    }
+}

@@ -39,9 +39,11 @@ require() {
 	! is_older "$version" "$3" || missing "$1 $version is too old; install $1 $3 or later"
 }
 
-# The metadata is usable only with the compiler that wrote it.
+# The metadata is usable only with the compiler that wrote it. ffi/bindgen.mk also reads the source
+# of the kernel's bindings, which a headers package may omit.
 has_rust_for_linux() {
 	echo "$rust_for_linux" | grep -Fqw "$series" && [ -e "$tree/rust/libkernel.rmeta" ] &&
+		[ -e "$tree/rust/bindings/bindings_generated.rs" ] &&
 		grep -Fqa "$(${RUSTC:-rustc} --version)" "$tree/rust/libkernel.rmeta"
 }
 

@@ -57,12 +57,19 @@ rt_c_flags = -Wp,-MMD,$(depfile) -nostdinc $(LINUXINCLUDE) $(ccflags-y) \
 	-D__BINDGEN__ -DMODULE -DKBUILD_MODNAME='"dlm"'
 rt_params := $(src)/ffi/own_bindings.params $(rt_src)/bindings.params
 
-quiet_cmd_rt_bindgen = BINDGEN $@
-      cmd_rt_bindgen = $(BINDGEN) $< $(shell sed -n "s/^--.*/'&'/p" $(rt_params)) \
+rt_bindgen = $(BINDGEN) $< $(shell sed -n "s/^--.*/'&'/p" $(rt_params)) \
 	--rust-target 1.82 --use-core --with-derive-default --ctypes-prefix ffi --no-derive-debug \
 	--no-doc-comments --formatter none --experimental --wrap-static-fns \
-	--wrap-static-fns-suffix=__own --wrap-static-fns-path $(obj)/rt_wrap -o $@ -- $(rt_c_flags); \
-	sed -i 's/ ; / ;\n/g' $@; $(CONFIG_SHELL) $(rt_src)/layouts.sh $@ >>$(obj)/rt_wrap.c
+	--wrap-static-fns-suffix=__own --wrap-static-fns-path $(obj)/rt_wrap -o $@
+rt_layouts := $(CONFIG_SHELL) $(rt_src)/layouts.sh
+
+# bindgen cannot make types opaque by default, so a first pass finds their names. Unless they are
+# also in the allowlist, it omits those that only a typedef names, such as atomic_t.
+quiet_cmd_rt_bindgen = BINDGEN $@
+      cmd_rt_bindgen = $(rt_bindgen) --no-layout-tests -- $(rt_c_flags); \
+	opaque=$$($(rt_layouts) opaque $@); \
+	$(rt_bindgen) --opaque-type="$$opaque" --allowlist-type="$$opaque" -- $(rt_c_flags); \
+	sed -i 's/ ; / ;\n/g' $@; $(rt_layouts) assert $@ >>$(obj)/rt_wrap.c
 $(obj)/rt_bindings.rs: $(rt_src)/bindings.h $(rt_params) $(rt_src)/layouts.sh \
 		$(obj)/own_probes.h FORCE
 	$(call if_changed_dep,rt_bindgen)

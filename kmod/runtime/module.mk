@@ -47,14 +47,15 @@ rt-$(CONFIG_SHADOW_CALL_STACK) += $(if $(CONFIG_DYNAMIC_SCS),,-Zsanitizer=shadow
 endif
 rt-y += $(KRUSTFLAGS)
 
-# Without `link=`, newer compilers leave the libraries out of the object. CONFIG_JUMP_LABEL is not
-# passed on: tracepoints then test their counter, which needs no assembly.
-quiet_cmd_rt_module = RUSTC   $@
-      cmd_rt_module = $(RUSTC) $(rt-y) --edition=2021 --crate-type staticlib -Clto=fat \
-	-Zcrate-attr=no_std \
+# CONFIG_JUMP_LABEL is not passed on: tracepoints then test their counter, which needs no assembly.
+rt_module = $(RUSTC) $(rt-y) --edition=2021 --crate-type staticlib -Zcrate-attr=no_std \
 	-Zcrate-attr='feature(arbitrary_self_types,used_with_arg)' \
 	--cfg own_runtime $(if $(CONFIG_TRACEPOINTS),--cfg CONFIG_TRACEPOINTS) \
-	--extern kernel --extern pin_init=$(rt_libs)/libkernel.rlib --out-dir $(obj) \
+	--extern kernel --extern pin_init=$(rt_libs)/libkernel.rlib --out-dir $(obj)
+
+# Without `link=`, newer compilers leave the libraries out of the object.
+quiet_cmd_rt_module = RUSTC   $@
+      cmd_rt_module = $(rt_module) -Clto=fat \
 	--emit=dep-info=$(depfile),obj=$@,link=$@.a $< $(cmd_objtool); \
 	rm $@.a; sed -i '/^$(pound)/d' $(depfile)
 

@@ -28,6 +28,7 @@ mod deb;
 mod extras;
 mod fuzz;
 mod hazards;
+mod headers;
 mod host;
 mod image;
 mod install;
@@ -111,6 +112,8 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         source: Option<PathBuf>,
     },
+    /// Compile the module against every amd64 headers package of the archive.
+    Headers,
     /// Build programs, module and test clients into the image nodes mount at /opt/conclave.
     Payload {
         /// Do not build the module; nodes get what the last build made, or none.
@@ -277,6 +280,9 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
                     clippy,
                 },
             )
+        }
+        Command::Headers => {
+            headers::check(&layout, &setup::run(&layout, setup::Options::default())?)
         }
         Command::Payload { without_module } => {
             let prepared = setup::run(&layout, setup::Options::default())?;

@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: GPL-2.0-only
+# Compiles /mnt/build against the headers of kernel $1, whose package has version $2. If $3 is
+# `link`, builds the whole module. Runs in a temporary copy of the root; /mnt/debs is a cache.
+release=$1 version=$2 depth=$3
+tree=/usr/src/linux-headers-$release
+
+fail() {
+	echo "error: $*"
+	exit 1
+}
+
+unpack() {
+	deb=/mnt/debs/$1_$version.deb
+	if [ ! -e "$deb" ]; then
+		apt-get -qq -o APT::Sandbox::User=root download "$1=$version" ||
+			fail "cannot download $1; check the network, or run: cargo xtask setup --refresh"
+		mv "$1"_*.deb "$deb.part"
+		mv "$deb.part" "$deb"
+	fi
+	dpkg-deb --fsys-tarfile "$deb" | tar -xC / ./usr
+}
+
+build() {
+	make -j"$(nproc)" -C "$tree" M=/mnt/build KRUSTFLAGS=-Cdebuginfo=0 "$@"
+}
+
+mkdir -p /mnt/debs
+cd "$(mktemp -d)" || exit
+for package in $(apt-cache depends --important "linux-headers-$release=$version" |
+	grep -oE 'linux-(headers|kbuild)-[0-9].*'); do
+	unpack "$package"
+done
+
+if grep -Eqx 'CONFIG_(PREEMPT_RT|CFI|CFI_CLANG|RANDSTRUCT)=y' "$tree/.config"; then
+	! build modules >refusal 2>&1 || fail "choose.sh accepted an unsupported configuration"
+	cat refusal
+	grep -q 'conclave-dlm: kernel .* which is not supported' refusal
+	exit
+fi
+
+# Packaged headers have old timestamps, so make would keep the previous kernel's results. `core`
+# stays: it depends only on its options, which make compares.
+cd /mnt/build || exit
+rm -f own_probes.h rt_bindings.rs ./*.o ./.*.o ffi/*.o
+if [ "$depth" = link ]; then
+	build modules
+	exit
+fi
+
+build ffi/build.o ffi/exports.o trace.o rt_wrap.o
+checked=checked-$(sha256sum rt_bindings.rs | cut -d' ' -f1)
+if [ ! -e "$checked" ]; then
+	# shellcheck disable=SC2016 # make expands these.
+	build dlm_main_rust.o 'cmd_rt_module=$(rt_module) --emit=dep-info=$(depfile),metadata=$@ $<'
+	touch "$checked"
+fi

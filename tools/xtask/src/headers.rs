@@ -14,10 +14,11 @@ use crate::paths::Layout;
 use crate::run::Log;
 use crate::series;
 use crate::series::Series;
+use crate::setup;
 use crate::setup::Prepared;
 use crate::step::Turn;
 
-const SCRIPT: &str = include_str!("../kernel/headers.sh");
+const SCRIPT: &str = include_str!("../packages/headers.sh");
 
 /// One version of a headers package.
 #[derive(Debug, PartialEq, Eq)]
@@ -63,8 +64,8 @@ fn packages(offers: &str) -> Vec<Package<'_>> {
 
 /// Prints `PASS name` or `FAIL name: why` for each package, and fails if any package did.
 pub(crate) fn check(layout: &Layout, prepared: &Prepared) -> Result<()> {
-    let offers = fs::read_to_string(layout.setup().join("kernel.offers"))
-        .context("reading the list of kernels")?;
+    let offers =
+        fs::read_to_string(setup::offers_file(layout)).context("reading the list of kernels")?;
     let all = packages(&offers);
     ensure!(!all.is_empty(), "the archive offers no headers package");
     let _turn = Turn::take(layout, "headers")?;

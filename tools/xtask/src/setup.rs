@@ -380,7 +380,8 @@ pub(crate) fn versions(layout: &Layout) -> String {
     format!("{:?} {lists:?}", read_choice(layout).ok())
 }
 
-fn offers_file(layout: &Layout) -> std::path::PathBuf {
+/// The archive's kernel packages, as `apt-cache madison` lists them.
+pub(crate) fn offers_file(layout: &Layout) -> std::path::PathBuf {
     layout.setup().join("kernel.offers")
 }
 

@@ -21,6 +21,7 @@ use crate::build;
 use crate::changes::Changes;
 use crate::paths::Layout;
 use crate::run;
+use crate::setup;
 
 /// The simulator's features that few of the mixed seeds draw.
 const RARE_FEATURES: &str = "single-fault lost-state,tokens shutdowns witness,commands maintenance \
@@ -81,6 +82,9 @@ impl Plan<'_> {
         }
         if is_platforms || has_packages {
             plan.other_packages();
+        }
+        if is_platforms {
+            plan.headers()?;
         }
         let scenarios = Scenarios::jobs(layout, sources, &mut plan.builds, tier, changes)?;
         plan.tests.extend(scenarios);
@@ -281,6 +285,17 @@ impl Plan<'_> {
             job.after(&self.builds.extra("deb"))
                 .reading((inputs, manpages)),
         );
+    }
+
+    fn headers(&mut self) -> Result<()> {
+        let offers = std::fs::read(setup::offers_file(self.layout))?;
+        let job = Job::new("headers", Variant::STOCK.command("headers")).reading(offers);
+        let test = self
+            .sources
+            .below("tools/xtask/src/headers tools/xtask/packages/headers");
+        self.tests
+            .push(job.reading((self.builds.module_inputs(Variant::STOCK), test)));
+        Ok(())
     }
 
     fn other_packages(&mut self) {

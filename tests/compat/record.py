@@ -4,7 +4,7 @@
 
 usage: record.py SOURCE_TREE PROGRAM_DIRECTORY FIXTURE_DIRECTORY
 
-Needs unshare, ip and strace. Two clusters run in a private network namespace.
+Needs unshare, ip and strace. Everything runs in private network and PID namespaces.
 
 The six nodes of FIXTURE_DIRECTORY/input/cluster.toml: n3 is power-fenced, n4 is fabric-fenced, n5
 remains a victim and n6 is acknowledged by the operator. The cluster then crashes during a key
@@ -13,11 +13,14 @@ rotation, and n1 starts alone on its stored state.
 The two nodes of input/pair.toml, recorded in pair/: they get a witness and a poison-pill disk, and
 rotate their key. n2 then dies, the witness chooses n1, and n1 fences n2 with a pill. Transactions
 on n1 are interrupted in each state that a log can hold.
+
+The functions record_* describe the smaller recordings.
 """
 
 import json
 import os
 import re
+import select
 import shutil
 import socket
 import subprocess
@@ -29,6 +32,7 @@ from pathlib import Path
 WORK = Path("/tmp/conclave-record")
 N1 = WORK / "n1"
 PORT = 15406
+PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
 # Run on the restarted n1. The tests repeat them on the same stored state.
 COMMANDS = [
     "cman_tool status", "cman_tool nodes", "cman_tool links", "cman_tool version",
@@ -40,6 +44,9 @@ COMMANDS = [
     "fence_tool metadata fence_power", "fence_tool nonsense",
     "cman_tool health", "cman_tool health --ignore NOTHING", "cman_tool events",
     "cman_tool timeline",
+    "cman_tool groups", "cman_tool maintenance begin --for 60s", "cman_tool maintenance end",
+    "cman_tool maintenance begin --for 16m",
+    "cman_tool init beta a=192.0.2.1 b=192.0.2.2 --agent fence_power --each plug=a,b --output beta",
 ]
 # Run on the stored files of the pair, without daemons.
 PAIR_COMMANDS = ["witnessd list --state witness", "fence_tool disk list pills"]
@@ -113,18 +120,20 @@ def spawn(command, home, **options):
     return processes[-1]
 
 
-def start(node):
+def start(node, has_fenced=True):
     home = WORK / node
     common = ["--node", node, "--config", "cluster.toml", "--state", "."]
     cmand = "cmand.proxy" if node == "n1" else "cmand.sock"
-    daemons = [("cmand", [*common, "--kernel", "off"]), ("fenced", [*common, "--cmand", cmand])]
+    daemons = [("cmand", [*common, "--kernel", "off"])]
+    if has_fenced:
+        daemons.append(("fenced", [*common, "--cmand", cmand]))
     if (home / "watchdog").exists():
         daemons.insert(0, ("fenced-watchdog", ["--simulate"]))
     started = []
     for daemon, options in daemons:
         path = home / f"{daemon}.sock"
         path.unlink(missing_ok=True)
-        started.append(spawn([daemon, "--socket", path, *options], home))
+        started.append(spawn(["on-machine", node, daemon, "--socket", path, *options], home))
         wait_for(path, path.exists)
     return started
 
@@ -160,6 +169,13 @@ def lines(path, texts):
     path.write_text("".join(f"{text}\n" for text in texts))
 
 
+def keep(out, *names):
+    """Copies files of n1."""
+    out.mkdir(exist_ok=True)
+    for name in names:
+        shutil.copyfile(N1 / name, out / Path(name).name)
+
+
 def install(names, config):
     """Gives each node a new directory with the configuration and a common key."""
     for node in names:
@@ -180,6 +196,8 @@ def record_six_nodes(out):
     nodes = {node: start(node) for node in names}
     wait_for("six members", lambda: len(ask("fence_tool ls")["members"]) == 6)
     tool("cman_tool votes -v 10")  # Makes cmand write cluster.toml.
+    tool("cman_tool maintenance begin --for 60s n2")  # For its packets and frames.
+    tool("cman_tool maintenance end")
     for node in names[2:]:
         stop(nodes[node])
     wait_for("two fenced nodes", lambda: len(ask("fence_tool history")) == 2)
@@ -197,8 +215,7 @@ def record_six_nodes(out):
     processes.append(subprocess.Popen(arguments("cman_tool key rotate"), cwd=N1))
     wait_for("the next key", (N1 / "cluster.key.next").exists)
     stop(processes)  # n1 comes first, so it does not see the others fail.
-    for name in "cluster.toml", "cluster.key", "cluster.key.next", "cmand.view", "fenced.state":
-        shutil.copyfile(N1 / name, out / name)
+    keep(out, "cluster.toml", "cluster.key", "cluster.key.next", "cmand.view", "fenced.state")
 
     start("n1")
     tool("cman_tool wait -q -t 60")
@@ -234,6 +251,8 @@ def record_pair(config, out):
         daemon.terminate()
         daemon.wait()
     packets.clear()  # Those of the old key.
+    first_boot = (n2 / "boot_id").read_text()
+    (n2 / "boot_id").unlink()  # A reboot.
     daemons = start("n2")
     wait_for("two members", has_both)
     stop(daemons)
@@ -245,27 +264,33 @@ def record_pair(config, out):
     out.mkdir()
     lines(out / "packets.txt", list(packets.values()))
     lines(out / "commands.jsonl", [json.dumps(tool(line)) for line in PAIR_COMMANDS])
-    for name in "cluster.toml", "cluster.key", "cmand.view", "fenced.state":
-        shutil.copyfile(N1 / name, out / name)
-    for name in "witness", "log-a", "log-b":
+    keep(out, "cluster.toml", "cluster.key", "cmand.view", "fenced.state")
+    lines(out / "boots.txt", [boot.strip() for boot in (first_boot, (n2 / "boot_id").read_text())])
+    for name in "witness", "log-a", "log-b", "log-c":
         shutil.copytree(N1 / name, out / name)
     # The tests restore the zeros at the end.
     (out / "pills").write_bytes(pills.read_bytes().rstrip(b"\0"))
 
 
 def interrupt_transactions():
-    """Leaves three records in the log of a, and one in that of b. A payload names a's state."""
+    """Leaves three records in the log of a, and one in that of b. A payload names a's state.
+
+    c loses its log, so its new one marks the transaction that is in doubt.
+    """
     os.environ["CONCLAVE_RUNTIME_DIR"] = "."
-    spawn("groupd --cmand cmand.sock --fenced none --buffers .".split(), N1)
-    wait_for("groupd", lambda: "group services: starting" in (N1 / "log").read_text())
+    first = len(processes)
+
+    def start_groupd(count):
+        spawn("groupd --cmand cmand.sock --fenced none --buffers .".split(), N1)
+        ready = "group services: starting"
+        wait_for("groupd", lambda: (N1 / "log").read_text().count(ready) == count)
 
     def prints(program, text):
         if not any(line.startswith(text) for line in program.stdout):
             sys.exit(f"no {text!r}; see the logs in {WORK}")
 
-    def join(name, *begin):
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
-        program = spawn(["transaction", "bank", name, f"log-{name}", *begin], N1, **pipes)
+    def join(name, *begin, log="log"):
+        program = spawn(["transaction", "bank", name, f"{log}-{name}", *begin], N1, **PIPES)
         prints(program, "joined")
         return program
 
@@ -273,6 +298,7 @@ def interrupt_transactions():
         print("yes", file=program.stdin)
         prints(program, "voted")
 
+    start_groupd(1)
     a, b = join("a"), join("b", "finished", "a")
     votes(b)
     stop([b])
@@ -284,6 +310,138 @@ def interrupt_transactions():
     a.stdout.close()  # It logs the outcome, and dies when it prints it.
     votes(d)
     a.wait()
+
+    processes[first].terminate()
+    processes[first].wait()
+    stop(processes[first:])
+    shutil.rmtree(N1 / "log-c")
+    shutil.copytree(N1 / "log-a", N1 / "copy-a")
+    start_groupd(2)
+    join("a", log="copy")
+    join("c")
+    wait_for("the mark of a lost record", lambda: any(N1.glob("log-c/*.lost")))
+
+
+def record_half(config, out):
+    """Two of four nodes die, so the others store the mark of their half."""
+    names = ["n1", "n2", "n3", "n4"]
+    install(names, config)
+    packets.clear()
+    daemons = [start(node, has_fenced=False)[0] for node in names]
+    wait_for("four members", lambda: ask("cman_tool status")["members"] == 4)
+    tool("cman_tool wait -q -t 60")
+    stop(daemons[2:])
+    wait_for("the mark", lambda: len((N1 / "cmand.view").read_text().split()) == 3)
+    time.sleep(2)  # For heartbeats with the mark.
+    stop(processes)
+    keep(out, "cluster.toml", "cluster.key", "cmand.view")
+    lines(out / "packets.txt", list(packets.values()))
+
+
+def record_corosync(config, out):
+    """A node reloads an edited corosync.conf, and then retires its key."""
+    install(["n1"], config)
+    start("n1", has_fenced=False)
+    tool("cman_tool wait -q -t 60")
+    shutil.copy(N1 / "cluster.key", N1 / "retired.key")
+    conf = "etc/corosync/corosync.conf"
+    tool(f"cman_tool corosync sync {conf}")
+    (N1 / conf).write_text((N1 / conf).read_text().replace("token: 3000", "token: 4000"))
+    tool(f"cman_tool corosync reload {conf}")
+    tool("cman_tool key rotate --timeout 60")
+    tool(f"cman_tool corosync sync {conf}")
+    stop(processes)
+    keep(out, "cluster.toml", "cluster.key", "cmand.view", "retired.key")
+    keep(out, conf, "etc/corosync/authkey", "etc/corosync/.conclave-applied")
+
+
+def record_ssh(out):
+    """Creates, grows and shrinks a cluster. Keeps one request and reply of each structure."""
+    (WORK / "ssh").mkdir()
+    for number in 1, 2, 3:
+        shutil.rmtree(WORK / f"n{number}")
+        (WORK / f"n{number}").mkdir()
+        subprocess.run(f"ip address add 192.0.2.{number}/24 dev lo".split(), check=True)
+    (N1 / "pills").write_bytes(bytes(4 << 20))
+    (N1 / "other").write_text("This is no pill disk.\n")
+    init = "init alpha n1=192.0.2.1 n2=192.0.2.2 --agent fence_power --each plug=n1,n2"
+    for status, line in [
+        (1, f"{init} --watchdog=missing --disk /proc/self/cwd/other"),
+        (1, f"{init} --watchdog=missing --disk /proc/self/cwd/pills"),
+        (0, f"{init} --detection-ms 3000"),
+        (0, "node add n3=192.0.2.3 --each plug=n3"),
+        (0, "restart n3"),
+        (0, "node remove n3"),
+        (0, "node remove n2"),
+        (0, "stop"),
+    ]:
+        # Under another host name, cman_tool uses ssh for n1 too.
+        command = ["on-machine", "n1", "sh", "-c", f"hostname admin; cman_tool {line}"]
+        done = subprocess.run(command, capture_output=True, text=True)
+        if done.returncode != status:
+            sys.exit(f"{line}: status {done.returncode}\n{done.stdout}{done.stderr}")
+    calls = {}
+    for path in sorted(WORK.glob("ssh/*.request")):
+        request, reply = path.read_text(), path.with_suffix(".reply").read_text().strip()
+        shapes = [shape(json.loads(text)) for text in (request, reply.split(" ", 1)[1])]
+        calls.setdefault((request.split(":")[0], *shapes), f"{request}\n{reply}")
+    lines(out / "ssh.txt", calls.values())
+
+
+def relay_packets(listener, path, transcript):
+    """Notes `CONNECTION > HEX` for a client's packet, `<` for the server's, and `-` for a close."""
+    ends, count = {}, 0
+    while True:
+        source = select.select([*ends, listener], [], [])[0][0]
+        if source is listener:
+            client, server = listener.accept()[0], socket.socket(socket.AF_UNIX, listener.type)
+            server.connect(str(path))
+            count += 1
+            ends |= {client: (server, f"{count} >"), server: (client, f"{count} <")}
+            continue
+        (sink, label), packet = ends[source], source.recv(4096)
+        transcript.append(f"{label} {packet.hex() or '-'}")
+        if packet:
+            sink.send(packet)
+            continue
+        for end in source, sink:
+            del ends[end]
+            end.close()
+
+
+def record_stand_in(out):
+    """Two programs contend for a lock on conclave-local, which is then asked for each fault."""
+    home, transcript = WORK / "local", []
+    home.mkdir()
+    script = "echo $CONCLAVE_LOCAL; cat"
+    server = spawn(["conclave-local", "run", "sh", "-c", script], home, **PIPES)
+    directory = Path(server.stdout.readline().strip())
+    real = (directory / "dlm.sock").rename(directory / "real.sock")
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    listener.bind(str(directory / "dlm.sock"))
+    listener.listen()
+    background(relay_packets, listener, real, transcript)
+    env = {**os.environ, "CONCLAVE_LOCAL": str(directory)}
+    a, b = (spawn(["console", "apps"], home, env=env, **PIPES) for _ in range(2))
+    for program, line, answer in [
+        (a, "lock x EX+", "granted"),
+        (a, "set x hello", "done"),
+        (b, "try x PR", "error: in use"),
+        (b, "request x PR+", "done"),
+        (a, "contended x", "ProtectedRead"),
+        (a, "convert x PR", "done"),
+        (b, "wait x", "granted"),
+        (b, "convert x EX 500", "error"),
+        (a, "unlock x", "done"),
+    ]:
+        print(line, file=program.stdin)
+        if answer not in (found := program.stdout.readline()):
+            sys.exit(f"{line}: {found}")
+    # For the stand-in, all connections belong to this process.
+    for line in f"fail {os.getpid()}", "lose-quorum", "restore-quorum":
+        subprocess.run(["conclave-local", *line.split()], env=env, check=True)
+    lines(out / "stand-in.txt", list(transcript))
+    server.communicate()
 
 
 def record_golden_data(tree, out):
@@ -298,19 +456,25 @@ def record_golden_data(tree, out):
 def main():
     if len(sys.argv) != 4:
         sys.exit(__doc__)
-    if "RECORD_IN_NAMESPACE" not in os.environ:
-        os.environ["RECORD_IN_NAMESPACE"] = "1"
-        os.execvp("unshare", ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv])
+    if "RECORD_WORK" not in os.environ:
+        os.environ["RECORD_WORK"] = str(WORK)
+        unshare = "unshare --map-root-user --net --pid --kill-child --mount-proc".split()
+        os.execvp("unshare", [*unshare, sys.executable, *sys.argv])
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     tree, programs, out = (Path(argument).resolve() for argument in sys.argv[1:])
-    agents = Path(__file__).resolve().parent / "agents"
-    os.environ["PATH"] = f"{programs}:{programs}/examples:{agents}:{os.environ['PATH']}"
+    here = Path(__file__).resolve().parent
+    helpers = f"{here}/agents:{here}/machine"
+    os.environ["PATH"] = f"{programs}:{programs}/examples:{helpers}:{os.environ['PATH']}"
     WORK.mkdir()
     background(capture, socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(0x800)))
     try:
         record_six_nodes(out)
         record_pair((out / "input/pair.toml").read_text(), out / "pair")
+        record_half((out / "input/half.toml").read_text(), out / "half")
+        record_corosync((out / "input/corosync.toml").read_text(), out / "corosync")
         lines(out / "control.txt", list(frames.values()))
+        record_ssh(out)
+        record_stand_in(out)
         record_golden_data(tree, out)
     finally:
         stop(processes)

@@ -20,7 +20,7 @@ use crate::RELEASES;
 use crate::lines;
 use crate::read;
 
-const MANUALS: [&str; 13] = [
+const MANUALS: [&str; 14] = [
     "cmand/groupd/man/groupd.8",
     "cmand/man/cluster.toml.5",
     "cmand/man/cmand.8",
@@ -34,6 +34,7 @@ const MANUALS: [&str; 13] = [
     "tools/dlm_tool/man/dlm_tool.8",
     "tools/exporter/man/conclave-exporter.8",
     "tools/fence_tool/man/fence_tool.8",
+    "tools/local/man/conclave-local.8",
 ];
 
 /// The client crates, the modules that their interfaces use, the exit statuses and the library.

@@ -13,12 +13,16 @@ mod stored;
 mod unusable;
 mod v0_1_0;
 mod v0_2_0;
+mod v0_3_0;
 
 use std::path::Path;
 use std::path::PathBuf;
 
 /// The supported releases, oldest first.
-const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+
+/// Their two-node clusters with a witness and a poison-pill disk.
+const PAIRS: [&str; 2] = [v0_2_0::PAIR, v0_3_0::PAIR];
 
 fn fixture(release: &str, name: &str) -> PathBuf {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
@@ -28,6 +32,11 @@ fn fixture(release: &str, name: &str) -> PathBuf {
 fn read(path: impl AsRef<Path>) -> String {
     let path = path.as_ref();
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+fn unhex(hex: &str) -> Vec<u8> {
+    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    (0..hex.len()).step_by(2).map(byte).collect()
 }
 
 /// The lines of a fixture. An empty one would let its test pass without checking anything.

@@ -14,11 +14,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::PAIRS;
 use crate::RELEASES;
 use crate::fixture;
 use crate::json;
 use crate::lines;
-use crate::v0_2_0::PAIR;
+use crate::unhex;
+use crate::v0_3_0::HALF;
 
 /// Reads a frame of a control socket, and returns the request if it is one.
 fn frame<Q, R, E>(frame: &Value) -> Option<Q>
@@ -53,7 +55,9 @@ fn control_frames_and_group_messages_of_fenced_are_read_whole() {
         let mut messages = 0;
         for line in lines(release, "control.txt") {
             let (daemon, text) = line.split_once(' ').unwrap();
-            let value = json::parse(text);
+            let mut value = json::parse(text);
+            // The server reads this field into a private type.
+            value.as_object_mut().unwrap().remove("awaited");
             if daemon == "fenced" {
                 frame::<fenced::Request, fenced::Reply, fenced::Event>(&value);
             } else if let Some(cmand::Request::GroupSend { payload, .. }) =
@@ -80,14 +84,13 @@ fn group_messages_of_dlm_controld_are_read_whole() {
 
 #[test]
 fn packets_are_decrypted_decoded_and_encoded_to_the_same_bytes() {
-    for release in RELEASES.into_iter().chain([PAIR]) {
+    for release in RELEASES.into_iter().chain(PAIRS).chain([HALF]) {
         let secret = std::fs::read(fixture(release, "cluster.key")).unwrap();
         let keys = Keys::new("alpha", &secret);
         let mut types = BTreeMap::<u8, u32>::new();
         for line in lines(release, "packets.txt") {
             let (link, hex) = line.split_once(' ').unwrap();
-            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-            let packet: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+            let packet = unhex(hex);
             let header = keys.claim(LinkId(link.parse().unwrap()), &packet).unwrap();
             let key = keys.key(header.from, header.incarnation);
             let body = keys.open(&key, &header, &packet).unwrap();

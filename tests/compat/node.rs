@@ -39,12 +39,20 @@ impl Node {
     pub(crate) fn new(release: &str) -> Self {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let (pid, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let home = Home::new("n1");
+        Self::on_network(release, "n1", format!("127.{}.{number}.", 1 + pid % 250))
+    }
+
+    /// Another node of the same cluster, with its own copy of n1's files.
+    pub(crate) fn peer(&self, release: &str, name: &str) -> Self {
+        Self::on_network(release, name, self.network.clone())
+    }
+
+    fn on_network(release: &str, name: &str, network: String) -> Self {
+        let home = Home::new(name);
         for name in STORED.iter().filter(|name| fixture(release, name).exists()) {
             home.write(name, fs::read(fixture(release, name)).unwrap());
         }
         let config = home.file("cluster.toml");
-        let network = format!("127.{}.{number}.", 1 + pid % 250);
         fs::write(&config, read(&config).replace("127.0.0.", &network)).unwrap();
         Self {
             home,
@@ -69,7 +77,7 @@ impl Node {
         }
     }
 
-    fn command(&self, program: &str) -> Command {
+    pub(crate) fn command(&self, program: &str) -> Command {
         let search = std::env::var("PATH").unwrap();
         let agents = concat!(env!("CARGO_MANIFEST_DIR"), "/agents");
         let mut command = self.home.command(program);

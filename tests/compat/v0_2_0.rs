@@ -3,8 +3,8 @@
 //! stored formats.
 
 mod clients;
-mod config;
-mod formats;
+pub(crate) mod config;
+pub(crate) mod formats;
 
 const RELEASE: &str = "0.2.0";
 

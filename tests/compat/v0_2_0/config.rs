@@ -11,7 +11,7 @@ use super::RELEASE;
 use crate::fixture;
 use crate::read;
 
-pub(super) fn parse(release: &str, name: &str) -> Config {
+pub(crate) fn parse(release: &str, name: &str) -> Config {
     config::parse(&read(fixture(release, name))).unwrap()
 }
 

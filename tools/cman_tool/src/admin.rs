@@ -22,6 +22,8 @@ pub(crate) mod lifecycle;
 mod network;
 pub(crate) mod nodes;
 pub(crate) mod progress;
+#[cfg(test)]
+mod released;
 mod request;
 mod units;
 

@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What one machine asks of `cman_tool agent` on another. Both must have the same release.
+//! What one machine asks of `cman_tool agent` on another.
+//!
+//! The two can have different releases, so a new field of a request or reply needs a default.
 
 use std::path::PathBuf;
 

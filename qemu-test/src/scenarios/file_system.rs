@@ -25,6 +25,7 @@ use tokio::time::Instant;
 pub(super) use self::faults::GFS2_FAULTS;
 pub(super) use self::module_switch::MODULE_SWITCH;
 pub(super) use self::upgrade::UPGRADE;
+pub(super) use self::upgrade_pair::UPGRADE_0_3_0;
 pub(super) use self::upgrade_pair::UPGRADE_PAIR;
 use super::plock_client::PlockClient;
 use crate::any_stack::AnyStack;

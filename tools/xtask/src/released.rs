@@ -38,7 +38,7 @@ pub(crate) struct Release {
     port: &'static str,
 }
 
-pub(crate) const RELEASES: [Release; 2] = [
+pub(crate) const RELEASES: [Release; 3] = [
     Release {
         version: "0.1.0",
         commit: "dfd1a6e830324458a696c96ed2dd322a68101f7b",
@@ -50,6 +50,13 @@ pub(crate) const RELEASES: [Release; 2] = [
         version: "0.2.0",
         commit: "912694695b27f7430f208fdf81676693f28e96fa",
         scenario: "upgrade-0.2.0",
+        programs: PRODUCT.split_at(10).0,
+        port: "",
+    },
+    Release {
+        version: "0.3.0",
+        commit: "83a630e8f29da87ff30ddf185d9794fecb72ef63",
+        scenario: "upgrade-0.3.0",
         programs: PRODUCT.split_at(10).0,
         port: "",
     },

@@ -1,8 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Runs today's daemons as node n1 on a copy of the files that a release stored.
-//!
-//! The programs are those beside the test in the target directory. `cargo test --workspace` builds
-//! them; `--test compat` alone does not.
 
 use std::fs;
 use std::path::PathBuf;

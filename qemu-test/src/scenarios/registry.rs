@@ -235,6 +235,8 @@ registry! {
     Platforms 150 file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, RELEASES;
     Platforms 150 file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
+    Full 100 file_system::UPGRADE_0_3_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
+        &["cmand/witness", "fenced/watchdog"];
     Full 100 lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
     Full 100 systemd::EXPELLED guards UNITS;
     Full 100 systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"],

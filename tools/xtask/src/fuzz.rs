@@ -82,8 +82,9 @@ fn build(layout: &Layout, names: &[String]) -> Result<()> {
         .arg("--target-dir")
         .arg(layout.target().join("fuzz"))
         .env("RUSTFLAGS", FLAGS)
-        // Half of the time of the build.
-        .env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only");
+        // The build takes longer than the short runs.
+        .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1")
+        .env("CARGO_PROFILE_RELEASE_DEBUG", "false");
     for name in names {
         command.args(["--bin", name]);
     }

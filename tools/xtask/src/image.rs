@@ -187,6 +187,7 @@ fn build_init(kernels: &Kernels<'_>, log: &Log) -> Result<PathBuf> {
         ])
         .arg("--target-dir")
         .arg(&target)
+        .env("CARGO_PROFILE_RELEASE_DEBUG", "false")
         // They would take the place of the flags for the target.
         .env_remove("RUSTFLAGS")
         .env_remove("CARGO_ENCODED_RUSTFLAGS")

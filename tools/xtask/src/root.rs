@@ -164,6 +164,8 @@ fn with_environment<S: AsRef<OsStr>>(command: &mut Command, args: &[S]) {
         "HOME=/root",
         "LC_ALL=C.UTF-8",
         "DEBIAN_FRONTEND=noninteractive",
+        // Compilers are faster with huge pages, most of all in virtual machines.
+        "GLIBC_TUNABLES=glibc.malloc.hugetlb=1",
     ]);
     for name in PASSED_ON {
         if let Ok(value) = std::env::var(name) {

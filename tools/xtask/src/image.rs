@@ -18,7 +18,7 @@ use crate::apt::Kernel;
 use crate::build::cargo;
 use crate::kernel::Kernels;
 use crate::kernel::copy;
-use crate::kmod;
+use crate::kernel::update;
 use crate::root;
 use crate::root::Recipe;
 use crate::run::Log;
@@ -118,7 +118,7 @@ pub(crate) fn pack_root(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) -> Re
     let series = kernel.series.to_string();
     kernels.shell_with(&kernels.layout.setup(), "mkfs.erofs", PACK, &[&series], log)?;
     // Nodes of other kernels may be reading it.
-    kmod::update(&kernels.in_root("/bin/busybox"), &image.join("busybox")).map(drop)
+    update(&kernels.in_root("/bin/busybox"), &image.join("busybox")).map(drop)
 }
 
 /// Builds init and packs the initramfs.
@@ -126,7 +126,7 @@ pub(crate) fn pack_initramfs(kernels: &Kernels<'_>, kernel: &Kernel, log: &Log) 
     let image = kernels.layout.image();
     fs::create_dir_all(&image).with_context(|| format!("creating {}", image.display()))?;
     let init = build_init(kernels, log)?;
-    kmod::update(&init, &image.join("init"))?;
+    update(&init, &image.join("init"))?;
     pack_initramfs_in(kernels, &kernels.layout.kernel(kernel.series), &init, log)
 }
 

@@ -211,6 +211,24 @@ pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
         .with_context(|| format!("copying {} to {}", from.display(), to.display()))
 }
 
+/// Copies a file and its permissions unless it is there with the same contents. True if it copied.
+pub(crate) fn update(from: &Path, to: &Path) -> Result<bool> {
+    let new = fs::read(from).with_context(|| format!("reading {}", from.display()))?;
+    if fs::read(to).is_ok_and(|old| old == new) {
+        return Ok(false);
+    }
+    if let Some(dir) = to.parent() {
+        fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
+    }
+    fs::write(to, new).with_context(|| format!("writing {}", to.display()))?;
+    let permissions = fs::metadata(from)
+        .with_context(|| format!("reading {}", from.display()))?
+        .permissions();
+    fs::set_permissions(to, permissions)
+        .with_context(|| format!("setting the permissions of {}", to.display()))?;
+    Ok(true)
+}
+
 #[cfg(test)]
 mod tests {
     use std::process::Command;

@@ -16,6 +16,7 @@ use anyhow::bail;
 
 use crate::kernel::Kernels;
 use crate::kernel::TREE;
+use crate::kernel::update;
 use crate::paths::Layout;
 use crate::paths::inside;
 use crate::run::Log;
@@ -312,24 +313,6 @@ fn list(source: &Path, below: &Path, files: &mut BTreeSet<PathBuf>) -> Result<()
         }
     }
     Ok(())
-}
-
-/// Copies a file and its permissions unless it is there with the same contents. True if it copied.
-pub(crate) fn update(from: &Path, to: &Path) -> Result<bool> {
-    let new = fs::read(from).with_context(|| format!("reading {}", from.display()))?;
-    if fs::read(to).is_ok_and(|old| old == new) {
-        return Ok(false);
-    }
-    if let Some(dir) = to.parent() {
-        fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
-    }
-    fs::write(to, new).with_context(|| format!("writing {}", to.display()))?;
-    let permissions = fs::metadata(from)
-        .with_context(|| format!("reading {}", from.display()))?
-        .permissions();
-    fs::set_permissions(to, permissions)
-        .with_context(|| format!("setting the permissions of {}", to.display()))?;
-    Ok(true)
 }
 
 /// Makes `to` hold the modules that make listed, and no others; their names.

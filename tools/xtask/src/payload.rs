@@ -16,6 +16,7 @@ use crate::build;
 use crate::build::Profile;
 use crate::install;
 use crate::kernel::Kernels;
+use crate::kernel::update;
 use crate::kmod;
 use crate::paths::Layout;
 use crate::paths::inside;
@@ -145,7 +146,7 @@ fn collect(from: &Path, to: &Path, wanted: &dyn Fn(&str) -> bool) -> Result<bool
     let source = names(from)?;
     let mut is_changed = false;
     for name in &source {
-        is_changed |= kmod::update(&from.join(name), &to.join(name))?;
+        is_changed |= update(&from.join(name), &to.join(name))?;
     }
     for name in names(to)?.iter().filter(|name| !source.contains(name)) {
         fs::remove_file(to.join(name)).with_context(|| format!("removing {name}"))?;

@@ -48,7 +48,7 @@ pub(crate) struct Args {
     /// Run no test, and list the jobs with their results for this source tree.
     #[arg(long)]
     list: bool,
-    /// Run --full, --platforms or --long in this checkout instead of a copy; edit nothing meanwhile.
+    /// Run --full, --platforms or --long here instead of in a copy; edit nothing meanwhile.
     #[arg(long)]
     in_place: bool,
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The commands of jobs that no public command of xtask covers. Each assumes that its needs are built.
+//! The commands of jobs that xtask has no public command for. None builds what it needs.
 
 use std::process::Command;
 

@@ -66,9 +66,6 @@ const ANSWER_MARGIN: Duration = Duration::from_secs(30);
 /// Most output of a command that is kept.
 const OUTPUT_LEN_MAX: u64 = 16 << 20;
 
-/// Pause between two looks at a condition that has no event of its own.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-
 #[derive(Debug)]
 pub(crate) struct Inner {
     pub(crate) id: u32,
@@ -529,9 +526,16 @@ impl Node {
                     .map(|_| Duration::ZERO)
                     .with_context(|| format!("not within {limit:?}"));
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            pause_polling(start).await;
         }
     }
+}
+
+/// Pauses between two checks of a condition. Each check starts processes in a node, so a long wait
+/// at a fixed short interval would occupy a processor. The pause adds at most a tenth to that wait.
+pub(crate) async fn pause_polling(start: Instant) {
+    let (least, most) = (Duration::from_millis(50), Duration::from_secs(1));
+    tokio::time::sleep((start.elapsed() / 10).clamp(least, most)).await;
 }
 
 /// A program without special wishes.

@@ -19,6 +19,7 @@ use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::node::Output;
 use crate::node::Running;
+use crate::node::pause_polling;
 use crate::node::program_of;
 use crate::spec::Kind;
 use crate::spec::UML_MODULE;
@@ -37,9 +38,6 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The detection time of a cluster that tolerates a loaded host.
 pub(crate) const TOLERANT_DETECTION: &str = "detection_ms = 5000\n";
-
-/// Between two looks at a state.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The lock manager that the nodes load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -424,7 +422,7 @@ impl Stack {
                 last?;
                 bail!("{what}: not within {limit:?}");
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            pause_polling(start).await;
         }
     }
 }

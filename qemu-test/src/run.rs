@@ -42,7 +42,8 @@ impl Run {
         let what = || format!("making the run directory {}", dir.display());
         fs::create_dir_all(&dir).with_context(what)?;
         let lock = File::create(dir.join(LOCK_FILE)).with_context(what)?;
-        let lock = Flock::lock(lock, FlockArg::LockExclusiveNonblock)
+        // Another run that looks for leftovers may hold the lock for a moment.
+        let lock = Flock::lock(lock, FlockArg::LockExclusive)
             .map_err(|(_, error)| error)
             .with_context(what)?;
         let processes = File::create(dir.join(PROCESS_FILE)).with_context(what)?;

@@ -24,7 +24,7 @@ pub enum Tier {
 }
 
 /// The load of a scenario that tests timing, or races between processors.
-const ALONE: u32 = 400;
+const ALONE: u32 = u32::MAX;
 
 /// A scenario in the registry.
 #[derive(Debug)]

@@ -26,8 +26,10 @@ build() {
 
 mkdir -p /mnt/debs
 cd "$(mktemp -d)" || exit
-for package in $(apt-cache depends --important "linux-headers-$release=$version" |
-	grep -oE 'linux-(headers|kbuild)-[0-9].*'); do
+packages=$(apt-cache depends --important "linux-headers-$release=$version" |
+	grep -oE 'linux-(headers|kbuild)-[0-9].*') ||
+	fail "the archive no longer has this version; run: cargo xtask setup --refresh"
+for package in $packages; do
 	unpack "$package"
 done
 

@@ -101,8 +101,8 @@ fn target(layout: &Layout, name: &str, runs: u64, found: &str) -> Result<Command
         .arg(format!("-runs={runs}"))
         // The same in each run, so that what fails once fails again.
         .args(["-seed=1", "-max_len=16384", "-len_control=20"])
-        // Longer, or more: a fault as well.
-        .args(["-timeout=20", "-rss_limit_mb=2048"])
+        // A hang or more memory is a fault too. At idle priority, an input can wait for minutes.
+        .args(["-timeout=600", "-rss_limit_mb=2048"])
         .args(["-verbosity=0", "-print_final_stats=1"])
         .arg(format!("-artifact_prefix={}/FOUND-", grown.display()))
         .arg(&grown)

@@ -18,6 +18,7 @@ use crate::kmod;
 use crate::kmod::Kind;
 use crate::paths::Layout;
 use crate::payload;
+use crate::released::RELEASES;
 use crate::run;
 use crate::setup;
 use crate::uml::Flavour;
@@ -146,11 +147,15 @@ pub(crate) fn vm(layout: &Layout, args: &[OsString]) -> Result<()> {
         if verb == "run" && scenarios.is_empty() {
             scenarios = runner.scenarios(&["--tier", "full"])?;
         }
+        let uml = needs_uml(&list, &args);
+        // The modules of earlier releases are built for User Mode Linux.
+        scenarios.retain(|name| uml || RELEASES.iter().all(|release| release.scenario != name));
         let needs = Needs {
-            uml: needs_uml(&list, &args),
+            uml,
             kasan: needs_kasan(&args),
             fast: false,
-            is_tolerant: args.contains(&"--tolerant"),
+            // Only the programs of the packages have BPF.
+            is_tolerant: args.contains(&"--tolerant") && !scenarios.iter().any(|it| it == "bpf"),
             extras: scenarios.iter().flat_map(|name| extras::of(name)).collect(),
         };
         needs.prepare(layout)?;

@@ -79,10 +79,17 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
     }
     let base = args.changed.as_deref();
     let changes = base.map(|base| Changes::since(layout, base)).transpose()?;
-    let mut run = Run::new(layout)?;
+    // The quick tier must work without the setup, which may belong to root.
+    let results = match tier == Tier::Quick {
+        true => layout.own_logs().join("results"),
+        false => layout.results(),
+    };
+    let mut run = Run::new(layout, &results)?;
     if !run.jobs(&plan::preparation(tier), |_| true)? {
         return run.close();
     }
+    // Another checkout that shares the setup can replace it.
+    run.watch(layout.image().join("init"));
     let jobs = Plan::jobs(layout, tier, changes.as_ref())?;
     for pattern in &args.job {
         let exists = jobs.iter().any(|job| job.matches(pattern));

@@ -15,6 +15,7 @@ use self::builds::Builds;
 use self::builds::Variant;
 use self::scenarios::Scenarios;
 use super::job::Job;
+use super::job::hash;
 use super::sources::Files;
 use super::sources::Sources;
 use crate::build;
@@ -94,9 +95,10 @@ impl Plan<'_> {
         let compiler = run::output("rustc", Command::new("rustc").arg("--version"))?;
         let manifests =
             sources.select(|path| path.contains("Cargo.") || path.starts_with(".cargo"));
+        let tasks = builds::tools(sources, "verify/task build.rs nodes paths run.rs");
         let jobs = plan.builds.into_jobs().into_iter().chain(plan.tests);
         Ok(jobs
-            .map(|job| job.reading((&compiler, &manifests)))
+            .map(|job| job.reading((&compiler, &manifests, &tasks)))
             .collect())
     }
 
@@ -205,13 +207,8 @@ impl Plan<'_> {
             self.tests.push(job.reading(sources));
             return Ok(());
         }
-        // With HEAD instead, any unrelated commit would make a failing seed vanish.
-        let mut git = Command::new("git");
-        git.current_dir(self.layout.workspace());
-        git.args(["log", "-1", "--format=%H", "--"])
-            .args(sources.keys());
-        let commit = run::output("git log", &mut git)?;
-        let first = u64::from_str_radix(commit.get(..8).context("no commit")?, 16)?;
+        // With the commit's id instead, any unrelated edit would make a failing seed vanish.
+        let first = hash(sources) >> 32;
         let build = self.builds.simulations();
         let mut add = |name: &str, seeds: u32, option: &str| {
             let seeds = if self.tier == Tier::Long {

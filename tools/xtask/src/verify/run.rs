@@ -2,8 +2,10 @@
 //! Runs jobs as child processes, and prints and records each result as soon as it is known.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs;
 use std::fs::File;
+use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
 use std::process::Stdio;
@@ -29,6 +31,9 @@ use crate::run;
 /// Lines of a failed job's log that are printed.
 const TAIL_LINES: usize = 150;
 
+/// Variables that would make a job test something else than its key says.
+const OVERRIDES: &str = "SEED SEEDS CORE_TEST_SEED CORE_TEST_SEEDS COMPAT_TREE FUZZ_PLANT";
+
 /// One run of a tier.
 #[derive(Debug)]
 pub(super) struct Run {
@@ -41,21 +46,26 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn new(layout: &Layout) -> Result<Run> {
-        let (logs, results) = (layout.own_logs().join("jobs"), layout.results());
-        for dir in [&logs, &layout.setup()] {
+    pub(super) fn new(layout: &Layout, results: &Path) -> Result<Run> {
+        let logs = layout.own_logs().join("jobs");
+        for dir in results.parent().into_iter().chain([&*logs]) {
             fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
         }
         println!("logs: {}\n           wall    CPU  job", logs.display());
         Ok(Run {
             begin: Instant::now(),
             logs,
-            record: Record::open(&results)
+            record: Record::open(results)
                 .with_context(|| format!("reading {}", results.display()))?,
             watch: Watch::new(layout)?,
             total: Tally::default(),
             failures: Vec::new(),
         })
+    }
+
+    /// Treats a later change of this file like an edit of the source.
+    pub(super) fn watch(&mut self, path: PathBuf) {
+        self.watch.add(path);
     }
 
     /// Runs the tests that have not passed with their present inputs, and counts the others.
@@ -130,24 +140,30 @@ impl Run {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
+        for name in OVERRIDES.split(' ') {
+            command.env_remove(name);
+        }
         Ok(command.spawn()?.id().cast_signed())
     }
 
     fn report(&mut self, job: &Job, outcome: Outcome, text: &str) -> Result<()> {
         println!("{}", describe(job, outcome, &self.record.runs(job)));
-        for line in text.lines().filter(|line| line.starts_with("SKIPPED")) {
-            println!("    {line}");
-        }
+        let skipped = BTreeSet::from_iter(text.lines().filter(|line| line.contains("SKIPPED")));
+        skipped.iter().for_each(|line| println!("    {line}"));
         if !outcome.is_passed() {
             println!("{}", run::tail(text, TAIL_LINES));
             self.failures.push(format!(
-                "FAILED: {}; see {}",
+                "FAILED: {0}; see {1}; to repeat it, add --job {0}",
                 job.name,
                 self.log(job).display()
             ));
         }
         if !(job.is_build() && outcome.is_passed()) {
             self.total.add(outcome.tally);
+        }
+        if outcome.is_passed() && !skipped.is_empty() {
+            println!("    not recorded: a part of the job did not run");
+            return Ok(());
         }
         if self.watch.has_changed() {
             println!("    not recorded: the source has changed during the run");

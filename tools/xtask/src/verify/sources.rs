@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -35,9 +36,9 @@ impl Sources {
         let top = layout.workspace().canonicalize()?;
         // git also lists files that were deleted since the last commit.
         let read = |path: String| {
-            fs::read(top.join(&path))
-                .ok()
-                .map(|bytes| (path, hash(bytes)))
+            let file = top.join(&path);
+            let is_executable = fs::metadata(&file).ok()?.mode() & 0o100 != 0;
+            Some((path, hash((fs::read(&file).ok()?, is_executable))))
         };
         Ok(Sources {
             files: rules::files(layout)?.into_iter().filter_map(read).collect(),
@@ -148,6 +149,10 @@ impl Watch {
         Ok(Watch(paths.map(|path| (modified(&path), path)).collect()))
     }
 
+    pub(super) fn add(&mut self, path: PathBuf) {
+        self.0.push((modified(&path), path));
+    }
+
     pub(super) fn has_changed(&self) -> bool {
         self.0.iter().any(|(time, path)| modified(path) != *time)
     }
@@ -190,7 +195,11 @@ mod tests {
         fs::remove_file(dir.join("docs/b.md")).unwrap();
         assert!(watch.has_changed() && guide() == before);
         fs::write(dir.join("docs/a.md"), "edited").unwrap();
-        assert_ne!(guide(), before);
+        let edited = guide();
+        assert_ne!(edited, before);
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        fs::set_permissions(dir.join("docs/a.md"), mode).unwrap();
+        assert_ne!(guide(), edited);
         fs::remove_dir_all(&dir).unwrap();
     }
 }

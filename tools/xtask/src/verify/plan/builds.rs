@@ -70,11 +70,11 @@ impl<'a> Builds<'a> {
         let mut programs = sources.of_programs(&PROGRAMS)?;
         // The workspace's build has no BPF, and the examples are not among the programs.
         programs.extend(sources.below("cmand/bpf/ tools/conclave/examples/"));
-        programs.extend(tools(sources, "build.rs install.rs payload programs"));
+        programs.extend(tools(sources, "install.rs payload programs"));
         let mut module = sources.below("kmod/ qemu-test/bench/ qemu-test/planted/");
         module.retain(|path, _| !path.split('/').any(|dir| NOT_KERNEL.contains(&dir)));
         module.extend(sources.below("tools/xtask/kernel/"));
-        module.extend(tools(sources, "kernel kmod uml"));
+        module.extend(tools(sources, "kernel kmod root setup sizes uml"));
         let simulator = sources.of_programs(&["sim"])?;
         Ok(Builds {
             layout,
@@ -169,13 +169,13 @@ impl<'a> Builds<'a> {
         job.after(&self.programs())
             .reading(sources.below("tools/packaging/ tools/xtask/packages/build"))
             .reading(sources.select(|it| it.contains("/systemd/") || it.contains("/prometheus/")))
-            .reading(tools(sources, "deb install licences manpages root"))
+            .reading(tools(sources, "deb install licences manpages"))
             .reading(Vec::from_iter(sources.select(super::is_page).into_keys()))
     }
 }
 
 /// These modules of xtask.
-fn tools(sources: &Sources, names: &str) -> Files {
+pub(super) fn tools(sources: &Sources, names: &str) -> Files {
     let of = |name| sources.below(&format!("tools/xtask/src/{name}"));
     names.split(' ').flat_map(of).collect()
 }

@@ -157,6 +157,11 @@ impl Scenarios<'_, '_> {
         let module = "back-pressure bench-module configfs devices load module-load short-memory \
             tracepoints wire-forged";
         self.repeat(self.rust_for_linux(), "uml", module)?;
+        self.repeat(
+            self.rust_for_linux(),
+            "kasan",
+            "devices load main-job module-load",
+        )?;
         let consumers = "main-job-mixed module-switch lvmlockd md-cluster-groupd ocfs2";
         self.repeat(Variant::STOCK, "qemu", consumers)
     }

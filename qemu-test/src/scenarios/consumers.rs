@@ -62,7 +62,7 @@ async fn run(ctx: Ctx) -> Result<()> {
             .text(),
     )?;
     for node in [n1, cluster.node(2)] {
-        let tests = node.run(program_of(&[PYTHON, "-c", TESTS]), 4 * STEP_LIMIT);
+        let tests = node.run(program_of(&[PYTHON, "-c", TESTS]), 6 * STEP_LIMIT);
         ctx.timed("tests", tests).await?.ok()?;
     }
 

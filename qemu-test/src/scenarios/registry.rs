@@ -185,12 +185,12 @@ registry! {
     Full 100 watchdog_node::SCENARIO guards WATCHDOG, UNITS, &["tools/fence_tool/src/watchdog"];
     Full 150 watchdog_tco::SCENARIO guards WATCHDOG;
     Full 150 poison_pill::SCENARIO guards WATCHDOG, FENCED;
-    Full 100 witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
+    Full 75 witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
     Full 100 consumers::SCENARIO guards LIBRARY_LOCKS, &[
         "docs/programming.md", "docs/python.md", "tools/local",
     ];
     Full 50 recipes::SCENARIO guards LIBRARY_LOCKS, &["docs/programming.md"];
-    Full 50 exporter::SCENARIO guards &["tools/exporter/src", "tools/observe"];
+    Full 100 exporter::SCENARIO guards &["tools/exporter/src", "tools/observe"];
     Full 100 fence_ipmi::SCENARIO guards FENCED, AGENTS;
     Full 100 fence_scsi::SCENARIO guards FENCED, AGENTS;
     Full ALONE fence_race::SHORT guards CMAND, FENCED;
@@ -209,7 +209,7 @@ registry! {
     Full 100 short_memory::SCENARIO guards MODULE;
     Default 150 main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
     Full 100 quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
-    Full 50 outage::SCENARIO guards WIRE, &["kmod/ffi"];
+    Full 25 outage::SCENARIO guards WIRE, &["kmod/ffi"];
     Full 100 back_pressure::SCENARIO guards MODULE;
     Full 100 user_limit::SCENARIO guards &["kmod/callback", "kmod/device", "tests/clients/lockhoard.c"];
     Full 100 programs::SCENARIO guards CMAND, &[
@@ -228,26 +228,26 @@ registry! {
     Platforms 150 main_job::ARM64 guards &["kmod/runtime", "tools/xtask/arm64", "tools/xtask/src/arm64"];
     Full 100 directory::SCENARIO guards &["kmod/lockcore"];
     Default 150 file_system::GFS2 guards CONTROLD, MODULE, GFS2;
-    Full 150 file_system::GFS2_FAULTS guards CONTROLD, MODULE;
+    Full 100 file_system::GFS2_FAULTS guards CONTROLD, MODULE;
     Full 150 file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];
     Full 150 file_system::GFS2_STOCK_CONTROL guards STOCK, GFS2;
     Full 150 file_system::MODULE_SWITCH guards WIRE, &["cmand/src/known", "cmand/core/src/services"];
     Platforms 150 file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, RELEASES;
-    Platforms 150 file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
+    Platforms 100 file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
     Full 100 file_system::UPGRADE_0_3_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
-    Full 100 lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
+    Full 75 lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
     Full 100 systemd::EXPELLED guards UNITS;
-    Full 100 systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"],
+    Full 75 systemd::SCENARIO guards UNITS, &["cmand/src", "fenced/src", "dlm_controld/src"],
         &["docs/programming.md", "tools/dlm_tool/src/lock"],
         &["tools/packaging/etc/dlm-lockspace@.service"],
         &["tools/cman_tool/src/hooks", "tools/cman_tool/systemd"];
-    Full 100 shared_vg::SCENARIO guards UNITS, &["tools/packaging/etc"];
+    Full 75 shared_vg::SCENARIO guards UNITS, &["tools/packaging/etc"];
     Full 150 storage_operations::SCENARIO guards CONTROLD, GFS2, &["tools/packaging/etc"];
-    Full 150 read_ahead::SCENARIO guards MODULE;
+    Full 100 read_ahead::SCENARIO guards MODULE;
     Full ALONE many_cpus::SCENARIO guards MODULE;
-    Full 100 gfs2_hangs::SCENARIO guards CONTROLD, MODULE, &["tools/observe"];
+    Full 75 gfs2_hangs::SCENARIO guards CONTROLD, MODULE, &["tools/observe"];
     Full 100 ocfs2_sharing::SCENARIO guards CMAND, CONTROLD, &["kmod/device", "kmod/lockspace"];
     Platforms 150 stable_kernel::LINUX_6_1 guards IN_TREE;
     Platforms 150 stable_kernel::LINUX_6_12 guards IN_TREE;
@@ -270,14 +270,14 @@ registry! {
         "dlm_controld/src/launcher",
         "docs/pacemaker.md",
     ];
-    Full 50 pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
-    Full 50 pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
+    Full 75 pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
+    Full 75 pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
     Full 100 init::SCENARIO guards ADMIN;
     Full 100 init::WITNESS guards ADMIN;
     Full 100 init::DISK_PILL guards ADMIN;
     Full 50 maintenance::SCENARIO guards &["cmand/core/src/membership/window", "cmand/rt/src/pause"];
-    Full 50 sbd::SCENARIO guards GROUPD, PACEMAKER;
-    Full 50 sbd::DISK guards GROUPD, PACEMAKER;
+    Full 75 sbd::SCENARIO guards GROUPD, PACEMAKER;
+    Full 75 sbd::DISK guards GROUPD, PACEMAKER;
     Full 150 file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;
     Full 150 file_system::OCFS2_GROUPD guards &["qemu-test/src/shared_fs"];
     Full 150 md_cluster::GROUPD guards &["kmod/capi"];

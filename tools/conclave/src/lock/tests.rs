@@ -8,6 +8,9 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -236,6 +239,13 @@ fn a_grant_that_is_read_after_a_leave_gives_no_guard() {
     assert!(matches!(request.wait(HUNG), Err(Error::LockLost { .. })));
 }
 
+/// Until its exec, a child has a copy of every descriptor, which delays the effect of a close. So a
+/// test that closes cmand's descriptors must not overlap one that starts a process.
+fn without_children() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn start_cmand(dir: &Path) -> UnixListener {
     let _ = fs::remove_file(dir.join("cmand.tokens"));
     UnixListener::bind(dir.join("cmand.tokens")).unwrap()
@@ -250,6 +260,7 @@ fn gain_quorum(dir: &Path) -> File {
 
 #[test]
 fn a_lock_survives_a_gap_in_quorum_but_not_a_restart_of_cmand() {
+    let _turn = without_children();
     let dir = tempfile::tempdir().unwrap();
     let (cmand, quorum) = (start_cmand(dir.path()), gain_quorum(dir.path()));
     let kernel = Kernel::within(dir);
@@ -308,6 +319,7 @@ fn only_a_blocking_call_names_the_thread_as_the_owner() {
 /// cmand's FIFO closes before its sockets when it is killed.
 #[test]
 fn a_dying_cmand_is_not_taken_for_a_loss_of_quorum() {
+    let _turn = without_children();
     let dir = tempfile::tempdir().unwrap();
     let (_cmand, quorum) = (start_cmand(dir.path()), gain_quorum(dir.path()));
     let epoch = std::time::SystemTime::UNIX_EPOCH;
@@ -324,6 +336,7 @@ fn a_dying_cmand_is_not_taken_for_a_loss_of_quorum() {
 async fn a_lack_of_descriptors_is_not_a_lost_lock() {
     const NAME: &str = "a_lack_of_descriptors_is_not_a_lost_lock";
     if std::env::var_os(NAME).is_none() {
+        let _turn = without_children();
         let mut child = std::process::Command::new("sh");
         child.args(["-c", r#"ulimit -n 64 && exec "$@""#, "sh"]);
         child.arg(std::env::current_exe().unwrap()).arg(NAME);

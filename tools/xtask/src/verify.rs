@@ -24,6 +24,7 @@ use self::run::Run;
 pub(crate) use self::task::Task;
 use crate::changes::Changes;
 use crate::paths::Layout;
+use crate::step::Turn;
 
 /// Arguments of `cargo xtask test`.
 #[derive(Debug, clap::Args)]
@@ -85,6 +86,8 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
     if tier >= Tier::Full && !args.in_place {
         return snapshot::run_again(layout);
     }
+    // The builds of a second run would replace packages that this one is testing.
+    let _turn = Turn::take_in(&layout.target(), "test")?;
     let base = args.changed.as_deref();
     let changes = base.map(|base| Changes::since(layout, base)).transpose()?;
     // The quick tier must work without the setup, which may belong to root.

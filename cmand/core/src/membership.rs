@@ -305,7 +305,9 @@ impl Membership {
         let (state, from, now) = (&mut self.state, origin.node, cx.peers.now);
         state.barred.report(from, beat.boot, cx.out);
         state.mismatches.note_match(cx.peers, from);
-        state.skips_wait |= beat.waives;
+        // `quorum unblock` spreads among the nodes that wait, and ends with any view.
+        state.skips_wait =
+            (state.skips_wait || beat.waives) && beat.view.or(state.view_id()).is_none();
         self.proposer.observe_round(beat.round, cx.out);
         if beat.view != state.view_id() {
             return self
@@ -442,6 +444,7 @@ impl Membership {
         let old_members = Vec::from_iter(state.members());
         let (installed, changes) = Installed::new(env.config.node, decided, state.view.take());
         state.view = Some(installed);
+        state.skips_wait = false;
         if state.standing == Standing::Joining {
             state.standing = Standing::Member;
         }
@@ -624,7 +627,7 @@ impl Membership {
     }
 
     pub(crate) fn waive_wait_for_all(&mut self) {
-        self.state.skips_wait = true;
+        self.state.skips_wait = self.state.view.is_none();
     }
 
     /// See [`crate::Core::accept_config`].

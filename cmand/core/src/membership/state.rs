@@ -90,7 +90,7 @@ pub(crate) struct State {
     pub(super) standing: Standing,
     pub(super) view: Option<Installed>,
     pub(super) recount: Option<Recount>,
-    /// An operator has waived `wait_for_all`.
+    /// An operator has unblocked the bootstrap, and no view is known yet.
     pub(super) skips_wait: bool,
     /// See [`crate::Core::await_all`].
     pub(super) awaits_all: bool,
@@ -529,6 +529,8 @@ impl State {
     /// Checks rule 2 of the crate on a value, and against its base if that is this node's view.
     pub(super) fn is_legal(&self, config: &ActiveConfig, value: &Value) -> bool {
         let mut proposal = self.proposal(value.base.is_none(), &value.members, &value.departed);
+        // Only the proposer has to know of an operator's `quorum unblock`.
+        proposal.skips_wait = true;
         // A joining node does not know the base. The continuing members check it.
         proposal.follows_quorate |= self.view.is_none() && value.base.is_some() && value.quorate;
         // Each voter of a resumed half checks its own mark.

@@ -634,11 +634,9 @@ impl Membership {
     pub(crate) fn accept_config(&mut self, config: &ActiveConfig, out: &mut Output) {
         self.state.mismatches.accept();
         out.report(Event::ConfigAccepted);
-        // The operator vouches for the configuration, and not for the votes that were forgotten.
-        if self.state.storage.is_blank() {
+        // The operator vouches for the configuration, and not for the views that were missed.
+        if self.state.view.is_none() && !self.state.is_config_confirmed(config) {
             self.state.storage.start_afresh(out);
-        } else {
-            self.remember_config(config, out);
         }
     }
 

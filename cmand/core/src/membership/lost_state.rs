@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Nodes without history: they are new, or have lost their state file.
+//! Nodes without history: they are new, have lost their state file, or an operator has given them
+//! other votes.
 //!
-//! The two cases look the same, so such a node may have voted on any view. Its promise does not
+//! These cases look the same, so such a node may have voted on any view. Its promise does not
 //! show that the base of a ballot has no successor; the other nodes of the ballot must show that
 //! ([`cmand_quorum::Rule::is_conclusive`]). It has history again once it installs a quorate view.
 //!
@@ -23,6 +24,10 @@ use crate::wire::Value;
 /// The view numbers that a first view skips if its members may have missed the latest views.
 const UNSEEN_VIEWS: u64 = 1000;
 
+/// The same if no member has history, as after `config accept`. The lost nodes may themselves have
+/// skipped [`UNSEEN_VIEWS`] several times.
+const UNSEEN_CLUSTERS: u64 = 10 * UNSEEN_VIEWS;
+
 /// Whether this node must not accept a value, because it lacks history and the ballot relies on it.
 pub(super) fn must_refuse(state: &State, peers: Peers, ballot: &[Member], value: &Value) -> bool {
     let stay = value.members.iter().filter(|(_, joins)| !joins);
@@ -38,10 +43,15 @@ pub(super) fn must_refuse(state: &State, peers: Peers, ballot: &[Member], value:
 pub(super) fn first_number(state: &State, peers: Peers, nodes: &[Member], floor: u64) -> u64 {
     let (rule, witnessed) = (peers.config.rule(), state.history.witnessed);
     let informed = informed(state, peers, nodes);
-    let starts_alone = !rule.is_majority(nodes.iter().map(|member| member.node));
-    let has_lost_state = witnessed > floor || !informed.is_empty() && !rule.is_majority(informed);
-    let skips = starts_alone || has_lost_state;
-    floor.max(witnessed) + if skips { UNSEEN_VIEWS } else { 1 }
+    let is_new = floor == 0 && rule.is_majority(nodes.iter().map(|member| member.node));
+    let step = if floor > 0 && informed.is_empty() {
+        UNSEEN_CLUSTERS
+    } else if witnessed <= floor && (is_new || rule.is_majority(informed)) {
+        1
+    } else {
+        UNSEEN_VIEWS
+    };
+    floor.max(witnessed) + step
 }
 
 /// The end of the reason for lost quorum, if only the lack of history keeps the reachable nodes

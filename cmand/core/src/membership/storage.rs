@@ -152,7 +152,7 @@ impl Storage {
         self.write(out);
     }
 
-    /// Lets a node without history form a new cluster, like a new node.
+    /// Lets this node form a new cluster as a node without history. Its view number stays.
     pub(super) fn start_afresh(&mut self, out: &mut Output) {
         self.config = RememberedConfig::Nothing;
         self.write(out);

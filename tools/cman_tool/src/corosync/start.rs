@@ -212,7 +212,8 @@ pub(crate) fn forget() -> Result<()> {
         .try_for_each(|path| set_aside(path.as_ref(), "former"))
 }
 
-/// Lets the node bootstrap with other votes. The view number stays, so fencing tokens keep growing.
+/// Lets the node bootstrap with other votes. Its first view then skips the numbers that it may
+/// have missed, as after `config accept`.
 fn forget_digest() -> Result<()> {
     let line = std::fs::read_to_string(VIEW).unwrap_or_default();
     match line.split_once(' ') {

@@ -276,9 +276,9 @@ impl Membership {
     fn send_saved(&mut self, now: Instant, is_new: bool, out: &mut Vec<Applied>) {
         let mut saved = take(&mut self.saved);
         // View numbers start again if a majority loses `cmand.view`. A record from before that must
-        // not pass for the fencing of a present victim.
+        // not outrank the records that follow it.
         for (_, record) in &mut saved.history {
-            if record.place.view > self.position.view {
+            if record.place > self.position {
                 record.place = Place::default();
             }
         }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Merges the state that daemons have saved from earlier domains. Of two entries for one node, the
-//! one that is later in the total order wins.
+//! one that is later in the total order wins. A record clears only the incarnation that it names.
 
 use super::Applied;
 use super::Context;
@@ -78,21 +78,21 @@ impl Replica {
             self.history.insert(node, record);
             return;
         };
-        let is_old = victim.view.max(record.place.view) < cx.place.view;
+        // View numbers can start again, so a position alone never shows whom a record is about.
         let is_same = victim.incarnation.is_some() && victim.incarnation == record.ended;
-        if is_same && victim.reason == Reason::Failed {
-            // The node failed because it was fenced.
-            self.clear(cx, node, record);
-            self.history
-                .entry(node)
-                .and_modify(|it| it.place = record.place);
-        } else if victim.place < record.place {
-            self.clear(cx, node, record);
-        } else {
+        // A node can fail because it was fenced, and then its record is the earlier of the two.
+        if !is_same || victim.reason != Reason::Failed && record.place <= victim.place {
             self.history.insert(node, record);
+            return;
         }
-        // That failure is over, but the node may have been a member again since.
-        if is_old && !self.is_victim(node) {
+        self.clear(cx, node, record);
+        self.history
+            .entry(node)
+            .and_modify(|it| it.place = record.place);
+        // After any earlier failure, the node may have been a member again.
+        let mut departed = cx.view.into_iter().flat_map(|view| &view.departed);
+        if !departed.any(|it| (it.member.node, Some(it.member.incarnation)) == (node, record.ended))
+        {
             self.accuse_if_unseen(cx, node);
         }
     }

@@ -530,6 +530,9 @@ pub struct Node {
     pub member: bool,
     /// Whether the node is reachable.
     pub heard: bool,
+    /// Whether it is another node that is expelled and still runs. It does not count as reachable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expelled: bool,
     /// Milliseconds since a packet from the node last arrived; null if none ever has.
     pub silent_ms: Option<u64>,
     /// The longest gap between packets of this incarnation that ended before the detection timeout,

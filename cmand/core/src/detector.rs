@@ -205,15 +205,27 @@ impl Detector {
         target: (NodeId, Option<BootId>),
         out: &mut Output,
     ) -> Result<(), RequestError> {
-        self.probes.start(env, &self.records, token, target, out)
+        self.probes.start(env, token, target, out)
     }
 
-    /// Answers probes with a proof from any incarnation of a node.
-    pub(crate) fn answer_probes(&mut self, node: NodeId, beat: &Heartbeat, out: &mut Output) {
-        self.probes.note_proof(node, beat, out);
+    /// Handles a proof that a boot runs, whatever its incarnation, standing and configuration are.
+    /// `stale_view` is the sender's view, if that is superseded.
+    pub(crate) fn note_running(
+        &mut self,
+        env: Env,
+        from: Origin,
+        beat: &Heartbeat,
+        stale_view: Option<u64>,
+        out: &mut Output,
+    ) {
+        if env.config.is_peer(from.node) {
+            self.probes.note_proof(env.now, from.node, beat, out);
+            self.fenced.note_proof(env.now, from, beat, stale_view, out);
+            self.record(from.node).expelled_at = beat.half().is_expelled.then_some(env.now);
+        }
     }
 
     pub(crate) fn expire_probes(&mut self, env: Env, out: &mut Output) {
-        self.probes.expire(env, &self.records, out);
+        self.probes.expire(env, out);
     }
 }

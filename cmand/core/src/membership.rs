@@ -362,6 +362,7 @@ impl Membership {
         let half = HalfFields {
             disk_test: state.storage.test_result(peers.env()),
             is_pledged: self.is_pledged(),
+            is_expelled: state.standing == Standing::Expelled,
             mark: state.storage.half().map(HalfFields::shorten),
         };
         let unanswered_ms = state.evidence.unanswered_ms(peers.now);

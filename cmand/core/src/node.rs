@@ -340,7 +340,7 @@ impl Core {
             }
             Standing::Joining => self.restart(now, reason, Vec::new(), out),
             Standing::Member | Standing::Leaving => {
-                // A node that believes this one fenced must learn that it is running.
+                // A node of an earlier release gets no later proof that this one is running.
                 self.broadcast_heartbeat(now, out);
                 self.expel(now, reason, out);
             }

@@ -115,11 +115,12 @@ use crate::endpoint::HeardOn;
 
 /// The highest protocol that this build supports. Protocol 2 adds the message `Run`. Protocol 3
 /// adds the health report in heartbeats, contests, and the wait for the state file. Protocol 4 adds
-/// the marks of poison-pill disks, and maintenance windows.
+/// the marks of poison-pill disks, and maintenance windows. Protocol 5 adds the heartbeats of
+/// expelled nodes, open votes in promises, and an agreed preference in ties.
 ///
 /// Heartbeats announce this number, and a view uses the lowest one among its members. Fields that
 /// need no agreement go at the end of the heartbeat, where a receiver ignores unknown ones.
-pub const PROTOCOL: u16 = 4 + cfg!(feature = "next-release") as u16;
+pub const PROTOCOL: u16 = 5 + cfg!(feature = "next-release") as u16;
 
 /// What this build adds to its heartbeats after the health report.
 pub(crate) const LATER_FIELDS: &[u8] = if cfg!(feature = "next-release") {

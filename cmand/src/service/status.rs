@@ -110,6 +110,7 @@ pub(super) fn nodes(
             votes: node.votes,
             member: known.member,
             heard: known.heard,
+            expelled: known.is_expelled,
             silent_ms: known.silent_ms,
             longest_silent_ms: known.longest_silent_ms,
             incarnation: known.incarnation,

@@ -202,6 +202,7 @@ mod tests {
             votes: 1,
             member,
             heard: member,
+            expelled: false,
             silent_ms: member.then_some(40),
             longest_silent_ms: if member { 170 } else { 0 },
             incarnation: member.then_some(Incarnation(7)),

@@ -156,6 +156,7 @@ mod tests {
             votes,
             member,
             heard: true,
+            expelled: false,
             silent_ms: None,
             longest_silent_ms: 0,
             incarnation: None,

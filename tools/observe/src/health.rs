@@ -183,7 +183,10 @@ impl Findings {
             self.add(Check::INQUORATE, &status.reason);
         }
         for node in &cmand.nodes {
-            if !node.heard {
+            if node.expelled {
+                let text = format!("{} is expelled and still runs; it must be reset", node.name);
+                self.add(Check::NODE_DOWN, text);
+            } else if !node.heard {
                 self.add(Check::NODE_DOWN, format!("{} is unreachable", node.name));
             } else if !node.member && status.quorate {
                 self.add(Check::NODE_DOWN, format!("{} is not a member", node.name));

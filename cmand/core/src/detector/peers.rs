@@ -107,6 +107,12 @@ impl<'a> Peers<'a> {
         self.record(node).is_some_and(|it| it.was_late(self.env()))
     }
 
+    /// Whether a peer is known to be expelled, and still runs.
+    pub(crate) fn is_expelled(self, node: NodeId) -> bool {
+        let at = self.record(node).and_then(|it| it.expelled_at);
+        at.is_some_and(|at| self.env().is_recent(at))
+    }
+
     pub(crate) fn has_exited(self, node: NodeId) -> bool {
         self.record(node).is_some_and(Record::has_exited)
     }

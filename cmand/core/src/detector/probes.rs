@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use super::record::Record;
 use crate::BootId;
 use crate::Effect;
 use crate::Event;
@@ -20,7 +19,8 @@ use crate::wire::Heartbeat;
 /// The most outstanding probes.
 const LIMIT: usize = 64;
 
-type Records = BTreeMap<NodeId, Record>;
+/// When each boot last proved that it runs, until it has been silent for long enough.
+type Proofs = BTreeMap<(NodeId, BootId), Instant>;
 
 #[derive(Debug)]
 struct Probe {
@@ -32,16 +32,15 @@ struct Probe {
 }
 
 impl Probe {
-    fn matches(&self, beat: &Heartbeat) -> bool {
-        self.boot.is_none_or(|boot| boot == beat.boot)
+    fn matches(&self, node: NodeId, boot: BootId) -> bool {
+        self.node == node && self.boot.is_none_or(|it| it == boot)
     }
 
-    fn is_silent(&self, env: Env, records: &Records) -> bool {
-        // An unknown boot may be the probed one.
-        let may_match = |record: &&Record| record.newest().is_none_or(|(_, it)| self.matches(it));
-        let record = records.get(&self.node).filter(may_match);
-        let proven_at = record.and_then(Record::proven_at);
-        proven_at.is_none_or(|at| has_timed_out(env, at))
+    fn is_silent(&self, env: Env, proofs: &Proofs) -> bool {
+        let mut own = proofs
+            .iter()
+            .filter(|((node, boot), _)| self.matches(*node, *boot));
+        own.all(|(_, at)| has_timed_out(env, *at))
     }
 
     fn answer(&self, alive: bool, out: &mut Output) {
@@ -55,18 +54,21 @@ fn has_timed_out(env: Env, since: Instant) -> bool {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Probes(Vec<Probe>);
+pub(super) struct Probes {
+    open: Vec<Probe>,
+    proofs: Proofs,
+}
 
 impl Probes {
     pub(super) fn start(
         &mut self,
         env: Env,
-        records: &Records,
+
         token: u64,
         (node, boot): (NodeId, Option<BootId>),
         out: &mut Output,
     ) -> Result<(), RequestError> {
-        if self.0.len() >= LIMIT {
+        if self.open.len() >= LIMIT {
             return Err(RequestError::Full);
         }
         let probe = Probe {
@@ -75,32 +77,42 @@ impl Probes {
             boot,
             since: env.now,
         };
-        if probe.is_silent(env, records) {
+        if probe.is_silent(env, &self.proofs) {
             probe.answer(false, out);
         } else {
-            self.0.push(probe);
+            self.open.push(probe);
         }
         Ok(())
     }
 
-    pub(super) fn note_proof(&mut self, node: NodeId, beat: &Heartbeat, out: &mut Output) {
+    pub(super) fn note_proof(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        beat: &Heartbeat,
+        out: &mut Output,
+    ) {
+        self.proofs.insert((node, beat.boot), now);
         let echo = Instant(beat.echo.1);
-        let is_answered = |it: &mut Probe| it.node == node && it.matches(beat) && echo >= it.since;
-        for probe in self.0.extract_if(.., is_answered) {
+        let is_answered = |it: &mut Probe| it.matches(node, beat.boot) && echo >= it.since;
+        for probe in self.open.extract_if(.., is_answered) {
             probe.answer(true, out);
             out.report(Event::FencingRefuted { node });
         }
     }
 
-    pub(super) fn expire(&mut self, env: Env, records: &Records, out: &mut Output) {
-        let is_over = |it: &mut Probe| has_timed_out(env, it.since) && it.is_silent(env, records);
-        for probe in self.0.extract_if(.., is_over) {
+    pub(super) fn expire(&mut self, env: Env, out: &mut Output) {
+        self.proofs.retain(|_, at| !has_timed_out(env, *at));
+        let is_over =
+            |it: &mut Probe| has_timed_out(env, it.since) && it.is_silent(env, &self.proofs);
+        for probe in self.open.extract_if(.., is_over) {
             probe.answer(false, out);
         }
     }
 
     /// Discounts the silence during a local pause.
     pub(super) fn restart_timers(&mut self, now: Instant) {
-        self.0.iter_mut().for_each(|probe| probe.since = now);
+        self.open.iter_mut().for_each(|probe| probe.since = now);
+        self.proofs.values_mut().for_each(|at| *at = now);
     }
 }

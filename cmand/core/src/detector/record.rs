@@ -39,6 +39,8 @@ pub(crate) struct Record {
     late_at: Option<Instant>,
     /// The longest silence that ended within the detection time.
     longest_silent_ms: u64,
+    /// The time of its last proof, if that said that it is expelled.
+    pub(super) expelled_at: Option<Instant>,
     /// Its death notice has arrived.
     has_exited: bool,
     /// It uses a different configuration, so its proofs do not count.

@@ -47,11 +47,25 @@ fn a_second_pause_gives_grace_only_to_a_peer_whose_packets_arrive() {
 
 #[test]
 fn a_probe_ignores_heartbeats_that_were_already_in_flight() {
-    let (mut detector, asked_at) = (detector(), START.after(10));
+    // The peer is not reachable, as if it were expelled or had another configuration.
+    let (mut detector, asked_at, config) = (Detector::new(START), START.after(10), config(1));
     let (token, alive) = (7, true);
-    let probe = capture(|out| detector.probe(config(1).at(asked_at), token, (PEER, None), out));
+    let prove = |it: &mut Detector, echo| {
+        capture(|out| {
+            it.note_running(
+                config.at(asked_at),
+                origin(2),
+                &heartbeat(2, echo),
+                None,
+                out,
+            )
+        })
+        .1
+    };
+    prove(&mut detector, START);
+    let probe = capture(|out| detector.probe(config.at(asked_at), token, (PEER, None), out));
     assert_eq!(probe, (Ok(()), vec![]));
-    let mut answer = |echo| capture(|out| detector.answer_probes(PEER, &heartbeat(2, echo), out)).1;
+    let mut answer = |echo| prove(&mut detector, echo);
     assert_eq!(answer(START), []);
     assert_eq!(answer(asked_at)[0], Effect::Probed { token, alive });
 }

@@ -155,6 +155,7 @@ fn absence(state: &State, peers: Peers, node: NodeId) -> String {
     let has_left = state.view.is_some() && state.history.has_left(node);
     let age_ms = peers.heartbeat_age_ms(node).unwrap_or(u64::MAX);
     let cause = match (peers.beat(node), peers.silent_ms(node)) {
+        _ if peers.is_expelled(node) => "is expelled",
         _ if is_mismatched => "has a different configuration",
         (Some(beat), _) if beat.view.is_none() => "is joining",
         _ if has_left => "has left",

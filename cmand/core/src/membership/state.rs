@@ -228,10 +228,11 @@ impl State {
         matches!(self.standing, Standing::Going { since } if is_over(since))
     }
 
-    /// Whether a member is known to have left, exited or been fenced.
+    /// Whether a member is known to have left or exited, or to be expelled or fenced.
     pub(super) fn is_gone(&self, peers: Peers, member: &Member) -> bool {
         self.leaving().contains(&member.node)
             || peers.has_exited(member.node)
+            || peers.is_expelled(member.node)
             || self.tie.fencing_of(member).is_some()
     }
 

@@ -20,6 +20,9 @@ use crate::transport::is_proof;
 use crate::wire::Heartbeat;
 use crate::wire::Message;
 
+/// An earlier protocol would count the votes of an expelled node that sends heartbeats.
+const PROOF_PROTOCOL: u16 = 5;
+
 impl Core {
     /// Handles a datagram that arrived at this node's address on a link.
     pub fn handle_datagram(
@@ -30,7 +33,7 @@ impl Core {
         fx: &mut dyn Sink,
     ) {
         if self.state().standing() == Standing::Expelled {
-            return self.request_reset(now, from, datagram, fx);
+            return self.answer_as_expelled(now, from, datagram, fx);
         } else if self.has_stopped() {
             return;
         }
@@ -44,31 +47,42 @@ impl Core {
         });
     }
 
-    /// The only input of an expelled node.
-    fn request_reset(&mut self, now: Instant, at: Endpoint, datagram: &[u8], fx: &mut dyn Sink) {
-        // Without pill disks, its watchdog resets it.
-        let resets_itself = self
-            .lease
-            .as_ref()
-            .is_some_and(|it| it.armed().disks.is_none());
-        if !self.config.has_fencing || resets_itself && !self.state().is_standby() {
-            return;
-        }
+    /// The only input of an expelled node. It proves that it still runs, and may ask for a reset.
+    fn answer_as_expelled(
+        &mut self,
+        now: Instant,
+        at: Endpoint,
+        datagram: &[u8],
+        fx: &mut dyn Sink,
+    ) {
         let received = self.run(&mut Vec::new(), |core, ignored| {
             core.transport
                 .receive(core.config.at(now), None, at, datagram, ignored)
         });
-        if let Ok((header, Received::Current(message) | Received::Rival(message))) = received
-            && let Message::Heartbeat(beat) = message
+        let Ok((header, Received::Current(message) | Received::Rival(message))) = received else {
+            return;
+        };
+        let Message::Heartbeat(beat) = message else {
+            return;
+        };
+        let (own, out) = (
+            self.heartbeat(now),
+            &mut Output::new(fx, &mut self.counters),
+        );
+        if beat.protocol.min(own.protocol) >= PROOF_PROTOCOL && !beat.half().is_expelled {
+            self.transport
+                .answer(header.origin(at), beat.time, own, out);
+        }
+        let resets_itself = self.lease.is_some() && !self.membership.state().is_standby();
+        if self.config.has_fencing
+            && !resets_itself
             && self
                 .expulsion
                 .note_heartbeat(self.config.at(now), header.from, &beat)
         {
             let (boot, echo) = (self.config.boot, (header.incarnation, beat.time));
-            let request = Message::Expelled { boot, echo };
-            self.run(fx, |core, out| {
-                core.transport.send(header.from, request, out)
-            });
+            self.transport
+                .send(header.from, Message::Expelled { boot, echo }, out);
         }
     }
 
@@ -84,6 +98,13 @@ impl Core {
         let from = header.origin(at);
         match received {
             Received::Nothing => Ok(Review::Skip),
+            Received::Current(Message::Heartbeat(beat))
+            | Received::Rival(Message::Heartbeat(beat))
+            | Received::Unlisted(Message::Heartbeat(beat), _)
+                if beat.half().is_expelled =>
+            {
+                Ok(self.check_fencing(now, from, &beat, out))
+            }
             Received::Current(Message::Heartbeat(beat)) => {
                 Ok(self.on_heartbeat(now, from, &beat, out))
             }
@@ -227,13 +248,10 @@ impl Core {
         if !is_proof(self.config.at(now), beat) {
             return Review::Skip;
         }
-        self.detector.answer_probes(from.node, beat, out);
-        let is_refuted = self.membership.note_proof(from.node, beat, out);
         let stale_view = self.state().stale_view(from.node, beat);
         self.detector
-            .fenced_mut()
-            .note_proof(now, from, beat, stale_view, out);
-        Review::when(is_refuted)
+            .note_running(self.config.at(now), from, beat, stale_view, out);
+        Review::when(self.membership.note_proof(from.node, beat, out))
     }
 
     /// A stale heartbeat can prove that a reverted machine runs, but has no other effect.
@@ -243,12 +261,14 @@ impl Core {
         }
         let stale_view = self.state().stale_view(from.node, beat);
         self.detector
-            .fenced_mut()
-            .note_proof(now, from, beat, stale_view, out);
+            .note_running(self.config.at(now), from, beat, stale_view, out);
         // Without an answer, one of two nodes would see a tie, fence this node and continue with
         // its stale state. The answer expels it. Other nodes cannot get quorum, and are left to
         // repeat their proof.
-        if matches!(self.config.ties, Ties::Fencing | Ties::Witness(_)) && stale_view.is_some() {
+        if matches!(self.config.ties, Ties::Fencing | Ties::Witness(_))
+            && stale_view.is_some()
+            && !beat.half().is_expelled
+        {
             self.transport
                 .answer(from, beat.time, self.heartbeat(now), out);
         }

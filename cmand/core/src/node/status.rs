@@ -71,6 +71,8 @@ pub struct PeerStatus {
     pub member: bool,
     /// Whether it is heard now; this node always is.
     pub heard: bool,
+    /// Whether it is expelled, and still runs.
+    pub is_expelled: bool,
     /// Milliseconds since it was heard last.
     pub silent_ms: Option<u64>,
     /// The longest this incarnation of it was silent and heard again in time; against the
@@ -130,6 +132,7 @@ impl Core {
         PeerStatus {
             member: state.member(node).is_some(),
             heard: is_local || state.is_present(peers, node),
+            is_expelled: peers.is_expelled(node),
             silent_ms: peers.silent_ms(node).or(is_local.then_some(0)),
             longest_silent_ms: peers.record(node).map_or(0, |it| it.longest_silent_ms()),
             incarnation: state.member(node).map(|member| member.incarnation),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The heartbeat fields for a half of the votes: u8 3, flags u8, and a mark u32 if flag 8 is set.
+//! The heartbeat fields for halves and expulsion: u8 3, flags u8, and a mark u32 if flag 8 is set.
 //!
 //! They follow the timestamps in [`Heartbeat::later`], and are omitted while they have their
 //! defaults. Earlier releases skip them.
@@ -15,6 +15,7 @@ const TAG: u8 = 3;
 const DISK_MASK: u8 = 3;
 const PLEDGED: u8 = 4;
 const MARKED: u8 = 8;
+const EXPELLED: u8 = 16;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct HalfFields {
@@ -24,6 +25,8 @@ pub(crate) struct HalfFields {
     pub(crate) is_pledged: bool,
     /// The sender's stored mark, shortened. It guides plans; each acceptor checks its own mark.
     pub(crate) mark: Option<u32>,
+    /// The sender is expelled. Its heartbeat proves that it runs, and means nothing else.
+    pub(crate) is_expelled: bool,
 }
 
 impl HalfFields {
@@ -32,7 +35,9 @@ impl HalfFields {
     }
 
     pub(crate) fn encode(self) -> Vec<u8> {
-        let flags = self.disk_test as u8 | if self.is_pledged { PLEDGED } else { 0 };
+        let flags = self.disk_test as u8
+            | if self.is_pledged { PLEDGED } else { 0 }
+            | if self.is_expelled { EXPELLED } else { 0 };
         match self.mark {
             Some(mark) => [&[TAG, flags | MARKED][..], &mark.to_le_bytes()].concat(),
             None if flags == 0 => Vec::new(),
@@ -53,6 +58,7 @@ impl Heartbeat {
                 _ => Disk::Failing,
             },
             is_pledged: flags & PLEDGED != 0,
+            is_expelled: flags & EXPELLED != 0,
             mark: Reader(rest).u32().ok().filter(|_| flags & MARKED != 0),
         }
     }

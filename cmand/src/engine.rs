@@ -453,6 +453,7 @@ impl Sink for Outputs {
                 payload,
             } => self.notices.deliver(group, from, payload),
             Effect::Lease(start) => self.watchdog.iter().for_each(|it| it.renew(start)),
+            Effect::LastLease(start) => self.watchdog.iter().for_each(|it| it.surrender(start)),
             Effect::Event(ref event) => {
                 match event.level() {
                     Level::Warn => tracing::warn!("{event}"),

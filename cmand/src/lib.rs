@@ -59,6 +59,10 @@ use watchdog::Watchdog;
 /// # Errors
 /// [`Error`]; its [`Error::status`] is the exit status.
 pub fn run(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
+    serve(args, log, blocked).inspect_err(|error| watchdog::surrender_after(error, &args.socket))
+}
+
+fn serve(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     let (config, text) = config::load_text(&args.config)?;
     let node = config.local_node(args.node.as_deref())?.clone();
     let key = Secret(key::read(&config.cluster.key_file)?);

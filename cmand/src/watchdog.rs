@@ -8,6 +8,8 @@
 mod arming;
 mod marks;
 
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
@@ -55,6 +57,8 @@ pub(crate) struct Condition {
 
 enum Update {
     Renew(Instant),
+    /// The last lease.
+    Expelled(Instant),
     Left,
 }
 
@@ -160,6 +164,11 @@ impl Watchdog {
         let _ = self.updates.send(Update::Renew(start));
     }
 
+    /// Passes on the last lease, which the pill disks must not extend.
+    pub(crate) fn surrender(&self, start: Instant) {
+        let _ = self.updates.send(Update::Expelled(start));
+    }
+
     /// Returns `true` once, after the holder has accepted its first lease.
     pub(crate) fn take_confirmation(&self) -> bool {
         self.confirmed.swap(false, Ordering::Relaxed)
@@ -167,6 +176,17 @@ impl Watchdog {
 
     pub(crate) fn disarm(self) {
         let _ = self.updates.send(Update::Left);
+    }
+}
+
+/// Has the watchdog reset a node on which cmand cannot start before a reset. `socket` is cmand's.
+pub(crate) fn surrender_after(error: &Error, socket: &Path) {
+    // A second cmand gets the same errors from the lockspaces and the lease of a healthy one.
+    let is_served = |path: &Path| UnixStream::connect(path).is_ok();
+    if needs_reset(error) && !is_served(socket) && !is_served(&socket.with_file_name("cmand.sock"))
+    {
+        // Most nodes run no holder.
+        let _ = arming::call(&arming::socket(socket), CALL_LIMIT, &Request::Surrender);
     }
 }
 
@@ -223,9 +243,10 @@ impl Holder {
     fn serve(&self, queue: &mpsc::Receiver<Update>, announced: Terms) {
         let (mut is_bound, mut is_failing) = (false, false);
         while let Some(first) = self.next_update(queue, is_bound) {
-            let Update::Renew(Instant(granted_ms)) = queue.try_iter().last().unwrap_or(first)
-            else {
-                return self.disarm();
+            let last = queue.try_iter().last().unwrap_or(first);
+            let Instant(granted_ms) = match last {
+                Update::Renew(start) | Update::Expelled(start) => start,
+                Update::Left => return self.disarm(),
             };
             let renew = Request::Renew {
                 incarnation: self.arming.incarnation(),
@@ -236,7 +257,10 @@ impl Holder {
             } else {
                 self.arming.maintain(announced)
             };
-            let result = armed.and_then(|()| self.call(&renew));
+            let mut result = armed.and_then(|()| self.call(&renew));
+            if let Update::Expelled(_) = last {
+                result = result.and(self.call(&Request::Surrender));
+            }
             match &result {
                 Ok(_) if !is_bound => self.confirmed.store(true, Ordering::Relaxed),
                 Err(error) if !is_failing => {

@@ -169,6 +169,8 @@ pub enum Effect {
     PeerExpelled(NodeId, BootId),
     /// Pass the lease that began at this time to the watchdog's holder; see [`crate::Core::arm`].
     Lease(Instant),
+    /// The same for the last lease of an expelled node. The holder must then surrender.
+    LastLease(Instant),
     /// Log this event.
     Event(Event),
 }

@@ -22,6 +22,15 @@ use super::CALL_LIMIT;
 /// Arming includes disk I/O.
 const ARM_LIMIT: Duration = Duration::from_secs(20);
 
+/// The holder's socket is in the directory of `cmand`, cmand's own.
+pub(super) fn socket(cmand: &Path) -> PathBuf {
+    cmand.with_file_name(format!("{DAEMON}.sock"))
+}
+
+pub(super) fn call(socket: &Path, limit: Duration, request: &Request) -> Result<Status, CallError> {
+    client::call::<_, _, ()>(DAEMON, socket, limit, request)
+}
+
 pub(super) struct Arming {
     socket: PathBuf,
     arm: Arm,
@@ -29,10 +38,9 @@ pub(super) struct Arming {
 }
 
 impl Arming {
-    /// The holder's socket is in the directory of `cmand`, cmand's own.
     pub(super) fn new(cmand: &Path, config: &config::Watchdog, core: &cmand_core::Config) -> Self {
         Self {
-            socket: cmand.with_file_name(format!("{DAEMON}.sock")),
+            socket: socket(cmand),
             arm: Arm {
                 incarnation: core.incarnation,
                 node: core.name(core.node).to_owned(),
@@ -55,7 +63,7 @@ impl Arming {
     }
 
     pub(super) fn call(&self, limit: Duration, request: &Request) -> Result<Status, CallError> {
-        client::call::<_, _, ()>(DAEMON, &self.socket, limit, request)
+        call(&self.socket, limit, request)
     }
 
     /// Arms, and returns the terms to announce.

@@ -200,6 +200,7 @@ impl Daemon {
                     mailboxes.set_peers(peers);
                 }
             }
+            Request::Surrender => self.holder.surrender(),
             Request::Status => {}
         }
         Ok(())

@@ -152,8 +152,10 @@ impl Core {
 
     /// Expels this node. It ends a standby, because only the lapse of a lease resets the node.
     pub(super) fn expel(&mut self, now: Instant, reason: String, out: &mut Output) {
-        if self.state().is_standby() {
-            out.push(Effect::Lease(now));
+        if self.lease.is_some() {
+            // An old lease changes nothing for a holder that has one.
+            let is_standby = self.state().is_standby();
+            out.push(Effect::LastLease(if is_standby { now } else { Instant(0) }));
         }
         self.membership.expel(reason, out);
     }

@@ -89,6 +89,8 @@ struct Armed {
     granted: Option<Instant>,
     /// For each disk, the submission of the newest read that found no pill.
     reads: Vec<Option<Instant>>,
+    /// The node must be reset, so reads extend its lease no further.
+    has_surrendered: bool,
 }
 
 impl Armed {
@@ -138,6 +140,7 @@ impl Holder {
             terms,
             granted: None,
             reads: vec![None; disks],
+            has_surrendered: false,
         });
         Ok(())
     }
@@ -163,6 +166,14 @@ impl Holder {
         Ok(())
     }
 
+    /// Lets the lease run out despite the disks, because cmand knows that the node must be reset.
+    /// A node that never had a lease holds nothing, and is not affected.
+    pub fn surrender(&mut self) {
+        if let Some(armed) = &mut self.armed {
+            armed.has_surrendered = armed.granted.is_some();
+        }
+    }
+
     /// Disarms. The caller guarantees that the node holds no lock and can acquire none.
     ///
     /// # Errors
@@ -176,12 +187,14 @@ impl Holder {
     /// Records what a read of this node's mailbox found. The lease counts from the read's
     /// submission, because a pill may be written while the result is on its way.
     pub fn mailbox(&mut self, disk: usize, submitted: Instant, command: Command) {
-        let armed = self.armed.as_mut();
-        let Some(read) = armed.and_then(|armed| armed.reads.get_mut(disk)) else {
+        let Some(armed) = self.armed.as_mut().filter(|it| disk < it.reads.len()) else {
             return;
         };
+        let start = Some(submitted).filter(|_| !armed.has_surrendered);
         match command {
-            Command::Clear | Command::Test | Command::Exit => *read = (*read).max(Some(submitted)),
+            Command::Clear | Command::Test | Command::Exit => {
+                armed.reads[disk] = armed.reads[disk].max(start);
+            }
             Command::Reset | Command::Off | Command::Crashdump => self.poisoned = true,
             Command::Unknown(_) => {}
         }

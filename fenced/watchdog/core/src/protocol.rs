@@ -50,6 +50,8 @@ pub enum Request {
         /// The incarnation that armed.
         incarnation: Incarnation,
     },
+    /// Calls [`crate::Holder::surrender`]. A daemon before 0.4.0 refuses this request.
+    Surrender,
     /// Replaces the claims that the pill disks are compared with.
     Peers(Vec<Peer>),
     /// Changes nothing.

@@ -396,7 +396,10 @@ impl Cluster {
                 panic!("n{node}: {event}")
             }
             Effect::Tie(tie) => self.nodes.get_mut(&node).unwrap().tie = tie,
-            Effect::Lease(start) => self.nodes.get_mut(&node).unwrap().lease = Some(start),
+            Effect::Lease(start) | Effect::LastLease(start) => {
+                let lease = &mut self.nodes.get_mut(&node).unwrap().lease;
+                *lease = Some(start).max(*lease);
+            }
             Effect::Petition(petition) => self.witnesses.set_petition(self.now, node, petition),
             Effect::Left => {
                 let slot = self.nodes.get_mut(&node).unwrap();

@@ -47,6 +47,7 @@ pub(crate) fn core_config(
         detection_ms,
         answer_ms,
         view_floor: memory.view_floor(),
+        open: memory.open_vote(),
         remembered: memory.config(),
         half: memory.half(),
         seed: identity.seed,

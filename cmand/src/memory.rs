@@ -12,7 +12,11 @@ use std::io;
 use std::path::Path;
 
 use cluster_rt::keeper::Keeper;
+use cmand_core::NodeId;
+use cmand_core::OpenVote;
 use cmand_core::RememberedConfig;
+use cmand_core::wire::NODE_LIMIT;
+use cmand_core::wire::NUMBER_LIMIT;
 
 /// How much of an unusable file is logged, in characters.
 const SHOWN: usize = 40;
@@ -20,13 +24,20 @@ const SHOWN: usize = 40;
 /// Stands in place of the digest from an unusable file until the next quorate view.
 const UNKNOWN: &str = "unknown";
 
+/// Precedes the open vote.
+const OPEN: &str = " open ";
+
+/// The most nodes of an open vote that are stored, so that the line fits a sector. Fewer nodes only
+/// make the vote harder to explain.
+const OPEN_NODES: usize = 32;
+
 /// What the operator can do about an unusable file.
 const REMEDY: &str = "This node can join a quorate cluster, but does not form a new one. If no \
                       other node is quorate, check that this node has the latest configuration \
                       and run `cman_tool config accept`";
 
-/// The view number, the configuration, and the mark of a half.
-pub(crate) type State = (u64, RememberedConfig, Option<u64>);
+/// The view number, the configuration, the mark of a half, and the open vote.
+pub(crate) type State = (u64, RememberedConfig, Option<u64>, Option<OpenVote>);
 
 fn hexadecimal(digits: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16)
@@ -34,9 +45,22 @@ fn hexadecimal(digits: &str) -> Option<u64> {
         .filter(|_| digits.len() == 16)
 }
 
+fn parse_open(text: &str) -> Option<OpenVote> {
+    let mut words = text.split_whitespace();
+    let settled = words.next()?.parse().ok()?;
+    let nodes: Vec<NodeId> = words
+        .map(|it| it.parse().ok().filter(|id| *id > 0).map(NodeId))
+        .collect::<Option<_>>()?;
+    (settled <= NUMBER_LIMIT && nodes.len() <= NODE_LIMIT).then_some(OpenVote { settled, nodes })
+}
+
 /// One line: `NUMBER`, `NUMBER unknown`, `NUMBER DIGEST` or `NUMBER DIGEST MARK`. The last two
-/// words have sixteen hexadecimal digits.
+/// words have sixteen hexadecimal digits. During a view change, `open NUMBER NODE...` follows.
 fn parse(line: &str) -> Option<State> {
+    let (line, open) = match line.split_once(OPEN) {
+        Some((line, open)) => (line, Some(parse_open(open)?)),
+        None => (line, None),
+    };
     let mut words = line.split_whitespace();
     let number = words.next()?.parse().ok()?;
     let config = match words.next() {
@@ -48,8 +72,8 @@ fn parse(line: &str) -> Option<State> {
         Some(digits) => Some(hexadecimal(digits)?),
         None => None,
     };
-    let is_whole = words.next().is_none() && number <= cmand_core::wire::NUMBER_LIMIT;
-    is_whole.then_some((number, config, half))
+    let is_whole = words.next().is_none() && number <= NUMBER_LIMIT;
+    is_whole.then_some((number, config, half, open))
 }
 
 /// The stored state, or why the file is unusable.
@@ -57,7 +81,7 @@ fn read(path: &Path) -> Result<State, String> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok((0, RememberedConfig::Nothing, None));
+            return Ok((0, RememberedConfig::Nothing, None, None));
         }
         Err(error) => return Err(error.to_string()),
     };
@@ -87,7 +111,7 @@ impl Memory {
         let (state, keeper) = match read(&path) {
             Ok(state) => (state, Keeper::start(path, cost)?),
             Err(cause) => (
-                (0, RememberedConfig::Unreadable, None),
+                (0, RememberedConfig::Unreadable, None, None),
                 Keeper::start_preserving(path, cost, &cause, REMEDY)?,
             ),
         };
@@ -106,6 +130,10 @@ impl Memory {
         self.state.2
     }
 
+    pub(crate) fn open_vote(&self) -> Option<OpenVote> {
+        self.state.3.clone()
+    }
+
     /// Stores the core's state, and calls `done` when it is on disk or the write has failed.
     pub(crate) fn keep(
         &mut self,
@@ -122,15 +150,19 @@ impl Memory {
     }
 
     fn text(&self) -> Vec<u8> {
-        let (view_floor, config, half) = self.state;
+        let (view_floor, config, half, open) = &self.state;
         let half = half.map_or_else(String::new, |mark| format!(" {mark:016x}"));
-        let text = match config {
-            RememberedConfig::Nothing => format!("{view_floor}\n"),
-            RememberedConfig::Digest(digest) => format!("{view_floor} {digest:016x}{half}\n"),
+        let mut text = match config {
+            RememberedConfig::Nothing => view_floor.to_string(),
+            RememberedConfig::Digest(digest) => format!("{view_floor} {digest:016x}{half}"),
             // Stays what it is for the next incarnation.
-            RememberedConfig::Unreadable => format!("{view_floor} {UNKNOWN}\n"),
+            RememberedConfig::Unreadable => format!("{view_floor} {UNKNOWN}"),
         };
-        text.into_bytes()
+        if let Some(OpenVote { settled, nodes }) = open {
+            text += &format!("{OPEN}{settled}");
+            text.extend(nodes.iter().take(OPEN_NODES).map(|node| format!(" {node}")));
+        }
+        (text + "\n").into_bytes()
     }
 }
 
@@ -152,12 +184,20 @@ mod tests {
         let digest = RememberedConfig::Digest(0x00ab);
         Memory::open(&directory)
             .unwrap()
-            .keep((40, digest, Some(3)), drop);
+            .keep((40, digest, Some(3), None), drop);
         assert_eq!(Memory::open(&directory).unwrap().half(), Some(3));
         for config in [nothing, digest] {
+            let open = Some(OpenVote {
+                settled: 40,
+                nodes: vec![NodeId(1), NodeId(3)],
+            });
             Memory::open(&directory)
                 .unwrap()
-                .keep((41, config, None), drop);
+                .keep((41, config, None, open.clone()), drop);
+            assert_eq!(read(&path), Ok((41, config, None, open)));
+            Memory::open(&directory)
+                .unwrap()
+                .keep((41, config, None, None), drop);
             assert_eq!(kept(&directory), (41, config));
         }
         assert_eq!(
@@ -171,6 +211,8 @@ mod tests {
             "18446744073709551615",
             "281474976710657",
             "4 1",
+            "4 open",
+            "4 open 3 x",
             "4 00000000000000ag",
             "4 00000000000000ab 1",
         ] {
@@ -185,11 +227,11 @@ mod tests {
         }
         Memory::open(&directory)
             .unwrap()
-            .keep((42, RememberedConfig::Unreadable, None), drop);
+            .keep((42, RememberedConfig::Unreadable, None, None), drop);
         assert_eq!(kept(&directory), (42, RememberedConfig::Unreadable));
         Memory::open(&directory)
             .unwrap()
-            .keep((42, digest, None), drop);
+            .keep((42, digest, None, None), drop);
         assert_eq!(kept(&directory), (42, digest));
         std::fs::remove_dir_all(&directory).unwrap();
     }

@@ -565,7 +565,12 @@ impl Service<'_> {
                 self.is_done = true;
             }
             Effect::Remember(write) => {
-                let state = (write.view_floor, write.config, write.half);
+                let state = (
+                    write.view_floor,
+                    write.config,
+                    write.half,
+                    write.open.clone(),
+                );
                 self.setup.memory.keep(state, ports.core.on_stored(write));
             }
             Effect::PeerExpelled(node, boot) => self.fencing.report_expelled(ports, node, boot),

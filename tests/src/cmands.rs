@@ -484,6 +484,7 @@ pub(crate) fn cmand_config(env: &mut Env, node: u32) -> Config {
         view_floor,
         remembered,
         half: env.machines[node].disk.half,
+        open: env.machines[node].disk.open.clone(),
         seed: env.random.next_u64(),
     }
 }

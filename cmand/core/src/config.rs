@@ -17,6 +17,7 @@ use crate::Incarnation;
 use crate::LinkId;
 use crate::NodeId;
 use crate::endpoint::FIRST_LINK;
+use crate::open_vote::OpenVote;
 use crate::wire::FileSummary;
 
 /// Heartbeats per detection time: a node is suspected when this many in a row
@@ -73,6 +74,8 @@ pub struct Config {
     pub remembered: RememberedConfig,
     /// The stored [`crate::StateWrite::half`].
     pub half: Option<u64>,
+    /// The stored [`crate::StateWrite::open`].
+    pub open: Option<OpenVote>,
     /// Seed of the core's own random numbers; different in every incarnation.
     pub seed: u64,
 }

@@ -13,6 +13,7 @@ use crate::RememberedConfig;
 use crate::Tie;
 use crate::View;
 use crate::ViewId;
+use crate::open_vote::OpenVote;
 use crate::seal::Fingerprint;
 
 /// Takes effects, in the order they must be carried out.
@@ -257,7 +258,7 @@ impl std::fmt::Display for RequestError {
 impl std::error::Error for RequestError {}
 
 /// One version of the state file, for the next incarnation's [`crate::Config`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateWrite {
     /// The number that later views must exceed. It never decreases.
     pub view_floor: u64,
@@ -265,5 +266,7 @@ pub struct StateWrite {
     pub config: RememberedConfig,
     /// The mark of that view's voters, if they are a half that can resume.
     pub half: Option<u64>,
+    /// The ballots since the last installed view.
+    pub open: Option<OpenVote>,
     pub(crate) serial: u64,
 }

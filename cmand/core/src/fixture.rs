@@ -70,6 +70,7 @@ pub(crate) fn config(id: u8) -> ActiveConfig {
         detection_ms: 1000,
         answer_ms: 10_000,
         view_floor: 0,
+        open: None,
         half: None,
         remembered: RememberedConfig::Nothing,
         seed: 1,

@@ -77,6 +77,7 @@ pub mod groups;
 pub mod handover;
 mod membership;
 mod node;
+mod open_vote;
 mod order;
 pub mod precedence;
 pub mod rotation;
@@ -125,6 +126,7 @@ pub use membership::WindowStatus;
 pub use node::Core;
 pub use node::PeerStatus;
 pub use node::Status;
+pub use open_vote::OpenVote;
 #[cfg(feature = "serde")]
 pub use services::changes;
 pub use services::reconfig::member_cannot_move;

@@ -12,6 +12,7 @@ mod ballot;
 mod barred;
 mod clique;
 mod context;
+mod doubt;
 mod eviction;
 mod evidence;
 pub(crate) mod explain;
@@ -83,6 +84,7 @@ use ballot::Promise;
 use barred::Barred;
 use cmand_quorum::Ground;
 use evidence::Evidence;
+use history::Votes;
 use learner::Learner;
 use mismatch::Mismatches;
 use proposer::Proposer;
@@ -215,9 +217,12 @@ impl Membership {
                 received,
                 floor,
                 pending,
+                open,
             } => {
-                if floor == 0 {
-                    state.history.note_blank(cx.peers, from);
+                if base.is_none() {
+                    state
+                        .history
+                        .note_votes(cx.peers, from, Votes { floor, open });
                 }
                 let promise = Promise {
                     base,
@@ -225,8 +230,7 @@ impl Membership {
                     floor,
                     pending,
                 };
-                return self
-                    .proposer
+                self.proposer
                     .handle_promise(state, cx, from, ballot, promise);
             }
             Message::Reject { ballot, promised } => {
@@ -405,9 +409,14 @@ impl Membership {
         self.proposer.consider(&mut self.state, &self.acceptor, cx);
     }
 
+    /// Gives up a view that the votes of restarted nodes have made impossible to continue.
+    pub(crate) fn check_doubt(&self, peers: Peers) -> Option<Transition> {
+        doubt::disproof(&self.state, peers).map(Transition::Evicted)
+    }
+
     /// Repeats or abandons the current ballot.
-    pub(crate) fn retry_ballot(&mut self, cx: &mut Context) -> Option<Transition> {
-        self.proposer.retry(&self.state, cx)
+    pub(crate) fn retry_ballot(&mut self, cx: &mut Context) {
+        self.proposer.retry(&self.state, cx);
     }
 
     /// The total order of the current view.
@@ -449,7 +458,7 @@ impl Membership {
         if state.standing == Standing::Joining {
             state.standing = Standing::Member;
         }
-        state.storage.raise_floor(env.now, view.number, cx.out);
+        state.storage.settle(env.now, view.number, cx.out);
         state.announced.forget_quorum();
         state.evidence.reset(env.now);
         state.tie.note_view(env, &view);

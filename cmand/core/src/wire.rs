@@ -53,6 +53,7 @@
 //! 33 Expelled   boot 16, incarnation u64, time u64; from protocol 4 on
 //! 34 Window     view id, serial (number u64, node u32), list node u32, left_ms u32,
 //!               wants_answer bool; from protocol 4 on
+//! 35 Promise    as 3, then settled u64, list node u32; from protocol 5 on
 //!
 //! chunk = more bool, bytes
 //! entry = sequence u64, sender u32, number u64, chunk
@@ -112,6 +113,7 @@ use crate::NodeId;
 use crate::Ties;
 use crate::ViewId;
 use crate::endpoint::HeardOn;
+use crate::open_vote::OpenVote;
 
 /// The highest protocol that this build supports. Protocol 2 adds the message `Run`. Protocol 3
 /// adds the health report in heartbeats, contests, and the wait for the state file. Protocol 4 adds
@@ -452,6 +454,8 @@ pub enum Message {
         /// A next view that the sender accepted in an earlier ballot and that may have been
         /// decided.
         pending: Option<(Ballot, Value)>,
+        /// The open vote of a sender without a view, from protocol 5 on.
+        open: Option<OpenVote>,
     },
     /// Answer to `Propose` or `Accept`: the sender has promised another ballot, or is in a later
     /// view.

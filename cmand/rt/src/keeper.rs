@@ -205,17 +205,20 @@ fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     Err(error)
 }
 
-/// Overwrites a file in place, which needs no free space. Refuses unless the text covers the old
-/// one and fits one sector, which a disk writes atomically, and the file has no preserved copy.
+/// Overwrites a file in place, which needs no free space. Refuses unless both texts fit one
+/// sector, which a disk writes atomically, and the file has no preserved copy. A shorter text is
+/// padded with spaces before its last newline.
 fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
     let mut options = std::fs::File::options();
     let options = options.write(true).custom_flags(nix::libc::O_NOFOLLOW);
     let mut file = options.open(path)?;
     let old = file.metadata()?;
-    if text.len() > SECTOR || old.len() > text.len() as u64 || old.nlink() != 1 {
+    if text.len() > SECTOR || old.len() > SECTOR as u64 || old.nlink() != 1 {
         return Err(io::ErrorKind::InvalidInput.into());
     }
-    file.write_all(text)?;
+    let spaces = vec![b' '; (old.len() as usize).saturating_sub(text.len())];
+    let (line, end) = text.split_at(text.trim_ascii_end().len());
+    file.write_all(&[line, &spaces, end].concat())?;
     file.sync_data()
 }
 
@@ -254,11 +257,11 @@ mod tests {
         let path = directory.join("a.state");
         std::fs::write(&path, "9\n").unwrap();
         overwrite(&path, b"10\n").unwrap();
-        assert!(overwrite(&path, b"1\n").is_err());
+        overwrite(&path, b"1\n").unwrap();
         assert!(overwrite(&path, &[b'1'; SECTOR + 1]).is_err());
         preserve(&path).unwrap();
         assert!(overwrite(&path, b"11\n").is_err());
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), "10\n");
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "1 \n");
         std::fs::remove_dir_all(directory).unwrap();
     }
 

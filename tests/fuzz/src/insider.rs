@@ -143,6 +143,7 @@ impl Node {
             detection_ms: 1000,
             answer_ms: 10_000,
             view_floor: 0,
+            open: None,
             half: None,
             remembered: RememberedConfig::Nothing,
             seed: u64::from(id),

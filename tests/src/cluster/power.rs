@@ -44,6 +44,7 @@ impl Cluster {
             self.env.machines[node].disk.memory,
             self.env.machines[node].disk.half,
         ) = ((floor, config), None);
+        self.env.machines[node].disk.open = None;
         if kind == 3 {
             self.env.machines[node].disk.fence_files.state = Contents::default();
         }

@@ -31,6 +31,7 @@ impl Cmands {
         }
         let is_kept = env.mistake == Some(Mistake::MarkKept);
         env.machines[node].disk.memory.0 = write.view_floor;
+        env.machines[node].disk.open = write.open.clone();
         env.machines[node].disk.half = write
             .half
             .or(env.machines[node].disk.half.filter(|_| is_kept));

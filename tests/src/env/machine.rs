@@ -31,6 +31,7 @@ pub(crate) struct Disk {
     pub(crate) read_only_until_ms: u64,
     /// The mark in the state file.
     pub(crate) half: Option<u64>,
+    pub(crate) open: Option<cmand_core::OpenVote>,
     /// The rest of cmand's state file.
     pub(crate) memory: (u64, cmand_core::RememberedConfig),
     pub(crate) fence_files: fenced_core::node::Stored,
@@ -47,6 +48,7 @@ impl Default for Disk {
             busy_until_ms: 0,
             read_only_until_ms: 0,
             half: None,
+            open: None,
             memory: (0, cmand_core::RememberedConfig::Nothing),
             fence_files: Default::default(),
             file: 0,

@@ -49,6 +49,7 @@ fn start_cmand(node: NodeId, disk: (u64, RememberedConfig), world: &mut World) -
         detection_ms: DETECTION_MS.into(),
         answer_ms: 30_000,
         view_floor: disk.0,
+        open: None,
         half: None,
         remembered: disk.1,
         seed: world.random.next_u64(),

@@ -162,6 +162,9 @@ messages! {
         Overtaken { node: Named, theirs: u64, own: u64 } =>
             "{node} is in view {theirs} without this node, which is in view {own}";
         Outdated { node: Named, theirs: u64, own: u64 } =>
-            "{node} voted on view {theirs} before it restarted, but this node is in view {own}";
+            "{node} was in view {theirs} before it restarted, but this node is in view {own}";
+        Undecidable { node: Named, own: u64 } =>
+            "{node} voted to continue after view {own} without this node, and all that could know \
+             the result have restarted";
     }
 }

@@ -17,6 +17,9 @@ use crate::wire::Message;
 use crate::wire::NUMBER_JUMP;
 use crate::wire::Value;
 
+/// The first protocol whose promises can carry an open vote.
+const OPEN_VOTE_PROTOCOL: u16 = 5;
+
 #[derive(Debug, Default)]
 pub(super) struct Acceptor {
     promised: Ballot,
@@ -101,7 +104,7 @@ impl Acceptor {
             order.freeze();
             self.is_blocked = true;
         }
-        state.storage.reserve(cx.peers.now, next, cx.out);
+        state.storage.reserve(cx.peers.now, next, members, cx.out);
         let waits = waits_for_disk(state, cx.peers, members.iter().copied());
         self.withheld = (waits && !state.storage.holds(next)).then_some((from, next));
         self.promise(state, cx, from);
@@ -116,12 +119,19 @@ impl Acceptor {
             "a node freezes its order before it promises"
         );
         self.progress_at = cx.peers.now;
+        // A member reports what it has accepted instead.
+        let protocol = cx.peers.contact(to).protocol.min(state.own_protocol);
+        let open = state
+            .storage
+            .open_vote()
+            .filter(|_| state.view.is_none() && protocol >= OPEN_VOTE_PROTOCOL);
         let promise = Message::Promise {
             ballot: self.promised,
             base: state.view_id(),
             received: state.order().map_or(0, Order::received),
             floor: state.storage.floor(),
             pending: self.pending.clone(),
+            open: open.cloned(),
         };
         cx.send(to, promise);
     }

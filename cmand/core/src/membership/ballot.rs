@@ -10,14 +10,12 @@ use super::context::Context;
 use super::lost_state::first_number;
 use super::state::State;
 use super::state::assert_legal;
-use super::state::informed;
 use crate::Instant;
 use crate::Member;
 use crate::NodeId;
 use crate::ViewId;
 use crate::detector::Peers;
 use crate::env::Env;
-use crate::event::Eviction;
 use crate::order::last_fetched;
 use crate::wire::Ballot;
 use crate::wire::Message;
@@ -148,24 +146,6 @@ impl Attempt {
     fn continuing(&self) -> impl Iterator<Item = (NodeId, &Promise)> {
         let all = self.promises.iter().map(|(node, it)| (*node, it));
         all.filter(|(_, promise)| promise.base.is_some())
-    }
-
-    /// Detects that the base may have an unknown successor: a restarted node has voted on a later
-    /// view, and that view could have been decided without the other nodes of this ballot.
-    pub(super) fn outdated(&self, state: &State, peers: Peers) -> Option<Eviction> {
-        let (config, base) = (peers.config, state.value()?);
-        let (own, rule) = (base.id.number, config.rule());
-        let is_ahead = |(node, it): (&NodeId, &Promise)| {
-            it.base.is_none() && it.floor > state.history.known_to(*node)
-        };
-        let (node, promise) = self.promises.iter().find(|it| is_ahead(*it))?;
-        let mut current = informed(state, peers, &self.targets);
-        current.retain(|node| !self.promises.get_key_value(node).is_some_and(is_ahead));
-        // An inquorate view can have a quorate sibling, whose members are unknown here.
-        let is_latest = rule.is_majority(current.iter().copied())
-            || base.quorate && rule.is_conclusive(&current, &Vec::from_iter(base.nodes()));
-        let (node, theirs) = (config.named(*node), promise.floor);
-        (!is_latest).then_some(Eviction::Outdated { node, theirs, own })
     }
 
     /// The value that was accepted in the latest earlier ballot.

@@ -2,6 +2,7 @@
 //! Diagnoses for the operator: why this node is inquorate, and why a node is not admitted.
 
 use super::context::Constraints;
+use super::doubt;
 use super::lost_state;
 use super::state::Standing;
 use super::state::State;
@@ -65,8 +66,8 @@ fn lost_quorum(state: &State, peers: Peers) -> String {
         true => "; running lockspaces still grant locks",
         false => "",
     };
-    let advice = lost_state::advice(state, peers).unwrap_or_default();
-    missing_votes(state, peers) + locking + &advice
+    let advice = lost_state::advice(state, peers).or_else(|| doubt::advice(state, peers));
+    missing_votes(state, peers) + locking + &advice.unwrap_or_default()
 }
 
 fn joining(state: &State, peers: Peers) -> String {

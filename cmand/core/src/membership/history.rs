@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Evidence about the cluster's past, for the rules of [`super::lost_state`] and for status.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
@@ -10,13 +11,33 @@ use crate::Member;
 use crate::NodeId;
 use crate::View;
 use crate::detector::Peers;
+use crate::open_vote::OpenVote;
 use crate::wire::Value;
+
+/// What a joining node has said about its earlier votes, in its last promise.
+#[derive(Debug)]
+pub(super) struct Votes {
+    pub(super) floor: u64,
+    pub(super) open: Option<OpenVote>,
+}
+
+impl Votes {
+    /// Never decreases while an incarnation is joining.
+    fn progress(&self) -> (u64, Option<Reverse<usize>>) {
+        (
+            self.floor,
+            self.open.as_ref().map(|it| Reverse(it.nodes.len())),
+        )
+    }
+}
 
 /// What this node has learned about the history of the cluster, other than from heartbeats.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The incarnations that promised with a floor of 0. Earlier releases give no other sign.
     blank: BTreeMap<NodeId, Incarnation>,
+    /// The joining incarnations that have promised.
+    votes: BTreeMap<NodeId, (Incarnation, Votes)>,
     /// The nodes that this incarnation saw leave cleanly, and that have not joined since.
     left: BTreeSet<NodeId>,
     /// The number of the last quorate view.
@@ -31,12 +52,44 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn note_blank(&mut self, peers: Peers, node: NodeId) {
-        self.blank.extend(peers.get(node).map(|it| (node, it.0)));
+    pub(super) fn note_votes(&mut self, peers: Peers, node: NodeId, votes: Votes) {
+        let current = peers.transport.peer(node).and_then(|it| it.incarnation());
+        let Some(incarnation) = current else {
+            return;
+        };
+        let known = self.votes.get(&node).filter(|it| it.0 == incarnation);
+        if votes.floor == 0 {
+            self.blank.insert(node, incarnation);
+        }
+        // Promises can overtake each other.
+        if known.is_none_or(|(_, it)| it.progress() <= votes.progress()) {
+            self.votes.insert(node, (incarnation, votes));
+        }
+    }
+
+    fn votes(&self, member: &Member) -> Option<&Votes> {
+        let (incarnation, votes) = self.votes.get(&member.node)?;
+        (*incarnation == member.incarnation).then_some(votes)
     }
 
     pub(super) fn has_shown_blank(&self, member: &Member) -> bool {
         self.blank.get(&member.node) == Some(&member.incarnation)
+    }
+
+    /// The number of an unknown view that a node has installed. For an earlier release, which has
+    /// no open votes, a promise looks the same.
+    pub(super) fn later_view(&self, member: &Member) -> Option<u64> {
+        let Votes { floor, open } = self.votes(member)?;
+        let settled = open.as_ref().map_or(*floor, |it| it.settled);
+        (settled > self.known_to(member.node)).then_some(settled)
+    }
+
+    /// Whether a node may have helped to decide an unknown view without any of these members.
+    pub(super) fn is_ahead(&self, member: &Member, stays: impl Fn(&NodeId) -> bool) -> bool {
+        let is_unseen = |Votes { floor, open }: &Votes| {
+            *floor > self.known_to(member.node) && !open.iter().flat_map(|it| &it.nodes).any(stays)
+        };
+        self.later_view(member).is_some() || self.votes(member).is_some_and(is_unseen)
     }
 
     pub(super) fn note_departures(&mut self, me: NodeId, view: &View) {
@@ -56,7 +109,7 @@ impl History {
 
     /// A node that has voted on a higher number may have been in a second cluster. Inquorate views
     /// without the node do not count, because that cluster can reuse their numbers.
-    pub(super) fn known_to(&self, node: NodeId) -> u64 {
+    fn known_to(&self, node: NodeId) -> u64 {
         self.seen
             .get(&node)
             .map_or(self.quorate, |it| self.quorate.max(*it))

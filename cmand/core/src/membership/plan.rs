@@ -16,10 +16,9 @@ use cmand_quorum::Ground;
 use super::clique::Bits;
 use super::clique::Faults;
 use super::clique::places;
+use super::doubt;
 use super::state::Standing;
 use super::state::State;
-use super::state::is_blank;
-use super::state::is_inconclusive;
 use crate::Instant;
 use crate::Member;
 use crate::NodeId;
@@ -198,7 +197,8 @@ impl<'a> Graph<'a> {
         let config = self.peers.config;
         let mut half = None;
         let unaided = [false, true].into_iter().find_map(|with_returners| {
-            let mut members = self.conclusive(self.clique(first, stay, with_returners))?;
+            let all = self.clique(first, stay, with_returners);
+            let mut members = doubt::conclusive(self.state, self.peers, all)?;
             let mut nodes = members.iter().map(|member| member.node);
             let proposer = match self.state.ground(config, &members, self.state.leaving())? {
                 Ground::Majority | Ground::Breaker | Ground::Unopposed => first,
@@ -223,16 +223,6 @@ impl<'a> Graph<'a> {
             Some((proposer, members))
         });
         unaided.or(half)
-    }
-
-    /// Leaves out the joining nodes without history, if the set's majority would rest on them.
-    fn conclusive(&self, mut members: Vec<Member>) -> Option<Vec<Member>> {
-        let Self { state, peers, .. } = *self;
-        if !is_inconclusive(state, peers, &members) {
-            return Some(members);
-        }
-        members.retain(|it| self.stayers.contains_key(&it.node) || !is_blank(state, peers, it));
-        (!is_inconclusive(state, peers, &members)).then_some(members)
     }
 
     /// Grows a fully connected set greedily, taking lower ids first.

@@ -8,10 +8,9 @@ use super::acceptor::Acceptor;
 use super::ballot::Attempt;
 use super::ballot::Promise;
 use super::context::Context;
-use super::context::Transition;
+use super::doubt;
 use super::plan::Plan;
 use super::state::State;
-use super::state::is_inconclusive;
 use crate::Event;
 use crate::Instant;
 use crate::Member;
@@ -154,9 +153,11 @@ impl Proposer {
     }
 
     /// Repeats the requests, or abandons the ballot if a target is unreachable or does not answer.
-    pub(super) fn retry(&mut self, state: &State, cx: &mut Context) -> Option<Transition> {
+    pub(super) fn retry(&mut self, state: &State, cx: &mut Context) {
         let peers @ Peers { now, config, .. } = cx.peers;
-        let attempt = self.attempt.as_mut()?;
+        let Some(attempt) = self.attempt.as_mut() else {
+            return;
+        };
         let mut awaited = attempt.awaited();
         let is_writing = |node: &NodeId| state.disk_of(peers, *node) == Disk::Writing;
         if awaited.iter().any(is_writing) {
@@ -179,7 +180,6 @@ impl Proposer {
             }
         }
         self.end(now);
-        None
     }
 
     fn attempt(&mut self, ballot: Ballot) -> Option<&mut Attempt> {
@@ -193,25 +193,26 @@ impl Proposer {
         from: NodeId,
         ballot: Ballot,
         promise: Promise,
-    ) -> Option<Transition> {
-        let attempt = self.attempt(ballot)?;
-        let is_expected = attempt.note_promise(state, cx.peers.env(), from, promise);
-        is_expected.then(|| self.advance(state, cx))?
+    ) {
+        if let Some(attempt) = self.attempt(ballot)
+            && attempt.note_promise(state, cx.peers.env(), from, promise)
+        {
+            self.advance(state, cx);
+        }
     }
 
     /// Once all targets have promised, runs the flush and then starts the second phase.
-    fn advance(&mut self, state: &State, cx: &mut Context) -> Option<Transition> {
-        let attempt = self.attempt.as_mut().filter(|it| it.is_flushing())?;
-        if let Some(eviction) = attempt.outdated(state, cx.peers) {
-            return Some(Transition::Evicted(eviction));
-        }
-        // A promise may have revealed that its sender has no history.
-        if is_inconclusive(state, cx.peers, &attempt.targets)
+    fn advance(&mut self, state: &State, cx: &mut Context) {
+        let Some(attempt) = self.attempt.as_mut().filter(|it| it.is_flushing()) else {
+            return;
+        };
+
+        // A promise may have put its sender in doubt.
+        if doubt::rests_on_doubt(state, cx.peers, &attempt.targets)
             || attempt.fill(state, cx) && !attempt.propose_value(state, cx, draw(&mut self.random))
         {
             self.end(cx.peers.now.after(cx.peers.config.short_interval_ms()));
         }
-        None
     }
 
     /// Commits and returns the view once all targets have accepted it.

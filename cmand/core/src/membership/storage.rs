@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The persistent state: a view number, the digest of the quorum rule, and the mark of a half.
+//! The persistent state: a view number, the digest of the quorum rule, the mark of a half, and the
+//! open vote.
 //!
 //! An acceptor promises only when a number above the base is on disk, and acknowledges a view only
 //! when its number is. Usually that is one write. A node that restarts has lost both its promise
 //! and its accepted value, and the number is what stops it from helping to decide a second
-//! successor of the same view (`Attempt::outdated`).
+//! successor of the same view (`doubt.rs`).
 //!
 //! A proposer waits for a slow disk. A node whose write fails, or takes longer than `answer_ms`, is
 //! left out of new views until a write succeeds. The first write is made at startup, so such a node
@@ -12,6 +13,8 @@
 //!
 //! With a witness, a node makes a *test write* when a member falls silent. A half that fails it
 //! does not petition, because it could not use the grant.
+
+use cmand_view::Member;
 
 use crate::Config;
 use crate::Effect;
@@ -21,6 +24,7 @@ use crate::effect::StateWrite;
 use crate::env::Env;
 use crate::env::Output;
 use crate::event::Warning;
+use crate::open_vote::OpenVote;
 use crate::wire::Disk;
 
 /// How often a write that has not succeeded is requested again.
@@ -35,10 +39,13 @@ pub(super) struct Storage {
     /// The only configuration with which this node may form a new cluster.
     config: RememberedConfig,
     half: Option<u64>,
+    open: Option<OpenVote>,
     /// The serial number of the last requested write.
     serial: u64,
     /// That of the last write that cleared the mark.
     cleared: u64,
+    /// That of the last write for a promise.
+    promised: u64,
     /// The serial number and the time of the test write, while one is wanted.
     test: Option<(u64, Instant)>,
     /// The last write of this process that succeeded.
@@ -56,8 +63,10 @@ impl Storage {
             reserved: config.view_floor,
             config: config.remembered,
             half: config.half,
+            open: config.open.clone(),
             serial: 0,
             cleared: 0,
+            promised: 0,
             test: None,
             durable: None,
             requested: None,
@@ -87,11 +96,15 @@ impl Storage {
     }
 
     pub(super) fn holds(&self, number: u64) -> bool {
-        self.durable.is_some_and(|it| it.view_floor >= number) && !self.is_clearing()
+        let has_number = self
+            .durable
+            .as_ref()
+            .is_some_and(|it| it.view_floor >= number);
+        has_number && self.has_written(self.cleared.max(self.promised))
     }
 
     fn has_written(&self, serial: u64) -> bool {
-        self.durable.map_or(0, |it| it.serial) >= serial
+        self.durable.as_ref().map_or(0, |it| it.serial) >= serial
     }
 
     pub(super) fn half(&self) -> Option<u64> {
@@ -136,14 +149,42 @@ impl Storage {
 
     pub(super) fn raise_floor(&mut self, now: Instant, number: u64, out: &mut Output) {
         self.floor = self.floor.max(number);
-        self.reserve(now, number, out);
-    }
-
-    /// Raises the floor of later incarnations only.
-    pub(super) fn reserve(&mut self, now: Instant, number: u64, out: &mut Output) {
         if number > self.reserved {
             self.reserved = number;
             self.request(now, out);
+        }
+    }
+
+    pub(super) fn open_vote(&self) -> Option<&OpenVote> {
+        self.open.as_ref()
+    }
+
+    /// Records a promise to a ballot of these nodes. It raises the floor of later incarnations only.
+    pub(super) fn reserve(
+        &mut self,
+        now: Instant,
+        number: u64,
+        ballot: &[Member],
+        out: &mut Output,
+    ) {
+        let nodes = Vec::from_iter(ballot.iter().map(|it| it.node));
+        let mut open = self.open.clone().unwrap_or(OpenVote {
+            settled: self.reserved,
+            nodes: nodes.clone(),
+        });
+        open.nodes.retain(|node| nodes.contains(node));
+        if number > self.reserved || self.open.as_ref() != Some(&open) {
+            (self.reserved, self.open) = (self.reserved.max(number), Some(open));
+            self.request(now, out);
+            self.promised = self.serial;
+        }
+    }
+
+    /// Records an installed view. Nothing waits for this write.
+    pub(super) fn settle(&mut self, now: Instant, number: u64, out: &mut Output) {
+        self.raise_floor(now, number, out);
+        if self.open.take().is_some() {
+            self.write(out);
         }
     }
 
@@ -177,12 +218,13 @@ impl Storage {
             view_floor: self.reserved,
             config: self.config,
             half: self.half,
+            open: self.open.clone(),
             serial: self.serial,
         }));
     }
 
     pub(super) fn note_result(&mut self, result: Result<StateWrite, String>) {
-        self.durable = result.as_ref().ok().copied().or(self.durable);
+        self.durable = result.clone().ok().or(self.durable.take());
         self.error = result.err();
         if self.holds(self.reserved) {
             self.requested = None;

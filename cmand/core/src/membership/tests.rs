@@ -57,6 +57,7 @@ fn with_context<T>(config: &ActiveConfig, action: impl FnOnce(&mut Context) -> T
 fn skip_disk(node: &mut Membership) {
     node.state.storage.note_result(Ok(StateWrite {
         view_floor: u64::MAX,
+        open: None,
         config: RememberedConfig::Nothing,
         half: None,
         serial: 0,
@@ -110,6 +111,7 @@ fn promised(pending: impl Fn(u32) -> Option<(Ballot, Value)>) -> Membership {
     });
     for from in 2..=5 {
         let promise = Message::Promise {
+            open: None,
             ballot: ballot(10, 1),
             base: BASE,
             received: 0,
@@ -189,6 +191,7 @@ fn proposed_to_two(base: Option<ViewId>, pending: Option<Value>) -> Option<Value
             .begin(&it.state, &it.acceptor, cx, vec![member(1), member(2)])
     });
     let promise = Message::Promise {
+        open: None,
         ballot: ballot(1, 1),
         base,
         received: 0,

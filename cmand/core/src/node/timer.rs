@@ -74,6 +74,7 @@ impl Core {
         }
         if self.is_due(Timer::Heartbeat, now) {
             self.poll_lease(now, out);
+            self.drive(now, out, |it, cx| it.check_doubt(cx.peers));
             if self.has_stopped() {
                 return;
             }
@@ -129,7 +130,7 @@ impl Core {
             self.note_loss(now, node, out);
         }
         self.transport.retransmit(messages, out);
-        self.drive(now, out, Membership::retry_ballot);
+        self.step(now, out, Membership::retry_ballot);
     }
 
     pub(super) fn note_loss(&mut self, now: Instant, node: NodeId, out: &mut Output) {

@@ -34,6 +34,7 @@ use crate::Ties;
 use crate::ViewId;
 use crate::endpoint::HeardOn;
 use crate::endpoint::LinkSet;
+use crate::open_vote::OpenVote;
 
 impl Message {
     /// The message in these bytes.
@@ -56,12 +57,19 @@ fn read(from: &mut Reader<'_>) -> Result<Message, Malformed> {
             base: from.option(view)?,
             members: from.list(NODE_LIMIT, member)?,
         },
-        3 => Message::Promise {
+        kind @ (3 | 35) => Message::Promise {
             ballot: ballot(from)?,
             base: from.option(view)?,
             received: from.number()?,
             floor: from.number()?,
             pending: from.option(|from| Ok((ballot(from)?, value(from)?)))?,
+            open: match kind {
+                3 => None,
+                _ => Some(OpenVote {
+                    settled: from.number()?,
+                    nodes: from.list(NODE_LIMIT, node)?,
+                }),
+            },
         },
         4 => Message::Reject {
             ballot: ballot(from)?,

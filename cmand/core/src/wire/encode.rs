@@ -40,6 +40,7 @@ impl Message {
                 received,
                 floor,
                 pending,
+                open,
             } => {
                 ballot(&mut out, attempt);
                 out.option(base.as_ref(), view);
@@ -49,6 +50,10 @@ impl Message {
                     ballot(out, accepted);
                     value(out, content);
                 });
+                if let Some(open) = open {
+                    out.u64(open.settled);
+                    out.list(&open.nodes, |out, node| out.u32(node.0));
+                }
             }
             Self::Reject {
                 ballot: attempt,
@@ -181,7 +186,8 @@ impl Message {
         match self {
             Self::Heartbeat(_) => 1,
             Self::Propose { .. } => 2,
-            Self::Promise { .. } => 3,
+            Self::Promise { open: None, .. } => 3,
+            Self::Promise { .. } => 35,
             Self::Reject { .. } => 4,
             Self::Accept { .. } => 5,
             Self::Accepted { .. } => 6,

@@ -118,6 +118,7 @@ fn messages() -> Vec<Message> {
             members: vec![member(1)],
         },
         Message::Promise {
+            open: None,
             ballot: ballot(),
             base: Some(view),
             received: 18,

@@ -71,6 +71,7 @@ pub(super) struct Node {
     pub(super) held: Vec<(Endpoint, Vec<u8>)>,
     pub(super) floor: u64,
     pub(super) half: Option<u64>,
+    pub(super) open: Option<crate::OpenVote>,
     /// The expelled nodes that have asked it for a reset.
     pub(super) resets: BTreeSet<NodeId>,
     pub(super) remembered: RememberedConfig,
@@ -154,6 +155,7 @@ impl Cluster {
                 floor: 0,
                 remembered: RememberedConfig::Nothing,
                 half: None,
+                open: None,
                 resets: BTreeSet::new(),
                 file: (1..=count).map(NodeId).collect(),
                 joins: true,
@@ -236,6 +238,10 @@ impl Cluster {
             detection_ms: DETECTION_MS,
             answer_ms: ANSWER_MS,
             view_floor: self.nodes[&node].floor,
+            open: self.nodes[&node]
+                .open
+                .clone()
+                .filter(|_| self.nodes[&node].floor > 0),
             half: self.nodes[&node]
                 .half
                 .filter(|_| self.nodes[&node].floor > 0),
@@ -387,7 +393,7 @@ impl Cluster {
                 let planted = self.desk.planted;
                 let node = self.nodes.get_mut(&node).unwrap();
                 let done = self.now.after(node.sync_ms);
-                node.writes.push_back((done, write));
+                node.writes.push_back((done, write.clone()));
                 if !(node.daemon.staged.is_some() && planted == Some(Planted::Unremembered)) {
                     node.remembered = write.config;
                 }
@@ -529,9 +535,9 @@ impl Cluster {
             let Some((_, write)) = node.writes.pop_front_if(|(done, _)| *done <= self.now) else {
                 return;
             };
-            let result = node.write_error.clone().map_or(Ok(write), Err);
+            let result = node.write_error.clone().map_or(Ok(write.clone()), Err);
             if result.is_ok() {
-                (node.floor, node.half) = (write.view_floor, write.half);
+                (node.floor, node.half, node.open) = (write.view_floor, write.half, write.open);
             }
             if node.core.is_some() {
                 self.with(id, |core, now, fx| core.stored(now, result, fx));

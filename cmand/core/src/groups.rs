@@ -145,6 +145,15 @@ impl Groups {
             .is_some_and(|group| group.members.contains(&node))
     }
 
+    /// The number of a node's groups whose names have this prefix.
+    #[must_use]
+    pub fn count_of(&self, prefix: &str, node: NodeId) -> usize {
+        self.groups
+            .keys()
+            .filter(|name| name.starts_with(prefix) && self.has(name, node))
+            .count()
+    }
+
     /// How many groups there are.
     #[must_use]
     pub fn count(&self) -> usize {

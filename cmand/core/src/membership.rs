@@ -21,6 +21,7 @@ mod learner;
 mod lost_state;
 mod mismatch;
 mod plan;
+mod preference;
 mod proposer;
 mod recount;
 mod site;
@@ -553,10 +554,18 @@ impl Membership {
         let postponed_ms = state
             .window
             .note_tie(cx.peers.now, overdue_ms, is_postponed);
-        let tie = tie.filter(|_| !is_postponed).map(|tie| Tie {
+        let mut tie = tie.filter(|_| !is_postponed).map(|tie| Tie {
             postponed_ms,
             ..tie
         });
+        if let Some((view, other)) = state.view.as_ref().zip(tie::opponent(cx.peers.config)) {
+            state.preference.observe(cx.peers, view, other);
+            if let Some(tie) = tie.as_mut().filter(|it| state.tie.is_new(it)) {
+                state
+                    .preference
+                    .apply(tie, cx.peers, view, state.protocol(cx.peers));
+            }
+        }
         state.tie.announce(tie, cx.out);
     }
 

@@ -25,13 +25,20 @@ pub struct Tie {
     pub incarnation: Option<Incarnation>,
     /// The boot that must have ended; none where any must.
     pub boot_id: Option<BootId>,
-    /// The node that should fence first, if only one of the two runs groupd. It does not identify
-    /// the tie, so a client may drop it.
+    /// The node that should fence first, because it has more to lose. It does not identify the tie,
+    /// so a client may drop it.
     #[cfg_attr(
         feature = "serde",
         serde(default, skip_serializing_if = "Option::is_none")
     )]
     pub preferred: Option<NodeId>,
+    /// Whether the other node cannot be sure of a different preference. It is `None` if either runs
+    /// a release before 0.4.0, and `preferred` then ignores lockspaces. It does not identify the tie.
+    #[cfg_attr(
+        feature = "serde",
+        serde(default, skip_serializing_if = "Option::is_none")
+    )]
+    pub is_agreed: Option<bool>,
     /// For how long a maintenance window has delayed this notice, in milliseconds. The turns of the
     /// fence race count from the loss of contact. It does not identify the tie either.
     #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "is_zero"))]
@@ -49,6 +56,7 @@ impl Tie {
     pub fn identity(self) -> Self {
         Self {
             preferred: None,
+            is_agreed: None,
             postponed_ms: 0,
             ..self
         }

@@ -8,6 +8,9 @@
 /// The prefix of the groups whose failed members may still hold locks, and are never forgotten.
 pub const LOCKS_PREFIX: &str = "dlm:";
 
+/// The prefix of the group of a lockspace.
+pub const LOCKSPACE_PREFIX: &str = "dlm:ls:";
+
 /// The group of the nodes that serve corosync's clients. Its members are preferred in a tie.
 pub const SERVING: &str = "groupd";
 

@@ -99,7 +99,7 @@ pub use node::Node;
 pub use own_group::OWN_GROUP;
 
 /// Start of the name of each lockspace's group.
-pub const GROUP_PREFIX: &str = "dlm:ls:";
+pub const GROUP_PREFIX: &str = cmand_view::groups::LOCKSPACE_PREFIX;
 
 /// The group of a lockspace.
 #[must_use]

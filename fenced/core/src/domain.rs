@@ -345,15 +345,12 @@ impl Domain {
             at_ms: now.0.saturating_sub(tie.postponed_ms),
             yields: match tie.preferred {
                 Some(preferred) => preferred == tie.node,
-                None => self.yields_to(tie.node),
+                None if tie.is_agreed.is_some() => self.group.config.yields_to.contains(&tie.node),
+                None => self.lockspaces.yields_to(&self.group.config, tie.node),
             },
         });
         self.race.set(now, &self.group, &self.operations, start, fx);
         self.poll_race(now, fx);
-    }
-
-    fn yields_to(&self, other: NodeId) -> bool {
-        self.lockspaces.yields_to(&self.group.config, other)
     }
 
     /// Fences the peer of a tie at once, for an operator. Returns `false` for any other node.

@@ -12,6 +12,10 @@
 //! follower                        x---- gap ----                           x---- gap ----
 //! ```
 //!
+//! In the first round, the preferred node leads. The preference can change while the nodes lose
+//! contact, so a node that is not sure of it skips that round, and the configuration alone orders
+//! the later ones.
+//!
 //! An attempt (`x`) starts only in its node's turn. The gap after a turn covers the longest attempt
 //! and a margin, so an attempt that works has ended the other node before that node's next turn.
 //! The timetable does not depend on how or when attempts end. `docs/internals/fencing.md` lists
@@ -99,6 +103,15 @@ struct Turn {
     closes: Instant,
 }
 
+impl Turn {
+    fn between(start: Instant, opens_ms: u64, closes_ms: u64) -> Self {
+        Self {
+            opens: start.after(opens_ms),
+            closes: start.after(closes_ms.max(opens_ms)),
+        }
+    }
+}
+
 /// This node's turns in one tie.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Turns {
@@ -106,8 +119,12 @@ pub(crate) struct Turns {
     leader: Side,
     follower: Side,
     leads: bool,
-    /// The start of this node's first attempt, in milliseconds from `start`.
-    first_ms: u64,
+    /// The turns of this node and of the other one in the first round.
+    first: [Turn; 2],
+    /// The start of the second round, in milliseconds from `start`.
+    round_ms: u64,
+    /// Whether this node leads the first round.
+    begins: bool,
     /// By how much the two nodes' views of the time may differ.
     margin_ms: u64,
 }
@@ -125,7 +142,11 @@ impl TieTimes {
         let default_ms = early.latest.saturating_add(early.gap);
         let head_start_ms = self.head_start_ms.unwrap_or(default_ms);
         let late = self.side(preferred, head_start_ms, margin_ms);
-        let own = if pair.yields { late } else { early };
+        let (own, other) = if pair.yields {
+            (late, early)
+        } else {
+            (early, late)
+        };
         // The delay of a method can outweigh a short head start.
         let is_swapped = late.earliest < early.earliest;
         let (leader, follower) = match is_swapped {
@@ -133,13 +154,46 @@ impl TieTimes {
             false => (early, late),
         };
         let choices = own.latest.saturating_sub(own.earliest).saturating_add(1);
+        let leads = pair.yields == is_swapped;
+        let first = |leads, opens_ms| match leads {
+            true => Turn::between(
+                start,
+                opens_ms,
+                follower.earliest.saturating_sub(leader.gap),
+            ),
+            false => Turn::between(start, opens_ms, opens_ms),
+        };
+        let over = |side: Side| after_gap(side.latest, side.gap);
         Turns {
             start,
             leader,
             follower,
-            leads: pair.yields == is_swapped,
-            first_ms: own.earliest.saturating_add(self.chance % choices),
+            leads,
+            first: [
+                first(leads, own.earliest.saturating_add(self.chance % choices)),
+                first(!leads, other.latest),
+            ],
+            round_ms: over(leader).max(over(follower)),
+            begins: leads,
             margin_ms,
+        }
+    }
+
+    /// The same, with the later rounds in the order of the configuration: `yields`.
+    pub(crate) fn shared_turns(
+        &self,
+        start: Instant,
+        pair: Pair,
+        yields: bool,
+        detection_ms: u64,
+    ) -> Turns {
+        let of = |yields| self.turns(start, Pair { yields, ..pair }, detection_ms);
+        let Turns { first, begins, .. } = of(pair.yields);
+        Turns {
+            first,
+            begins,
+            round_ms: of(false).round_ms.max(of(true).round_ms),
+            ..of(yields)
         }
     }
 
@@ -173,17 +227,22 @@ impl Turns {
     }
 
     /// The same for a tie that was postponed until `at`. That can be anywhere in the timetable, so
-    /// the follower lets the leader's next turn pass.
+    /// the node that would not have begun lets the other one's next turn pass.
     pub(crate) fn resume(&self, at: Instant) -> Instant {
-        let leader = Self {
-            leads: true,
-            first_ms: self.leader.latest,
+        let other = Self {
+            leads: !self.leads,
+            first: [self.first[1], self.first[0]],
             ..*self
         };
-        match self.leads {
+        match self.begins {
             true => self.next(at),
-            false => self.next(leader.next(at.after(self.margin_ms))),
+            false => self.next(other.next(at.after(self.margin_ms))),
         }
+    }
+
+    /// The start of the second round.
+    pub(crate) fn second_round(&self) -> Instant {
+        self.start.after(self.round_ms)
     }
 
     /// When to try again after an attempt has failed. A turn is used up to its end.
@@ -199,30 +258,18 @@ impl Turns {
     /// The turn that includes `at`, or else the next one.
     fn turn(&self, at: Instant) -> Turn {
         let (leader, follower) = (self.leader, self.follower);
-        let mut turn = match self.leads {
-            true => self.between(self.first_ms, follower.earliest.saturating_sub(leader.gap)),
-            false => self.between(self.first_ms, self.first_ms),
-        };
-        let over = |side: Side| after_gap(side.latest, side.gap);
-        let mut round_ms = over(leader).max(over(follower));
+        let (mut turn, mut round_ms) = (self.first[0], self.round_ms);
         while turn.closes.after(GRACE_MS) < at {
             // The leader's turn is as long as its gap, so that it wins more often than not.
             let closes_ms = round_ms.saturating_add(leader.gap);
             let follows_ms = after_gap(closes_ms, leader.gap);
             turn = match self.leads {
-                true => self.between(round_ms, closes_ms),
-                false => self.between(follows_ms, follows_ms),
+                true => Turn::between(self.start, round_ms, closes_ms),
+                false => Turn::between(self.start, follows_ms, follows_ms),
             };
             round_ms = after_gap(follows_ms, follower.gap);
         }
         turn
-    }
-
-    fn between(&self, opens_ms: u64, closes_ms: u64) -> Turn {
-        Turn {
-            opens: self.start.after(opens_ms),
-            closes: self.start.after(closes_ms.max(opens_ms)),
-        }
     }
 }
 

@@ -154,6 +154,7 @@ async fn a_tie_is_decided_before_another_configuration_is_taken() {
         incarnation: Some(peer.incarnation),
         boot_id: Some(peer.boot),
         preferred: None,
+        is_agreed: None,
         postponed_ms: 0,
     })));
     reconfigure(&dir, "\"d\"", "\"other\"");

@@ -120,6 +120,7 @@ async fn in_a_tie_cmand_hears_how_the_other_node_was_fenced() {
         incarnation: Some(peer.incarnation),
         boot_id: Some(peer.boot),
         preferred: None,
+        is_agreed: None,
         postponed_ms: 0,
     };
     lab.cmand.say(Event::Quorum {
@@ -200,6 +201,7 @@ async fn a_daemon_that_restarts_in_a_tie_does_not_count_its_wait_anew() {
         incarnation: Some(peer.incarnation),
         boot_id: Some(peer.boot),
         preferred: None,
+        is_agreed: None,
         postponed_ms: 0,
     }));
     let mut marks = Vec::new();

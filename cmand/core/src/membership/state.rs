@@ -17,6 +17,8 @@ use super::context::Context;
 use super::evidence::Evidence;
 use super::history::History;
 use super::mismatch::Mismatches;
+use super::preference::Preference;
+use super::preference::SERVING_PROTOCOL;
 use super::recount::Recount;
 use super::storage::Storage;
 use super::tie::TieState;
@@ -44,9 +46,6 @@ use crate::wire::Fate;
 use crate::wire::Heartbeat;
 use crate::wire::NUMBER_JUMP;
 use crate::wire::Value;
-
-/// The first protocol whose nodes prefer a node with groupd in a tie.
-const SERVING_PROTOCOL: u16 = 4;
 
 /// How long a vote can hold up joins. It is longer than an operator waits for the vote, and finite
 /// because a member may never learn the outcome.
@@ -100,6 +99,7 @@ pub(crate) struct State {
     pub(super) has_startup_fencing: bool,
     pub(super) announced: Announced,
     pub(super) tie: TieState,
+    pub(super) preference: Preference,
     pub(super) petitioner: Petitioner,
     pub(super) storage: Storage,
     pub(super) history: History,
@@ -134,6 +134,7 @@ impl State {
             has_startup_fencing: false,
             announced: Announced::default(),
             tie: TieState::default(),
+            preference: Preference::default(),
             petitioner: Petitioner::default(),
             storage: Storage::new(env.config),
             history: History::default(),
@@ -384,26 +385,21 @@ impl State {
             }
             _ => return None,
         };
-        let serving = self.serving(peers);
-        let pair = [peers.config.node, node];
-        let preferred = match pair.map(|it| serving.contains(&it)) {
-            [true, false] => Some(pair[0]),
-            [false, true] => Some(pair[1]),
-            [true, true] | [false, false] => None,
-        };
+
         Some(Tie {
             view: id.number,
             tag: id.tag,
             node,
             incarnation: member.map(|member| member.incarnation),
             boot_id: member.map(|member| member.boot),
-            preferred,
+            preferred: None,
+            is_agreed: None,
             postponed_ms: 0,
         })
     }
 
-    /// The members that are preferred in a tie, because they run groupd. Both sides must rank the
-    /// nodes alike, so there are none while a member would not know this rule.
+    /// The members that run groupd, whose half asks the witness first. There are none while a
+    /// member would not know this rule.
     pub(super) fn serving(&self, peers: Peers) -> BTreeSet<NodeId> {
         let view = self.view.as_ref();
         let view = view.filter(|_| self.protocol(peers) >= SERVING_PROTOCOL);

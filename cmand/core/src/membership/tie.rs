@@ -73,6 +73,11 @@ impl TieState {
         }
     }
 
+    /// Whether this is not the announced tie.
+    pub(super) fn is_new(&self, tie: &Tie) -> bool {
+        self.announced.map(Tie::identity) != Some(tie.identity())
+    }
+
     pub(super) fn announce(&mut self, tie: Option<Tie>, out: &mut Output) {
         if tie.map(Tie::identity) != self.announced.map(Tie::identity) {
             (self.announced, self.confirmed) = (tie, None);
@@ -87,7 +92,7 @@ impl TieState {
         how: Fencing,
         out: &mut Output,
     ) -> bool {
-        if self.announced.map(Tie::identity) != Some(tie.identity()) {
+        if self.is_new(tie) {
             out.report(Event::TieResultStale { node: tie.node });
             return false;
         }

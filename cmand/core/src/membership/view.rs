@@ -163,6 +163,16 @@ impl Installed {
         state
     }
 
+    /// Visits the group table after each change that is received and not yet delivered.
+    pub(super) fn preview_groups(&self, mut visit: impl FnMut(&Groups)) {
+        let mut state = self.replicated.clone();
+        for (from, bytes) in self.order.preview(self.order.received()) {
+            if let Delivery::GroupChanged(_) = state.apply(from, &bytes, None) {
+                visit(&state.groups);
+            }
+        }
+    }
+
     /// Handles a message of the total order, or a request from a node that is catching up.
     /// Messages for other views are ignored: they are late, or will be retransmitted.
     #[expect(

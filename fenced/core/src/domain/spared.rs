@@ -1,12 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Chooses the node that is spared in a tie: the one with more lockspaces in use, as more work
-//! hangs on it, and of two with the same number the one that the configuration names. Their votes
-//! are the same. cmand's preference for a node that runs groupd goes before both.
-//!
-//! In a tie nobody can be asked. So each daemon says in the group how many lockspaces its node
-//! uses, and both go by what was agreed on last. A change that only one of them has heard when the
-//! links fail may have both take the same turns: that can cost both their power, and never
-//! exclusion.
+//! The lockspace counts for a tie with a node of a release before 0.4.0, which expects them in the
+//! group's messages. Between later releases, cmand counts the lockspaces.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

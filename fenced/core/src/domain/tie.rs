@@ -2,7 +2,7 @@
 //! The fence race of two voters that cannot reach each other, and so have no total order.
 //!
 //! cmand reports the tie and gets the result; the next view passes it to the whole domain. The
-//! nodes take [`turns`](crate::turns), and the preferred one begins (`spared.rs`).
+//! nodes take [`turns`](crate::turns), and the preferred one begins.
 //!
 //! A node that was never in a view starts nothing by itself, because it may be the one that is
 //! partitioned. It bootstraps alone if an operator fences or acknowledges its peer.
@@ -284,10 +284,22 @@ impl Open {
             yields,
         };
         let start = Instant(at_ms).after(config.post_fail_delay_ms);
-        let turns = (tie.view > 0).then(|| config.tie.turns(start, pair, config.detection_ms));
-        let first = |turns: Turns| match tie.postponed_ms {
-            0 => turns.next(now),
-            ms => turns.next(now.max(turns.resume(Instant(at_ms).after(ms)))),
+        let (times, detection_ms) = (&config.tie, config.detection_ms);
+        let turns = (tie.view > 0).then(|| match tie.is_agreed {
+            Some(_) => times.shared_turns(
+                start,
+                pair,
+                config.yields_to.contains(&tie.node),
+                detection_ms,
+            ),
+            None => times.turns(start, pair, detection_ms),
+        });
+        let first = |turns: Turns| {
+            let by_window =
+                (tie.postponed_ms > 0).then_some(Instant(at_ms).after(tie.postponed_ms));
+            let by_doubt = (tie.is_agreed == Some(false)).then_some(turns.second_round());
+            let resumed = by_window.max(by_doubt).map(|at| turns.resume(at));
+            turns.next(resumed.unwrap_or(now).max(now))
         };
         Self {
             tie,

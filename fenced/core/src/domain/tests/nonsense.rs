@@ -137,6 +137,7 @@ impl Dice {
             incarnation: Some(member.incarnation),
             boot_id: Some(member.boot),
             preferred: None,
+            is_agreed: None,
             postponed_ms: 0,
         };
         (self.below(2) == 0).then_some(tie)

@@ -28,6 +28,7 @@ pub(super) fn tie_with(bus: &Bus, node: NodeId) -> Tie {
         incarnation: Some(member.incarnation),
         boot_id: Some(member.boot),
         preferred: None,
+        is_agreed: None,
         postponed_ms: 0,
     }
 }
@@ -351,6 +352,7 @@ fn a_node_that_was_in_no_view_fences_only_for_an_operator() {
         incarnation: None,
         boot_id: None,
         preferred: None,
+        is_agreed: None,
         postponed_ms: 0,
     };
     let begin = || {

@@ -119,15 +119,14 @@ fn priorities(config: &Config) -> BTreeMap<core::LinkId, u8> {
         .collect()
 }
 
-/// The half with the lower fence priority waits one detection time before it asks the witness,
-/// because the other half may notice a partition that much later.
+/// Which half of a tie asks the witness first.
 pub(crate) fn fence_priorities(config: &Config) -> core::Priorities {
     let nodes = config.nodes.iter();
     core::Priorities {
         nodes: nodes
             .map(|node| (core::NodeId(node.id), node.fence_priority.into()))
             .collect(),
-        delay_ms: config.cluster.detection_ms.into(),
+        delay_ms: config.rank_delay_ms().into(),
     }
 }
 

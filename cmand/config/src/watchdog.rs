@@ -97,7 +97,7 @@ impl Watchdog {
             return Some(message.into());
         }
         let least_ms = if self.disks.is_empty() && ties != Ties::Nobody {
-            tie_ms(config)
+            tie_ms(config, config.has_priorities())
         } else if config.nodes.len() > SMALL_CLUSTER {
             2 * config.cluster.detection_ms
         } else {
@@ -127,12 +127,15 @@ pub(super) fn read(
         }
     }
     let allow_guest = section.optional::<bool>("allow_guest", mistakes);
+    let disks = disks(&mut section, mistakes);
+    // Any half can be outranked by a node with groupd. Disks extend the lease meanwhile.
+    let tie_ms = tie_ms(config, disks.is_empty() || config.has_priorities());
     let watchdog = Watchdog {
         device: device.map_or_else(|| DEVICE.into(), |it| absolute("device", it, mistakes)),
         identity: identity.map(|it| it.value),
-        terms: terms(&mut section, config, mistakes),
+        terms: terms(&mut section, tie_ms, mistakes),
         allow_guest: allow_guest.is_some_and(|it| it.value),
-        disks: disks(&mut section, mistakes),
+        disks,
         disk_timeout: disk_timeout(&mut section, mistakes),
     };
     if let Some(message) = watchdog.conflict(config) {
@@ -142,7 +145,7 @@ pub(super) fn read(
     watchdog
 }
 
-fn terms(section: &mut Section<'_, '_>, config: &Config, mistakes: &mut Mistakes<'_>) -> Terms {
+fn terms(section: &mut Section<'_, '_>, tie_ms: u32, mistakes: &mut Mistakes<'_>) -> Terms {
     let Terms {
         lease_ms,
         timeout_ms,
@@ -154,7 +157,7 @@ fn terms(section: &mut Section<'_, '_>, config: &Config, mistakes: &mut Mistakes
     let drifts = u32::from(drift_percent)..=DRIFT_PERCENT_MAX.into();
     let drift_percent = number("drift_percent", drifts, drift_percent.into());
     Terms {
-        lease_ms: number("lease_ms", leases, lease_ms.max(tie_ms(config))),
+        lease_ms: number("lease_ms", leases, lease_ms.max(tie_ms)),
         timeout_ms: number("timeout_s", 1..=TIME_MS_MAX / 1000, timeout_ms / 1000) * 1000,
         reset_ms: number("reset_ms", reset_ms..=TIME_MS_MAX, reset_ms),
         drift_percent: u8::try_from(drift_percent).unwrap_or(DRIFT_PERCENT_MAX),
@@ -204,9 +207,9 @@ fn absolute(key: &str, path: At<String>, mistakes: &mut Mistakes<'_>) -> PathBuf
 }
 
 /// The time that half of the votes may need for a new view. They have no lease meanwhile.
-fn tie_ms(config: &Config) -> u32 {
+fn tie_ms(config: &Config, is_outranked: bool) -> u32 {
     let detection_ms = config.cluster.detection_ms;
-    2 * detection_ms + config.witness_delay_ms().max(detection_ms)
+    2 * detection_ms + config.witness_delay_ms(is_outranked).max(detection_ms)
 }
 
 #[cfg(test)]

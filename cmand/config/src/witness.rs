@@ -42,18 +42,32 @@ impl Config {
         witness.map_or(0, |it| it.heuristics_timeout_ms.unwrap_or(default))
     }
 
-    /// The longest time from the detection of a tie to the request to the witness; 0 without one.
+    /// How long an outranked half waits before it asks the witness. The other half may notice a
+    /// partition one detection time later, but the wait must not outlast a watchdog lease.
     #[must_use]
-    pub fn witness_delay_ms(&self) -> u32 {
+    pub fn rank_delay_ms(&self) -> u32 {
+        let detection_ms = self.cluster.detection_ms;
+        let watchdog = self.watchdog.as_ref().filter(|it| it.disks.is_empty());
+        let lease_ms = watchdog.map_or(u32::MAX, |it| it.terms.lease_ms);
+        detection_ms.min(lease_ms.saturating_sub(2 * detection_ms + self.witness_delay_ms(false)))
+    }
+
+    /// Whether the voters differ in their fence priorities.
+    pub(crate) fn has_priorities(&self) -> bool {
+        let voters = self.nodes.iter().filter(|node| node.votes > 0);
+        let priorities = voters.map(|node| node.fence_priority);
+        priorities.clone().min() != priorities.max()
+    }
+
+    /// The longest time from the detection of a tie to the request to the witness; 0 without one.
+    pub(crate) fn witness_delay_ms(&self, is_outranked: bool) -> u32 {
         if self.quorum.witness.is_none() {
             return 0;
         }
-        let voters = self.nodes.iter().filter(|node| node.votes > 0);
-        let priorities = voters.map(|node| node.fence_priority);
-        let priority = u32::from(priorities.clone().min() != priorities.max());
         // In a half of several nodes, another one asks if the proposer makes no progress.
         let deputy = if self.nodes.len() > 2 { 2 } else { 0 };
-        (priority + deputy) * self.cluster.detection_ms + self.heuristics_timeout_ms()
+        (u32::from(is_outranked) + deputy) * self.cluster.detection_ms
+            + self.heuristics_timeout_ms()
     }
 }
 
@@ -187,8 +201,22 @@ mod tests {
         let short = format!("{checked}heuristics_timeout_ms = 100\n");
         let larger = format!("{short}[[node]]\nid = 3\nname = 'n3'\naddress = '192.0.2.3'\n");
         let texts = [with_witness(NODES, 1), preferred, checked, short, larger];
-        let delays = texts.map(|text| parse(&text).unwrap().witness_delay_ms());
-        assert_eq!(delays, [0, 1000, 3000, 1100, 3100]);
+        let delays = texts.map(|text| parse(&text).unwrap().witness_delay_ms(true));
+        assert_eq!(delays, [1000, 1000, 3000, 1100, 3100]);
+    }
+
+    #[test]
+    fn the_wait_of_an_outranked_half_fits_the_lease() {
+        let text = with_witness(NODES, 1)
+            + "heuristics = ['/a']\nheuristics_timeout_ms = 9000\n[watchdog]\n";
+        for (lease, expected) in [("", (12_000, 1000)), ("lease_ms = 11200", (11_200, 200))] {
+            let config = parse(&format!("{text}{lease}")).unwrap();
+            let delay_ms = config.rank_delay_ms();
+            assert_eq!(
+                (config.watchdog.unwrap().terms.lease_ms, delay_ms),
+                expected
+            );
+        }
     }
 
     #[test]

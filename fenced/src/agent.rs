@@ -279,8 +279,7 @@ impl Agents {
         });
     }
 
-    /// Ends any maintenance window. A request to fence would otherwise wait for it, because group
-    /// messages stall while a member is silent.
+    /// Ends any maintenance window.
     pub(crate) fn end_maintenance(&self) {
         let (cmand, nodes) = (self.cmand.clone(), Vec::new());
         let request = cmand_client::Request::Maintenance { nodes, seconds: 0 };

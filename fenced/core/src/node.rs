@@ -242,7 +242,7 @@ impl Parts {
     fn route_effects(&mut self, cx: &mut Context) {
         for effect in std::mem::take(&mut cx.effects) {
             match &effect {
-                Effect::Send(message) => self.requests.note_sent(message),
+                Effect::Send(message) => self.requests.note_sent(cx, message),
                 Effect::Answered { request } => self.requests.handle_delivered(*request),
                 Effect::Open { number } => self.unfencing.handle_delivered(cx, *number),
                 _ => {}

@@ -101,6 +101,7 @@ impl Daemon {
                 self.unfencing
                     .start(attempt, calls, self.agents.sender().clone());
             }
+            Output::EndWindow => self.agents.end_maintenance(),
             Output::CancelUnfencing => self.unfencing.cancel(),
             Output::Save(state) => self.state_file.keep(state),
             Output::SaveTie(start) => self.tie_mark.keep(start),

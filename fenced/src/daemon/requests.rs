@@ -57,12 +57,7 @@ impl Daemon {
         if !request.is_public() {
             peer.require_privileged()?;
         }
-        if let Request::Fence { node, .. } | Request::EnsureFenced { node, .. } = request
-            && self.settings.names.contains_key(&node)
-            && !self.node.domain().is_fenced(node)
-        {
-            self.agents.end_maintenance();
-        }
+
         Ok(match request {
             Request::Plan { node }
             | Request::Why { node }

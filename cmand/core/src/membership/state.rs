@@ -266,14 +266,15 @@ impl State {
                 && !self.is_gone(peers, old)
                 && !self.barred.contains(old.node, old.boot)
         };
-        // A node returns to one peer after the other, and the window may end in between.
+        // A node may return just as the window ends. It needs time to be heard at all, and then
+        // returns to one peer after the other.
         let is_back = |old: &Member| {
             peers.is_reachable(old.node)
                 || peers.reachable().any(|it| it.1.heard.contains(&old.node))
         };
         let grace_ms = match dropped.iter().all(is_back) {
-            true => peers.config.detection_ms * 2,
-            false => 0,
+            true => peers.config.detection_ms * 3,
+            false => peers.config.detection_ms,
         };
         let is_covered = |it: &Member| self.window.covers(peers.now, grace_ms, it.node);
         // Symmetric, so that an unplugged node does not evict the others by witness or fence race.

@@ -225,6 +225,8 @@ pub enum Output {
     Unfence(u64),
     /// Kill the agents of that attempt.
     CancelUnfencing,
+    /// End any maintenance window, because group messages stall while a member is silent.
+    EndWindow,
     /// Store the state durably.
     Save(Contents),
     /// Store the start of the tie until the next boot.

@@ -37,6 +37,9 @@ pub(super) type Subject = (Caller, NodeId);
 pub(super) struct Requests {
     open: BTreeMap<u64, (Subject, Stage)>,
     commands: Commands,
+    /// When each request to fence ends a maintenance window, if it is still open and has quorum.
+    /// Until then it may yet be refused for a loss of quorum, and must change nothing.
+    urgent_at: BTreeMap<u64, Instant>,
     last_number: u64,
 }
 
@@ -71,6 +74,13 @@ impl Requests {
         self.commands.begin(number, subject.1, command, cx.domain);
     }
 
+    /// Keeps the last request from waiting for the end of a maintenance window. A failure in one
+    /// direction costs the quorum only after two detection times.
+    fn limit_wait(&mut self, cx: &Context) {
+        let at = cx.now.after(2 * cx.domain.config().detection_ms);
+        self.urgent_at.insert(self.last_number, at);
+    }
+
     /// A daemon's request waits for quorum, whereas an operator's fails without it.
     pub(super) fn fence(
         &mut self,
@@ -90,6 +100,7 @@ impl Requests {
             self.command(cx, subject, Command::Accuse { boot_id, reason });
         } else {
             self.command(cx, subject, Command::Fence { reason });
+            self.limit_wait(cx);
         }
     }
 
@@ -118,6 +129,9 @@ impl Requests {
         self.add(subject, |number| {
             Stage::Ensure(Ensure::new(number, node, accept_fabric, reason).into())
         });
+        if !cx.domain.is_fenced(node) {
+            self.limit_wait(cx);
+        }
     }
 
     pub(super) fn acknowledge(
@@ -244,7 +258,9 @@ impl Requests {
         gone.for_each(|(number, _)| self.commands.withdraw(number));
     }
 
-    pub(super) fn note_sent(&mut self, message: &Message) {
+    pub(super) fn note_sent(&mut self, cx: &mut Context, message: &Message) {
+        cx.out
+            .extend(matches!(message, Message::Accuse { .. }).then_some(Output::EndWindow));
         self.commands.note_sent(message);
     }
 
@@ -262,10 +278,18 @@ impl Requests {
             };
             request.next_timeout()
         });
-        ensures.chain(self.commands.next_timeout()).min()
+        ensures
+            .chain(self.commands.next_timeout())
+            .chain(self.urgent_at.values().copied())
+            .min()
     }
 
     pub(super) fn poll(&mut self, cx: &mut Context, reload: &Reload) {
+        for (number, _) in self.urgent_at.extract_if(.., |_, at| *at <= cx.now) {
+            if self.open.contains_key(&number) && cx.domain.is_sound() {
+                cx.out.push(Output::EndWindow);
+            }
+        }
         while let Some(step) = self.commands.poll(cx.now, cx.domain) {
             match step {
                 commands::Step::Send(message) => cx.send(*message),

@@ -30,7 +30,7 @@ pub(crate) use link::Link;
 #[derive(Debug)]
 pub(crate) struct Cmand {
     pub(crate) link: Link,
-    is_quorate: bool,
+
     /// When the unanswered poll was sent.
     polled_at: Option<Instant>,
 }
@@ -39,7 +39,7 @@ impl Cmand {
     pub(crate) fn connect(path: &Path, node: NodeId) -> io::Result<Self> {
         Ok(Self {
             link: Link::connect(path, node, GROUP, true)?,
-            is_quorate: false,
+
             polled_at: None,
         })
     }
@@ -49,16 +49,9 @@ impl Cmand {
         if self.polled_at.is_none() {
             self.polled_at = Some(now);
             self.link.ask(Request::Nodes);
-            self.ask_why();
-        }
-        self.link.join();
-    }
-
-    /// Asks an inquorate cmand whether it lacks votes or is blocked.
-    fn ask_why(&mut self) {
-        if !self.is_quorate {
             self.link.ask(Request::Status);
         }
+        self.link.join();
     }
 
     /// Passes cmand's output to the core. Returns whether that included a configuration.
@@ -87,7 +80,9 @@ impl Cmand {
                     },
                     Ok(Reply::Status(status)) => {
                         core.handle_blocked(!status.quorate && status.total_votes >= status.quorum);
-                        core.handle_mismatches(!status.foreign.is_empty(), host);
+                        core.handle_mismatches(!status.quorate && !status.foreign.is_empty(), host);
+                        let window = status.maintenance.map(|it| window(&it, core.cluster()));
+                        core.handle_window(now, window);
                     }
                     Ok(Reply::Nodes(nodes)) => {
                         if let Some(sent_at) = self.polled_at.take() {
@@ -108,8 +103,8 @@ impl Cmand {
             Event::View(view) => core.handle_view(view),
             Event::Quorum { quorate, .. } => {
                 core.handle_quorum(quorate);
-                self.is_quorate = quorate;
-                self.ask_why();
+                // It may lack votes, or be blocked.
+                self.link.ask(Request::Status);
             }
             Event::Group(group) if group.members.contains(&core.node()) => core.handle_group(group),
             // groupd is about to exit. Pacemaker may reset the node if it sees a loss of quorum.
@@ -141,6 +136,14 @@ pub(crate) fn identify(path: &Path) -> Result<(NodeId, Cluster)> {
         (Reply::Status(status), Reply::Config(text)) => Ok((status.node, cluster(&text)?)),
         _ => bail!("cmand sent an unexpected reply"),
     }
+}
+
+fn window(open: &cmand_client::Maintenance, cluster: &Cluster) -> (Vec<NodeId>, u64) {
+    let covered = cluster
+        .nodes
+        .iter()
+        .filter(|it| open.nodes.contains(&it.1.name));
+    (covered.map(|it| *it.0).collect(), open.left_s * 1000)
 }
 
 fn reachability(nodes: &[cmand_client::Node]) -> Reachability {

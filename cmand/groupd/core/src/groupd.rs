@@ -273,6 +273,11 @@ impl Groupd {
         self.publish_waiting(host);
     }
 
+    /// The members that an open maintenance window covers, and its remaining milliseconds.
+    pub fn handle_window(&mut self, now: Instant, open: Option<(Vec<NodeId>, u64)>) {
+        self.rings.handle_window(now, open);
+    }
+
     /// The members of [`crate::GROUP`] have changed.
     pub fn handle_group(&mut self, group: GroupView) {
         self.rings.handle_group(group);

@@ -87,6 +87,8 @@ struct Session {
     /// When the last answered poll was sent.
     polled_at: Option<Instant>,
     reachable: Reachability,
+    /// The members that the last maintenance window covers, and when it ends or has ended.
+    window: (Vec<NodeId>, Instant),
     /// The nodes that run groupd.
     peers: Vec<NodeId>,
     epoch: Epoch,
@@ -284,6 +286,13 @@ impl Rings {
         self.cmand.has_mismatches = has_mismatches;
     }
 
+    pub(crate) fn handle_window(&mut self, now: Instant, open: Option<(Vec<NodeId>, u64)>) {
+        match open {
+            Some((nodes, left_ms)) => self.cmand.window = (nodes, now.after(left_ms)),
+            None => self.cmand.window.1 = self.cmand.window.1.min(now),
+        }
+    }
+
     pub(crate) fn handle_poll(&mut self, sent_at: Instant, reachable: Reachability) {
         self.cmand.polled_at = Some(sent_at);
         self.cmand.reachable = reachable;
@@ -399,7 +408,8 @@ impl Rings {
             }
             return None;
         }
-        if now.since(*self.holding_since.get_or_insert(now)) < hold_ms(health, cluster) {
+        self.holding_since.get_or_insert(now);
+        if Some(now) < self.ring_until(health, cluster) {
             return None;
         }
         if matches!(self.cmand.stage, Stage::Greeted | Stage::Active) {
@@ -414,8 +424,11 @@ impl Rings {
     /// in an active ring, so a tie never confers it on a node that has just started.
     pub(crate) fn update_quorum(&mut self, now: Instant, cluster: &Cluster) -> bool {
         let (had_quorum, was_shown) = (self.has_quorum, self.ring.is_quorate);
-        let is_holding = self.formed_in.is_some();
         self.health = self.health(now, cluster);
+        let is_holding = self.formed_in.is_some()
+            && self
+                .quorum_until(self.health, cluster)
+                .is_none_or(|end| now < end);
         self.is_in_quorate_tie = match self.health {
             Health::Tie => cluster.tie_is_quorate && (had_quorum || self.is_in_quorate_tie),
             Health::Unresponsive => self.is_in_quorate_tie,
@@ -445,12 +458,32 @@ impl Rings {
     }
 
     pub(crate) fn next_timeout(&self, now: Instant, cluster: &Cluster) -> Option<Instant> {
-        let hold_ms = hold_ms(self.health(now, cluster), cluster);
+        let health = self.health(now, cluster);
         let deadlines = [
             self.lease(cluster),
-            self.holding_since.map(|since| since.after(hold_ms)),
+            self.quorum_until(health, cluster),
+            self.ring_until(health, cluster),
         ];
         deadlines.into_iter().flatten().filter(|at| *at > now).min()
+    }
+
+    /// Until when a loss of quorum is hidden from the clients.
+    fn quorum_until(&self, health: Health, cluster: &Cluster) -> Option<Instant> {
+        Some(self.holding_since?.after(hold_ms(health, cluster)))
+    }
+
+    /// Until when they keep their ring. While a maintenance window keeps cmand's view, they must
+    /// not see a node fail and return. cmand waits for one more detection time after its end.
+    fn ring_until(&self, health: Health, cluster: &Cluster) -> Option<Instant> {
+        let (covered, end) = &self.cmand.window;
+        let is_excused =
+            |it| covered.contains(it) || *it == self.local || self.cmand.reachable.contains_key(it);
+        let applies = health != Health::Absent
+            && !covered.is_empty()
+            && (covered.contains(&self.local) || self.ring.members.iter().all(is_excused));
+        let end = end.after(u64::from(cluster.detection_ms) + hold_ms(health, cluster));
+        self.quorum_until(health, cluster)
+            .max(applies.then_some(end))
     }
 
     /// When cmand counts as unresponsive.

@@ -35,6 +35,15 @@ ExecStopPost=+/bin/sh -c '[ "$$SERVICE_RESULT$$(systemctl show -P Job %n)" != su
     systemctl stop --no-block cmand'
 "#;
 
+/// The first systemd whose `RestartMode=direct` keeps a restart away from dependent units.
+const DIRECT_RESTARTS: u32 = 257;
+
+/// Replaces `Restart=` before that. A start job does not propagate, and yields to a stop job.
+const STARTS_AGAIN: &str = r#"Restart=no
+ExecStopPost=-+/bin/sh -c 'case $$SERVICE_RESULT.$$EXIT_STATUS in success.* | *.2) ;; \
+    *) sleep 1; systemctl start --no-block --job-mode=fail %n ;; esac'
+"#;
+
 const STOP_FIRST: &str = "stop pacemaker and corosync on all nodes first; see \
                           /usr/share/doc/conclave/pacemaker.md";
 
@@ -170,7 +179,8 @@ fn install(has_fenced: bool) -> Result<()> {
          [Service]\nType=oneshot\nExecStart={} corosync prepare{flag}\n",
         tool.display()
     );
-    let membership = format!("{NEEDS_PREPARE}{STOPS_CMAND}");
+    let restart = restart_settings(&output("systemctl", &["--version"])?);
+    let membership = format!("{NEEDS_PREPARE}{STOPS_CMAND}{restart}");
     let cmand = format!("{NEEDS_PREPARE}PartOf=corosync.service\n");
     for (name, text) in [
         (PREPARE, prepare.as_str()),
@@ -188,6 +198,19 @@ fn install(has_fenced: bool) -> Result<()> {
         link(FENCED, "fenced.service")?;
     }
     link(DROP_IN, "groupd.service")
+}
+
+/// What restarts groupd alone, given the output of `systemctl --version`.
+fn restart_settings(version: &str) -> &'static str {
+    let number = version
+        .split_whitespace()
+        .nth(1)
+        .and_then(|it| it.parse().ok());
+    if number >= Some(DIRECT_RESTARTS) {
+        ""
+    } else {
+        STARTS_AGAIN
+    }
 }
 
 fn uninstall() -> Result<()> {
@@ -257,4 +280,17 @@ fn output(program: &str, arguments: &[&str]) -> Result<String> {
         );
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recent_systemd_is_trusted_with_the_restart() {
+        assert_eq!(restart_settings("systemd 257 (257.8-1~deb13u2)\n+PAM"), "");
+        for version in ["systemd 252 (252.38-1~deb12u1)", "systemd 255 (255.4)", ""] {
+            assert!(restart_settings(version).contains("Restart=no"));
+        }
+    }
 }

@@ -61,6 +61,18 @@ fn start_witness(shared: &Home, network: &Network, config: &mut String) -> Proce
     process
 }
 
+/// Returns the line for `[watchdog]`.
+fn create_pill_disk(shared: &Home, shape: Shape) -> String {
+    let path = shared.write("pills", vec![0; 4 << 20]);
+    let names = Vec::from_iter(shape.ids().map(|id| format!("n{id}")));
+    let table = pill_disk::create(&path, 60, &names).expect("the file is new");
+    let uuid = table.header.uuid;
+    format!(
+        "disks = [{{ path = '{}', uuid = '{uuid}' }}]\n",
+        path.display()
+    )
+}
+
 impl Cluster {
     pub(crate) fn new(shape: Shape) -> Self {
         let (shared, network) = (
@@ -80,6 +92,9 @@ impl Cluster {
             .has_witness
             .then(|| start_witness(&shared, &network, &mut config));
         config.extend(fencing);
+        if shape.has_pill {
+            config += &create_pill_disk(&shared, shape);
+        }
         Self {
             shape,
             machines: shape
@@ -98,6 +113,13 @@ impl Cluster {
 
     pub(crate) fn machine(&mut self, id: u8) -> &mut Machine {
         self.machines.get_mut(&id).expect("it is configured")
+    }
+
+    /// Cuts a node's power for this long.
+    pub(crate) fn power_cycle(&mut self, id: u8, milliseconds: u64) {
+        self.machine(id).power_off();
+        self.reboots
+            .insert(id, Instant::now() + Duration::from_millis(milliseconds));
     }
 
     /// Runs the power switch, the watchdogs and the service managers once.

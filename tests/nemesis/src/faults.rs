@@ -26,6 +26,12 @@ pub(crate) enum Fault {
     Split,
     WitnessLost,
     NetworkRepair,
+    /// A short maintenance window for this node.
+    Window,
+    /// All other nodes reboot.
+    OthersReboot,
+    /// All nodes lose power, and boot one after another, beginning with this one.
+    Blackout,
 }
 
 #[derive(Debug)]
@@ -34,10 +40,23 @@ pub(crate) enum Round {
     Single(Fault, u8),
     /// Overlapping faults, each with its node and the milliseconds until the next.
     Several(Vec<(Fault, u8, u64)>),
+    /// A node is unplugged for so many milliseconds of a window, which must cost nothing.
+    Maintenance(u8, u64),
+    /// These nodes shut down in this order, which must get no other one reset.
+    Shutdowns(Vec<u8>),
 }
 
 impl Round {
     pub(crate) fn draw(shape: Shape, random: &mut Rng) -> Self {
+        let mut nodes = Vec::from_iter(shape.ids());
+        random.shuffle(&mut nodes);
+        match random.u8(..8) {
+            0 if shape.has_pill || !shape.has_watchdog => {
+                return Self::Maintenance(nodes[0], random.u64(..8 * DETECTION_MS));
+            }
+            1 => return Self::Shutdowns(nodes.split_off(random.usize(..2))),
+            _ => {}
+        }
         let is_single = random.bool();
         let mut faults = vec![Fault::PowerLoss, Fault::Shutdown, Fault::Pause];
         faults.extend(["cmand", "fenced", "groupd"].map(Fault::Kill));
@@ -56,6 +75,7 @@ impl Round {
         }
         if !is_single {
             faults.extend([Fault::Split, Fault::WitnessLost, Fault::NetworkRepair]);
+            faults.extend([Fault::Window, Fault::OthersReboot, Fault::Blackout]);
         }
         let count = random.usize(2..=4);
         let mut draw = || {
@@ -86,6 +106,30 @@ impl Round {
                     it.settled(&healthy)
                         .is_some_and(|now| stays || now.view > it.view)
                 });
+            }
+            Self::Maintenance(node, outage_ms) => {
+                cluster.healthy = cluster.shape.ids().collect();
+                assert!(
+                    cluster.machine(1).set_window(node, 120),
+                    "the window is refused"
+                );
+                cluster.require("the window is not confirmed", |it| {
+                    it.machine(1).is_window_confirmed()
+                });
+                Fault::Isolated.inject(cluster, node);
+                cluster.run_for(outage_ms);
+                cluster.network.heal();
+                assert!(
+                    cluster.machine(1).set_window(node, 0),
+                    "the window does not end"
+                );
+            }
+            Self::Shutdowns(nodes) => {
+                cluster.healthy = cluster.shape.ids().collect();
+                for node in nodes {
+                    cluster.machine(node).shut_down();
+                    cluster.require("a shutdown hangs", |it| !it.machine(node).is_on());
+                }
             }
             Self::Several(faults) => {
                 for (fault, node, pause_ms) in faults {
@@ -126,6 +170,20 @@ impl Fault {
             Self::Split => split(&nodes[..node.into()], &nodes[node.into()..]),
             Self::WitnessLost => split(&[WITNESS], nodes),
             Self::NetworkRepair => network.heal(),
+            Self::Window => drop(cluster.machine(node).set_window(node, 8)),
+            Self::OthersReboot | Self::Blackout => {
+                let order = nodes
+                    .iter()
+                    .cycle()
+                    .skip(usize::from(node) - 1)
+                    .take(nodes.len());
+                for (rank, id) in (0..)
+                    .zip(order)
+                    .skip(usize::from(self == Self::OthersReboot))
+                {
+                    cluster.power_cycle(*id, rank * DETECTION_MS / 2);
+                }
+            }
         }
     }
 }

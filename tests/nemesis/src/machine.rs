@@ -178,6 +178,19 @@ impl Machine {
         }
     }
 
+    /// Opens a maintenance window for a node, or ends it. Returns whether cmand has accepted that.
+    pub(crate) fn set_window(&self, node: u8, seconds: u32) -> bool {
+        let request = cmand_client::Request::Maintenance {
+            nodes: vec![cmand_client::NodeId(node.into())],
+            seconds,
+        };
+        cmand_client::call_within(&self.home.file("cmand.sock"), QUERY_LIMIT, &request).is_ok()
+    }
+
+    pub(crate) fn is_window_confirmed(&self) -> bool {
+        self.cmand().is_some_and(|it| it.uninformed.is_empty())
+    }
+
     fn cmand(&self) -> Option<Box<cmand_client::Status>> {
         let reply = cmand_client::call_within(
             &self.home.file("cmand.sock"),

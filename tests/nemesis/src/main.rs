@@ -20,7 +20,7 @@ use clap::Parser;
 /// Run the daemons under random faults.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Selects the faults. Any 16 consecutive seeds cover all kinds of cluster.
+    /// Selects the faults. Any 32 consecutive seeds cover all kinds of cluster.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// The number of rounds of faults and recovery.

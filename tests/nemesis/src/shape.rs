@@ -15,16 +15,20 @@ pub(crate) struct Shape {
     pub(crate) has_witness: bool,
     /// Watchdogs replace the power switch.
     pub(crate) has_watchdog: bool,
+    /// They share a poison-pill disk.
+    pub(crate) has_pill: bool,
 }
 
 impl Shape {
     pub(crate) fn of(seed: u64) -> Self {
         let (nodes, has_witness) = (2 + (seed % 4) as u8, seed & 4 != 0);
+        let has_pill = seed & 24 == 24;
         Self {
             // A witness has no effect on an odd number of votes.
             nodes: nodes - nodes % 2 * u8::from(has_witness),
             has_witness,
-            has_watchdog: seed & 8 != 0 && (nodes > 2 || has_witness),
+            has_watchdog: seed & 8 != 0 && (nodes > 2 || has_witness || has_pill),
+            has_pill,
         }
     }
 

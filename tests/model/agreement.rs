@@ -22,6 +22,7 @@ use crate::cluster::*;
 pub(crate) enum Mistake {
     PromiseNotStored,
     FloorIgnored,
+    OpenVoteTrusted,
     JoinerInstallsOlderView,
     HalfFollowsInquorate,
     MinorityAdoptsValue,
@@ -154,9 +155,16 @@ impl Agreement {
         let mut delivered = vec![0, view.left[0], view.left[1]];
         delivered.dedup();
         for members in subsets(continuing | joining).filter(|members| members & continuing != 0) {
-            let ahead = members
-                & !continuing
-                & set_of(|node| cluster.nodes[node].floor > cluster.known_to(id, node));
+            let is_ahead = |node: usize| {
+                let (Node { floor, open, .. }, known) =
+                    (cluster.nodes[node], cluster.known_to(id, node));
+                let is_remembered = |(settled, nodes): (u8, Set)| {
+                    settled <= known
+                        && (nodes & members & continuing != 0 || self.has(Mistake::OpenVoteTrusted))
+                };
+                floor > known && !open.is_some_and(is_remembered)
+            };
+            let ahead = members & !continuing & set_of(is_ahead);
             let (current, old) = (
                 cluster.informed(members & !ahead),
                 Vec::from_iter(ids(view.members)),
@@ -245,6 +253,7 @@ impl Agreement {
         for node in each(plan.members) {
             let node = &mut cluster.nodes[node];
             (node.promised, node.is_frozen) = (ballot, node.view.is_some());
+            node.open.get_or_insert((node.stored.0, plan.members)).1 &= plan.members;
             if let Some(base) = base.filter(|_| !self.has(Mistake::PromiseNotStored)) {
                 node.stored.0 = node.stored.0.max(base.number + 1);
             }

@@ -43,6 +43,8 @@ pub(crate) struct Node {
     pub(crate) is_blank: bool,
     /// The voters that the state file marks as the last quorate half, or 0.
     pub(crate) half: Set,
+    /// The open vote in the state file: the number before it, and the nodes of all its ballots.
+    pub(crate) open: Option<(u8, Set)>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -121,6 +123,7 @@ impl Cluster {
         let node = &mut self.nodes[node];
         (node.view, node.accepted, node.is_frozen) = (Some(id), None, false);
         node.stored.1 = view.rule;
+        node.open = None;
         node.is_blank &= !view.is_quorate;
     }
 
@@ -129,6 +132,7 @@ impl Cluster {
             stored,
             is_blank,
             half,
+            open,
             ..
         } = self.nodes[node];
         self.nodes[node] = Node {
@@ -136,6 +140,7 @@ impl Cluster {
             stored,
             is_blank,
             half,
+            open,
             ..Node::default()
         };
         for view in &mut self.views {
@@ -145,6 +150,7 @@ impl Cluster {
 
     /// The node restarts without its state file, and keeps its configuration.
     pub(crate) fn lose_state(&mut self, node: usize) {
+        self.nodes[node].open = None;
         (self.has_loss, self.nodes[node].half) = (true, 0);
         (self.nodes[node].stored.0, self.nodes[node].is_blank) = (0, true);
         self.restart(node);

@@ -103,11 +103,12 @@ fn three_and_four_nodes_agree() {
 #[test]
 fn mistakes_in_the_agreement_are_found() {
     let three = (&[1, 1, 1][..], NOBODY);
-    let cases: [(Mistake, Case); 9] = [
+    let cases: [(Mistake, Case); 10] = [
         (Mistake::JoinerInstallsOlderView, &[(&[1, 1], WITNESS)]),
         (Mistake::HalfFollowsInquorate, &[(&[1, 1], LOWEST)]),
         (Mistake::MinorityAdoptsValue, &[(&[1, 1], LOWEST)]),
         (Mistake::PromiseNotStored, std::slice::from_ref(&three)),
+        (Mistake::OpenVoteTrusted, std::slice::from_ref(&three)),
         (Mistake::FloorIgnored, std::slice::from_ref(&three)),
         (Mistake::FencingAssumed, &[(&[1, 1], FENCING)]),
         (Mistake::WitnessForgets, &[(&[1, 1], WITNESS)]),

@@ -13,6 +13,7 @@ use fenced_core::{NodeId, Success};
 use self::outage::{Outage, request_reset};
 use self::watchdog::{Operation, watchdog_limit_ms};
 use crate::cluster::Cluster;
+use crate::cmands::AGENT_PROBE;
 use crate::env::machine::{Lie, boot_id};
 use crate::env::trace;
 use crate::event::Event;
@@ -20,6 +21,7 @@ use crate::fenceds::{AGENT_MS, connect_ms};
 use crate::line::{Line, Process, Who};
 use crate::summary::Count;
 use crate::violation::Violation;
+use crate::violation::broken;
 use crate::{Feature, Mistake};
 
 /// The silence that fenced's liveness probe needs before it reports a success, ms. Without it a tie
@@ -42,9 +44,15 @@ impl Agents {
         let Some((_, process)) = cluster.env.running(node, Who::Fenced) else {
             return;
         };
+        if cluster.env.machines[victim].is_miswired {
+            return cluster
+                .env
+                .after(AGENT_MS, Event::WrongPlug { node, victim });
+        }
         let act_ms = cluster.env.random.within(10, AGENT_MS);
         // The agent may take a long time to verify its action.
-        let probe_ms = PROBE_MS * u64::from(cluster.env.plan.has(Feature::SingleFault));
+        let probe_ms = PROBE_MS
+            * u64::from(cluster.env.plan.has(Feature::SingleFault) || cluster.env.is_drilling);
         let say_ms = act_ms
             + probe_ms
             + cluster
@@ -117,6 +125,29 @@ impl Agents {
         );
     }
 
+    /// Fails the operations with a wrong plug. Their victim is connected, so it must have answered.
+    pub(crate) fn verified(
+        &self,
+        cluster: &mut Cluster,
+        node: u32,
+        is_alive: bool,
+    ) -> Result<(), Violation> {
+        let Some((_, process)) = cluster.env.running(node, Who::Fenced) else {
+            return Ok(());
+        };
+        for (run, Operation { victim, .. }) in &self.operations[&process] {
+            if !is_alive {
+                return broken(format!("the running node {victim} counts as fenced"));
+            }
+            // The operator corrects the plug.
+            cluster.env.machines[victim.0].is_miswired = false;
+            cluster
+                .fenceds
+                .agent_says(&mut cluster.env, node, process, victim.0, *run, None)?;
+        }
+        Ok(())
+    }
+
     /// A device resets a machine, whatever that does by then, and even if the sender is dead.
     pub(crate) fn agent_acts(
         &mut self,
@@ -134,6 +165,17 @@ impl Agents {
         cluster.reset(victim);
         Ok(())
     }
+}
+
+/// Starts the liveness probe that follows an agent's success.
+pub(crate) fn verify(cluster: &mut Cluster, node: u32, victim: u32) -> Result<(), Violation> {
+    let boot = Some(boot_id(victim, cluster.env.machines[victim].boot));
+    cluster
+        .cmands
+        .call(&mut cluster.env, node, |core, now, fx| {
+            core.probe(now, AGENT_PROBE, NodeId(victim), boot, fx)
+        })
+        .map(drop)
 }
 
 /// A run asks whether it may start its agent.

@@ -112,6 +112,10 @@ impl Cluster {
                     space.close_for_good();
                 }
                 let recover = self.env.random.percent(20);
+                if recover {
+                    let withdrawn = Input::Withdrawn(LOCKSPACE.to_owned());
+                    self.kernels.notify_daemon(&mut self.env, node, withdrawn);
+                }
                 let name = LOCKSPACE.to_owned();
                 self.kernels
                     .notify_daemon(&mut self.env, node, Input::Leave { name, recover });
@@ -182,6 +186,7 @@ impl Cluster {
                     self.env,
                     "node {node}: cmand finds lockspaces of an earlier incarnation"
                 );
+                self.watchdogs.surrender(node);
                 self.env.need_reset(node);
                 Ok(())
             }
@@ -194,6 +199,7 @@ impl Cluster {
                 let incarnation = config.incarnation.0;
                 let mut core = cmand_core::Core::new(config, self.env.clock(node));
                 if !self.watchdogs.arm(&self.env, node, process, &mut core) {
+                    self.watchdogs.surrender(node);
                     self.env.need_reset(node);
                     return Ok(());
                 }
@@ -341,6 +347,10 @@ impl Cluster {
             | Event::Links
             | Event::Disturb
             | Event::SingleFault
+            | Event::Drill
+            | Event::Strike { .. }
+            | Event::WrongPlug { .. }
+            | Event::Verified { .. }
             | Event::Outage
             | Event::End { .. }
             | Event::Halt { .. }

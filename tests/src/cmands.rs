@@ -10,6 +10,7 @@ mod tokens;
 
 use std::collections::BTreeMap;
 
+use cmand_core::StateWrite;
 use cmand_core::{
     Absent, BootId, Config, Core, Effect, Incarnation, Instant, LinkId, NodeId, Petition,
     RememberedConfig, Tie,
@@ -22,6 +23,7 @@ use self::clients::{ASK_MS, answer_probe};
 use self::keys::KeyHistory;
 use self::store::begin_write;
 use self::tokens::Issued;
+use crate::coverage::input;
 use crate::env::machine::{CLUSTER, boot_id, secret};
 use crate::env::network::endpoint;
 use crate::env::{Env, trace};
@@ -30,6 +32,9 @@ use crate::line::{End, Line, News, Process, Who};
 use crate::per_node::PerNode;
 use crate::violation::{Violation, broken};
 use crate::{Feature, Mistake};
+
+/// The token of the probe that follows an agent with a wrong plug.
+pub(crate) const AGENT_PROBE: u64 = u64::MAX;
 
 /// A running cmand: its core and who is connected with it.
 pub(crate) struct Cmand {
@@ -89,6 +94,11 @@ impl Cmands {
         }
     }
 
+    /// The operator has wiped the state files, after which tokens may start again.
+    pub(crate) fn forget_tokens(&mut self) {
+        self.tokens.clear();
+    }
+
     /// The quorate nodes.
     pub(crate) fn quorate_nodes(&self) -> Vec<u32> {
         let all = self.nodes.iter();
@@ -106,8 +116,8 @@ impl Cmands {
     ) -> Result<(), Violation> {
         env.machines[node].processes.insert(Who::Cmand, process);
         // Until fenced has spoken, nobody knows who has to be fenced.
-        core.keep_listed(0, &[]);
-        core.set_startup_fencing(true);
+        input!(core, keep_listed(0, &[]));
+        input!(core, set_startup_fencing(true));
         let is_older =
             env.plan.has(Feature::MixedReleases) && !env.healed && env.random.percent(50);
         if is_older {
@@ -116,11 +126,14 @@ impl Cmands {
                 || env.plan.fencing.has_watchdog
                 || env.plan.has(Feature::Disks)
                 || env.plan.sync_ms > 0;
-            core.limit_protocol(if is_recent || env.random.percent(50) {
-                3
-            } else {
-                1
-            });
+            input!(
+                core,
+                limit_protocol(if is_recent || env.random.percent(50) {
+                    env.random.within(3, 4) as u16
+                } else {
+                    1
+                })
+            );
         }
         let service = new_service(env, node);
 
@@ -165,6 +178,7 @@ impl Cmands {
         let result = f(&mut cmand.core, now, &mut effects);
         for effect in effects {
             env.summary.coverage.note(&effect);
+            aim(env, node, &effect);
             self.route_effect(env, node, effect)?;
         }
         self.set_beat(env, node);
@@ -207,7 +221,9 @@ impl Cmands {
             }
             cmand.timer_ms = None;
         }
-        self.call(env, node, |core, now, fx| core.handle_timeout(now, fx))?;
+        self.call(env, node, |core, now, fx| {
+            input!(core, handle_timeout(now, fx))
+        })?;
         if env.plan.has(Feature::Tokens) {
             self.request_tokens(env, node)?;
         }
@@ -411,7 +427,15 @@ impl Cmands {
                     env.send_line(node, own, watcher, Line::Fenced(returned));
                 }
             }
-            Effect::Lease(start) => self.pass_lease(env, node, start),
+            Effect::Lease(start) => self.pass_lease(env, node, start, false),
+            Effect::LastLease(start) => self.pass_lease(env, node, start, true),
+            Effect::Probed {
+                token: AGENT_PROBE,
+                alive,
+            } => env.at_once(Event::Verified {
+                node,
+                is_alive: alive,
+            }),
             Effect::Probed { token, alive } => answer_probe(env, node, token, Ok(alive)),
             Effect::Event(event @ cmand_core::Event::GroupTableDiffers { .. }) => {
                 return broken(format!("node {node}: {event}"));
@@ -434,17 +458,21 @@ impl Cmands {
             return Ok(());
         }
         self.call(env, to, |core, now, fx| {
-            core.handle_datagram(now, endpoint(from, link), bytes, fx);
+            input!(core, handle_datagram(now, endpoint(from, link), bytes, fx));
         })?;
         self.check_heard(env, link, (from, to), bytes)
     }
 
-    fn pass_lease(&self, env: &mut Env, node: u32, start: Instant) {
+    fn pass_lease(&self, env: &mut Env, node: u32, start: Instant, is_last: bool) {
         let delay_ms = env.random.within(0, env.plan.daemon_ms);
         if let Some(process) = self.nodes[node].as_ref().map(|it| it.process) {
             let (boot, step) = (
                 env.machines[node].boot,
-                HolderStep::Renew { process, start },
+                HolderStep::Renew {
+                    process,
+                    start,
+                    is_last,
+                },
             );
             env.after(delay_ms, Event::Holder { node, boot, step });
         }
@@ -486,6 +514,27 @@ pub(crate) fn cmand_config(env: &mut Env, node: u32) -> Config {
         half: env.machines[node].disk.half,
         open: env.machines[node].disk.open.clone(),
         seed: env.random.next_u64(),
+    }
+}
+
+/// Perhaps schedules a fault for a node in the middle of a ballot, a join, a tie or a window's end.
+fn aim(env: &mut Env, node: u32, effect: &Effect) {
+    let percent =
+        if let Effect::Remember(StateWrite { open: Some(_), .. }) | Effect::View(_) = effect {
+            3
+        } else if let Effect::Tie(Some(_))
+        | Effect::Petition(Some(_))
+        | Effect::Event(cmand_core::Event::WindowClosed) = effect
+        {
+            20
+        } else {
+            return;
+        };
+    if env.plan.has(Feature::Aimed) && env.has_faults() && env.random.percent(percent) {
+        let delay_ms = env
+            .random
+            .within(0, env.plan.sync_ms + env.plan.network.wire_ms);
+        env.after(delay_ms, Event::Strike { node });
     }
 }
 

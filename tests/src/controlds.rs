@@ -325,7 +325,7 @@ impl Controlds {
             | Line::Request(_)
             | Line::Fenced(_)
             | Line::Notice(_)
-            | Line::News(News::Ping | News::Polled | News::Tie(_)) => {
+            | Line::News(News::Ping | News::Polled(_) | News::Tie(_)) => {
                 return broken(format!(
                     "node {node}: {from:?} says {line:?} to dlm_controld"
                 ));

@@ -2,7 +2,9 @@
 //! Which inputs and effects of the cores have occurred.
 
 use std::any::type_name;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::hash::BuildHasher;
 use std::hash::BuildHasherDefault;
@@ -24,7 +26,7 @@ const ENUMS: &[(&str, &str, &[&str])] = &[
     (
         "cmand_core::services::changes::action",
         source!("cmand/core/src/services/changes/action.rs"),
-        &["Action"],
+        &["Action", "Call"],
     ),
     (
         "groupd_core::host",
@@ -58,19 +60,56 @@ const ENUMS: &[(&str, &str, &[&str])] = &[
     ),
 ];
 
-const OVERRIDE: &str = "no client overrides quorum or fencing; tests/groupd.rs does";
+/// The cores whose inputs are methods, and the source code of those.
+const METHODS: &[(&str, &[&str])] = &[
+    (
+        "Core",
+        &[
+            source!("cmand/core/src/node.rs"),
+            source!("cmand/core/src/node/receive.rs"),
+            source!("cmand/core/src/node/requests.rs"),
+            source!("cmand/core/src/node/timer.rs"),
+            source!("cmand/core/src/node/watchdog.rs"),
+        ],
+    ),
+    ("Groupd", &[source!("cmand/groupd/core/src/groupd.rs")]),
+];
+
+/// The variants of `Call` stand for the methods that this file calls.
+const CALLS: &str = source!("cmand/core/src/call.rs");
+
+thread_local! {
+    /// The types and methods that the present run has called.
+    pub(crate) static CALLED: RefCell<BTreeSet<(&'static str, &'static str)>> = RefCell::default();
+}
+
+/// Calls a method of a core, and records that.
+macro_rules! input {
+    ($($core:ident).+, $method:ident($($argument:expr),* $(,)?)) => {{
+        let name = (stringify!($method), std::any::type_name_of_val(&$($core).+));
+        $crate::coverage::CALLED.with_borrow_mut(|all| all.insert(name));
+        $($core).+.$method($($argument),*)
+    }};
+}
+pub(crate) use input;
 
 /// The variants that no seed can reach, and why.
 const EXCUSES: &[(&str, &str)] = &[
     (
-        "Effect::Reload",
-        "there is no corosync.conf; the corosync scenarios reload one",
+        "host::Effect::Confirm",
+        "there is no Pacemaker; the operator acknowledges to fenced instead",
     ),
-    ("Effect::Reread", "as Effect::Reload"),
-    ("host::Effect::Expect", OVERRIDE),
-    ("host::Effect::Unblock", OVERRIDE),
-    ("host::Effect::Confirm", OVERRIDE),
-    ("host::Effect::Warn", OVERRIDE),
+    ("Core::set_microseconds", "round trips decide nothing"),
+    ("Core::report_module", "it only sets a warning"),
+    (
+        "Core::witness_recorded",
+        "no client polls the witness without a petition",
+    ),
+    ("Core::note_arrivals", UNIT),
+    ("Core::set_priorities", UNIT),
+    ("Core::await_all", UNIT),
+    ("Groupd::await_all", UNIT),
+    ("Groupd::set_lagging", UNIT),
     (
         "host::Effect::Stop",
         "no client shuts groupd down; tests/groupd.rs does",
@@ -83,10 +122,6 @@ const EXCUSES: &[(&str, &str)] = &[
         "Input::JoinRefused",
         "one lockspace cannot fill the group table; a transcript covers it",
     ),
-    (
-        "Input::Withdrawn",
-        "there is no file system; the scenario gfs2-hangs has one",
-    ),
     ("Input::StartFailed", KILLED_MOUNT),
     ("Input::Abandoned", KILLED_MOUNT),
     ("Input::Ran", LVM),
@@ -97,6 +132,7 @@ const EXCUSES: &[(&str, &str)] = &[
     ),
 ];
 
+const UNIT: &str = "the shell derives it from files or the kernel, which are not simulated";
 const KILLED_MOUNT: &str = "no task is killed in a join or a leave; dlm_controld's simulation does";
 const LVM: &str = "there is no lvmlockd; the tests of dlm_controld's commands cover it";
 
@@ -105,7 +141,7 @@ const LVM: &str = "there is no lvmlockd; the tests of dlm_controld's commands co
 pub struct Coverage(BTreeMap<(u64, &'static str), String>);
 
 fn first_word(text: &str) -> &str {
-    text.split(|it: char| !it.is_alphanumeric())
+    text.split(|it: char| !it.is_alphanumeric() && it != '_')
         .next()
         .unwrap_or(text)
 }
@@ -125,7 +161,34 @@ fn variants<'a>(source: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
         .filter(|it| !it.is_empty())
 }
 
+/// The public methods that change their object.
+fn methods(source: &str) -> impl Iterator<Item = &str> {
+    let changes = |it: &&str| {
+        it.split_once('(')
+            .is_some_and(|it| it.1.trim_start().starts_with("&mut self"))
+    };
+    source
+        .split("pub fn ")
+        .skip(1)
+        .filter(changes)
+        .map(first_word)
+}
+
 impl Coverage {
+    /// Adds the calls of the run that has just ended on this thread.
+    pub(crate) fn note_calls(&mut self) {
+        for (method, path) in CALLED.take() {
+            let name = format!("{}::{method}", path.rsplit("::").next().unwrap_or(path));
+            self.0.insert(
+                (
+                    BuildHasherDefault::<DefaultHasher>::new().hash_one(&name),
+                    method,
+                ),
+                name,
+            );
+        }
+    }
+
     pub(crate) fn note<T: Debug>(&mut self, value: &T) {
         let variant =
             BuildHasherDefault::<DefaultHasher>::new().hash_one(std::mem::discriminant(value));
@@ -149,6 +212,14 @@ impl Coverage {
             for name in *names {
                 all.extend(variants(source, name).map(|it| format!("{module}::{name}::{it}")));
             }
+        }
+        for (name, sources) in METHODS {
+            let direct = sources
+                .iter()
+                .copied()
+                .flat_map(methods)
+                .filter(|it| !CALLS.contains(&format!(".{it}(")));
+            all.extend(direct.map(|it| format!("{name}::{it}")));
         }
         all.retain(|path| self.0.values().all(|it| it != path));
         let explain = |path: String| {

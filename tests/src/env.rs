@@ -36,6 +36,8 @@ pub(crate) struct Env {
     pub(crate) events: Queue<Event>,
     /// All faults have ended.
     pub(crate) healed: bool,
+    /// The drills are not over, and the random faults have not begun.
+    pub(crate) is_drilling: bool,
     /// Allocations fail until then.
     pub(crate) short_memory_until: u64,
     pub(crate) machines: PerNode<Machine>,
@@ -67,6 +69,7 @@ impl Env {
             now_ms: 1_000,
             events: Queue::default(),
             healed: false,
+            is_drilling: plan.has(Feature::Drills),
             short_memory_until: 0,
             machines: PerNode::with(plan.nodes, || Machine::new(&plan, &mut random)),
             next_process: 0,
@@ -147,7 +150,10 @@ impl Env {
     }
 
     pub(crate) fn has_faults(&self) -> bool {
-        !self.healed && !self.plan.is_calm() && !self.plan.has(Feature::SingleFault)
+        !self.healed
+            && !self.is_drilling
+            && !self.plan.is_calm()
+            && !self.plan.has(Feature::SingleFault)
     }
 
     pub(crate) fn note(&mut self, line: &str) {

@@ -44,6 +44,7 @@ pub(crate) enum HolderStep {
     Renew {
         process: u64,
         start: Instant,
+        is_last: bool,
     },
     Read {
         disk: usize,
@@ -215,6 +216,14 @@ pub(crate) enum Event {
     Disturb,
     /// The only fault of a run.
     SingleFault,
+    /// The next step of a drill.
+    Drill,
+    /// A random fault of a node at a delicate moment.
+    Strike { node: u32 },
+    /// A node's agent reports success, and has switched an empty outlet.
+    WrongPlug { node: u32, victim: u32 },
+    /// The liveness probe after that has ended.
+    Verified { node: u32, is_alive: bool },
     /// The fence devices and the network fail together.
     Outage,
     /// A daemon exits.

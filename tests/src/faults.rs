@@ -164,11 +164,18 @@ pub(crate) fn disturb(cluster: &mut Cluster) -> Result<(), Violation> {
     if cluster.env.random.percent(30) {
         cluster.kernels.forge(&mut cluster.env);
     }
-    let weights = cluster.env.plan.weights;
+
     let node = cluster
         .env
         .random
         .within(1, u64::from(cluster.env.plan.nodes)) as u32;
+    strike(cluster, node);
+    Ok(())
+}
+
+/// A fault of this node or of the network, by the weights of the plan.
+pub(crate) fn strike(cluster: &mut Cluster, node: u32) {
+    let weights = cluster.env.plan.weights;
     let kinds = [
         weights.crash,
         weights.partition,
@@ -227,7 +234,6 @@ pub(crate) fn disturb(cluster: &mut Cluster) -> Result<(), Violation> {
             machine.paused_until = machine.paused_until.max(until);
         }
     }
-    Ok(())
 }
 
 /// From now on nothing goes wrong.

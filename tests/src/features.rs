@@ -61,6 +61,10 @@ pub enum Feature {
     Services,
     /// Maintenance windows, which begin and end at any time.
     Maintenance,
+    /// Faults in the middle of ballots, joins and ties, and at the end of windows.
+    Aimed,
+    /// The manual's emergency procedures and pairs of rules, before the random faults.
+    Drills,
 }
 
 impl Feature {
@@ -72,10 +76,10 @@ impl Feature {
             Self::PillCopies => 5,
             Self::Deadlocks => 6,
             Self::Pill | Self::LostState | Self::Shutdowns => 8,
-            Self::MixedReleases | Self::Maintenance => 12,
+            Self::MixedReleases | Self::Maintenance | Self::Drills => 12,
             Self::Groupd | Self::Watchdog | Self::Rotation | Self::Tokens | Self::SingleFault => 20,
             Self::Unfencing | Self::Pushes | Self::Disks | Self::LostEvents => 25,
-            Self::Votes | Self::FalseSuccess | Self::Commands => 30,
+            Self::Votes | Self::FalseSuccess | Self::Aimed | Self::Commands => 30,
             Self::Witness => 35,
             Self::Fabric => 40,
             Self::Posix | Self::Guesses => 50,
@@ -92,6 +96,9 @@ impl Feature {
                 | PillCopies | Pushes | Shutdowns)
             // A node with an outdated configuration and no state can complete an outdated majority.
             | (LostState, Pushes)
+            // A drill knows what must happen, so nothing else may interfere.
+            | (Self::Drills, Commands | Fabric | FalseSuccess | LostState | PillCopies | Pushes
+                | Self::SingleFault | Self::MixedReleases | Self::Rotation | Self::Deadlocks)
             // Earlier releases do not give these guarantees.
 | (Self::MixedReleases, Self::SingleFault | PillCopies | LostState)
 // A remnant relies on startup fencing, which a false success defeats.

@@ -312,6 +312,7 @@ impl Fenceds {
             Output::Save(state) => env.machines[node].disk.fence_files.state = state,
             Output::SaveTie(start) => env.machines[node].disk.fence_files.tie = start,
             Output::SaveUnfencing(done) => env.machines[node].disk.fence_files.unfencing = done,
+            Output::EndWindow => self.ask_cmand(env, node, Ask::EndWindow),
             Output::Reconfigured => return self.check_reconfigured(env, node),
             Output::CancelUnfencing | Output::Deferred(_) | Output::SelfAccused(_) => {
                 trace!(env, "node {node} fenced: {output:?}")
@@ -425,7 +426,7 @@ impl Fenceds {
             Line::Ask(_)
             | Line::State(..)
             | Line::Notice(_)
-            | Line::News(News::Ping | News::Polled) => {
+            | Line::News(News::Ping | News::Polled(_)) => {
                 return broken(format!("node {node}: {from:?} says {line:?} to fenced"));
             }
         };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! groupd on each machine, beside fenced: its CPG clients, and a cfg client that has nodes killed.
+//! groupd on each machine, beside fenced: its CPG clients, and an operator's commands.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -11,10 +11,12 @@ use fenced_core::node::Request;
 use groupd_core::ClientId;
 use groupd_core::Cluster;
 use groupd_core::GROUP;
+use groupd_core::LocalFiles;
 use groupd_core::ipc::Fields;
 use groupd_core::ipc::Service;
 
 use crate::Feature;
+use crate::coverage::input;
 use crate::env::Env;
 use crate::env::trace;
 use crate::event::Event;
@@ -39,6 +41,11 @@ const CFG_CLIENT: ClientId = ClientId(u64::MAX);
 /// The id of the request of `corosync_cfg_kill_node`.
 const KILL_NODE: u32 = 2;
 
+/// Those of `corosync_cfg_reload_config`, `votequorum_setexpected` and `cmap_set`.
+const RELOAD: u32 = 7;
+const SET_EXPECTED: u32 = 1;
+const SET_KEY: u32 = 0;
+
 struct Groupd {
     daemon: Daemon,
     own: Process,
@@ -62,6 +69,7 @@ fn cluster(env: &Env, node: u32) -> Cluster {
         has_witness: file.witness.is_some(),
         detection_ms: file.detection_ms as u32,
         has_fenced: true,
+        wait_for_all: file.wait_for_all,
         ..host::cluster(env.plan.nodes)
     };
     for (id, entry) in &mut cluster.nodes {
@@ -70,12 +78,32 @@ fn cluster(env: &Env, node: u32) -> Cluster {
     cluster
 }
 
+/// A request of `corosync-cfgtool`, `corosync-quorumtool` or pcs.
+fn command(env: &mut Env) -> (Service, Vec<u8>) {
+    let number = Fields::new().slot(env.random.within(1, env.plan.nodes.into()) as u32);
+    let unblock = Fields::new().name(b"quorum.cancel_wait_for_all", 256);
+    match env.random.below(5) {
+        0 => (Service::Cfg, number.name(b"asked", 256).request(KILL_NODE)),
+        1 => (Service::Cfg, Fields::new().request(RELOAD)),
+        2 => (Service::Votequorum, number.request(SET_EXPECTED)),
+        _ => (
+            Service::Cmap,
+            unblock.count(1).count(2).bytes(&[1]).request(SET_KEY),
+        ),
+    }
+}
+
 impl Groupds {
+    /// The number of the ring that a node's clients see.
+    pub(crate) fn ring(&self, node: u32) -> Option<u64> {
+        Some(self.nodes.get(&node)?.daemon.core.ring().number)
+    }
+
     pub(crate) fn start(&mut self, env: &mut Env, node: u32) {
         let own = (Who::Groupd, env.fresh_process());
         env.machines[node].processes.insert(own.0, own.1);
         let mut daemon = Daemon::new(NodeId(node), cluster(env, node), Instant(env.now_ms));
-        daemon.core.connect(CFG_CLIENT, Service::Cfg);
+        input!(daemon.core, connect(CFG_CLIENT, Service::Cfg));
         self.nodes.insert(
             node,
             Groupd {
@@ -109,17 +137,13 @@ impl Groupds {
         if !env.healed && env.random.percent(20) {
             groupd.daemon.act(&mut env.random);
         }
-        if !env.healed && env.plan.has(Feature::Commands) && env.random.below(1_000) == 0 {
-            let victim = env.random.within(1, env.plan.nodes.into()) as u32;
-            let request = Fields::new()
-                .slot(victim)
-                .name(b"asked", 256)
-                .request(KILL_NODE);
+        if env.has_faults() && env.plan.has(Feature::Commands) && env.random.below(200) == 0 {
+            let (service, request) = command(env);
             let Daemon { core, host, .. } = &mut groupd.daemon;
-            let result = core.handle_request(CFG_CLIENT, Service::Cfg, &request, host);
+            let result = input!(core, handle_request(CFG_CLIENT, service, &request, host));
             trace!(
                 env,
-                "node {node} groupd is asked to kill node {victim}: {result:?}"
+                "node {node} groupd gets a {service:?} request: {result:?}"
             );
         }
         groupd.flush(env, node);
@@ -204,10 +228,31 @@ impl Groupd {
                 });
             }
             News::Expelled => return Some(Effect::Left),
-            News::Group(group) if group.members.contains(&NodeId(node)) => core.handle_group(group),
-            News::Quorum(is_quorate) => core.handle_quorum(is_quorate),
-            News::Config => core.configure(cluster(env, node), host),
-            News::Polled => core.handle_poll(self.polled_at.take()?, BTreeMap::new(), host),
+            News::Group(group) if group.members.contains(&NodeId(node)) => {
+                input!(core, handle_group(group))
+            }
+            News::Quorum(is_quorate) => input!(core, handle_quorum(is_quorate)),
+            News::Config => input!(core, configure(cluster(env, node), host)),
+            News::Polled(status) => {
+                let heard = status.nodes.iter().filter(|it| it.1.heard);
+                let reachable = heard.map(|(id, _)| (*id, [0].into())).collect();
+                input!(core, handle_poll(self.polled_at.take()?, reachable, host));
+                input!(
+                    core,
+                    handle_blocked(!status.quorate && status.votes >= status.quorum)
+                );
+                input!(
+                    core,
+                    handle_mismatches(!status.quorate && !status.foreign.is_empty(), host)
+                );
+                input!(
+                    core,
+                    handle_window(
+                        Instant(env.now_ms),
+                        status.window.map(|it| (it.nodes, it.left_ms))
+                    )
+                );
+            }
             News::Group(_) | News::Remnant | News::Tie(_) | News::Ping | News::Refused => {}
         }
         None
@@ -215,7 +260,7 @@ impl Groupd {
 
     fn flush(&mut self, env: &mut Env, node: u32) {
         let Daemon { core, host, .. } = &mut self.daemon;
-        core.advance(Instant(env.now_ms), host);
+        input!(core, advance(Instant(env.now_ms), host));
         host.responses.clear();
         for effect in take(&mut host.effects) {
             trace!(env, "node {node} groupd: {effect:?}");
@@ -230,7 +275,16 @@ impl Groupd {
                     };
                     env.send_line(node, self.own, fenced, Line::Request(request));
                 }
-                core.handle_fenced(fenced.is_some(), host);
+                input!(core, handle_fenced(fenced.is_some(), host));
+            } else if effect == groupd_core::Effect::Reload {
+                input!(core, handle_reloaded(&LocalFiles::default(), host));
+            } else if effect == groupd_core::Effect::Reread {
+                input!(core, load(&LocalFiles::default(), host));
+            } else if let groupd_core::Effect::Expect(_) = effect {
+                // The operator's pushes cover the change itself.
+                input!(core, handle_expected(false, host));
+            } else if let (groupd_core::Effect::Unblock, Some(cmand)) = (&effect, self.cmand) {
+                env.send_line(node, self.own, cmand, Line::Ask(Ask::Unblock));
             } else if let groupd_core::Effect::Stop(_) = effect {
                 env.at_once(Event::End {
                     node,

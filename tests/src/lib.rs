@@ -14,7 +14,7 @@
 //! | `clients`, `programs` | the workloads: DLM locks and POSIX locks |
 //! | `checks` | the checkers that span these parts; the others are beside their adapters |
 //! | `cluster` | owns all of the above, and boots machines and daemons |
-//! | `agents`, `faults`, `operator` | act on the cluster from outside |
+//! | `agents`, `drills`, `faults`, `operator` | act on the cluster from outside |
 //! | `world` | the event loop |
 //!
 //! A run has two phases. The first tests safety: it injects the faults of the seed's plan, and
@@ -32,6 +32,7 @@ mod cluster;
 mod cmands;
 mod controlds;
 mod coverage;
+mod drills;
 mod env;
 mod event;
 mod faults;

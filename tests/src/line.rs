@@ -70,6 +70,9 @@ pub(crate) enum Ask {
     KeepListed(u64, Vec<cmand_core::NodeId>),
     /// The client works: the answer to cmand's question.
     Pong,
+    EndWindow,
+    /// `quorum unblock`.
+    Unblock,
     /// Any request that the membership thread answers.
     Poll,
 }
@@ -94,7 +97,7 @@ pub(crate) enum News {
     /// The question whether the client works; it answers [`Ask::Pong`].
     Ping,
     /// The answer to [`Ask::Poll`].
-    Polled,
+    Polled(Box<cmand_core::Status>),
     /// The others went on without this node.
     Expelled,
     /// A request came at a time when it cannot be granted.

@@ -62,11 +62,7 @@ pub(crate) fn run_command(cluster: &mut Cluster) -> Result<(), Violation> {
                 },
             );
         }
-        0..=2 if !cluster.env.plan.file.wait_for_all && !cluster.env.plan.has(Feature::Pushes) => {
-            cluster
-                .cmands
-                .call(&mut cluster.env, on, |core, now, fx| core.waive(now, fx))?;
-        }
+        0..=2 => cluster.cmands.unblock(&mut cluster.env, on)?,
         _ => cluster.fenceds.interrupt_request(&mut cluster.env, on),
     }
     Ok(())

@@ -208,6 +208,11 @@ impl Plan {
         if has(Feature::SingleFault) {
             plan.remove_random_faults();
         }
+        if has(Feature::Drills) {
+            plan.remove_random_faults();
+            plan.chaos_ms = 15_000;
+            (plan.fencing.tie_delay_ms, plan.fencing.off_ms) = (None, 0);
+        }
         plan
     }
 
@@ -467,6 +472,7 @@ impl Plan {
             Feature::Disks,
             Feature::SingleFault,
             Feature::Tokens,
+            Feature::Drills,
         ];
         crash + partition + daemon + hang + pause == 0 && !others.iter().any(|it| self.has(*it))
     }

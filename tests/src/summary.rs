@@ -87,6 +87,8 @@ pub enum Count {
     RemnantStarts,
     /// Single faults that the other nodes had to survive.
     SingleFaults,
+    /// Drills that were completed.
+    Drills,
     /// Views in which a half regained quorum after a restart.
     Resumed,
     /// Fence requests that were confirmed and checked.

@@ -9,6 +9,7 @@ use watchdog_core::{Armed, Holder, Phase, Terms};
 
 use self::pill::{PillDisks, Reader};
 use crate::cmands::Cmands;
+use crate::coverage::input;
 use crate::env::machine::boot_id;
 use crate::env::{Env, trace};
 use crate::event::{Event, HolderStep};
@@ -54,12 +55,17 @@ impl Watchdogs {
         schedule(env, node, 0, HolderStep::Check);
     }
 
+    /// A new cmand has found that its node must be reset.
+    pub(crate) fn surrender(&mut self, node: u32) {
+        self.nodes[node].holder.surrender();
+    }
+
     /// Arms for a new cmand. Returns `false` if the holder refuses.
     pub(crate) fn arm(&mut self, env: &Env, node: u32, process: u64, core: &mut Core) -> bool {
         let (count, disks) = (env.plan.fencing.pill_disks, self.disks.digest());
         let Watchdog { holder, terms, .. } = &mut self.nodes[node];
         terms.is_none_or(|terms| {
-            core.arm(Armed { terms, disks });
+            input!(core, arm(Armed { terms, disks }));
             holder.arm(Incarnation(process), terms, count).is_ok()
         })
     }
@@ -91,11 +97,20 @@ impl Watchdogs {
                 }
             }
             HolderStep::Close => drop(self.feed(env, node, terms)),
-            HolderStep::Renew { process, start } => {
+            HolderStep::Renew {
+                process,
+                start,
+                is_last,
+            } => {
                 let is_first = holder.phase(now) == Phase::Standby;
                 if holder.renew(now, Incarnation(process), start).is_ok() && is_first {
                     trace!(env, "node {node} has its first lease: {terms}");
-                    cmands.call(env, node, |core, now, fx| core.confirm_lease(now, fx))?;
+                    cmands.call(env, node, |core, now, fx| {
+                        input!(core, confirm_lease(now, fx))
+                    })?;
+                }
+                if is_last {
+                    holder.surrender();
                 }
             }
             HolderStep::Read {
@@ -165,7 +180,7 @@ impl Watchdogs {
         self.nodes[node].reader = reader;
         if env.plan.has(Feature::PillCopies) {
             cmands.call(env, node, |core, now, fx| {
-                core.announce_marks(now, marks, fx)
+                input!(core, announce_marks(now, marks, fx))
             })?;
         }
         Ok(())

@@ -10,6 +10,7 @@ use witness_core::wire::{Nonces, Query, Reply};
 use witness_core::{Answer, Client, EnrolmentId, Instant, Key, Outcome, Record, Request};
 
 use crate::cmands::Cmands;
+use crate::coverage::input;
 use crate::env::{Env, trace};
 use crate::event::{Event, WitnessStep};
 use crate::violation::Violation;
@@ -162,7 +163,7 @@ impl Witnesses {
                     let petition = petition.clone();
                     self.set_petition(env, cmands, node, None);
                     cmands.call(env, node, |it, now, fx| {
-                        it.witness_answered(now, &petition, is_grant, fx)
+                        input!(it, witness_answered(now, &petition, is_grant, fx))
                     })?;
                 } else {
                     let Instant(due) = client.next_timeout();
@@ -199,7 +200,7 @@ impl Witnesses {
             *faults = Conditions::default();
             return;
         }
-        if env.plan.has(Feature::SingleFault) {
+        if env.plan.has(Feature::SingleFault) || env.is_drilling {
             return env.after(1_000, Event::Witness(WitnessStep::Disturb));
         }
         *faults = Conditions {

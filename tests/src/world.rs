@@ -6,10 +6,13 @@ use dlm_core::platform::{fail, planted};
 
 use crate::agents::Agents;
 use crate::agents::outage::request_reset;
+use crate::agents::verify;
 use crate::cluster::Cluster;
+use crate::drills::Drills;
 use crate::env::Env;
 use crate::event::{Event, PlockStep, WitnessStep};
 use crate::faults::single::{check_survivors, inject_single_fault};
+use crate::faults::strike;
 use crate::faults::{Faults, disturb, heal};
 use crate::features::Features;
 use crate::operator::repairs::{REPAIR_MS, follow_advice, mend_files, reset_by_hand, unfence};
@@ -25,6 +28,7 @@ struct World {
     cluster: Cluster,
     agents: Agents,
     faults: Faults,
+    drills: Drills,
 }
 
 /// Runs a seed. With `keep_trace`, a violation comes with the last events.
@@ -54,11 +58,13 @@ pub fn run(
     let env = Env::new(seed, features, options, keep_trace);
     let mut world = World {
         agents: Agents::default(),
+        drills: Drills::default(),
         faults: Faults::new(seed, &env.plan),
         cluster: Cluster::new(seed, env),
     };
     let result = world.simulate();
     let mut cluster = world.cluster;
+    cluster.env.summary.coverage.note_calls();
     planted::set(None);
     fail::after(None);
     match result {
@@ -89,6 +95,8 @@ impl World {
             .below(self.cluster.env.plan.disturb_ms);
         let fault = if self.cluster.env.plan.has(Feature::SingleFault) {
             Event::SingleFault
+        } else if self.cluster.env.is_drilling {
+            Event::Drill
         } else if self.cluster.env.plan.has(Feature::DeviceOutage) {
             Event::Outage
         } else {
@@ -115,12 +123,15 @@ impl World {
 
     pub(crate) fn simulate(&mut self) -> Result<(), Violation> {
         self.schedule_start();
-        let chaos_end = self.cluster.env.now_ms + self.cluster.env.plan.chaos_ms;
+        let mut chaos_end = self.cluster.env.now_ms + self.cluster.env.plan.chaos_ms;
         // An operator may have to copy a file first, and to accept it at the next look.
         let rest_ms = REST_MS + u64::from(self.cluster.env.plan.has_changes()) * 2 * REPAIR_MS;
         while let Some((slot, event)) = self.cluster.env.events.pop() {
             let at_ms = slot.at_ms.max(self.cluster.env.now_ms);
             self.cluster.env.now_ms = at_ms;
+            if self.cluster.env.is_drilling {
+                chaos_end = at_ms + self.cluster.env.plan.chaos_ms;
+            }
             if !self.cluster.env.healed && at_ms >= chaos_end {
                 check_survivors(&self.cluster)?;
                 heal(&mut self.cluster.env);
@@ -339,6 +350,11 @@ impl World {
                 cluster.groupds.tick(&mut cluster.env, node, process)?
             }
             Event::Disturb => disturb(cluster)?,
+            Event::Drill => self.drills.advance(cluster)?,
+            Event::Strike { .. } if cluster.env.healed => {}
+            Event::Strike { node } => strike(cluster, node),
+            Event::WrongPlug { node, victim } => verify(cluster, node, victim)?,
+            Event::Verified { node, is_alive } => self.agents.verified(cluster, node, is_alive)?,
             Event::SingleFault => inject_single_fault(cluster),
             Event::Outage => self.agents.begin_outage(&mut cluster.env),
             Event::End { node, who, why } => cluster.end(node, who, why),

@@ -262,6 +262,13 @@ fn maintenance_windows_begin_among_the_faults() {
 }
 
 #[test]
+fn the_cluster_returns_after_each_drill() {
+    exercise(&[Feature::Drills, Feature::Tokens, Feature::Groupd], |it| {
+        it[Count::Drills] > 8
+    });
+}
+
+#[test]
 fn state_files_are_lost() {
     exercise(&[Feature::LostState], |it| it[Count::StatesLost] > 2);
 }

@@ -123,6 +123,7 @@ pub use membership::DeadWire;
 pub use membership::Standing;
 pub use membership::WINDOW_MS_MAX;
 pub use membership::WindowStatus;
+pub use membership::explain::Need;
 pub use node::Core;
 pub use node::PeerStatus;
 pub use node::Status;

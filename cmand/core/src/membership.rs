@@ -370,6 +370,7 @@ impl Membership {
             is_expelled: state.standing == Standing::Expelled,
             mark: state.storage.half().map(HalfFields::shorten),
         };
+        debug_assert!(!state.skips_wait || state.view.is_none());
         let unanswered_ms = state.evidence.unanswered_ms(peers.now);
         Heartbeat {
             boot: peers.config.boot,
@@ -495,6 +496,7 @@ impl Membership {
 
     /// Ends this incarnation because the cluster continued without it.
     pub(crate) fn expel(&mut self, reason: String, out: &mut Output) {
+        debug_assert!(!self.state.standing.is_end(), "an incarnation ends once");
         self.state.announced.set_peers(BTreeMap::new(), out);
         self.state.standing = Standing::Expelled;
         out.push(Effect::Quorum {

@@ -10,6 +10,7 @@ use watchdog_core::pill::Outcome;
 
 use super::{Agents, announce_agent};
 use crate::cluster::Cluster;
+use crate::coverage::input;
 use crate::env::machine::boot_id;
 use crate::env::trace;
 use crate::event::Event;
@@ -22,7 +23,7 @@ use crate::{Feature, Mistake};
 
 /// A fencing operation of one fenced.
 pub(crate) struct Operation {
-    victim: NodeId,
+    pub(super) victim: NodeId,
     boot: Option<BootId>,
     pub(super) is_tie: bool,
     attempt: Attempt,
@@ -78,7 +79,7 @@ impl Agents {
     /// Starts an announced operation. Some use a power method, and some wait for one to fail.
     fn start_operation(&self, cluster: &mut Cluster, node: u32, victim: u32, run: u64) {
         if !cluster.env.plan.fencing.has_watchdog
-            || !cluster.env.healed && cluster.env.random.percent(15)
+            || !cluster.env.healed && !cluster.env.is_drilling && cluster.env.random.percent(15)
         {
             return self.run_agent(cluster, node, victim, run);
         }
@@ -108,7 +109,7 @@ impl Agents {
             Step::Query { revoke, .. } => {
                 let target = (operation.victim, boot);
                 let answer = cluster.cmands.call(&mut cluster.env, node, |it, now, fx| {
-                    it.query_lease(now, target, revoke, fx)
+                    input!(it, query_lease(now, target, revoke, fx))
                 })?;
                 trace!(
                     cluster.env,

@@ -20,6 +20,8 @@ pub(crate) struct Views {
     last: BTreeMap<(u32, u64), (u64, u64)>,
     /// The number of the quorate successor, by the number and tag of a view.
     successors: BTreeMap<(u64, u64), u64>,
+    /// A node may still act on a `quorum unblock`.
+    pub(crate) is_unblocked: bool,
     /// How many were told, counted per node.
     pub(crate) count: u64,
     /// Views with half of the votes, after the other node was fenced.
@@ -62,7 +64,7 @@ impl Views {
         let is_legal = match file.ties() {
             _ if file.is_majority(members()) => {
                 let founds = view.joined.len() == view.members.len() && view.departed.is_empty();
-                !(founds && file.wait_for_all) || file.voters().all(is_in)
+                !(founds && file.wait_for_all) || self.is_unblocked || file.voters().all(is_in)
             }
             Ties::Nobody => false,
             // An operator has started one of two voters alone.

@@ -8,6 +8,7 @@ use fenced_core::snapshot::Contents;
 use super::Cluster;
 use crate::checks::Lost;
 use crate::checks::locks::Truth;
+use crate::coverage::input;
 use crate::env::trace;
 use crate::event::Event;
 use crate::kernels::{Kernel, Mount};
@@ -31,7 +32,12 @@ impl Cluster {
         }
         let (kind, mistake) = (self.env.random.below(4), self.env.mistake);
         let config = match kind {
-            0 => return,
+            0 => {
+                if self.env.random.percent(30) {
+                    self.env.machines[node].disk.fence_files.state = Contents::default();
+                }
+                return;
+            }
             _ if mistake == Some(Mistake::LostStateTrusted) => {
                 self.env.machines[node].disk.memory.1
             }
@@ -208,7 +214,7 @@ impl Cluster {
             }
         }
         let _ = self.cmands.call(&mut self.env, node, |core, now, fx| {
-            core.leave(now, false, fx)
+            input!(core, leave(now, false, fx))
         })?;
         Ok(())
     }

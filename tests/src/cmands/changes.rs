@@ -146,6 +146,7 @@ impl Cmands {
     }
 
     fn call_core(&mut self, env: &mut Env, node: u32, call: Call<Index>) -> Result<(), Violation> {
+        env.summary.coverage.note(&call);
         let mut proposed = None;
         if let Call::ExpectConfig(_, file) = &call {
             proposed = Some(file.settings);

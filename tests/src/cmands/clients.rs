@@ -7,6 +7,7 @@ use fenced_core::node::Input;
 
 use super::Cmands;
 use crate::Mistake;
+use crate::coverage::input;
 use crate::env::{Env, trace};
 use crate::event::Event;
 use crate::file::ANSWER_MS;
@@ -39,7 +40,7 @@ impl Cmands {
         for client in self.members_of_groups(node) {
             let name = format!("{:?}", client.0);
             self.call(env, node, |core, now, _| {
-                core.client_asked(now, client.1, &name)
+                input!(core, client_asked(now, client.1, &name))
             })?;
             env.send_line(node, (Who::Cmand, process), client, Line::News(News::Ping));
         }
@@ -53,14 +54,23 @@ impl Cmands {
             can_connect: link.machine.suspicion() != Suspicion::ConnectFailed,
         });
         let dead: Vec<_> = dead.collect();
-        self.call(env, node, |core, now, _| core.report_wires(now, &dead))?;
+        self.call(env, node, |core, now, _| {
+            input!(core, report_wires(now, &dead))
+        })?;
         Ok(())
+    }
+
+    /// `cman_tool quorum unblock`.
+    pub(crate) fn unblock(&mut self, env: &mut Env, node: u32) -> Result<(), Violation> {
+        env.checks.views.is_unblocked = true;
+        self.call(env, node, |core, now, fx| input!(core, waive(now, fx)))
+            .map(drop)
     }
 
     /// A client has answered cmand's question whether it works.
     fn ponged(&mut self, env: &mut Env, node: u32, client: Process) -> Result<(), Violation> {
         self.call(env, node, |core, now, _| {
-            core.client_answered(now, client.1)
+            input!(core, client_answered(now, client.1))
         })?;
         Ok(())
     }
@@ -106,7 +116,9 @@ impl Cmands {
             cmand.kept_out = kept.collect();
         }
         if env.mistake != Some(Mistake::KeptIn) {
-            self.call(env, node, |core, now, fx| core.keep_out(now, nodes, fx))?;
+            self.call(env, node, |core, now, fx| {
+                input!(core, keep_out(now, nodes, fx))
+            })?;
         }
         Ok(())
     }
@@ -167,24 +179,26 @@ impl Cmands {
                 cmand.owners.insert(group.clone(), from);
                 self.call(env, node, |core, now, fx| {
                     if from.0 == Who::Groupd {
-                        core.join_group_stateless(now, &group, fx)
+                        input!(core, join_group_stateless(now, &group, fx))
                     } else {
-                        core.join_group(now, &group, fx)
+                        input!(core, join_group(now, &group, fx))
                     }
                 })?
             }
-            Line::Ask(Ask::Leave(group)) => {
-                self.call(env, node, |core, now, fx| core.leave_group(now, &group, fx))?
-            }
+            Line::Ask(Ask::Leave(group)) => self.call(env, node, |core, now, fx| {
+                input!(core, leave_group(now, &group, fx))
+            })?,
             Line::Ask(Ask::WatchEnded(ended)) => {
                 cmand.watcher = Some(from);
-                self.call(env, node, |core, now, _| core.watch_ended(now, &ended))?;
+                self.call(env, node, |core, now, _| {
+                    input!(core, watch_ended(now, &ended))
+                })?;
                 return Ok(());
             }
             Line::Ask(Ask::Probe(number, other, boot)) => {
                 let token = from.1 << 32 | number;
                 if let Some(Err(error)) = self.call(env, node, |it, now, fx| {
-                    it.probe(now, token, other, boot, fx)
+                    input!(it, probe(now, token, other, boot, fx))
                 })? {
                     answer_probe(env, node, token, Err(error.to_string()));
                 }
@@ -202,7 +216,7 @@ impl Cmands {
                     (belief.since_ms, belief.heard_ms) = (env.now_ms, None);
                 }
                 self.call(env, node, |core, now, fx| {
-                    core.confirm_fenced(now, &tie, fencing, fx);
+                    input!(core, confirm_fenced(now, &tie, fencing, fx));
                 })?;
                 return Ok(());
             }
@@ -213,13 +227,22 @@ impl Cmands {
             }
             Line::Notice(input) => return self.wake_service(env, node, input),
             Line::Ask(Ask::Poll) => {
-                env.send_line(node, own, from, Line::News(News::Polled));
+                let status = Box::new(cmand.core.status(env.clock(node)));
+                env.send_line(node, own, from, Line::News(News::Polled(status)));
                 return Ok(());
             }
+            Line::Ask(Ask::EndWindow) => {
+                return self
+                    .call(env, node, |core, now, fx| {
+                        input!(core, set_window(now, &[], 0, fx))
+                    })
+                    .map(drop);
+            }
+            Line::Ask(Ask::Unblock) => return self.unblock(env, node),
             Line::Ask(Ask::Pong) => return self.ponged(env, node, from),
             Line::Ask(Ask::KeepOut(nodes)) => return self.keep_out(env, node, &nodes),
             Line::Ask(Ask::Send(group, payload)) => self.call(env, node, |core, now, fx| {
-                core.send(now, &group, &payload, fx)
+                input!(core, send(now, &group, &payload, fx))
             })?,
             Line::Gone => return self.client_gone(env, node, from),
             Line::News(_) | Line::Request(_) | Line::Fenced(_) | Line::State(..) => {
@@ -247,7 +270,7 @@ impl Cmands {
         };
         cmand.subscribers.retain(|other| *other != client);
         cmand.tie_breaker = cmand.tie_breaker.filter(|other| *other != client);
-        cmand.core.client_gone(client.1);
+        input!(cmand.core, client_gone(client.1));
         if cmand.watcher == Some(client) {
             cmand.watcher = None;
             self.call(env, node, |core, now, _| core.watch_ended(now, &[]))?;
@@ -262,7 +285,9 @@ impl Cmands {
                 cmand.owners.remove(&group);
             }
             // Fails only when the membership has ended already.
-            let _ = self.call(env, node, |core, now, fx| core.fail_group(now, &group, fx))?;
+            let _ = self.call(env, node, |core, now, fx| {
+                input!(core, fail_group(now, &group, fx))
+            })?;
         }
         Ok(())
     }

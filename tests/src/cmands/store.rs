@@ -6,6 +6,7 @@ use cmand_core::StateWrite;
 
 use super::Cmands;
 use crate::Mistake;
+use crate::coverage::input;
 use crate::env::{Env, trace};
 use crate::event::Event;
 use crate::line::Who;
@@ -26,7 +27,9 @@ impl Cmands {
         if env.now_ms < env.machines[node].disk.read_only_until_ms {
             let error = Err("read-only file system".to_owned());
             return self
-                .call(env, node, |core, now, fx| core.stored(now, error, fx))
+                .call(env, node, |core, now, fx| {
+                    input!(core, stored(now, error, fx))
+                })
                 .map(drop);
         }
         let is_kept = env.mistake == Some(Mistake::MarkKept);

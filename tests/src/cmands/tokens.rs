@@ -10,6 +10,7 @@ use cmand_core::tokens::Denial;
 
 use super::Cmands;
 use crate::Feature;
+use crate::coverage::input;
 use crate::env::Env;
 use crate::summary::Count;
 use crate::violation::{Violation, broken};
@@ -32,7 +33,7 @@ impl Cmands {
         }
         if let Some(claim) = cmand.tokens.next_claim()
             && let Some(Err(denial)) =
-                self.call(env, node, |it, now, fx| it.claim(now, claim, fx))?
+                self.call(env, node, |it, now, fx| input!(it, claim(now, claim, fx)))?
             && let Some(cmand) = &mut self.nodes[node]
         {
             cmand.tokens.handle_unsent(claim, denial);

@@ -128,7 +128,9 @@ impl Controlds {
             return broken(format!("node {node} starts before it is unfenced"));
         }
         // The votes of a quorate view were counted when cmand told of it.
-        if !view.is_some_and(|view| view.quorate || env.plan.has(Feature::Shutdowns)) {
+        if !view.is_some_and(|view| {
+            view.quorate || env.plan.has(Feature::Shutdowns) || env.plan.has(Feature::Drills)
+        }) {
             return broken(format!("node {node} starts in {view:?}"));
         }
         for (other, machine) in env.machines.iter() {

@@ -106,6 +106,8 @@ pub(crate) struct Machine {
     /// An orderly shutdown has begun.
     pub(crate) is_stopping: bool,
     pub(crate) lie: Lie,
+    /// Its fence device switches another outlet.
+    pub(crate) is_miswired: bool,
     /// An agent has reported success, and left this boot running.
     pub(crate) is_spared: bool,
     /// When the domain recorded this boot as fabric-fenced.

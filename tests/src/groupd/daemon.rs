@@ -15,6 +15,7 @@ use super::client::{Client, RING_EVENT};
 use super::host::{self, Recorder};
 use super::require;
 use crate::Violation;
+use crate::coverage::input;
 
 /// Clients below this id stay in one group each, and together see every event. Others come and go.
 const OBSERVERS: u64 = 2;
@@ -70,7 +71,7 @@ impl Daemon {
         match event {
             Effect::View(view) => {
                 self.view_tag = view.tag;
-                self.core.handle_view(view);
+                input!(self.core, handle_view(view));
             }
             Effect::Quorum { quorate, .. } => self.core.handle_quorum(quorate),
             Effect::Group(group) => self.core.handle_group(group),
@@ -80,10 +81,12 @@ impl Daemon {
                 {
                     self.greeted = [self.view_tag, epoch.group, epoch.withdrawals];
                 }
-                self.core
-                    .handle_message(now, from, &payload, &mut self.host);
+                input!(
+                    self.core,
+                    handle_message(now, from, &payload, &mut self.host)
+                );
             }
-            _ => self.core.handle_disconnect(now, &mut self.host),
+            _ => input!(self.core, handle_disconnect(now, &mut self.host)),
         }
     }
 
@@ -104,7 +107,7 @@ impl Daemon {
             if random.percent(50) {
                 self.request(id, &Fields::new().request(1));
             }
-            self.core.disconnect(id);
+            input!(self.core, disconnect(id));
             self.clients.remove(&id);
             return self.connect(ClientId(id.0 + 1));
         }

@@ -2,6 +2,8 @@
 //! The repairs that the cluster cannot make itself. docs/troubleshooting.md lists each of them. Any
 //! other stuck node fails the run.
 
+use cmand_core::Need;
+use cmand_core::event::BootstrapBlocker as Blocker;
 use fenced_core::NodeId;
 use fenced_core::node::Request;
 
@@ -60,8 +62,18 @@ pub(crate) fn mend_files(cluster: &mut Cluster) -> Result<(), Violation> {
 
 fn asks_for_accept(cluster: &Cluster, node: u32) -> bool {
     let cmand = cluster.cmands.nodes[node].as_ref();
-    let status = cmand.map(|cmand| cmand.core.status(cluster.env.clock(node)));
-    status.is_some_and(|status| status.reason.contains("cman_tool config accept"))
+    let need = cmand.and_then(|cmand| cmand.core.need(cluster.env.clock(node)));
+    matches!(
+        need,
+        Some(
+            Need::Choice
+                | Need::Bootstrap(
+                    Blocker::ConfigChanged
+                        | Blocker::StateUnreadable
+                        | Blocker::InquorateMismatch { .. }
+                )
+        )
+    )
 }
 
 /// Does what the status of an inquorate node asks for because of lost state.
@@ -70,15 +82,15 @@ pub(crate) fn follow_advice(cluster: &mut Cluster, node: u32) -> Result<(), Viol
     let Some(cmand) = cmand.filter(|it| cluster.env.healed && !it.is_quorate()) else {
         return Ok(());
     };
-    let reason = cmand.core.status(cluster.env.clock(node)).reason;
-    if reason.contains("cmand.view is unusable") {
+    let need = cmand.core.need(cluster.env.clock(node));
+    if need == Some(Need::Bootstrap(Blocker::StateUnreadable)) {
         cluster
             .cmands
             .call(&mut cluster.env, node, |core, now, fx| {
                 core.accept_config(now, fx)
             })?;
-    } else if reason.contains("`reboot -nf`") && !reason.contains("start the other nodes") {
-        press_reset(cluster, node, &reason);
+    } else if need == Some(Need::Reset) {
+        press_reset(cluster, node, "quorum needs a node without history");
     }
     Ok(())
 }

@@ -178,6 +178,7 @@ fn node(snapshot: &Snapshot, cmand: &Cmand, node: &cmand_client::Node) -> Node {
     let mut victims = snapshot.fenced.iter().flat_map(|it| it.victims());
     let (tone, state) = match (node.member, node.heard) {
         _ if victims.any(|it| it.node == node.node) => (Tone::Bad, "to be fenced"),
+        _ if node.expelled => (Tone::Bad, "expelled"),
         (true, true) => (Tone::Good, "member"),
         (false, true) => (Tone::Warn, "not a member"),
         (_, false) => (Tone::Bad, "unreachable"),

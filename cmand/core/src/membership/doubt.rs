@@ -69,7 +69,10 @@ fn candidates(state: &State, peers: Peers) -> Vec<Member> {
 /// The proof that this node's view cannot be continued, if there is one.
 pub(super) fn disproof(state: &State, peers: Peers) -> Option<Eviction> {
     let (config, own) = (peers.config, state.view_id()?.number);
-    let mut all = Some(candidates(state, peers)).filter(|_| !state.has_votes(peers))?;
+    if state.standing.is_end() || state.has_votes(peers) {
+        return None;
+    }
+    let mut all = candidates(state, peers);
     unexplained(state, peers, &all)?;
     if let Some((node, theirs)) = all
         .iter()

@@ -25,6 +25,31 @@ const JOIN_PATIENCE: u64 = 3;
 
 const STANDBY: &str = "waiting for the first watchdog lease, which needs all members";
 
+/// What an inquorate node needs from an operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Need {
+    /// The remedy for this obstacle to a new cluster.
+    Bootstrap(BootstrapBlocker),
+    /// A choice between two quorate clusters.
+    Choice,
+    /// A reset, because only nodes without history are left to restore quorum.
+    Reset,
+}
+
+pub(crate) fn need(state: &State, peers: Peers) -> Option<Need> {
+    if state.view.is_none() {
+        let blocker = state
+            .may_bootstrap(peers)
+            .err()
+            .filter(|_| !peers.has_cluster());
+        blocker.map(Need::Bootstrap)
+    } else if state.has_votes(peers) {
+        state.mismatches.has_conflict().then_some(Need::Choice)
+    } else {
+        (lost_state::advice(state, peers)?.1 && !state.standing.is_end()).then_some(Need::Reset)
+    }
+}
+
 /// Why this node is inquorate; empty if it is quorate.
 pub(crate) fn inquorate(state: &State, peers: Peers) -> String {
     let text = match state.standing {
@@ -66,7 +91,9 @@ fn lost_quorum(state: &State, peers: Peers) -> String {
         true => "; running lockspaces still grant locks",
         false => "",
     };
-    let advice = lost_state::advice(state, peers).or_else(|| doubt::advice(state, peers));
+    let advice = lost_state::advice(state, peers)
+        .map(|it| it.0)
+        .or_else(|| doubt::advice(state, peers));
     missing_votes(state, peers) + locking + &advice.unwrap_or_default()
 }
 

@@ -55,11 +55,12 @@ pub(super) fn first_number(state: &State, peers: Peers, nodes: &[Member], floor:
 }
 
 /// The end of the reason for lost quorum, if only the lack of history keeps the reachable nodes
-/// from restoring it. It advises a reset unless fencing or the witness may yet resolve a tie.
+/// from restoring it. It advises a reset unless fencing or the witness may yet resolve a tie. The
+/// flag is set if nothing else can help.
 ///
 /// The view cannot be continued: a successor may have recovered the locks of its members. After
 /// their reset they hold none, and may form a new cluster.
-pub(super) fn advice(state: &State, peers: Peers) -> Option<String> {
+pub(super) fn advice(state: &State, peers: Peers) -> Option<(String, bool)> {
     let config = peers.config;
     let stayers = Vec::from_iter(state.members().filter(|it| state.counts(peers, it.node)));
     let joiners = state.eligible(peers).filter(|(_, beat)| beat.joining);
@@ -77,7 +78,7 @@ pub(super) fn advice(state: &State, peers: Peers) -> Option<String> {
     let ground = state.ground(config, &stayers, state.leaving());
     let is_refused = state.petitioner.obstacle() == Some(WitnessWait::Refused);
     if ground.is_some_and(Ground::is_quorate) && !is_refused || state.tie.awaited().is_some() {
-        return Some(cause);
+        return Some((cause, false));
     }
     // A node in another view is running already, and cannot join this one.
     let has_view = |node| peers.beat(node).is_some_and(|it| it.view.is_some());
@@ -88,7 +89,6 @@ pub(super) fn advice(state: &State, peers: Peers) -> Option<String> {
         ""
     };
     let stayers = config.names(stayers.iter().map(|member| member.node));
-    Some(format!(
-        "{cause}: {first}reset {stayers} with `reboot -nf` to form a new cluster"
-    ))
+    let text = format!("{cause}: {first}reset {stayers} with `reboot -nf` to form a new cluster");
+    Some((text, first.is_empty()))
 }

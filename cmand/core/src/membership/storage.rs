@@ -173,6 +173,7 @@ impl Storage {
             nodes: nodes.clone(),
         });
         open.nodes.retain(|node| nodes.contains(node));
+        debug_assert!(!nodes.is_empty() && self.floor <= self.reserved);
         if number > self.reserved || self.open.as_ref() != Some(&open) {
             (self.reserved, self.open) = (self.reserved.max(number), Some(open));
             self.request(now, out);

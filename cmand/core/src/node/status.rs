@@ -142,6 +142,12 @@ impl Core {
         }
     }
 
+    /// What the reason in the status asks of an operator.
+    #[must_use]
+    pub fn need(&self, now: Instant) -> Option<explain::Need> {
+        explain::need(self.state(), self.peers(now))
+    }
+
     /// The current health warnings. [`Status::troubles`] has their texts.
     #[must_use]
     pub fn warnings(&self, now: Instant) -> Vec<Warning> {

@@ -15,6 +15,7 @@ mod cluster;
 mod contests;
 mod daemon;
 mod disks;
+mod doubt;
 mod evidence;
 mod fenced_nodes;
 mod files;

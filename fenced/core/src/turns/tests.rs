@@ -116,3 +116,29 @@ fn absurd_times_do_not_overflow() {
     let times = times(Some(u64::MAX), [attempt(u64::MAX, 0, u64::MAX); 2]);
     assert_eq!(starts(&times, N1, u64::MAX, 0)[1], u64::MAX);
 }
+
+#[test]
+fn later_rounds_stay_apart_whatever_each_node_believes() {
+    let against = [attempt(1_000, 9_000, 4_000), attempt(0, 0, 30_000)];
+    for (head_start_ms, beliefs) in [None, Some(2_000)]
+        .into_iter()
+        .flat_map(|it| (0..4).map(move |bits| (it, bits)))
+    {
+        let [first, second] = [(N1, N2), (N2, N1)].map(|(own, other)| {
+            let pair = Pair {
+                own,
+                other,
+                yields: beliefs & own.0 != 0,
+            };
+            let turns =
+                times(head_start_ms, against).shared_turns(Instant(0), pair, own == N2, 1_000);
+            let all = std::iter::successors(Some(turns.resume(turns.second_round())), |it| {
+                Some(turns.retry(*it))
+            });
+            Vec::from_iter(all.map(|at| at.0).take(200))
+        });
+        assert!(closest(&first, &second) >= 33_000 && closest(&second, &first) >= 7_000);
+        // A node that both know to be idle never begins.
+        assert!(beliefs != 1 || head_start_ms.is_some() || second[0] < first[0]);
+    }
+}

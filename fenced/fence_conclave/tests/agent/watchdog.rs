@@ -136,6 +136,23 @@ fn a_copy_that_is_made_after_arming_is_reported_and_takes_no_pill() {
 }
 
 #[test]
+fn the_disk_does_not_feed_a_node_whose_cmand_needs_a_reset() {
+    let mut cluster = pill_cluster();
+    (1..=2).for_each(|id| await_log(&cluster, id, "quorum quorate=yes"));
+    // No peer is left to write a pill.
+    cluster.stop(1, "fenced");
+    cluster.signal(2, "cmand", Signal::SIGKILL);
+    cluster.stop(2, "cmand");
+    cluster.start(2, "cmand");
+    let log = cluster.path(2, "fenced-watchdog.log");
+    wait_until("the lapse", || {
+        fs::read_to_string(&log)
+            .unwrap()
+            .contains("lease has expired")
+    });
+}
+
+#[test]
 fn a_poison_pill_fences_one_of_two_nodes() {
     let mut cluster = pill_cluster();
     fence(&cluster, 2, "poison-pill");

@@ -26,7 +26,7 @@ use crate::setup;
 
 /// The simulator's features that few of the mixed seeds draw.
 const RARE_FEATURES: &str = "single-fault lost-state,tokens shutdowns witness,commands maintenance \
-    watchdog pill-copies deadlocks services";
+    watchdog pill-copies deadlocks services drills,tokens,groupd";
 
 /// A group of jobs. `Long` covers all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -237,7 +237,7 @@ impl Plan<'_> {
             self.builds.programs(),
             self.sources.of_programs(&["nemesis"])?,
         );
-        for seed in [3, 4, 9, 14, 16] {
+        for seed in [3, 4, 9, 14, 16, 25] {
             let command = format!("task program release nemesis -- --seed={seed}");
             let job = Job::new(format!("nemesis:{seed}"), command).with_load(25);
             self.tests.push(job.after(&programs).reading(&nemesis));

@@ -211,6 +211,7 @@ impl History {
             | Effect::Petition(_)
             | Effect::Reconfigured
             | Effect::Lease(_)
+            | Effect::LastLease(_)
             | Effect::Count { .. }
             | Effect::Key(_)
             | Effect::Behind { .. }

@@ -644,3 +644,25 @@ fn both_nodes_prefer_the_only_one_with_groupd_unless_a_release_does_not() {
         assert!(quorate(&cluster, 2));
     }
 }
+
+#[test]
+fn two_nodes_are_never_sure_of_different_preferences() {
+    for (deaf, node, delay_ms) in (0..100).map(|it| (1 + it % 2, 1 + it / 2 % 2, it / 4 * 100)) {
+        let mut cluster = whole(&[1, 1], Ties::Fencing);
+        cluster.run(500);
+        cluster.cut.insert((NodeId(3 - deaf), NodeId(deaf)));
+        cluster.run(delay_ms.into());
+        cluster
+            .with(NodeId(node), |core, now, fx| {
+                core.join_group(now, "dlm:ls:a", fx)
+            })
+            .unwrap();
+        let ties = [1, 2].map(|node| wait_for_tie(&mut cluster, node));
+        let are_sure = ties.iter().all(|it| it.is_agreed == Some(true));
+        assert!(
+            !are_sure || ties[0].preferred == ties[1].preferred,
+            "{ties:?}"
+        );
+        assert!(are_sure || delay_ms < 2200, "{ties:?}");
+    }
+}

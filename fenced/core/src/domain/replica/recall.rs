@@ -85,6 +85,7 @@ impl Replica {
             self.history.insert(node, record);
             return;
         }
+        debug_assert_ne!(victim.reason, Reason::Unseen, "it has no incarnation");
         self.clear(cx, node, record);
         self.history
             .entry(node)

@@ -154,10 +154,11 @@ fn a_daemon_that_joins_hears_of_lockspaces_and_those_of_one_that_left_are_forgot
     bus.run();
     bus.daemon_join(1);
     bus.run();
-    assert!(bus.domains[&N1].yields_to(N2) && !bus.domains[&N2].yields_to(N1));
+    let yields = |it: &crate::Domain, other| it.lockspaces.yields_to(it.config(), other);
+    assert!(yields(&bus.domains[&N1], N2) && !yields(&bus.domains[&N2], N1));
     bus.kill_daemon(N2);
     bus.run();
-    assert!(!bus.domains[&N1].yields_to(N2));
+    assert!(!yields(&bus.domains[&N1], N2));
 }
 
 #[test]

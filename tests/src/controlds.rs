@@ -58,6 +58,11 @@ impl Controlds {
         }
     }
 
+    /// The view numbers start again, and with them the places.
+    pub(crate) fn forget_tables(&mut self) {
+        self.tables.clear();
+    }
+
     pub(crate) fn launch(
         &mut self,
         env: &mut Env,

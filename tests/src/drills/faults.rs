@@ -126,6 +126,7 @@ pub(super) fn wiped_numbers(script: &mut Script, cluster: &mut Cluster, node: u3
         let disk = &mut it.env.machines[node].disk;
         (disk.memory, disk.half, disk.open) = ((0, RememberedConfig::Nothing), None, None);
         it.cmands.forget_tokens();
+        it.controlds.forget_tables();
         it.env.checks.views = Views::default();
     };
     script.each(&all, wipe);

@@ -143,6 +143,13 @@ impl Attempt {
         is_decided.then_some(value.id)
     }
 
+    /// This ballot and its value, if that is a new, quorate view which some target has not accepted.
+    pub(super) fn undecided(&self) -> Option<(Ballot, ViewId)> {
+        let (value, _) = self.accepting.as_ref()?;
+        (value.quorate && self.pending().is_none() && !self.awaited().is_empty())
+            .then_some((self.ballot, value.id))
+    }
+
     /// The promises of the members of the base.
     fn continuing(&self) -> impl Iterator<Item = (NodeId, &Promise)> {
         let all = self.promises.iter().map(|(node, it)| (*node, it));

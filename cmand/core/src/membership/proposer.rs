@@ -32,6 +32,10 @@ pub(super) struct Proposer {
     not_before: Instant,
     /// The members that would be proposed, and since when they have been the same.
     settling: Option<(Vec<Member>, Instant)>,
+    /// The last new value that this node has proposed, if it has not committed it. Only a proposer
+    /// can learn its ballot's result, so that ballot decided nothing. To adopt the value would
+    /// admit a node that has stopped during its join, and get it fenced.
+    uncommitted: Option<(Ballot, ViewId)>,
     /// The highest round seen.
     round: u64,
     /// The nodes that did not answer a proposal, and until when they are left out.
@@ -149,7 +153,8 @@ impl Proposer {
     }
 
     fn end(&mut self, not_before: Instant) {
-        (self.attempt, self.not_before) = (None, not_before);
+        let undecided = self.attempt.take().and_then(|it| it.undecided());
+        (self.uncommitted, self.not_before) = (undecided.or(self.uncommitted), not_before);
     }
 
     /// Repeats the requests, or abandons the ballot if a target is unreachable or does not answer.
@@ -192,8 +197,11 @@ impl Proposer {
         cx: &mut Context,
         from: NodeId,
         ballot: Ballot,
-        promise: Promise,
+        mut promise: Promise,
     ) {
+        promise
+            .pending
+            .take_if(|(ballot, value)| self.uncommitted == Some((*ballot, value.id)));
         if let Some(attempt) = self.attempt(ballot)
             && attempt.note_promise(state, cx.peers.env(), from, promise)
         {

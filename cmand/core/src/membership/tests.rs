@@ -60,7 +60,7 @@ fn skip_disk(node: &mut Membership) {
         open: None,
         config: RememberedConfig::Nothing,
         half: None,
-        serial: 0,
+        serial: u64::MAX,
     }));
 }
 

@@ -38,16 +38,19 @@ fn a_promise_that_a_member_remembers_is_harmless() {
 }
 
 #[test]
-fn an_aborted_join_does_not_expel_a_remnant() {
-    let mut cluster = ties::whole(&[1; 3], Ties::Nobody);
-    for node in [2, 1] {
-        leave(&mut cluster, node);
-        cluster.run(DETECTION_MS);
+fn an_aborted_join_costs_neither_the_remnant_nor_the_joiner() {
+    for sync_ms in [50, 500, 2000] {
+        let mut cluster = ties::whole(&[1; 3], Ties::Nobody);
+        for node in [2, 1] {
+            leave(&mut cluster, node);
+            cluster.run(DETECTION_MS);
+        }
+        set_sync_ms(&mut cluster, 3, sync_ms);
+        cluster.start(NodeId(1));
+        reboot_after_promise(&mut cluster, 1);
+        continues(&mut cluster, &[1, 3]);
+        assert_eq!(cluster.history.last_view(3).departed, []);
     }
-    set_sync_ms(&mut cluster, 3, 500);
-    cluster.start(NodeId(1));
-    reboot_after_promise(&mut cluster, 1);
-    continues(&mut cluster, &[1, 3]);
 }
 
 #[test]

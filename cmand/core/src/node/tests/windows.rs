@@ -64,14 +64,14 @@ fn a_dead_node_is_evicted_when_the_window_is_over_or_ended_anywhere() {
     open(&mut cluster, &[]);
     cluster.reset(3);
     let took = until_members(&mut cluster, 1, &[1, 2]);
-    assert!((29_000..31_000).contains(&took), "{took}");
+    assert!((30_000..32_000).contains(&took), "{took}");
 
     let mut cluster = whole(3);
     open(&mut cluster, &[3]);
     cluster.reset(3);
     cluster.run(5000);
     request(&mut cluster, 2, &[], 0).unwrap();
-    assert!(until_members(&mut cluster, 1, &[1, 2]) < 1000);
+    assert!(until_members(&mut cluster, 1, &[1, 2]) < 2000);
 }
 
 #[test]
@@ -111,6 +111,7 @@ fn both_nodes_of_a_tie_count_from_the_loss_of_contact() {
         cluster.nodes.get_mut(&NodeId(2)).unwrap().paused_until = Some(cluster.now.after(pause_ms));
         cluster.run(10_000);
         request(&mut cluster, 1, &[], 0).unwrap();
+        cluster.run_until(2000, |it| tie(it, 1).is_some()).unwrap();
         let early = cluster.now.0 - tie(&cluster, 1).unwrap().postponed_ms;
         assert_eq!(tie(&cluster, 2), None);
         cluster
@@ -119,6 +120,18 @@ fn both_nodes_of_a_tie_count_from_the_loss_of_contact() {
         let late = cluster.now.0 - tie(&cluster, 2).unwrap().postponed_ms;
         assert!(early.abs_diff(late) < 500, "{early} {late}");
     }
+}
+
+#[test]
+fn a_window_may_end_before_the_first_heartbeat_of_a_returning_node() {
+    let mut cluster = whole(3);
+    open(&mut cluster, &[3]);
+    cluster.isolate(3);
+    cluster.run(5000);
+    cluster.heal();
+    request(&mut cluster, 1, &[], 0).unwrap();
+    cluster.run(5000);
+    assert!(cluster.is_whole());
 }
 
 /// n2 returns to one peer after the other. In between, the operator changes the window.

@@ -76,5 +76,6 @@ fn a_node_restarts_on_the_first_formats() {
     let status = node.status();
     let key = std::fs::read(node.file("cluster.key")).unwrap();
     assert_eq!(status["key"], Fingerprint::of(&key).to_string());
-    assert_eq!(status["view"], 4);
+    // Without a digest the votes may have changed, so the first view skips 10,000 numbers.
+    assert_eq!(status["view"], 10_003);
 }

@@ -268,8 +268,9 @@ impl Agreement {
         if let Some((_, id)) = accepted.filter(|(_, id)| adopts(cluster.view(*id))).max() {
             return id;
         }
-        let starts_alone = base.is_none() && plan.ground != Ground::Majority;
+        let starts_alone = base.is_none() && plan.ground == Ground::Fencing;
         let has_lost_views = base.is_none()
+            && plan.ground != Ground::Resumed
             && !self
                 .rule(plan.rule)
                 .is_majority(cluster.informed(plan.members))

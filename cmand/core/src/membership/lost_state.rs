@@ -43,10 +43,12 @@ pub(super) fn must_refuse(state: &State, peers: Peers, ballot: &[Member], value:
 pub(super) fn first_number(state: &State, peers: Peers, nodes: &[Member], floor: u64) -> u64 {
     let (rule, witnessed) = (peers.config.rule(), state.history.witnessed);
     let informed = informed(state, peers, nodes);
-    let is_new = floor == 0 && rule.is_majority(nodes.iter().map(|member| member.node));
+    let all = || nodes.iter().map(|member| member.node);
+    // A marked half was the last to be quorate.
+    let is_current = floor == 0 && rule.is_majority(all()) || state.has_marked(peers.config, all());
     let step = if floor > 0 && informed.is_empty() {
         UNSEEN_CLUSTERS
-    } else if witnessed <= floor && (is_new || rule.is_majority(informed)) {
+    } else if witnessed <= floor && (is_current || rule.is_majority(informed)) {
         1
     } else {
         UNSEEN_VIEWS

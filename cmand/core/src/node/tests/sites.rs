@@ -96,6 +96,10 @@ fn only_an_operator_starts_it_after_all_its_nodes_were_down() {
         cluster.with(NodeId(1), |core, now, fx| core.waive(now, fx));
         if count == 4 {
             continues(&mut cluster, half);
+            assert!(
+                cluster.history.last_view(1).number < 10,
+                "it has missed no view"
+            );
         } else {
             waits(&mut cluster);
         }

@@ -56,7 +56,12 @@ impl Preference {
     pub(super) fn apply(&self, tie: &mut Tie, peers: Peers, view: &Installed, protocol: u16) {
         let pair = [peers.config.node, tie.node];
         let mut rank = compare(view.groups(), pair, protocol);
-        if protocol >= AGREED_PROTOCOL {
+        if view.value().member(tie.node).is_none() {
+            // After a false fencing success they share no table, but know each other's view number.
+            let theirs = peers.record(tie.node).and_then(|it| it.newest()?.1.view);
+            rank = Some(view.value().id.number).cmp(&theirs.map(|it| it.number));
+            tie.is_agreed = Some(true);
+        } else if protocol >= AGREED_PROTOCOL {
             let mut is_stable = self.0 == Some(rank);
             view.preview_groups(|groups| {
                 rank = compare(groups, pair, protocol);

@@ -666,3 +666,20 @@ fn two_nodes_are_never_sure_of_different_preferences() {
         assert!(are_sure || delay_ms < 2200, "{ties:?}");
     }
 }
+
+#[test]
+fn two_nodes_that_both_continued_do_not_each_prefer_themselves() {
+    let mut cluster = whole(&[1, 1], Ties::Fencing);
+    (1..=2).for_each(|node| serve(&mut cluster, node));
+    cluster.isolate(1);
+    for node in [1, 2] {
+        let tie = wait_for_tie(&mut cluster, node);
+        confirm(&mut cluster, node, &tie, Some(0));
+    }
+    cluster.run(2000);
+    cluster.heal();
+    assert_eq!(
+        [1, 2].map(|node| wait_for_tie(&mut cluster, node).preferred),
+        [None; 2]
+    );
+}

@@ -73,7 +73,12 @@ impl Core {
             self.transport
                 .answer(header.origin(at), beat.time, own, out);
         }
-        let resets_itself = self.lease.is_some() && !self.membership.state().is_standby();
+        // With pill disks, a holder of an earlier release keeps feeding the watchdog.
+        let resets_itself = self
+            .lease
+            .as_ref()
+            .is_some_and(|it| it.armed().disks.is_none())
+            && !self.membership.state().is_standby();
         if self.config.has_fencing
             && !resets_itself
             && self

@@ -516,6 +516,17 @@ impl Core {
     /// # Errors
     /// The reason for a no vote; nothing changed.
     pub fn expect_key(&mut self, now: Instant, secret: &Secret) -> Result<(), String> {
+        for node in self
+            .config
+            .others()
+            .filter(|it| self.peers(now).is_expelled(*it))
+        {
+            self.victims.check(
+                &self.config,
+                node,
+                "with a new key it could not show that it still runs",
+            )?;
+        }
         let keys = Keys::new(&self.config.cluster, &secret.0);
         self.transport.keyring_mut().prepare(now, keys)
     }

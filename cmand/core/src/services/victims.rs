@@ -50,18 +50,18 @@ impl Victims {
     }
 
     /// Checks that a node is no victim. `why` explains to the operator why that matters.
-    pub(super) fn check(&self, config: &Config, node: NodeId, why: &str) -> Result<(), String> {
+    pub(crate) fn check(&self, config: &Config, node: NodeId, why: &str) -> Result<(), String> {
         let name = config.name(node);
         if self.reported.contains(&node) {
             return Err(format!(
                 "{name} must be fenced first, and {why}: fence it, or run `fence_tool ack {name}` \
-                 once it is powered off, then push again"
+                 once it is powered off, then try again"
             ));
         }
         if self.reported_view.is_some() && self.possible.contains_key(&node) {
             return Err(format!(
                 "fenced has not yet reported whether {name} must be fenced: check `fence_tool ls`, \
-                 then push again"
+                 then try again"
             ));
         }
         Ok(())

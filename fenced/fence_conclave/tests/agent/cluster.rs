@@ -125,6 +125,16 @@ impl Cluster {
         wait_until(text, || fs::read_to_string(&log).unwrap().contains(text));
     }
 
+    /// Stands in for the device: halts a node's cmand once its watchdog is no longer fed.
+    pub(crate) fn halt_when_unfed(&self, id: u32) {
+        let log = self.path(id, "fenced-watchdog.log");
+        wait_until("the end of the lease", || {
+            let text = fs::read_to_string(&log).unwrap();
+            text.contains("not fed") || text.contains("poison pill")
+        });
+        self.signal(id, "cmand", Signal::SIGSTOP);
+    }
+
     /// The plugs that the switch was asked to reset, one on each line.
     pub(crate) fn resets(&self) -> String {
         self.shared.read("resets")

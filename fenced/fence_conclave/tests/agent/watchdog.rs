@@ -30,7 +30,9 @@ fn ask(cluster: &Cluster, request: &Request) -> Reply {
 /// Fences the last node, and checks what fenced reports about the method.
 fn fence(cluster: &Cluster, id: u32, method: &str) {
     (1..=id).for_each(|id| await_log(cluster, id, "quorum quorate=yes"));
-    cluster.agent(1, &format!("plug=n{id}")).exits(0);
+    let mut agent = cluster.agent(1, &format!("plug=n{id}"));
+    cluster.halt_when_unfed(id);
+    agent.exits(0);
     let Reply::History(history) = ask(cluster, &Request::History) else {
         panic!("no history")
     };
@@ -56,6 +58,7 @@ fn fence(cluster: &Cluster, id: u32, method: &str) {
 fn a_member_is_fenced_by_its_watchdog_and_only_clean_leaves_disarm() {
     let mut cluster = Cluster::with_watchdog(3, 3, |directory| Some(section(directory)));
     fence(&cluster, 3, "watchdog");
+    cluster.signal(3, "cmand", Signal::SIGCONT);
     cluster.stop(3, "cmand");
     await_log(&cluster, 3, "the watchdog stays armed");
     for id in [2, 1] {

@@ -85,4 +85,9 @@ fn an_installed_view_is_proof() {
     assert_eq!(standing(&mut cluster, 3), Standing::Expelled);
     let seen = &cluster.core(2).status(cluster.now).nodes[&NodeId(3)];
     assert!(seen.is_expelled && !seen.heard);
+    let vote = cluster.with(NodeId(2), |core, now, _| {
+        core.keep_listed(9, &[NodeId(3)]);
+        core.expect_key(now, &crate::seal::Secret(vec![9; 32]))
+    });
+    assert!(vote.unwrap_err().contains("n3 must be fenced first"));
 }

@@ -137,7 +137,13 @@ impl Groupds {
         if !env.healed && env.random.percent(20) {
             groupd.daemon.act(&mut env.random);
         }
-        if env.has_faults() && env.plan.has(Feature::Commands) && env.random.below(200) == 0 {
+        // An operator is more likely to act without quorum.
+        let ticks = if groupd.daemon.core.ring().is_quorate {
+            200
+        } else {
+            10
+        };
+        if env.has_faults() && env.plan.has(Feature::Commands) && env.random.below(ticks) == 0 {
             let (service, request) = command(env);
             let Daemon { core, host, .. } = &mut groupd.daemon;
             let result = input!(core, handle_request(CFG_CLIENT, service, &request, host));

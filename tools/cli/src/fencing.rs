@@ -27,7 +27,28 @@ pub fn fence(socket: &Path, limit: Duration, node: NodeId, reason: &str) -> anyh
         boot_id: None,
         reason: reason.to_owned(),
     };
-    agree(socket, limit, node, &request)
+    agree(
+        socket,
+        limit + window_delay(socket, limit).unwrap_or_default(),
+        node,
+        &request,
+    )
+}
+
+/// How long an open maintenance window can hold up a request: two detection times until fenced ends
+/// it, one in which a silent node may return, and one for the view.
+fn window_delay(socket: &Path, limit: Duration) -> Option<Duration> {
+    crate::troubles::status_beside(socket)?.maintenance?;
+    let (cmand, request) = (
+        socket.with_file_name("cmand.sock"),
+        cmand_client::Request::Health,
+    );
+    let Ok(cmand_client::Reply::Health(health)) =
+        cmand_client::call_within(&cmand, limit, &request)
+    else {
+        return None;
+    };
+    Some(Duration::from_millis(4 * health.detection_ms))
 }
 
 /// Sends a request about a node, and returns when the fence domain has agreed.

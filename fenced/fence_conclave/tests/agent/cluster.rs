@@ -85,6 +85,12 @@ impl Cluster {
         self.homes[&id].file(name)
     }
 
+    /// Kills a daemon, and starts one that is expected to exit.
+    pub(crate) fn respawn(&mut self, id: u32, daemon: &'static str) -> Process {
+        self.daemons.remove(&(id, daemon));
+        Process::start(&mut self.homes[&id].command(daemon))
+    }
+
     /// Starts a daemon, after it has killed a running one.
     pub(crate) fn start(&mut self, id: u32, daemon: &'static str) {
         self.start_with(id, daemon, &[]);

@@ -144,9 +144,7 @@ fn the_disk_does_not_feed_a_node_whose_cmand_needs_a_reset() {
     (1..=2).for_each(|id| await_log(&cluster, id, "quorum quorate=yes"));
     // No peer is left to write a pill.
     cluster.stop(1, "fenced");
-    cluster.signal(2, "cmand", Signal::SIGKILL);
-    cluster.stop(2, "cmand");
-    cluster.start(2, "cmand");
+    cluster.respawn(2, "cmand").exits(5);
     let log = cluster.path(2, "fenced-watchdog.log");
     wait_until("the lapse", || {
         fs::read_to_string(&log)

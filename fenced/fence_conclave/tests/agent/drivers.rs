@@ -58,7 +58,7 @@ fn the_survivor_waits_for_the_second_expiry_of_a_tco_timer() {
     assert_eq!(tested[0].failure, "");
 
     let begun = std::time::Instant::now();
-    let mut agent = cluster.agent(1, "plug=n2");
+    let agent = cluster.agent(1, "plug=n2");
     cluster.halt_when_unfed(2);
     agent.exits(0);
     assert!(begun.elapsed().as_millis() >= WAIT_MS.into());

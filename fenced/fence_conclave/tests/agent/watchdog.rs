@@ -30,7 +30,7 @@ fn ask(cluster: &Cluster, request: &Request) -> Reply {
 /// Fences the last node, and checks what fenced reports about the method.
 fn fence(cluster: &Cluster, id: u32, method: &str) {
     (1..=id).for_each(|id| await_log(cluster, id, "quorum quorate=yes"));
-    let mut agent = cluster.agent(1, &format!("plug=n{id}"));
+    let agent = cluster.agent(1, &format!("plug=n{id}"));
     cluster.halt_when_unfed(id);
     agent.exits(0);
     let Reply::History(history) = ask(cluster, &Request::History) else {

@@ -220,10 +220,12 @@ impl Membership {
                 pending,
                 open,
             } => {
-                if base.is_none() {
-                    state
-                        .history
-                        .note_votes(cx.peers, from, Votes { floor, open });
+                if let Some(joiner) = self
+                    .proposer
+                    .target(ballot, from)
+                    .filter(|_| base.is_none())
+                {
+                    state.history.note_votes(joiner, Votes { floor, open });
                 }
                 let promise = Promise {
                     base,

@@ -10,7 +10,6 @@ use crate::Incarnation;
 use crate::Member;
 use crate::NodeId;
 use crate::View;
-use crate::detector::Peers;
 use crate::open_vote::OpenVote;
 use crate::wire::Value;
 
@@ -52,11 +51,8 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn note_votes(&mut self, peers: Peers, node: NodeId, votes: Votes) {
-        let current = peers.transport.peer(node).and_then(|it| it.incarnation());
-        let Some(incarnation) = current else {
-            return;
-        };
+    pub(super) fn note_votes(&mut self, member: Member, votes: Votes) {
+        let (node, incarnation) = (member.node, member.incarnation);
         let known = self.votes.get(&node).filter(|it| it.0 == incarnation);
         if votes.floor == 0 {
             self.blank.insert(node, incarnation);

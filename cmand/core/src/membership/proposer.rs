@@ -187,6 +187,12 @@ impl Proposer {
         self.end(now);
     }
 
+    /// The incarnation of a node that this ballot has asked, if the ballot is still running.
+    pub(super) fn target(&self, ballot: Ballot, node: NodeId) -> Option<Member> {
+        let attempt = self.attempt.as_ref().filter(|it| it.ballot == ballot)?;
+        attempt.targets.iter().copied().find(|it| it.node == node)
+    }
+
     fn attempt(&mut self, ballot: Ballot) -> Option<&mut Attempt> {
         self.attempt.as_mut().filter(|it| it.ballot == ballot)
     }

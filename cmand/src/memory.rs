@@ -12,6 +12,7 @@ use std::io;
 use std::path::Path;
 
 use cluster_rt::keeper::Keeper;
+use cluster_rt::keeper::read_note;
 use cmand_core::NodeId;
 use cmand_core::OpenVote;
 use cmand_core::RememberedConfig;
@@ -23,13 +24,6 @@ const SHOWN: usize = 40;
 
 /// Stands in place of the digest from an unusable file until the next quorate view.
 const UNKNOWN: &str = "unknown";
-
-/// Precedes the open vote.
-const OPEN: &str = " open ";
-
-/// The most nodes of an open vote that are stored, so that the line fits a sector. Fewer nodes only
-/// make the vote harder to explain.
-const OPEN_NODES: usize = 32;
 
 /// What the operator can do about an unusable file.
 const REMEDY: &str = "This node can join a quorate cluster, but does not form a new one. If no \
@@ -45,22 +39,25 @@ fn hexadecimal(digits: &str) -> Option<u64> {
         .filter(|_| digits.len() == 16)
 }
 
-fn parse_open(text: &str) -> Option<OpenVote> {
-    let mut words = text.split_whitespace();
-    let settled = words.next()?.parse().ok()?;
+/// The file's note: `NUMBER SETTLED SINCE NODE...`. In the text it would prevent a rollback. It
+/// counts only with the same number, in case another program has written the file in place.
+fn parse_open(note: &str, view_floor: u64) -> Option<OpenVote> {
+    let mut words = note.split(' ');
+    let mut number = || words.next()?.parse().ok().filter(|it| *it <= view_floor);
+    let (own, settled, since) = (number()?, number()?, number()?);
     let nodes: Vec<NodeId> = words
         .map(|it| it.parse().ok().filter(|id| *id > 0).map(NodeId))
         .collect::<Option<_>>()?;
-    (settled <= NUMBER_LIMIT && nodes.len() <= NODE_LIMIT).then_some(OpenVote { settled, nodes })
+    (own == view_floor && nodes.len() <= NODE_LIMIT).then_some(OpenVote {
+        settled,
+        since,
+        nodes,
+    })
 }
 
 /// One line: `NUMBER`, `NUMBER unknown`, `NUMBER DIGEST` or `NUMBER DIGEST MARK`. The last two
-/// words have sixteen hexadecimal digits. During a view change, `open NUMBER NODE...` follows.
-fn parse(line: &str) -> Option<State> {
-    let (line, open) = match line.split_once(OPEN) {
-        Some((line, open)) => (line, Some(parse_open(open)?)),
-        None => (line, None),
-    };
+/// words have sixteen hexadecimal digits.
+fn parse(line: &str, note: Option<String>) -> Option<State> {
     let mut words = line.split_whitespace();
     let number = words.next()?.parse().ok()?;
     let config = match words.next() {
@@ -72,6 +69,7 @@ fn parse(line: &str) -> Option<State> {
         Some(digits) => Some(hexadecimal(digits)?),
         None => None,
     };
+    let open = note.and_then(|it| parse_open(&it, number));
     let is_whole = words.next().is_none() && number <= NUMBER_LIMIT;
     is_whole.then_some((number, config, half, open))
 }
@@ -90,7 +88,8 @@ fn read(path: &Path) -> Result<State, String> {
     if !text.ends_with('\n') {
         return Err(format!("it is truncated ({shown:?})"));
     }
-    parse(&text).ok_or_else(|| format!("it is from a later release, or damaged ({shown:?})"))
+    parse(&text, read_note(path))
+        .ok_or_else(|| format!("it is from a later release, or damaged ({shown:?})"))
 }
 
 /// The state that this node keeps on disk for its next incarnation, and the file it is in.
@@ -146,22 +145,28 @@ impl Memory {
 
     /// Tells when what was kept last is on the disk, or why it cannot be written.
     pub(crate) fn when_kept(&self, done: impl FnOnce(Result<(), String>) + Send + 'static) {
-        self.keeper.keep_and_tell(self.text(), done);
+        self.keeper.keep_with_note(self.text(), self.note(), done);
+    }
+
+    fn note(&self) -> Option<String> {
+        let OpenVote {
+            settled,
+            since,
+            nodes,
+        } = self.state.3.as_ref()?;
+        let nodes = String::from_iter(nodes.iter().map(|node| format!(" {node}")));
+        Some(format!("{} {settled} {since}{nodes}", self.view_floor()))
     }
 
     fn text(&self) -> Vec<u8> {
-        let (view_floor, config, half, open) = &self.state;
+        let (view_floor, config, half, _) = &self.state;
         let half = half.map_or_else(String::new, |mark| format!(" {mark:016x}"));
-        let mut text = match config {
+        let text = match config {
             RememberedConfig::Nothing => view_floor.to_string(),
             RememberedConfig::Digest(digest) => format!("{view_floor} {digest:016x}{half}"),
             // Stays what it is for the next incarnation.
             RememberedConfig::Unreadable => format!("{view_floor} {UNKNOWN}"),
         };
-        if let Some(OpenVote { settled, nodes }) = open {
-            text += &format!("{OPEN}{settled}");
-            text.extend(nodes.iter().take(OPEN_NODES).map(|node| format!(" {node}")));
-        }
         (text + "\n").into_bytes()
     }
 }
@@ -188,13 +193,26 @@ mod tests {
         assert_eq!(Memory::open(&directory).unwrap().half(), Some(3));
         for config in [nothing, digest] {
             let open = Some(OpenVote {
-                settled: 40,
+                settled: 39,
+                since: 40,
                 nodes: vec![NodeId(1), NodeId(3)],
             });
             Memory::open(&directory)
                 .unwrap()
                 .keep((41, config, None, open.clone()), drop);
-            assert_eq!(read(&path), Ok((41, config, None, open)));
+            assert_eq!(
+                (
+                    parse_open("41 39 40 1 3", 41),
+                    parse_open("41 39 40 1 3", 42)
+                ),
+                (open.clone(), None)
+            );
+            let has_attributes =
+                rustix::fs::setxattr(&directory, "user.a", b"", rustix::fs::XattrFlags::empty());
+            assert_eq!(
+                read(&path),
+                Ok((41, config, None, open.filter(|_| has_attributes.is_ok())))
+            );
             Memory::open(&directory)
                 .unwrap()
                 .keep((41, config, None, None), drop);
@@ -211,8 +229,6 @@ mod tests {
             "18446744073709551615",
             "281474976710657",
             "4 1",
-            "4 open",
-            "4 open 3 x",
             "4 00000000000000ag",
             "4 00000000000000ab 1",
         ] {

@@ -158,8 +158,8 @@ impl Agreement {
             let is_ahead = |node: usize| {
                 let (Node { floor, open, .. }, known) =
                     (cluster.nodes[node], cluster.known_to(id, node));
-                let is_remembered = |(settled, nodes): (u8, Set)| {
-                    settled <= known
+                let is_remembered = |(since, nodes): (u8, Set)| {
+                    since <= known
                         && (nodes & members & continuing != 0 || self.has(Mistake::OpenVoteTrusted))
                 };
                 floor > known && !open.is_some_and(is_remembered)
@@ -253,7 +253,11 @@ impl Agreement {
         for node in each(plan.members) {
             let node = &mut cluster.nodes[node];
             (node.promised, node.is_frozen) = (ballot, node.view.is_some());
-            node.open.get_or_insert((node.stored.0, plan.members)).1 &= plan.members;
+            let open = node
+                .open
+                .map(|(since, nodes)| (since, nodes & plan.members));
+            let open = open.filter(|it| it.1.count_ones() > 1 || it.1 == plan.members);
+            node.open = open.or(Some((node.stored.0, plan.members)));
             if let Some(base) = base.filter(|_| !self.has(Mistake::PromiseNotStored)) {
                 node.stored.0 = node.stored.0.max(base.number + 1);
             }

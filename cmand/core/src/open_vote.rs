@@ -12,6 +12,8 @@ use cmand_view::NodeId;
 pub struct OpenVote {
     /// The stored view number before the first of them.
     pub settled: u64,
-    /// The nodes that were in every one of them. None was decided without each of these.
+    /// The stored view number before the first ballot that `nodes` accounts for.
+    pub since: u64,
+    /// The nodes that were in every later one. None was decided without each of these.
     pub nodes: Vec<NodeId>,
 }

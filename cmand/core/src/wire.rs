@@ -53,7 +53,7 @@
 //! 33 Expelled   boot 16, incarnation u64, time u64; from protocol 4 on
 //! 34 Window     view id, serial (number u64, node u32), list node u32, left_ms u32,
 //!               wants_answer bool; from protocol 4 on
-//! 35 Promise    as 3, then settled u64, list node u32; from protocol 5 on
+//! 35 Promise    as 3, then settled u64, since u64, list node u32; from protocol 5 on
 //!
 //! chunk = more bool, bytes
 //! entry = sequence u64, sender u32, number u64, chunk

@@ -72,6 +72,15 @@ pub fn open_lock(path: &Path) -> io::Result<File> {
 /// # Errors
 /// The system's reason; the old file is then still there.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    replace_with(path, mode, |mut file| file.write_all(bytes))
+}
+
+/// Like [`replace`], with a function that fills the new file.
+pub(crate) fn replace_with(
+    path: &Path,
+    mode: u32,
+    fill: impl FnOnce(&File) -> io::Result<()>,
+) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = Path::new(&name);
@@ -80,13 +89,13 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
     }
-    let mut file = OpenOptions::new()
+    let file = OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(mode)
         .open(new)?;
     file.set_permissions(Permissions::from_mode(mode))?;
-    file.write_all(bytes)?;
+    fill(&file)?;
     file.sync_all()?;
     rename(new, path)
 }

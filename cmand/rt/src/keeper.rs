@@ -8,6 +8,7 @@
 //! A file that the daemon could not use is never lost: it is replaced only after it has been
 //! preserved under a second name.
 
+use std::fs::File;
 use std::io;
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
@@ -19,6 +20,8 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::sync::mpsc::Sender;
 use std::sync::mpsc::channel;
 use std::time::Duration;
+
+use rustix::fs::XattrFlags;
 
 use crate::files;
 
@@ -35,11 +38,14 @@ const COPIES_MAX: u32 = 100;
 /// The smallest sector of a disk, in bytes.
 const SECTOR: usize = 512;
 
+/// The extended attribute with a file's note.
+const NOTE: &str = "user.conclave";
+
 /// Hears whether a text was written, or what the system said.
 type Done = Box<dyn FnOnce(Result<(), String>) + Send>;
 
 /// The bytes to write, and the waiter to notify, if any.
-struct Text(Vec<u8>, Option<Done>);
+struct Text(Vec<u8>, Option<String>, Option<Done>);
 
 /// Writes one file. Dropping it waits a moment for the last text.
 #[derive(Debug)]
@@ -95,7 +101,7 @@ impl Keeper {
 
     /// Has this written in place of everything before.
     pub fn keep(&self, text: Vec<u8>) {
-        self.send(Text(text, None));
+        self.send(Text(text, None, None));
     }
 
     /// The same for who must know that it, or a later text, is on the disk: `done` is called by the
@@ -105,7 +111,18 @@ impl Keeper {
         text: Vec<u8>,
         done: impl FnOnce(Result<(), String>) + Send + 'static,
     ) {
-        self.send(Text(text, Some(Box::new(done))));
+        self.keep_with_note(text, None, done);
+    }
+
+    /// The same with a *note*, which is replaced together with the text and which earlier releases do
+    /// not see. It is dropped if the file system cannot store it, but an outdated one never stays.
+    pub fn keep_with_note(
+        &self,
+        text: Vec<u8>,
+        note: Option<String>,
+        done: impl FnOnce(Result<(), String>) + Send + 'static,
+    ) {
+        self.send(Text(text, note, Some(Box::new(done))));
     }
 
     fn send(&self, text: Text) {
@@ -126,10 +143,10 @@ impl Drop for Keeper {
 
 fn write_all(path: &Path, cost: &str, mut must_preserve: bool, texts: &Receiver<Text>) {
     let mut next = texts.recv().ok();
-    while let Some(Text(mut text, done)) = next {
+    while let Some(Text(mut text, mut note, done)) = next {
         let mut waiting = Vec::from_iter(done);
-        for Text(later, done) in texts.try_iter() {
-            text = later;
+        for Text(later, later_note, done) in texts.try_iter() {
+            (text, note) = (later, later_note);
             waiting.extend(done);
         }
         let preserved = if must_preserve {
@@ -137,7 +154,7 @@ fn write_all(path: &Path, cost: &str, mut must_preserve: bool, texts: &Receiver<
         } else {
             Ok(())
         };
-        let written = preserved.and_then(|()| write(path, &text));
+        let written = preserved.and_then(|()| write(path, &text, note.as_deref()));
         for done in waiting {
             done(written.as_ref().map_err(ToString::to_string).copied());
         }
@@ -152,7 +169,7 @@ fn write_all(path: &Path, cost: &str, mut must_preserve: bool, texts: &Receiver<
                 );
                 match texts.recv_timeout(RETRY) {
                     Ok(later) => Some(later),
-                    Err(RecvTimeoutError::Timeout) => Some(Text(text, None)),
+                    Err(RecvTimeoutError::Timeout) => Some(Text(text, note, None)),
                     Err(RecvTimeoutError::Disconnected) => None,
                 }
             }
@@ -190,16 +207,20 @@ fn preserve(path: &Path) -> io::Result<Option<PathBuf>> {
     failed(format!("{COPIES_MAX} copies exist"))
 }
 
-fn write(path: &Path, text: &[u8]) -> io::Result<()> {
+fn write(path: &Path, text: &[u8], note: Option<&str>) -> io::Result<()> {
     if let Some(directory) = path.parent() {
         files::make_directory(directory, files::PUBLIC_DIRECTORY)?;
     }
-    let error = match files::replace(path, text, files::PRIVATE_FILE) {
+    let fill = |mut file: &File| {
+        set_note(file, note)?;
+        file.write_all(text)
+    };
+    let error = match files::replace_with(path, files::PRIVATE_FILE, fill) {
         Ok(()) => return Ok(()),
         Err(error) => error,
     };
     let is_full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
-    if is_full.contains(&error.kind()) && overwrite(path, text).is_ok() {
+    if is_full.contains(&error.kind()) && overwrite(path, text, note).is_ok() {
         return Ok(());
     }
     Err(error)
@@ -208,18 +229,37 @@ fn write(path: &Path, text: &[u8]) -> io::Result<()> {
 /// Overwrites a file in place, which needs no free space. Refuses unless both texts fit one
 /// sector, which a disk writes atomically, and the file has no preserved copy. A shorter text is
 /// padded with spaces before its last newline.
-fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
-    let mut options = std::fs::File::options();
+fn overwrite(path: &Path, text: &[u8], note: Option<&str>) -> io::Result<()> {
+    let mut options = File::options();
     let options = options.write(true).custom_flags(nix::libc::O_NOFOLLOW);
     let mut file = options.open(path)?;
     let old = file.metadata()?;
     if text.len() > SECTOR || old.len() > SECTOR as u64 || old.nlink() != 1 {
         return Err(io::ErrorKind::InvalidInput.into());
     }
+    set_note(&file, note)?;
     let spaces = vec![b' '; (old.len() as usize).saturating_sub(text.len())];
     let (line, end) = text.split_at(text.trim_ascii_end().len());
     file.write_all(&[line, &spaces, end].concat())?;
-    file.sync_data()
+    file.sync_all()
+}
+
+fn set_note(file: &File, note: Option<&str>) -> io::Result<()> {
+    let set = |note: &str| rustix::fs::fsetxattr(file, NOTE, note.as_bytes(), XattrFlags::empty());
+    if note.is_none_or(|it| set(it).is_err())
+        && rustix::fs::fgetxattr(file, NOTE, &mut [0_u8; 0][..]).is_ok()
+    {
+        rustix::fs::fremovexattr(file, NOTE)?;
+    }
+    Ok(())
+}
+
+/// The note of a file; see [`Keeper::keep_with_note`].
+#[must_use]
+pub fn read_note(path: &Path) -> Option<String> {
+    let mut bytes = [0_u8; 2 * SECTOR];
+    let length = rustix::fs::getxattr(path, NOTE, &mut bytes[..]).ok()?;
+    String::from_utf8(bytes[..length].to_vec()).ok()
 }
 
 #[cfg(test)]
@@ -256,11 +296,12 @@ mod tests {
         std::fs::create_dir_all(&directory).unwrap();
         let path = directory.join("a.state");
         std::fs::write(&path, "9\n").unwrap();
-        overwrite(&path, b"10\n").unwrap();
-        overwrite(&path, b"1\n").unwrap();
-        assert!(overwrite(&path, &[b'1'; SECTOR + 1]).is_err());
+        overwrite(&path, b"10\n", Some("old")).unwrap();
+        overwrite(&path, b"1\n", None).unwrap();
+        assert_eq!(read_note(&path), None);
+        assert!(overwrite(&path, &[b'1'; SECTOR + 1], None).is_err());
         preserve(&path).unwrap();
-        assert!(overwrite(&path, b"11\n").is_err());
+        assert!(overwrite(&path, b"11\n", None).is_err());
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "1 \n");
         std::fs::remove_dir_all(directory).unwrap();
     }

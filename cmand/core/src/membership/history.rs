@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Evidence about the cluster's past, for the rules of [`super::lost_state`] and for status.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
@@ -18,16 +17,6 @@ use crate::wire::Value;
 pub(super) struct Votes {
     pub(super) floor: u64,
     pub(super) open: Option<OpenVote>,
-}
-
-impl Votes {
-    /// Never decreases while an incarnation is joining.
-    fn progress(&self) -> (u64, Option<Reverse<usize>>) {
-        (
-            self.floor,
-            self.open.as_ref().map(|it| Reverse(it.nodes.len())),
-        )
-    }
 }
 
 /// What this node has learned about the history of the cluster, other than from heartbeats.
@@ -53,14 +42,11 @@ pub(super) struct History {
 impl History {
     pub(super) fn note_votes(&mut self, member: Member, votes: Votes) {
         let (node, incarnation) = (member.node, member.incarnation);
-        let known = self.votes.get(&node).filter(|it| it.0 == incarnation);
+
         if votes.floor == 0 {
             self.blank.insert(node, incarnation);
         }
-        // Promises can overtake each other.
-        if known.is_none_or(|(_, it)| it.progress() <= votes.progress()) {
-            self.votes.insert(node, (incarnation, votes));
-        }
+        self.votes.insert(node, (incarnation, votes));
     }
 
     fn votes(&self, member: &Member) -> Option<&Votes> {
@@ -82,9 +68,10 @@ impl History {
 
     /// Whether a node may have helped to decide an unknown view without any of these members.
     pub(super) fn is_ahead(&self, member: &Member, stays: impl Fn(&NodeId) -> bool) -> bool {
-        let is_unseen = |Votes { floor, open }: &Votes| {
-            *floor > self.known_to(member.node) && !open.iter().flat_map(|it| &it.nodes).any(stays)
-        };
+        let known = self.known_to(member.node);
+        let is_remembered = |it: &OpenVote| it.since <= known && it.nodes.iter().any(&stays);
+        let is_unseen =
+            |it: &Votes| it.floor > known && !it.open.as_ref().is_some_and(is_remembered);
         self.later_view(member).is_some() || self.votes(member).is_some_and(is_unseen)
     }
 

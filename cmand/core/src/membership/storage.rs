@@ -170,10 +170,15 @@ impl Storage {
         let nodes = Vec::from_iter(ballot.iter().map(|it| it.node));
         let mut open = self.open.clone().unwrap_or(OpenVote {
             settled: self.reserved,
+            since: self.reserved,
             nodes: nodes.clone(),
         });
         open.nodes.retain(|node| nodes.contains(node));
         debug_assert!(!nodes.is_empty() && self.floor <= self.reserved);
+        if open.nodes.len() <= 1 && open.nodes != nodes {
+            // No peer remembers them all, but a later view may have superseded the earlier ones.
+            (open.since, open.nodes) = (self.reserved, nodes);
+        }
         if number > self.reserved || self.open.as_ref() != Some(&open) {
             (self.reserved, self.open) = (self.reserved.max(number), Some(open));
             self.request(now, out);

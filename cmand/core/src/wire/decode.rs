@@ -67,6 +67,7 @@ fn read(from: &mut Reader<'_>) -> Result<Message, Malformed> {
                 3 => None,
                 _ => Some(OpenVote {
                     settled: from.number()?,
+                    since: from.number()?,
                     nodes: from.list(NODE_LIMIT, node)?,
                 }),
             },

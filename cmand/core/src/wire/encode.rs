@@ -52,6 +52,7 @@ impl Message {
                 });
                 if let Some(open) = open {
                     out.u64(open.settled);
+                    out.u64(open.since);
                     out.list(&open.nodes, |out, node| out.u32(node.0));
                 }
             }

@@ -261,6 +261,12 @@ impl History {
         self.see(node, Seen::Message(from, payload));
     }
 
+    /// Lets the views so far have second successors, as after a false fencing success.
+    pub(super) fn allow_split_brain(&mut self) {
+        self.files_differ = true;
+        self.after.clear();
+    }
+
     fn note_view(&mut self, node: NodeId, view: View) {
         // The same number, the same view (rule 1); what joined is the same too.
         let id = (view.number, view.tag);

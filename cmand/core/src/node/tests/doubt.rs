@@ -54,6 +54,29 @@ fn an_aborted_join_costs_neither_the_remnant_nor_the_joiner() {
 }
 
 #[test]
+fn a_vote_that_a_later_view_has_superseded_leaves_no_doubt() {
+    let mut cluster = ties::whole(&[1; 3], Ties::Nobody);
+    for node in [2, 1] {
+        leave(&mut cluster, node);
+        cluster.run(DETECTION_MS);
+    }
+    set_sync_ms(&mut cluster, 3, 500);
+    let node = cluster.nodes.get_mut(&NodeId(1)).unwrap();
+    let floor = node.floor;
+    node.open = Some(crate::OpenVote {
+        settled: 1,
+        since: 1,
+        nodes: vec![NodeId(1), NodeId(2)],
+    });
+    cluster.start(NodeId(1));
+    cluster
+        .run_until(5000, |it| it.nodes[&NodeId(1)].floor > floor)
+        .unwrap();
+    reboot_after_promise(&mut cluster, 1);
+    continues(&mut cluster, &[1, 3]);
+}
+
+#[test]
 fn after_a_ballot_without_it_a_node_waits_for_those_who_know() {
     for has_promised in [false, true] {
         let mut cluster = ties::whole(&[1; 3], Ties::Nobody);

@@ -671,12 +671,12 @@ fn two_nodes_are_never_sure_of_different_preferences() {
 fn two_nodes_that_both_continued_do_not_each_prefer_themselves() {
     let mut cluster = whole(&[1, 1], Ties::Fencing);
     (1..=2).for_each(|node| serve(&mut cluster, node));
-    // The checker must allow two views with one number.
-    cluster.history.files_differ = true;
+
     cluster.isolate(1);
     for node in [1, 2] {
         let tie = wait_for_tie(&mut cluster, node);
         confirm(&mut cluster, node, &tie, Some(0));
+        cluster.history.allow_split_brain();
     }
     cluster.run(2000);
     cluster.heal();

@@ -33,7 +33,7 @@ pub struct Tie {
     )]
     pub preferred: Option<NodeId>,
     /// Whether the other node cannot be sure of a different preference. It is `None` if either runs
-    /// a release before 0.4.0, and `preferred` then ignores lockspaces. It does not identify the tie.
+    /// a release before 0.4.0, and `preferred` then ignores lockspaces.
     #[cfg_attr(
         feature = "serde",
         serde(default, skip_serializing_if = "Option::is_none")

@@ -38,7 +38,15 @@ const CMAND: Layered = Layered {
     layers: &[
         (
             "wire",
-            &["aead", "endpoint", "file_parts", "groups", "seal", "wire"],
+            &[
+                "aead",
+                "endpoint",
+                "file_parts",
+                "groups",
+                "open_vote",
+                "seal",
+                "wire",
+            ],
         ),
         ("environment", &["config", "effect", "env", "event"]),
         ("transport", &["transport"]),

@@ -143,7 +143,7 @@ impl Attempt {
         is_decided.then_some(value.id)
     }
 
-    /// This ballot and its value, if that is a new, quorate view which some target has not accepted.
+    /// This ballot and its value, if that is new, quorate, and not accepted by all targets.
     pub(super) fn undecided(&self) -> Option<(Ballot, ViewId)> {
         let (value, _) = self.accepting.as_ref()?;
         (value.quorate && self.pending().is_none() && !self.awaited().is_empty())

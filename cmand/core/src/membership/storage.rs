@@ -159,7 +159,7 @@ impl Storage {
         self.open.as_ref()
     }
 
-    /// Records a promise to a ballot of these nodes. It raises the floor of later incarnations only.
+    /// Records a promise to a ballot of these nodes. Only later incarnations get its number.
     pub(super) fn reserve(
         &mut self,
         now: Instant,

@@ -146,8 +146,12 @@ impl Attempt {
     /// This ballot and its value, if that is new, quorate, and not accepted by all targets.
     pub(super) fn undecided(&self) -> Option<(Ballot, ViewId)> {
         let (value, _) = self.accepting.as_ref()?;
-        (value.quorate && self.pending().is_none() && !self.awaited().is_empty())
-            .then_some((self.ballot, value.id))
+        // A change of votes admits nobody, and its members have stored the new rule.
+        (value.quorate
+            && value.takes.is_none()
+            && self.pending().is_none()
+            && !self.awaited().is_empty())
+        .then_some((self.ballot, value.id))
     }
 
     /// The promises of the members of the base.

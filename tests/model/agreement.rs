@@ -268,7 +268,9 @@ impl Agreement {
         let promises = each(plan.members).map(|node| cluster.nodes[node]);
         let accepted = promises.clone().filter_map(|node| node.accepted);
         let adopts_any = plan.ground.is_quorate() || self.has(Mistake::MinorityAdoptsValue);
-        let adopts = |view: View| view.base == plan.base && (adopts_any || !view.is_quorate);
+        let adopts = |view: View| {
+            plan.base.is_some() && view.base == plan.base && (adopts_any || !view.is_quorate)
+        };
         if let Some((_, id)) = accepted.filter(|(_, id)| adopts(cluster.view(*id))).max() {
             return id;
         }

@@ -121,10 +121,13 @@ impl Attempt {
         if self.is_accepting() || lacks_base {
             return false;
         }
-        // A ballot without quorum must not complete one that needed it.
+        // A ballot without quorum must not complete one that needed it. No first view is completed:
+        // it has delivered nothing without this node, and a whole cluster may have run since.
         let ground = || state.ground(env.config, &self.targets, state.leaving());
         new.pending.take_if(|(_, value)| {
-            value.base != self.base || value.quorate && ground() == Some(Ground::Leaves)
+            self.base.is_none()
+                || value.base != self.base
+                || value.quorate && ground() == Some(Ground::Leaves)
         });
         let old = self.promises.get(&from);
         if old.is_some_and(|old| old.received < new.received) {

@@ -46,6 +46,9 @@ use crate::watchdog::armed_terms;
 /// Reports that may wait for the daemon's loop. Agents wait when it is full.
 const REPORTS: usize = 64;
 
+const REFUTED: &str = "the agent reported success, but the node still answers heartbeats; check \
+                       that the plug belongs to the node";
+
 /// A report from the agents to the daemon's loop.
 #[derive(Debug)]
 pub(crate) enum Report {
@@ -62,6 +65,8 @@ pub(crate) enum Report {
         run: u64,
         result: Result<Done, String>,
     },
+    /// A node still runs after its power method with this index has reported success.
+    Refuted(NodeId, u32),
     /// A device was asked whether it answers.
     Device {
         device: String,
@@ -182,7 +187,7 @@ impl Agents {
         let task = tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             let permit = |progress| permit(sender.clone(), (node, run), progress);
-            let result = fence(&name, &course, &probe, watchdog.as_deref(), permit).await;
+            let result = fence(&name, &course, &probe, watchdog.as_deref(), &sender, permit).await;
             // The daemon is gone when nobody receives this.
             let _ = sender.send(Report::Ended { node, run, result }).await;
         });
@@ -450,6 +455,7 @@ async fn fence<F>(
     course: &Course,
     probe: &Probe,
     watchdog: Option<&Watchdog>,
+    reports: &mpsc::Sender<Report>,
     permit: impl Fn(Progress) -> F,
 ) -> Result<Done, String>
 where
@@ -483,7 +489,18 @@ where
             None => level.run(node, &permit).await,
         };
         if result.is_ok() && end == End::Boot {
-            result = probe.has_stopped().await;
+            let lives = probe.lives().await;
+            if lives == Ok(true) && level.watchdog.is_none() {
+                // Sending fails only while the daemon exits.
+                let _ = reports.send(Report::Refuted(probe.node, level.index)).await;
+            }
+            result = lives.and_then(|lives| {
+                if lives {
+                    Err(REFUTED.to_owned())
+                } else {
+                    Ok(())
+                }
+            });
         }
         match result {
             Ok(()) => {

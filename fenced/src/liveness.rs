@@ -23,22 +23,6 @@ pub(crate) struct Probe {
 pub(crate) const PROBE_LIMIT: Duration = Duration::from_secs(10);
 
 impl Probe {
-    /// Whether the victim is silent now. An agent that says it has switched off a node that still
-    /// answers has switched off something else, or nothing.
-    ///
-    /// # Errors
-    /// The victim is alive, or its state cannot be determined.
-    pub(crate) async fn has_stopped(&self) -> Result<(), String> {
-        if self.lives().await? {
-            return Err(
-                "the agent reported success, but the node still answers heartbeats; check that \
-                 the plug belongs to the node"
-                    .to_owned(),
-            );
-        }
-        Ok(())
-    }
-
     /// Whether the victim answers a heartbeat sent after this question.
     ///
     /// # Errors

@@ -44,7 +44,22 @@ impl Agents {
         let Some((_, process)) = cluster.env.running(node, Who::Fenced) else {
             return;
         };
-        if cluster.env.machines[victim].is_miswired {
+        let fenced = cluster.fenceds.nodes[node].as_ref();
+        if fenced.is_some_and(|it| it.core.domain().is_suspended(NodeId(victim), 0)) {
+            return cluster.env.at_once(Event::AgentSays {
+                node,
+                process,
+                victim,
+                run,
+                success: None,
+                is_lie: false,
+            });
+        }
+        if let Some(plug) = cluster.env.machines[victim].wrong_plug {
+            if plug != 0 {
+                cluster.env.machines[plug].wrong_resets += 1;
+                cluster.env.at_once(Event::Reset { node: plug });
+            }
             return cluster
                 .env
                 .after(AGENT_MS, Event::WrongPlug { node, victim });
@@ -135,12 +150,20 @@ impl Agents {
         let Some((_, process)) = cluster.env.running(node, Who::Fenced) else {
             return Ok(());
         };
-        for (run, Operation { victim, .. }) in &self.operations[&process] {
+        for (run, Operation { victim, .. }) in self.operations.get(&process).into_iter().flatten() {
+            let Some(plug) = cluster.env.machines[victim.0].wrong_plug else {
+                continue;
+            };
             if !is_alive {
                 return broken(format!("the running node {victim} counts as fenced"));
             }
-            // The operator corrects the plug.
-            cluster.env.machines[victim.0].is_miswired = false;
+            // An empty outlet stands for a device that works at the next attempt.
+            cluster.env.machines[victim.0]
+                .wrong_plug
+                .take_if(|_| plug == 0);
+            cluster
+                .fenceds
+                .feed(&mut cluster.env, node, Input::Refuted(*victim, 0))?;
             cluster
                 .fenceds
                 .agent_says(&mut cluster.env, node, process, victim.0, *run, None)?;

@@ -220,7 +220,7 @@ pub(crate) enum Event {
     Drill,
     /// A random fault of a node at a delicate moment.
     Strike { node: u32 },
-    /// A node's agent reports success, and has switched an empty outlet.
+    /// A node's agent reports success, and has switched the wrong outlet.
     WrongPlug { node: u32, victim: u32 },
     /// The liveness probe after that has ended.
     Verified { node: u32, is_alive: bool },

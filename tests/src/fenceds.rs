@@ -223,7 +223,7 @@ impl Fenceds {
         }
     }
 
-    fn feed(&mut self, env: &mut Env, node: u32, input: Input) -> Result<(), Violation> {
+    pub(crate) fn feed(&mut self, env: &mut Env, node: u32, input: Input) -> Result<(), Violation> {
         if !matches!(input, Input::Timeout) {
             trace!(env, "node {node} fenced gets {input:?}");
         }

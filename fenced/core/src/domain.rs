@@ -8,6 +8,7 @@ mod effect;
 mod effort;
 pub mod ensure;
 mod membership;
+mod miswired;
 mod operations;
 mod replica;
 mod resets;
@@ -37,6 +38,7 @@ pub use tie::TieWait;
 
 use self::change::Change;
 use self::membership::Membership;
+use self::miswired::Miswired;
 use self::operations::Operations;
 use self::replica::Applied;
 use self::resets::Resets;
@@ -66,6 +68,7 @@ pub struct Domain {
     lockspaces: Lockspaces,
     protocols: Protocols,
     sightings: Sightings,
+    miswired: Miswired,
     /// The nodes that an operator has unfenced here, until that is delivered.
     unfenced_here: BTreeSet<NodeId>,
 }
@@ -82,6 +85,7 @@ impl Domain {
             lockspaces: Lockspaces::default(),
             protocols: Protocols::new(),
             sightings: Sightings::default(),
+            miswired: Miswired::default(),
             unfenced_here: BTreeSet::new(),
         }
     }
@@ -102,6 +106,7 @@ impl Domain {
     pub fn reconfigure(&mut self, now: Instant, config: Config, fx: &mut Vec<Effect>) {
         debug_assert_eq!(config.node, self.group.config.node);
         self.group.config = config;
+        self.miswired = Miswired::default();
         fx.push(Effect::Changed);
         self.handle_timeout(now, fx);
     }
@@ -148,6 +153,7 @@ impl Domain {
     /// Handles a cluster view.
     pub fn handle_view(&mut self, now: Instant, view: View, fx: &mut Vec<Effect>) {
         self.sightings.note_view(&view);
+        self.miswired.note_view(&self.group, &view, fx);
         fx.push(Effect::Changed);
         self.replicate(now, fx, |it, out| it.deliver(now, Change::View(view), out));
         self.handle_timeout(now, fx);
@@ -170,6 +176,9 @@ impl Domain {
         }
         self.lockspaces.handle_group(group, fx);
         self.protocols.handle_group(me, group, fx);
+        if !group.joined.is_empty() {
+            self.miswired.announce(fx);
+        }
         self.replicate(now, fx, |it, out| it.handle_group(now, group, out));
         fx.push(Effect::Changed);
         self.handle_timeout(now, fx);
@@ -201,6 +210,13 @@ impl Domain {
             | Message::Acknowledge { request, .. } => {
                 self.deliver(now, from, message, fx);
                 fx.extend(is_own.then_some(Effect::Answered { request }));
+            }
+            Message::End {
+                node, suspended, ..
+            } if !suspended.is_empty() => {
+                if self.victim(node).is_some() || !self.group.has_replica() {
+                    self.miswired.note_announced(node, suspended);
+                }
             }
             Message::Done { .. }
             | Message::Returned { .. }
@@ -245,6 +261,7 @@ impl Domain {
                 Applied::Settled(node, view) => self.sightings.note_cleared(node, view),
                 Applied::Cleared(node, record) => {
                     operations.remove(node);
+                    self.miswired.forget(node);
                     fx.extend([Effect::Cleared { node, record }, Effect::Changed]);
                 }
                 Applied::AccessChanged(node) => self.unfenced_here.retain(|it| *it != node),
@@ -336,6 +353,11 @@ impl Domain {
             self.race.note_fenced(now, node, record, fx);
         }
         self.handle_timeout(now, fx);
+    }
+
+    /// Records that a node still ran after this power method had reported success.
+    pub fn handle_refuted(&mut self, node: NodeId, method: u32, fx: &mut Vec<Effect>) {
+        self.miswired.note_refuted(node, method, fx);
     }
 
     /// Handles the start or the end of a tie.

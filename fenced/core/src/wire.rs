@@ -6,15 +6,17 @@
 //!
 //! # Daemons of different releases
 //! 1. A reader ignores fields that it does not know. So a release may add a field that changes no
-//!    decision, and needs nobody's consent for it.
+//!    replicated state, and needs nobody's consent for it.
 //! 2. Everything else that is new belongs to a new protocol: a message, a variant, a field that
-//!    decides something. It is sent only while all members know that protocol
+//!    changes that state. It is sent only while all members know that protocol
 //!    ([`Domain::protocol`](crate::Domain::protocol)), and with that number as its version.
 //! 3. A daemon that cannot read a message of another daemon ends ([`WireError::is_fatal`]): the
 //!    others may have acted on it. Its successor gets the domain's state anew. This happens to a
 //!    daemon of an earlier release that joins while such a message is on its way.
 //!
 //! Bytes without a version are of no fence daemon. All members drop them alike.
+
+use std::collections::BTreeSet;
 
 use group_transfer::Mark;
 use group_transfer::Part;
@@ -112,6 +114,9 @@ pub enum Message {
         /// Each method's error, for people; empty if the run was given up.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         why: String,
+        /// The node's methods that switch another node. Such a message has the run number 0.
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        suspended: BTreeSet<u32>,
     },
     /// The sender's saved state of earlier domains that this domain lacks.
     Recall {
@@ -457,7 +462,7 @@ mod tests {
                 Message::End {
                     node: n,
                     run: 3,
-                    why: String::new(),
+                    why: String::new(), suspended: BTreeSet::new(),
                 },
                 r#"{"end":{"node":2,"run":3}}"#.into(),
             ),
@@ -465,10 +470,10 @@ mod tests {
                 Message::End {
                     node: n,
                     run: 3,
-                    why: "no answer".into(),
+                    why: "no answer".into(), suspended: BTreeSet::new(),
                 },
                 r#"{"end":{"node":2,"run":3,"why":"no answer"}}"#.into(),
-            ),
+            ), (Message::End { node: n, run: 0, why: String::new(), suspended: [1].into() }, r#"{"end":{"node":2,"run":0,"suspended":[1]}}"#.into()),
             (
                 Message::Recall {
                     content: Contents::default(),

@@ -45,7 +45,8 @@ async fn run(
                </resource-agent>";
     let known = BTreeMap::from([("echo".to_owned(), Metadata::parse(san).unwrap())]);
     let course = Course::new(purpose, first, methods, &known);
-    fence("n2", &course, probe, None, async |_| Ok(())).await
+    let (reports, _) = mpsc::channel(1);
+    fence("n2", &course, probe, None, &reports, async |_| Ok(())).await
 }
 
 fn done(name: &str, method: u32) -> Done {
@@ -222,6 +223,7 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
             }
             Report::Device { .. }
             | Report::Restored { .. }
+            | Report::Refuted { .. }
             | Report::Planned { .. }
             | Report::Probed { .. }
             | Report::Settings { .. }

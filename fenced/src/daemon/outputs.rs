@@ -10,6 +10,7 @@ use cluster_rt::server::ClientId;
 use cmand_client::Ended;
 use cmand_client::Kept;
 use cmand_client::Request;
+use fence_agent::Course;
 use fence_agent::Purpose;
 use fenced_core::Effect;
 use fenced_core::NodeId;
@@ -22,6 +23,9 @@ use crate::devices::Devices;
 use crate::events;
 use crate::replies;
 use crate::report;
+
+const SUSPENDED: &str = "suspended, because the node kept running and another node failed; push \
+                         the correct plug, or reset the node";
 
 impl Daemon {
     pub(super) async fn feed(&mut self, mut next: Option<Input>) -> Result<(), DaemonError> {
@@ -161,6 +165,16 @@ impl Daemon {
         None
     }
 
+    pub(super) fn usable_course(&self, purpose: Purpose, node: NodeId, first: u32) -> Course {
+        let mut course = self.settings.plan.course(purpose, node, first);
+        for level in &mut course.levels {
+            if self.node.domain().is_suspended(node, level.index) {
+                level.end = Err(SUSPENDED);
+            }
+        }
+        course
+    }
+
     fn start_operation(
         &mut self,
         node: NodeId,
@@ -173,7 +187,7 @@ impl Daemon {
         } else {
             Purpose::Victim
         };
-        let mut course = self.settings.plan.course(purpose, node, first);
+        let mut course = self.usable_course(purpose, node, first);
         if self.node.is_renamed(node) {
             // These are the previous machine's methods. The operation would keep them after a
             // reload, when the core no longer refuses its agents.

@@ -72,7 +72,7 @@ impl Daemon {
         } else {
             Purpose::Victim
         };
-        self.settings.plan.course(purpose, node, first)
+        self.usable_course(purpose, node, first)
     }
 
     /// `armed` has the watchdog terms of the node, if they are known.

@@ -13,11 +13,29 @@ use crate::line::{End, Who};
 pub(super) fn wrong_plug(script: &mut Script, cluster: &mut Cluster, node: u32) -> Option<()> {
     let others = all_but(cluster, &[node]);
     only_if(is_majority(cluster, &others) && !cluster.env.plan.fencing.has_watchdog)?;
-    cluster.env.machines[node].is_miswired = true;
+    let casualty = cluster
+        .env
+        .random
+        .pick(&others)
+        .filter(|_| others.len() > 1 && cluster.env.random.percent(50));
+    cluster.env.machines[node].wrong_plug = Some(casualty.unwrap_or(0));
     cluster.env.machines[node].paused_until = cluster.env.now_ms + 3 * DETECTION_MS;
     script.wait(3 * DETECTION_MS);
+    if let Some(other) = casualty {
+        cluster.env.machines[other].wrong_resets = 0;
+        script.wait(30 * DETECTION_MS);
+        // A node that resets itself leaves no evidence, so the next one tries the plug too.
+        script.require("a wrong plug resets a node again and again", move |it| {
+            it.env.machines[other].wrong_resets <= 2
+        });
+        script.run(move |it| {
+            it.env.machines[node].wrong_plug = None;
+            it.reset(node);
+        });
+        return Some(());
+    }
     script.recover_sparing(cluster, &others);
-    script.run(move |it| it.env.machines[node].is_miswired = false);
+    script.run(move |it| it.env.machines[node].wrong_plug = None);
     Some(())
 }
 

@@ -106,8 +106,10 @@ pub(crate) struct Machine {
     /// An orderly shutdown has begun.
     pub(crate) is_stopping: bool,
     pub(crate) lie: Lie,
-    /// Its fence device switches another outlet.
-    pub(crate) is_miswired: bool,
+    /// The machine that its fence device switches instead; 0 is an empty outlet.
+    pub(crate) wrong_plug: Option<u32>,
+    /// How often another machine's plug has reset it.
+    pub(crate) wrong_resets: u32,
     /// An agent has reported success, and left this boot running.
     pub(crate) is_spared: bool,
     /// When the domain recorded this boot as fabric-fenced.

@@ -128,7 +128,7 @@ impl Change {
                 instead_of,
                 doing,
             },
-            Message::End { node, run, why } => Self::End {
+            Message::End { node, run, why, .. } => Self::End {
                 node,
                 run: id(run),
                 why,

@@ -8,6 +8,7 @@
 //! that do so at once, the total order picks one.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::config::Config;
 use super::effect::Effect;
@@ -366,7 +367,12 @@ impl Operations {
         let (claim, why) = (group.replica().claims().get(&node), effort::cut(error));
         let is_news = !why.is_empty() && self.effort(node).is_some_and(|it| it.failure != why);
         if is_news || claim.is_some_and(|claim| claim.run.id == own_id(group, run)) {
-            fx.push(Effect::Send(Message::End { node, run, why }));
+            fx.push(Effect::Send(Message::End {
+                node,
+                run,
+                why,
+                suspended: BTreeSet::new(),
+            }));
         }
     }
 

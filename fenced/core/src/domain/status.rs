@@ -211,6 +211,12 @@ impl Domain {
         self.group.replica().first_method(node, self.boot_of(node))
     }
 
+    /// Whether a node's method must not run, because it seems to switch another node.
+    #[must_use]
+    pub fn is_suspended(&self, node: NodeId, method: u32) -> bool {
+        self.miswired.is_suspended(&self.group, node, method)
+    }
+
     /// The boot that an agent must end: that of an expelled node, the peer in a tie, or a victim.
     #[must_use]
     pub fn boot_of(&self, node: NodeId) -> Option<BootId> {

@@ -26,6 +26,7 @@ use crate::victim::Success;
 mod commands;
 mod ensure;
 mod heard;
+mod miswired;
 mod nonsense;
 mod parallel;
 mod past;

@@ -88,6 +88,8 @@ pub enum Input {
         limit_ms: u64,
         step: String,
     },
+    /// A node still runs after its power method with this index has reported success.
+    Refuted(NodeId, u32),
     /// The result of an [`Effect::Fence`].
     Fenced {
         node: NodeId,

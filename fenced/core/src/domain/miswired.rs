@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Power methods that switch the wrong node.
+//!
+//! A method that reports a false success is repeated, because its device may work the next time.
+//! If another member has also failed since the victim was accused, the method has probably reset
+//! that one. It is then suspended until the victim is cleared or the configuration changes.
+//!
+//! This is not replicated state, because earlier releases lack it. Instead each daemon repeats its
+//! suspensions when another one joins, ahead of the snapshot without which that cannot fence.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+use super::effect::Effect;
+use super::membership::Membership;
+use crate::NodeId;
+use crate::View;
+use crate::wire::Message;
+
+#[derive(Debug, Default)]
+struct Evidence {
+    /// The methods whose success the victim has refuted.
+    refuted: BTreeSet<u32>,
+    has_casualty: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Miswired(BTreeMap<NodeId, Evidence>);
+
+impl Miswired {
+    pub(super) fn note_refuted(&mut self, node: NodeId, method: u32, fx: &mut Vec<Effect>) {
+        if self.0.entry(node).or_default().refuted.insert(method) {
+            self.announce(fx);
+        }
+    }
+
+    /// Handles a view before it is applied to the replica.
+    pub(super) fn note_view(&mut self, group: &Membership, view: &View, fx: &mut Vec<Effect>) {
+        let victims = group.replica().victims();
+        self.0
+            .retain(|node, _| victims.contains_key(node) || !view.joined.contains(node));
+        if view.failed().any(|it| !victims.contains_key(&it.node)) {
+            for node in victims.keys() {
+                self.0.entry(*node).or_default().has_casualty = true;
+            }
+            self.announce(fx);
+        }
+    }
+
+    pub(super) fn note_announced(&mut self, node: NodeId, methods: BTreeSet<u32>) {
+        let evidence = self.0.entry(node).or_default();
+        evidence.refuted.extend(methods);
+        evidence.has_casualty = true;
+    }
+
+    pub(super) fn announce(&self, fx: &mut Vec<Effect>) {
+        for (&node, it) in &self.0 {
+            if it.has_casualty && !it.refuted.is_empty() {
+                let (why, suspended) = (String::new(), it.refuted.clone());
+                fx.push(Effect::Send(Message::End {
+                    node,
+                    run: 0,
+                    why,
+                    suspended,
+                }));
+            }
+        }
+    }
+
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.0.remove(&node);
+    }
+
+    pub(super) fn is_suspended(&self, group: &Membership, node: NodeId, method: u32) -> bool {
+        // No view reports a failure that has cost the quorum.
+        let mut members = group.view().into_iter().flat_map(|it| &it.members);
+        let lacks_member =
+            !group.is_quorate && members.any(|it| ![node, group.config.node].contains(&it.node));
+        let evidence = self.0.get(&node);
+        evidence.is_some_and(|it| it.refuted.contains(&method) && (it.has_casualty || lacks_member))
+    }
+}

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Power methods that switch the wrong node.
+
+use super::*;
+
+/// n3 is a victim, and n2 has seen it survive its first method.
+fn refuted() -> Bus {
+    let mut bus = Bus::three();
+    bus.event(&Event::Message(N1, accuse(3)));
+    bus.one(N2, |it, _, fx| it.handle_refuted(N3, 0, fx));
+    bus.run();
+    bus
+}
+
+fn is_suspended(bus: &Bus, on: NodeId) -> bool {
+    assert!(!bus.domains[&on].is_suspended(N3, 1));
+    bus.domains[&on].is_suspended(N3, 0)
+}
+
+#[test]
+fn a_method_that_harms_no_other_node_is_repeated() {
+    let mut bus = refuted();
+    bus.kill(3);
+    bus.run();
+    assert!(!is_suspended(&bus, N1) && !is_suspended(&bus, N2));
+}
+
+#[test]
+fn a_method_is_suspended_while_quorum_is_lost() {
+    let mut bus = refuted();
+    for is_quorate in [false, true] {
+        bus.one(N2, |it, now, fx| it.handle_quorum(now, is_quorate, fx));
+        assert_eq!(is_suspended(&bus, N2), !is_quorate);
+    }
+}
+
+#[test]
+fn the_node_that_was_reset_learns_of_the_suspension_before_it_can_fence() {
+    let mut bus = refuted();
+    bus.kill(1);
+    bus.run();
+    bus.cluster_join(&[1]);
+    bus.daemon_join(1);
+    while !bus.domains[&N1].is_known() {
+        let (from, message) = bus.pending.pop_front().unwrap();
+        bus.event(&Event::Message(from, message));
+    }
+    assert!(is_suspended(&bus, N1));
+}
+
+#[test]
+fn a_suspension_ends_with_a_push_or_the_victims_reboot() {
+    let mut bus = refuted();
+    bus.kill(1);
+    bus.run();
+    assert!(is_suspended(&bus, N3));
+    let config = bus.config(N3);
+    bus.one(N3, |it, now, fx| it.reconfigure(now, config, fx));
+    assert!(!is_suspended(&bus, N3));
+    bus.kill(3);
+    assert!(is_suspended(&bus, N2));
+    bus.cluster_join(&[3]);
+    bus.run();
+    assert!(!is_suspended(&bus, N2));
+}

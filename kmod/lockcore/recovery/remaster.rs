@@ -185,7 +185,7 @@ impl Recovery {
         };
         shards.with(index, |shard, _| -> Result {
             if lock.result != EBADR {
-                shard.rebuilt(from, id, lock.remid, lock.result);
+                shard.rebuilt(from, &lock);
             } else if shard.record(id).is_some_and(|record| record.to == from) {
                 rebuild
                     .again

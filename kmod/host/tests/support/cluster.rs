@@ -767,7 +767,15 @@ impl Cluster {
                 self.tell(format!("{node} to {to}: {record:?}: {result}"));
                 assert!(result == 0 || result == -17, "{node} to {to}: {result}");
                 self.call(node, shard, |shard, _| {
-                    shard.rebuilt(NodeId(to), id, remote_id, result);
+                    shard.rebuilt(
+                        NodeId(to),
+                        &RcomLock {
+                            lkid: id.raw(),
+                            remid: remote_id,
+                            result,
+                            ..record
+                        },
+                    );
                 });
             }
             assert!(self.call(node, shard, |shard, _| shard.is_rebuilt()));

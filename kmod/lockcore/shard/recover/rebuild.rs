@@ -11,7 +11,8 @@ use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
 use crate::lockcore::errno::{EBADR, EEXIST, EINVAL};
 use crate::lockcore::flags::{LockFlags, AST_BLOCKING, AST_COMPLETION, SHARED, VALBLK};
 use crate::lockcore::lkb::state::{
-    LVB_UNSURE, MASTER_COPY, REBUILT, SENT, UNCERTAIN, WANTS_BLOCKING,
+    LVB_UNSURE, MASTER_COPY, OVERLAP_CANCEL, OVERLAP_UNLOCK, REBUILT, RESEND, RETRY, SENT,
+    UNCERTAIN, WANTS_BLOCKING,
 };
 use crate::lockcore::lkb::{Lkb, LockId, Queue, Waiting};
 use crate::lockcore::members::NodeId;
@@ -20,7 +21,7 @@ use crate::lockcore::name::HashedName;
 use crate::lockcore::rsb::state;
 use crate::lockcore::wire::rcom::{self, RcomLock};
 use crate::platform::code::ENOMEM;
-use crate::platform::Result;
+use crate::platform::{log, Level, Result};
 
 /// A lock of this node for its new master.
 #[derive(Debug)]
@@ -95,8 +96,8 @@ impl<O> Shard<O> {
 
     /// The new master has a lock (result 0, or -EEXIST from an earlier attempt), or will never have
     /// it.
-    pub fn rebuilt(&mut self, from: NodeId, id: LockId, remote_id: u32, result: i32) {
-        let Some(i) = self.index_of(id) else {
+    pub fn rebuilt(&mut self, from: NodeId, reply: &RcomLock<'_>) {
+        let Some(i) = self.index_of(LockId::from_raw(reply.lkid)) else {
             return;
         };
         if self.record_target(i) != Some(from) || !self.lock(i).is(SENT) {
@@ -104,8 +105,17 @@ impl<O> Shard<O> {
         }
         let lock = self.lock_mut(i);
         lock.set(REBUILT, true);
-        if result == 0 || result == EEXIST {
-            lock.remote_id = remote_id;
+        if reply.result != 0 && reply.result != EEXIST {
+            return log_refusal(self.own(), from, reply, reply.result);
+        }
+        lock.remote_id = reply.remid;
+        // Linux 6.1 and 6.12 queue an unanswered conversion between PR and CW, and say so in the
+        // reply. If it were resent, it could wait behind a lock that its own grant blocks.
+        let is_queued = reply.status == Queue::Convert && lock.waiting == Waiting::Convert;
+        if is_queued && !lock.state.has_any(OVERLAP_CANCEL | OVERLAP_UNLOCK) {
+            lock.waiting = Waiting::None;
+            lock.set(RESEND | RETRY, false);
+            self.requeue(i, Queue::Convert);
         }
     }
 
@@ -131,6 +141,7 @@ impl<O> Shard<O> {
     ) -> Result<(u32, i32)> {
         self.advance(now_ms);
         let Some((queue, granted, requested)) = place(record) else {
+            log_refusal(from, self.own(), record, EINVAL);
             return Ok((0, EINVAL));
         };
         let guards = granted.filter(|_| record.result != rcom::LVB_UNSURE);
@@ -243,13 +254,34 @@ impl<O> Shard<O> {
     }
 }
 
+#[cold]
+fn log_refusal(owner: NodeId, master: NodeId, record: &RcomLock<'_>, error: i32) {
+    let RcomLock {
+        lkid,
+        name,
+        status,
+        grmode,
+        rqmode,
+        ..
+    } = record;
+    log(Level::Error, format_args!(
+            "node {} refused to recover lock {lkid:x} of node {} on {name:?} ({status:?}, granted \
+             {grmode:?}, requested {rqmode:?}): error {error}; reset the lock's node and report this",
+master.0, owner.0));
+}
+
 /// Queue, granted and requested mode of a rebuild record that makes sense.
 fn place(record: &RcomLock<'_>) -> Option<(Queue, Option<Mode>, Option<Mode>)> {
     let (granted, requested) = match record.status {
         Queue::None => return None,
         Queue::Wait => (None, Some(record.rqmode?)),
         Queue::Grant => (Some(record.grmode?), None),
-        Queue::Convert => (Some(record.grmode?), Some(record.rqmode?)),
+        Queue::Convert => match (record.grmode, record.rqmode?) {
+            // Linux 6.1 and 6.12 erase the granted mode of an unanswered conversion between these two.
+            (None, Mode::Cw) => (Some(Mode::Pr), record.rqmode),
+            (None, Mode::Pr) => (Some(Mode::Cw), record.rqmode),
+            (granted, _) => (Some(granted?), record.rqmode),
+        },
     };
     Some((record.status, granted, requested))
 }

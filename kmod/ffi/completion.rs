@@ -48,11 +48,8 @@ impl Latch {
 
     /// Blocks tasks that arrive from now on; tasks that are already passing continue.
     pub(crate) fn close(&self) {
-        // This is reinit_completion(), which is a static inline function.
-        // SAFETY: initialised by the invariant; the field is an aligned word that waiters read
-        // under the lock of their wait queue, and an old value only lets one pass that was on its
-        // way.
-        unsafe { core::ptr::write_volatile(&raw mut (*self.inner.get()).done, 0) };
+        // SAFETY: initialised by the invariant.
+        unsafe { super::own::own_close_completion(self.inner.get().cast()) };
     }
 
     /// Whether who comes now passes.

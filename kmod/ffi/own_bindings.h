@@ -139,6 +139,16 @@ static inline void own_memalloc_noreclaim_restore(unsigned int flags)
 	memalloc_noreclaim_restore(flags);
 }
 
+/* reinit_completion() takes no lock, so a passing waiter could decrement the 0 and reopen it. */
+static inline void own_close_completion(struct completion *completion)
+{
+	unsigned long flags;
+
+	raw_spin_lock_irqsave(&completion->wait.lock, flags);
+	reinit_completion(completion);
+	raw_spin_unlock_irqrestore(&completion->wait.lock, flags);
+}
+
 static inline void own_cond_resched(void)
 {
 	cond_resched();

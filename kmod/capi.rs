@@ -121,7 +121,8 @@ unsafe fn lockspace_of<'a>(handle: *mut c_void) -> Result<ArcBorrow<'a, Lockspac
     if handle.is_null() {
         return Err(ENODEV);
     }
-    // SAFETY: every handle is an `Arc::into_raw()`, whose reference goes with the release.
+    // SAFETY: every handle is an `Arc::into_raw()`, whose reference goes with the release. For a
+    // file system that calls too late, `lockspace/released.rs` has another one.
     Ok(unsafe { ArcBorrow::from_raw(handle.cast::<Lockspace>().cast_const()) })
 }
 

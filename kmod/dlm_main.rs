@@ -109,6 +109,7 @@ struct Dlm {
     _configfs: configfs::Configfs,
     _debugfs: debugfs::Root,
     _transport: transport::Transport,
+    _released: lockspace::Released,
 }
 
 impl kernel::Module for Dlm {
@@ -117,7 +118,7 @@ impl kernel::Module for Dlm {
         configfs::init();
         control::init();
         device::init();
-        lockspace::init(&LOCKSPACE_HOOKS);
+        let released = lockspace::init(&LOCKSPACE_HOOKS);
         let transport = transport::Transport::new(&TRANSPORT_HOOKS)?;
         let debugfs = debugfs::Root::new()?;
         let configfs = configfs::Configfs::register()?;
@@ -129,6 +130,7 @@ impl kernel::Module for Dlm {
             _configfs: configfs,
             _debugfs: debugfs,
             _transport: transport,
+            _released: released,
         })
     }
 }

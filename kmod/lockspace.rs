@@ -68,6 +68,7 @@ mod read_ahead;
 mod recovery;
 mod refusal;
 mod registry;
+mod released;
 mod report;
 mod traced;
 mod waits;
@@ -88,6 +89,7 @@ use kernel::{
 
 use crate::ffi::caller::Ops;
 use crate::ffi::completion::Latch;
+use crate::ffi::rcu::Published;
 use crate::ffi::workqueue::WorkQueue;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::recovery::Recovery;
@@ -131,16 +133,18 @@ pub(crate) use registry::{
     for_each,
     User, //
 };
+pub(crate) use released::Released;
 pub(crate) use report::Info;
 pub(crate) use waits::Contended;
 
 /// Makes the lockspaces' statics usable and sets whom they ask and tell; when the module is
 /// loaded, before everything else.
-pub(crate) fn init(doors: &'static Hooks) {
+pub(crate) fn init(doors: &'static Hooks) -> Released {
     hooks::set(doors);
     registry::init();
     index::init();
     lifecycle::init_transport();
+    Released::new()
 }
 
 /// Longest value block a lockspace may have. Known users want 32 and 64 bytes; a message with a
@@ -207,7 +211,8 @@ pub(crate) struct Lockspace {
     /// When the recovery thread will look next, at the latest.
     schedule: Schedule,
     /// Where the workers of shards run, which call what no caller does.
-    callback_queue: WorkQueue,
+    /// It exists from `come_up` to `go_down`.
+    callback_queue: Published<Arc<WorkQueue>>,
 }
 
 /// The data reported to the controller when a recovery ends.

@@ -346,6 +346,13 @@ impl<O> Shard<O> {
         self.retry_at_ms = None;
     }
 
+    /// Frees the tables of a cleared shard, if there is memory for empty ones. It is then blocked.
+    pub fn free_tables(&mut self) {
+        if let Ok(empty) = Self::new(self.config, self.members.clone()) {
+            *self = empty;
+        }
+    }
+
     /// When [`Shard::handle_timeout`] has something to do.
     pub fn next_timeout(&self) -> Option<u64> {
         if self.is_blocked() {

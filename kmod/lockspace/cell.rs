@@ -571,7 +571,9 @@ impl Lockspace {
     /// worker has it from now on: so the work is not queued yet.
     fn queue_work(&self, index: usize) {
         let cell = self.shards[index].clone();
-        let _ = self.callback_queue.enqueue::<Arc<ShardCell>, 0>(cell);
+        let _ = self
+            .callback_queue
+            .read(|queue| queue.enqueue::<Arc<ShardCell>, 0>(cell));
     }
 
     /// Lets the callbacks go that were held back.
@@ -605,7 +607,9 @@ impl Lockspace {
             }
             self.release_callbacks();
         }
-        self.callback_queue.flush();
+        if let Some(queue) = self.callback_queue.read(Arc::clone) {
+            queue.flush();
+        }
         // With `LSFL_SOFTIRQ`, the task of another operation may be running a callback.
         while !self.shards.iter().all(|cell| cell.is_silent()) {
             time::sleep_ms(PAUSE_MS);

@@ -20,6 +20,7 @@ use kernel::{
     }, //
 };
 
+use super::released::Released;
 use super::{
     cell::{
         LocalShard,
@@ -56,6 +57,7 @@ use crate::ffi::caller::Ops;
 use crate::ffi::completion::Latch;
 use crate::ffi::global::global_mutex;
 use crate::ffi::memory;
+use crate::ffi::rcu::Published;
 use crate::ffi::time::cond_resched;
 use crate::ffi::workqueue::WorkQueue;
 use crate::lockcore::errno::{
@@ -278,7 +280,7 @@ impl Lockspace {
                 read_ahead,
                 files <- new_mutex!(Files::new(), "dlm_files"),
                 schedule: Schedule::default(),
-                callback_queue: WorkQueue::per_cpu(c"dlm_callback")?,
+                callback_queue: Published::new(),
             }),
             GFP_KERNEL,
         )
@@ -291,6 +293,11 @@ impl Lockspace {
         if (hooks().local)().is_none_or(|local| local.node != self.own) {
             return Err(Refusal::NoMembership.report(self.name()));
         }
+        let queue = Arc::new(WorkQueue::per_cpu(c"dlm_callback")?, GFP_KERNEL)?;
+        drop(
+            self.callback_queue
+                .replace(Some(KBox::new(queue, GFP_KERNEL)?)),
+        );
         start_transport()?;
         (hooks().entry.open)(self)?;
         if let Some(read_ahead) = &self.read_ahead {
@@ -468,7 +475,11 @@ impl Lockspace {
     /// Ends one use, and returns how many are left; 0: the lockspace is gone. After the release by
     /// the last kernel user, none of its callbacks runs any more.
     pub(crate) fn release(self: &Arc<Self>, user: User, option: Release) -> Result<u32> {
-        match registry::end_use(self, user, option)? {
+        let left = registry::end_use(self, user, option)?;
+        if user == User::Kernel && self.is_strict {
+            Released::keep(self);
+        }
+        match left {
             Left::Uses(uses) => return Ok(uses),
             Left::Programs => {
                 pr_info!("{}: programs keep the lockspace\n", self.display_name());
@@ -516,6 +527,7 @@ impl Lockspace {
             cell.close();
         }
         self.drop_locks();
+        drop(self.callback_queue.replace(None));
         (hooks().entry.close)(self);
         let module = registry::remove(self);
         stop_transport();
@@ -525,7 +537,10 @@ impl Lockspace {
     /// Frees all locks and resources, without telling anybody.
     fn drop_locks(&self) {
         for index in 0..self.shards.len() {
-            self.visit(index, Visitor::Inner, |shard, fx| shard.clear(fx));
+            self.visit(index, Visitor::Inner, |shard, fx| {
+                shard.clear(fx);
+                shard.free_tables();
+            });
             cond_resched();
         }
         self.forget_closed();

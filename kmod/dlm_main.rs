@@ -110,6 +110,7 @@ struct Dlm {
     _debugfs: debugfs::Root,
     _transport: transport::Transport,
     _released: lockspace::Released,
+    _proxy: ffi::proxy::Proxy,
 }
 
 impl kernel::Module for Dlm {
@@ -119,6 +120,7 @@ impl kernel::Module for Dlm {
         control::init();
         device::init();
         let released = lockspace::init(&LOCKSPACE_HOOKS);
+        let proxy = ffi::proxy::Proxy::new()?;
         let transport = transport::Transport::new(&TRANSPORT_HOOKS)?;
         let debugfs = debugfs::Root::new()?;
         let configfs = configfs::Configfs::register()?;
@@ -131,6 +133,7 @@ impl kernel::Module for Dlm {
             _debugfs: debugfs,
             _transport: transport,
             _released: released,
+            _proxy: proxy,
         })
     }
 }

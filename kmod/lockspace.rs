@@ -22,7 +22,7 @@
 //! | 6 | `Lockspace::recovery`, mutex | here | the recovery machine |
 //! | 7 | `REGISTRY`, mutex | `registry.rs` | the list of lockspaces |
 //! | 8 | `ShardCell::inner`, mutex | `cell.rs` | a shard: resources, locks, directory, callbacks |
-//! | 9 | `OpenFile::owned`, mutex | `callback/` | ids of the locks of a file |
+//! | 9 | `OpenFile::owned`, spinlock | `callback/` | ids of the locks of a file |
 //! | 10 | `PeerNode::outbox`, mutex | `transport/` | what is in the middle of being sent |
 //! | 11 | `NET`, mutex | `transport.rs` | the list of peers, for who changes or walks it |
 //! | 12 | `PeerNode::state`, mutex | `transport/` | connections and the conversation of a peer |

@@ -45,6 +45,7 @@ use crate::ffi::memory::{
     patiently,
     NoReclaim, //
 };
+use crate::ffi::proxy;
 use crate::ffi::rcu::{
     Published,
     Replaced, //
@@ -569,7 +570,7 @@ pub(crate) fn send(to: NodeId, packet: &[u8], sequenced: bool) {
 
 /// Whether the users of a lockspace should pause before they send more to a peer.
 pub(crate) fn is_crowded(node: NodeId, lockspace: u32) -> bool {
-    find(node).is_some_and(|peer| peer.is_crowded(lockspace))
+    find(node).is_some_and(|peer| proxy::run(|| peer.is_crowded(lockspace)))
 }
 
 /// Sleeps while a crowded peer makes some room, or for a short time if it makes none.
@@ -647,16 +648,16 @@ pub(crate) fn member_removed(node: NodeId) {
 
 /// Calls `f` with every peer, in ascending order of ids.
 pub(crate) fn for_each_peer(f: &mut dyn FnMut(&PeerInfo)) {
-    for_each(&mut |peer| f(&peer.info()));
+    for_each(&mut |peer| f(&proxy::run(|| peer.info())));
 }
 
 /// The peer number `index`, in ascending order of ids.
 pub(crate) fn nth_peer(index: usize) -> Option<PeerInfo> {
     let peer = with_net(|net| net.peers.get(index).cloned()).flatten()?;
-    Some(peer.info())
+    Some(proxy::run(|| peer.info()))
 }
 
 /// The status of one peer, for tools; `None` if no peer has this id.
 pub(crate) fn peer_info(node: NodeId) -> Option<PeerInfo> {
-    find(node).map(|peer| peer.info())
+    find(node).map(|peer| proxy::run(|| peer.info()))
 }

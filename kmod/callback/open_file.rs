@@ -6,7 +6,6 @@
 //! `owned` nests inside a shard's mutex; nothing is taken under it.
 
 use kernel::{
-    new_mutex,
     new_spinlock,
     prelude::*,
     rbtree::{
@@ -20,7 +19,6 @@ use kernel::{
         },
         poll::PollCondVar,
         Arc,
-        Mutex,
         SpinLock, //
     }, //
 };
@@ -50,7 +48,7 @@ pub(crate) struct OpenFile {
     #[pin]
     changed: SpinLock<Option<Arc<PollCondVar>>>,
     #[pin]
-    owned: Mutex<Owned>,
+    owned: SpinLock<Owned>,
 }
 
 struct Owned {
@@ -75,7 +73,7 @@ impl OpenFile {
                 congested: Atomic::new(0),
                 results <- ResultQueue::new(),
                 changed <- new_spinlock!(Some(changed), "dlm_file"),
-                owned <- new_mutex!(Owned { ids: RBTree::new(), spare: None }, "dlm_owned"),
+                owned <- new_spinlock!(Owned { ids: RBTree::new(), spare: None }, "dlm_owned"),
             }),
             GFP_KERNEL_ACCOUNT,
         )

@@ -29,6 +29,7 @@
 #include <net/tcp.h>
 
 #include "own_probes.h"
+#include "own_proxy.h"
 
 /* Flags and kinds of locks, of which the headers have expressions that bindgen does not read. */
 enum {

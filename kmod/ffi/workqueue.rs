@@ -57,6 +57,19 @@ impl WorkQueue {
         // SAFETY: by the invariants.
         unsafe { bindings::__flush_workqueue(self.0) };
     }
+
+    /// Runs a function on a worker, and waits for it.
+    pub(crate) fn call(&self, mut function: &mut (dyn FnMut() + Send)) {
+        /// # Safety
+        ///
+        /// `function` must point to a reference of that type, which no other task uses meanwhile.
+        unsafe extern "C" fn run(function: *mut c_void) {
+            // SAFETY: By the rule of this function.
+            unsafe { (*function.cast::<&mut (dyn FnMut() + Send)>())() };
+        }
+        // SAFETY: The queue is valid by the invariants. This task sleeps until `run` has returned.
+        unsafe { own::own_call_on_queue(self.0.cast(), Some(run), (&raw mut function).cast()) };
+    }
 }
 
 impl Deref for WorkQueue {

@@ -58,6 +58,7 @@ use crate::ffi::memory::{
     self,
     NoReclaim, //
 };
+use crate::ffi::proxy;
 use crate::ffi::task::{
     self,
     Calling, //
@@ -160,13 +161,18 @@ impl ShardCell {
     }
 
     /// Looks at the shard.
-    pub(super) fn look<R>(&self, f: impl FnOnce(&LocalShard) -> R) -> R {
+    pub(super) fn look<R: Send>(&self, f: impl FnOnce(&LocalShard) -> R + Send) -> R {
+        self.report(|shard| f(shard))
+    }
+
+    /// The same on the calling task, whatever its priority.
+    pub(super) fn look_here<R>(&self, f: impl FnOnce(&LocalShard) -> R) -> R {
         f(&self.inner.lock().shard)
     }
 
     /// Like [`ShardCell::look`], for reports that advance the shard's clock.
-    pub(super) fn report<R>(&self, f: impl FnOnce(&mut LocalShard) -> R) -> R {
-        f(&mut self.inner.lock().shard)
+    pub(super) fn report<R: Send>(&self, f: impl FnOnce(&mut LocalShard) -> R + Send) -> R {
+        proxy::run(|| f(&mut self.inner.lock().shard))
     }
 
     /// Holds callbacks back from now on. Some that were taken out already may be called later.
@@ -406,7 +412,7 @@ impl Lockspace {
     #[inline(always)]
     pub(super) fn visit_quickly(&self, index: usize) -> Option<QuickVisit<'_>> {
         let calling = Calling::look();
-        if calling.stack_left < STACK_MIN || trace::operations() {
+        if calling.stack_left < STACK_MIN || trace::operations() || proxy::is_needed() {
             return None;
         }
         let cell = &**self.shards.get(index)?;
@@ -527,6 +533,37 @@ impl Lockspace {
         }
         cell.settle(cell.turn.leave());
         // Nor here.
+        result
+    }
+
+    /// [`Lockspace::visit`] for an operation of a user, whose task may be restricted.
+    #[inline(always)]
+    pub(super) fn visit_as_user<R: Send>(
+        &self,
+        index: usize,
+        mut f: impl FnMut(&mut LocalShard, &mut Fx<'_>) -> R + Send,
+    ) -> R {
+        if proxy::is_needed() {
+            return self.visit_by_proxy(index, &mut f);
+        }
+        self.visit(index, Visitor::User, f)
+    }
+
+    /// The proxy must not sleep, so it leaves the callbacks and the sending to other workers.
+    #[cold]
+    fn visit_by_proxy<R: Send>(
+        &self,
+        index: usize,
+        f: &mut (dyn FnMut(&mut LocalShard, &mut Fx<'_>) -> R + Send),
+    ) -> R {
+        let (result, crowded) = proxy::run(|| {
+            self.visit(index, Visitor::Inner, |shard, fx| {
+                (f(shard, fx), fx.take_crowded())
+            })
+        });
+        if let Some(peer) = crowded {
+            self.pause_for(peer);
+        }
         result
     }
 

@@ -468,7 +468,7 @@ impl Lockspace {
         self.any_shard(LocalShard::has_program_locks) || self.has_open_files()
     }
 
-    fn any_shard(&self, test: impl Fn(&LocalShard) -> bool) -> bool {
+    fn any_shard(&self, test: impl Fn(&LocalShard) -> bool + Sync) -> bool {
         self.shards.iter().any(|cell| cell.look(&test))
     }
 

@@ -47,6 +47,7 @@ use crate::ffi::memory::{
     Reserves,
     MEMORY_TRIES, //
 };
+use crate::ffi::proxy;
 use crate::ffi::task;
 use crate::ffi::time::{
     cond_resched,
@@ -113,18 +114,18 @@ impl Lockspace {
     /// Runs `f` on a shard until a recovery does not block it, and there is memory for it. Not any
     /// more when the lockspace is about to go: see [`Lockspace::begin_to_leave`].
     #[inline]
-    fn run<R>(
+    fn run<R: Send>(
         &self,
         index: usize,
         wait: Wait,
-        mut f: impl FnMut(&mut LocalShard, &mut Fx<'_>) -> Result<R, Refused>,
+        mut f: impl FnMut(&mut LocalShard, &mut Fx<'_>) -> Result<R, Refused> + Send,
     ) -> Result<R> {
         let mut tries = 0;
         loop {
             if self.is_gone() || self.is_leaving() && registry::has_ended(self) {
                 return Err(ENODEV);
             }
-            let outcome = self.visit(index, Visitor::User, |shard, fx| {
+            let outcome = self.visit_as_user(index, |shard, fx| {
                 // Once more, now that who leaves waits for the shard.
                 if self.is_leaving() {
                     return Err(Refused::Blocked);
@@ -250,18 +251,20 @@ impl Lockspace {
         flags: LockFlags,
         caller: Caller,
     ) -> Result {
-        Arc::<Self>::from(self).run(self.shard_of(name.hash()), Wait::Always, |shard, fx| {
+        let pid = task::pid();
+        let ls = Arc::<Self>::from(self);
+        ls.run(ls.shard_of(name.hash()), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let args = Request {
                 mode,
                 flags,
-                pid: task::pid(),
+                pid,
                 user: false,
                 wants_blocking: caller.wants_blocking(),
-                lvb: caller.lvb(self.lvblen()),
+                lvb: caller.lvb(ls.lvblen()),
                 owner: LockOwner::kernel(caller),
             };
-            let id = self.traced(shard, Asked::lock(name.as_bytes(), mode, flags), |shard| {
+            let id = ls.traced(shard, Asked::lock(name.as_bytes(), mode, flags), |shard| {
                 shard.request(recent_ms(), name, args, fx)
             })?;
             // Completions are called after the shard is free: none of this lock was.
@@ -318,18 +321,19 @@ impl Lockspace {
         flags: LockFlags,
         caller: Caller,
     ) -> Result {
-        let lkid = id.raw();
-        Arc::<Self>::from(self).run(self.shard_of(lkid), Wait::Always, |shard, fx| {
+        let (lkid, pid) = (id.raw(), task::pid());
+        let ls = Arc::<Self>::from(self);
+        ls.run(ls.shard_of(lkid), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let args = Conversion {
                 mode,
                 flags,
-                pid: task::pid(),
+                pid,
                 wants_blocking: caller.wants_blocking(),
-                lvb: caller.lvb(self.lvblen()),
+                lvb: caller.lvb(ls.lvblen()),
             };
             let accept = |owner: &mut LockOwner| owner.set_caller(caller);
-            self.traced(shard, Asked::conversion(id, mode, flags), |shard| {
+            ls.traced(shard, Asked::conversion(id, mode, flags), |shard| {
                 shard.convert(recent_ms(), id, args, accept, fx)
             })
         })
@@ -370,14 +374,16 @@ impl Lockspace {
         flags: LockFlags,
         astarg: *mut c_void,
     ) -> Result {
-        let lkid = id.raw();
-        Arc::<Self>::from(self).run(self.shard_of(lkid), Wait::Always, |shard, fx| {
+        // The proxy gets only values that are `Send`.
+        let (lkid, astarg) = (id.raw(), astarg as usize);
+        let ls = Arc::<Self>::from(self);
+        ls.run(ls.shard_of(lkid), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let caller = shard.owner(id).and_then(LockOwner::caller);
             let caller = *caller.ok_or(Refused::NotFound)?;
-            let accept = |owner: &mut LockOwner| owner.set_astarg(astarg);
-            let lvb = caller.lvb(self.lvblen());
-            let result = self.traced(shard, Asked::unlock(id, flags), |shard| {
+            let accept = |owner: &mut LockOwner| owner.set_astarg(astarg as *mut c_void);
+            let lvb = caller.lvb(ls.lvblen());
+            let result = ls.traced(shard, Asked::unlock(id, flags), |shard| {
                 shard.unlock(recent_ms(), id, flags, lvb, accept, fx)
             });
             // No pause: GFS2 unlocks from a work queue, which starts a thread for each sleeper.
@@ -389,12 +395,12 @@ impl Lockspace {
     /// Runs an operation of a program. A direct request is not paused after it has sent to a
     /// congested peer; instead, the file's next ones fail until that peer's queue has shrunk.
     #[inline(always)]
-    fn run_user<R>(
+    fn run_user<R: Send>(
         &self,
         index: usize,
         file: &OpenFile,
         is_direct: bool,
-        mut f: impl FnMut(&mut LocalShard, &mut Fx<'_>) -> Result<R, Refused>,
+        mut f: impl FnMut(&mut LocalShard, &mut Fx<'_>) -> Result<R, Refused> + Send,
     ) -> Result<R> {
         if let Some(peer) = file.congested().filter(|_| is_direct) {
             if transport::is_crowded(peer, self.id()) {
@@ -427,9 +433,9 @@ impl Lockspace {
     ) -> Result<(u32, bool)> {
         let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
         let owner = ProgramOwner::new(file.clone(), params)?;
-        let mut note = Some(file.new_note()?);
+        let (mut note, pid) = (Some(file.new_note()?), task::pid());
         self.run_user(self.shard_of(name.hash()), file, is_direct, |shard, fx| {
-            let args = user_request(&owner, params);
+            let args = user_request(&owner, params, pid);
             let asked = Asked::lock(name.as_bytes(), args.mode, args.flags);
             let (id, is_complete) = self.traced(shard, asked, |shard| {
                 owner.capture(is_direct, || shard.request(recent_ms(), name, args, fx))
@@ -443,9 +449,9 @@ impl Lockspace {
     pub(crate) fn adopt(&self, file: &Arc<OpenFile>, params: &LockParams<'_>) -> Result<u32> {
         let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
         let owner = ProgramOwner::new(file.clone(), params)?;
-        let mut note = Some(file.new_note()?);
+        let (mut note, pid) = (Some(file.new_note()?), task::pid());
         self.run(self.shard_of(name.hash()), Wait::Killable, |shard, _fx| {
-            let id = shard.adopt(name, user_request(&owner, params))?;
+            let id = shard.adopt(name, user_request(&owner, params, pid))?;
             owner.set_adopted(params.mode.into());
             take_note(shard, id, &owner, file, &mut note);
             Ok(id.raw())
@@ -460,6 +466,7 @@ impl Lockspace {
         is_direct: bool,
     ) -> Result<bool> {
         let id = LockId::from_raw(params.lkid);
+        let pid = task::pid();
         let (mode, flags) = (params.mode.into(), LockFlags::from_raw(params.flags));
         self.run_user(self.shard_of(params.lkid), file, is_direct, |shard, fx| {
             let owner = file_owner(shard, id, file)?;
@@ -468,7 +475,7 @@ impl Lockspace {
             let args = Conversion {
                 mode,
                 flags,
-                pid: task::pid(),
+                pid,
                 wants_blocking: params.user.bastaddr != 0,
                 lvb: has_lvb.then_some(&params.lvb[..]),
             };
@@ -584,7 +591,7 @@ impl Lockspace {
             return Ok(None);
         }
         let id = LockId::from_raw(lkid);
-        let abandoned = self.visit(self.shard_of(lkid), Visitor::Inner, |shard, fx| {
+        let abandon = |shard: &mut LocalShard, fx: &mut Fx<'_>| {
             let master = shard.remote_master(id);
             let is_stuck = master.is_some_and(|master| fx.backlog(master) == Backlog::Stuck);
             if is_stuck || shard.is_blocked_for_lock(id) {
@@ -605,8 +612,8 @@ impl Lockspace {
                 file.forget(lkid);
             }
             abandoned
-        });
-        match abandoned {
+        };
+        match proxy::run(|| self.visit(self.shard_of(lkid), Visitor::Inner, abandon)) {
             Ok(master) => Ok(master),
             Err(Refused::NotFound) => Ok(None),
             Err(Refused::Blocked | Refused::NoMemory) => Err(EAGAIN),
@@ -648,12 +655,16 @@ impl Lockspace {
     }
 }
 
-fn user_request(owner: &Arc<ProgramOwner>, params: &LockParams<'_>) -> Request<'static, LockOwner> {
+fn user_request(
+    owner: &Arc<ProgramOwner>,
+    params: &LockParams<'_>,
+    pid: u32,
+) -> Request<'static, LockOwner> {
     let flags = LockFlags::from_raw(params.flags);
     Request {
         mode: params.mode.into(),
         flags,
-        pid: task::pid(),
+        pid,
         user: true,
         wants_blocking: params.user.bastaddr != 0,
         lvb: flags.has(flags::VALBLK).then_some(&[0; LVB_LEN]),

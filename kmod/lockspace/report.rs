@@ -140,6 +140,6 @@ impl Lockspace {
             part >> self.shards.len().trailing_zeros(),
             &self.shards[self.shard_of(part as u32)],
         );
-        cell.look(|shard| shard.dump_page(now_ms(), format, page, &LockOwner::xid, out))
+        cell.look_here(|shard| shard.dump_page(now_ms(), format, page, &LockOwner::xid, out))
     }
 }

@@ -387,6 +387,7 @@ fn machine_spec(
         has_watchdog: spec.has_watchdog,
         has_tco: spec.has_tco,
         is_arm64: spec.arm64_nodes.contains(&id),
+        is_large: spec.large_nodes.contains(&id),
         mac: mac(network, id),
         memory_mib: spec.memory_mib,
         cpus: spec.cpus,

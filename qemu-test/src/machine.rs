@@ -88,6 +88,8 @@ pub(crate) struct MachineSpec {
     pub(crate) has_tco: bool,
     /// See [`ClusterSpec::arm64_nodes`](crate::spec::ClusterSpec::arm64_nodes).
     pub(crate) is_arm64: bool,
+    /// Whether it has 128 possible processors.
+    pub(crate) is_large: bool,
     /// The address of the first network interface; the third octet numbers the interfaces.
     pub(crate) mac: Mac,
     pub(crate) memory_mib: u32,

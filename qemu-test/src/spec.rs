@@ -78,6 +78,8 @@ pub struct ClusterSpec {
     pub series: Option<&'static str>,
     /// The nodes with an arm64 processor, and only a few of the image's programs. QEMU only.
     pub arm64_nodes: &'static [u32],
+    /// The nodes with 128 possible processors, like a large server. QEMU only.
+    pub large_nodes: &'static [u32],
     /// How many; they are called n1, n2, ... and have the addresses 10.77.C.1, 10.77.C.2, ...
     pub nodes: u32,
     /// Memory of each node, MiB.
@@ -126,6 +128,7 @@ impl ClusterSpec {
             kind,
             series: None,
             arm64_nodes: &[],
+            large_nodes: &[],
             nodes,
             memory_mib,
             cpus,

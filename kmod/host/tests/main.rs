@@ -8,6 +8,7 @@ mod first_lock;
 mod guesses;
 mod hazards;
 mod masters;
+mod middle_conversions;
 mod memory;
 mod model;
 mod netlink_spec;

@@ -2,6 +2,7 @@
 //! Back-pressure: tasks that wait for a peer's acknowledgements.
 
 use super::PeerNode;
+use crate::ffi::proxy;
 use crate::ffi::time::recent_ms;
 use crate::lockcore::peer::{Backlog, ACK_DELAY_MS};
 
@@ -13,14 +14,14 @@ impl PeerNode {
 
     /// Whether the peer has stopped acknowledging packets.
     pub(in crate::transport) fn is_stalled(&self) -> bool {
-        self.state.lock().machine.peer().stalled_ms(recent_ms()) >= ACK_DELAY_MS
+        proxy::run(|| self.state.lock().machine.peer().stalled_ms(recent_ms())) >= ACK_DELAY_MS
     }
 
     /// Sleeps until the peer has acknowledged all but the last `slack` of the packets that are now
     /// in its window, or until it is found stalled. Later packets do not extend the wait.
     pub(in crate::transport) fn wait_for_acks(&self, slack: u32) {
-        let seq = self.state.lock().machine.peer().recent_seq(slack);
-        while self.prepare_to_wait(seq) {
+        let seq = proxy::run(|| self.state.lock().machine.peer().recent_seq(slack));
+        while proxy::run(|| self.prepare_to_wait(seq)) {
             self.acknowledged.wait_ms(ACK_DELAY_MS as u32);
             if self.is_stalled() {
                 return;

@@ -40,7 +40,8 @@ pub(super) fn arguments(spec: &MachineSpec, links: usize) -> Result<Vec<String>>
     line.add(&["-name", &spec.name]);
     line.add(&["-nodefaults", "-no-user-config", "-display", "none"]);
     line.add(&["-m", &spec.memory_mib.to_string()]);
-    line.add(&["-smp", &spec.cpus.to_string()]);
+    let possible = if spec.is_large { ",maxcpus=128" } else { "" };
+    line.add(&["-smp", &format!("{}{possible}", spec.cpus)]);
     line.add(&["-kernel", utf8(&spec.kernel)?]);
     line.add(&["-initrd", utf8(&spec.initramfs)?]);
     line.add(&[

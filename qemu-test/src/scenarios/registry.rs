@@ -212,6 +212,8 @@ registry! {
     Full 25 outage::SCENARIO guards WIRE, &["kmod/ffi"];
     Full 100 back_pressure::SCENARIO guards MODULE;
     Full 100 user_limit::SCENARIO guards &["kmod/callback", "kmod/device", "tests/clients/lockhoard.c"];
+    Full 100 priorities::SCENARIO guards &["kmod/ffi", "kmod/lockspace"];
+    Full 100 middle_conversions::SCENARIO guards &["kmod/lockcore"];
     Full 100 programs::SCENARIO guards CMAND, &[
         "kmod/device",
         "qemu-test/programs/src/bin/lock-load",

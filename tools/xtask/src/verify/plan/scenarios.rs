@@ -133,7 +133,7 @@ impl Scenarios<'_, '_> {
         self.repeat(
             Variant::STOCK,
             "qemu",
-            "main-job gfs2 module-load outage tracepoints",
+            "main-job gfs2 middle-conversions module-load outage priorities tracepoints",
         )
     }
 

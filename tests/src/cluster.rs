@@ -84,6 +84,11 @@ impl Cluster {
                     return Ok(());
                 }
                 self.kernels.nodes[node].mount = Mount::Joining;
+                let shard_bits = if shard_bits == 2 {
+                    node % 3 * 2
+                } else {
+                    shard_bits
+                };
                 let mut space = Space::new(node, shard_bits, toss_ms);
                 space.set_quorate(self.kernels.nodes[node].quorate);
                 self.kernels.nodes[node].space = Some(space);

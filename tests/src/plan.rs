@@ -110,7 +110,7 @@ pub(crate) struct Load {
     pub(crate) resources: u64,
     /// Locks that one client has at most.
     pub(crate) locks: usize,
-    /// A lockspace has `1 << shard_bits` shards.
+    /// A lockspace has `1 << shard_bits` shards. With 2, the nodes have 1, 4 or 16.
     pub(crate) shard_bits: u32,
     /// How long idle resources stay, ms.
     pub(crate) toss_ms: u32,

@@ -42,6 +42,7 @@ use crate::successor;
 use crate::successor::LEAVE_LIMIT;
 use crate::tie_mark::TieMark;
 use crate::unfencing::Unfencing;
+use crate::unfinished::Unfinished;
 
 /// Paths the daemon works with.
 #[derive(Debug)]
@@ -105,6 +106,7 @@ pub(crate) struct Daemon {
     agents: Agents,
     state_file: StateFile,
     tie_mark: TieMark,
+    unfinished: Unfinished,
     unfencing: Unfencing,
     reload: Reload,
     devices: Devices,
@@ -166,6 +168,7 @@ impl Daemon {
             unfencing,
             reload: Reload::new(places.config.clone(), places.node.clone()),
             journal: Journal::default(),
+            unfinished: Unfinished::open(&places.state).map_err(DaemonError::Thread)?,
             optional_request,
             is_unwanted: false,
             gives_way: false,

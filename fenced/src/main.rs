@@ -10,7 +10,7 @@
 //! - `agent`, `operations`, `devices`: fencing operations and device monitors, as tasks.
 //! - `liveness`: the liveness probe, which checks that a node no longer answers heartbeats.
 //! - `unfencing`: the agents for this node, which `readiness` waits for.
-//! - `state_file`, `tie_mark`: the state that survives a restart.
+//! - `state_file`, `tie_mark`, `unfinished`: the state that survives a restart.
 //! - `journal`: the log lines and the last failure, derived from the core's effects.
 //! - `report`, `replies`: conversions from the core's types to those of the control socket.
 //!
@@ -34,6 +34,7 @@ mod state_file;
 mod successor;
 mod tie_mark;
 mod unfencing;
+mod unfinished;
 mod watchdog;
 
 use std::path::PathBuf;

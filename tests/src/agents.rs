@@ -45,7 +45,11 @@ impl Agents {
             return;
         };
         let fenced = cluster.fenceds.nodes[node].as_ref();
-        if fenced.is_some_and(|it| it.core.domain().is_suspended(NodeId(victim), 0)) {
+        if fenced.is_some_and(|it| {
+            it.core
+                .domain()
+                .is_suspended(cluster.env.clock(node), NodeId(victim), 0)
+        }) {
             return cluster.env.at_once(Event::AgentSays {
                 node,
                 process,

@@ -55,6 +55,7 @@ use crate::Tie;
 use crate::View;
 use crate::snapshot::Contents;
 use crate::turns::TieStart;
+use crate::victim::How;
 use crate::victim::Success;
 use crate::wire::Message;
 
@@ -252,6 +253,7 @@ impl Domain {
                 }
                 Applied::Accused(node, reason) => {
                     operations.add(now, &group.config, node, &reason);
+                    self.miswired.note_accused(node);
                     fx.extend([Effect::Accused { node, reason }, Effect::Changed]);
                 }
                 Applied::Refuted(node, boot) => operations.note_refuted(now, node, boot),
@@ -260,8 +262,10 @@ impl Domain {
                 }
                 Applied::Settled(node, view) => self.sightings.note_cleared(node, view),
                 Applied::Cleared(node, record) => {
-                    operations.remove(node);
-                    self.miswired.forget(node);
+                    operations.remove(now, node, record.how);
+                    if record.how != How::Agent {
+                        self.miswired.forget(node);
+                    }
                     fx.extend([Effect::Cleared { node, record }, Effect::Changed]);
                 }
                 Applied::AccessChanged(node) => self.unfenced_here.retain(|it| *it != node),
@@ -356,8 +360,14 @@ impl Domain {
     }
 
     /// Records that a node still ran after this power method had reported success.
-    pub fn handle_refuted(&mut self, node: NodeId, method: u32, fx: &mut Vec<Effect>) {
-        self.miswired.note_refuted(node, method, fx);
+    pub fn handle_refuted(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        method: u32,
+        fx: &mut Vec<Effect>,
+    ) {
+        self.miswired.note_refuted(now, node, method, fx);
     }
 
     /// Handles the start or the end of a tie.

@@ -153,7 +153,7 @@ impl Parts {
             },
             Input::PeerExpelled(node, boot) => domain.handle_expelled(now, node, boot, fx),
             Input::Tie(tie) => domain.handle_tie(now, tie, fx),
-            Input::Refuted(node, method) => domain.handle_refuted(node, method, fx),
+            Input::Refuted(node, method) => domain.handle_refuted(now, node, method, fx),
             Input::Timeout => domain.handle_timeout(now, fx),
             Input::AgentReady { node, run, .. } if self.reload.is_renamed(node) => {
                 fx.push(Effect::Abandon { node, run });

@@ -24,8 +24,8 @@ use crate::events;
 use crate::replies;
 use crate::report;
 
-const SUSPENDED: &str = "suspended, because the node kept running and another node failed; push \
-                         the correct plug, or reset the node";
+pub(super) const SUSPENDED: &str = "suspended, because it seems to switch another node; reset the \
+                                    node by hand, and correct its plug";
 
 impl Daemon {
     pub(super) async fn feed(&mut self, mut next: Option<Input>) -> Result<(), DaemonError> {
@@ -46,6 +46,9 @@ impl Daemon {
             }
             next = self.reload.news.take();
         }
+        let steps = self.agents.operations.steps();
+        let attempts = steps.filter_map(|(node, step)| self.attempt(node, &step.method));
+        self.unfinished.set_running(attempts.collect());
         Ok(())
     }
 
@@ -165,10 +168,25 @@ impl Daemon {
         None
     }
 
+    /// Identifies the attempts of a method against one boot, if that is known to be running.
+    fn attempt(&self, node: NodeId, method: &str) -> Option<String> {
+        let (domain, version) = (self.node.domain(), self.settings.version);
+        let boot = domain.boot_of(node).filter(|_| domain.is_running(node))?;
+        Some(format!("{version} {node} {boot} {method:?}"))
+    }
+
     pub(super) fn usable_course(&self, purpose: Purpose, node: NodeId, first: u32) -> Course {
         let mut course = self.settings.plan.course(purpose, node, first);
         for level in &mut course.levels {
-            if self.node.domain().is_suspended(node, level.index) {
+            let attempt = self
+                .attempt(node, &level.name)
+                .filter(|_| level.watchdog.is_none());
+            if self
+                .node
+                .domain()
+                .is_suspended(self.now(), node, level.index)
+                || attempt.is_some_and(|it| self.unfinished.is_fatal(&it))
+            {
                 level.end = Err(SUSPENDED);
             }
         }

@@ -20,6 +20,7 @@ use fenced_core::past::Entry;
 use watchdog_core::Terms;
 
 use super::Daemon;
+use super::outputs::SUSPENDED;
 use crate::liveness::PROBE_LIMIT;
 use crate::report;
 
@@ -164,7 +165,7 @@ impl Daemon {
     /// Names of the methods that the next run tries.
     fn tried(&self, node: NodeId) -> Vec<String> {
         let levels = self.course(node).levels.into_iter();
-        let levels = levels.filter(|level| level.end.is_ok());
+        let levels = levels.filter(|level| matches!(level.end, Ok(_) | Err(SUSPENDED)));
         levels.map(|level| level.name).collect()
     }
 

@@ -5,10 +5,12 @@ use cmand_client::Event;
 use cmand_client::NodeId;
 
 use crate::lab::Lab;
+use crate::lab::agent;
 use crate::lab::member;
 use crate::lab::place;
 use crate::lab::reconfigure;
 use crate::lab::subscribe;
+use crate::lab::until_written;
 
 #[tokio::test]
 async fn a_failed_node_is_fenced_by_the_agent_and_then_only_called_safe() {
@@ -217,4 +219,24 @@ async fn a_daemon_that_restarts_in_a_tie_does_not_count_its_wait_anew() {
         !dir.join("fenced.tie").exists()
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_method_that_this_node_has_twice_not_survived_is_suspended() {
+    let dir = place();
+    agent(&dir, "[ $# = 0 ] && exec tail -f /dev/null --pid $PPID");
+    let mut lab = Lab::begin(&dir).await;
+    let ask_for_reset = |lab: &Lab| {
+        let (quorate, reason) = (false, String::new());
+        lab.cmand.say(Event::Quorum { quorate, reason });
+        let (node, boot_id) = (NodeId(2), member(2).boot);
+        lab.cmand.say(Event::PeerExpelled { node, boot_id });
+    };
+    for recorded in ["power", "\n"] {
+        ask_for_reset(&lab);
+        until_written(&dir.join("fenced.unfinished"), recorded).await;
+        lab.restart(1).await;
+    }
+    ask_for_reset(&lab);
+    lab.until_status("method power: suspended").await;
 }

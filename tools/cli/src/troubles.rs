@@ -15,7 +15,8 @@ pub fn beside(socket: &Path) -> Vec<String> {
 }
 
 /// The status of that cmand, if it answers.
-pub(crate) fn status_beside(socket: &Path) -> Option<Box<cmand_client::Status>> {
+#[must_use]
+pub fn status_beside(socket: &Path) -> Option<Box<cmand_client::Status>> {
     let socket = socket.with_file_name("cmand.sock");
     match cmand_client::call_within(&socket, LIMIT, &cmand_client::Request::Status) {
         Ok(cmand_client::Reply::Status(status)) => Some(status),

@@ -333,7 +333,13 @@ fn acknowledge(options: &Options, node: &str, is_confirmed: bool) -> anyhow::Res
     let (node, name) = (victim.node, &victim.name);
     let is_in_tie = before.tie.is_some_and(|tie| tie.node == node);
     if !victim.victim && !is_in_tie {
-        bail!("node {node} is not a victim; `fence_tool ls -n` lists the victims");
+        let window =
+            cluster_cli::troubles::status_beside(&options.socket).and_then(|it| it.maintenance);
+        let advice = window.map_or(
+            "`fence_tool ls -n` lists the victims",
+            |_| "if it has failed, run `cman_tool maintenance end` first",
+        );
+        bail!("node {node} is not a victim; {advice}");
     }
     let check_quorum = |status: &Status| {
         let is_possible = is_in_tie || status.wait != Wait::Quorum;

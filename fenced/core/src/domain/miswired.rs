@@ -13,36 +13,60 @@ use std::collections::BTreeSet;
 
 use super::effect::Effect;
 use super::membership::Membership;
+use crate::Instant;
 use crate::NodeId;
 use crate::View;
 use crate::wire::Message;
+
+/// How long a lost quorum suspends a method: enough for a server to boot and restore it. After that
+/// the missing node is down anyway, and quorum may need the victim's reset.
+pub(super) const REBOOT_MS: u64 = 300_000;
 
 #[derive(Debug, Default)]
 struct Evidence {
     /// The methods whose success the victim has refuted.
     refuted: BTreeSet<u32>,
     has_casualty: bool,
+    refuted_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Miswired(BTreeMap<NodeId, Evidence>);
 
 impl Miswired {
-    pub(super) fn note_refuted(&mut self, node: NodeId, method: u32, fx: &mut Vec<Effect>) {
-        if self.0.entry(node).or_default().refuted.insert(method) {
+    pub(super) fn note_accused(&mut self, node: NodeId) {
+        self.0.entry(node).or_default();
+    }
+
+    pub(super) fn note_refuted(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        method: u32,
+        fx: &mut Vec<Effect>,
+    ) {
+        let evidence = self.0.entry(node).or_default();
+        evidence.refuted_at = Some(now);
+        if evidence.refuted.insert(method) {
             self.announce(fx);
         }
     }
 
-    /// Handles a view before it is applied to the replica.
+    /// Handles a view before it is applied to the replica. A node that counts as fenced keeps its
+    /// evidence until it has rebooted, because that result may yet be refuted.
     pub(super) fn note_view(&mut self, group: &Membership, view: &View, fx: &mut Vec<Effect>) {
-        let victims = group.replica().victims();
-        self.0
-            .retain(|node, _| victims.contains_key(node) || !view.joined.contains(node));
-        if view.failed().any(|it| !victims.contains_key(&it.node)) {
-            for node in victims.keys() {
-                self.0.entry(*node).or_default().has_casualty = true;
+        let replica = group.replica();
+        for it in view
+            .members
+            .iter()
+            .filter(|it| view.joined.contains(&it.node))
+        {
+            if !replica.is_victim(it.node) && !replica.has_ended(it.node, it.boot) {
+                self.forget(it.node);
             }
+        }
+        if view.failed().any(|it| !self.0.contains_key(&it.node)) {
+            self.0.values_mut().for_each(|it| it.has_casualty = true);
             self.announce(fx);
         }
     }
@@ -71,12 +95,22 @@ impl Miswired {
         self.0.remove(&node);
     }
 
-    pub(super) fn is_suspended(&self, group: &Membership, node: NodeId, method: u32) -> bool {
+    pub(super) fn is_suspended(
+        &self,
+        now: Instant,
+        group: &Membership,
+        node: NodeId,
+        method: u32,
+    ) -> bool {
         // No view reports a failure that has cost the quorum.
         let mut members = group.view().into_iter().flat_map(|it| &it.members);
         let lacks_member =
             !group.is_quorate && members.any(|it| ![node, group.config.node].contains(&it.node));
+        let may_return = |at| lacks_member && now.since(at) < REBOOT_MS;
         let evidence = self.0.get(&node);
-        evidence.is_some_and(|it| it.refuted.contains(&method) && (it.has_casualty || lacks_member))
+        evidence.is_some_and(|it| {
+            it.refuted.contains(&method)
+                && (it.has_casualty || it.refuted_at.is_some_and(may_return))
+        })
     }
 }

@@ -71,6 +71,8 @@ struct Target {
     running: Option<Running>,
     /// The end of the pause after a failure.
     retry_at: Instant,
+    /// The timeout of the announced operation, on whichever node it runs.
+    claimed_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +80,8 @@ pub(super) struct Operations {
     targets: BTreeMap<NodeId, Target>,
     /// The boots that kept running after their fencing, and when the next operation was due.
     refuted: BTreeMap<NodeId, (BootId, Instant)>,
+    /// The nodes that rejoined during an operation: its timeout, and how long they had taken.
+    outrun: BTreeMap<NodeId, (Instant, u64)>,
     pub(super) last_number: u64,
 }
 
@@ -117,6 +121,15 @@ impl Operations {
             Reason::Unseen => config.post_join_delay_ms,
             Reason::Failed | Reason::Accused(_) => config.post_fail_delay_ms,
         });
+        // A cancelled operation may have reset the node after all. Another one would again be too
+        // late, and so on for ever. The node gets the time to rejoin instead.
+        let outrun = self
+            .outrun
+            .remove(&node)
+            .filter(|_| *reason == Reason::Failed);
+        let due = outrun.map_or(due, |(until, took_ms)| {
+            due.max(until.min(now.after(2 * took_ms)))
+        });
         let known = self.targets.entry(node);
         known
             .and_modify(|it| it.effort = Effort::new(it.effort.since, due))
@@ -124,11 +137,17 @@ impl Operations {
                 effort: Effort::new(now, due),
                 running: None,
                 retry_at: now,
+                claimed_until: None,
             });
     }
 
-    pub(super) fn remove(&mut self, node: NodeId) {
-        self.targets.remove(&node);
+    pub(super) fn remove(&mut self, now: Instant, node: NodeId, how: How) {
+        if let Some(target) = self.targets.remove(&node)
+            && let Some(until) = target.claimed_until.filter(|_| how == How::Member)
+        {
+            self.outrun
+                .insert(node, (until, now.since(target.effort.since)));
+        }
     }
 
     pub(super) fn clear(&mut self) {
@@ -318,7 +337,13 @@ impl Operations {
         step: String,
         fx: &mut Vec<Effect>,
     ) {
-        if let Some(Target { effort, .. }) = self.targets.get_mut(&node) {
+        if let Some(Target {
+            effort,
+            claimed_until,
+            ..
+        }) = self.targets.get_mut(&node)
+        {
+            *claimed_until = group.replica().claims().get(&node).map(|it| it.until);
             let step = effort::cut(step);
             (effort.by, effort.doing) = (Some(run.by), step.clone());
             fx.push(Effect::Announced { node, run, step });
@@ -350,9 +375,10 @@ impl Operations {
     }
 
     pub(super) fn note_released(&mut self, node: NodeId) {
-        self.targets
-            .entry(node)
-            .and_modify(|it| it.effort.doing.clear());
+        self.targets.entry(node).and_modify(|it| {
+            it.effort.doing.clear();
+            it.claimed_until = None;
+        });
     }
 
     /// Reports the end of a local operation, if it was announced or has a new error.

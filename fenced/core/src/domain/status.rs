@@ -213,8 +213,15 @@ impl Domain {
 
     /// Whether a node's method must not run, because it seems to switch another node.
     #[must_use]
-    pub fn is_suspended(&self, node: NodeId, method: u32) -> bool {
-        self.miswired.is_suspended(&self.group, node, method)
+    pub fn is_suspended(&self, now: Instant, node: NodeId, method: u32) -> bool {
+        self.miswired.is_suspended(now, &self.group, node, method)
+    }
+
+    /// Whether a node that is being fenced has asked for that itself, or is still a member.
+    #[must_use]
+    pub fn is_running(&self, node: NodeId) -> bool {
+        self.resets.running(node).is_some()
+            || self.group.member(node).is_some() && !self.is_in_tie(node)
     }
 
     /// The boot that an agent must end: that of an expelled node, the peer in a tie, or a victim.

@@ -20,7 +20,6 @@ use super::*;
 use crate::Fencing;
 use crate::Member;
 use crate::Tie;
-use crate::victim::How;
 use crate::victim::Success;
 
 mod commands;

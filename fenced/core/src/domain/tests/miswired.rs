@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Power methods that switch the wrong node.
+//! Power methods that switch the wrong node, or the right one too late.
 
 use super::*;
 
@@ -7,14 +7,14 @@ use super::*;
 fn refuted() -> Bus {
     let mut bus = Bus::three();
     bus.event(&Event::Message(N1, accuse(3)));
-    bus.one(N2, |it, _, fx| it.handle_refuted(N3, 0, fx));
+    bus.one(N2, |it, now, fx| it.handle_refuted(now, N3, 0, fx));
     bus.run();
     bus
 }
 
 fn is_suspended(bus: &Bus, on: NodeId) -> bool {
-    assert!(!bus.domains[&on].is_suspended(N3, 1));
-    bus.domains[&on].is_suspended(N3, 0)
+    assert!(!bus.domains[&on].is_suspended(bus.now, N3, 1));
+    bus.domains[&on].is_suspended(bus.now, N3, 0)
 }
 
 #[test]
@@ -28,10 +28,12 @@ fn a_method_that_harms_no_other_node_is_repeated() {
 #[test]
 fn a_method_is_suspended_while_quorum_is_lost() {
     let mut bus = refuted();
-    for is_quorate in [false, true] {
+    for is_quorate in [false, true, false] {
         bus.one(N2, |it, now, fx| it.handle_quorum(now, is_quorate, fx));
         assert_eq!(is_suspended(&bus, N2), !is_quorate);
     }
+    bus.advance(crate::domain::miswired::REBOOT_MS);
+    assert!(!is_suspended(&bus, N2), "quorum may need the reset");
 }
 
 #[test]
@@ -62,4 +64,36 @@ fn a_suspension_ends_with_a_push_or_the_victims_reboot() {
     bus.cluster_join(&[3]);
     bus.run();
     assert!(!is_suspended(&bus, N2));
+}
+
+#[test]
+fn a_failure_counts_while_the_victim_is_believed_to_be_fenced() {
+    let mut bus = Bus::three();
+    let victim = bus.cluster[&N3];
+    bus.kill(3);
+    bus.agent(N1, N3, true);
+    bus.run();
+    bus.kill(2);
+    bus.cluster.insert(N3, victim);
+    bus.view_joined(vec![N3]);
+    bus.one(N1, |it, now, fx| it.handle_refuted(now, N3, 0, fx));
+    assert!(is_suspended(&bus, N1));
+}
+
+#[test]
+fn a_node_that_outran_its_fencing_gets_time_to_rejoin_once_more() {
+    let mut bus = Bus::three();
+    bus.kill(3);
+    let run = bus.runs[&(N1, N3)];
+    bus.one(N1, |it, now, fx| {
+        it.handle_begin(now, N3, run, (60_000, String::new()), fx)
+    });
+    bus.run();
+    bus.advance(2000);
+    bus.cluster_join(&[3]);
+    bus.kill(3);
+    bus.advance(3999);
+    assert_eq!(bus.fenced.len(), 1);
+    bus.advance(1);
+    assert_eq!(bus.fenced.len(), 2);
 }

@@ -40,13 +40,24 @@ pub(super) fn arguments(spec: &MachineSpec, links: usize) -> Result<Vec<String>>
     line.add(&["-name", &spec.name]);
     line.add(&["-nodefaults", "-no-user-config", "-display", "none"]);
     line.add(&["-m", &spec.memory_mib.to_string()]);
-    let possible = if spec.is_large { ",maxcpus=128" } else { "" };
-    line.add(&["-smp", &format!("{}{possible}", spec.cpus)]);
+    // Without a hypervisor, the kernel does not count unplugged processors as possible.
+    // With so many, emulation needs half a minute to free the kernel's boot code.
+    let (present, online) = match spec.is_large {
+        true => (
+            128,
+            format!(
+                "maxcpus={} watchdog_thresh=60 rcupdate.rcu_cpu_stall_timeout=120",
+                spec.cpus
+            ),
+        ),
+        false => (spec.cpus, String::new()),
+    };
+    line.add(&["-smp", &present.to_string()]);
     line.add(&["-kernel", utf8(&spec.kernel)?]);
     line.add(&["-initrd", utf8(&spec.initramfs)?]);
     line.add(&[
         "-append",
-        &format!("{platform} {KERNEL_WORDS} {}", spec.append),
+        &format!("{platform} {KERNEL_WORDS} {online} {}", spec.append),
     ]);
     line.add_channel("monitor", fd::MONITOR);
     line.add(&["-mon", "chardev=monitor,mode=control"]);

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Conversions between PR and CW, as of direct writes on GFS2, are in flight when their master dies.
-//! One survivor has the in-tree module. Under QEMU, the other has 128 shards and the master 16.
+//! Conversions between PR and CW, as for direct I/O on GFS2, are in flight when their master dies.
+//!
+//! One survivor has the in-tree module. n1 leaves the barrier first, and so becomes the new master.
+//! With our module under QEMU it has 128 shards, and the old master 16.
 
 use std::time::Duration;
 
@@ -22,15 +24,22 @@ pub(super) const SCENARIO: Scenario = Scenario {
     rungs: &[Kind::Uml, Kind::Qemu],
     limit: Duration::from_secs(600),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx)),
+    run: |ctx| Box::pin(run(ctx, 2)),
 };
 
-/// Enough for each survivor to convert in each direction under either new master.
+pub(super) const INTREE: Scenario = Scenario {
+    name: "middle-conversions-intree",
+    about: "the same with the in-tree module as the new master",
+    run: |ctx| Box::pin(run(ctx, 1)),
+    ..SCENARIO
+};
+
 const RESOURCES: usize = 32;
 
-async fn run(ctx: Ctx) -> Result<()> {
+async fn run(ctx: Ctx, in_tree: u32) -> Result<()> {
+    let is_large = in_tree != 1 && ctx.kind() == Kind::Qemu;
     let spec = ClusterSpec {
-        large_nodes: &[1],
+        large_nodes: if is_large { &[1] } else { &[] },
         ..ClusterSpec::new(ctx.kind(), 3).with_image().tolerant()
     };
     let cluster = ctx.boot(&spec).await?;
@@ -39,11 +48,11 @@ async fn run(ctx: Ctx) -> Result<()> {
         .read_text("/sys/devices/system/cpu/possible")
         .await?;
     ensure!(
-        ctx.kind().is_uml() || possible.trim() == "0-127",
+        !is_large || possible.trim() == "0-127",
         "possible CPUs: {possible}"
     );
     let stack = Stack::new(&cluster, |id| {
-        if id == 2 {
+        if id == in_tree {
             Module::InTree
         } else {
             Module::Ours

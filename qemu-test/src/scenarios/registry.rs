@@ -214,6 +214,7 @@ registry! {
     Full 100 user_limit::SCENARIO guards &["kmod/callback", "kmod/device", "tests/clients/lockhoard.c"];
     Full 100 priorities::SCENARIO guards &["kmod/ffi", "kmod/lockspace"];
     Full 100 middle_conversions::SCENARIO guards &["kmod/lockcore"];
+    Long 100 middle_conversions::INTREE guards &["kmod/lockcore/shard/recover"];
     Full 100 programs::SCENARIO guards CMAND, &[
         "kmod/device",
         "qemu-test/programs/src/bin/lock-load",

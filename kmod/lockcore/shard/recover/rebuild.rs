@@ -264,10 +264,14 @@ fn log_refusal(owner: NodeId, master: NodeId, record: &RcomLock<'_>, error: i32)
         rqmode,
         ..
     } = record;
-    log(Level::Error, format_args!(
+    log(
+        Level::Error,
+        format_args!(
             "node {} refused to recover lock {lkid:x} of node {} on {name:?} ({status:?}, granted \
-             {grmode:?}, requested {rqmode:?}): error {error}; reset the lock's node and report this",
-master.0, owner.0));
+             {grmode:?}, requested {rqmode:?}): error {error}; reset the lock's node",
+            master.0, owner.0
+        ),
+    );
 }
 
 /// Queue, granted and requested mode of a rebuild record that makes sense.
@@ -277,7 +281,7 @@ fn place(record: &RcomLock<'_>) -> Option<(Queue, Option<Mode>, Option<Mode>)> {
         Queue::Wait => (None, Some(record.rqmode?)),
         Queue::Grant => (Some(record.grmode?), None),
         Queue::Convert => match (record.grmode, record.rqmode?) {
-            // Linux 6.1 and 6.12 erase the granted mode of an unanswered conversion between these two.
+            // Linux 6.1 and 6.12 erase the granted mode of such a conversion if unanswered.
             (None, Mode::Cw) => (Some(Mode::Pr), record.rqmode),
             (None, Mode::Pr) => (Some(Mode::Cw), record.rqmode),
             (granted, _) => (Some(granted?), record.rqmode),

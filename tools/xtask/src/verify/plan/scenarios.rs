@@ -133,7 +133,8 @@ impl Scenarios<'_, '_> {
         self.repeat(
             Variant::STOCK,
             "qemu",
-            "main-job gfs2 middle-conversions module-load outage priorities tracepoints",
+            "main-job gfs2 middle-conversions middle-conversions-intree \
+             module-load outage priorities tracepoints",
         )
     }
 

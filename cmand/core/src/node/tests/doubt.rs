@@ -114,3 +114,36 @@ fn an_installed_view_is_proof() {
     });
     assert!(vote.unwrap_err().contains("n3 must be fenced first"));
 }
+
+#[test]
+fn an_abandoned_first_view_is_not_completed_after_a_cluster_has_run() {
+    let mut cluster = ties::whole(&[1; 3], Ties::Nobody);
+    (1..=3).for_each(|node| cluster.reset(node));
+    set_sync_ms(&mut cluster, 3, 500);
+    for node in [2, 3] {
+        cluster.start(NodeId(node));
+    }
+    cluster
+        .run_until(10_000, |it| it.core(2).membership.pending().is_some())
+        .unwrap();
+    cluster.isolate(2);
+    cluster.reset(3);
+    set_sync_ms(&mut cluster, 3, 0);
+    for node in [1, 3] {
+        cluster.start(NodeId(node));
+    }
+    continues(&mut cluster, &[1, 3]);
+    let last = cluster.history.last_view(1).number;
+
+    for node in [1, 3] {
+        cluster.reset(node);
+    }
+    cluster.heal();
+    cluster.start(NodeId(1));
+    continues(&mut cluster, &[1, 2]);
+    let first = cluster.history.last_view(2);
+    assert!(
+        first.number > last && first.departed.is_empty(),
+        "{first:?}"
+    );
+}

@@ -95,17 +95,14 @@ impl Miswired {
         self.0.remove(&node);
     }
 
+    /// `lacks_member`: a third node may have failed, which no view can report without quorum.
     pub(super) fn is_suspended(
         &self,
         now: Instant,
-        group: &Membership,
         node: NodeId,
         method: u32,
+        lacks_member: bool,
     ) -> bool {
-        // No view reports a failure that has cost the quorum.
-        let mut members = group.view().into_iter().flat_map(|it| &it.members);
-        let lacks_member =
-            !group.is_quorate && members.any(|it| ![node, group.config.node].contains(&it.node));
         let may_return = |at| lacks_member && now.since(at) < REBOOT_MS;
         let evidence = self.0.get(&node);
         evidence.is_some_and(|it| {

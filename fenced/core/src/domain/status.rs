@@ -214,7 +214,11 @@ impl Domain {
     /// Whether a node's method must not run, because it seems to switch another node.
     #[must_use]
     pub fn is_suspended(&self, now: Instant, node: NodeId, method: u32) -> bool {
-        self.miswired.is_suspended(now, &self.group, node, method)
+        let has_third = self
+            .cluster_members()
+            .any(|it| it != node && it != self.group.config.node);
+        let lacks_member = has_third && !self.group.is_quorate && !self.is_in_tie(node);
+        self.miswired.is_suspended(now, node, method, lacks_member)
     }
 
     /// Whether a node that is being fenced has asked for that itself, or is still a member.

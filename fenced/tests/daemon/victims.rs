@@ -240,3 +240,33 @@ async fn a_method_that_this_node_has_twice_not_survived_is_suspended() {
     ask_for_reset(&lab);
     lab.until_status("method power: suspended").await;
 }
+
+#[tokio::test]
+async fn a_daemons_request_does_not_fence_the_peer_of_a_tie_out_of_turn() {
+    let dir = place();
+    reconfigure(&dir, "[fence]", "[fence]\npost_fail_delay_ms = 600000");
+    let mut lab = Lab::begin(&dir).await;
+    let (node, boot_id) = (NodeId(2), Some(member(2).boot));
+    let (quorate, reason) = (false, String::new());
+    lab.cmand.say(Event::Quorum { quorate, reason });
+    lab.cmand.say(Event::Tie(Some(cmand_client::Tie {
+        view: 1,
+        tag: 0,
+        node,
+        incarnation: Some(member(2).incarnation),
+        boot_id,
+        preferred: None,
+        is_agreed: Some(true),
+        postponed_ms: 0,
+    })));
+    lab.until_logged("tie: the other node").await;
+    let reason = "its dlm_controld failed".to_owned();
+    lab.ask(&fenced_client::Request::Fence {
+        node,
+        boot_id,
+        reason,
+    })
+    .await;
+    assert!(lab.cmand.relay().await.contains("accuse"));
+    assert!(!lab.dump().await.contains("attempt=1"));
+}

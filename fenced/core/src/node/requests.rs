@@ -81,7 +81,8 @@ impl Requests {
         self.urgent_at.insert(self.last_number, at);
     }
 
-    /// A daemon's request waits for quorum, whereas an operator's fails without it.
+    /// A daemon's request waits for quorum, whereas an operator's fails without it. Only an
+    /// operator may fence the peer of a tie out of turn, because that can power off both nodes.
     pub(super) fn fence(
         &mut self,
         cx: &mut Context,
@@ -91,11 +92,12 @@ impl Requests {
         is_subscriber: bool,
     ) {
         let is_own = node == cx.domain.config().node;
-        if cx.domain.fence_in_tie(cx.now, node, &mut cx.effects) {
+        let is_daemon = is_own || is_subscriber || boot_id.is_some();
+        if !is_daemon && cx.domain.fence_in_tie(cx.now, node, &mut cx.effects) {
             cx.out.push(Output::Reply(caller, Reply::Done));
         } else if !cx.domain.config().nodes.contains(&node) {
             refuse(cx, subject, Refusal::Unknown);
-        } else if is_own || is_subscriber || boot_id.is_some() {
+        } else if is_daemon {
             let boot_id = boot_id.or(cx.domain.own_boot().filter(|_| is_own));
             self.command(cx, subject, Command::Accuse { boot_id, reason });
         } else {

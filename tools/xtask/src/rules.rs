@@ -24,9 +24,10 @@ const COLUMNS: usize = 100;
 /// Lines of a file of source, beyond which it has to be split.
 const LINES: usize = 1500;
 
-/// The places of kernel modules that may be unsafe: those of ours, and the part of the bench that
-/// calls C.
-const UNSAFE_PLACES: [&str; 7] = [
+/// The places that may be unsafe: the disks' ioctls, and the parts of our module and of the bench
+/// that call C.
+const UNSAFE_PLACES: [&str; 8] = [
+    "fenced/storage/src/ioctl.rs",
     "kmod/ffi/",
     "kmod/runtime/",
     "kmod/capi.rs",

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! What the storage logic needs to know of the fence domain.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+use cmand_view::BootId;
+use cmand_view::NodeId;
+
+/// The fence domain at the current point of the total order.
+#[derive(Debug, Clone, Default)]
+pub struct Cluster {
+    /// The members of the cluster view.
+    pub members: BTreeMap<NodeId, BootId>,
+    /// The victims, each with its boot if that is known.
+    pub victims: BTreeMap<NodeId, Option<BootId>>,
+    /// The nodes whose last fencing left them running, likewise.
+    pub cut_off: BTreeMap<NodeId, Option<BootId>>,
+    /// This node is quorate, and has the domain's state.
+    pub is_quorate: bool,
+    /// It is also known not to be a victim.
+    pub is_sound: bool,
+}
+
+impl Cluster {
+    /// Whether a node is fabric-fenced, and is not a member in a later boot.
+    pub(crate) fn is_fenced(&self, node: NodeId) -> bool {
+        let (member, fenced) = (self.members.get(&node), self.cut_off.get(&node));
+        fenced.is_some_and(|boot| member.is_none() || member == boot.as_ref())
+    }
+
+    /// The members whose writes must not fail.
+    pub(crate) fn survivors(&self) -> BTreeSet<NodeId> {
+        let members = self.members.keys().copied();
+        members
+            .filter(|it| !self.victims.contains_key(it) && !self.is_fenced(*it))
+            .collect()
+    }
+
+    /// Whether this boot is that of a member, or may be that of a victim.
+    pub(crate) fn is_current(&self, node: NodeId, boot: BootId) -> bool {
+        self.members.get(&node) == Some(&boot)
+            || self
+                .victims
+                .get(&node)
+                .is_some_and(|it| it.is_none_or(|it| it == boot))
+    }
+}

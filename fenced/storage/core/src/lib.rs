@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! A node's view of shared storage, without I/O: which LUNs the cluster uses, whether they answer,
+//! and which reservation commands to send. [`Storage`] is the state machine.
+//!
+//! # Invariants
+//! 1. Every change of a reservation follows a read and then the delivery of an announcement, so it
+//!    is decided on a membership that is newer than the read.
+//! 2. A node registers only if that delivery finds it a quorate member that is not a victim.
+//! 3. A victim is excluded only by reads that follow the end of its announced registrations.
+//! 4. A LUN is reserved only when every member that uses it has registered its paths.
+//! 5. Only keys of victims and of fenced nodes are removed.
+//!
+//! `docs/internals/storage.md` has the reasons, and the assumptions about the target.
+
+mod access;
+mod announcer;
+mod cluster;
+pub mod disk;
+mod eviction;
+mod exclusion;
+mod io;
+mod keys;
+mod lun;
+#[cfg(any(test, feature = "model"))]
+pub mod model;
+mod peers;
+mod probe;
+pub mod report;
+mod storage;
+mod surveys;
+
+pub use cluster::Cluster;
+pub use io::Input;
+pub use io::Output;
+pub use io::Settings;
+pub use keys::Key;
+pub use keys::Scheme;
+pub use storage::Storage;
+
+/// The interval between the surveys, reads and reports of a node.
+pub const ROUND_MS: u64 = 5_000;
+
+/// A LUN without a successful read for this long has stalled.
+pub const STALL_MS: u64 = 3 * ROUND_MS;
+
+/// The timeout that the kernel is given for a command.
+pub const COMMAND_MS: u32 = 10_000;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Reads one block of a LUN on each path in each round. A path that hangs gets no second read.
+
+use std::collections::BTreeMap;
+
+use cmand_view::Instant;
+
+use crate::STALL_MS;
+use crate::disk::Command;
+use crate::disk::Disk;
+use crate::disk::Job;
+use crate::disk::Outcome;
+use crate::disk::Path;
+use crate::io::Outbox;
+
+#[derive(Debug, Default)]
+struct PathProbe {
+    job: Option<(u64, Instant)>,
+    has_failed: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Probe {
+    paths: BTreeMap<Path, PathProbe>,
+    began_at: Instant,
+    read_at: Option<Instant>,
+}
+
+impl Probe {
+    pub(crate) fn new(now: Instant, disk: &Disk, out: &mut Outbox) -> Self {
+        let mut probe = Self {
+            paths: BTreeMap::new(),
+            began_at: now,
+            read_at: None,
+        };
+        probe.start(now, disk, out);
+        probe
+    }
+
+    pub(crate) fn start(&mut self, now: Instant, disk: &Disk, out: &mut Outbox) {
+        self.paths.retain(|path, _| disk.paths.contains(path));
+        for path in &disk.paths {
+            let job = &mut self.paths.entry(path.clone()).or_default().job;
+            job.get_or_insert_with(|| {
+                (
+                    out.start(Job::Command(path.clone(), Command::ReadBlock)),
+                    now,
+                )
+            });
+        }
+    }
+
+    pub(crate) fn collect(&mut self, now: Instant, disk: &Disk, done: &mut BTreeMap<u64, Outcome>) {
+        for (path, probe) in &mut self.paths {
+            if let Some(outcome) = probe.job.and_then(|it| done.remove(&it.0)) {
+                *probe = PathProbe {
+                    job: None,
+                    has_failed: outcome.is_err(),
+                };
+                if outcome.is_ok() && !disk.is_suspended && !disk.unused.contains(&path.name) {
+                    self.read_at = Some(now);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn age_ms(&self, now: Instant) -> Option<u64> {
+        Some(now.since(self.read_at?))
+    }
+
+    pub(crate) fn stalled_ms(&self, now: Instant) -> Option<u64> {
+        Some(now.since(self.read_at.unwrap_or(self.began_at))).filter(|it| *it >= STALL_MS)
+    }
+
+    /// Whether each path works. A standby path fails reads, so a map's own verdict comes first.
+    pub(crate) fn paths(&self, now: Instant, disk: &Disk) -> BTreeMap<String, bool> {
+        if !disk.controllers.is_empty() {
+            return disk.controllers.clone();
+        }
+        let works = |(path, probe): (&Path, &PathProbe)| {
+            let hangs = probe.job.is_some_and(|it| now.since(it.1) >= STALL_MS);
+            let fails = disk.unused.contains(&path.name) || disk.map.is_none() && probe.has_failed;
+            (path.name.clone(), !hangs && !fails)
+        };
+        self.paths.iter().map(works).collect()
+    }
+}

@@ -3,6 +3,7 @@
 //! soon, and lockspaces go on meanwhile. Recovery that needs fencing waits; nothing is taken for
 //! fenced because nobody is there to say otherwise.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -46,6 +47,10 @@ pub(crate) struct Fenced {
     gone: Option<Instant>,
     /// The fence master and its current victim, by the last status; 0 for none.
     pub(crate) activity: (u32, u32),
+    /// Whether a lockspace must wait until fenced has protected its disks.
+    pub(crate) needs_cover: bool,
+    /// The lockspaces that wait for that, each with its request on this connection.
+    covering: BTreeMap<String, Option<u64>>,
 }
 
 impl Fenced {
@@ -61,6 +66,8 @@ impl Fenced {
             limit,
             gone: None,
             activity: (0, 0),
+            needs_cover: false,
+            covering: BTreeMap::new(),
         };
         fenced.welcome(connection).await;
         Ok(fenced)
@@ -71,6 +78,29 @@ impl Fenced {
         self.connection = Some(connection);
         let client = "dlm_controld".to_owned();
         self.send(&Request::Subscribe { client }).await;
+        for lockspace in std::mem::take(&mut self.covering).into_keys() {
+            self.cover(lockspace).await;
+        }
+    }
+
+    /// Asks fenced to protect the disks of a lockspace.
+    pub(crate) async fn cover(&mut self, name: String) {
+        let id = self
+            .send(&Request::Cover {
+                lockspace: name.clone(),
+            })
+            .await;
+        self.covering.insert(name, id);
+    }
+
+    /// The lockspace that has waited for the reply with this id.
+    pub(crate) fn take_covered(&mut self, id: u64) -> Option<String> {
+        Some(
+            self.covering
+                .extract_if(.., |_, it| *it == Some(id))
+                .next()?
+                .0,
+        )
     }
 
     /// From now on this node is to be fenced when this daemon ends, as so many lockspaces run here;
@@ -83,13 +113,11 @@ impl Fenced {
 
     /// Says something. While fenced is gone it is lost: accusations are repeated, and questions are
     /// asked again after its next news.
-    pub(crate) async fn send(&mut self, request: &Request) {
-        if let Some((sender, _)) = &mut self.connection
-            && let Err(error) = sender.send(request).await
-        {
-            // The next news says so, too.
-            tracing::debug!(%error, "cannot send a request to fenced");
-        }
+    pub(crate) async fn send(&mut self, request: &Request) -> Option<u64> {
+        let sent = self.connection.as_mut()?.0.send(request).await;
+        // The next news says so, too.
+        sent.inspect_err(|error| tracing::debug!(%error, "cannot send a request to fenced"))
+            .ok()
     }
 
     /// Waits for the next news. Safe to cancel.

@@ -3,6 +3,7 @@
 //! device that is watched. They report to the daemon's loop; dropping a run ends its agent.
 
 mod candidate;
+pub(crate) mod runner;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -42,6 +43,7 @@ use crate::permit::Permit;
 use crate::settings::Settings;
 use crate::watchdog::Watchdog;
 use crate::watchdog::armed_terms;
+use runner::Runner;
 
 /// Reports that may wait for the daemon's loop. Agents wait when it is full.
 const REPORTS: usize = 64;
@@ -67,6 +69,8 @@ pub(crate) enum Report {
     },
     /// A node still runs after its power method with this index has reported success.
     Refuted(NodeId, u32),
+    /// A task needs the reservations of a node.
+    Storage(NodeId, runner::Request),
     /// A device was asked whether it answers.
     Device {
         device: String,
@@ -207,8 +211,16 @@ impl Agents {
         let (mut begun, sender) = (self.begun.subscribe(), self.sender.clone());
         let is_busy = !self.operations.is_empty();
         let (cmand, watchdog) = (self.cmand.clone(), self.watchdog.clone());
+        let daemon = sender.clone();
         let all = async move {
-            let mut answers = test(questions).await;
+            let mut answers = test(
+                questions,
+                Runner {
+                    daemon: &daemon,
+                    node,
+                },
+            )
+            .await;
             if let Some(watchdog) = watchdog {
                 answers.push(watchdog.test(&cmand, node, name).await);
             }
@@ -248,10 +260,16 @@ impl Agents {
     }
 
     /// Validates a candidate configuration.
-    pub(crate) fn validate(&self, text: String, own: NodeId, asker: (ClientId, u64)) {
+    pub(crate) fn validate(
+        &self,
+        text: String,
+        own: NodeId,
+        scheme: Option<storage_core::Scheme>,
+        asker: (ClientId, u64),
+    ) {
         let (sender, active) = (self.sender.clone(), self.watchdog.clone());
         tokio::spawn(async move {
-            let errors = candidate::errors(&text, own, active.as_deref()).await;
+            let errors = candidate::errors(&text, own, active.as_deref(), scheme).await;
             // The daemon is gone when nobody receives this.
             let _ = sender.send(Report::Validated { asker, errors }).await;
         });
@@ -320,7 +338,7 @@ impl Agents {
     pub(crate) fn watch(&mut self, plan: &Plan, own: NodeId) {
         let earlier = std::mem::take(&mut self.watches);
         earlier.iter().for_each(AbortHandle::abort);
-        for device in &plan.devices {
+        for device in plan.devices.iter().filter(|it| !it.call.is_reservation()) {
             self.watch_one(device, own, &plan.known);
         }
     }
@@ -390,7 +408,7 @@ pub(crate) async fn switch_on(calls: &[Call]) -> Result<(), String> {
 }
 
 /// Asks devices; only with actions that their agents say they know, and that change nothing.
-async fn test(questions: Vec<Question>) -> Vec<Tested> {
+async fn test(questions: Vec<Question>, runner: Runner<'_>) -> Vec<Tested> {
     let mut answers = Vec::new();
     for Question {
         method,
@@ -405,7 +423,7 @@ async fn test(questions: Vec<Question>) -> Vec<Tested> {
                 "the agent's metadata is unavailable, or lists neither status nor monitor"
                     .to_owned(),
             ),
-            Some(action) => match (fence_agent::run(&call, action).await, action) {
+            Some(action) => match (runner.test(&call, action).await, action) {
                 (Outcome::Success, Action::Status) => (Answer::On, String::new()),
                 (Outcome::Success, _) => (Answer::Answers, String::new()),
                 (Outcome::Off, _) => (Answer::Off, String::new()),
@@ -468,6 +486,10 @@ where
         ));
     }
     let mut failures = Vec::new();
+    let runner = Runner {
+        daemon: reports,
+        node: probe.node,
+    };
     for level in &course.levels {
         let name = &level.name;
         let end = match level.end {
@@ -486,7 +508,11 @@ where
                     .fence(node, probe, permit(watchdog.progress(&level)))
                     .await
             }
-            None => level.run(node, &permit).await,
+            None => {
+                level
+                    .run(node, &permit, |call, action| runner.fence(call, action))
+                    .await
+            }
         };
         if result.is_ok() && end == End::Boot {
             let lives = probe.lives().await;

@@ -5,6 +5,7 @@ mod outputs;
 mod questions;
 mod reports;
 mod requests;
+mod storage;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -38,6 +39,7 @@ use crate::readiness::Readiness;
 use crate::reload::Reload;
 use crate::settings::Settings;
 use crate::state_file::StateFile;
+use crate::storage::Storage;
 use crate::successor;
 use crate::successor::LEAVE_LIMIT;
 use crate::tie_mark::TieMark;
@@ -108,6 +110,7 @@ pub(crate) struct Daemon {
     tie_mark: TieMark,
     unfinished: Unfinished,
     unfencing: Unfencing,
+    storage: Storage,
     reload: Reload,
     devices: Devices,
     journal: Journal,
@@ -149,7 +152,9 @@ impl Daemon {
             TieMark::open(&places.socket),
             Unfencing::new(&places.socket),
         );
+        let storage = Storage::new(&places.socket);
         let stored = Stored {
+            luns: storage.saved(),
             state: state_file.last().clone(),
             tie: tie_mark.start(),
             unfencing: unfencing.saved(),
@@ -166,6 +171,7 @@ impl Daemon {
             state_file,
             tie_mark,
             unfencing,
+            storage,
             reload: Reload::new(places.config.clone(), places.node.clone()),
             journal: Journal::default(),
             unfinished: Unfinished::open(&places.state).map_err(DaemonError::Thread)?,
@@ -195,6 +201,7 @@ impl Daemon {
                 },
                 input = self.server.next() => Ok(self.handle_client(input)),
                 Some(report) = self.agents.next() => Ok(self.handle_report(report)),
+                input = self.storage.helper.next() => Ok(Some(Input::Storage(input))),
                 () = tokio::time::sleep(timer) => Ok(Some(Input::Timeout)),
                 _ = signals.told_to_end() => { is_told_to_end = true; Ok(None) }
                 () = manager.due() => Ok(None),
@@ -219,8 +226,14 @@ impl Daemon {
             }
         };
         manager.tell(State::Stopping);
-        if end.is_ok() {
-            self.leave().await?;
+        let end = match end {
+            Ok(()) => self.leave().await,
+            Err(error) => Err(error),
+        };
+        match &end {
+            Ok(()) if self.gives_way => {}
+            Ok(()) => self.storage.forget(),
+            Err(error) => self.reboot_if_lost(error),
         }
         self.server.shutdown().await;
         end

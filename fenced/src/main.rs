@@ -10,6 +10,7 @@
 //! - `agent`, `operations`, `devices`: fencing operations and device monitors, as tasks.
 //! - `liveness`: the liveness probe, which checks that a node no longer answers heartbeats.
 //! - `unfencing`: the agents for this node, which `readiness` waits for.
+//! - `storage`: the helper process for shared disks, and fencing by reservation.
 //! - `state_file`, `tie_mark`, `unfinished`: the state that survives a restart.
 //! - `journal`: the log lines and the last failure, derived from the core's effects.
 //! - `report`, `replies`: conversions from the core's types to those of the control socket.
@@ -31,6 +32,7 @@ mod replies;
 mod report;
 mod settings;
 mod state_file;
+mod storage;
 mod successor;
 mod tie_mark;
 mod unfencing;
@@ -84,6 +86,9 @@ const EXIT_STATUS: &str = "Exit status:\n\
     \x20 5  this node was expelled from the cluster and must be reset";
 
 fn main() -> ExitCode {
+    if let Some(status) = storage::helper::serve_if_asked() {
+        return status;
+    }
     let options = Options::parse();
     let serve = async |log, mut signals: Signals, manager| {
         let config = config::load(&options.config).map_err(|error| (exit::CONFIG, error.into()))?;

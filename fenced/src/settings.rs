@@ -35,6 +35,8 @@ pub(crate) struct Settings {
     pub(crate) domain: fenced_core::Config,
     pub(crate) names: BTreeMap<NodeId, String>,
     pub(crate) plan: Plan,
+    pub(crate) storage: storage_core::Settings,
+    pub(crate) self_reboot: bool,
     pub(crate) watchdog: Option<Arc<Watchdog>>,
     /// cmand reports ties between two voters. With a witness it does so only at bootstrap.
     pub(crate) two_node: bool,
@@ -70,7 +72,16 @@ impl Settings {
             .watchdog
             .as_ref()
             .map(|it| Watchdog::new(it, &own.name));
+        let scheme = plan.scheme(&config.cluster.name, node);
         Ok(Self {
+            self_reboot: config.fence.self_reboot && scheme.is_some(),
+            storage: storage_core::Settings {
+                scheme,
+                timeout_ms: config
+                    .fence
+                    .storage_timeout_s
+                    .map(|it| u64::from(it) * 1000),
+            },
             cluster: config.cluster.name.clone(),
             version: config.cluster.config_version,
             domain: fenced_core::Config {
@@ -110,6 +121,7 @@ impl Settings {
         fenced_core::node::Settings {
             domain: self.domain.clone(),
             unfencing: unfencing.collect(),
+            storage: Some(self.storage.clone()),
         }
     }
 

@@ -216,6 +216,8 @@ fn announce_agent(
     let limit_ms =
         connect_ms(&cluster.env) + AGENT_MS + cluster.env.plan.fencing.agent_ms + AFTER_MS;
     let limit_ms = limit_ms.max(watchdog_limit_ms(cluster, node, victim)?);
+    let limit_ms = limit_ms
+        + crate::san::EXCLUSION_MS * u64::from(cluster.env.plan.has(Feature::Reservations));
     let ready = Input::AgentReady {
         node: victim,
         run,

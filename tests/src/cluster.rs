@@ -340,6 +340,8 @@ impl Cluster {
             | Event::Plock { node, .. } => *node,
             Event::Operator { .. }
             | Event::Agent { .. }
+            | Event::San { .. }
+            | Event::Excluded { .. }
             | Event::Unfence { .. }
             | Event::WatchdogReset { .. }
             | Event::Correct { .. }

@@ -6,6 +6,7 @@
 pub(crate) mod machine;
 pub(crate) mod network;
 mod process;
+mod san;
 
 use std::collections::VecDeque;
 
@@ -43,6 +44,7 @@ pub(crate) struct Env {
     pub(crate) machines: PerNode<Machine>,
     next_process: u64,
     pub(crate) network: Network,
+    pub(crate) san: san::San,
     /// All configuration files that any node has or has proposed.
     pub(crate) files: Vec<File>,
     pub(crate) checks: Checks,
@@ -74,6 +76,7 @@ impl Env {
             machines: PerNode::with(plan.nodes, || Machine::new(&plan, &mut random)),
             next_process: 0,
             network: Network::default(),
+            san: Default::default(),
             files: vec![plan.file.clone()],
             checks: Checks {
                 mourned: PerNode::new(plan.nodes),

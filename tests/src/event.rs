@@ -153,6 +153,15 @@ pub(crate) enum Event {
         /// It has done nothing to a victim that was idle when it began.
         is_lie: bool,
     },
+    /// A job of a fenced reaches the shared storage.
+    San {
+        node: u32,
+        boot: u32,
+        process: u64,
+        job: Box<(u64, storage_core::disk::Job)>,
+    },
+    /// The exclusion before an agent has ended.
+    Excluded { node: u32, process: u64, run: u64 },
     /// The holder of a watchdog acts.
     Holder {
         node: u32,
@@ -258,6 +267,7 @@ impl Event {
             | Self::Operator { node, boot, .. }
             | Self::AgentConnects { node, boot, .. }
             | Self::Holder { node, boot, .. }
+            | Self::San { node, boot, .. }
             | Self::Client { node, boot, .. }
             | Self::Mount { node, boot, .. }
             | Self::Plock { node, boot, .. }

@@ -65,6 +65,8 @@ pub enum Feature {
     Aimed,
     /// The manual's emergency procedures and pairs of rules, before the random faults.
     Drills,
+    /// Fencing by reservation, with late commands, lost replies and a target that forgets.
+    Reservations,
 }
 
 impl Feature {
@@ -74,7 +76,7 @@ impl Feature {
             Self::Services => 0,
             Self::LyingTies | Self::DeviceOutage => 3,
             Self::PillCopies => 5,
-            Self::Deadlocks => 6,
+            Self::Deadlocks | Self::Reservations => 6,
             Self::Pill | Self::LostState | Self::Shutdowns => 8,
             Self::MixedReleases | Self::Maintenance | Self::Drills => 12,
             Self::Groupd | Self::Watchdog | Self::Rotation | Self::Tokens | Self::SingleFault => 20,
@@ -101,7 +103,9 @@ impl Feature {
                 | Self::SingleFault | Self::MixedReleases | Self::Rotation | Self::Deadlocks)
             // Earlier releases do not give these guarantees.
 | (Self::MixedReleases, Self::SingleFault | PillCopies | LostState)
-// A remnant relies on startup fencing, which a false success defeats.
+// An exclusion delays the agent, and relies on the domain to remember its victim.
+            | (Self::Reservations, Self::SingleFault | Self::Drills | LostState)
+            // A remnant relies on startup fencing, which a false success defeats.
             | (Shutdowns, FalseSuccess) => true,
             _ => false,
         }

@@ -312,6 +312,7 @@ impl Fenceds {
             Output::Save(state) => env.machines[node].disk.fence_files.state = state,
             Output::SaveTie(start) => env.machines[node].disk.fence_files.tie = start,
             Output::SaveUnfencing(done) => env.machines[node].disk.fence_files.unfencing = done,
+            Output::Storage(output) => return crate::san::execute(env, node, own.1, output),
             Output::EndWindow => self.ask_cmand(env, node, Ask::EndWindow),
             Output::Reconfigured => return self.check_reconfigured(env, node),
             Output::CancelUnfencing | Output::Deferred(_) | Output::SelfAccused(_) => {
@@ -351,6 +352,14 @@ impl Fenceds {
                 self.ask_cmand(env, node, Ask::TieBroken(tie, fencing))
             }
             Effect::Cleared { node, record } => note_cleared(env, node.0, &record),
+            Effect::Accused { node: victim, .. } => {
+                let boot = self.nodes[node]
+                    .as_ref()
+                    .and_then(|it| it.core.domain().boot_of(victim));
+                let machine = &mut env.machines[victim.0];
+                machine.initiator.is_accused |= boot == Some(boot_id(victim.0, machine.boot))
+                    || boot.is_none() && machine.was_quorate;
+            }
             Effect::Known => self.forget_lies(env, node),
             Effect::Returned { .. } => {
                 env.summary[Count::LiesReported] += u64::from(env.plan.has(Feature::LyingTies))
@@ -493,6 +502,7 @@ fn fence_settings(env: &Env, node: u32) -> Settings {
         [storage_key(env, node) * u8::from(env.mistake != Some(Mistake::DeferralSkipped)); 32];
     Settings {
         domain: fence_config(env, node),
+        storage: crate::san::settings(env),
         unfencing: nodes.map(|it| (NodeId(it), digest)).collect(),
     }
 }
@@ -500,6 +510,7 @@ fn fence_settings(env: &Env, node: u32) -> Settings {
 fn note_cleared(env: &mut Env, node: u32, record: &Record) {
     let (now_ms, machine) = (env.now_ms, &mut env.machines[node]);
     let is_this_boot = record.boot_id == Some(boot_id(node, machine.boot));
+    machine.initiator.is_excluded &= record.cut_off.is_some() && is_this_boot;
     if record.cut_off.is_some() {
         machine.cut_off_ms = machine.cut_off_ms.or(is_this_boot.then_some(now_ms));
         env.unfence_later(node);

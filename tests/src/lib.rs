@@ -48,6 +48,7 @@ mod operator;
 mod per_node;
 mod plan;
 mod programs;
+mod san;
 mod searchers;
 mod summary;
 mod violation;

@@ -247,6 +247,19 @@ impl World {
                 run,
                 step,
             } => self.agents.fence_step(cluster, node, process, run, step)?,
+            Event::San {
+                node, process, job, ..
+            } => {
+                let is_sound = |it: u32| {
+                    cluster.fenceds.nodes[it]
+                        .as_ref()
+                        .is_some_and(|it| it.core.domain().is_sound())
+                };
+                crate::san::arrive(&mut cluster.env, &is_sound, node, process, *job)?
+            }
+            Event::Excluded { node, process, run } => {
+                self.agents.excluded(cluster, node, process, run)
+            }
             Event::Unfence { node } => unfence(cluster, node),
             Event::FenceTimer { node, process } => {
                 cluster

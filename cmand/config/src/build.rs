@@ -640,6 +640,8 @@ fn fence(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Fence {
         clean_start: false,
         skip_undefined: false,
         tie_delay_ms: None,
+        storage_timeout_s: None,
+        self_reboot: false,
     };
     if let Some(mut section) = root.table("fence", "[fence]", mistakes) {
         let enabled = section.optional::<bool>("enabled", mistakes);
@@ -660,6 +662,11 @@ fn fence(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Fence {
         fence.clean_start = clean_start.is_some_and(|yes| yes.value);
         let skip_undefined = section.optional::<bool>("skip_undefined", mistakes);
         fence.skip_undefined = skip_undefined.is_some_and(|yes| yes.value);
+        let timeout = section.optional::<i64>("storage_timeout_s", mistakes);
+        fence.storage_timeout_s =
+            timeout.and_then(|it| within("storage_timeout_s", &it, 20..=86_400, mistakes));
+        let self_reboot = section.optional::<bool>("self_reboot", mistakes);
+        fence.self_reboot = self_reboot.is_some_and(|yes| yes.value);
         section.finish(mistakes);
     }
     fence

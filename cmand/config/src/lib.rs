@@ -267,6 +267,10 @@ pub struct Fence {
     /// When two nodes do not hear each other, the node that is not spared waits this long before it
     /// has the other one fenced; none: as long as the other one may need.
     pub tie_delay_ms: Option<u32>,
+    /// A node is fenced when its storage has stalled for this long while a peer's works.
+    pub storage_timeout_s: Option<u32>,
+    /// With reservations, a node that is fenced or expelled reboots itself.
+    pub self_reboot: bool,
 }
 
 /// The settings of section `[dlm]`.

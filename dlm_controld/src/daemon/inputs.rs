@@ -222,9 +222,21 @@ impl Daemon {
     }
 
     pub(super) async fn handle_fenced(&mut self, frame: FencedFrame) -> Result<(), DaemonError> {
+        if let ServerFrame::Reply { id, reply } = &frame
+            && let Some(lockspace) = self.fenced.take_covered(*id)
+        {
+            if let Err(refusal) = reply {
+                let text = "cannot join the lockspace: fencing would not protect its disks";
+                tracing::error!(lockspace, %refusal, "{text}");
+                return self.feed(Input::JoinRefused(lockspace)).await;
+            }
+            let mut locks = self.locks.clone().lock_owned().await;
+            return self.join_group(&mut locks.cmand, lockspace).await;
+        }
         match frame {
             ServerFrame::Event(fenced_client::Event::State(state)) => {
                 let awaits_unfencing = state.awaits_unfencing;
+                self.fenced.needs_cover = state.needs_cover;
                 let state = report::fence_state(&state);
                 tracing::debug!(view = state.view, victims = ?state.victims, "fence state");
                 self.history.victims(moment(), &state.victims);

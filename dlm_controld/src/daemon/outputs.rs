@@ -80,6 +80,19 @@ impl Daemon {
         Ok(locks.send(messages).await?)
     }
 
+    pub(super) async fn join_group(
+        &mut self,
+        cmand: &mut Sender,
+        lockspace: String,
+    ) -> Result<(), DaemonError> {
+        let group = format!("{GROUP_PREFIX}{lockspace}");
+        let id = cmand
+            .send(&cmand_client::Request::GroupJoin { group })
+            .await?;
+        self.joining.insert(id, lockspace);
+        Ok(())
+    }
+
     async fn execute_effect(
         &mut self,
         cmand: &mut Sender,
@@ -92,12 +105,13 @@ impl Daemon {
                 }
             }
             Effect::GroupJoin { group } => {
-                let lockspace = group.strip_prefix(GROUP_PREFIX).map(str::to_owned);
-                let id = cmand
-                    .send(&cmand_client::Request::GroupJoin { group })
-                    .await?;
-                if let Some(lockspace) = lockspace {
-                    self.joining.insert(id, lockspace);
+                let lockspace = group
+                    .strip_prefix(GROUP_PREFIX)
+                    .expect("it is a lockspace's")
+                    .to_owned();
+                match self.fenced.needs_cover {
+                    true => self.fenced.cover(lockspace).await,
+                    false => self.join_group(cmand, lockspace).await?,
                 }
             }
             Effect::GroupLeave { group } => {

@@ -302,6 +302,7 @@ impl World {
     fn tell_fence(&self, view: u64, victims: &[u32]) {
         let victims = victims.iter().map(|node| NodeId(*node)).collect();
         let state = fenced_client::State {
+            needs_cover: false,
             view,
             victims,
             awaits_unfencing: false,
@@ -708,6 +709,54 @@ async fn a_group_that_cmand_refuses_fails_the_join() {
                 .cmand
                 .reply(client, id, Err::<cmand_client::Reply, _>(refusal));
             break;
+        }
+    }
+    world.wait_for("answer web -13").await;
+}
+
+#[tokio::test]
+async fn join_waits_for_its_disks_even_across_a_restart_of_fenced() {
+    let mut world = World::new(FakeKernel::default()).await;
+    let state = fenced_client::State {
+        view: 1,
+        needs_cover: true,
+        ..Default::default()
+    };
+    world
+        .fenced
+        .event(world.fenced_client, fenced_client::Event::State(state));
+    let (mut states, mut covers) = (0, 0);
+    while covers < 2 {
+        let Input::Request {
+            client,
+            id,
+            request,
+            ..
+        } = within(world.fenced.next()).await
+        else {
+            continue;
+        };
+        // The daemon asks for the status after each state.
+        if matches!(request, fenced_client::Request::Status) {
+            states += 1;
+            if states == 2 {
+                world
+                    .events
+                    .send(KernelEvent::Join {
+                        name: "web".into(),
+                        flags: 0,
+                    })
+                    .unwrap();
+            }
+        } else if matches!(request, fenced_client::Request::Cover { .. }) {
+            covers += 1;
+            let refusal = fenced_client::Refusal::new(fenced_client::RefusalKind::Busy, "no");
+            match covers {
+                1 => world.fenced.close(client),
+                _ => world
+                    .fenced
+                    .reply(client, id, Err::<fenced_client::Reply, _>(refusal)),
+            }
         }
     }
     world.wait_for("answer web -13").await;

@@ -18,8 +18,8 @@ use crate::method::End;
 use crate::method::Method;
 use crate::method::NOTHING;
 use crate::method::Step;
+use crate::run::Call;
 use crate::run::Outcome;
-use crate::run::run;
 
 /// Pause between two attempts of a method: a device that was busy or has just restarted answers
 /// then.
@@ -174,14 +174,20 @@ impl Level {
     }
 
     /// Runs it against the node, again if it fails, as often and as long as it may. `leave` is
-    /// asked before each agent, which begins when that says so.
+    /// asked before each agent, which `run` then executes.
     ///
     /// # Errors
     /// The last failure before the node was fenced, as text without secrets, or the error of
     /// `leave`.
-    pub async fn run<F>(&self, node: &str, leave: impl Fn(Progress) -> F) -> Result<(), String>
+    pub async fn run<F, G>(
+        &self,
+        node: &str,
+        leave: impl Fn(Progress) -> F,
+        run: impl Fn(Call, Action) -> G,
+    ) -> Result<(), String>
     where
         F: Future<Output = Result<(), String>>,
+        G: Future<Output = Outcome>,
     {
         assert!(
             self.watchdog.is_none(),
@@ -194,7 +200,7 @@ impl Level {
         };
         let mut attempt = 1;
         loop {
-            let why = match self.attempt(node, &left, &leave).await {
+            let why = match self.attempt(node, &left, &leave, &run).await {
                 Ok(()) => return Ok(()),
                 Err(Failure::NoLeave(why)) => return Err(why),
                 Err(Failure::Said(why)) => why,
@@ -211,14 +217,16 @@ impl Level {
         }
     }
 
-    async fn attempt<F>(
+    async fn attempt<F, G>(
         &self,
         node: &str,
         left: &impl Fn() -> Duration,
         leave: &impl Fn(Progress) -> F,
+        run: &impl Fn(Call, Action) -> G,
     ) -> Result<(), Failure>
     where
         F: Future<Output = Result<(), String>>,
+        G: Future<Output = Outcome>,
     {
         for step in &self.steps {
             let mut call = step.call.clone();
@@ -237,7 +245,7 @@ impl Level {
             };
             leave(progress).await.map_err(Failure::NoLeave)?;
             let begun = Instant::now();
-            let outcome = run(&call, step.action).await;
+            let outcome = run(call.clone(), step.action).await;
             let ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
             let (device, agent, action) = (&call.device, &call.agent, step.action);
             tracing::debug!(%node, device, agent, %action, ms, ?outcome, "agent exited");
@@ -361,7 +369,12 @@ mod tests {
                 is_left.then_some(()).ok_or_else(|| "not now".to_owned())
             };
             let level = course(Purpose::Victim, 0, &[method]).levels.remove(0);
-            let said = level.run("n2", leave).await.unwrap_err();
+            let said = level
+                .run("n2", leave, async |call, action| {
+                    crate::run(&call, action).await
+                })
+                .await
+                .unwrap_err();
             (asked.into_inner().len(), said)
         };
         let (count, said) = tries(2, None, true).await;
@@ -387,7 +400,12 @@ mod tests {
             limit.replace(progress.limit);
             Ok(())
         };
-        let said = level.run("n2", leave).await.unwrap_err();
+        let said = level
+            .run("n2", leave, async |call, action| {
+                crate::run(&call, action).await
+            })
+            .await
+            .unwrap_err();
         assert!(said.contains("killed"), "{said}");
         assert!(limit.into_inner() <= timeout);
     }

@@ -8,12 +8,11 @@ use cluster_rt::config;
 use cluster_rt::config::FenceDevice;
 use cluster_rt::config::Node;
 use cluster_rt::config::Options;
+use cmand_view::NodeId;
+use storage_core::Key;
 
 use crate::Metadata;
 use crate::stock;
-
-/// Prefix of the reservation keys: hexadecimal, and not 0, which the agent strips.
-const SCSI_KEYS: &str = "c0de";
 
 /// The option of the stock agents that turns [`OWN_TIMEOUTS`] off.
 const DISABLE_TIMEOUT: &str = "disable_timeout";
@@ -52,8 +51,11 @@ impl Input<'_> {
                 add("timeout", &wait_s.to_string());
                 add("nodename", &dump_senders(node));
             }
-            // Without a key the agent asks corosync for the node's identity.
-            stock::SCSI => add("key", &format!("{SCSI_KEYS}{:08x}", node.id)),
+            // Earlier releases use the same key.
+            stock::SCSI => add(
+                "key",
+                &format!("{:x}", Key::of_fence_scsi(NodeId(node.id)).0),
+            ),
             _ => {}
         }
         add("nodename", &node.name);

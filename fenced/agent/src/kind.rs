@@ -25,7 +25,8 @@ pub enum Kind {
 
 /// Known fabric agents, for when metadata is missing or lists `reboot`. If mistaken for a power
 /// agent, such an agent would decide a tie between two nodes.
-const FABRIC: [&str; 7] = [
+const FABRIC: [&str; 8] = [
+    fence_device::RESERVATION,
     // Changes security groups. With `onfence-poweroff` it also requests a shutdown, asynchronously.
     "fence_aws_vpc_net",
     "fence_brocade",

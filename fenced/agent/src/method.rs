@@ -273,7 +273,8 @@ impl Method {
     #[must_use]
     pub fn unfencing_at_start(&self, known: &BTreeMap<String, Metadata>) -> Vec<Call> {
         let agents = self.fabric(known);
-        let able = agents.filter(|(_, agent)| agent.unfences_at_start());
+        let able =
+            agents.filter(|(call, agent)| agent.unfences_at_start() && !call.is_reservation());
         able.map(|(call, _)| call.clone()).collect()
     }
 }

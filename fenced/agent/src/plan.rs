@@ -300,6 +300,12 @@ impl Plan {
         questions
     }
 
+    /// How a node of the cluster with this name uses reservations, if any method does.
+    #[must_use]
+    pub fn scheme(&self, cluster: &str, node: NodeId) -> Option<storage_core::Scheme> {
+        crate::reservation::scheme(cluster, &self.methods, node)
+    }
+
     /// The calls that open a node's way to storage when it joins the cluster, each device once.
     #[must_use]
     pub fn unfencing_at_start(&self, node: NodeId) -> Vec<Call> {

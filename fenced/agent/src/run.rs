@@ -118,6 +118,9 @@ pub async fn run(call: &Call, action: Action) -> Outcome {
 /// # Errors
 /// The agent cannot be started or does not end in time, or its output is not metadata.
 pub async fn metadata(agent: &str) -> Result<Metadata, MetadataError> {
+    if agent == fence_device::RESERVATION {
+        return Metadata::parse(crate::reservation::METADATA);
+    }
     let mut command = command(agent).map_err(MetadataError::Start)?;
     command.args(["-o", "metadata"]);
     let mut running = Running::start(&mut command, METADATA_LIMIT, METADATA_TIMEOUT)

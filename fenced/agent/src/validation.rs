@@ -44,6 +44,9 @@ impl Validation<'_> {
         found.extend(self.circular_devices());
         for node in self.nodes {
             found.extend(self.coverage(node));
+            let error = crate::reservation::key_error(self.methods, NodeId(node.id));
+            let line = node.fence.first().map_or(0, |it| it.line);
+            found.extend(error.map(|it| Complaint::error(line, it)));
             for (line, method) in self.methods(node) {
                 let errors = method.complaints(self.known).into_iter();
                 found.extend(errors.map(|message| Complaint::error(line, message)));

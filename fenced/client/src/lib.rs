@@ -6,6 +6,7 @@
 //! whole fence domain has agreed on.
 
 mod answers;
+pub mod storage;
 
 use std::path::Path;
 use std::time::Duration;
@@ -54,6 +55,14 @@ pub enum Request {
     },
     /// The former victims, and how each was cleared. Anybody may ask.
     History,
+    /// The LUNs of all nodes. Anybody may ask.
+    Storage,
+    /// Protect the LUNs of a lockspace that is about to start. Answered when this node may write to
+    /// them, and refused if reservations cannot protect one. There is no timeout.
+    Cover {
+        /// The name of the lockspace.
+        lockspace: String,
+    },
     /// Have each device of a node asked from here how the node is, which changes nothing. Refused
     /// while this node fences, and given up when it begins to.
     Test {
@@ -150,10 +159,13 @@ impl Request {
     #[must_use]
     pub fn is_public(&self) -> bool {
         match self {
-            Self::Status | Self::Plan { .. } | Self::Why { .. } | Self::History => true,
+            Self::Status | Self::Plan { .. } | Self::Why { .. } | Self::History | Self::Storage => {
+                true
+            }
             Self::Test { .. }
             | Self::Validate { .. }
             | Self::Dump
+            | Self::Cover { .. }
             | Self::Subscribe { .. }
             | Self::Fence { .. }
             | Self::EnsureFenced { .. }
@@ -180,6 +192,8 @@ pub enum Reply {
     Why(Box<Why>),
     /// To [`Request::History`], the oldest first.
     History(Vec<Past>),
+    /// To [`Request::Storage`].
+    Storage(storage::Storage),
     /// To [`Request::Test`].
     Test(Vec<Tested>),
     /// To [`Request::Validate`]: the reasons to refuse the configuration, if any.
@@ -230,6 +244,9 @@ pub struct State {
     /// would fail, so it must not join a lockspace.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_unfencing: bool,
+    /// The cluster uses reservations, so [`Request::Cover`] must precede each lockspace's join.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_cover: bool,
 }
 
 /// How a victim was cleared.

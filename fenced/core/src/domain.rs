@@ -201,7 +201,7 @@ impl Domain {
                 }
             }
             Message::Ask {} => self.replicate(now, fx, |it, out| it.handle_ask(now, from, out)),
-            Message::Open { number } => {
+            Message::Open { number, .. } => {
                 fx.extend((is_own && self.is_sound()).then_some(Effect::Open { number }));
             }
             Message::Uses { lockspaces } => self.lockspaces.note(from, lockspaces),

@@ -4,6 +4,7 @@
 
 mod clients;
 mod context;
+mod disks;
 mod io;
 mod published;
 mod reload;
@@ -32,6 +33,7 @@ use crate::NodeId;
 use crate::domain::Domain;
 use crate::domain::Effect;
 use crate::domain::commands::Undelivered;
+use storage_core::Storage;
 
 /// The group that all fence daemons join.
 pub const GROUP: &str = "fence:default";
@@ -53,6 +55,7 @@ struct Parts {
     requests: Requests,
     clients: Clients,
     unfencing: Unfencing,
+    storage: Option<Storage>,
     reload: Reload,
     published: Published,
 }
@@ -64,12 +67,17 @@ impl Node {
         let mut domain = Domain::new(settings.domain.clone());
         domain.remember(stored.state);
         domain.resume_tie(stored.tie);
+        let storage = settings
+            .storage
+            .clone()
+            .map(|it| Storage::new(settings.domain.node, it, stored.luns));
         let reload = Reload::new(settings);
         let parts = Parts {
             requests: Requests::default(),
             clients: Clients::default(),
             unfencing: Unfencing::new(reload.own_unfencing(), stored.unfencing),
             reload,
+            storage,
             published: Published::default(),
         };
         Self { domain, parts }
@@ -83,7 +91,13 @@ impl Node {
             effects: Vec::new(),
             out,
         };
-        self.parts.route(&mut cx, input);
+        let input = match &mut self.parts.storage {
+            Some(storage) => disks::route(storage, &cx, input),
+            None => Some(input),
+        };
+        if let Some(input) = input {
+            self.parts.route(&mut cx, input);
+        }
         self.parts.settle(&mut cx);
     }
 
@@ -94,6 +108,7 @@ impl Node {
             self.domain.next_timeout(),
             self.parts.requests.next_timeout(),
             self.parts.unfencing.next_timeout(),
+            self.parts.storage.as_ref().map(Storage::next_timeout),
         ];
         all.into_iter().flatten().min()
     }
@@ -113,7 +128,14 @@ impl Node {
     /// Whether this node has yet to unfence itself.
     #[must_use]
     pub fn awaits_unfencing(&self) -> bool {
-        self.parts.unfencing.is_pending()
+        self.parts.awaits_unfencing()
+    }
+
+    /// The state of shared storage.
+    #[must_use]
+    pub fn storage(&self, now: Instant) -> storage_core::Status {
+        let status = |it: &Storage| it.status(now, &disks::cluster(&self.domain));
+        self.parts.storage.as_ref().map(status).unwrap_or_default()
     }
 
     /// The failure of a client for which this daemon must keep running, if there is one.
@@ -135,6 +157,10 @@ impl Node {
 }
 
 impl Parts {
+    fn awaits_unfencing(&self) -> bool {
+        self.unfencing.is_pending() || self.storage.as_ref().is_some_and(Storage::awaits_unfencing)
+    }
+
     fn route(&mut self, cx: &mut Context, input: Input) {
         let (now, domain, fx) = (cx.now, &mut *cx.domain, &mut cx.effects);
         match input {
@@ -154,6 +180,7 @@ impl Parts {
             Input::PeerExpelled(node, boot) => domain.handle_expelled(now, node, boot, fx),
             Input::Tie(tie) => domain.handle_tie(now, tie, fx),
             Input::Refuted(node, method) => domain.handle_refuted(now, node, method, fx),
+            Input::Storage(_) => {}
             Input::Timeout => domain.handle_timeout(now, fx),
             Input::AgentReady { node, run, .. } if self.reload.is_renamed(node) => {
                 fx.push(Effect::Abandon { node, run });
@@ -192,10 +219,11 @@ impl Parts {
     }
 
     fn route_request(&mut self, cx: &mut Context, caller: Caller, request: Request) {
+        let awaits_unfencing = self.awaits_unfencing();
         let (requests, clients) = (&mut self.requests, &mut self.clients);
         match request {
             Request::Subscribe => {
-                clients.publish(cx, self.unfencing.is_pending());
+                clients.publish(cx, awaits_unfencing);
                 cx.out.push(Output::Reply(caller, Reply::Done));
                 clients.subscribe(cx, caller.client);
             }
@@ -225,15 +253,22 @@ impl Parts {
 
     /// Carries out the consequences of an input. A reply follows the state that it has produced.
     fn settle(&mut self, cx: &mut Context) {
+        if let Some(storage) = &mut self.storage {
+            disks::poll(storage, cx, &mut self.requests);
+        }
         self.route_effects(cx);
         if let Some(settings) = self.reload.poll(cx.domain) {
             cx.out.push(Output::Reconfigured);
             cx.domain
                 .reconfigure(cx.now, settings.domain.clone(), &mut cx.effects);
+            if let Some((storage, new)) = self.storage.as_mut().zip(settings.storage.clone()) {
+                storage.reconfigure(new);
+                disks::poll(storage, cx, &mut self.requests);
+            }
             self.unfencing.reconfigure(cx, self.reload.own_unfencing());
         }
         self.unfencing.poll(cx);
-        self.clients.publish(cx, self.unfencing.is_pending());
+        self.clients.publish(cx, self.awaits_unfencing());
         self.published.update(cx);
         self.requests.poll(cx, &self.reload);
         self.route_effects(cx);

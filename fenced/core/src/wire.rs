@@ -130,6 +130,9 @@ pub enum Message {
     Open {
         /// Number of the attempt.
         number: u64,
+        /// A part of a report on shared storage. Such a message has the number 0.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        storage: Option<storage_core::report::Part>,
     },
     /// How many lockspaces the sender's node uses, which decides who is spared in a tie.
     Uses {
@@ -429,7 +432,7 @@ mod tests {
                 ),
             ),
             (Message::Ask {}, r#"{"ask":{}}"#.into()),
-            (Message::Open { number: 3 }, r#"{"open":{"number":3}}"#.into()),
+            (Message::Open { number: 3, storage: None }, r#"{"open":{"number":3}}"#.into()),
             (
                 Message::Uses { lockspaces: 2 },
                 r#"{"uses":{"lockspaces":2}}"#.into(),

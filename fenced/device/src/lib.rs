@@ -10,6 +10,7 @@ mod secrets;
 
 pub use complaint::Complaint;
 pub use complaint::Severity;
+pub use program::RESERVATION;
 pub use program::find;
 pub use program::missing_agents;
 pub use program::search_path;

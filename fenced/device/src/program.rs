@@ -9,6 +9,9 @@ use cmand_config::Config;
 
 use crate::complaint::Complaint;
 
+/// The built-in agent for SCSI and NVMe reservations. It has no program.
+pub const RESERVATION: &str = "fence_reservation";
+
 /// The search path of a process that was started without `PATH`.
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -36,7 +39,10 @@ pub fn find(agent: &str) -> Option<PathBuf> {
 /// One error for each agent that is not installed.
 pub fn missing_agents(config: &Config) -> impl Iterator<Item = Complaint> {
     let mut seen = BTreeSet::new();
-    let devices = config.fence_devices.iter();
+    let devices = config
+        .fence_devices
+        .iter()
+        .filter(|it| it.agent != RESERVATION);
     devices
         .filter(move |device| seen.insert(&device.agent) && find(&device.agent).is_none())
         .map(|device| Complaint::unusable_agent(device.line, &device.agent, "program not found"))

@@ -15,7 +15,12 @@ use watchdog_driver::Host;
 use crate::watchdog::Watchdog;
 
 /// The reasons to refuse the configuration with this text.
-pub(super) async fn errors(text: &str, own: NodeId, active: Option<&Watchdog>) -> Vec<Finding> {
+pub(super) async fn errors(
+    text: &str,
+    own: NodeId,
+    active: Option<&Watchdog>,
+    active_scheme: Option<storage_core::Scheme>,
+) -> Vec<Finding> {
     let finding = |line, message| Finding { line, message };
     let config = match config::parse(text) {
         Ok(config) => config,
@@ -50,6 +55,19 @@ pub(super) async fn errors(text: &str, own: NodeId, active: Option<&Watchdog>) -
         Ok(plan) => plan,
         Err(error) => return vec![finding(0, error.to_string())],
     };
+    if let Some(mut scheme) = plan
+        .scheme(&config.cluster.name, own)
+        .filter(|it| it.is_native)
+    {
+        let old = active_scheme.unwrap_or_default();
+        scheme
+            .listed
+            .retain(|file, _| !(old.is_native && old.listed.contains_key(file)));
+        scheme.owners.extend(old.owners);
+        if let Some(message) = crate::storage::helper::objection(&scheme).await {
+            return vec![finding(0, message)];
+        }
+    }
     plan.ask_agents().await;
     let errors = plan.errors();
     errors

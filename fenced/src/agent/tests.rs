@@ -225,6 +225,7 @@ async fn a_spared_node_has_no_run_and_nothing_is_reported_of_it() {
             | Report::Restored { .. }
             | Report::Refuted { .. }
             | Report::Planned { .. }
+            | Report::Storage(..)
             | Report::Probed { .. }
             | Report::Settings { .. }
             | Report::Tested { .. }

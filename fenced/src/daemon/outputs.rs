@@ -31,13 +31,14 @@ impl Daemon {
     pub(super) async fn feed(&mut self, mut next: Option<Input>) -> Result<(), DaemonError> {
         while let Some(input) = next {
             let (mut outputs, mut checks_file) = (Vec::new(), false);
-            self.node.handle(self.now(), input, &mut outputs);
+            let now = self.now();
+            self.node.handle(now, input, &mut outputs);
             for output in outputs {
                 // The file may have changed before cmand could report it, or have conflicted only
                 // with the previous settings.
                 checks_file |= matches!(&output, Output::Domain(it) if **it == Effect::Known)
                     || matches!(output, Output::Reconfigured);
-                if let Some(request) = self.execute(output) {
+                if let Some(request) = self.execute(output, now) {
                     self.cmand.0.send(&request).await?;
                 }
             }
@@ -53,7 +54,7 @@ impl Daemon {
     }
 
     /// Returns the request to cmand, if the output needs one.
-    fn execute(&mut self, output: Output) -> Option<Request> {
+    fn execute(&mut self, output: Output, now: fenced_core::Instant) -> Option<Request> {
         let plan = &self.settings.plan;
         match output {
             Output::Domain(effect) => return self.execute_effect(*effect),
@@ -83,6 +84,7 @@ impl Daemon {
                 let state = fenced_client::State {
                     view: state.view,
                     victims: state.victims,
+                    needs_cover: self.settings.storage.scheme.is_some(),
                     awaits_unfencing,
                 };
                 self.server
@@ -108,6 +110,7 @@ impl Daemon {
                 self.unfencing
                     .start(attempt, calls, self.agents.sender().clone());
             }
+            Output::Storage(output) => self.execute_storage(output, now),
             Output::EndWindow => self.agents.end_maintenance(),
             Output::CancelUnfencing => self.unfencing.cancel(),
             Output::Save(state) => self.state_file.keep(state),

@@ -29,6 +29,7 @@ impl Daemon {
         let (domain, names) = (self.node.domain(), &self.settings.names);
         let mut status = report::status(domain, names, self.journal.last_failure());
         (status.doing, status.devices) = (self.doing(None), self.devices.all());
+        self.update_reservation_devices(&mut status.devices);
         status.complaints = Vec::from_iter(self.settings.plan.errors().map(ToString::to_string));
         if self.node.awaits_unfencing() && !status.last_failure.is_empty() {
             let text = "this node is not unfenced yet; see `fence_tool ls`";

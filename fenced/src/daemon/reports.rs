@@ -53,6 +53,7 @@ impl Daemon {
                 let result = result.map_err(|why| self.journal.record_unfencing_error(why));
                 return Some(Input::Unfenced(attempt, result.is_ok()));
             }
+            Report::Storage(node, request) => return self.handle_storage_request(node, request),
             Report::Refuted(node, method) => return Some(Input::Refuted(node, method)),
             Report::Restored(number, result) => return Some(Input::Restored(number, result)),
             Report::Probed {

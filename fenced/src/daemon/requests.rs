@@ -13,11 +13,13 @@ use fenced_core::node::Input;
 
 use super::Daemon;
 use crate::replies;
+use crate::storage;
 
 /// What becomes of a request.
 enum Route {
     Reply(Reply),
     Core(node::Request),
+    Storage(storage_core::Input),
     /// A task's report will have the answer.
     Task,
 }
@@ -41,6 +43,7 @@ impl Daemon {
                     return Some(Input::Request(Caller { client, id }, request));
                 }
                 Ok(Route::Reply(reply)) => self.reply((client, id), Ok(reply)),
+                Ok(Route::Storage(input)) => return Some(Input::Storage(input)),
                 Ok(Route::Task) => {}
                 Err(refusal) => self.reply((client, id), Err(refusal)),
             },
@@ -73,6 +76,17 @@ impl Daemon {
                 Route::Reply(Reply::Fenced(self.node.domain().is_fenced(node)))
             }
             Request::History => Route::Reply(Reply::History(self.history())),
+            Request::Storage => {
+                let status = self.node.storage(self.now());
+                Route::Reply(Reply::Storage(storage::status::convert(
+                    status,
+                    &self.settings,
+                )))
+            }
+            Request::Cover { lockspace } => {
+                let request = self.storage.add(storage::Asker::Client(asker));
+                Route::Storage(storage_core::Input::Cover { request, lockspace })
+            }
             Request::Dump => Route::Reply(Reply::Dump(self.log.dump())),
             Request::GiveWay => self.give_way().map(|()| Route::Reply(Reply::Done))?,
             Request::Plan { node } if self.settings.watchdog.is_some() => {
@@ -86,7 +100,9 @@ impl Daemon {
                 Route::Task
             }
             Request::Validate { text } => {
-                self.agents.validate(text, self.settings.domain.node, asker);
+                let scheme = self.settings.storage.scheme.clone();
+                self.agents
+                    .validate(text, self.settings.domain.node, scheme, asker);
                 Route::Task
             }
             Request::Subscribe { client: name } => {

@@ -48,20 +48,20 @@ impl<'a> Device<'a> {
                 attribute("queue/logical_block_size").parse().unwrap_or(512),
                 command,
             ),
+            Protocol::Nvme | Protocol::Other if command == Command::ReadBlock => {
+                read_block(file).map(|()| Answer::Done)
+            }
             Protocol::Nvme => Namespace {
                 file,
                 id: attribute("nsid").parse().unwrap_or(0),
             }
             .execute(command),
-            Protocol::Other if command == Command::ReadBlock => {
-                read_block(file).map(|()| Answer::Done)
-            }
             Protocol::Other => Err(Error::Unsupported),
         }
     }
 }
 
-pub(crate) fn read_block(file: &File) -> Result<(), Error> {
+fn read_block(file: &File) -> Result<(), Error> {
     let mut buffer = vec![0; 2 * BLOCK_BYTES];
     let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
     Ok(file.read_exact_at(&mut buffer[start..][..BLOCK_BYTES], 0)?)

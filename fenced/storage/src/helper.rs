@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::sync::Mutex;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use nix::sys::resource;
 use nix::sys::socket;
 use nix::sys::socket::AddressFamily;
 use nix::sys::socket::MsgFlags;
@@ -69,7 +71,7 @@ struct Helper {
     lock: PathBuf,
 }
 
-/// Serves until the standard input closes. Each registration holds a shared lock on the file `lock`,
+/// Serves until the standard input closes. Each registration holds a shared lock on `lock`,
 /// so a new helper starts only when those of its predecessor have ended.
 ///
 /// # Errors
@@ -78,9 +80,12 @@ pub fn serve(lock: &Path) -> io::Result<()> {
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::SIGKILL)?;
     nix::sys::prctl::set_name(c"fenced-storage")?;
     // Each path can have two open files, and a SAN has thousands of paths.
-    let (_, most) = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)?;
-    nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE, most, most)?;
-    std::os::unix::fs::OpenOptionsExt::mode(File::options().create(true).append(true), 0o600)
+    let (_, most) = resource::getrlimit(resource::Resource::RLIMIT_NOFILE)?;
+    resource::setrlimit(resource::Resource::RLIMIT_NOFILE, most, most)?;
+    File::options()
+        .create(true)
+        .append(true)
+        .mode(0o600)
         .open(lock)?
         .lock()?;
     let surveyor = Mutex::new(Surveyor::new(Some(notify)));

@@ -26,3 +26,15 @@ mod users;
 pub fn has_lockspaces() -> bool {
     !sysfs::Sysfs::local().lockspaces().is_empty()
 }
+
+/// Whether a lockspace may guard a disk. Like [`has_lockspaces`], this cannot hang.
+#[must_use]
+pub fn has_users() -> bool {
+    let sysfs = sysfs::Sysfs::local();
+    // The names of OCFS2's and md's lockspaces are UUIDs.
+    let has_gfs2 = !sysfs.list("sys/fs/gfs2").is_empty();
+    sysfs
+        .lockspaces()
+        .iter()
+        .any(|it| has_gfs2 || it.starts_with("lvm_") || it.len() >= 32)
+}

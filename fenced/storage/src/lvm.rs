@@ -1,99 +1,130 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Finds the physical volumes of shared volume groups, before a logical volume is active on them.
 //!
-//! `pvs` opens every disk. So it runs only just after an LVM command has done the same: when a
-//! group's lockspace starts, and when the group's backup file changes. Its result expires, because
-//! another node may remove a volume. By then the cluster's keys mark the LUNs.
+//! `pvs` opens every disk, so it never runs periodically. It runs when a group's lockspace starts,
+//! when the group's backup file changes, when a peer's use of a LUN changes, and when a device
+//! appears while a volume is missing.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::process::Stdio;
-use std::sync::Arc;
-use std::sync::OnceLock;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::mpsc::Receiver;
 use std::time::SystemTime;
+
+use storage_core::disk::Path;
 
 use crate::sysfs::Sysfs;
 use crate::users::User;
 
-const LIFETIME: Duration = Duration::from_secs(30);
-
-struct Lookup {
-    backup: Option<SystemTime>,
-    /// When it ended, and the device files that it found.
-    result: Arc<OnceLock<(Instant, Vec<String>)>>,
+#[derive(Default)]
+struct Group {
+    /// The time of the backup file and the count of peers' changes, at the last lookup.
+    version: Option<(Option<SystemTime>, u64)>,
+    /// The highest disk sequence number at that time.
+    newest: u64,
+    lookup: Option<Receiver<Vec<Path>>>,
+    /// The devices that were found. Another disk may get the name of one that is removed.
+    volumes: Option<Vec<Path>>,
 }
 
-/// The last lookup of each volume group.
+/// The volume groups that have a lockspace.
 #[derive(Default)]
-pub(crate) struct Groups(BTreeMap<String, Lookup>);
+pub(crate) struct Groups(BTreeMap<String, Group>);
 
 impl Groups {
     /// Starts the lookups that are due. Each one calls `notify` when it ends.
-    pub(crate) fn update(&mut self, sysfs: &Sysfs, lockspaces: &BTreeSet<String>, notify: fn()) {
+    pub(crate) fn update(
+        &mut self,
+        sysfs: &Sysfs,
+        lockspaces: &BTreeSet<String>,
+        peer_changes: u64,
+        notify: fn(),
+    ) {
         let names = lockspaces.iter().filter_map(|it| it.strip_prefix("lvm_"));
         let names = BTreeSet::from_iter(names.filter(|it| *it != "global"));
         self.0.retain(|name, _| names.contains(name.as_str()));
+        let newest = std::cell::LazyCell::new(|| {
+            let usable = sysfs
+                .list("sys/block")
+                .into_iter()
+                .filter(|it| sysfs.attribute(it, "size") != "0");
+            usable.map(|it| sysfs.path(&it).sequence).max().unwrap_or(0)
+        });
         for name in names {
-            let file = sysfs.0.join("etc/lvm/backup").join(name);
-            let backup = file.metadata().and_then(|it| it.modified()).ok();
-            if self
-                .0
-                .get(name)
-                .is_none_or(|it| it.backup != backup && it.result.get().is_some())
-            {
-                let (name, result) = (name.to_owned(), Arc::new(OnceLock::new()));
-                self.0.insert(
-                    name.clone(),
-                    Lookup {
-                        backup,
-                        result: Arc::clone(&result),
-                    },
-                );
-                std::thread::spawn(move || {
-                    let files = physical_volumes(&name);
-                    result.get_or_init(|| (Instant::now(), files));
-                    notify();
-                });
+            let group = self.0.entry(name.to_owned()).or_default();
+            if let Some(volumes) = group.lookup.as_ref().and_then(|it| it.try_recv().ok()) {
+                group.lookup = None;
+                // A group has at least one volume, so an empty result is a failure.
+                if !volumes.is_empty() || group.volumes.is_none() {
+                    group.volumes = Some(volumes);
+                }
+            }
+            let backup = sysfs.0.join("etc/lvm/backup").join(name).metadata();
+            let version = Some((backup.and_then(|it| it.modified()).ok(), peer_changes));
+            let is_complete = group
+                .volumes
+                .as_ref()
+                .is_some_and(|all| !all.is_empty() && all.iter().all(|it| is_present(sysfs, it)));
+            let is_due = group.version != version || !is_complete && group.newest < *newest;
+            if group.lookup.is_none() && is_due {
+                group.newest = *newest;
+                let (name, (sender, lookup)) = (name.to_owned(), std::sync::mpsc::channel());
+                (group.version, group.lookup) = (version, Some(lookup));
+                std::thread::spawn(move || sender.send(physical_volumes(&name)).map(|()| notify()));
             }
         }
     }
 
-    /// Adds the known volumes to `users`, and returns the lockspaces whose lookups still run.
-    pub(crate) fn report(
-        &self,
-        sysfs: &Sysfs,
-        starting: &BTreeSet<String>,
-        users: &mut Vec<User>,
-    ) -> BTreeSet<String> {
-        let mut unresolved = BTreeSet::new();
-        for (name, lookup) in &self.0 {
-            let lockspace = format!("lvm_{name}");
-            match lookup.result.get() {
-                None => drop(unresolved.insert(lockspace)),
-                Some((at, _)) if at.elapsed() > LIFETIME && !starting.contains(&lockspace) => {}
-                Some((_, files)) => {
-                    let devices = files.iter().filter_map(|it| sysfs.by_file(it));
-                    users.extend(devices.map(|it| User::of_group(name, &it, false)));
-                }
-            }
-        }
-        unresolved
+    /// The lockspaces whose first lookup still runs.
+    pub(crate) fn unresolved(&self) -> BTreeSet<String> {
+        self.0
+            .iter()
+            .filter(|it| it.1.volumes.is_none())
+            .map(|it| format!("lvm_{}", it.0))
+            .collect()
+    }
+
+    /// The groups that `pvs` does not show.
+    pub(crate) fn unknown(&self) -> impl Iterator<Item = User> {
+        let empty = self
+            .0
+            .iter()
+            .filter(|it| it.1.volumes.as_ref().is_some_and(Vec::is_empty));
+        empty.map(|(name, _)| User::of_group(name, "", false))
+    }
+
+    pub(crate) fn users(&self, sysfs: &Sysfs) -> impl Iterator<Item = User> {
+        self.0.iter().flat_map(move |(name, group)| {
+            let present = group
+                .volumes
+                .iter()
+                .flatten()
+                .filter(|it| is_present(sysfs, it));
+            present.map(|it| User::of_group(name, &it.name, false))
+        })
     }
 }
 
+fn is_present(sysfs: &Sysfs, volume: &Path) -> bool {
+    !volume.name.is_empty() && sysfs.path(&volume.name) == *volume
+}
+
+/// A missing volume has an empty name. The group may be in any devices file, so this uses none.
 /// It takes no lock, because the group's lockspace is waiting for the result.
-fn physical_volumes(group: &str) -> Vec<String> {
+fn physical_volumes(group: &str) -> Vec<Path> {
     let arguments = "pvs --readonly --nolocking --shared --noheadings -o vg_shared,vg_name,pv_name";
     let output = Command::new("lvm")
         .args(arguments.split(' '))
+        .args(["--config", "devices/use_devicesfile=0"])
         .stdin(Stdio::null())
         .output();
     let output = output.map(|it| it.stdout).unwrap_or_default();
+    let sysfs = Sysfs::local();
     let volume = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
-        ["shared", name, file] if name == group => Some(file.to_owned()),
+        ["shared", name, file] if name == group => {
+            Some(sysfs.path(&sysfs.by_file(file).unwrap_or_default()))
+        }
         _ => None,
     };
     String::from_utf8_lossy(&output)

@@ -41,7 +41,7 @@ impl Namespace<'_> {
             |kind: Type| (TYPES.iter().position(|it| *it == kind.0).unwrap_or(0) as u32) << 8;
         match command {
             Command::ReadKeys => return self.report().map(Answer::Keys),
-            Command::ReadBlock => crate::device::read_block(self.file),
+            Command::ReadBlock => Err(Error::Unsupported),
             Command::Verify(key) => self.register(REPLACE, [key, key]),
             Command::Register(key) => match self.register(0, [Key(0), key]) {
                 Err(Error::Conflict) => self.register(REPLACE | IGNORE_KEY, [Key(0), key]),

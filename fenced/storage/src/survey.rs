@@ -47,10 +47,11 @@ impl Surveyor {
         let (sysfs, earlier) = (&self.sysfs, std::mem::take(&mut self.memory));
         let lockspaces = &sysfs.lockspaces() | &scope.starting;
         if let Some(notify) = self.notify.filter(|_| scope.listed.is_some()) {
-            self.groups.update(sysfs, &lockspaces, notify);
+            self.groups
+                .update(sysfs, &lockspaces, scope.peer_changes, notify);
         }
         let mut users = users::find(sysfs, &lockspaces);
-        let unresolved = self.groups.report(sysfs, &scope.starting, &mut users);
+        users.extend(self.groups.users(sysfs));
         let mut walk = Walk {
             sysfs,
             earlier,
@@ -66,7 +67,16 @@ impl Surveyor {
                 disk.users
                     .insert(user.lockspace.clone(), user.label.clone());
                 disk.is_active |= user.is_active;
+                disk.is_idle_mirror |= sysfs.is_idle_array(&user.device);
             }
+        }
+        // A LUN without paths keeps the lockspace waiting, and shows in health.
+        for user in self.groups.unknown() {
+            let disk = walk
+                .disks
+                .entry(printable(&format!("unknown.{}", user.label)))
+                .or_default();
+            disk.users.insert(user.lockspace, user.label);
         }
         let listed = scope.listed.iter().flatten();
         let errors = listed
@@ -75,7 +85,7 @@ impl Surveyor {
         Survey {
             disks: walk.disks,
             errors,
-            unresolved,
+            unresolved: self.groups.unresolved(),
         }
     }
 }

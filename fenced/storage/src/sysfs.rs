@@ -112,6 +112,15 @@ impl Sysfs {
         all
     }
 
+    pub(crate) fn is_idle_array(&self, device: &str) -> bool {
+        device.starts_with("md")
+            && self.attribute(device, "md/array_state") != "write-pending"
+            && self
+                .attribute(device, "inflight")
+                .split_whitespace()
+                .all(|it| it == "0")
+    }
+
     pub(crate) fn path(&self, device: &str) -> Path {
         Path {
             name: device.to_owned(),

@@ -38,7 +38,6 @@ pub(crate) fn find(sysfs: &Sysfs, lockspaces: &BTreeSet<String>) -> Vec<User> {
     let mut all = Vec::new();
     for table in sysfs.list("sys/fs/gfs2") {
         let text = |name: &str| sysfs.text(&format!("sys/fs/gfs2/{table}/{name}"));
-        // `proto_name` cannot be read safely during a mount, so the lockspace shows the protocol.
         if let (Some((_, lockspace)), id) = (table.split_once(':'), text("id"))
             && !id.is_empty()
         {
@@ -59,11 +58,12 @@ pub(crate) fn find(sysfs: &Sysfs, lockspaces: &BTreeSet<String>) -> Vec<User> {
             all.push(User::of_group(&group_of(&text("dm/name")), &device, true));
         }
     }
-    for lockspace in lockspaces {
+    let devices = std::cell::LazyCell::new(|| ocfs2_devices(sysfs));
+    for lockspace in lockspaces.iter().filter(|it| is_ocfs2(it)) {
         all.extend(
-            ocfs2(sysfs, lockspace)
+            devices
                 .iter()
-                .map(|it| User::new(lockspace, "ocfs2", lockspace, it)),
+                .map(|it| User::new(lockspace, "ocfs2", "volume", it)),
         );
     }
     all.retain(|it| lockspaces.contains(&it.lockspace));
@@ -79,20 +79,36 @@ fn group_of(name: &str) -> String {
         .replace('/', "-")
 }
 
-/// OCFS2 names its lockspace after its UUID, and shows its device only once it is mounted.
-fn ocfs2(sysfs: &Sysfs, lockspace: &str) -> BTreeSet<String> {
-    if lockspace.len() != 32
-        || !lockspace
+/// OCFS2 names its lockspace after its UUID.
+fn is_ocfs2(lockspace: &str) -> bool {
+    lockspace.len() == 32
+        && lockspace
             .bytes()
             .all(|it| matches!(it, b'0'..=b'9' | b'A'..=b'F'))
-    {
-        return BTreeSet::new();
+}
+
+/// The devices of all clustered OCFS2 mounts, including those in progress. The kernel does not show
+/// which has which UUID, and udev's link may be missing or lead to a snapshot.
+fn ocfs2_devices(sysfs: &Sysfs) -> BTreeSet<String> {
+    let mut all = &sysfs.list("sys/fs/ocfs2") & &sysfs.list("sys/class/block");
+    for line in sysfs.text("proc/self/mountinfo").lines() {
+        if line.contains(" - ocfs2 ")
+            && !line.contains("cluster_stack=")
+            && let Some(local) = line.split(' ').nth(2).and_then(|it| sysfs.by_number(it))
+        {
+            all.remove(&local);
+        }
     }
-    let uuid = [0..8, 8..12, 12..16, 16..20, 20..32]
-        .map(|it| &lockspace[it])
-        .join("-");
-    if let Some(device) = sysfs.by_file(&format!("dev/disk/by-uuid/{}", uuid.to_lowercase())) {
-        return BTreeSet::from([device]);
+    for pid in sysfs.list("proc") {
+        let text = |name: &str| sysfs.text(&format!("proc/{pid}/{name}"));
+        if text("comm") == "mount.ocfs2" && text("status").contains("\nUid:\t0\t") {
+            all.extend(
+                text("cmdline")
+                    .split('\0')
+                    .nth(1)
+                    .and_then(|it| sysfs.by_file(it)),
+            );
+        }
     }
-    &sysfs.list("sys/fs/ocfs2") & &sysfs.list("sys/class/block")
+    all
 }

@@ -192,6 +192,7 @@ pub(crate) fn state(view: u64, victims: &[u32]) -> State {
         view,
         victims: victims.iter().map(|id| NodeId(*id)).collect(),
         awaits_unfencing: false,
+        needs_cover: false,
     }
 }
 

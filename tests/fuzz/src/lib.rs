@@ -22,6 +22,7 @@ pub mod metadata;
 pub mod netlink;
 pub mod packets;
 pub mod pill_disk;
+pub mod reservations;
 pub mod waits;
 pub mod witness;
 
@@ -39,7 +40,7 @@ pub struct Target {
 }
 
 /// All targets, by which tests and tools find them.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 16] = [
     Target {
         name: "library",
         run: library::run,
@@ -104,6 +105,11 @@ pub const TARGETS: [Target; 15] = [
         name: "pill_disk",
         run: pill_disk::run,
         seeds: pill_disk::seeds,
+    },
+    Target {
+        name: "reservations",
+        run: reservations::run,
+        seeds: reservations::seeds,
     },
     Target {
         name: "config",

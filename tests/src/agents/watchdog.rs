@@ -67,13 +67,25 @@ impl Agents {
             all.insert(run, operation);
             announce_agent(cluster, node, (Who::Fenced, process), victim, run)?;
         } else if let Effect::Begin { node: victim, run } = *effect {
-            self.start_operation(cluster, node, victim.0, run);
+            if cluster.env.plan.has(Feature::Reservations)
+                && all.get(&run).is_some_and(|it| !it.is_tie)
+            {
+                crate::san::exclude(&mut cluster.env, node, process, victim, run);
+            } else {
+                self.start_operation(cluster, node, victim.0, run);
+            }
         } else if let Effect::Spare { node } | Effect::Cleared { node, .. } = *effect {
             end(node, matches!(effect, Effect::Spare { .. }));
         } else if let Effect::Abandon { run, .. } = effect {
             all.remove(run);
         }
         Ok(())
+    }
+
+    pub(crate) fn excluded(&self, cluster: &mut Cluster, node: u32, process: u64, run: u64) {
+        if let Some(operation) = self.operations[&process].get(&run) {
+            self.start_operation(cluster, node, operation.victim.0, run);
+        }
     }
 
     /// Starts an announced operation. Some use a power method, and some wait for one to fail.

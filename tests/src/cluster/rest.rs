@@ -142,7 +142,12 @@ impl Cluster {
             let hangs = self.env.hanging(*node).map(|who| -> Unrest<'_> {
                 Box::new(move || format!("node {node}: {who:?} hangs and nobody minds"))
             });
-            unrest.into_iter().chain(hangs)
+            let is_exposed =
+                self.env.plan.has(crate::Feature::Reservations) && !self.env.san.protects(*node);
+            let lun = is_exposed.then(|| -> Unrest<'_> {
+                Box::new(move || format!("node {node}: its LUN is unprotected"))
+            });
+            unrest.into_iter().chain(hangs).chain(lun)
         });
         let locks = self.env.machines.keys().filter_map(|node| {
             let (handle, lock) = self.env.checks.locks.of_node(*node).next()?;

@@ -115,6 +115,7 @@ pub(crate) struct Machine {
     /// When the domain recorded this boot as fabric-fenced.
     pub(crate) cut_off_ms: Option<u64>,
     pub(crate) is_unfenced: bool,
+    pub(crate) initiator: super::san::Initiator,
     /// The operator knows that it was fabric-fenced in some boot.
     pub(super) is_watched: bool,
     /// Nothing runs until then, as on a virtual machine that gets no time.
@@ -149,6 +150,7 @@ impl Machine {
         } = std::mem::take(self);
         // These files are in /run.
         (disk.fence_files.tie, disk.fence_files.unfencing) = (None, None);
+        disk.fence_files.luns.clear();
         *self = Self {
             up,
             boot: boot + u32::from(up),

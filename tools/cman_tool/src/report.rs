@@ -47,7 +47,7 @@ const LOOK: Duration = Duration::from_millis(20);
 
 /// Each command, and the file its answer goes to. `HOURS` stands for how far logs go back.
 /// A word that ends in `UNITS` is repeated for each unit of the daemons.
-const COMMANDS: [(&str, &[&str]); 31] = [
+const COMMANDS: [(&str, &[&str]); 32] = [
     ("cman_tool/status.json", &["cman_tool", "status", "--json"]),
     ("cman_tool/nodes.json", &["cman_tool", "nodes", "--json"]),
     ("cman_tool/health.txt", &["cman_tool", "health"]),
@@ -60,6 +60,10 @@ const COMMANDS: [(&str, &[&str]); 31] = [
     (
         "fence_tool/history.json",
         &["fence_tool", "history", "--json"],
+    ),
+    (
+        "fence_tool/storage.json",
+        &["fence_tool", "storage", "status", "--json"],
     ),
     ("fence_tool/dump.txt", &["fence_tool", "dump"]),
     (

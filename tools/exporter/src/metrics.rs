@@ -38,6 +38,10 @@ pub fn render(Observation { snapshot, module }: &Observation, totals: &Totals) -
     if let Ok(cmand) = &snapshot.cmand {
         membership(&mut out, cmand);
         corosync(&mut out, cmand);
+        snapshot
+            .fenced
+            .iter()
+            .for_each(|it| storage(&mut out, it, cmand));
         for peer in cmand.nodes.iter().filter(|it| it.node != cmand.status.node) {
             links(&mut out, cmand, peer);
             module.iter().for_each(|it| dlm_peer(&mut out, it, peer));
@@ -152,6 +156,23 @@ fn fencing(out: &mut Samples, fenced: &Fenced) {
     for it in fenced.status.devices.iter().filter(|it| it.at > 0) {
         out.set(FENCE_DEVICE_UP, &[&it.name], it.answers);
         out.set(FENCE_DEVICE_CHECK_TIMESTAMP_SECONDS, &[&it.name], it.at);
+    }
+}
+
+fn storage(out: &mut Samples, Fenced { storage, .. }: &Fenced, cmand: &Cmand) {
+    for lun in &storage.luns {
+        let Some(own) = lun.nodes.iter().find(|it| it.node == cmand.status.node) else {
+            continue;
+        };
+        for (state, works) in [("up", true), ("down", false)] {
+            let count = own.paths.values().filter(|it| **it == works).count();
+            out.set(LUN_PATHS, &[&lun.id, state], count as u64);
+        }
+        out.set_ms(LUN_READ_AGE_SECONDS, &[&lun.id], own.read_age_ms);
+        if storage.reservations {
+            out.set(LUN_REGISTERED, &[&lun.id], own.key.is_some());
+            out.set(LUN_RESERVED, &[&lun.id], own.reserved);
+        }
     }
 }
 

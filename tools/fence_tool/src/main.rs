@@ -10,6 +10,7 @@ mod disk;
 mod join;
 mod metadata;
 mod render;
+mod storage;
 mod wait;
 mod watchdog;
 
@@ -132,6 +133,9 @@ enum Command {
     /// Create or list a poison-pill disk
     #[command(subcommand)]
     Disk(disk::Command),
+    /// Show the shared LUNs, or release the reservation of one
+    #[command(subcommand)]
+    Storage(storage::Command),
     /// Print the daemon's debug log
     Dump,
     /// Print the JSON schema of a command's output
@@ -189,6 +193,10 @@ const SCHEMAS: &schema::Schemas = &[
     ("ls", schema::of::<render::Listed>),
     ("metadata", schema::of::<Agent>),
     ("plan", schema::of::<Plan>),
+    (
+        "storage status",
+        schema::of::<fenced_client::storage::Storage>,
+    ),
     ("test", schema::of::<Vec<Tested>>),
     (
         "watchdog status",
@@ -276,6 +284,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             }
             show(options, out, &listing, |out| listing.render(out))?;
         }
+        Command::Storage(command) => command.run(options, out)?,
         Command::Dump => {
             let Reply::Dump(text) = ask(options, &Request::Dump)? else {
                 bail!(OTHER);
@@ -526,7 +535,14 @@ mod tests {
 
     #[test]
     fn answers_in_json_have_schemas() {
-        let silent = ["join", "fence", "unfence", "ack", "watchdog test"];
+        let silent = [
+            "join",
+            "fence",
+            "unfence",
+            "ack",
+            "watchdog test",
+            "storage release",
+        ];
         cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &silent);
     }
 }

@@ -76,6 +76,8 @@ async fn ack(socket: &Path, said: &str) -> (Output, Vec<Option<String>>) {
             | Request::GiveWay
             | Request::EnsureFenced { .. }
             | Request::IsFenced { .. }
+            | Request::Storage
+            | Request::Cover { .. }
             | Request::Unfence { .. }) => panic!("{other:?}"),
         };
         fenced.reply(client, id, reply);

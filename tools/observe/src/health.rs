@@ -9,6 +9,7 @@ use cmand_client::health::Health;
 use cmand_client::health::Topic;
 use dlm_controld_client::Lockspace;
 use dlm_controld_client::Wait;
+use fenced_client::storage;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -60,6 +61,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
     match &snapshot.fenced {
         Ok(fenced) => {
             found.victims(fenced, snapshot.time_ms / 1000);
+            found.storage(&fenced.storage);
             found.devices(&fenced.status);
             let is_quorate = snapshot.cmand.as_ref().is_ok_and(|it| it.status.quorate);
             if is_quorate && fenced.status.wait == fenced_client::Wait::Messages {
@@ -272,7 +274,13 @@ impl Findings {
         }
     }
 
-    fn victims(&mut self, Fenced { status, history }: &Fenced, now_s: u64) {
+    fn victims(
+        &mut self,
+        Fenced {
+            status, history, ..
+        }: &Fenced,
+        now_s: u64,
+    ) {
         for node in &status.nodes {
             if node.victim || status.tie.is_some_and(|tie| tie.node == node.node) {
                 let reason = if node.victim { &node.reason } else { "tie" };
@@ -296,6 +304,31 @@ impl Findings {
         }
     }
 
+    fn storage(&mut self, storage: &storage::Storage) {
+        for storage::Problem {
+            kind,
+            peer,
+            message,
+        } in storage.problems.iter().cloned()
+        {
+            let check = match kind {
+                storage::Kind::Unprotected => Check::STORAGE_UNPROTECTED,
+                storage::Kind::Stalled => Check::STORAGE_STALLED,
+                storage::Kind::Volatile => Check::STORAGE_VOLATILE,
+                storage::Kind::Degraded => Check::STORAGE_DEGRADED,
+            };
+            let message = peer
+                .as_ref()
+                .map(|it| format!("{it} reports: {message}"))
+                .unwrap_or(message);
+            self.0.push(Finding {
+                check,
+                message,
+                peer,
+            });
+        }
+    }
+
     fn devices(&mut self, status: &fenced_client::Status) {
         self.add_all(Check::FENCE_CONFIG, &status.complaints);
         for device in &status.devices {
@@ -303,7 +336,7 @@ impl Findings {
             if device.at == 0 {
                 let text = format!("device {name} has not been tested from this node");
                 self.add(Check::FENCE_DEVICE_UNTESTED, text);
-            } else if !device.answers {
+            } else if !device.answers && self.0.iter().all(|it| it.message != device.failure) {
                 let text = format!("device {name}: {}", device.failure);
                 self.add(Check::FENCE_DEVICE_FAILING, text);
             }

@@ -66,6 +66,8 @@ pub struct Fenced {
     pub status: fenced_client::Status,
     /// As in `fence_tool history`, oldest first.
     pub history: Vec<fenced_client::Past>,
+    /// As in `fence_tool storage status`; empty from releases before 0.4.0.
+    pub storage: fenced_client::storage::Storage,
 }
 
 impl Fenced {
@@ -155,6 +157,7 @@ fn fenced(session: &Session) -> Result<Fenced, Unavailable> {
     Ok(Fenced {
         status: *ask!(session, fenced_client, Status)?,
         history: ask!(session, fenced_client, History)?,
+        storage: optional(ask!(session, fenced_client, Storage))?.unwrap_or_default(),
     })
 }
 

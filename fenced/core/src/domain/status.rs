@@ -143,6 +143,15 @@ impl Domain {
         members.map(|member| member.node)
     }
 
+    pub(crate) fn boots(&self) -> impl Iterator<Item = (NodeId, BootId)> {
+        let members = self.group.view().into_iter().flat_map(|it| &it.members);
+        members.map(|it| (it.node, it.boot))
+    }
+
+    pub(crate) fn may_fence(&self) -> bool {
+        self.group.may_fence()
+    }
+
     /// The members of the domain.
     #[must_use]
     pub fn members(&self) -> &[NodeId] {

@@ -30,6 +30,8 @@ pub struct Settings {
     pub domain: Config,
     /// The nodes that unfence themselves when they join.
     pub unfencing: BTreeMap<NodeId, Digest>,
+    /// `None` leaves shared storage unwatched, as in releases before 0.4.0.
+    pub storage: Option<storage_core::Settings>,
 }
 
 /// What the previous daemon has stored.
@@ -41,6 +43,8 @@ pub struct Stored {
     pub tie: Option<TieStart>,
     /// From [`Output::SaveUnfencing`].
     pub unfencing: Option<Digest>,
+    /// From [`storage_core::Output::Save`].
+    pub luns: BTreeSet<String>,
 }
 
 /// The receiver of a reply.
@@ -111,6 +115,8 @@ pub enum Input {
     },
     /// The last usable configuration is ready.
     ConfigPrepared(Box<Settings>),
+    /// A result or a request that concerns shared storage.
+    Storage(storage_core::Input),
 }
 
 /// A request that changes something.
@@ -239,6 +245,8 @@ pub enum Output {
     Reconfigured,
     /// The prepared configuration has to wait.
     Deferred(Obstacle),
-    /// A critical client has disconnected, so this node has accused itself for this reason.
+    /// This node has accused itself for this reason.
     SelfAccused(String),
+    /// An action on shared storage, other than a message or an eviction.
+    Storage(storage_core::Output),
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! When this node restores its own storage access, as `fence_scsi` requires after each boot.
+//! When this node runs the agents that restore its storage access after each boot.
 //!
 //! It does so once in a boot for the same devices and options, and only as a quorate member that is
 //! not a victim. A fenced boot must never regain access, so each attempt starts only when its
@@ -81,6 +81,7 @@ impl Unfencing {
             (self.stage, self.attempt) = (Stage::Announced(cx.now), self.attempt + 1);
             cx.send(Message::Open {
                 number: self.attempt,
+                storage: None,
             });
         }
     }

@@ -191,7 +191,7 @@ impl Access {
             (Command::Verify(_), _) if id < self.verify_from => None,
             (Command::Verify(_), Ok(_)) => {
                 // It may have turned persistence on.
-                self.repeat_from = out.tick();
+                (self.repeat_from, self.error) = (out.tick(), None);
                 Some(Status::Registered)
             }
             (Command::Verify(_), Err(Error::Conflict)) => {

@@ -54,6 +54,8 @@ pub struct Disk {
     pub users: BTreeMap<String, String>,
     /// A file system, an array or an active logical volume is on it.
     pub is_active: bool,
+    /// It is in an array that has no I/O in flight. If it fails, md drops it at the next write.
+    pub is_idle_mirror: bool,
     /// The device file by which the configuration lists it.
     pub listed: Option<String>,
 }
@@ -78,6 +80,8 @@ pub struct Scope {
     pub needs_whole: bool,
     /// The lockspaces that are about to start.
     pub starting: BTreeSet<String>,
+    /// Counts the changes in the peers' use of LUNs, such as after a `vgreduce`.
+    pub peer_changes: u64,
 }
 
 /// A reservation type, in SCSI's numbering.

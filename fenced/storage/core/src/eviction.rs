@@ -32,7 +32,11 @@ impl Eviction {
         for (id, lun) in luns {
             // A probe that has never succeeded may itself be at fault.
             let has_stalled = lun.read_age_ms(cx.now).is_some_and(|it| it >= STALL_MS);
-            if lun.disk.is_active && has_stalled && works_elsewhere(cx, id) {
+            if lun.disk.is_active
+                && !lun.disk.is_idle_mirror
+                && has_stalled
+                && works_elsewhere(cx, id)
+            {
                 self.since
                     .insert(id.clone(), earlier.get(id).copied().unwrap_or(cx.now));
             }
@@ -42,7 +46,7 @@ impl Eviction {
             .extract_if(.., |_, at| cx.now.since(*at) >= timeout_ms)
             .next()?;
         Some(format!(
-            "LUN {id} has stalled on this node, and works on another"
+            "its access to LUN {id} has stalled, and that of a peer works"
         ))
     }
 }

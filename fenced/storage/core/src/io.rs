@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The inputs and outputs of [`Storage`](crate::Storage).
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use cmand_view::NodeId;
@@ -10,6 +11,7 @@ use crate::disk::Job;
 use crate::disk::LunId;
 use crate::disk::Outcome;
 use crate::report::Part;
+use crate::report::Report;
 
 /// The part of the configuration that concerns storage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,6 +20,17 @@ pub struct Settings {
     pub scheme: Option<Scheme>,
     /// How long this node's storage may stall while a peer's works.
     pub timeout_ms: Option<u64>,
+}
+
+/// The state of the cluster's storage, as one node knows it.
+#[derive(Debug, Default)]
+pub struct Status {
+    /// The LUNs of each node.
+    pub reports: BTreeMap<NodeId, Report>,
+    /// This node's obstacles to fencing that concern none of its LUNs.
+    pub errors: Vec<String>,
+    /// The nodes that have a key on all LUNs.
+    pub registered: BTreeSet<NodeId>,
 }
 
 /// An input. The driver chooses the number of a request.

@@ -52,7 +52,7 @@ impl fmt::Display for Key {
 }
 
 /// How a cluster uses reservations, as one node needs to know it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scheme {
     /// The name of the cluster.
     pub cluster: String,

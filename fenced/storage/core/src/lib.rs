@@ -33,6 +33,7 @@ pub use cluster::Cluster;
 pub use io::Input;
 pub use io::Output;
 pub use io::Settings;
+pub use io::Status;
 pub use keys::Key;
 pub use keys::Scheme;
 pub use storage::Storage;

@@ -110,13 +110,18 @@ impl Lun {
         self.probe.as_ref()?.age_ms(now)
     }
 
-    /// Whether a fencing has to include it. An unused LUN that is gone must not block recovery.
+    /// Whether a fencing has to include it. An unused LUN that is gone, or that another host has
+    /// taken, must not block recovery.
     pub(crate) fn is_required(&self, cx: &Context) -> bool {
+        let is_taken = cx
+            .scheme
+            .zip(self.access.state())
+            .is_some_and(|(scheme, state)| scheme.foreign_key(state).is_some());
         let works = |it: &Probe| it.stalled_ms(cx.now).is_none() && !self.access.is_down();
         self.disk.is_active
             || self.disk.listed.is_some()
             || cx.peers.claims(&self.id).any(|it| it.1.in_use)
-            || self.probe.as_ref().is_some_and(works)
+            || self.probe.as_ref().is_some_and(works) && (self.is_wanted() || !is_taken)
     }
 
     pub(crate) fn begin_round(&mut self, now: Instant, out: &mut Outbox) {
@@ -157,16 +162,18 @@ impl Lun {
 
     /// Whether the LUN is the cluster's. It stays so without a user until it is released.
     fn belongs(&self, cx: &Context) -> bool {
-        let has_keys = |(scheme, state): (&Scheme, _)| {
-            scheme.has_marked(state) || self.is_managed() && scheme.has_joined(state)
+        let peers = || cx.peers.claims(&self.id).filter(|it| it.0 != cx.node);
+        // Another cluster may have the same configured keys, so those alone prove nothing.
+        let is_joined = peers().any(|it| it.1.registered);
+        let has_keys = |scheme: &Scheme| {
+            self.access.state().map_or(is_joined, |it| {
+                scheme.has_marked(it) || (is_joined || self.is_managed()) && scheme.has_joined(it)
+            })
         };
         self.is_wanted()
             || self.access.is_registering()
-            || cx
-                .peers
-                .claims(&self.id)
-                .any(|(node, it)| node != cx.node && it.wanted)
-            || cx.scheme.zip(self.access.state()).is_some_and(has_keys)
+            || peers().any(|it| it.1.wanted)
+            || cx.scheme.is_some_and(has_keys)
     }
 
     /// Starts the commands that are due. `targets` are being fenced by this node, and `barrier` is
@@ -218,6 +225,15 @@ impl Lun {
         )
     }
 
+    /// Whether this node may add its key to these. The stock agents join any listed LUN, and a
+    /// lockspace shows that default keys of `fence_scsi` are this cluster's.
+    fn may_join(&self, scheme: &Scheme, state: &Reservations) -> bool {
+        let is_own = |key: &Key| !self.disk.users.is_empty() && scheme.owner(*key).is_some();
+        scheme.has_joined(state)
+            || state.keys.iter().all(is_own)
+            || !scheme.is_native && self.disk.listed.is_some()
+    }
+
     fn next_change(
         &self,
         cx: &Context,
@@ -225,10 +241,13 @@ impl Lun {
         targets: &BTreeSet<NodeId>,
     ) -> Option<Command> {
         let (key, state) = (self.access.key()?, self.access.fresh_state()?);
-        // The stock agents join any LUN that they are given.
-        let is_given = !scheme.is_native && self.disk.listed.is_some();
-        let may_join = state.keys.is_empty() || scheme.has_joined(state) || is_given;
-        if !cx.cluster.is_quorate || !may_join || self.twin(cx).is_some() {
+
+        if !cx.cluster.is_quorate
+            || !self.may_join(scheme, state)
+            || self
+                .check_distinct(cx, cx.node, &self.disk.initiators)
+                .is_err()
+        {
             return None;
         }
         let change = match state.reserved {
@@ -266,13 +285,22 @@ impl Lun {
             })
     }
 
-    /// A node that the target cannot tell from this one, and the name that they share.
-    fn twin(&self, cx: &Context) -> Option<(NodeId, &String)> {
-        let own = &self.disk.initiators;
-        let mut others = cx.peers.claims(&self.id).filter(|it| it.0 != cx.node);
-        others.find_map(|(node, claim)| {
-            Some((node, own.iter().find(|it| claim.initiators.contains(*it))?))
-        })
+    /// Checks that the target can tell a node with these initiator names from all others.
+    fn check_distinct(
+        &self,
+        cx: &Context,
+        node: NodeId,
+        names: &BTreeSet<String>,
+    ) -> Result<(), Obstacle> {
+        let id = &self.id;
+        for (other, claim) in cx.peers.claims(id).filter(|it| it.0 != node) {
+            if let Some(name) = names.intersection(&claim.initiators).next() {
+                return refuse(format!(
+                    "LUN {id}: nodes {node} and {other} share the initiator name {name}"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that only registered nodes of this cluster can write, and that this node is one.
@@ -291,17 +319,19 @@ impl Lun {
         };
         if self.access.is_down() && self.access.error() == Some(&Error::Unsupported) {
             return refuse(format!("LUN {id} does not support persistent reservations"));
-        } else if let Some((node, name)) = self.twin(cx) {
-            return refuse(format!(
-                "LUN {id}: node {node} also has the initiator name {name}"
-            ));
         }
+        self.check_distinct(cx, cx.node, &self.disk.initiators)?;
         let Some(state) = state.filter(|_| !self.access.is_down()) else {
             return wait(format!("LUN {id} does not answer{}", cause()));
         };
-        let is_tolerant =
-            !scheme.is_native && (self.disk.listed.is_some() || scheme.has_joined(state));
-        if let Some(key) = scheme.foreign_key(state).filter(|_| !is_tolerant) {
+        let foreign = match self.may_join(scheme, state) {
+            true => state
+                .keys
+                .iter()
+                .find(|it| scheme.is_native && scheme.owner(**it).is_none()),
+            false => state.keys.first(),
+        };
+        if let Some(key) = foreign {
             refuse(format!(
                 "LUN {id} has the key {key}, which is not from this cluster"
             ))
@@ -361,6 +391,13 @@ impl Lun {
         victim: NodeId,
     ) -> Result<(), Obstacle> {
         let state = self.check_state(cx, scheme, self.access.fresh_state())?;
+        if let Some((_, claim)) = cx
+            .peers
+            .claims(&self.id)
+            .find(|it| it.0 == victim && it.1.in_use)
+        {
+            self.check_distinct(cx, victim, &claim.initiators)?;
+        }
         let key = scheme.key_of(victim, state);
         key.map_or(Ok(()), |key| {
             wait(format!("LUN {} still has the key {key}", self.id))
@@ -374,12 +411,12 @@ impl Lun {
             .is_some_and(|it| scheme.key_of(node, it).is_some())
     }
 
-    /// Whether the cluster has reserved the LUN without this node.
-    pub(crate) fn is_locked_out(&self, cx: &Context, scheme: &Scheme) -> bool {
+    /// Whether the cluster has reserved the LUN without a node.
+    pub(crate) fn locks_out(&self, scheme: &Scheme, node: NodeId) -> bool {
         self.access
             .state()
             .is_some_and(|it| it.reserved.is_some() && scheme.has_joined(it))
-            && !self.has_key_of(scheme, cx.node)
+            && !self.has_key_of(scheme, node)
     }
 
     pub(crate) fn claim(&self, is_held: bool) -> Claim {
@@ -444,6 +481,17 @@ impl Lun {
                 Kind::Degraded,
                 format!("LUN {id} has the unknown key {key}"),
             ));
+        }
+        let silent = cx
+            .cluster
+            .survivors()
+            .into_iter()
+            .filter(|it| cx.peers.report(*it).is_none());
+        for node in silent.filter(|it| self.is_wanted() && self.locks_out(scheme, *it)) {
+            let text = format!(
+                "node {node} cannot write to LUN {id}; start or upgrade its fenced, or list the LUN"
+            );
+            found.push((Kind::Degraded, text));
         }
         if state.is_some_and(|it| it.reserved.is_some() && !it.is_persistent) {
             let text = format!("LUN {id} would lose its reservations in a restart of the target");

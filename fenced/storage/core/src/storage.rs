@@ -13,6 +13,7 @@ use crate::Output;
 use crate::ROUND_MS;
 use crate::Scheme;
 use crate::Settings;
+use crate::Status;
 use crate::announcer::Announcer;
 use crate::announcer::Claims;
 use crate::disk::LunId;
@@ -29,6 +30,8 @@ use crate::peers::Peers;
 use crate::report::Origin;
 use crate::report::Report;
 use crate::surveys::Surveys;
+
+const UNSURVEYED: &str = "fenced is still looking for the disks";
 
 /// The shared storage of one node. Call [`Self::poll`] after each input, each change of the fence
 /// domain, and each timeout.
@@ -53,6 +56,8 @@ struct Local {
     covers: BTreeMap<u64, (String, u64)>,
     /// The number of the report whose delivery the next poll may act on.
     barrier: u64,
+    /// The number of victims at the last poll.
+    victims: usize,
     round_at: Instant,
     locked_out_at: Option<Instant>,
     is_fenced: bool,
@@ -92,7 +97,11 @@ impl Storage {
         let Local {
             luns,
             surveys,
-            announcer, covers, out, .. } = &mut self.local;
+            announcer,
+            covers,
+            out,
+            ..
+        } = &mut self.local;
         match input {
             Input::Done(done) => {
                 let mut done = BTreeMap::from_iter(done);
@@ -117,6 +126,9 @@ impl Storage {
                 // A peer that starts or finishes a repair has seen a change that concerns all.
                 for (id, entry) in &part.luns {
                     let known = self.peers.report(part.node).and_then(|it| it.get(id));
+                    if known.map_or(!entry.users.is_empty(), |it| it.users != entry.users) {
+                        surveys.note_peer_change();
+                    }
                     if let Some(lun) = luns.get_mut(id)
                         && known.is_none_or(|it| it.claim.registered != entry.claim.registered)
                     {
@@ -184,12 +196,6 @@ impl Storage {
             .fold(self.local.round_at, Ord::min)
     }
 
-    /// Whether lockspaces need an [`Input::Cover`].
-    #[must_use]
-    pub fn uses_reservations(&self) -> bool {
-        self.settings.scheme.is_some()
-    }
-
     /// Whether a listed LUN has yet to become usable.
     #[must_use]
     pub fn awaits_unfencing(&self) -> bool {
@@ -202,27 +208,13 @@ impl Storage {
         let lacks = luns
             .iter()
             .any(|(id, it)| it.disk.listed.is_some() && !held.contains(id));
-        self.uses_reservations()
+        self.settings.scheme.is_some()
             && (lacks || !surveys.is_complete() || !surveys.errors().is_empty())
     }
 
-    /// Whether all LUNs of the cluster had a node's key at their last reads.
+    /// The state for operators.
     #[must_use]
-    pub fn is_registered(&self, node: NodeId) -> bool {
-        let mut luns = self.local.luns.values().filter(|it| it.is_managed());
-        self.settings
-            .scheme
-            .as_ref()
-            .is_some_and(|it| luns.all(|lun| lun.has_key_of(it, node)))
-    }
-
-    /// The LUNs of each node, and this node's obstacles to fencing that are in no entry.
-    #[must_use]
-    pub fn status(
-        &self,
-        now: Instant,
-        cluster: &Cluster,
-    ) -> (BTreeMap<NodeId, Report>, Vec<String>) {
+    pub fn status(&self, now: Instant, cluster: &Cluster) -> Status {
         let (scheme, local) = (self.settings.scheme.as_ref(), &self.local);
         let cx = Context {
             now,
@@ -240,15 +232,36 @@ impl Storage {
         reports.insert(self.node, local.report(&cx));
         let mut errors = local.surveys.errors().to_vec();
         if scheme.is_some() && errors.is_empty() {
-            errors = exclusion::out_of_reach(&cx, &local.luns, |_| true);
+            errors = match local.surveys.is_complete() {
+                true => exclusion::out_of_reach(&cx, &local.luns, |_| true),
+                false => vec![UNSURVEYED.to_owned()],
+            };
         }
-        (reports, errors)
+        let has_keys = |scheme, node| {
+            local
+                .luns
+                .values()
+                .filter(|it| it.is_required(&cx))
+                .all(|it| it.has_key_of(scheme, node))
+        };
+        let registered = scheme
+            .into_iter()
+            .flat_map(|it| it.nodes.iter().filter(|node| has_keys(it, **node)));
+        Status {
+            reports,
+            errors,
+            registered: registered.copied().collect(),
+        }
     }
 }
 
 impl Local {
     fn poll_luns(&mut self, cx: &Context) {
         let Self { luns, out, .. } = self;
+        // The node that has fenced a victim has also removed its keys.
+        if std::mem::replace(&mut self.victims, cx.cluster.victims.len()) > self.victims {
+            luns.values_mut().for_each(|lun| lun.invalidate(out));
+        }
         if self.round_at <= cx.now {
             self.round_at = cx.now.after(ROUND_MS);
             self.surveys.request();
@@ -321,7 +334,7 @@ impl Local {
     /// a daemon that has just started does not know yet that it is quorate.
     fn detect_fencing(&mut self, cx: &Context, scheme: &Scheme) {
         let mut held = self.held.iter().filter_map(|id| self.luns.get(id));
-        let is_locked_out = !cx.cluster.is_quorate && held.any(|it| it.is_locked_out(cx, scheme));
+        let is_locked_out = !cx.cluster.is_quorate && held.any(|it| it.locks_out(scheme, cx.node));
         self.locked_out_at = is_locked_out.then(|| self.locked_out_at.unwrap_or(cx.now));
         let is_fenced = self
             .locked_out_at
@@ -362,7 +375,7 @@ impl Local {
                     refuse("it is not a victim")
                 }
                 (None, _) => refuse("the configuration no longer uses reservations"),
-                _ if !self.surveys.is_complete() => wait("the disks have not been listed yet"),
+                _ if !self.surveys.is_complete() => wait(UNSURVEYED),
                 (_, Some(error)) => refuse(error),
                 (Some(scheme), None) => exclusion.check(cx, scheme, &self.luns),
             };

@@ -24,6 +24,7 @@ pub(crate) struct Surveys {
     last: Option<(u64, Instant)>,
     /// The logical time of the last change of the configuration.
     configured: u64,
+    peer_changes: u64,
     errors: Vec<String>,
     unresolved: BTreeSet<String>,
 }
@@ -31,6 +32,10 @@ pub(crate) struct Surveys {
 impl Surveys {
     pub(crate) fn request(&mut self) {
         self.is_due = true;
+    }
+
+    pub(crate) fn note_peer_change(&mut self) {
+        self.peer_changes += 1;
     }
 
     pub(crate) fn reconfigure(&mut self, out: &mut Outbox) {
@@ -67,6 +72,7 @@ impl Surveys {
                 listed: scheme.map(|it| it.listed.keys().cloned().collect()),
                 needs_whole: scheme.is_some_and(|it| it.is_native),
                 starting: starting.collect(),
+                peer_changes: self.peer_changes,
             })));
         }
     }

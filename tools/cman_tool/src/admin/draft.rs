@@ -19,6 +19,9 @@ const DETECTION_MS: u32 = 3000;
 /// A host pauses its guests for seconds during snapshots and migrations.
 const GUEST_DETECTION_MS: u32 = 10_000;
 
+/// Longer than the failover of an array's controller, and than iSCSI's default timeout of 120 s.
+const STORAGE_TIMEOUT_S: u32 = 180;
+
 /// Stands for the UUID of a disk that is not formatted yet.
 pub(super) fn unknown_uuid(place: usize) -> String {
     format!("00000000-0000-0000-0000-{place:012}")
@@ -28,7 +31,7 @@ pub(super) fn unknown_uuid(place: usize) -> String {
 pub(crate) struct Settings {
     /// Fence with this agent, such as fence_ipmilan
     #[arg(long, value_name = "AGENT", value_parser = super::host::name,
-          required_unless_present_any = ["watchdog", "disks"])]
+          required_unless_present_any = ["watchdog", "disks", "luns"])]
     agent: Option<String>,
     /// An option of the agent for all nodes; may be repeated
     #[arg(short = 'o', long = "option", value_name = "KEY=VALUE", value_parser = pair,
@@ -43,6 +46,9 @@ pub(crate) struct Settings {
     /// Timeout of the agent [default: 30]
     #[arg(long, value_name = "SECONDS", requires = "agent")]
     agent_timeout: Option<u32>,
+    /// Fence by reservations, after any agent, on this shared LUN and on all that come into use
+    #[arg(long = "reserve", value_name = "DEVICE", value_parser = lun)]
+    luns: Vec<String>,
     /// Fence with the watchdog, after any agent; IDENTITY selects it by its driver's name
     #[arg(long, value_name = "IDENTITY", require_equals = true)]
     watchdog: Option<Option<String>>,
@@ -65,6 +71,14 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     is_valid
         .then(|| (key.to_owned(), value.to_owned()))
         .ok_or("expected KEY=VALUE".to_owned())
+}
+
+fn lun(text: &str) -> Result<String, &'static str> {
+    let is_valid =
+        text.starts_with('/') && !text.contains(|it: char| it.is_control() || ", \"".contains(it));
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("expected one device file, such as /dev/disk/by-id/wwn-0x...")
 }
 
 /// A usage error would print the value.
@@ -123,8 +137,35 @@ impl Settings {
         }
         for (place, node) in nodes.iter().enumerate() {
             text += &self.node(place, node, nodes.len())?;
+            if !self.luns.is_empty() {
+                text += "[[node.fence]]\nname = \"reservation\"\n";
+                text += "devices = [ { device = \"san\" } ]\n";
+            }
         }
-        Ok(text + &self.device() + &self.watchdog(uuids))
+        Ok(text + &self.device() + &self.storage() + &self.watchdog(uuids))
+    }
+
+    /// Whether nothing but reservations would fence a node.
+    pub(super) fn has_only_reservations(&self) -> bool {
+        self.agent.is_none() && self.watchdog.is_none() && self.disks.is_empty()
+    }
+
+    fn storage(&self) -> String {
+        let text = format!(
+            "\n[fence]\n# Fence a node whose storage stalls for this long while a peer's works.\n\
+             storage_timeout_s = {STORAGE_TIMEOUT_S}\n"
+        );
+        if self.luns.is_empty() {
+            return text;
+        }
+        format!(
+            "{text}self_reboot = true # a node that has lost its keys reboots and returns\n\n\
+             [[fence_device]]\nname = \"san\"\nagent = \"{}\"\n\
+             # Further LUNs are protected when they come into use.\n\
+             options = {{ devices = {} }}\n",
+            fence_agent::RESERVATION,
+            quoted(&self.luns.join(","))
+        )
     }
 
     fn detection(&self, nodes: &[NewNode]) -> String {

@@ -72,6 +72,11 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(options: &Options, arguments: &Arguments) -> Result<u8> {
     let mut progress = Progress::new(&arguments.common);
+    let is_bare_pair = arguments.nodes.len() == 2 && arguments.witness.is_none();
+    ensure!(
+        !(is_bare_pair && arguments.settings.has_only_reservations()),
+        "reservations cannot decide a tie between two nodes; add --witness"
+    );
     let secrets = secret_files(&arguments.settings)?;
     match &arguments.output {
         Some(directory) => write_folder(arguments, secrets, directory, &mut progress)?,
@@ -226,6 +231,8 @@ impl<'a> Founding<'a> {
             if config.quorum.witness.is_some() && stored.quorum.witness.is_some() {
                 config.quorum.witness.clone_from(&stored.quorum.witness);
             }
+            // Release 0.3.0 did not write this key.
+            config.fence.storage_timeout_s = stored.fence.storage_timeout_s;
             is_complete && config::changes(stored, &config).is_empty()
         })
     }

@@ -268,6 +268,20 @@ impl<'a> Fencing<'a> {
         times.longest_wait_ms(own, target, self.config.cluster.detection_ms.into())
     }
 
+    /// Runs a query without fenced.
+    fn run(&self, call: &fence_agent::Call, action: config::Action) -> Outcome {
+        let own = self
+            .config
+            .local_node(None)
+            .ok()
+            .filter(|_| call.is_reservation());
+        match own.and_then(|it| self.plan.scheme(&self.config.cluster.name, NodeId(it.id))) {
+            Some(scheme) => storage_io::admin::check(&scheme)
+                .map_or_else(Outcome::Failure, |()| Outcome::Success),
+            None => self.runtime.block_on(fence_agent::run(call, action)),
+        }
+    }
+
     /// The method, the device, the answer and the error of each question.
     fn ask(&self, node: NodeId) -> Vec<(String, String, Answer, String)> {
         let request = fenced_client::Request::Test { node };
@@ -286,8 +300,7 @@ impl<'a> Fencing<'a> {
             let action = question
                 .action
                 .filter(|_| device.is_some_and(|it| it.credential.is_none()));
-            let outcome =
-                action.map(|it| self.runtime.block_on(fence_agent::run(&question.call, it)));
+            let outcome = action.map(|it| self.run(&question.call, it));
             let (answer, failure) = match outcome {
                 None => (
                     Answer::NotAsked,

@@ -57,6 +57,10 @@ families! {
     FENCE_LAST_DURATION_SECONDS: Gauge [node] "How long its last fencing took.";
     FENCE_DEVICE_UP: Gauge [device] "Whether the device passed its last check.";
     FENCE_DEVICE_CHECK_TIMESTAMP_SECONDS: Gauge [device] "When it was last checked.";
+    LUN_PATHS: Gauge [lun state] "This node's paths that are up or down.";
+    LUN_READ_AGE_SECONDS: Gauge [lun] "The time since this node's last successful read.";
+    LUN_REGISTERED: Gauge [lun] "Whether it has this node's reservation key.";
+    LUN_RESERVED: Gauge [lun] "Whether it has a reservation.";
     DLM_LOCKSPACE_RUNNING: Gauge [lockspace] "0 while stopped or recovering.";
     DLM_LOCKSPACE_MEMBERS: Gauge [lockspace] "The members at its last start.";
     DLM_RECOVERIES: Counter [lockspace] "Recoveries that were started.";

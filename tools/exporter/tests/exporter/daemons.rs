@@ -151,6 +151,7 @@ fn fenced(text: &str) -> Value {
     let failure = format!("{text}: {text}");
     json!({
         "status": fixture("fence_tool", "ls", text, json!({"last_failure": failure})),
+        "storage": fixture("fence_tool", "storage-status", text, json!({})),
         "history": [fixture("fence_tool", "history", text, json!({}))[0]],
     })
 }

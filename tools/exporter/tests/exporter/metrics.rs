@@ -59,6 +59,8 @@ fn metrics_report_the_state_in_base_units() {
         conclave_link_round_trip_seconds_bucket{le="0.0025",peer="n3",link="0"} 2
         conclave_link_round_trip_seconds_bucket{le="+Inf",peer="n3",link="0"} 3
         conclave_fence_victim{node="x"} 1.0
+        conclave_lun_paths{lun="naa.1",state="down"} 1.0
+        conclave_lun_read_age_seconds{lun="naa.1"} 2.5
         conclave_fence_events_total{event="failed"} 1.0
         conclave_fence_last_duration_seconds{node="x"} 4.21
         conclave_dlm_lockspace_running{lockspace="x"} 0.0

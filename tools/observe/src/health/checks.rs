@@ -67,6 +67,10 @@ checks! {
     WATCHDOG_LEASE: Critical, "run `fence_tool watchdog status`; this node may be reset";
     LOCKSPACE_BLOCKED: Critical, "restore quorum or complete the fencing; see `dlm_tool ls`";
     FS_WITHDRAWN: Critical, "read the kernel log and repair the cause; then unmount and mount again";
+    STORAGE_UNPROTECTED: Critical, "run `fence_tool storage status`; fencing would fail";
+    STORAGE_STALLED: Critical, "restore the node's paths to the LUN, or fence the node";
+    STORAGE_VOLATILE: Warning, "enable persistent reservations on the target, or fence by power";
+    STORAGE_DEGRADED: Warning, "run `fence_tool storage status` and `multipath -ll`";
     MOUNT_WAITING: Warning, "read the kernel log, and run `dlm_tool blockers`";
     LOCKSPACE_RECOVERING: Warning, "if this lasts, run `dlm_tool ls -n` on each member";
     NODE_DOWN: Warning, "start the node, or read `cman_tool status` on it";

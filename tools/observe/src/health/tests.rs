@@ -52,6 +52,7 @@ fn healthy() -> Snapshot {
         fenced: Ok(Fenced {
             status,
             history: Vec::new(),
+            storage: Default::default(),
         }),
         dlm_controld: absent(Cause::NeverStarted),
     }
@@ -98,6 +99,19 @@ fn each_fault_fails_its_own_check() {
     fails("FENCE_DEVICE_FAILING", |it| {
         fenced(it).status.devices[0].answers = false
     });
+    for (expected, kind) in [
+        ("STORAGE_UNPROTECTED", storage::Kind::Unprotected),
+        ("STORAGE_STALLED", storage::Kind::Stalled),
+        ("STORAGE_VOLATILE", storage::Kind::Volatile),
+        ("STORAGE_DEGRADED", storage::Kind::Degraded),
+    ] {
+        let problem = storage::Problem {
+            kind,
+            peer: None,
+            message: "LUN a".into(),
+        };
+        fails(expected, |it| fenced(it).storage.problems.push(problem));
+    }
     fails("FS_WITHDRAWN", |it| {
         it.file_systems.withdrawn.push("alpha:web".into())
     });

@@ -229,7 +229,15 @@ fn the_word_of_a_master_that_wakes_does_not_end_the_run_of_who_took_over() {
 
 #[test]
 fn a_node_opens_its_way_to_storage_when_all_hear_that_it_is_about_to() {
-    let open = |number| (N3, Message::Open { number });
+    let open = |number| {
+        (
+            N3,
+            Message::Open {
+                number,
+                storage: None,
+            },
+        )
+    };
     let mut bus = Bus::three();
     bus.pending.push_back(open(1));
     assert_eq!(bus.opened, []);

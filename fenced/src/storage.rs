@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Carries out the actions of `storage-core`, and routes its answers.
+
+pub(crate) mod helper;
+pub(crate) mod status;
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::path::PathBuf;
+
+use cluster_rt::files;
+use cluster_rt::server::ClientId;
+use nix::sys::reboot::RebootMode;
+use tokio::sync::oneshot;
+
+use crate::settings::Settings;
+use helper::Helper;
+
+/// Who waits for an answer.
+#[derive(Debug)]
+pub(crate) enum Asker {
+    Client((ClientId, u64)),
+    Operation(oneshot::Sender<Result<(), String>>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Storage {
+    pub(crate) helper: Helper,
+    /// Beside the control socket, in a directory that a reboot empties.
+    file: PathBuf,
+    askers: BTreeMap<u64, Asker>,
+    last_request: u64,
+}
+
+impl Storage {
+    pub(crate) fn new(socket: &Path) -> Self {
+        Self {
+            helper: Helper::new(socket.with_extension("registering")),
+            file: socket.with_extension("luns"),
+            askers: BTreeMap::new(),
+            last_request: 0,
+        }
+    }
+
+    pub(crate) fn add(&mut self, asker: Asker) -> u64 {
+        self.last_request += 1;
+        self.askers.insert(self.last_request, asker);
+        self.last_request
+    }
+
+    pub(crate) fn take(&mut self, request: u64) -> Option<Asker> {
+        self.askers.remove(&request)
+    }
+
+    pub(crate) fn saved(&self) -> BTreeSet<String> {
+        std::fs::read_to_string(&self.file)
+            .unwrap_or_default()
+            .lines()
+            .map(str::to_owned)
+            .collect()
+    }
+
+    pub(crate) fn save(&self, luns: &BTreeSet<String>, settings: &Settings) {
+        for lun in luns.difference(&self.saved()) {
+            tracing::info!(lun, "this node is unfenced");
+        }
+        let mut all = BTreeMap::from([(
+            self.file.clone(),
+            luns.iter().map(|it| format!("{it}\n")).collect::<String>(),
+        )]);
+        for question in settings.plan.questions(settings.domain.node) {
+            for (name, text) in question.call.stock_files() {
+                *all.entry(self.file.with_file_name(name)).or_default() += &text;
+            }
+        }
+        for (path, text) in all {
+            if let Err(error) = files::replace(&path, text.as_bytes(), files::PRIVATE_FILE) {
+                tracing::warn!(path = %path.display(), %error, "cannot record the unfencing");
+            }
+        }
+    }
+
+    /// After a clean stop, a lost key is no reason to reboot.
+    pub(crate) fn forget(&self) {
+        // There is no file unless the cluster uses reservations.
+        let _ = std::fs::remove_file(&self.file);
+    }
+}
+
+/// Reboots without syncing. `reboot(2)` is the fallback, because it waits for the disks' caches.
+pub(crate) fn reboot(reason: &str) {
+    tracing::error!(reason, "rebooting, because [fence] has self_reboot = true");
+    // The log is written by another thread.
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    let _ = std::fs::write("/proc/sysrq-trigger", "b");
+    let Err(error) = nix::sys::reboot::reboot(RebootMode::RB_AUTOBOOT);
+    tracing::error!(%error, "cannot reboot; reset this node");
+}

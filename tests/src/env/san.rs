@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The state of the shared LUN, and of the checks on it.
+
+use std::collections::BTreeMap;
+
+use storage_core::model::Target;
+
+#[derive(Default)]
+pub(crate) struct San {
+    pub(crate) target: Target,
+    /// The target has lost its keys at this time.
+    pub(crate) restarted_ms: u64,
+    /// The victim of each daemon's operation, its boot, and the start of the exclusion.
+    pub(crate) exclusions: BTreeMap<(u64, u64), (u32, u32, u64)>,
+}
+
+/// What the checks know about one boot.
+#[derive(Default)]
+pub(crate) struct Initiator {
+    pub(crate) is_accused: bool,
+    pub(crate) is_excluded: bool,
+    /// The arrival of its last registration. A new helper waits for that.
+    pub(crate) registers_ms: u64,
+}
+
+impl San {
+    pub(crate) fn paths_open(&self, node: u32) -> usize {
+        (0..2)
+            .filter(|path| self.target.accepts((node, *path)))
+            .count()
+    }
+
+    pub(crate) fn protects(&self, node: u32) -> bool {
+        self.target.reserved.is_some() && self.paths_open(node) == 2
+    }
+}

@@ -28,6 +28,7 @@ mod fence_virt;
 mod file_system;
 mod gfs2_hangs;
 mod group_services;
+mod guest_images;
 mod guide;
 mod healed;
 mod hung_daemon;

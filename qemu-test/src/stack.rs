@@ -116,6 +116,26 @@ impl Stack {
         self
     }
 
+    /// The same for an agent that has no option `plug`.
+    #[must_use]
+    pub fn without_plugs(mut self) -> Self {
+        for node in self.cluster.nodes() {
+            self.config = self
+                .config
+                .replace(&format!(", plug = \"{}\"", node.name()), "");
+        }
+        self
+    }
+
+    /// The same with more lines in `[fence]`.
+    #[must_use]
+    pub fn with_fence(mut self, lines: &str) -> Self {
+        self.config = self
+            .config
+            .replacen("[fence]\n", &format!("[fence]\n{lines}\n"), 1);
+        self
+    }
+
     /// The same with these lines in `[watchdog]`, and without the power switch.
     #[must_use]
     pub fn fenced_by_watchdog(mut self, lines: &str) -> Self {

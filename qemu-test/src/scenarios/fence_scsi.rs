@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The stock `fence_scsi`, without corosync, on a disk with persistent reservations: one node
+//! A `fence_scsi` device, without corosync, on a disk with persistent reservations: one node
 //! exports it by iSCSI, and all three use it over a second network.
 //!
 //! Each node registers its key when it joins. One that the others do not hear any more loses it,
@@ -23,7 +23,7 @@ use crate::stack::Stack;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "unfence",
-    about: "the stock fence_scsi on an iSCSI disk: who is cut off cannot write, until its next boot",
+    about: "fence_scsi on an iSCSI disk: who is cut off cannot write, until its next boot",
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(300),
     expect: Expect::Success,

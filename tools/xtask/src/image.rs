@@ -38,6 +38,7 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
         "dlm-controld",
         "fence-agents-ipmilan",
         "fence-agents-kdump",
+        "fence-agents-mpath",
         "fence-agents-sbd",
         "fence-agents-scsi",
         "fence-virt",
@@ -50,6 +51,7 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
         "libdlmcontrol3",
         "lvm2-lockd",
         "mdadm",
+        "multipath-tools",
         "nfs-kernel-server",
         "ocfs2-tools",
         "open-iscsi",
@@ -66,7 +68,8 @@ pub(crate) const NODE: Recipe<'_> = Recipe {
         "sudo",
         "systemd",
     ],
-    finish: "mkdir -p /opt/conclave /etc/cluster /sys/kernel",
+    finish: "mkdir -p /opt/conclave /etc/cluster /sys/kernel
+        rm -f /etc/systemd/system/*.wants/multipathd.* /usr/lib/modules-load.d/multipath.conf",
 };
 
 /// Drivers from power-on to the root, by module name; some may be part of the kernel.

@@ -9,7 +9,7 @@ const PARTS: &[(&str, &str)] = &[
     ("slow-tests", "test:*"),
     ("simulation", "sim:mixed sim:single-fault sim:lost-state* sim:shutdowns"),
     ("sim-fencing", "sim:witness* sim:maintenance sim:watchdog sim:pill-copies"),
-    ("sim-services", "sim:deadlocks sim:services"),
+    ("sim-services", "sim:deadlocks sim:services sim:reservations"),
     ("nemesis", "nemesis:*"),
     ("core-seeds", "test:cmand-core test:dlm_controld-core"),
     ("fuzzing", "fuzz"),
@@ -21,7 +21,7 @@ const PARTS: &[(&str, &str)] = &[
     ("membership", "exporter@* links@* quorum-lost@* reconfigure@* systemd*"),
     ("setup", "init* maintenance@*"),
     ("witness", "witness@*"),
-    ("fencing", "fence-* unfence@*"),
+    ("fencing", "fence-* guest-images* unfence@*"),
     ("watchdog", "watchdog@* poison-pill@*"),
     ("watchdog-drivers", "watchdog-*"),
     ("module", "back-pressure@* bench-module* configfs@* devices@* directory@* load@* \

@@ -134,7 +134,7 @@ impl Scenarios<'_, '_> {
             Variant::STOCK,
             "qemu",
             "main-job gfs2 middle-conversions middle-conversions-intree \
-             module-load outage priorities tracepoints",
+             guest-images module-load outage priorities tracepoints",
         )
     }
 

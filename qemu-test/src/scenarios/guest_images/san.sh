@@ -1,0 +1,154 @@
+#!/bin/sh
+# SPDX-License-Identifier: GPL-2.0-only
+# A SAN with two LUNs and two paths: `san scsi|nvme FUNCTION [ARGUMENT...]`.
+# Path N leads to the address 10.99.N.4. On the hosts, the LUNs are /dev/lun1 and /dev/lun2.
+set -eu
+protocol=$1
+shift
+node=$(uname -n)
+iqn=iqn.2026-01.org.conclave
+nqn=nqn.2026-01.org.conclave
+lio=/sys/kernel/config/target
+nvmet=/sys/kernel/config/nvmet
+
+# addresses ADDRESS: adds both paths to the interface that has this address.
+addresses() {
+	nic=$(ip -o address show to "$1" | cut -d' ' -f2)
+	for path in 1 2; do ip address add "10.99.$path.${node#n}/24" dev "$nic"; done
+	# The kernel's targets and initiators have lock inversions, and the tests stall I/O.
+	sysctl -eq kernel.prove_locking=0 kernel.hung_task_timeout_secs=0
+}
+
+serve() {
+	addresses "$1"
+	truncate -s 128M /run/lun1 /run/lun2
+	"serve_$protocol"
+}
+
+# LIO accepts writes on an unregistered path unless each path has its own portal group.
+serve_scsi() {
+	mkdir -p /etc/target/pr
+	modprobe -a target_core_file iscsi_target_mod
+	for lun in 1 2; do
+		disk=$lio/core/fileio_1/$lun
+		mkdir -p $disk $lio/iscsi/$iqn:san/tpgt_1/lun/lun_$lun $lio/iscsi/$iqn:san/tpgt_2/lun/lun_$lun
+		echo "fd_dev_name=/run/lun$lun,fd_dev_size=134217728" >$disk/control
+		echo 1234567$lun >$disk/wwn/vpd_unit_serial
+		echo 1 >$disk/enable
+		for path in 1 2; do ln -s $disk $lio/iscsi/$iqn:san/tpgt_$path/lun/lun_$lun/disk; done
+	done
+	for path in 1 2; do
+		group=$lio/iscsi/$iqn:san/tpgt_$path
+		echo 0 >$group/attrib/authentication
+		echo 1 >$group/attrib/generate_node_acls
+		echo 0 >$group/attrib/demo_mode_write_protect
+		up $path
+	done
+}
+
+serve_nvme() {
+	modprobe nvmet-tcp
+	for lun in 1 2; do
+		disk=$nvmet/subsystems/$nqn:san/namespaces/$lun
+		mkdir -p $disk
+		echo /run/lun$lun >$disk/device_path
+		echo 00000000-0000-4000-8000-00000000000$lun >$disk/device_uuid
+		for flag in buffered_io resv_enable enable; do echo 1 >$disk/$flag; done
+	done
+	echo 1 >$nvmet/subsystems/$nqn:san/attr_allow_any_host
+	for path in 1 2; do
+		mkdir -p $nvmet/ports/$path
+		for it in trtype=tcp adrfam=ipv4 traddr=10.99.$path.4 trsvcid=4420; do
+			echo "${it#*=}" >"$nvmet/ports/$path/addr_${it%=*}"
+		done
+		up $path
+	done
+}
+
+up() {
+	if [ "$protocol" = nvme ]; then
+		ln -s $nvmet/subsystems/$nqn:san "$nvmet/ports/$1/subsystems/"
+	else
+		echo 1 >"$lio/iscsi/$iqn:san/tpgt_$1/enable"
+		mkdir "$lio/iscsi/$iqn:san/tpgt_$1/np/10.99.$1.4:3260"
+	fi
+}
+
+down() {
+	if [ "$protocol" = nvme ]; then
+		rm "$nvmet/ports/$1/subsystems/"*
+	else
+		rmdir "$lio/iscsi/$iqn:san/tpgt_$1/np/"*
+		echo 0 >"$lio/iscsi/$iqn:san/tpgt_$1/enable"
+	fi
+}
+
+# The data stays, and all keys are lost.
+restart() {
+	down 1
+	down 2
+	if [ "$protocol" = nvme ]; then
+		rmdir $nvmet/subsystems/$nqn:san/namespaces/*
+	else
+		rm $lio/iscsi/$iqn:san/tpgt_?/lun/*/disk
+		rmdir $lio/iscsi/$iqn:san/tpgt_?/lun/* $lio/iscsi/$iqn:san/tpgt_? $lio/core/fileio_1/?
+	fi
+	"serve_$protocol"
+}
+
+attach() {
+	addresses "$1"
+	"attach_$protocol"
+	until [ -b /dev/lun1 ] && [ -b /dev/lun2 ]; do sleep 0.2; done
+}
+
+attach_scsi() {
+	modprobe -a sd_mod iscsi_tcp dm-multipath dm-service-time
+	mkdir -p /run/lock/iscsi
+	echo "InitiatorName=$iqn:$node" >/etc/iscsi/initiatorname.iscsi
+	printf '%s\n' 'defaults {' 'reservation_key file' 'find_multipaths no' 'polling_interval 1' '}' \
+		'overrides {' 'no_path_retry queue' 'path_grouping_policy multibus' 'path_checker tur' '}' \
+		>/etc/multipath.conf
+	/usr/lib/systemd/systemd-udevd --daemon >/run/udev.log 2>&1
+	iscsid
+	for path in 1 2; do iscsiadm -m node -T $iqn:san -p 10.99.$path.4 -o new; done
+	iscsiadm -m node --login
+	until [ -b /dev/sdd ]; do sleep 0.2; done
+	udevadm settle
+	setsid multipathd -d >/run/multipathd.log 2>&1 &
+	for lun in 1 2; do ln -s mapper/360014051234567${lun}00000000000000000 /dev/lun$lun; done
+}
+
+attach_nvme() {
+	modprobe nvme-tcp
+	host=hostnqn=$nqn:$node,hostid=00000000-0000-4000-8000-00000000010${node#n}
+	for path in 1 2; do
+		target=transport=tcp,traddr=10.99.$path.4,trsvcid=4420,nqn=$nqn:san
+		echo "$target,$host,reconnect_delay=1,nr_io_queues=1" >/dev/nvme-fabrics
+	done
+	for lun in 1 2; do
+		until file=$(grep -lx $lun /sys/block/nvme0n?/nsid); do sleep 0.2; done
+		ln -s "$(basename "${file%/*}")" /dev/lun$lun
+	done
+}
+
+# Writes a counter to a preallocated image, and now and then grows a thin one.
+guest() {
+	exec python3 -uc '
+import itertools, mmap, os, sys, time
+flags = os.O_RDWR | os.O_CREAT | os.O_DIRECT | os.O_DSYNC
+full, thin = (os.open(sys.argv[1] + end, flags) for end in ("", ".thin"))
+block = mmap.mmap(-1, 4096)
+for count in itertools.count(1):
+    block[:16] = b"%16d" % count
+    try:
+        os.pwrite(full, block, 0)
+        if count % 50 == 0:
+            os.pwrite(thin, block, count * 4096)
+        print(count)
+    except OSError as error:
+        print(error, file=open("/run/failed", "a"), flush=True)
+    time.sleep(0.1)' "$1"
+}
+
+"$@"

@@ -46,6 +46,7 @@ impl<'a> Device<'a> {
             Protocol::Scsi => scsi::execute(
                 file,
                 attribute("queue/logical_block_size").parse().unwrap_or(512),
+                &attribute("device/vendor"),
                 command,
             ),
             Protocol::Nvme | Protocol::Other if command == Command::ReadBlock => {

@@ -37,7 +37,7 @@ const ATTEMPTS: usize = 16;
 /// The error with which LIO answers if it cannot write its file of reservations.
 const COMMUNICATION_FAILURE: &str = "the target reports a communication failure";
 
-pub(crate) fn execute(file: &File, block_size: usize, command: Command) -> Outcome {
+pub(crate) fn execute(file: &File, block_size: usize, vendor: &str, command: Command) -> Outcome {
     let change = |action, kind, keys| reserve_out(file, action, kind, keys, false);
     match command {
         Command::ReadKeys => return read_state(file).map(Answer::Keys),
@@ -47,8 +47,8 @@ pub(crate) fn execute(file: &File, block_size: usize, command: Command) -> Outco
             &mut vec![0; block_size],
         )
         .map(drop),
-        Command::Verify(key) => register(file, REGISTER, [key, key]),
-        Command::Register(key) => register(file, REGISTER_AND_IGNORE, [Key(0), key]),
+        Command::Verify(key) => register(file, vendor, REGISTER, [key, key]),
+        Command::Register(key) => register(file, vendor, REGISTER_AND_IGNORE, [Key(0), key]),
         Command::Reserve(key, kind) => match change(RESERVE, kind, [key, Key(0)]) {
             Err(Error::Unsupported) => change(RESERVE, Type::REGISTRANTS_ONLY, [key, Key(0)]),
             result => result,
@@ -60,13 +60,17 @@ pub(crate) fn execute(file: &File, block_size: usize, command: Command) -> Outco
 }
 
 /// Registers with persistence if the target can provide it.
-fn register(file: &File, action: u8, keys: [Key; 2]) -> Result<(), Error> {
+fn register(file: &File, vendor: &str, action: u8, keys: [Key; 2]) -> Result<(), Error> {
     match reserve_out(file, action, Type(0), keys, true) {
         Err(Error::Unsupported) => {}
         Err(Error::Failed(why)) if why == COMMUNICATION_FAILURE => {}
         result => return result,
     }
-    reserve_out(file, action, Type(0), keys, false)
+    match reserve_out(file, action, Type(0), keys, false) {
+        // LIO has registered the key by then.
+        Err(Error::Failed(why)) if why == COMMUNICATION_FAILURE && vendor == "LIO-ORG" => Ok(()),
+        result => result,
+    }
 }
 
 fn reserve_out(

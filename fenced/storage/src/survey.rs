@@ -61,6 +61,10 @@ impl Surveyor {
         };
         walk.add_paths();
         walk.add_maps(self.read_maps);
+        let listed = scope.listed.iter().flatten();
+        let errors = listed
+            .filter_map(|it| walk.add_listed(it, scope.needs_whole).err())
+            .collect();
         for user in users {
             for id in walk.resolve_user(&user.label, &user.device) {
                 let disk = walk.disks.entry(id).or_default();
@@ -78,10 +82,7 @@ impl Surveyor {
                 .or_default();
             disk.users.insert(user.lockspace, user.label);
         }
-        let listed = scope.listed.iter().flatten();
-        let errors = listed
-            .filter_map(|it| walk.add_listed(it, scope.needs_whole).err())
-            .collect();
+
         Survey {
             disks: walk.disks,
             errors,
@@ -218,6 +219,19 @@ impl Walk<'_> {
             return Err(format!(
                 "{file} is a partition or a volume, but a reservation covers a whole LUN; list that"
             ));
+        }
+        // Without a WWID, the listed name is what identifies a LUN on all nodes.
+        let path = self.sysfs.path(&device);
+        if path.protocol == Protocol::Scsi
+            && !self.whole.contains_key(&device)
+            && self.sysfs.below(&device).is_empty()
+        {
+            self.disks
+                .entry(printable(file))
+                .or_default()
+                .paths
+                .insert(path);
+            self.whole.insert(device.clone(), printable(file));
         }
         let luns = self.resolve(file, &device);
         for id in &luns {

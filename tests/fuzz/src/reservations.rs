@@ -26,10 +26,10 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// A shared reservation with one key, and a list without keys.
+/// A shared reservation with one key, and lists without keys.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut report = vec![0; 128];
     (report[4], report[5]) = (5, 1);
-    vec![report, vec![0; 24]]
+    vec![report, vec![0; 24], vec![0; 64]]
 }

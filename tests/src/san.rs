@@ -32,7 +32,7 @@ use crate::line::Who;
 use crate::violation::Violation;
 use crate::violation::broken;
 
-/// The time limit of an exclusion.
+/// The timeout of an exclusion.
 pub(crate) const EXCLUSION_MS: u64 = 4_000;
 
 pub(crate) fn settings(env: &Env) -> Option<Settings> {

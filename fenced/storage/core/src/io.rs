@@ -45,7 +45,7 @@ pub enum Input {
     Joined(u64),
     /// A part of a report was delivered from this sender.
     Delivered(NodeId, Part),
-    /// Exclude a victim from all LUNs, within a time limit.
+    /// Exclude a victim from all LUNs, with a timeout.
     Exclude {
         request: u64,
         node: NodeId,

@@ -54,7 +54,7 @@ struct Local {
     exclusions: BTreeMap<u64, Exclusion>,
     /// The starting lockspaces by request, each with the logical time of that.
     covers: BTreeMap<u64, (String, u64)>,
-    /// The number of the report whose delivery the next poll may act on.
+    /// The number of the report whose delivery permits changes in the next poll.
     barrier: u64,
     /// The number of victims at the last poll.
     victims: usize,

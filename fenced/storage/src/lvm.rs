@@ -3,7 +3,7 @@
 //!
 //! `pvs` opens every disk, so it never runs periodically. It runs when a group's lockspace starts,
 //! when the group's backup file changes, when a peer's use of a LUN changes, and when a device
-//! appears while a volume is missing.
+//! appears while a volume is missing. After a local change, it is repeated until it succeeds.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -24,6 +24,7 @@ pub(crate) const ALL: &str = "*";
 
 /// After this long, the volumes of the previous lookup are no longer taken to be all.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(15);
+const RETRY_DELAY: Duration = Duration::from_secs(4);
 
 #[derive(Default)]
 struct Group {
@@ -35,8 +36,10 @@ struct Group {
     lookup: Option<(Receiver<Vec<Path>>, Instant)>,
     /// The devices that were found. Another disk may get the name of one that is removed.
     volumes: Option<Vec<Path>>,
-    /// Whether the backup file has changed since the last completed lookup began.
+    /// Whether the backup file has changed since the last successful lookup began.
     may_have_grown: bool,
+    /// When to repeat the lookup, if it has failed since that change.
+    retry_at: Option<Instant>,
 }
 
 /// The volume groups that have a lockspace.
@@ -65,8 +68,10 @@ impl Groups {
         for name in names {
             let group = self.0.entry(name.to_owned()).or_default();
             if let Some(volumes) = group.lookup.as_ref().and_then(|it| it.0.try_recv().ok()) {
-                (group.lookup, group.may_have_grown) = (None, false);
+                group.lookup = None;
                 // A group has at least one volume, so an empty result is a failure.
+                group.may_have_grown &= volumes.is_empty();
+                group.retry_at = group.may_have_grown.then(|| Instant::now() + RETRY_DELAY);
                 if !volumes.is_empty() || group.volumes.is_none() {
                     group.volumes = Some(volumes);
                 }
@@ -79,7 +84,9 @@ impl Groups {
                 .volumes
                 .as_ref()
                 .is_some_and(|all| !all.is_empty() && all.iter().all(|it| is_present(sysfs, it)));
-            let is_due = group.version != version || !is_complete && group.newest < *newest;
+            let is_due = group.version != version
+                || !is_complete && group.newest < *newest
+                || group.retry_at.is_some_and(|it| it <= Instant::now());
             if group.lookup.is_none() && is_due {
                 group.newest = *newest;
                 let (name, (sender, lookup)) = (name.to_owned(), std::sync::mpsc::channel());
@@ -104,6 +111,7 @@ impl Groups {
     pub(crate) fn unknown(&self) -> impl Iterator<Item = User> {
         let unknown = self.0.iter().filter(|(name, group)| {
             *name != ALL && group.volumes.as_ref().is_some_and(Vec::is_empty)
+                || group.retry_at.is_some()
                 || group
                     .lookup
                     .as_ref()
@@ -165,6 +173,25 @@ fn run_pvs(group: &str, options: &[&str]) -> Vec<Path> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_lookup_after_a_local_change_blocks_fencing_until_one_succeeds() {
+        let (sysfs, lockspaces) = (Sysfs("/none".into()), ["lvm_vg".into()].into());
+        let group = Group {
+            version: Some((None, 0)),
+            volumes: Some(vec![sysfs.path("sda")]),
+            may_have_grown: true,
+            ..Group::default()
+        };
+        let mut groups = Groups([("vg".into(), group)].into());
+        for (found, blocks) in [(vec![], Some(true)), (vec![sysfs.path("sdb")], None)] {
+            let (sender, lookup) = std::sync::mpsc::channel();
+            sender.send(found).unwrap();
+            groups.0.get_mut("vg").unwrap().lookup = Some((lookup, Instant::now()));
+            groups.update(&sysfs, &lockspaces, 0, || {});
+            assert_eq!(groups.unknown().next().map(|it| it.is_active), blocks);
+        }
+    }
 
     #[test]
     fn hung_lookup_blocks_fencing_only_after_a_local_change() {

@@ -20,6 +20,8 @@ const STALL_ROUNDS: u64 = STALL_MS / ROUND_MS;
 #[derive(Debug, Default)]
 struct PathProbe {
     job: Option<(u64, Instant)>,
+    /// The rounds that have begun since the job started.
+    rounds: u64,
     has_failed: bool,
 }
 
@@ -48,8 +50,9 @@ impl Probe {
         self.silent_rounds += 1;
         self.paths.retain(|path, _| disk.paths.contains(path));
         for path in &disk.paths {
-            let job = &mut self.paths.entry(path.clone()).or_default().job;
-            job.get_or_insert_with(|| {
+            let probe = self.paths.entry(path.clone()).or_default();
+            probe.rounds += u64::from(probe.job.is_some());
+            probe.job.get_or_insert_with(|| {
                 (
                     out.start(Job::Command(path.clone(), Command::ReadBlock)),
                     now,
@@ -63,6 +66,7 @@ impl Probe {
             if let Some(outcome) = probe.job.and_then(|it| done.remove(&it.0)) {
                 *probe = PathProbe {
                     job: None,
+                    rounds: 0,
                     has_failed: outcome.is_err(),
                 };
                 if outcome.is_ok() && !disk.is_suspended && !disk.unused.contains(&path.name) {
@@ -87,7 +91,8 @@ impl Probe {
             return disk.controllers.clone();
         }
         let works = |(path, probe): (&Path, &PathProbe)| {
-            let hangs = probe.job.is_some_and(|it| now.since(it.1) >= STALL_MS);
+            let hangs = probe.job.is_some_and(|it| now.since(it.1) >= STALL_MS)
+                && probe.rounds >= STALL_ROUNDS;
             let fails = disk.unused.contains(&path.name) || disk.map.is_none() && probe.has_failed;
             (path.name.clone(), !hangs && !fails)
         };
@@ -98,6 +103,21 @@ impl Probe {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn read_that_spans_a_pause_does_not_fail_its_path() {
+        let (mut disk, mut out) = (Disk::default(), Outbox::default());
+        disk.paths.insert(Path {
+            name: "sda".into(),
+            sequence: 1,
+            protocol: crate::disk::Protocol::Scsi,
+        });
+        let mut probe = Probe::new(Instant(0), &disk, &mut out);
+        for (now, works) in [(60_000, true), (65_000, true), (70_000, false)] {
+            probe.start(Instant(now), &disk, &mut out);
+            assert_eq!(probe.paths(Instant(now), &disk)["sda"], works);
+        }
+    }
 
     #[test]
     fn pause_of_the_node_is_no_stall() {

@@ -117,6 +117,7 @@ impl Changes {
             public_names,
             enable_plock,
             plock_ownership,
+            plock_deadlock_detection,
             plock_rate_limit,
             drop_resources_time_ms: time_ms,
             drop_resources_count: count,
@@ -131,6 +132,8 @@ impl Changes {
         self.note("enable_plock", is_other, Some(ENABLE_PLOCK));
         let is_other = old.plock_ownership != plock_ownership;
         self.note("plock_ownership", is_other, Some(OWNERSHIP));
+        let is_other = old.plock_deadlock_detection != plock_deadlock_detection;
+        self.note("plock_deadlock_detection", is_other, None);
         for (key, old, new) in [
             ("plock_rate_limit", old.plock_rate_limit, plock_rate_limit),
             (
@@ -307,6 +310,7 @@ mod tests {
             ("enable_plock", "false", Some(ENABLE_PLOCK)),
             ("plock_ownership", "true", Some(OWNERSHIP)),
             ("plock_rate_limit", "7", None),
+            ("plock_deadlock_detection", "false", None),
             ("public_names", "true", None),
             ("deadlock_detection", "[\"db\"]", None),
             ("deadlock_wait_ms", "700", None),

@@ -284,6 +284,8 @@ pub struct Dlm {
     pub enable_plock: bool,
     /// Let a node keep the POSIX locks of a file alone that it is the first to lock.
     pub plock_ownership: bool,
+    /// Refuse a POSIX lock request that completes a cycle of waits with `EDEADLK`.
+    pub plock_deadlock_detection: bool,
     /// Requests for POSIX locks a node answers per second; 0: all.
     pub plock_rate_limit: u32,
     /// How often to look for files that a node keeps and nobody uses, milliseconds.

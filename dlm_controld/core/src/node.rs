@@ -109,6 +109,7 @@ impl Node {
         posix: &mut Desk,
         fx: &mut Vec<desk::Effect>,
     ) -> bool {
+        posix.follow(self.lockspaces.protocol());
         match input {
             Input::Message {
                 group,
@@ -120,15 +121,12 @@ impl Node {
             }
             Input::Quorum(is_quorate) => posix.handle_quorum(*is_quorate, fx),
             Input::Remnant => posix.handle_quorum(true, fx),
-            Input::Group(group) => {
-                posix.follow(self.lockspaces.protocol());
-                posix.handle_group(now, group, fx);
-            }
+            Input::Group(group) => posix.handle_group(now, group, fx),
             Input::Withdrawn(name) => {
                 debug_assert!(self.running.contains(name));
                 posix.handle_withdrawal(name, fx);
             }
-            Input::Reconfigured(config) => posix.take_drop_rules(now, config),
+            Input::Reconfigured(config) => posix.reconfigure(now, config),
             Input::Timeout => posix.handle_timeout(now, fx),
             _ => {}
         }

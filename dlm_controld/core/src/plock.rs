@@ -29,10 +29,8 @@
 //!
 //! # Deadlocks
 //! A request that would wait for somebody who waits, by any number of others, for its own lock
-//! owner is refused. The search sees at most [`SEARCH_LIMIT`] lock owners; beyond that the request
-//! waits. All members search in the same state, so they find the same. They cannot see locks that
-//! only a file's owner keeps: a file with waiters is therefore recalled by its own owner when
-//! somebody they wait for waits in a file that all members know.
+//! owner is refused (`plock/deadlocks.rs`). A search covers one table, so a node recalls its own
+//! file when the holder of a contended lock in it waits in a shared file.
 //!
 //! # Nodes that are gone
 //! A node's waiting requests end when it departs. The locks of a node that left go with it. The
@@ -56,10 +54,9 @@
 //!    group's order.
 //! 5. Nobody waits for bytes that are free.
 
+mod deadlocks;
 pub mod desk;
-mod file;
 mod node;
-mod ranges;
 mod report;
 mod state;
 mod table;
@@ -74,7 +71,6 @@ pub use node::Config;
 pub use node::Plocks;
 pub use report::Listed;
 pub use report::Standing;
-pub use table::SEARCH_LIMIT;
 pub use wire::VERSION;
 pub use wire::is_plock_message;
 
@@ -180,6 +176,8 @@ pub enum Answer {
     Busy,
     /// Waiting would never end.
     Deadlock,
+    /// To [`Operation::Lock`]: the lockspace has reached [`Config::lock_limit`].
+    TooMany,
     /// To [`Operation::Cancel`]: nobody waits for that. It was decided before.
     NotWaiting,
     /// To [`Operation::Lock`]: cancelled. The kernel has taken the answer to the cancel for this.

@@ -30,7 +30,7 @@ pub const VERSION: u32 = 1;
 /// Versions of the daemons' protocol that this one can follow.
 pub const PROTOCOL_RANGE: Range = Range {
     min: 1,
-    max: 4 + cfg!(feature = "next-release") as u16,
+    max: 5 + cfg!(feature = "next-release") as u16,
 };
 
 /// First version in which a `start` can speak of the directory. In an older one nobody's may:
@@ -48,6 +48,10 @@ pub const FOLLOWS_MEMBERS: u16 = 3;
 
 /// First version with `run` and `ran`.
 pub const RUNS_COMMANDS: u16 = 4;
+
+/// First version in which the replicated POSIX lock table refuses no request as a deadlock. Each
+/// node finds and cancels its own.
+pub const LOCAL_DEADLOCK_SEARCH: u16 = 5;
 
 /// Most shares of a directory that one node has. The in-tree kernel keeps a list of all shares of
 /// all members in one piece of memory.

@@ -418,7 +418,7 @@ fn other_drop_rules_apply_to_a_file_that_is_cached_already() {
     assert_eq!(world.plocks.desk.next_timeout(), Some(Instant(10_000)));
     (core.drop_time_ms, core.drop_age_ms) = (100, 50);
 
-    world.plocks.desk.take_drop_rules(world.now, &core);
+    world.plocks.desk.reconfigure(world.now, &core);
 
     assert_eq!(world.plocks.desk.next_timeout(), Some(Instant(100)));
     let messages = world

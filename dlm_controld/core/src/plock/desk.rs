@@ -44,6 +44,7 @@ const EAGAIN: i32 = 11;
 const EEXIST: i32 = 17;
 const EINVAL: i32 = 22;
 const EDEADLK: i32 = 35;
+const ENOLCK: i32 = 37;
 const ENOSYS: i32 = 38;
 
 /// An action for the caller to carry out. Effects are carried out in order.
@@ -88,6 +89,7 @@ pub struct Desk {
     /// By global id.
     spaces: BTreeMap<u32, Space>,
     next_ticket: u64,
+    protocol: Option<u16>,
     /// Whether this node may act for the cluster, as cmand said last.
     quorate: bool,
 }
@@ -102,21 +104,22 @@ impl Desk {
             matching,
             spaces: BTreeMap::new(),
             next_ticket: 0,
+            protocol: None,
             quorate: false,
         }
     }
 
     /// The daemons have agreed on this version of their protocol; no lockspace is joined before.
     pub fn follow(&mut self, protocol: Option<u16>) {
+        self.protocol = protocol;
         self.config.cancels_recalled = protocol >= Some(CANCELS_RECALLED);
     }
 
-    /// Present and future lockspaces drop cached files by the rules of this configuration. Its
-    /// other settings are not taken.
-    pub fn take_drop_rules(&mut self, now: Instant, new: &Config) {
-        self.config.take_drop_rules(new);
+    /// Applies the drop rules and the deadlock setting to present and future lockspaces.
+    pub fn reconfigure(&mut self, now: Instant, new: &Config) {
+        self.config.reconfigure(new);
         for space in self.spaces.values_mut() {
-            space.core.take_drop_rules(now, new);
+            space.core.reconfigure(now, new);
         }
     }
 
@@ -298,6 +301,7 @@ impl Desk {
         let id = global_id(name);
         let mut said = Vec::new();
         if let Some(space) = self.spaces.get_mut(&id) {
+            space.core.follow(self.protocol);
             step(&mut space.core, &mut said);
         }
         self.carry_out(id, said, fx);
@@ -345,6 +349,7 @@ fn result(record: Record, answer: Answer, own: NodeId) -> Option<Record> {
         Answer::Cancelled => return None,
         Answer::Busy => EAGAIN,
         Answer::Deadlock => EDEADLK,
+        Answer::TooMany => ENOLCK,
         Answer::NotWaiting => ENOENT,
         Answer::Closed => EINTR,
     };

@@ -15,12 +15,12 @@ use group_transfer::Mark;
 use group_transfer::Transfer;
 use group_transfer::Turn;
 
+use super::Answer;
 use super::Effect;
 use super::Notice;
 use super::Operation;
 use super::Request;
-use super::file::Asked;
-use super::file::File;
+use super::deadlocks::Deadlocks;
 use super::report;
 use super::report::Listed;
 use super::report::Standing;
@@ -28,12 +28,17 @@ use super::state;
 use super::state::Cache;
 use super::state::Outcome;
 use super::state::State;
+use super::table::Asked;
+use super::table::Decided;
 use super::table::Table;
 use super::wire;
 use super::wire::Entry;
 use super::wire::Event;
 use super::wire::Message;
 use crate::waits::PosixWait;
+
+/// An event, and whether the replicated deadlock search was active at its delivery.
+type Delivery = (Event, bool);
 
 /// How one node takes part in the POSIX locks of a lockspace.
 #[derive(Debug, Clone, Copy)]
@@ -48,6 +53,10 @@ pub struct Config {
     /// Whether this node's kernel cancels the request of a killed waiter. Otherwise it sends the
     /// unlock of a closed file, which must end the lock owner's waiting requests too.
     pub kernel_cancels: bool,
+    /// Whether this node searches for deadlocks that its requests complete.
+    pub detects_deadlocks: bool,
+    /// This node refuses lock requests while it knows so many locks and waiters in the lockspace.
+    pub lock_limit: usize,
     /// How often it looks for cached files that nobody uses, milliseconds.
     pub drop_time_ms: u64,
     /// How many of them one message names at most. All are forgotten that are old enough.
@@ -70,6 +79,9 @@ impl Config {
             ownership: false,
             cancels_recalled: false,
             kernel_cancels: true,
+            detects_deadlocks: true,
+            // Half of what a snapshot can hold.
+            lock_limit: 1_000_000,
             drop_time_ms: 10_000,
             drop_count: 1000,
             drop_age_ms: 10_000,
@@ -85,9 +97,9 @@ impl Config {
         }
     }
 
-    /// Takes the rules for dropping cached files from another configuration. Each node applies its
-    /// own, so they can change at any time.
-    pub(super) fn take_drop_rules(&mut self, new: &Self) {
+    /// Takes the settings that can change at any time, because each node applies its own.
+    pub(super) fn reconfigure(&mut self, new: &Self) {
+        self.detects_deadlocks = new.detects_deadlocks;
         self.drop_time_ms = new.drop_time_ms;
         self.drop_count = new.drop_count;
         self.drop_age_ms = new.drop_age_ms;
@@ -98,11 +110,14 @@ impl Config {
 #[derive(Debug, Clone)]
 pub struct Plocks {
     config: Config,
-    transfer: Transfer<Event, Vec<Entry>>,
+    transfer: Transfer<Delivery, Vec<Entry>>,
     /// The state that all members keep.
     state: State,
     /// The locks of files that this node owns.
     private: Table,
+    deadlocks: Deadlocks,
+    /// Whether the active protocol has the replicated deadlock search.
+    has_replicated_search: bool,
     /// Requests that are to be sent.
     outbox: Vec<Request>,
     /// By file, how many requests are to be sent or on their way: later requests must not overtake
@@ -129,6 +144,8 @@ impl Plocks {
             transfer: Transfer::new(config.node, config.limits),
             state: State::default(),
             private: Table::default(),
+            deadlocks: Deadlocks::default(),
+            has_replicated_search: true,
             outbox: Vec::new(),
             sent: BTreeMap::new(),
             dropped: BTreeSet::new(),
@@ -143,6 +160,11 @@ impl Plocks {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.transfer.is_known()
+    }
+
+    /// Sets the protocol version for the following views and messages.
+    pub fn follow(&mut self, protocol: Option<u16>) {
+        self.has_replicated_search = protocol < Some(crate::wire::LOCAL_DEADLOCK_SEARCH);
     }
 
     /// A view of the lockspace's group.
@@ -189,6 +211,16 @@ impl Plocks {
     /// This node's kernel asks for something. To be followed by [`Plocks::flush`], once for all
     /// requests that are there.
     pub fn handle_request(&mut self, now: Instant, request: Request, fx: &mut Vec<Effect>) {
+        let is_full = self.state.table.len() + self.private.len() >= self.config.lock_limit;
+        if is_full && matches!(request.operation, Operation::Lock { .. }) {
+            let (ticket, answer) = (request.ticket, Answer::TooMany);
+            return fx.push(Effect::Answer { ticket, answer });
+        }
+        self.submit(now, request, fx);
+        self.break_deadlocks(now, fx);
+    }
+
+    fn submit(&mut self, now: Instant, request: Request, fx: &mut Vec<Effect>) {
         let number = request.number;
         let owned = Cache::Owned {
             node: self.config.node,
@@ -213,9 +245,12 @@ impl Plocks {
     /// find that lock still held.
     fn would_wait(&self, request: Request) -> bool {
         let node = self.config.node;
-        let is_blocked = |file: &File| file.conflict(&Asked { node, request }).is_some();
         matches!(request.operation, Operation::Lock { wait: true, .. })
-            && self.private.file(request.number).is_some_and(is_blocked)
+            && self
+                .private
+                .blockers(Asked { node, request })
+                .next()
+                .is_some()
     }
 
     /// Sends the requests that are to be sent, unless this node still waits for the state.
@@ -263,14 +298,14 @@ impl Plocks {
             let is_mine = match cache {
                 Cache::Owned { node: owner } => {
                     *owner == node
-                        && self.private.file(*number).is_none()
+                        && !self.private.has_file(*number)
                         && !self.sent.contains_key(number)
                         && !self.dropped.contains(number)
                 }
                 // Not while one is on its way that might find it forgotten, and own it.
                 Cache::Shared => {
                     is_first
-                        && self.state.table.file(*number).is_none()
+                        && !self.state.table.has_file(*number)
                         && !self.sent.contains_key(number)
                 }
                 Cache::Recalled { .. } => false,
@@ -291,10 +326,9 @@ impl Plocks {
         self.plan(now);
     }
 
-    /// Drops cached files by the rules of this configuration from now on. A shorter time between
-    /// two looks does not wait for the end of the longer one.
-    pub(super) fn take_drop_rules(&mut self, now: Instant, new: &Config) {
-        self.config.take_drop_rules(new);
+    /// See [`Config::reconfigure`]. A shorter drop interval takes effect at once.
+    pub(super) fn reconfigure(&mut self, now: Instant, new: &Config) {
+        self.config.reconfigure(new);
         self.look = self.look.map(|at| at.min(now.after(new.drop_time_ms)));
     }
 
@@ -310,21 +344,17 @@ impl Plocks {
     #[must_use]
     pub fn report(&self) -> Vec<Listed> {
         let mut listed = Vec::new();
-        for (number, file) in self.state.table.files() {
-            listed.extend(report::file(number, file, None));
+        for number in self.state.table.files() {
+            listed.extend(report::file(number, &self.state.table, None));
         }
         for (number, cache) in &self.state.caches {
             let keeper = match cache {
                 Cache::Owned { node } | Cache::Recalled { node, .. } => Some(*node),
                 Cache::Shared => None,
             };
-            let own = keeper.filter(|node| *node == self.config.node);
-            let private = own.and_then(|_| self.private.file(*number));
-            let is_listed = private.is_some() || self.state.table.file(*number).is_some();
-            if let Some(file) = private {
-                listed.extend(report::file(*number, file, keeper));
-            }
-            if !is_listed {
+            if self.private.has_file(*number) {
+                listed.extend(report::file(*number, &self.private, keeper));
+            } else if !self.state.table.has_file(*number) {
                 listed.push(Listed::Cached {
                     number: *number,
                     keeper,
@@ -344,11 +374,14 @@ impl Plocks {
     /// A request of this node, with the locks that conflict with it.
     pub(super) fn describe_wait(&self, request: Request, age_ms: u64) -> PosixWait {
         let (node, number) = (self.config.node, request.number);
-        let file = self.private.file(number).or(self.state.table.file(number));
-        report::wait(&Asked { node, request }, file, age_ms)
+        let table = match self.private.has_file(number) {
+            true => &self.private,
+            false => &self.state.table,
+        };
+        report::wait(&Asked { node, request }, table, age_ms)
     }
 
-    fn take_turn(&mut self, now: Instant, turn: Turn<Event, Vec<Entry>>, fx: &mut Vec<Effect>) {
+    fn take_turn(&mut self, now: Instant, turn: Turn<Delivery, Vec<Entry>>, fx: &mut Vec<Effect>) {
         self.begin(now, turn.begin, fx);
         if let Some(as_of) = turn.offer {
             self.offer(as_of, fx);
@@ -379,13 +412,13 @@ impl Plocks {
     fn begin(
         &mut self,
         now: Instant,
-        begin: Option<Begin<Event, Vec<Entry>>>,
+        begin: Option<Begin<Delivery, Vec<Entry>>>,
         fx: &mut Vec<Effect>,
     ) {
         let (heard, adopted) = match begin {
             None => return,
             Some(Begin::Founded { heard }) => {
-                self.state = State::founded(heard);
+                self.state = State::founded(heard.into_iter().map(|it| it.0).collect());
                 (Vec::new(), false)
             }
             Some(Begin::Adopted { parts, heard }) => {
@@ -397,7 +430,7 @@ impl Plocks {
         for event in heard {
             self.apply(now, event, fx);
         }
-        let files = self.state.table.len();
+        let files = self.state.table.files().len();
         fx.push(Effect::Notice(Notice::Ready { adopted, files }));
         self.tell_start(fx);
         self.flush(fx);
@@ -405,7 +438,10 @@ impl Plocks {
 
     /// Takes something from the group's order.
     fn hear(&mut self, now: Instant, event: Event, weight: usize, fx: &mut Vec<Effect>) {
-        match self.transfer.hear(event, weight) {
+        match self
+            .transfer
+            .hear((event, self.has_replicated_search), weight)
+        {
             Hearing::Apply(event) => self.apply(now, event, fx),
             Hearing::Kept | Hearing::Missed => {}
             Hearing::GaveUp { heard, .. } => {
@@ -415,7 +451,8 @@ impl Plocks {
         }
     }
 
-    fn apply(&mut self, now: Instant, event: Event, fx: &mut Vec<Effect>) {
+    fn apply(&mut self, now: Instant, (event, searches): Delivery, fx: &mut Vec<Effect>) {
+        self.state.table.has_replicated_search = searches;
         self.note(now, &event);
         let mut outcomes = Vec::new();
         self.state.apply(event, &mut outcomes);
@@ -423,20 +460,21 @@ impl Plocks {
         let mut purged = 0;
         for outcome in outcomes {
             match outcome {
-                Outcome::Decided(decided) if decided.node == own => fx.push(Effect::Answer {
-                    ticket: decided.ticket,
-                    answer: decided.answer,
-                }),
+                Outcome::Decided(decided) if decided.asked.node == own => self.answer(decided, fx),
+                Outcome::Waits(owner) if owner.node == own => self.deadlocks.suspect(owner),
                 Outcome::Private(asked) if asked.node == own => self.run(asked.request, fx),
                 Outcome::Recalled { node, number } if node == own => self.release(number, fx),
                 Outcome::Purged(_) => purged += 1,
-                Outcome::Decided(_) | Outcome::Private(_) | Outcome::Recalled { .. } => {}
+                Outcome::Decided(_)
+                | Outcome::Waits(_)
+                | Outcome::Private(_)
+                | Outcome::Recalled { .. } => {}
             }
         }
         if purged > 0 {
             fx.push(Effect::Notice(Notice::Purged { nodes: purged }));
         }
-        self.recall_chains(fx);
+        self.break_deadlocks(now, fx);
         self.plan(now);
     }
 
@@ -477,20 +515,33 @@ impl Plocks {
     /// Applies a request to a file that this node owns.
     fn run(&mut self, request: Request, fx: &mut Vec<Effect>) {
         let node = self.config.node;
-        let mut decided = Vec::new();
-        self.private.apply(Asked { node, request }, &mut decided);
-        fx.extend(decided.into_iter().map(|decided| Effect::Answer {
-            ticket: decided.ticket,
-            answer: decided.answer,
-        }));
-        self.recall_chains(fx);
+        let (asked, mut decided) = (Asked { node, request }, Vec::new());
+        self.private.apply(asked, &mut decided);
+        if decided.is_empty() && self.config.detects_deadlocks {
+            self.deadlocks.suspect(asked.owner());
+            if self
+                .private
+                .blockers(asked)
+                .any(|it| self.state.table.is_waiting(it))
+            {
+                self.recall(request.number, fx);
+            }
+        }
+        decided.into_iter().for_each(|it| self.answer(it, fx));
+    }
+
+    fn answer(&mut self, decided: Decided, fx: &mut Vec<Effect>) {
+        if self.deadlocks.observe(decided) {
+            let (ticket, answer) = (decided.asked.request.ticket, decided.answer);
+            fx.push(Effect::Answer { ticket, answer });
+        }
     }
 
     /// Gives up a file that this node owns.
     fn release(&mut self, number: u64, fx: &mut Vec<Effect>) {
         self.recalled.remove(&number);
-        let file = self.private.take(number);
-        let entries: Vec<Entry> = state::locks(number, &file).collect();
+        let entries: Vec<Entry> = state::locks(number, &self.private).collect();
+        self.private.remove_file(number);
         let count = entries.len().div_ceil(wire::ENTRIES_LIMIT).max(1);
         for index in 0..count {
             let from = index * wire::ENTRIES_LIMIT;
@@ -504,21 +555,30 @@ impl Plocks {
         }
     }
 
-    /// Recalls files whose waiters wait for a lock owner that waits in a file that all members
-    /// keep. They may be part of a deadlock, which shows only when all its files are seen together.
-    fn recall_chains(&mut self, fx: &mut Vec<Effect>) {
-        if !self.private.has_waiters() || !self.state.table.has_waiters() {
-            return;
-        }
-        let is_chain = |file: &File| {
-            let mut holders = file.holders();
-            !file.waiting().is_empty() && holders.any(|owner| self.state.table.is_waiting(owner))
-        };
-        let chains = self.private.files().filter(|(_, file)| is_chain(file));
-        for number in chains.map(|(number, _)| number).collect::<Vec<u64>>() {
-            if self.recalled.insert(number) {
-                fx.push(Effect::Send(wire::recall(number)));
+    fn break_deadlocks(&mut self, now: Instant, fx: &mut Vec<Effect>) {
+        while let Some(owner) = self.deadlocks.next_suspect() {
+            if !self.config.detects_deadlocks {
+                continue;
             }
+            let tables = [&self.private, &self.state.table];
+            if let Some(cancel) = tables
+                .iter()
+                .find_map(|it| self.deadlocks.search(it, owner))
+            {
+                self.submit(now, cancel, fx);
+                self.flush(fx);
+            } else if self.state.table.is_waiting(owner) {
+                for number in Vec::from_iter(self.private.contended_files(owner)) {
+                    self.recall(number, fx);
+                }
+            }
+        }
+    }
+
+    /// Shares an owned file, because a cycle may span both tables.
+    fn recall(&mut self, number: u64, fx: &mut Vec<Effect>) {
+        if self.recalled.insert(number) {
+            fx.push(Effect::Send(wire::recall(number)));
         }
     }
 }

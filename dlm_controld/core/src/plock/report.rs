@@ -5,8 +5,8 @@ use cmand_view::NodeId;
 
 use super::Owner;
 use super::Range;
-use super::file::Asked;
-use super::file::File;
+use super::table::Asked;
+use super::table::Table;
 use crate::waits::PosixLock;
 use crate::waits::PosixWait;
 
@@ -55,10 +55,10 @@ pub enum Listed {
 
 pub(crate) fn file(
     number: u64,
-    file: &File,
+    table: &Table,
     keeper: Option<NodeId>,
 ) -> impl Iterator<Item = Listed> {
-    let held = file.held().map(move |(owner, held)| Listed::Lock {
+    let held = table.held(number).map(move |(owner, held)| Listed::Lock {
         number,
         owner,
         pid: held.pid,
@@ -67,8 +67,8 @@ pub(crate) fn file(
         standing: Standing::Held,
         keeper,
     });
-    let waiting = file.waiting().iter();
-    held.chain(waiting.map(move |asked| request(asked, Standing::Waiting, keeper)))
+    let waiting = table.waiting(number);
+    held.chain(waiting.map(move |asked| request(&asked, Standing::Waiting, keeper)))
 }
 
 pub(crate) fn request(asked: &Asked, standing: Standing, keeper: Option<NodeId>) -> Listed {
@@ -83,13 +83,13 @@ pub(crate) fn request(asked: &Asked, standing: Standing, keeper: Option<NodeId>)
     }
 }
 
-pub(crate) fn wait(asked: &Asked, file: Option<&File>, age_ms: u64) -> PosixWait {
+pub(crate) fn wait(asked: &Asked, table: &Table, age_ms: u64) -> PosixWait {
     let lock = |node, pid, exclusive| PosixLock {
         node,
         pid,
         exclusive,
     };
-    let conflicts = file.into_iter().flat_map(|file| file.conflicts(asked));
+    let conflicts = table.conflicts(*asked);
     let holders = conflicts.map(|held| lock(held.owner.node, held.pid, held.exclusive));
     PosixWait {
         inode: asked.request.number,

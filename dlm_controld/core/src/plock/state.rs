@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 
 use cmand_view::NodeId;
 
-use super::Answer;
 use super::Operation;
-use super::file::Asked;
-use super::ranges::Held;
+use super::Owner;
+use super::table::Asked;
 use super::table::Decided;
 use super::table::Table;
-use super::table::decide;
+use super::table::cycles;
 use super::wire::Entry;
 use super::wire::Event;
 
@@ -20,6 +19,8 @@ use super::wire::Event;
 pub(crate) enum Outcome {
     /// A request is decided.
     Decided(Decided),
+    /// A request of this owner has begun to wait in a shared file.
+    Waits(Owner),
     /// A request that the owner of its file applies.
     Private(Asked),
     /// The owner must give the file up.
@@ -40,7 +41,7 @@ pub(crate) enum Cache {
 }
 
 /// The POSIX locks that all members keep alike.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct State {
     pub(crate) table: Table,
     pub(crate) caches: BTreeMap<u64, Cache>,
@@ -132,7 +133,7 @@ impl State {
                 for number in numbers {
                     let is_unused = match self.caches.get(&number) {
                         Some(Cache::Owned { node }) => *node == from,
-                        Some(Cache::Shared) => self.table.file(number).is_none(),
+                        Some(Cache::Shared) => !self.table.has_file(number),
                         Some(Cache::Recalled { .. }) | None => false,
                     };
                     if is_unused {
@@ -181,12 +182,15 @@ impl State {
 
     fn is_free_to_own(&self, asked: &Asked) -> bool {
         let locks = matches!(asked.request.operation, Operation::Lock { .. });
-        locks && self.table.file(asked.request.number).is_none()
+        locks && !self.table.has_file(asked.request.number)
     }
 
     fn decide(&mut self, asked: Asked, out: &mut Vec<Outcome>) {
         let mut decided = Vec::new();
         self.table.apply(asked, &mut decided);
+        if decided.is_empty() {
+            out.push(Outcome::Waits(asked.owner()));
+        }
         out.extend(decided.into_iter().map(Outcome::Decided));
     }
 
@@ -215,7 +219,12 @@ impl State {
         }
         if is_last {
             let mut decided = Vec::new();
-            self.table.refuse_circles(number, &mut decided);
+            cycles::refuse_cycles(&mut self.table, number, &mut decided);
+            out.extend(
+                self.table
+                    .waiting(number)
+                    .map(|it| Outcome::Waits(it.owner())),
+            );
             out.extend(decided.into_iter().map(Outcome::Decided));
             self.share(number, out);
         }
@@ -287,8 +296,8 @@ impl State {
                 Cache::Shared => entries.push(Entry::Shared { number }),
             }
         }
-        for (number, file) in self.table.files() {
-            entries.extend(locks(number, file));
+        for number in self.table.files() {
+            entries.extend(locks(number, &self.table));
         }
         entries
     }
@@ -347,25 +356,19 @@ impl State {
 /// Defers a request, unless it cancels another deferred request.
 fn put_off(all: &mut Vec<Asked>, asked: Asked, out: &mut Vec<Outcome>) {
     let is_cancel = matches!(asked.request.operation, Operation::Cancel { .. });
-    let meant = all.iter().position(|other| other.is_meant_by(&asked));
-    match meant.filter(|_| is_cancel) {
-        Some(at) => {
-            let other = all.remove(at);
-            out.push(Outcome::Decided(decide(&other, Answer::Cancelled)));
-            out.push(Outcome::Decided(decide(&asked, Answer::Done)));
-        }
+    let meant = is_cancel.then(|| all.iter().position(|other| other.is_meant_by(&asked)));
+    match meant.flatten() {
+        Some(at) => out.extend(all.remove(at).cancelled_by(asked).map(Outcome::Decided)),
         None => all.push(asked),
     }
 }
 
 /// The locks of a file in small pieces.
-pub(crate) fn locks(number: u64, file: &super::file::File) -> impl Iterator<Item = Entry> {
-    let held = file
-        .held()
-        .map(move |(owner, held): (_, &Held)| Entry::Held {
-            number,
-            owner,
-            held: *held,
-        });
-    held.chain(file.waiting().iter().copied().map(Entry::Waiting))
+pub(crate) fn locks(number: u64, table: &Table) -> impl Iterator<Item = Entry> {
+    let held = table.held(number).map(move |(owner, held)| Entry::Held {
+        number,
+        owner,
+        held,
+    });
+    held.chain(table.waiting(number).map(Entry::Waiting))
 }

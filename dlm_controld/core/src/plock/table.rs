@@ -1,263 +1,332 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Files with locks, and the search for deadlocks among them.
+//! The locks and waiters of a set of files.
+//!
+//! Between requests, every waiter conflicts with a lock. So a request examines only the waiters for
+//! the bytes that it frees. The oldest waiter that can be granted goes first.
+
+pub(crate) mod cycles;
+mod index;
+mod locks;
+mod waiters;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use cmand_view::NodeId;
 
+use self::index::Extent;
+pub(crate) use self::locks::Held;
+use self::locks::Locks;
+use self::waiters::Waiters;
 use super::Answer;
+use super::Conflict;
 use super::Operation;
 use super::Owner;
+use super::Range;
 use super::Request;
-use super::file::Asked;
-use super::file::File;
-use super::ranges::Held;
 
-/// Lock owners that one search for a deadlock looks at. Programs that lock in circles have a few in
-/// them; a search that is longer would hold up everybody's requests.
-pub const SEARCH_LIMIT: usize = 256;
+/// The ticket of a cancel that the daemon sends to break a deadlock.
+pub(crate) const DEADLOCK_TICKET: u64 = u64::MAX;
 
-/// A request that is decided.
+/// A request and the node whose kernel made it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Asked {
+    pub(crate) node: NodeId,
+    pub(crate) request: Request,
+}
+
+impl Asked {
+    pub(crate) fn owner(&self) -> Owner {
+        Owner {
+            node: self.node,
+            id: self.request.owner,
+        }
+    }
+
+    /// Whether a cancel means this request.
+    pub(crate) fn is_meant_by(&self, cancel: &Self) -> bool {
+        matches!(self.request.operation, Operation::Lock { wait: true, .. })
+            && self.owner() == cancel.owner()
+            && self.request.number == cancel.request.number
+            && self.request.pid == cancel.request.pid
+            && self.request.range == cancel.request.range
+            && self.is_exclusive() == cancel.is_exclusive()
+    }
+
+    /// Whether an exclusive lock is asked for, or looked for.
+    pub(crate) fn is_exclusive(&self) -> bool {
+        match self.request.operation {
+            Operation::Lock { exclusive, .. }
+            | Operation::Get { exclusive }
+            | Operation::Cancel { exclusive } => exclusive,
+            Operation::Unlock { .. } => false,
+        }
+    }
+
+    pub(crate) fn decide(self, answer: Answer) -> Decided {
+        Decided {
+            asked: self,
+            answer,
+        }
+    }
+
+    /// The answers to this waiter and to the cancel that ends it.
+    pub(crate) fn cancelled_by(self, cancel: Self) -> [Decided; 2] {
+        let answer = match cancel.request.ticket {
+            DEADLOCK_TICKET => Answer::Deadlock,
+            _ => Answer::Cancelled,
+        };
+        [self.decide(answer), cancel.decide(Answer::Done)]
+    }
+
+    fn extent(&self) -> Extent {
+        Extent {
+            number: self.request.number,
+            range: self.request.range,
+            exclusive: self.is_exclusive(),
+        }
+    }
+}
+
+/// A request with its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Decided {
-    pub(crate) node: NodeId,
-    pub(crate) ticket: u64,
+    pub(crate) asked: Asked,
     pub(crate) answer: Answer,
 }
 
-/// See the head of this file. A file without locks is not in it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
-    files: BTreeMap<u64, File>,
-    /// The files in which a lock owner waits, with the number of its requests that wait there.
-    waits: BTreeMap<Owner, BTreeMap<u64, u32>>,
+    locks: Locks,
+    waiters: Waiters,
+    /// Whether requests fail here if they deadlock; see [`crate::wire::LOCAL_DEADLOCK_SEARCH`].
+    pub(crate) has_replicated_search: bool,
 }
 
 impl Table {
-    pub(crate) fn files(&self) -> impl Iterator<Item = (u64, &File)> {
-        self.files.iter().map(|(number, file)| (*number, file))
-    }
-
+    /// The number of locks and waiters.
     pub(crate) fn len(&self) -> usize {
-        self.files.len()
+        self.locks.len() + self.waiters.len()
     }
 
-    pub(crate) fn file(&self, number: u64) -> Option<&File> {
-        self.files.get(&number)
+    pub(crate) fn files(&self) -> BTreeSet<u64> {
+        self.locks.iter().map(|it| it.0).collect()
     }
 
-    /// Whether a lock owner waits somewhere.
+    pub(crate) fn has_file(&self, number: u64) -> bool {
+        self.locks.holders(number).next().is_some()
+    }
+
+    /// A file's locks, by owner and first byte.
+    pub(crate) fn held(&self, number: u64) -> impl Iterator<Item = (Owner, Held)> {
+        let mut all = Vec::from_iter(self.locks.of_file(number));
+        all.sort_by_key(|it| it.1);
+        all.into_iter()
+            .map(|(extent, owner)| (owner, self.locks.get(extent, owner)))
+    }
+
+    /// A file's waiters, oldest first.
+    pub(crate) fn waiting(&self, number: u64) -> impl Iterator<Item = Asked> {
+        self.waiters.of_file(number).map(|it| it.1)
+    }
+
     pub(crate) fn is_waiting(&self, owner: Owner) -> bool {
-        self.waits.contains_key(&owner)
+        self.waiters.of_owner(owner).next().is_some()
     }
 
-    /// Whether anybody waits.
-    pub(crate) fn has_waiters(&self) -> bool {
-        !self.waits.is_empty()
+    /// The files that have both a lock of this owner and a waiter.
+    pub(crate) fn contended_files(&self, owner: Owner) -> impl Iterator<Item = u64> {
+        let mut from = Some(0);
+        std::iter::from_fn(move || {
+            loop {
+                let locked = self.locks.next_file(owner, from?)?;
+                from = self
+                    .waiters
+                    .since_file(locked)
+                    .next()
+                    .map(|it| it.1.request.number);
+                if from == Some(locked) {
+                    from = locked.checked_add(1);
+                    return Some(locked);
+                }
+            }
+        })
     }
 
-    /// Does what a request asks for, or has it wait.
+    /// The owners that block a request.
+    pub(crate) fn blockers(&self, asked: Asked) -> impl Iterator<Item = Owner> {
+        self.blocking(asked).map(|it| it.1)
+    }
+
+    /// Each other owner's first lock that blocks a request, by first byte.
+    pub(crate) fn conflicts(&self, asked: Asked) -> impl Iterator<Item = Conflict> {
+        self.blocking(asked).map(|(extent, owner)| {
+            let Held {
+                range,
+                exclusive,
+                pid,
+            } = self.locks.get(extent, owner);
+            Conflict {
+                owner,
+                pid,
+                exclusive,
+                range,
+            }
+        })
+    }
+
+    fn blocking(&self, asked: Asked) -> impl Iterator<Item = (Extent, Owner)> {
+        self.locks
+            .conflicts(asked.extent())
+            .filter(move |it| it.1 != asked.owner())
+    }
+
+    /// Decides a request or queues it, and grants the waiters that it unblocks.
     pub(crate) fn apply(&mut self, asked: Asked, decided: &mut Vec<Decided>) {
-        let Request {
-            operation,
-            number,
-            range,
-            ..
-        } = asked.request;
-        let file = self.files.entry(number).or_default();
-        let answer = match operation {
-            Operation::Lock { wait, .. } => match file.conflict(&asked) {
-                None => {
-                    file.grant(&asked);
-                    Some(Answer::Done)
-                }
-                Some(_) if !wait => Some(Answer::Busy),
-                Some(_) if self.closes_circle(&asked) => Some(Answer::Deadlock),
-                Some(_) => {
-                    self.wait(asked);
-                    None
-                }
-            },
+        let (owner, Request { number, range, .. }) = (asked.owner(), asked.request);
+        match asked.request.operation {
+            Operation::Lock { .. } if self.blockers(asked).next().is_none() => {
+                let freed = self.grant(asked, decided);
+                self.settle(number, freed, Some(owner), decided);
+            }
+            Operation::Lock { wait: false, .. } => decided.push(asked.decide(Answer::Busy)),
+            Operation::Lock { .. } if cycles::is_refused(self, &asked) => {
+                decided.push(asked.decide(Answer::Deadlock));
+            }
+            Operation::Lock { .. } => self.waiters.push(asked),
             Operation::Unlock { waiting } => {
-                file.unlock(asked.owner(), range);
+                let freed = self.locks.clear(number, owner, range);
                 if waiting {
-                    self.end_waiting(number, Answer::Closed, decided, |other| {
-                        other.owner() == asked.owner()
-                    });
+                    let own = self.waiters.of_owner(owner).filter(|it| it.0 == number);
+                    for position in Vec::from_iter(own) {
+                        decided.push(self.waiters.remove(position).decide(Answer::Closed));
+                    }
                 }
-                Some(Answer::Done)
+                decided.push(asked.decide(Answer::Done));
+                self.settle(number, freed, None, decided);
             }
             Operation::Get { .. } => {
-                let found = file.conflict(&asked);
-                Some(found.map_or(Answer::Done, Answer::InTheWay))
+                let found = self.conflicts(asked).next();
+                decided.push(asked.decide(found.map_or(Answer::Done, Answer::InTheWay)));
             }
-            Operation::Cancel { .. } => match file.cancel(&asked) {
-                Some(other) => {
-                    self.forget_wait(&other);
-                    decided.push(decide(&other, Answer::Cancelled));
-                    Some(Answer::Done)
+            Operation::Cancel { .. } => {
+                let is_meant = |it: &_| self.waiters.get(*it).is_meant_by(&asked);
+                let found = self
+                    .waiters
+                    .queue(asked.extent(), Some(owner))
+                    .find(is_meant);
+                match found {
+                    Some(position) => {
+                        decided.extend(self.waiters.remove(position).cancelled_by(asked))
+                    }
+                    None => decided.push(asked.decide(Answer::NotWaiting)),
                 }
-                None => Some(Answer::NotWaiting),
-            },
-        };
-        if let Some(answer) = answer {
-            decided.push(decide(&asked, answer));
+            }
         }
-        let granted = matches!(
-            (operation, answer),
-            (Operation::Lock { .. }, Some(Answer::Done))
-        );
-        self.settle(number, granted.then(|| asked.owner()), decided);
     }
 
-    /// After a change of a file: grants what is free, refuses waiters that are now deadlocked, and
-    /// forgets the file if nothing is left. `holder` has a lock there that it had not before.
-    pub(crate) fn settle(
+    /// Returns what the grant has downgraded.
+    fn grant(&mut self, asked: Asked, decided: &mut Vec<Decided>) -> Option<Extent> {
+        let Request {
+            number, range, pid, ..
+        } = asked.request;
+        let exclusive = asked.is_exclusive();
+        decided.push(asked.decide(Answer::Done));
+        self.locks.set(
+            number,
+            asked.owner(),
+            Held {
+                range,
+                exclusive,
+                pid,
+            },
+        )
+    }
+
+    /// Follows a change of a file's locks. `holder` has just been granted one.
+    fn settle(
         &mut self,
         number: u64,
+        freed: Option<Extent>,
         holder: Option<Owner>,
         decided: &mut Vec<Decided>,
     ) {
-        let mut holders: Vec<Owner> = holder.into_iter().collect();
-        while let Some(woken) = self.files.get_mut(&number).and_then(File::wake) {
-            self.forget_wait(&woken);
-            decided.push(decide(&woken, Answer::Done));
-            holders.push(woken.owner());
+        let before = decided.len();
+        if let Some(freed) = freed {
+            self.wake(freed, decided);
         }
-        // The waiters here now wait for a new holder. That is a deadlock only if the holder waits
-        // as well, in another thread.
-        if holders.iter().any(|owner| self.is_waiting(*owner)) {
-            self.refuse_circles(number, decided);
-        }
-        if self.files.get(&number).is_some_and(File::is_empty) {
-            self.files.remove(&number);
+        // A new holder completes a cycle only if another of its threads waits.
+        let mut holders = decided[before..]
+            .iter()
+            .map(|it| it.asked.owner())
+            .chain(holder);
+        if holders.any(|owner| self.is_waiting(owner)) {
+            cycles::refuse_cycles(self, number, decided);
         }
     }
 
-    /// Refuses the waiters in a file that wait, through others, for themselves.
-    pub(crate) fn refuse_circles(&mut self, number: u64, decided: &mut Vec<Decided>) {
-        let waiting = self.files.get(&number).map(File::waiting);
-        for asked in waiting.unwrap_or_default().to_vec() {
-            if self.closes_circle(&asked) {
-                self.end_waiting(number, Answer::Deadlock, decided, |other| *other == asked);
-            }
-        }
-    }
-
-    /// Whether a request that waits would wait for its own lock owner.
-    fn closes_circle(&self, asked: &Asked) -> bool {
-        let blockers = |asked: &Asked| {
-            let file = self.files.get(&asked.request.number);
-            file.into_iter()
-                .flat_map(|file| file.blockers(asked))
-                .collect::<Vec<Owner>>()
-        };
-        let mut seen = BTreeSet::new();
-        let mut open = blockers(asked);
-        while let Some(owner) = open.pop() {
-            if owner == asked.owner() {
-                return true;
-            }
-            if !seen.insert(owner) {
+    fn wake(&mut self, freed: Extent, decided: &mut Vec<Decided>) {
+        let mut candidates = BTreeSet::from_iter(self.waiters.heads(freed));
+        while let Some(position) = candidates.pop_first() {
+            let asked = self.waiters.get(position);
+            let (extent, blocker) = (asked.extent(), self.blockers(asked).next());
+            if blocker.is_some() {
+                // That lock blocks the whole queue, except for the requests of its own owner.
+                let next = self.waiters.queue(extent, blocker).next();
+                candidates.extend(next.filter(|it| *it > position));
                 continue;
             }
-            if seen.len() > SEARCH_LIMIT {
-                return false;
-            }
-            for number in self.waits.get(&owner).into_iter().flat_map(BTreeMap::keys) {
-                let waiting = self.files.get(number).map_or(&[][..], File::waiting);
-                let its = waiting.iter().filter(|other| other.owner() == owner);
-                open.extend(its.flat_map(&blockers));
+            self.waiters.remove(position);
+            candidates.extend(self.waiters.queue(extent, None).next());
+            if let Some(downgraded) = self.grant(asked, decided) {
+                candidates.extend(self.waiters.heads(downgraded));
             }
         }
-        false
     }
 
-    fn wait(&mut self, asked: Asked) {
-        let number = asked.request.number;
-        let files = self.waits.entry(asked.owner()).or_default();
-        *files.entry(number).or_default() += 1;
-        self.files.entry(number).or_default().wait(asked);
-    }
-
-    fn forget_wait(&mut self, asked: &Asked) {
-        let owner = asked.owner();
-        let Some(files) = self.waits.get_mut(&owner) else {
-            return;
-        };
-        let number = asked.request.number;
-        if let Some(count) = files.get_mut(&number) {
-            *count -= 1;
-            if *count == 0 {
-                files.remove(&number);
-            }
-        }
-        if files.is_empty() {
-            self.waits.remove(&owner);
-        }
-    }
-
-    fn end_waiting(
-        &mut self,
-        number: u64,
-        answer: Answer,
-        decided: &mut Vec<Decided>,
-        ends: impl Fn(&Asked) -> bool,
-    ) {
-        let file = self.files.get_mut(&number);
-        for asked in file.map_or_else(Vec::new, |file| file.end_waiting(ends)) {
-            self.forget_wait(&asked);
-            decided.push(decide(&asked, answer));
-        }
-    }
-
-    /// Ends all waiting of a node: nobody is there any more to be answered.
+    /// Drops a node's waiters without an answer.
     pub(crate) fn silence(&mut self, node: NodeId) {
-        for file in self.files.values_mut() {
-            file.end_waiting(|asked| asked.node == node);
+        let own = self.waiters.since_file(0).filter(|it| it.1.node == node);
+        for (position, _) in Vec::from_iter(own) {
+            self.waiters.remove(position);
         }
-        self.waits.retain(|owner, _| owner.node != node);
-        self.files.retain(|_, file| !file.is_empty());
     }
 
-    /// Drops all locks of a node.
+    /// Drops a node's waiters and locks.
     pub(crate) fn purge(&mut self, node: NodeId, decided: &mut Vec<Decided>) {
         self.silence(node);
-        let has_some = |file: &File| file.holders().any(|owner| owner.node == node);
-        let files = self.files.iter().filter(|(_, file)| has_some(file));
-        for number in files.map(|(number, _)| *number).collect::<Vec<u64>>() {
-            if let Some(file) = self.files.get_mut(&number) {
-                file.purge(node);
+        let mut files = BTreeMap::<u64, BTreeSet<Owner>>::new();
+        for (number, owner, _) in self.locks.iter().filter(|it| it.1.node == node) {
+            files.entry(number).or_default().insert(owner);
+        }
+        for (number, owners) in files {
+            for owner in owners {
+                self.locks.clear(number, owner, Range::WHOLE);
             }
-            self.settle(number, None, decided);
+            self.settle(number, Some(Extent::whole(number)), None, decided);
         }
     }
 
-    /// Takes a file out with everything in it.
-    pub(crate) fn take(&mut self, number: u64) -> File {
-        let file = self.files.remove(&number).unwrap_or_default();
-        for asked in file.waiting() {
-            self.forget_wait(asked);
+    /// Drops a file's locks and waiters without an answer.
+    pub(crate) fn remove_file(&mut self, number: u64) {
+        for owner in Vec::from_iter(self.locks.holders(number)) {
+            self.locks.clear(number, owner, Range::WHOLE);
         }
-        file
+        for (position, _) in Vec::from_iter(self.waiters.of_file(number)) {
+            self.waiters.remove(position);
+        }
     }
 
-    /// Notes a lock that was granted elsewhere.
+    /// Adds a lock from another table.
     pub(crate) fn put_held(&mut self, number: u64, owner: Owner, held: Held) {
-        self.files.entry(number).or_default().put(owner, held);
+        self.locks.set(number, owner, held);
     }
 
-    /// Notes a request that waits already, behind those that were noted before it.
+    /// Appends a waiter from another table.
     pub(crate) fn put_waiting(&mut self, asked: Asked) {
-        self.wait(asked);
+        self.waiters.push(asked);
     }
 }
 
-pub(crate) fn decide(asked: &Asked, answer: Answer) -> Decided {
-    Decided {
-        node: asked.node,
-        ticket: asked.request.ticket,
-        answer,
-    }
-}
+#[cfg(test)]
+mod tests;

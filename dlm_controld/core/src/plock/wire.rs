@@ -34,8 +34,8 @@ use super::Operation;
 use super::Owner;
 use super::Range;
 use super::Request;
-use super::file::Asked;
-use super::ranges::Held;
+use super::table::Asked;
+use super::table::Held;
 
 /// Version of these messages.
 pub const VERSION: u8 = 1;

@@ -6,6 +6,7 @@ use crate::plock::Answer;
 use crate::plock::Operation;
 use crate::plock::Owner;
 use crate::plock::Range;
+use crate::plock::table::DEADLOCK_TICKET;
 
 /// Bytes of a file; the last stands for the rest of it.
 pub(super) const BYTES: u64 = 8;
@@ -17,10 +18,14 @@ pub(super) fn bytes_of(range: Range) -> std::ops::RangeInclusive<u64> {
 
 #[derive(Debug, Default)]
 pub(super) struct Model {
+    /// Whether the nodes cancel their own deadlocked requests.
+    pub(super) has_local_search: bool,
     /// By file and byte: who has it, and whether exclusively.
     held: BTreeMap<(u64, u64), BTreeMap<Owner, bool>>,
     pub(super) waiting: Vec<Asked>,
     failed: BTreeMap<NodeId, u64>,
+    /// The tickets of the requests that have been in a cycle.
+    pub(super) deadlocked: BTreeSet<u64>,
     /// By node and ticket.
     pub(super) answers: BTreeMap<(NodeId, u64), Answer>,
 }
@@ -40,6 +45,13 @@ impl Model {
     }
 
     fn is_circle(&self, asked: &Asked) -> bool {
+        if self.has_local_search {
+            return false;
+        }
+        self.is_in_cycle(asked)
+    }
+
+    pub(super) fn is_in_cycle(&self, asked: &Asked) -> bool {
         let mut reached = self.blockers(asked);
         loop {
             let waiting = self.waiting.iter();
@@ -56,6 +68,9 @@ impl Model {
     }
 
     fn answer(&mut self, asked: &Asked, answer: Answer) {
+        if asked.request.ticket == DEADLOCK_TICKET {
+            return;
+        }
         let before = self
             .answers
             .insert((asked.node, asked.request.ticket), answer);
@@ -158,7 +173,11 @@ impl Model {
                 match self.waiting.iter().position(is_meant) {
                     Some(at) => {
                         let other = self.waiting.remove(at);
-                        self.answer(&other, Answer::Cancelled);
+                        if asked.request.ticket == DEADLOCK_TICKET {
+                            self.answer(&other, Answer::Deadlock);
+                        } else {
+                            self.answer(&other, Answer::Cancelled);
+                        }
                         self.answer(&asked, Answer::Done);
                     }
                     None => self.answer(&asked, Answer::NotWaiting),
@@ -177,6 +196,12 @@ impl Model {
             self.set(&asked, Some(asked.is_exclusive()));
             self.answer(&asked, Answer::Done);
         }
+        let cycle = self
+            .waiting
+            .iter()
+            .filter(|it| self.has_local_search && self.is_in_cycle(it));
+        let tickets = Vec::from_iter(cycle.map(|it| it.request.ticket));
+        self.deadlocked.extend(tickets);
         let its = |asked: &&Asked| asked.request.number == file;
         for asked in self.waiting.iter().filter(its).copied().collect::<Vec<_>>() {
             if self.is_circle(&asked) {

@@ -236,3 +236,46 @@ fn no_more_files_are_cached_than_allowed_and_all_that_are_old_are_forgotten() {
             .all(|node| node.used.is_empty() && node.dropped.is_empty())
     );
 }
+
+#[test]
+fn deadlock_detection_can_be_turned_off_once_all_members_allow_it() {
+    for (protocol, is_on, is_refused) in [(5, true, true), (5, false, false), (4, false, true)] {
+        let mut pair = Pair::new();
+        for node in &mut pair.nodes {
+            node.follow(Some(protocol));
+            (node.config.ownership, node.config.detects_deadlocks) = (false, is_on);
+        }
+        pair.lock(ONE, 1, 7, 1);
+        pair.lock(TWO, 2, 9, 2);
+        pair.deliver();
+        pair.lock(ONE, 3, 7, 2);
+        pair.lock(TWO, 4, 9, 1);
+        pair.deliver();
+        pair.ask(ONE, 5, 7, 1, UNLOCK);
+        pair.deliver();
+        let answer = if is_refused {
+            Answer::Deadlock
+        } else {
+            Answer::Done
+        };
+        let mut answers = pair.answers();
+        answers.sort_by_key(|it| it.0);
+        assert_eq!(answers[2..], [(4, answer), (5, Answer::Done)]);
+    }
+}
+
+#[test]
+fn full_lockspace_refuses_locks_until_one_is_released() {
+    let mut pair = Pair::new();
+    pair.nodes[ONE].config.lock_limit = 1;
+    pair.lock(ONE, 1, 7, 1);
+    pair.deliver();
+    pair.lock(ONE, 2, 7, 2);
+    pair.ask(ONE, 3, 7, 1, UNLOCK);
+    pair.lock(ONE, 4, 7, 2);
+    pair.deliver();
+    assert_eq!(
+        pair.answers()[1..],
+        [(2, Answer::TooMany), (3, Answer::Done), (4, Answer::Done)]
+    );
+}

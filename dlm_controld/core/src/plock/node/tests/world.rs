@@ -14,7 +14,8 @@ use crate::plock::Answer;
 use crate::plock::Operation;
 use crate::plock::Owner;
 use crate::plock::Range;
-use crate::plock::ranges::Held;
+use crate::plock::table::Held;
+use crate::plock::table::cycles;
 
 const NODES: u32 = 4;
 const STEPS: usize = 500;
@@ -78,6 +79,7 @@ pub(super) fn run(seed: u64, kind: Kind) {
         unfenced: BTreeMap::new(),
         is_compared: kind == Kind::Replicated,
     };
+    world.model.has_local_search = seed % 4 >= 2;
     world.join();
     for _ in 0..STEPS {
         world.step();
@@ -385,6 +387,11 @@ impl World {
         match said {
             Delivery::View(view) => {
                 node.view = view.number;
+                // Without the model, the protocol rises and falls while requests are in flight.
+                let is_switched = self.kind != Kind::Replicated && view.number.is_multiple_of(3);
+                node.plocks.follow(Some(
+                    4 + u16::from(self.model.has_local_search != is_switched),
+                ));
                 self.feed(id, |plocks, now, fx| plocks.handle_group(now, &view, fx));
             }
             Delivery::Message(from, payload) => {
@@ -424,6 +431,12 @@ impl World {
         let request = node.asked.remove(&ticket);
         let request = request.unwrap_or_else(|| panic!("seed {seed}: {ticket} answered twice"));
         if self.is_compared {
+            if answer == Answer::Deadlock && self.model.has_local_search {
+                assert!(
+                    self.model.deadlocked.contains(&ticket),
+                    "seed {seed}: no cycle"
+                );
+            }
             let expected = self.model.answers.get(&(id, ticket)).copied();
             let comparable = if let Answer::InTheWay(_) = answer {
                 Answer::Busy
@@ -472,7 +485,7 @@ impl World {
                 _ => self.deliver(),
             }
         }
-        let mut states = self.nodes.values().map(|node| &node.plocks.state);
+        let mut states = self.nodes.values().map(|node| node.plocks.state.entries());
         if let Some(first) = states.next() {
             assert!(
                 states.all(|state| state == first),
@@ -507,6 +520,8 @@ impl World {
             let here: BTreeSet<_> = waiting.iter().map(key).collect();
             let expected: BTreeSet<_> = self.model.waiting.iter().map(key).collect();
             assert_eq!(here, expected, "seed {seed}: others wait than in the model");
+            let is_stuck = waiting.iter().any(|it| self.model.is_in_cycle(it));
+            assert!(!is_stuck, "seed {seed}: deadlock");
             return;
         }
         // All that is held now, whoever keeps it.
@@ -518,31 +533,34 @@ impl World {
             .values()
             .next()
             .map(|node| &node.plocks.state.table);
-        for (number, file) in tables.chain(shared).flat_map(Table::files) {
-            for (owner, held) in file.held() {
-                all.table.put_held(number, owner, *held);
+        for (number, table) in tables
+            .chain(shared)
+            .flat_map(|it| (0..FILES).map(move |number| (number, it)))
+        {
+            for (owner, held) in table.held(number) {
+                all.table.put_held(number, owner, held);
             }
-            for asked in file.waiting() {
+            for asked in table.waiting(number) {
                 assert!(
-                    waiting.contains(asked),
+                    waiting.contains(&asked),
                     "seed {seed}: {asked:?} was answered"
                 );
-                all.table.put_waiting(*asked);
+                all.table.put_waiting(asked);
             }
         }
         for asked in &waiting {
             let number = asked.request.number;
-            let file = all.table.file(number);
             assert!(
-                file.is_some_and(|file| file.waiting().contains(asked)),
+                all.table.waiting(number).any(|it| it == *asked),
                 "seed {seed}: {asked:?} is lost: {:?}",
                 self.nodes[&asked.node].plocks
             );
-            let is_blocked = file.is_some_and(|file| file.blockers(asked).next().is_some());
+            let is_blocked = all.table.blockers(*asked).next().is_some();
             assert!(is_blocked, "seed {seed}: {asked:?} waits for nobody");
         }
+        all.table.has_replicated_search = true;
         for number in 0..FILES {
-            all.table.refuse_circles(number, &mut decided);
+            cycles::refuse_cycles(&mut all.table, number, &mut decided);
         }
         assert_eq!(decided, [], "seed {seed}: deadlock");
     }

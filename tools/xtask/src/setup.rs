@@ -244,7 +244,7 @@ fn complete(layout: &Layout, options: Options) -> Result<Prepared> {
     all(short)?;
     // A checkout that does not need these need not wait for them either.
     drop(turn);
-    let _turn = if long.is_empty() {
+    let _turn = if long.iter().all(|(step, _)| ledger.is_done(step)) {
         None
     } else {
         Some(Turn::take(layout, "setup-uml")?)

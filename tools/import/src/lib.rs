@@ -140,6 +140,10 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
     draft
         .groupd
         .push(("follow_corosync_conf", "true".to_owned()));
+    // The stock dlm_controld never returns EDEADLK, and threaded programs can depend on that.
+    draft
+        .dlm
+        .push(("plock_deadlock_detection", "false".to_owned()));
     review::nodes(&draft, &mut remarks);
     let lacks_fencing = cib.is_none() && sbd.is_none() && draft.devices.is_empty();
     if !lacks_fencing && draft.runs_fenced() {

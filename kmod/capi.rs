@@ -204,7 +204,11 @@ pub(crate) unsafe extern "C" fn dlm_release_lockspace(
         let option = Release::from_raw(release_option).ok_or(EINVAL)?;
         // SAFETY: by the rule of this function.
         let borrowed: Arc<Lockspace> = unsafe { lockspace_of(lockspace) }?.into();
+        let id = borrowed.id();
         let left = borrowed.release(User::Kernel, option)?;
+        if borrowed.is_detached() {
+            plock::forget(id, borrowed.is_gone());
+        }
         // The reference of one dlm_new_lockspace() goes.
         // SAFETY: from `Arc::into_raw()` there; each successful release drops one.
         drop(unsafe { Arc::from_raw(lockspace.cast::<Lockspace>().cast_const()) });
@@ -303,14 +307,12 @@ macro_rules! posix {
         ///
         /// - `lockspace` must be null or a handle from `dlm_new_lockspace()` that is not released
         ///   before this call waits or returns.
-        /// - `file` and `fl` must meet the requirements of [`FileLock::new`] for the duration of
-        ///   the call. If a lock request is deferred, `fl` must stay valid until its `lm_grant` is
-        ///   called, which also happens for a cancelled request.
+        /// - `fl` must meet the requirements of [`FileLock::new`].
         #[no_mangle]
         pub(crate) unsafe extern "C" fn $name(
             lockspace: *mut c_void,
             number: u64,
-            file: *mut bindings::file,
+            _file: *mut bindings::file,
             $($arg: $type,)*
             fl: *mut bindings::file_lock,
         ) -> c_int {
@@ -318,7 +320,7 @@ macro_rules! posix {
                 // SAFETY: by the rule of this function.
                 let ls = Arc::<Lockspace>::from(unsafe { lockspace_of(lockspace) }?);
                 // SAFETY: by the rule of this function.
-                let mut lock = unsafe { FileLock::new(file, fl) }?;
+                let mut lock = unsafe { FileLock::new(fl) }?;
                 $what(&ls, number, &mut lock)
             };
             returned(call())

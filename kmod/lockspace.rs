@@ -273,7 +273,7 @@ impl Lockspace {
     }
 
     /// Whether the kernel user, if there was one, has released the lockspace.
-    fn is_detached(&self) -> bool {
+    pub(crate) fn is_detached(&self) -> bool {
         self.is_detached.load(ordering::Relaxed)
     }
 

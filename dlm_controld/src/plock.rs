@@ -8,6 +8,8 @@ mod history;
 pub(crate) mod outgoing;
 pub(crate) mod reader;
 
+use std::collections::BTreeMap;
+
 use cluster_rt::log;
 use dlm_controld_client::Plock;
 use dlm_controld_client::PlockLock;
@@ -127,20 +129,45 @@ impl Plocks {
         }
     }
 
-    /// The locks of a lockspace, from the one of this index on; `None` if this node has no such
-    /// lockspace.
-    pub(crate) fn list(&self, lockspace: &str, skip: usize) -> Option<Listing> {
+    /// The delegated files of a lockspace; see [`plock::Plocks::delegations`].
+    pub(crate) fn delegations(&self, lockspace: &str) -> impl Iterator<Item = (u64, u64)> {
+        self.desk
+            .lockspace(lockspace)
+            .into_iter()
+            .flat_map(plock::Plocks::delegations)
+    }
+
+    /// Asks the kernel for the locks of the delegated files, and returns these delegations.
+    pub(crate) fn take_back(&mut self, lockspace: &str) -> BTreeMap<u64, u64> {
+        self.step(|desk, fx| desk.take_back(lockspace, fx));
+        self.delegations(lockspace).collect()
+    }
+
+    /// Whether the kernel has returned all of them.
+    pub(crate) fn has_back(&self, lockspace: &str, taken: &BTreeMap<u64, u64>) -> bool {
+        self.delegations(lockspace)
+            .all(|(number, serial)| taken.get(&number) != Some(&serial))
+    }
+
+    /// The locks of a lockspace from index `skip` on, after [`Self::take_back`]; `None` if this
+    /// node has no such lockspace.
+    pub(crate) fn list(
+        &self,
+        lockspace: &str,
+        skip: usize,
+        taken: &BTreeMap<u64, u64>,
+    ) -> Option<Listing> {
         let space = self.desk.lockspace(lockspace)?;
         let all = space.report();
         let locks: Vec<Plock> = all
             .iter()
             .skip(skip)
             .take(LISTED_LIMIT)
-            .map(shown)
+            .map(|it| shown(it, taken))
             .collect();
         let more = all.len().saturating_sub(skip.saturating_add(locks.len()));
         Some(Listing {
-            ready: space.is_ready(),
+            ready: space.is_ready() && self.has_back(lockspace, taken),
             locks,
             more,
         })
@@ -172,11 +199,12 @@ fn tell(lockspace: &str, notice: plock::Notice) {
     }
 }
 
-fn shown(listed: &Listed) -> Plock {
+fn shown(listed: &Listed, delegations: &BTreeMap<u64, u64>) -> Plock {
     match listed {
         Listed::Cached { number, keeper } => Plock {
             number: *number,
             keeper: *keeper,
+            delegated: delegations.contains_key(number),
             lock: None,
         },
         Listed::Lock {
@@ -190,6 +218,7 @@ fn shown(listed: &Listed) -> Plock {
         } => Plock {
             number: *number,
             keeper: *keeper,
+            delegated: delegations.contains_key(number),
             lock: Some(PlockLock {
                 node: owner.node,
                 pid: *pid,

@@ -81,6 +81,7 @@ pub(crate) fn lockspace(report: &report::LockspaceReport, history: &History) -> 
         },
     };
     Lockspace {
+        delegated_files: 0,
         name: report.name.clone(),
         id: report.id,
         flags: report.flags,

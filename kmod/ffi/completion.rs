@@ -71,13 +71,12 @@ impl Latch {
         unsafe { bindings::wait_for_completion_timeout(self.inner.get(), limit) != 0 }
     }
 
-    /// Waits until the latch is open; [`EINTR`] if a signal comes for the task before.
-    pub(crate) fn wait_interruptible(&self) -> Result {
+    /// Waits until the latch is open, a signal is pending, or the limit has passed.
+    pub(crate) fn wait_interruptible(&self, limit_ms: Option<u32>) {
+        // MAX_SCHEDULE_TIMEOUT starts no timer.
+        let limit = limit_ms.map_or(isize::MAX as usize, msecs_to_jiffies);
         // SAFETY: initialised by the invariant; may sleep here.
-        match unsafe { bindings::wait_for_completion_interruptible(self.inner.get()) } {
-            0 => Ok(()),
-            _ => Err(EINTR),
-        }
+        unsafe { bindings::wait_for_completion_interruptible_timeout(self.inner.get(), limit) };
     }
 
     /// Like [`Latch::wait_killable`], and calls `overdue` if the wait exceeds `patience_ms`.

@@ -36,10 +36,10 @@ pub(crate) const EBADE: Errno = Errno::new(bindings::EBADE);
 pub(crate) const EBADR: Errno = Errno::new(bindings::EBADR);
 /// The connecting peer has gone again.
 pub(crate) const ECONNABORTED: Errno = Errno::new(bindings::ECONNABORTED);
-/// To wait would have no end.
-pub(crate) const EDEADLK: Errno = Errno::new(bindings::EDEADLK);
 /// A user has too many locks.
 pub(crate) const EDQUOT: Errno = Errno::new(bindings::EDQUOT);
+/// No memory for a file lock.
+pub(crate) const ENOLCK: Errno = Errno::new(bindings::ENOLCK);
 /// Membership has not named this node.
 pub(crate) const ENOTCONN: Errno = Errno::new(bindings::ENOTCONN);
 /// This module does not have that.

@@ -24,6 +24,12 @@ impl ModuleRef {
     }
 }
 
+/// Waits for tasks that were preempted in this module after they had dropped its last reference.
+pub(crate) fn wait_for_returns() {
+    // SAFETY: The module's exit may sleep.
+    unsafe { super::own::own_synchronize_rcu_tasks() };
+}
+
 impl Drop for ModuleRef {
     fn drop(&mut self) {
         let this = ptr::addr_of!(bindings::__this_module).cast_mut();

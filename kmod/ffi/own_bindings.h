@@ -35,12 +35,15 @@
 enum {
 	OWN_FL_POSIX = FL_POSIX,
 	OWN_FL_OFDLCK = FL_OFDLCK,
-	OWN_FL_EXISTS = FL_EXISTS,
-	OWN_FL_CLOSE = FL_CLOSE,
 	OWN_FL_SLEEP = FL_SLEEP,
 	OWN_F_RDLCK = F_RDLCK,
 	OWN_F_WRLCK = F_WRLCK,
 	OWN_F_UNLCK = F_UNLCK,
+};
+
+enum {
+	OWN_PF_EXITING = PF_EXITING,
+	OWN_PF_KTHREAD = PF_KTHREAD,
 };
 
 enum {
@@ -82,9 +85,54 @@ static inline struct dentry *own_debugfs_create_file(const char *name, umode_t m
 	return debugfs_create_file(name, mode, parent, data, operations);
 }
 
-static inline int own_record_file_lock(struct file *file, struct file_lock *lock)
+static inline void own_synchronize_rcu_tasks(void)
 {
-	return locks_lock_file_wait(file, lock);
+	synchronize_rcu_tasks();
+}
+
+static inline unsigned int own_task_flags(void)
+{
+	return current->flags;
+}
+
+static inline void *own_file_lock_inode(struct file_lock *lock)
+{
+	return file_inode(lock->c.flc_file);
+}
+
+/* Uses a copy, because the VFS changes the request. The copy holds no reference to the owner. */
+static inline int own_set_file_lock(struct file_lock *lock, unsigned char type,
+				    const struct file_lock_operations *ops, const void *private)
+{
+	struct file_lock copy;
+
+	locks_init_lock(&copy);
+	copy.fl_start = lock->fl_start;
+	copy.fl_end = lock->fl_end;
+	copy.c.flc_owner = lock->c.flc_owner;
+	copy.c.flc_pid = lock->c.flc_pid;
+	copy.c.flc_file = lock->c.flc_file;
+	copy.c.flc_flags = lock->c.flc_flags & ~FL_SLEEP;
+	copy.c.flc_type = type;
+	if (type == F_UNLCK)
+		copy.c.flc_flags |= FL_EXISTS;
+	copy.fl_lmops = lock->fl_lmops;
+	copy.fl_ops = ops;
+	*(const void **)&copy.fl_u = private;
+	return posix_lock_file(copy.c.flc_file, &copy, NULL);
+}
+
+/* The inode must have had a lock. */
+static inline void own_visit_file_locks(void *inode, void (*visit)(void *, struct file_lock *),
+					void *argument)
+{
+	struct file_lock_context *context = locks_inode_context(inode);
+	struct file_lock *lock;
+
+	spin_lock(&context->flc_lock);
+	for_each_file_lock(lock, &context->flc_posix)
+		visit(argument, lock);
+	spin_unlock(&context->flc_lock);
 }
 
 static inline struct workqueue_struct *own_alloc_workqueue(const char *name, unsigned int flags,

@@ -82,6 +82,21 @@ pub(crate) fn has_signal() -> bool {
     current!().signal_pending()
 }
 
+/// Whether the calling task is a kernel thread.
+pub(crate) fn is_kernel_thread() -> bool {
+    has_flag(own::OWN_PF_KTHREAD)
+}
+
+/// Whether the calling task is exiting.
+pub(crate) fn is_exiting() -> bool {
+    has_flag(own::OWN_PF_EXITING)
+}
+
+fn has_flag(flag: u32) -> bool {
+    // SAFETY: A task may always read its own flags.
+    unsafe { own::own_task_flags() & flag != 0 }
+}
+
 /// Bytes of the calling task's stack that are not used yet.
 pub(crate) fn stack_left() -> usize {
     Calling::look().stack_left

@@ -5,6 +5,10 @@
 
 /// No such lock.
 pub const ENOENT: i32 = -2;
+/// A signal has ended the wait.
+pub const EINTR: i32 = -4;
+/// The file system has withdrawn.
+pub const EIO: i32 = -5;
 /// Not to be had at once.
 pub const EAGAIN: i32 = -11;
 /// No memory, and nothing changed.
@@ -21,6 +25,8 @@ pub const EINVAL: i32 = -22;
 pub const ENOSPC: i32 = -28;
 /// The conversion would wait for ever.
 pub const EDEADLK: i32 = -35;
+/// Too many POSIX locks or requests.
+pub const ENOLCK: i32 = -37;
 /// The node does not have the resource, or not yet.
 pub const EBADR: i32 = -53;
 /// Members are configured otherwise: what a creator gets to hear.

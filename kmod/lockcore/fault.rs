@@ -62,6 +62,14 @@ pub enum Fault {
     GoesOnWithoutDirectory,
     /// In a stop operations go on beside other nodes' locks that hold NL.
     NullCopiesIgnored,
+    /// A POSIX lock is recorded although its owner has unlocked the range since the grant.
+    OvertakenGrantRecorded,
+    /// An unwanted POSIX lock is undone by unlocking its range.
+    UndoUnlocks,
+    /// A recall that comes before any call has seen the delegation is ignored.
+    RecallLost,
+    /// A delegated file grants POSIX locks without quorum.
+    DelegatedWithoutQuorum,
 }
 
 /// Whether this mistake is planted.
@@ -70,7 +78,7 @@ pub(crate) fn fault(fault: Fault) -> bool {
 }
 
 impl Fault {
-    /// All of them, with their names.
+    /// Those of the lock manager, with their names. The tests of POSIX locks plant the others.
     pub const ALL: [(&'static str, Fault); 26] = [
         ("not-resent", Fault::NotResent),
         ("taken-twice", Fault::TakenTwice),

@@ -27,9 +27,25 @@ pub const UNLOCK: u8 = 2;
 pub const GET: u8 = 3;
 /// End the waiting of the [`LOCK`] with the same fields.
 pub const CANCEL: u8 = 4;
+/// To the daemon, with [`FLAG_CLOSE`]: a lock of a delegated file that is being returned.
+pub const HELD: u8 = 128;
+/// To the daemon, with [`FLAG_CLOSE`]: ends the [`HELD`] records and the delegation.
+pub const RETURN: u8 = 129;
+/// To the kernel: return the file if it is delegated.
+pub const RECALL: u8 = 130;
 
-/// [`Record::flags`]: the file was closed, and nobody waits for an answer.
+/// [`Record::rv`]: the file is delegated, and the daemon ignores its requests until a [`RETURN`].
+pub const DELEGATED: i32 = i32::MAX;
+
+/// [`Record::flags`]: the record gets no reply. The in-tree module sets it for a closed file.
 pub const FLAG_CLOSE: u8 = 1;
+/// The VFS has applied this unlock, downgrade or undo already. Other daemons ignore this flag.
+pub const FLAG_RECORDED: u8 = 16;
+/// In a reply: the lockspace has reached its limit of locks.
+pub const FLAG_FULL: u8 = 32;
+
+/// The kernel would accept a delegation of the file. Other daemons ignore this flag.
+pub const FLAG_DELEGABLE: u8 = 128;
 
 /// Why a record is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +65,7 @@ pub struct Record {
     pub ex: u8,
     /// 1 if the process waits until the lock can be had, 0 if it wants to be refused at once.
     pub wait: u8,
-    /// [`FLAG_CLOSE`] or 0.
+    /// [`FLAG_CLOSE`] and the other flags.
     pub flags: u8,
     /// Process that asks; in the answer to [`GET`], the one whose lock is in the way.
     pub pid: u32,

@@ -14,9 +14,11 @@
  *   flock-wait sh|ex          the same with waiting
  *   reopen                    closes the file, which ends all locks of this process, and opens it
  *   spin COUNT                locks and unlocks a byte of its own so often: "spun COUNT in US us"
+ *   alarm                     interrupts the call that runs in two seconds: "alarm"
  *   quit
  *
  * LEN 0 means to the end of the file. SIGUSR1 interrupts a wait ("refused START 4").
+ * SIGUSR2 has SA_RESTART, and prints "restarting".
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -45,7 +47,8 @@ static void open_file(void)
 
 static void interrupted(int signal)
 {
-	(void)signal;
+	if (signal == SIGUSR2 && write(1, "restarting\n", 11) < 0)
+		_exit(1);
 }
 
 static int set(int command, int type, long start, long len)
@@ -61,7 +64,7 @@ static void get(int type, long start, long len)
 {
 	struct flock lock = { .l_type = type, .l_whence = SEEK_SET, .l_start = start, .l_len = len };
 
-	if (fcntl(fd, F_GETLK, &lock))
+	if (fcntl(fd, is_ofd ? F_OFD_GETLK : F_GETLK, &lock))
 		printf("refused %ld %d\n", start, errno);
 	else if (lock.l_type == F_UNLCK)
 		printf("free %ld\n", start);
@@ -113,6 +116,9 @@ int main(int argc, char **argv)
 	path = argv[1];
 	open_file();
 	sigaction(SIGUSR1, &action, NULL);
+	sigaction(SIGALRM, &action, NULL);
+	action.sa_flags = SA_RESTART;
+	sigaction(SIGUSR2, &action, NULL);
 	setvbuf(stdout, NULL, _IOLBF, 0);
 	printf("ready %d\n", (int)getpid());
 	while (fgets(line, sizeof(line), stdin)) {
@@ -126,6 +132,9 @@ int main(int argc, char **argv)
 		if (!strcmp(word, "ofd")) {
 			is_ofd = 1;
 			printf("ofd\n");
+		} else if (!strcmp(word, "alarm")) {
+			alarm(2);
+			printf("alarm\n");
 		} else if (!strcmp(word, "reopen")) {
 			close(fd);
 			open_file();

@@ -105,7 +105,10 @@ impl Cluster {
                 if (!healed || self.env.machines[node].is_stopping)
                     && self.kernels.nodes[node].generation > 0 =>
             {
-                if !self.programs.programs_end(&mut self.env, node)? {
+                if !self
+                    .programs
+                    .programs_end(&mut self.env, &self.kernels, node)?
+                {
                     self.env.after(50, Event::Mount { node, boot });
                     return Ok(());
                 }

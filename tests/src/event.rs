@@ -30,6 +30,8 @@ pub(crate) enum Update {
 pub(crate) enum PlockStep {
     /// A program does something.
     Program,
+    /// The tasks in the module run.
+    Run,
     /// dlm_controld reads the device.
     Read,
 }

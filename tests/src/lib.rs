@@ -12,6 +12,7 @@
 //! | `kernels`, `cmands`, `fenceds`, `controlds`, `groupds` | adapters around the cores |
 //! | `searchers`, `watchdogs`, `witnesses` | the same for the optional parts |
 //! | `clients`, `programs` | the workloads: DLM locks and POSIX locks |
+//! | `posix` | the VFS and the tasks around the module's POSIX lock code |
 //! | `checks` | the checkers that span these parts; the others are beside their adapters |
 //! | `cluster` | owns all of the above, and boots machines and daemons |
 //! | `agents`, `drills`, `faults`, `operator` | act on the cluster from outside |
@@ -47,6 +48,7 @@ mod line;
 mod operator;
 mod per_node;
 mod plan;
+mod posix;
 mod programs;
 mod san;
 mod searchers;

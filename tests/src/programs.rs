@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Programs that lock files of the lockspace's file system: they lock, wait, unlock and close, get
-//! signals and are killed. The kernel serves them as `kmod/plock.rs` does.
+//! signals and are killed.
 
 use std::collections::BTreeMap;
 
-use dlm_core::lockcore::plock::{GivenUp, Handle, Requests};
+use dlm_core::lockcore::plock::Kind;
 use dlm_core::uapi::plock::{FLAG_CLOSE, GET, LOCK, Record as Fields, Record, UNLOCK};
 use kit::Random;
 
@@ -13,7 +13,8 @@ use crate::checks::plocks::{BYTES, Owner};
 use crate::env::{Env, trace};
 use crate::event::{Event, PlockStep};
 use crate::kernels::{Kernels, LOCKSPACE, Mount};
-use crate::violation::{Violation, broken};
+use crate::posix::{CallId, Module};
+use crate::violation::Violation;
 
 /// Programs of a machine.
 const PROGRAMS: usize = 3;
@@ -30,14 +31,15 @@ const QUIET_MS: u64 = 200;
 /// The POSIX locks of a machine in one incarnation.
 #[derive(Default)]
 pub(crate) struct Node {
-    /// The kernel's requests; each names its program by index.
-    pub(crate) requests: Requests<usize>,
+    pub(crate) module: Module,
     /// The requests that dlm_controld has read and owes an answer to.
     pub(crate) owed: Vec<Fields>,
 
     pub(crate) programs: [Program; PROGRAMS],
     /// No program begins anything until then.
     quiet_until: u64,
+    /// A task may have left before its request was complete.
+    is_unsettled: bool,
 }
 
 /// The POSIX locks of a run.
@@ -55,7 +57,7 @@ pub(crate) struct Program {
     /// How often there was another one in its place.
     number: u32,
     /// The request that the program waits for.
-    asks: Option<(Handle, Record)>,
+    asks: Option<CallId>,
     /// A signal has come for it since it asked.
     signalled: bool,
     /// The program ends when it is answered.
@@ -94,11 +96,11 @@ impl Programs {
         self.nodes.entry(node).or_default()
     }
 
-    /// There is something to read at the device.
-    fn read_later(&mut self, env: &mut Env, node: u32) {
+    /// The daemon or a task has been woken.
+    pub(crate) fn wake(&mut self, env: &mut Env, node: u32, step: PlockStep) {
         let delay = self.random.within(0, env.plan.daemon_ms);
         let boot = env.machines[node].boot;
-        let step = PlockStep::Read;
+
         env.after(delay, Event::Plock { node, boot, step });
     }
 
@@ -129,48 +131,54 @@ impl Programs {
     ) -> Result<(), Violation> {
         let most_ms = self.random.pick(&[5, 50, 500]).unwrap_or(50);
         self.act_later(env, node, if env.healed { CLEAR_UP_MS } else { most_ms });
+        self.run(env, kernels, node)?;
         // Files can be opened when the file system is mounted.
-        if kernels.nodes[node].mount != Mount::In || kernels.nodes[node].generation == 0 {
-            return Ok(());
+        if kernels.nodes[node].mount == Mount::In && kernels.nodes[node].generation != 0 {
+            self.act(env, node);
         }
+        self.run(env, kernels, node)
+    }
+
+    fn act(&mut self, env: &Env, node: u32) {
         if env.healed {
             for place in 0..PROGRAMS {
                 if self.program(node, place).asks.is_none() {
-                    self.close_files(env, node, place)?;
+                    self.close_files(env, node, place);
                 }
             }
-            return Ok(());
+            return;
         }
-        let place = self.random.index(PROGRAMS);
-        let what = self.random.below(100);
-        if self.program(node, place).asks.is_some() {
-            return match what {
-                0..5 => self.signal(env, node, place, false),
-                5..7 => self.signal(env, node, place, true),
-                _ => Ok(()),
-            };
+        let (place, what) = (self.random.index(PROGRAMS), self.random.below(100));
+        if self
+            .of(node)
+            .module
+            .busy_owners()
+            .contains(&owner(env, node, place).id)
+        {
+            if what < 7 {
+                self.signal(node, place, what < 2);
+            }
+            return;
         }
         if self.of(node).quiet_until > env.now_ms {
-            return Ok(());
+            return;
         }
-        let file = self.random.below(FILES);
+        // Each node prefers a file, which is then often delegated.
+        let file = if self.random.percent(40) {
+            u64::from(node) % FILES
+        } else {
+            self.random.below(FILES)
+        };
         match what {
             0..60 => self.ask_for(env, node, place, LOCK, file),
             60..80 => self.ask_for(env, node, place, UNLOCK, file),
             80..88 => self.ask_for(env, node, place, GET, file),
-            88..96 => self.close_file(env, node, place, file),
+            88..96 => self.call(env, node, place, close_of(file)),
             _ => self.close_files(env, node, place),
         }
     }
 
-    fn ask_for(
-        &mut self,
-        env: &mut Env,
-        node: u32,
-        place: usize,
-        optype: u8,
-        number: u64,
-    ) -> Result<(), Violation> {
+    fn ask_for(&mut self, env: &Env, node: u32, place: usize, optype: u8, number: u64) {
         let random = &mut self.random;
         let start = random.below(BYTES);
         let end = random.within(start, (start + 2).min(BYTES - 1));
@@ -188,147 +196,138 @@ impl Programs {
             },
             ..Record::default()
         };
-        let owner = owner(env, node, place);
-        // The VFS knows that there is nothing to unlock.
-        if optype == UNLOCK && !self.truth.holds(owner, &record) {
-            return Ok(());
-        }
-        self.send(env, node, place, record)
+        self.call(env, node, place, record);
     }
 
-    /// Gives the kernel's daemon something to read.
-    fn send(
-        &mut self,
-        env: &mut Env,
-        node: u32,
-        place: usize,
-        record: Record,
-    ) -> Result<(), Violation> {
+    fn call(&mut self, env: &Env, node: u32, place: usize, record: Record) {
         let owner = owner(env, node, place);
-        let program = self.program(node, place);
-        let record = Record {
+        if record.optype == UNLOCK && !self.truth.holds(owner, &record) {
+            return;
+        }
+        self.truth.ask(env.now_ms, owner, &record);
+        let request = Record {
             fsid: dlm_controld_core::global_id(LOCKSPACE),
             owner: owner.id,
-            pid: program.number * 10 + place as u32,
+            pid: self.program(node, place).number * 10 + place as u32,
+            flags: 0,
             ..record
         };
-        let waits = record.flags & FLAG_CLOSE == 0;
-        let sent = self.of(node).requests.send(record, waits.then_some(place));
-        let Ok(handle) = sent else {
-            return broken(format!("node {node}: no memory for {record:?}"));
-        };
-        let now_ms = env.now_ms;
-        self.truth.ask(now_ms, owner, &record);
-        if waits {
+        let call = self
+            .of(node)
+            .module
+            .call(env.now_ms, request, Kind::Program);
+        if record.flags == 0 {
             let program = self.program(node, place);
-            program.asks = Some((handle, record));
-            program.signalled = false;
+            (program.asks, program.signalled) = (Some(call), false);
         }
-        self.read_later(env, node);
-        Ok(())
-    }
-
-    fn close_file(
-        &mut self,
-        env: &mut Env,
-        node: u32,
-        place: usize,
-        file: u64,
-    ) -> Result<(), Violation> {
-        let (owner, close) = (owner(env, node, place), close_of(file));
-        if self.truth.holds(owner, &close) {
-            return self.send(env, node, place, close);
-        }
-        Ok(())
     }
 
     /// A program ends, and another one comes in its place.
-    fn close_files(&mut self, env: &mut Env, node: u32, place: usize) -> Result<(), Violation> {
+    fn close_files(&mut self, env: &Env, node: u32, place: usize) {
         for file in 0..FILES {
-            self.close_file(env, node, place, file)?;
+            self.call(env, node, place, close_of(file));
         }
         let program = self.program(node, place);
         program.number += 1;
         program.killed = false;
-        Ok(())
     }
 
     /// A signal comes for a program that waits; it may be killed by it.
-    fn signal(
+    fn signal(&mut self, node: u32, place: usize, kills: bool) {
+        let program = self.program(node, place);
+        if let Some(call) = program.asks {
+            program.signalled = true;
+            program.killed |= kills;
+            self.of(node).module.interrupt(call);
+        }
+    }
+
+    /// Runs a machine's tasks until all of them sleep.
+    pub(crate) fn run(
         &mut self,
         env: &mut Env,
+        kernels: &Kernels,
         node: u32,
-        place: usize,
-        kills: bool,
     ) -> Result<(), Violation> {
-        let Some((handle, record)) = self.program(node, place).asks else {
-            return Ok(());
-        };
-        let is_first = !self.program(node, place).signalled;
-        let requests = &mut self.of(node).requests;
-        let interrupts = record.wait != 0 && is_first;
-        let mut given_up = GivenUp::Owed;
-        if kills || interrupts {
-            given_up = requests.give_up(handle);
-        }
-        if interrupts && given_up == GivenUp::Owed && !requests.cancel(handle) {
-            return broken(format!("node {node}: no memory for a cancel"));
-        }
-        trace!(
-            env,
-            "node {node} program {place}: signal, {kills} {given_up:?}"
-        );
-        self.read_later(env, node);
-        let program = self.program(node, place);
-        program.signalled = true;
-        program.killed |= kills;
-        if given_up == GivenUp::Gone {
-            program.asks = None;
-            let (owner, now_ms) = (owner(env, node, place), env.now_ms);
-            self.truth.give_up(now_ms, owner);
-            if kills {
-                return self.close_files(env, node, place);
+        let is_quorate = kernels.nodes[node].quorate;
+        self.of(node).module.set_quorate(is_quorate);
+        loop {
+            let results = self.of(node).module.take_results();
+            for (call, result) in &results {
+                self.of(node).is_unsettled |= !is_quorate;
+                self.tell(env, node, *call, result)?;
             }
+            let module = &mut self.nodes.entry(node).or_default().module;
+            if results.is_empty() && !module.step(env.now_ms, &mut self.random) {
+                break;
+            }
+        }
+        let own = self.of(node);
+        let is_readable = own.module.is_readable();
+        if own.is_unsettled {
+            let is_unsettled = is_readable
+                || own.module.has_abandoned_calls()
+                || own.owed.iter().any(|it| it.wait == 0);
+            own.is_unsettled = is_unsettled;
+            self.truth
+                .note_unsettled(env.now_ms, owner(env, node, 0), is_unsettled);
+        }
+        if is_readable {
+            self.wake(env, node, PlockStep::Read);
         }
         Ok(())
     }
 
-    /// A program hears what became of its request.
-    pub(crate) fn told_program(
+    /// A call returns to its program.
+    fn tell(
         &mut self,
         env: &mut Env,
         node: u32,
-        place: usize,
-        answer: &Record,
+        call: CallId,
+        result: &Record,
     ) -> Result<(), Violation> {
-        let (owner, now_ms) = (owner(env, node, place), env.now_ms);
-        let program = self.program(node, place);
-        program.asks = None;
-        let (signalled, killed) = (program.signalled, program.killed);
-        trace!(env, "node {node} program {place} is told {answer:?}");
-        let truth = &mut self.truth;
-        truth.answer(now_ms, owner, answer, signalled)?;
+        let own = self.of(node);
+        let Some(place) = own.programs.iter().position(|it| it.asks == Some(call)) else {
+            return Ok(());
+        };
+        own.programs[place].asks = None;
+        let Program {
+            signalled, killed, ..
+        } = own.programs[place];
+        own.is_unsettled |= signalled;
+        trace!(env, "node {node} program {place} is told {result:?}");
+        self.truth
+            .answer(env.now_ms, owner(env, node, place), result, signalled)?;
         if killed {
-            return self.close_files(env, node, place);
+            self.close_files(env, node, place);
         }
         Ok(())
     }
 
     /// Programs end, for the file system is to be unmounted; whether all have.
-    pub(crate) fn programs_end(&mut self, env: &mut Env, node: u32) -> Result<bool, Violation> {
+    pub(crate) fn programs_end(
+        &mut self,
+        env: &mut Env,
+        kernels: &Kernels,
+        node: u32,
+    ) -> Result<bool, Violation> {
         if !self.enabled {
             return Ok(true);
         }
         self.of(node).quiet_until = env.now_ms + QUIET_MS;
         for place in 0..PROGRAMS {
             if self.program(node, place).asks.is_some() {
-                self.signal(env, node, place, true)?;
+                self.signal(node, place, true);
             } else {
-                self.close_files(env, node, place)?;
+                self.close_files(env, node, place);
             }
         }
-        let mut programs = self.of(node).programs.iter();
-        Ok(programs.all(|program| program.asks.is_none()))
+        self.run(env, kernels, node)?;
+        let have_ended = self.of(node).programs.iter().all(|it| it.asks.is_none());
+        if have_ended {
+            self.of(node).module.forget();
+        }
+        Ok(have_ended)
     }
 }
 

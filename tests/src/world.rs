@@ -341,6 +341,13 @@ impl World {
                 .programs_act(&mut cluster.env, &cluster.kernels, node)?,
             Event::Plock {
                 node,
+                step: PlockStep::Run,
+                ..
+            } => cluster
+                .programs
+                .run(&mut cluster.env, &cluster.kernels, node)?,
+            Event::Plock {
+                node,
                 step: PlockStep::Read,
                 ..
             } => cluster

@@ -674,6 +674,7 @@ fn dlm(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Dlm {
         public_names: false,
         enable_plock: true,
         plock_ownership: false,
+        plock_delegation: true,
         plock_deadlock_detection: true,
         plock_rate_limit: 0,
         drop_resources_time_ms: DROP_RESOURCES_MS,
@@ -692,6 +693,8 @@ fn dlm(root: &mut Section<'_, '_>, mistakes: &mut Mistakes<'_>) -> Dlm {
         dlm.enable_plock = enable_plock.is_none_or(|yes| yes.value);
         let ownership = section.optional::<bool>("plock_ownership", mistakes);
         dlm.plock_ownership = ownership.is_some_and(|yes| yes.value);
+        let delegation = section.optional::<bool>("plock_delegation", mistakes);
+        dlm.plock_delegation = delegation.is_none_or(|yes| yes.value);
         let detection = section.optional::<bool>("plock_deadlock_detection", mistakes);
         dlm.plock_deadlock_detection = detection.is_none_or(|yes| yes.value);
         dlm.plock_rate_limit = section.number("plock_rate_limit", 0..=u32::MAX, 0, mistakes);

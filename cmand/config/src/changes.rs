@@ -117,6 +117,7 @@ impl Changes {
             public_names,
             enable_plock,
             plock_ownership,
+            plock_delegation,
             plock_deadlock_detection,
             plock_rate_limit,
             drop_resources_time_ms: time_ms,
@@ -132,6 +133,11 @@ impl Changes {
         self.note("enable_plock", is_other, Some(ENABLE_PLOCK));
         let is_other = old.plock_ownership != plock_ownership;
         self.note("plock_ownership", is_other, Some(OWNERSHIP));
+        self.note(
+            "plock_delegation",
+            old.plock_delegation != plock_delegation,
+            None,
+        );
         let is_other = old.plock_deadlock_detection != plock_deadlock_detection;
         self.note("plock_deadlock_detection", is_other, None);
         for (key, old, new) in [
@@ -310,6 +316,7 @@ mod tests {
             ("enable_plock", "false", Some(ENABLE_PLOCK)),
             ("plock_ownership", "true", Some(OWNERSHIP)),
             ("plock_rate_limit", "7", None),
+            ("plock_delegation", "false", None),
             ("plock_deadlock_detection", "false", None),
             ("public_names", "true", None),
             ("deadlock_detection", "[\"db\"]", None),

@@ -284,6 +284,8 @@ pub struct Dlm {
     pub enable_plock: bool,
     /// Let a node keep the POSIX locks of a file alone that it is the first to lock.
     pub plock_ownership: bool,
+    /// A node's kernel decides the POSIX locks of the files that only this node keeps busy.
+    pub plock_delegation: bool,
     /// Refuse a POSIX lock request that completes a cycle of waits with `EDEADLK`.
     pub plock_deadlock_detection: bool,
     /// Requests for POSIX locks a node answers per second; 0: all.

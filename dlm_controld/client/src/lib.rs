@@ -94,6 +94,9 @@ pub struct Plock {
     pub number: u64,
     /// The node that owns the file's lock state; null if the state is replicated on all nodes.
     pub keeper: Option<NodeId>,
+    /// Whether the file was delegated to this node's kernel when the listing began.
+    #[serde(default)]
+    pub delegated: bool,
     /// A lock in the file that this node knows of; none: the file is cached and has no such lock.
     pub lock: Option<PlockLock>,
 }
@@ -136,12 +139,13 @@ impl fmt::Display for Plock {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         // They say so when all nodes keep a file's locks.
         let keeper = self.keeper.map_or(0, |node| node.0);
+        let mark = if self.delegated { " DELEGATED" } else { "" };
         let Some(lock) = &self.lock else {
-            return write!(out, "{} rown {keeper}", self.number);
+            return write!(out, "{} rown {keeper}{mark}", self.number);
         };
         let mode = if lock.exclusive { "WR" } else { "RD" };
         let state = match lock.state {
-            PlockState::Held => "",
+            PlockState::Held => mark,
             PlockState::Waiting => " WAITING",
             PlockState::Pending => " PENDING",
         };
@@ -256,6 +260,9 @@ pub struct Lockspace {
     pub wait: Wait,
     /// Current and former members.
     pub nodes: Vec<LockspaceNode>,
+    /// The number of files whose POSIX locks this node's kernel decides.
+    #[serde(default)]
+    pub delegated_files: usize,
 }
 
 impl Lockspace {

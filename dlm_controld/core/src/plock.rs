@@ -27,6 +27,9 @@
 //! | owned | another node | recalled | all, after the owner's locks have come |
 //! | recalled | anybody | recalled | all, after the owner's locks have come |
 //!
+//! With [`Config::delegates`], a node also claims a shared file that only it keeps busy, and lets
+//! its kernel decide the requests for owned files (`plock/node/ownership.rs`).
+//!
 //! # Deadlocks
 //! A request that would wait for somebody who waits, by any number of others, for its own lock
 //! owner is refused (`plock/deadlocks.rs`). A search covers one table, so a node recalls its own
@@ -54,8 +57,11 @@
 //!    group's order.
 //! 5. Nobody waits for bytes that are free.
 
+mod config;
 mod deadlocks;
+mod delegations;
 pub mod desk;
+mod in_flight;
 mod node;
 mod report;
 mod state;
@@ -67,7 +73,7 @@ use std::fmt;
 use cmand_view::NodeId;
 use group_transfer::TooLarge;
 
-pub use node::Config;
+pub use config::Config;
 pub use node::Plocks;
 pub use report::Listed;
 pub use report::Standing;
@@ -138,7 +144,8 @@ pub enum Operation {
 /// One request of a kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request {
-    /// Number by which the answer finds the request; never used twice by a node.
+    /// Number by which the answer finds the request; never used twice by a node. Its top bits are
+    /// flags, which daemons of every release pass on in messages and snapshots.
     pub ticket: u64,
     /// The requested operation.
     pub operation: Operation,
@@ -150,6 +157,23 @@ pub struct Request {
     pub owner: u64,
     /// Process, for people and for [`Operation::Get`].
     pub pid: u32,
+}
+
+impl Request {
+    /// Ticket flag: the kernel would accept a delegation of the file.
+    const DELEGABLE: u64 = 1 << 62;
+    /// Ticket flag: the kernel has applied the request already, so it must not be refused.
+    const RECORDED: u64 = 1 << 61;
+    /// The bits of a ticket that are not flags.
+    const SERIAL: u64 = Self::RECORDED - 1;
+
+    fn is_delegable(&self) -> bool {
+        self.ticket & Self::DELEGABLE != 0 && self.ticket != table::DEADLOCK_TICKET
+    }
+
+    fn is_new_lock(&self) -> bool {
+        matches!(self.operation, Operation::Lock { .. }) && self.ticket & Self::RECORDED == 0
+    }
 }
 
 /// A lock that stands in somebody's way.
@@ -178,6 +202,8 @@ pub enum Answer {
     Deadlock,
     /// To [`Operation::Lock`]: the lockspace has reached [`Config::lock_limit`].
     TooMany,
+    /// Not applied, because the kernel decides the requests for this file.
+    Delegated,
     /// To [`Operation::Cancel`]: nobody waits for that. It was decided before.
     NotWaiting,
     /// To [`Operation::Lock`]: cancelled. The kernel has taken the answer to the cancel for this.
@@ -197,6 +223,11 @@ pub enum Effect {
         ticket: u64,
         /// The result of the request.
         answer: Answer,
+    },
+    /// Ask the kernel to return a delegated file.
+    Recall {
+        /// Inode number of the file.
+        number: u64,
     },
     /// Tell the operator.
     Notice(Notice),

@@ -171,4 +171,7 @@ pub struct PosixWait {
     pub age_ms: u64,
     /// The first few conflicting locks; none while another node owns the file's lock state.
     pub holders: Vec<PosixLock>,
+    /// The node that owns that state.
+    #[serde(default)]
+    pub keeper: Option<NodeId>,
 }

@@ -49,9 +49,9 @@ pub const FOLLOWS_MEMBERS: u16 = 3;
 /// First version with `run` and `ran`.
 pub const RUNS_COMMANDS: u16 = 4;
 
-/// First version in which the replicated POSIX lock table refuses no request as a deadlock. Each
-/// node finds and cancels its own.
-pub const LOCAL_DEADLOCK_SEARCH: u16 = 5;
+/// First version in which a node can claim a busy file's POSIX locks, and each node finds its own
+/// deadlocks instead of the replicated table.
+pub const BUSY_FILES: u16 = 5;
 
 /// Most shares of a directory that one node has. The in-tree kernel keeps a list of all shares of
 /// all members in one piece of memory.

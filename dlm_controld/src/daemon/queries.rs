@@ -2,6 +2,7 @@
 //! Answers the requests of the control socket.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_rt::server::Input;
 use dlm_controld_client::Reply;
@@ -10,8 +11,13 @@ use dlm_controld_client::Status;
 
 use super::Daemon;
 use super::parts::moment;
+use crate::plock::Plocks;
 use crate::report;
 use crate::waits;
+
+/// How long a listing waits for the kernel to return the delegated files. A worker of the kernel
+/// does that without waiting for any program or node.
+const RETURN_LIMIT: Duration = Duration::from_secs(1);
 
 impl Daemon {
     pub(super) async fn handle_client(&mut self, input: Input<Request>) {
@@ -43,24 +49,45 @@ impl Daemon {
                 return;
             }
             Request::Status => Reply::Status(Box::new(self.status())),
-            Request::Lockspaces => Reply::Lockspaces(self.lockspaces()),
+            Request::Lockspaces => Reply::Lockspaces(self.lockspaces(&locks.plocks)),
             Request::Dump => Reply::Dump(self.log.dump()),
             Request::Plocks { lockspace, skip } => {
-                Reply::Plocks(locks.plocks.list(&lockspace, skip))
+                drop(locks);
+                Reply::Plocks(self.list_plocks(&lockspace, skip).await)
             }
             Request::PlockLog => Reply::Dump(locks.plocks.log(self.clock.now())),
         };
         self.server.reply(client, id, Ok(reply));
     }
 
-    fn lockspaces(&self) -> Vec<dlm_controld_client::Lockspace> {
+    async fn list_plocks(
+        &mut self,
+        name: &str,
+        skip: usize,
+    ) -> Option<dlm_controld_client::Plocks> {
+        let taken = self.locks.lock().await.plocks.take_back(name);
+        let end = std::time::Instant::now() + RETURN_LIMIT;
+        loop {
+            let locks = self.locks.lock().await;
+            if locks.plocks.has_back(name, &taken) || std::time::Instant::now() >= end {
+                return locks.plocks.list(name, skip, &taken);
+            }
+            drop(locks);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    fn lockspaces(&self, plocks: &Plocks) -> Vec<dlm_controld_client::Lockspace> {
         let mut reports = self.node.lockspaces().report();
         for one in reports.iter_mut().filter(|one| !one.stopped) {
             one.recovering |= self.kernel.is_recovering(&one.name);
         }
         reports
             .iter()
-            .map(|one| report::lockspace(one, &self.history))
+            .map(|one| dlm_controld_client::Lockspace {
+                delegated_files: plocks.delegations(&one.name).count(),
+                ..report::lockspace(one, &self.history)
+            })
             .collect()
     }
 

@@ -26,6 +26,7 @@ fn sample() -> Lockspace {
         failed_at: 77,
     };
     Lockspace {
+        delegated_files: 0,
         name: "shared".into(),
         id: 0x0102_0304,
         flags: 0,

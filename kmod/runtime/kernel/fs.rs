@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Open files (`include/linux/fs.h`).
 
-use crate::sync::aref::RefCounted;
 use crate::types::Opaque;
 
 /// Constants of open files.
@@ -18,7 +17,7 @@ pub struct File(Opaque<bindings::file>);
 
 // SAFETY: Any task may drop the last reference to a file.
 unsafe impl Send for File {}
-// SAFETY: The methods use only `READ_ONCE()` and the atomic reference count.
+// SAFETY: The methods use only `READ_ONCE()`.
 unsafe impl Sync for File {}
 
 impl File {
@@ -41,18 +40,5 @@ impl File {
     pub fn flags(&self) -> u32 {
         // SAFETY: The file is alive while it is borrowed.
         unsafe { bindings::rt_file_flags(self.as_ptr()) }
-    }
-}
-
-// SAFETY: A file stays alive from get_file() until the matching fput().
-unsafe impl RefCounted for File {
-    fn get(&self) {
-        // SAFETY: The reference count of a borrowed file is positive.
-        unsafe { bindings::get_file(self.as_ptr()) };
-    }
-
-    unsafe fn put(this: *const Self) {
-        // SAFETY: The caller gives up a reference that it owns.
-        unsafe { bindings::fput(this.cast_mut().cast()) };
     }
 }

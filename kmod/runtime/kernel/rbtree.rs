@@ -137,6 +137,12 @@ impl<K: Ord, V> RBTree<K, V> {
         unsafe { self.unlink(node) }
     }
 
+    /// The value of `key`.
+    pub fn get(&self, key: &K) -> Option<&V> {
+        let entry = self.cursor_lower_bound(key)?;
+        (entry.key == *key).then_some(&entry.value)
+    }
+
     /// The entry with the lowest key that is not below `key`.
     pub fn cursor_lower_bound(&self, key: &K) -> Option<&Entry<K, V>> {
         let (mut node, mut best) = (self.root.rb_node, None);

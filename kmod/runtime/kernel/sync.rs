@@ -2,7 +2,6 @@
 //! Reference counts, locks, condition variables and atomics.
 
 mod arc;
-pub mod aref;
 pub mod atomic;
 mod condvar;
 mod lock;

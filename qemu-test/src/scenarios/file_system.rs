@@ -9,6 +9,8 @@
 
 mod faults;
 mod module_switch;
+mod nfs;
+mod posix;
 mod posix_locks;
 mod upgrade;
 mod upgrade_pair;
@@ -24,6 +26,7 @@ use tokio::time::Instant;
 
 pub(super) use self::faults::GFS2_FAULTS;
 pub(super) use self::module_switch::MODULE_SWITCH;
+pub(super) use self::posix::GFS2_POSIX;
 pub(super) use self::upgrade::UPGRADE;
 pub(super) use self::upgrade_pair::UPGRADE_0_3_0;
 pub(super) use self::upgrade_pair::UPGRADE_PAIR;
@@ -229,12 +232,7 @@ struct Mounted {
 }
 
 async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
-    let mut spec = ClusterSpec::new(ctx.kind(), 3).with_image();
-    let plays_lockd = (plan.module)(1) == Module::Ours;
-    if plays_lockd && ctx.kind().is_uml() {
-        let beside = ctx.host().assets.uml_bench_module(spec.kind)?;
-        spec = spec.with_file(beside.with_file_name("asynclock.ko"), "/opt/asynclock.ko");
-    }
+    let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
     let spec = ClusterSpec {
         // GFS2 leaves some `gfs2_bufdata` behind, on whatever lock manager. Debian's kernel merges
         // caches of one size, and nobody notices when it is unloaded.
@@ -266,9 +264,6 @@ async fn run(ctx: Ctx, plan: &'static Plan) -> Result<()> {
     if plan.has_our_daemons {
         let is_ours = [1, 2].map(plan.module) == [Module::Ours; 2];
         ctx.timed("circle", all.lock_in_a_circle(is_ours)).await?;
-    }
-    if plays_lockd {
-        ctx.timed("lockd", all.lock_as_lockd()).await?;
     }
     if let (true, AnyStack::Ours(stack)) = (plan.is_cut, &all.control) {
         ctx.timed("cut", all.cut_and_heal(stack)).await?;

@@ -4,6 +4,7 @@
 use anyhow::Result;
 use anyhow::ensure;
 use guest_init::protocol::Run as Program;
+use nix::sys::signal::Signal;
 
 use crate::node::Node;
 use crate::node::Running;
@@ -75,14 +76,17 @@ impl PlockClient {
 
     /// Sends it SIGUSR1, which interrupts a wait.
     pub(crate) async fn interrupt(&self) -> Result<()> {
-        let signal = nix::sys::signal::Signal::SIGUSR1 as i32;
-        self.program.kill(signal).await
+        self.signal(Signal::SIGUSR1).await
+    }
+
+    /// Sends it a signal.
+    pub(crate) async fn signal(&self, signal: Signal) -> Result<()> {
+        self.program.kill(signal as i32).await
     }
 
     /// Kills the program with SIGKILL, so that the kernel ends its locks, and waits for its end.
     pub(crate) async fn kill(&self) -> Result<()> {
-        let signal = nix::sys::signal::Signal::SIGKILL as i32;
-        self.program.kill(signal).await?;
+        self.signal(Signal::SIGKILL).await?;
         self.program.wait(STEP_LIMIT).await.map(drop)
     }
 

@@ -253,6 +253,12 @@ registry! {
     Full 150 storage_operations::SCENARIO guards CONTROLD, GFS2, &["tools/packaging/etc"];
     Full 100 read_ahead::SCENARIO guards MODULE;
     Full ALONE many_cpus::SCENARIO guards MODULE;
+    Full 150 file_system::GFS2_POSIX guards &[
+        "kmod/plock",
+        "kmod/lockcore/plock",
+        "kmod/ffi/file_lock",
+        "dlm_controld/core/src/plock",
+    ];
     Full 75 gfs2_hangs::SCENARIO guards CONTROLD, MODULE, &["tools/observe"];
     Full 100 ocfs2_sharing::SCENARIO guards CMAND, CONTROLD, &["kmod/device", "kmod/lockspace"];
     Platforms 150 stable_kernel::LINUX_6_1 guards IN_TREE;

@@ -16,6 +16,7 @@
 //!
 //! A lock *may* be there from the request for it on until a later request of the same program for
 //! the same file is answered: the answers of a node come in the order of its requests for a file.
+//! A refusal is not judged while the request of a task that has left may still be in effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,6 +126,8 @@ pub(crate) struct Plocks {
     asked: BTreeMap<Owner, Asked>,
     /// Waits that are over, as long as an answer may depend on them.
     waited: Vec<Asked>,
+    /// By machine and boot: until when it had requests of tasks that have left.
+    unsettled: BTreeMap<(u32, u32), u64>,
     /// How many answers were checked.
     pub(crate) answers: u64,
     /// How many of them were deadlocks.
@@ -163,16 +166,13 @@ impl Plocks {
         }
     }
 
-    /// Nobody waits for the answer any more. The locks of the program are what they were.
-    pub(crate) fn give_up(&mut self, now: u64, owner: Owner) {
-        if let Some(asked) = self.asked.remove(&owner) {
-            self.end_wait(now, asked);
-            for place in bytes_of(&asked.record) {
-                let claim = self.claims.get_mut(&place);
-                if let Some(claim) = claim.and_then(|claims| claims.get_mut(&owner)) {
-                    claim.yields = false;
-                }
-            }
+    /// Notes whether the machine of `owner` still has requests of tasks that have left.
+    pub(crate) fn note_unsettled(&mut self, now: u64, owner: Owner, still: bool) {
+        let key = (owner.node, owner.boot);
+        if still {
+            self.unsettled.insert(key, STILL);
+        } else if let Some(until) = self.unsettled.get_mut(&key) {
+            *until = now.min(*until);
         }
     }
 
@@ -236,19 +236,22 @@ impl Plocks {
             ));
         };
         self.answers += 1;
+        self.deadlocks += u64::from(answer.rv == EDEADLK);
+        let is_unsettled = self.unsettled.values().any(|until| *until >= asked.since);
         let wrong = match (asked.record.optype, answer.rv) {
+            (LOCK, EAGAIN) | (GET, 1) if is_unsettled && asked.record.wait == 0 => None,
+            (LOCK, EDEADLK) if is_unsettled && asked.record.wait != 0 => None,
             (LOCK, 0) => self.holder_against(&asked),
             (LOCK, EAGAIN) if asked.record.wait == 0 => {
                 (!self.may_be_against(&asked, None)).then(|| "nobody had a lock there".into())
             }
             (LOCK, EDEADLK) if asked.record.wait != 0 => {
-                self.deadlocks += 1;
                 (!self.waits_for_itself(&asked)).then(|| "there was no circle".into())
             }
-            (LOCK, EINTR) if signalled && asked.record.wait != 0 => None,
+            (LOCK | GET, EINTR) if signalled => None,
             (UNLOCK, 0) => None,
             (GET, 0) => self.old_holder_against(&asked),
-            (GET, 1) => (!self.may_be_against(&asked, Some(answer.nodeid)))
+            (GET, 1) => (!self.may_be_against(&asked, Some(answer.nodeid).filter(|it| *it != 0)))
                 .then(|| "no such lock was there".into()),
             _ => Some("that is no answer to it".into()),
         };
@@ -273,7 +276,14 @@ impl Plocks {
         }
         let Owner { node, boot, id } = asked.owner;
         // Former incarnations of the machine went when it joined again.
-        let is_over = |owner: &Owner| owner.node == node && owner.boot < boot;
+        let is_over = |owner: &Owner| given && owner.node == node && owner.boot < boot;
+        for (_, until) in self
+            .unsettled
+            .range_mut((node, 0)..(node, boot))
+            .filter(|_| given)
+        {
+            *until = now.min(*until);
+        }
         for wait in self.waited.iter_mut().filter(|wait| is_over(&wait.owner)) {
             wait.until = wait.until.min(now);
         }

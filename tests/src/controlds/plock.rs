@@ -7,11 +7,12 @@ use dlm_controld_core::node::Input;
 use dlm_controld_core::plock::desk::{Desk, Effect, Matching, Record};
 use dlm_controld_core::plock::{Config, Listed, Notice, Plocks, Standing, is_plock_message};
 use dlm_controld_core::{GroupView, Instant, NodeId, Start, lockspace_group};
-use dlm_core::uapi::plock::{CANCEL, FLAG_CLOSE, GET, LOCK, Record as Fields};
+use dlm_core::uapi::plock::{CANCEL, FLAG_CLOSE, GET, LOCK, RECALL, Record as Fields};
 
 use super::Controlds;
 use crate::Mistake;
 use crate::env::{Env, trace};
+use crate::event::PlockStep;
 use crate::kernels::{Kernels, LOCKSPACE, Mount};
 use crate::line::{Ask, Line, Process, Who};
 use crate::programs::Programs;
@@ -197,13 +198,12 @@ impl Controlds {
         programs: &mut Programs,
         node: u32,
     ) -> Result<(), Violation> {
-        let Some((_, process)) = env.running(node, Who::Controld) else {
+        if env.running(node, Who::Controld).is_none() {
             return Ok(());
-        };
+        }
         let posix = programs.of(node);
         let mut records = Vec::new();
-        while let Some((handle, fields)) = posix.requests.read(process) {
-            posix.requests.delivered(handle);
+        while let Some(fields) = posix.module.read() {
             if fields.flags & FLAG_CLOSE == 0 {
                 posix.owed.push(fields);
             }
@@ -236,7 +236,12 @@ impl Controlds {
         let answer = answer.fields();
         trace!(env, "node {node} writes {answer:?}");
         let quorate = self.served(node).is_some_and(|served| served.quorate);
+        programs.wake(env, node, PlockStep::Run);
         let posix = programs.of(node);
+        posix.module.write(answer);
+        if answer.optype == RECALL {
+            return Ok(());
+        }
         let mut owed = posix.owed.iter();
         let Some(at) = owed.position(|request| is_answer_to(answer, request)) else {
             return broken(format!("node {node}: {answer:?} answers nothing, or again"));
@@ -259,9 +264,7 @@ impl Controlds {
                 "node {node} tells that there is a lock, and was told that it may not act"
             ));
         }
-        for told in posix.requests.answer(answer).into_iter().flatten() {
-            programs.told_program(env, node, told.caller, &told.answer)?;
-        }
+
         Ok(())
     }
 
@@ -294,6 +297,8 @@ impl Controlds {
         };
         let mut config = Config {
             ownership,
+            delegates: !(self.seed + u64::from(node)).is_multiple_of(7),
+            busy_streak: 2,
             drop_time_ms: 2_000,
             drop_age_ms: 3_000,
             cached_limit: if self.seed.is_multiple_of(3) { 2 } else { 100 },

@@ -53,6 +53,7 @@ pub fn render(Observation { snapshot, module }: &Observation, totals: &Totals) -
         out.set(DLM_LOCKSPACE_RUNNING, &[&it.name], is_running);
         let members = it.change.as_ref().map_or(0, |it| it.members.len());
         out.set(DLM_LOCKSPACE_MEMBERS, &[&it.name], members as u64);
+        out.set(DLM_DELEGATED_FILES, &[&it.name], it.delegated_files as u64);
     }
     module.iter().for_each(|it| locks(&mut out, it));
     totals.report(&mut out, snapshot);

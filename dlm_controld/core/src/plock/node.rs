@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One node's part in the POSIX locks of a lockspace. The rules are at the head of `plock.rs`.
 
+mod ownership;
+
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
@@ -10,21 +12,23 @@ use cmand_view::Instant;
 use cmand_view::NodeId;
 use group_transfer::Begin;
 use group_transfer::Hearing;
-use group_transfer::Limits;
 use group_transfer::Mark;
 use group_transfer::Transfer;
 use group_transfer::Turn;
 
 use super::Answer;
+use super::Config;
 use super::Effect;
 use super::Notice;
 use super::Operation;
 use super::Request;
 use super::deadlocks::Deadlocks;
+use super::delegations::Delegations;
+use super::delegations::Streaks;
+use super::in_flight::InFlight;
 use super::report;
 use super::report::Listed;
 use super::report::Standing;
-use super::state;
 use super::state::Cache;
 use super::state::Outcome;
 use super::state::State;
@@ -37,74 +41,8 @@ use super::wire::Event;
 use super::wire::Message;
 use crate::waits::PosixWait;
 
-/// An event, and whether the replicated deadlock search was active at its delivery.
+/// An event, and whether a protocol before version 5 was active at its delivery.
 type Delivery = (Event, bool);
-
-/// How one node takes part in the POSIX locks of a lockspace.
-#[derive(Debug, Clone, Copy)]
-pub struct Config {
-    /// Id of this node in the configuration.
-    pub node: NodeId,
-    /// Whether it keeps the locks of files alone that it is the first to lock.
-    pub ownership: bool,
-    /// Whether a cancel ends at once the waiting for a file that is recalled, and not when its
-    /// owner has given it up; the same at all members, from [`crate::wire::CANCELS_RECALLED`] on.
-    pub cancels_recalled: bool,
-    /// Whether this node's kernel cancels the request of a killed waiter. Otherwise it sends the
-    /// unlock of a closed file, which must end the lock owner's waiting requests too.
-    pub kernel_cancels: bool,
-    /// Whether this node searches for deadlocks that its requests complete.
-    pub detects_deadlocks: bool,
-    /// This node refuses lock requests while it knows so many locks and waiters in the lockspace.
-    pub lock_limit: usize,
-    /// How often it looks for cached files that nobody uses, milliseconds.
-    pub drop_time_ms: u64,
-    /// How many of them one message names at most. All are forgotten that are old enough.
-    pub drop_count: usize,
-    /// How long nobody must have used them, milliseconds.
-    pub drop_age_ms: u64,
-    /// Where members cache so many files, all together, this node keeps no others alone: every user
-    /// may lock as many different files as there are, and all members list them.
-    pub cached_limit: usize,
-    /// The limits on buffering during a state transfer; the same at all members.
-    pub limits: Limits,
-}
-
-impl Config {
-    /// Without ownership, and with the drop rules of the field's daemon.
-    #[must_use]
-    pub fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            ownership: false,
-            cancels_recalled: false,
-            kernel_cancels: true,
-            detects_deadlocks: true,
-            // Half of what a snapshot can hold.
-            lock_limit: 1_000_000,
-            drop_time_ms: 10_000,
-            drop_count: 1000,
-            drop_age_ms: 10_000,
-            // Some ten megabytes.
-            cached_limit: 100_000,
-            // A million requests in the time that a snapshot takes, and two million locks in it.
-            limits: Limits {
-                heard: 1 << 20,
-                heard_bytes: 64 << 20,
-                parts: 4096,
-                snapshot_bytes: 128 << 20,
-            },
-        }
-    }
-
-    /// Takes the settings that can change at any time, because each node applies its own.
-    pub(super) fn reconfigure(&mut self, new: &Self) {
-        self.detects_deadlocks = new.detects_deadlocks;
-        self.drop_time_ms = new.drop_time_ms;
-        self.drop_count = new.drop_count;
-        self.drop_age_ms = new.drop_age_ms;
-    }
-}
 
 /// This node's part in the POSIX locks of one lockspace.
 #[derive(Debug, Clone)]
@@ -116,13 +54,16 @@ pub struct Plocks {
     /// The locks of files that this node owns.
     private: Table,
     deadlocks: Deadlocks,
-    /// Whether the active protocol has the replicated deadlock search.
-    has_replicated_search: bool,
+    /// See [`Table::is_legacy`].
+    is_legacy: bool,
     /// Requests that are to be sent.
     outbox: Vec<Request>,
-    /// By file, how many requests are to be sent or on their way: later requests must not overtake
-    /// them. Only kept with ownership.
-    sent: BTreeMap<u64, u32>,
+    /// Includes the outbox.
+    in_flight: InFlight,
+    streaks: Streaks,
+    delegations: Delegations,
+    /// The node is quorate, and its file system has not withdrawn.
+    pub(super) may_grant: bool,
     /// Files that this node owns and has said to have no use for.
     dropped: BTreeSet<u64>,
     /// Files that this node recalls from itself.
@@ -145,9 +86,12 @@ impl Plocks {
             state: State::default(),
             private: Table::default(),
             deadlocks: Deadlocks::default(),
-            has_replicated_search: true,
+            is_legacy: true,
             outbox: Vec::new(),
-            sent: BTreeMap::new(),
+            in_flight: InFlight::default(),
+            streaks: Streaks::default(),
+            delegations: Delegations::default(),
+            may_grant: false,
             dropped: BTreeSet::new(),
             recalled: BTreeSet::new(),
             used: BTreeMap::new(),
@@ -164,7 +108,7 @@ impl Plocks {
 
     /// Sets the protocol version for the following views and messages.
     pub fn follow(&mut self, protocol: Option<u16>) {
-        self.has_replicated_search = protocol < Some(crate::wire::LOCAL_DEADLOCK_SEARCH);
+        self.is_legacy = protocol < Some(crate::wire::BUSY_FILES);
     }
 
     /// A view of the lockspace's group.
@@ -211,38 +155,45 @@ impl Plocks {
     /// This node's kernel asks for something. To be followed by [`Plocks::flush`], once for all
     /// requests that are there.
     pub fn handle_request(&mut self, now: Instant, request: Request, fx: &mut Vec<Effect>) {
-        let is_full = self.state.table.len() + self.private.len() >= self.config.lock_limit;
-        if is_full && matches!(request.operation, Operation::Lock { .. }) {
-            let (ticket, answer) = (request.ticket, Answer::TooMany);
-            return fx.push(Effect::Answer { ticket, answer });
-        }
         self.submit(now, request, fx);
         self.break_deadlocks(now, fx);
     }
 
+    /// Whether the lockspace has reached [`Config::lock_limit`].
+    pub(super) fn is_full(&self) -> bool {
+        self.state.table.len() + self.private.len() >= self.config.lock_limit
+    }
+
     fn submit(&mut self, now: Instant, request: Request, fx: &mut Vec<Effect>) {
-        let number = request.number;
-        let owned = Cache::Owned {
-            node: self.config.node,
-        };
-        let is_here = self.state.caches.get(&number) == Some(&owned)
-            && !self.sent.contains_key(&number)
-            && !self.dropped.contains(&number)
-            && (self.sent.is_empty() || !self.would_wait(request));
-        if is_here {
-            self.used.insert(number, now);
-            self.run(request, fx);
+        let (node, number) = (self.config.node, request.number);
+        let asked = Asked { node, request };
+        let is_owned = self.owns(number) && !self.dropped.contains(&number);
+        if self
+            .in_flight
+            .hold_back(request, is_owned && request.is_delegable())
+        {
             return;
         }
-        if self.config.ownership {
-            *self.sent.entry(number).or_default() += 1;
+        let is_here = is_owned && !self.in_flight.contains(number);
+        if is_here && !self.delegations.contains(number) {
+            self.used.insert(number, now);
+            self.delegate(request, fx);
         }
-        self.outbox.push(request);
+        if self.delegations.contains(number) {
+            self.answer(asked.decide(Answer::Delegated), fx);
+        } else if self.is_full() && request.is_new_lock() {
+            self.answer(asked.decide(Answer::TooMany), fx);
+        } else if is_here && (self.in_flight.is_empty() || !self.would_wait(request)) {
+            self.run(request, fx);
+        } else {
+            self.in_flight.add(number);
+            self.outbox.push(request);
+        }
     }
 
     /// Whether a request for an owned file would have to wait. It must then not overtake requests
-    /// for other files: `close` returns before its unlock is applied, and the deadlock search would
-    /// find that lock still held.
+    /// for other files: the in-tree module's `close` returns before its unlock is applied, and the
+    /// deadlock search would find that lock still held.
     fn would_wait(&self, request: Request) -> bool {
         let node = self.config.node;
         matches!(request.operation, Operation::Lock { wait: true, .. })
@@ -280,64 +231,10 @@ impl Plocks {
         }
     }
 
-    /// When [`Plocks::handle_timeout`] wants to be called.
-    #[must_use]
-    pub fn next_timeout(&self) -> Option<Instant> {
-        self.look
-    }
-
-    /// Looks for cached files that nobody uses.
-    pub fn handle_timeout(&mut self, now: Instant, fx: &mut Vec<Effect>) {
-        if self.look.is_none_or(|look| now < look) {
-            return;
-        }
-        let node = self.config.node;
-        let is_first = self.transfer.knowing().next() == Some(node);
-        let mut unused = Vec::new();
-        for (number, cache) in &self.state.caches {
-            let is_mine = match cache {
-                Cache::Owned { node: owner } => {
-                    *owner == node
-                        && !self.private.has_file(*number)
-                        && !self.sent.contains_key(number)
-                        && !self.dropped.contains(number)
-                }
-                // Not while one is on its way that might find it forgotten, and own it.
-                Cache::Shared => {
-                    is_first
-                        && !self.state.table.has_file(*number)
-                        && !self.sent.contains_key(number)
-                }
-                Cache::Recalled { .. } => false,
-            };
-            let used = *self.used.entry(*number).or_insert(now);
-            let is_old = used.after(self.config.drop_age_ms) <= now;
-            if is_mine && is_old {
-                unused.push(*number);
-            }
-        }
-        for files in unused.chunks(self.config.drop_count.clamp(1, wire::DROPS_LIMIT)) {
-            fx.push(Effect::Send(wire::drop_files(files)));
-        }
-        let is_owned =
-            |number: &u64| matches!(self.state.caches.get(number), Some(Cache::Owned { .. }));
-        self.dropped.extend(unused.into_iter().filter(is_owned));
-        self.look = None;
-        self.plan(now);
-    }
-
-    /// See [`Config::reconfigure`]. A shorter drop interval takes effect at once.
+    /// See [`Config::reconfigure`]. Owned files are checked against it at once.
     pub(super) fn reconfigure(&mut self, now: Instant, new: &Config) {
         self.config.reconfigure(new);
-        self.look = self.look.map(|at| at.min(now.after(new.drop_time_ms)));
-    }
-
-    fn plan(&mut self, now: Instant) {
-        if self.state.caches.is_empty() {
-            self.look = None;
-        } else if self.look.is_none() {
-            self.look = Some(now.after(self.config.drop_time_ms));
-        }
+        self.look = self.look.map(|at| at.min(now));
     }
 
     /// All locks that this node knows, by file.
@@ -348,10 +245,7 @@ impl Plocks {
             listed.extend(report::file(number, &self.state.table, None));
         }
         for (number, cache) in &self.state.caches {
-            let keeper = match cache {
-                Cache::Owned { node } | Cache::Recalled { node, .. } => Some(*node),
-                Cache::Shared => None,
-            };
+            let keeper = cache.owner();
             if self.private.has_file(*number) {
                 listed.extend(report::file(*number, &self.private, keeper));
             } else if !self.state.table.has_file(*number) {
@@ -378,7 +272,8 @@ impl Plocks {
             true => &self.private,
             false => &self.state.table,
         };
-        report::wait(&Asked { node, request }, table, age_ms)
+        let keeper = self.state.caches.get(&number).and_then(Cache::owner);
+        report::wait(&Asked { node, request }, table, keeper, age_ms)
     }
 
     fn take_turn(&mut self, now: Instant, turn: Turn<Delivery, Vec<Entry>>, fx: &mut Vec<Effect>) {
@@ -438,10 +333,7 @@ impl Plocks {
 
     /// Takes something from the group's order.
     fn hear(&mut self, now: Instant, event: Event, weight: usize, fx: &mut Vec<Effect>) {
-        match self
-            .transfer
-            .hear((event, self.has_replicated_search), weight)
-        {
+        match self.transfer.hear((event, self.is_legacy), weight) {
             Hearing::Apply(event) => self.apply(now, event, fx),
             Hearing::Kept | Hearing::Missed => {}
             Hearing::GaveUp { heard, .. } => {
@@ -451,9 +343,9 @@ impl Plocks {
         }
     }
 
-    fn apply(&mut self, now: Instant, (event, searches): Delivery, fx: &mut Vec<Effect>) {
-        self.state.table.has_replicated_search = searches;
-        self.note(now, &event);
+    fn apply(&mut self, now: Instant, (event, is_legacy): Delivery, fx: &mut Vec<Effect>) {
+        self.state.table.is_legacy = is_legacy;
+        self.note(now, &event, fx);
         let mut outcomes = Vec::new();
         self.state.apply(event, &mut outcomes);
         let own = self.config.node;
@@ -464,33 +356,36 @@ impl Plocks {
                 Outcome::Waits(owner) if owner.node == own => self.deadlocks.suspect(owner),
                 Outcome::Private(asked) if asked.node == own => self.run(asked.request, fx),
                 Outcome::Recalled { node, number } if node == own => self.release(number, fx),
+                Outcome::Adopted { node, entry } if node == own => self.adopt(entry, fx),
                 Outcome::Purged(_) => purged += 1,
                 Outcome::Decided(_)
                 | Outcome::Waits(_)
                 | Outcome::Private(_)
+                | Outcome::Adopted { .. }
                 | Outcome::Recalled { .. } => {}
             }
         }
         if purged > 0 {
             fx.push(Effect::Notice(Notice::Purged { nodes: purged }));
         }
+        let released = self.in_flight.take_released();
+        if !released.is_empty() {
+            released.into_iter().for_each(|it| self.submit(now, it, fx));
+            self.flush(fx);
+        }
         self.break_deadlocks(now, fx);
         self.plan(now);
     }
 
     /// Notes what this node itself has to remember of an event.
-    fn note(&mut self, now: Instant, event: &Event) {
+    fn note(&mut self, now: Instant, event: &Event, fx: &mut Vec<Effect>) {
         match event {
             Event::Requests { from, requests, .. } => {
-                for request in requests {
-                    let number = request.number;
-                    if *from == self.config.node
-                        && let Some(sent) = self.sent.get_mut(&number)
-                    {
-                        *sent -= 1;
-                        if *sent == 0 {
-                            self.sent.remove(&number);
-                        }
+                for &request in requests {
+                    let (node, number) = (*from, request.number);
+                    self.watch(now, Asked { node, request }, fx);
+                    if node == self.config.node {
+                        self.in_flight.delivered(number);
                     }
                     if let Some(used) = self.used.get_mut(&number) {
                         *used = now;
@@ -505,7 +400,11 @@ impl Plocks {
                     }
                 }
             }
-            Event::View { .. }
+            Event::Own { from, number } if *from == self.config.node => {
+                self.in_flight.delivered(*number)
+            }
+            Event::Own { .. }
+            | Event::View { .. }
             | Event::Started { .. }
             | Event::Recall { .. }
             | Event::Release { .. } => {}
@@ -537,24 +436,6 @@ impl Plocks {
         }
     }
 
-    /// Gives up a file that this node owns.
-    fn release(&mut self, number: u64, fx: &mut Vec<Effect>) {
-        self.recalled.remove(&number);
-        let entries: Vec<Entry> = state::locks(number, &self.private).collect();
-        self.private.remove_file(number);
-        let count = entries.len().div_ceil(wire::ENTRIES_LIMIT).max(1);
-        for index in 0..count {
-            let from = index * wire::ENTRIES_LIMIT;
-            let to = entries.len().min(from + wire::ENTRIES_LIMIT);
-            let is_last = index + 1 == count;
-            fx.push(Effect::Send(wire::release(
-                number,
-                is_last,
-                &entries[from..to],
-            )));
-        }
-    }
-
     fn break_deadlocks(&mut self, now: Instant, fx: &mut Vec<Effect>) {
         while let Some(owner) = self.deadlocks.next_suspect() {
             if !self.config.detects_deadlocks {
@@ -568,17 +449,11 @@ impl Plocks {
                 self.submit(now, cancel, fx);
                 self.flush(fx);
             } else if self.state.table.is_waiting(owner) {
+                // A cycle may span both tables.
                 for number in Vec::from_iter(self.private.contended_files(owner)) {
                     self.recall(number, fx);
                 }
             }
-        }
-    }
-
-    /// Shares an owned file, because a cycle may span both tables.
-    fn recall(&mut self, number: u64, fx: &mut Vec<Effect>) {
-        if self.recalled.insert(number) {
-            fx.push(Effect::Send(wire::recall(number)));
         }
     }
 }

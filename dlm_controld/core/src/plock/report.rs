@@ -83,7 +83,7 @@ pub(crate) fn request(asked: &Asked, standing: Standing, keeper: Option<NodeId>)
     }
 }
 
-pub(crate) fn wait(asked: &Asked, table: &Table, age_ms: u64) -> PosixWait {
+pub(crate) fn wait(asked: &Asked, table: &Table, keeper: Option<NodeId>, age_ms: u64) -> PosixWait {
     let lock = |node, pid, exclusive| PosixLock {
         node,
         pid,
@@ -97,6 +97,7 @@ pub(crate) fn wait(asked: &Asked, table: &Table, age_ms: u64) -> PosixWait {
         end: asked.request.range.end,
         request: lock(asked.node, asked.request.pid, asked.is_exclusive()),
         age_ms,
+        keeper,
         holders: holders.take(CONFLICT_LIMIT).collect(),
     }
 }

@@ -14,6 +14,9 @@ use super::table::cycles;
 use super::wire::Entry;
 use super::wire::Event;
 
+/// A file with this many locks and waiters cannot be claimed. Part of the protocol.
+const OWN_LIMIT: usize = 1000;
+
 /// The outcome of an event, for the nodes that it concerns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
@@ -23,6 +26,8 @@ pub(crate) enum Outcome {
     Waits(Owner),
     /// A request that the owner of its file applies.
     Private(Asked),
+    /// A lock or waiter has left the table, because this node has claimed its file.
+    Adopted { node: NodeId, entry: Entry },
     /// The owner must give the file up.
     Recalled { node: NodeId, number: u64 },
     /// Locks of this node went.
@@ -38,6 +43,15 @@ pub(crate) enum Cache {
     Recalled { node: NodeId, queue: Vec<Asked> },
     /// All members, and it stays so when the file has no locks.
     Shared,
+}
+
+impl Cache {
+    pub(crate) fn owner(&self) -> Option<NodeId> {
+        match self {
+            Self::Owned { node } | Self::Recalled { node, .. } => Some(*node),
+            Self::Shared => None,
+        }
+    }
 }
 
 /// The POSIX locks that all members keep alike.
@@ -63,6 +77,7 @@ impl State {
             match event {
                 Event::View { .. } | Event::Started { .. } => state.apply(event, &mut out),
                 Event::Requests { .. }
+                | Event::Own { .. }
                 | Event::Recall { .. }
                 | Event::Release { .. }
                 | Event::Drop { .. } => {}
@@ -122,6 +137,7 @@ impl State {
                 }
                 self.see(out);
             }
+            Event::Own { from, number } => self.own(from, number, out),
             Event::Recall { from, number } => self.recall(from, number, out),
             Event::Release {
                 from,
@@ -177,6 +193,23 @@ impl State {
                 out.push(Outcome::Private(asked));
             }
             Some(Cache::Shared) | None => self.decide(asked, out),
+        }
+    }
+
+    /// Whether a file has no owner, and only a few locks and waiters, all of this node.
+    pub(crate) fn may_own(&self, node: NodeId, number: u64) -> bool {
+        let mut users = self.table.users(number).enumerate();
+        !self.table.is_legacy
+            && self.blind.is_none()
+            && self.caches.get(&number).and_then(Cache::owner).is_none()
+            && users.all(|(count, user)| user == node && count + 1 < OWN_LIMIT)
+    }
+
+    fn own(&mut self, node: NodeId, number: u64, out: &mut Vec<Outcome>) {
+        if self.may_own(node, number) {
+            out.extend(locks(number, &self.table).map(|entry| Outcome::Adopted { node, entry }));
+            self.table.remove_file(number);
+            self.caches.insert(number, Cache::Owned { node });
         }
     }
 
@@ -258,11 +291,11 @@ impl State {
         let mut decided = Vec::new();
         self.table.purge(node, &mut decided);
         out.extend(decided.into_iter().map(Outcome::Decided));
-        let is_its = |cache: &Cache| match cache {
-            Cache::Owned { node: owner } | Cache::Recalled { node: owner, .. } => *owner == node,
-            Cache::Shared => false,
-        };
-        let its = self.caches.iter().filter(|(_, cache)| is_its(cache));
+
+        let its = self
+            .caches
+            .iter()
+            .filter(|(_, cache)| cache.owner() == Some(node));
         for number in its.map(|(number, _)| *number).collect::<Vec<u64>>() {
             self.share(number, out);
         }

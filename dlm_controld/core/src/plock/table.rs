@@ -99,8 +99,8 @@ pub(crate) struct Decided {
 pub(crate) struct Table {
     locks: Locks,
     waiters: Waiters,
-    /// Whether requests fail here if they deadlock; see [`crate::wire::LOCAL_DEADLOCK_SEARCH`].
-    pub(crate) has_replicated_search: bool,
+    /// Whether a protocol before [`crate::wire::BUSY_FILES`] is active.
+    pub(crate) is_legacy: bool,
 }
 
 impl Table {
@@ -128,6 +128,12 @@ impl Table {
     /// A file's waiters, oldest first.
     pub(crate) fn waiting(&self, number: u64) -> impl Iterator<Item = Asked> {
         self.waiters.of_file(number).map(|it| it.1)
+    }
+
+    /// The node of each lock and waiter of a file.
+    pub(crate) fn users(&self, number: u64) -> impl Iterator<Item = NodeId> {
+        let holders = self.locks.of_file(number).map(|it| it.1.node);
+        holders.chain(self.waiting(number).map(|it| it.node))
     }
 
     pub(crate) fn is_waiting(&self, owner: Owner) -> bool {
@@ -232,15 +238,13 @@ impl Table {
         } = asked.request;
         let exclusive = asked.is_exclusive();
         decided.push(asked.decide(Answer::Done));
-        self.locks.set(
-            number,
-            asked.owner(),
-            Held {
-                range,
-                exclusive,
-                pid,
-            },
-        )
+        let held = Held {
+            range,
+            exclusive,
+            pid,
+        };
+
+        self.locks.set(number, asked.owner(), held)
     }
 
     /// Follows a change of a file's locks. `holder` has just been granted one.
@@ -266,7 +270,7 @@ impl Table {
     }
 
     fn wake(&mut self, freed: Extent, decided: &mut Vec<Decided>) {
-        let mut candidates = BTreeSet::from_iter(self.waiters.heads(freed));
+        let mut candidates = BTreeSet::from_iter(self.waiters.heads(freed, false));
         while let Some(position) = candidates.pop_first() {
             let asked = self.waiters.get(position);
             let (extent, blocker) = (asked.extent(), self.blockers(asked).next());
@@ -279,7 +283,7 @@ impl Table {
             self.waiters.remove(position);
             candidates.extend(self.waiters.queue(extent, None).next());
             if let Some(downgraded) = self.grant(asked, decided) {
-                candidates.extend(self.waiters.heads(downgraded));
+                candidates.extend(self.waiters.heads(downgraded, true));
             }
         }
     }
@@ -312,9 +316,15 @@ impl Table {
         for owner in Vec::from_iter(self.locks.holders(number)) {
             self.locks.clear(number, owner, Range::WHOLE);
         }
-        for (position, _) in Vec::from_iter(self.waiters.of_file(number)) {
-            self.waiters.remove(position);
-        }
+        self.take_waiters(number);
+    }
+
+    /// Removes a file's waiters, and returns them oldest first.
+    pub(crate) fn take_waiters(&mut self, number: u64) -> Vec<Asked> {
+        let all = Vec::from_iter(self.waiters.of_file(number));
+        all.into_iter()
+            .map(|it| self.waiters.remove(it.0))
+            .collect()
     }
 
     /// Adds a lock from another table.

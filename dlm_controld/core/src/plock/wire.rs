@@ -15,6 +15,7 @@
 //! | 5 recall | file u64 |
 //! | 6 release | file u64, byte 10: 1 if it is the last; *entries* |
 //! | 7 drop | any number of files u64 |
+//! | 8 own, from protocol 5 | file u64 |
 //!
 //! | Request, 48 bytes | Off | | Entry, 56 bytes | Off |
 //! |---|---|---|---|---|
@@ -83,6 +84,8 @@ pub(crate) enum Event {
     /// The lockspace was started with the group view of this number: all nodes that failed until
     /// then are fenced.
     Started { change: u64 },
+    /// A node claims a file that it keeps busy.
+    Own { from: NodeId, number: u64 },
     /// An owner recalls a file from itself.
     Recall { from: NodeId, number: u64 },
     /// Locks of a file that its owner gives up; with the last of them it is shared.
@@ -162,6 +165,10 @@ pub(crate) fn part(part: &Part<Vec<Entry>>) -> Vec<u8> {
 /// Bytes of the message with this part of a snapshot.
 pub(crate) fn part_len(entries: &[Entry]) -> usize {
     2 + 8 + 3 * 4 + entries.len() * ENTRY_LEN
+}
+
+pub(crate) fn own(number: u64) -> Vec<u8> {
+    numbers(8, &[number])
 }
 
 pub(crate) fn recall(number: u64) -> Vec<u8> {
@@ -391,6 +398,10 @@ pub(crate) fn decode(from: NodeId, payload: &[u8]) -> Option<Message> {
         7 => Message::Event(Event::Drop {
             from,
             numbers: reader.all(Reader::number)?,
+        }),
+        8 => Message::Event(Event::Own {
+            from,
+            number: reader.number()?,
         }),
         _ => return None,
     };

@@ -18,6 +18,8 @@ impl Mounted {
     pub(super) async fn lock_across_nodes(&self) -> Result<()> {
         let one = PlockClient::start(self.cluster.node(1), LOCKED).await?;
         let two = PlockClient::start(self.cluster.node(2), LOCKED).await?;
+        // The second node has to recall the file, if it is delegated.
+        one.ask("spin 40").await?;
         one.expect("lock wr 0 10", "locked 0").await?;
         // EAGAIN.
         two.expect("lock wr 5 1", "refused 5 11").await?;
@@ -78,19 +80,6 @@ impl Mounted {
             )
             .await?;
         }
-        Ok(())
-    }
-
-    /// Locks with a callback are granted, refused, cancelled and given back; see `asynclock.c`.
-    pub(super) async fn lock_as_lockd(&self) -> Result<()> {
-        let dir = if self.ctx.kind().is_uml() {
-            "/opt"
-        } else {
-            "/opt/conclave/bench"
-        };
-        let script = format!("insmod {dir}/asynclock.ko path={LOCKED} && dmesg | grep asynclock:");
-        let said = self.cluster.node(1).sh(&script).await?.ok()?.text();
-        ensure!(said.ends_with("passed"), "{said}");
         Ok(())
     }
 

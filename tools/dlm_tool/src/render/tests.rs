@@ -43,6 +43,7 @@ fn lockspaces() -> Vec<Lockspace> {
     (dead.departure, dead.removed) = (Some(Departure::NodeFailed), 5);
     (dead.check_fence, dead.failed_at) = (true, 88123);
     let web = Lockspace {
+        delegated_files: 2,
         name: "web".into(),
         id: 0x0a81_c2f3,
         flags: CREATED_FS,
@@ -56,6 +57,7 @@ fn lockspaces() -> Vec<Lockspace> {
         nodes: vec![lockspace_node(1, true), lockspace_node(2, true), dead],
     };
     let joining = Lockspace {
+        delegated_files: 0,
         name: "new".into(),
         id: 0x77,
         flags: 0,
@@ -182,6 +184,7 @@ fn posix_locks() -> Vec<Plock> {
         state,
     };
     let plock = |keeper: Option<u32>, lock| Plock {
+        delegated: keeper == Some(1),
         number: 33_129,
         keeper: keeper.map(NodeId),
         lock,

@@ -63,6 +63,7 @@ families! {
     LUN_RESERVED: Gauge [lun] "Whether it has a reservation.";
     DLM_LOCKSPACE_RUNNING: Gauge [lockspace] "0 while stopped or recovering.";
     DLM_LOCKSPACE_MEMBERS: Gauge [lockspace] "The members at its last start.";
+    DLM_DELEGATED_FILES: Gauge [lockspace] "Files whose POSIX locks this node decides alone.";
     DLM_RECOVERIES: Counter [lockspace] "Recoveries that were started.";
     DLM_LAST_RECOVERY_SECONDS: Gauge [lockspace] "How long the last recovery took.";
     DLM_MODULE_UP: Gauge [] "Whether Conclave's module reports statistics.";

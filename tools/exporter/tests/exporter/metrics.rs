@@ -64,6 +64,7 @@ fn metrics_report_the_state_in_base_units() {
         conclave_fence_events_total{event="failed"} 1.0
         conclave_fence_last_duration_seconds{node="x"} 4.21
         conclave_dlm_lockspace_running{lockspace="x"} 0.0
+        conclave_dlm_delegated_files{lockspace="x"} 2.0
         conclave_dlm_last_recovery_seconds{lockspace="x"} 0.425
         conclave_dlm_operations_total{lockspace="x",operation="convert",direction="out"} 12.0
         conclave_dlm_wait_seconds_bucket{le="0.03",lockspace="x"} 3

@@ -39,7 +39,7 @@ const PARTS: &[(&str, &str)] = &[
     ("stock-locks", "main-job@qemu:6.12 main-job-mixed@qemu:6.12 module-load@qemu:6.12 \
         module-switch@qemu:6.12 outage@qemu:6.12 tracepoints@qemu:6.12"),
     ("stock-storage", "gfs2@qemu:6.12 lvmlockd@qemu:6.12 md-cluster-groupd@qemu:6.12 \
-        ocfs2@qemu:6.12"),
+        ocfs2@qemu:6.12 gfs2-posix@qemu:6.12"),
     ("corosync", "corosync-*"),
     ("pacemaker", "pacemaker* sbd*"),
     ("oracle", "oracle@*"),

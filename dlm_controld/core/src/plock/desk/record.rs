@@ -7,8 +7,13 @@
 use cmand_view::NodeId;
 use dlm_uapi::plock::CANCEL;
 use dlm_uapi::plock::FLAG_CLOSE;
+use dlm_uapi::plock::FLAG_DELEGABLE;
+use dlm_uapi::plock::FLAG_FULL;
+use dlm_uapi::plock::FLAG_RECORDED;
 use dlm_uapi::plock::GET;
+use dlm_uapi::plock::HELD;
 use dlm_uapi::plock::LOCK;
+use dlm_uapi::plock::RECALL;
 use dlm_uapi::plock::RECORD_LEN;
 use dlm_uapi::plock::UNLOCK;
 
@@ -37,6 +42,17 @@ impl Record {
             version: *version,
             fields,
         })
+    }
+
+    /// Asks the kernel to return a delegated file.
+    pub(crate) fn recall(fsid: u32, number: u64) -> Self {
+        let fields = dlm_uapi::plock::Record {
+            optype: RECALL,
+            fsid,
+            number,
+            ..Default::default()
+        };
+        Self::decode(&fields.encode()).expect("the version is this daemon's")
     }
 
     /// As it is written to the device.
@@ -79,7 +95,7 @@ impl Record {
         let fields = &self.fields;
         let exclusive = fields.ex != 0;
         let operation = match fields.optype {
-            LOCK => Operation::Lock {
+            LOCK | HELD => Operation::Lock {
                 exclusive,
                 wait: self.may_wait(),
             },
@@ -90,8 +106,13 @@ impl Record {
             CANCEL => Operation::Cancel { exclusive },
             _ => return None,
         };
+        let flags = [
+            (FLAG_DELEGABLE, Request::DELEGABLE),
+            (FLAG_RECORDED, Request::RECORDED),
+        ];
+        let set = flags.into_iter().filter(|it| fields.flags & it.0 != 0);
         Some(Request {
-            ticket,
+            ticket: set.fold(ticket, |ticket, it| ticket | it.1),
             operation,
             number: fields.number,
             range: Range::new(fields.start, fields.end)?,
@@ -102,6 +123,11 @@ impl Record {
 
     pub(crate) fn answered(mut self, result: i32) -> Self {
         self.fields.rv = result;
+        self
+    }
+
+    pub(crate) fn marked_full(mut self, is_full: bool) -> Self {
+        self.fields.flags |= if is_full { FLAG_FULL } else { 0 };
         self
     }
 

@@ -47,7 +47,7 @@ pub(crate) fn find_victim(table: &Table, owner: Owner, skipped: &BTreeSet<Owner>
 
 /// The replicated search: refuses the waiters of a file that are in a cycle.
 pub(crate) fn refuse_cycles(table: &mut Table, number: u64, decided: &mut Vec<Decided>) {
-    if !table.has_replicated_search {
+    if !table.is_legacy {
         return;
     }
     for (position, asked) in Vec::from_iter(table.waiters.of_file(number)) {
@@ -60,7 +60,7 @@ pub(crate) fn refuse_cycles(table: &mut Table, number: u64, decided: &mut Vec<De
 /// Whether the replicated search finds that a request would wait for its own owner. The limit and
 /// the order of visits decide the result, so both are part of protocols 1 to 4.
 pub(super) fn is_refused(table: &Table, asked: &Asked) -> bool {
-    if !table.has_replicated_search {
+    if !table.is_legacy {
         return false;
     }
     let blockers = |asked: Asked| BTreeSet::from_iter(table.blockers(asked));

@@ -49,18 +49,28 @@ impl Index {
 
     /// The extents that overlap this one in an incompatible mode, by first byte and tag.
     pub(super) fn conflicts(&self, with: Extent) -> impl Iterator<Item = (Extent, Owner)> {
+        self.search(with, true)
+    }
+
+    /// The same, with or without the exclusive extents.
+    pub(super) fn search(
+        &self,
+        with: Extent,
+        has_writes: bool,
+    ) -> impl Iterator<Item = (Extent, Owner)> {
         let overlapping = |tree: usize| self.0[tree].intervals(interval(with, NOBODY)).peekable();
         let (mut reads, mut writes) = (overlapping(0), overlapping(1));
         std::iter::from_fn(move || {
             #[cfg(test)]
             super::tests::STEPS.set(super::tests::STEPS.get() + 1);
             let read = with.exclusive.then(|| reads.peek()).flatten();
-            let (found, exclusive) =
-                match writes.next_if(|it| read.is_none_or(|read| it.start < read.start)) {
-                    Some(write) => (write, true),
-                    None if with.exclusive => (reads.next()?, false),
-                    None => return None,
-                };
+            let (found, exclusive) = match writes
+                .next_if(|it| has_writes && read.is_none_or(|read| it.start < read.start))
+            {
+                Some(write) => (write, true),
+                None if with.exclusive => (reads.next()?, false),
+                None => return None,
+            };
             let (number, start, _, node, id) = found.start;
             let range = Range {
                 start,

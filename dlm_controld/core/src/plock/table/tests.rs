@@ -52,7 +52,7 @@ fn digest(seeds: u64, owners: u64, bytes: u64, steps: u64) -> u64 {
     for seed in 0..seeds {
         let (mut random, mut earlier) = (Random::new(seed), Vec::<Asked>::new());
         let mut table = Table {
-            has_replicated_search: true,
+            is_legacy: true,
             ..Table::default()
         };
         for ticket in 0..steps {

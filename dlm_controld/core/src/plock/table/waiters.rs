@@ -64,10 +64,15 @@ impl Waiters {
             .map(|it| it.2)
     }
 
-    /// The first waiter of each queue that a lock on this extent would block.
-    pub(super) fn heads(&self, extent: Extent) -> impl Iterator<Item = Position> {
+    /// The first waiter of each queue that a lock on this extent would block. A downgrade can
+    /// unblock no writer.
+    pub(super) fn heads(
+        &self,
+        extent: Extent,
+        is_downgrade: bool,
+    ) -> impl Iterator<Item = Position> {
         self.index
-            .conflicts(extent)
+            .search(extent, !is_downgrade)
             .filter_map(|it| self.queue(it.0, None).next())
     }
 

@@ -122,7 +122,7 @@ impl Model {
             Event::Recall { .. } | Event::Release { .. } => {
                 panic!("there are no owners: {event:?}")
             }
-            Event::Drop { .. } => {}
+            Event::Drop { .. } | Event::Own { .. } => {}
         }
     }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The world in which the nodes of these tests live.
 
+use group_transfer::Limits;
 use group_transfer::Part;
 use kit::Delivery;
 use kit::Order;
@@ -420,7 +421,7 @@ impl World {
                 {
                     self.is_compared = false;
                 }
-                Effect::Notice(_) => {}
+                Effect::Notice(_) | Effect::Recall { .. } => {}
             }
         }
     }
@@ -558,7 +559,7 @@ impl World {
             let is_blocked = all.table.blockers(*asked).next().is_some();
             assert!(is_blocked, "seed {seed}: {asked:?} waits for nobody");
         }
-        all.table.has_replicated_search = true;
+        all.table.is_legacy = true;
         for number in 0..FILES {
             cycles::refuse_cycles(&mut all.table, number, &mut decided);
         }

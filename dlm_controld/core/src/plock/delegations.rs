@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The owned files whose requests this node's kernel decides, and the detection of busy files.
+
+use std::collections::BTreeMap;
+
+use cmand_view::Instant;
+
+use super::Effect;
+use super::Owner;
+use super::table::Held;
+
+/// The window in which a streak must be reached.
+const STREAK_WINDOW_MS: u64 = 1000;
+
+#[derive(Debug, Clone, Default)]
+struct Delegation {
+    /// Counts this node's delegations.
+    serial: u64,
+    is_recalled: bool,
+    /// The locks that the kernel has returned so far.
+    locks: Vec<(Owner, Held)>,
+}
+
+/// The files between a delegation and the kernel's return.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Delegations {
+    files: BTreeMap<u64, Delegation>,
+    serial: u64,
+}
+
+impl Delegations {
+    pub(super) fn contains(&self, number: u64) -> bool {
+        self.files.contains_key(&number)
+    }
+
+    /// The files with the serial numbers of their delegations.
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (u64, u64)> {
+        self.files.iter().map(|(number, it)| (*number, it.serial))
+    }
+
+    pub(super) fn begin(&mut self, number: u64) {
+        self.serial += 1;
+        self.files.entry(number).or_default().serial = self.serial;
+    }
+
+    /// Asks the kernel for a file, once.
+    pub(super) fn recall(&mut self, number: u64, fx: &mut Vec<Effect>) {
+        if let Some(file) = self.files.get_mut(&number)
+            && !std::mem::replace(&mut file.is_recalled, true)
+        {
+            fx.push(Effect::Recall { number });
+        }
+    }
+
+    pub(super) fn recall_all(&mut self, fx: &mut Vec<Effect>) {
+        for (number, _) in Vec::from_iter(self.iter()) {
+            self.recall(number, fx);
+        }
+    }
+
+    pub(super) fn collect(&mut self, number: u64, owner: Owner, held: Held) {
+        if let Some(file) = self.files.get_mut(&number) {
+            file.locks.push((owner, held));
+        }
+    }
+
+    /// Returns the file's locks, if it was delegated.
+    pub(super) fn end(&mut self, number: u64) -> Option<Vec<(Owner, Held)>> {
+        self.files.remove(&number).map(|it| it.locks)
+    }
+}
+
+/// By file, this node's requests since the last one of another node, within the current window.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Streaks {
+    window_end: Option<Instant>,
+    lengths: BTreeMap<u64, u32>,
+}
+
+impl Streaks {
+    /// Counts a request, and returns the length of the streak.
+    pub(super) fn extend(&mut self, now: Instant, number: u64) -> u32 {
+        if self.window_end.is_none_or(|end| now >= end) {
+            self.window_end = Some(now.after(STREAK_WINDOW_MS));
+            self.lengths.clear();
+        }
+        let length = self.lengths.entry(number).or_default();
+        *length += 1;
+        *length
+    }
+
+    pub(super) fn end(&mut self, number: u64) {
+        self.lengths.remove(&number);
+    }
+}

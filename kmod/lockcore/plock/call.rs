@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! One call for a POSIX lock, and how long its task stays in it.
+
+use super::requests::Handle;
+use crate::lockcore::errno::{EAGAIN, EINTR, ETIMEDOUT};
+use crate::uapi::plock::Record;
+
+/// After this wait in a delegated file, a call goes to the daemon, which queues it fairly, lists it
+/// and searches for deadlocks.
+const LOCAL_WAIT_MS: u64 = 50;
+/// How long a task with a signal waits for the outcome. Without this, frequent signals would keep
+/// it from getting even a free lock.
+const GRACE_MS: u64 = 1000;
+/// The interval at which a wait that ends with quorum checks it.
+const QUORUM_CHECK_MS: u64 = 250;
+/// How long lockd waits for a non-blocking request: its own `NLM_TIMEOUT`.
+const LOCKD_MS: u64 = 7000;
+/// How long a blocking request occupies a thread of nfsd.
+const NFSD_MS: u64 = 200;
+
+/// Who makes a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A task that signals can reach.
+    Program,
+    /// A kernel thread, without a callback.
+    Kernel,
+    /// A lock manager whose callback accepts the lock.
+    Lockd,
+    /// A lock manager whose callback makes its client ask again.
+    Nfsd,
+}
+
+/// What the task of a call does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It returns this result. `EINTR` means that the system call may be restarted.
+    Done(Record),
+    /// It returns, and its lock manager is called back.
+    Deferred,
+    /// It sleeps until it is woken, and polls again.
+    Sleep {
+        /// The longest sleep. More than `u32::MAX` means no limit.
+        limit_ms: u64,
+        /// Whether a signal ends the sleep.
+        is_interruptible: bool,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    /// To be started, or started again.
+    New,
+    /// Waits for a lock in a delegated file.
+    Blocked,
+    /// Waits for the reply to another call of its owner.
+    Yielding,
+    /// Waits for the daemon to decide a lock or a test.
+    Asked(Handle),
+    /// Has its result in `request`, and waits for the daemon to apply an unlock, downgrade or undo.
+    Releasing(Handle),
+    /// A delegation has made that confirmation unnecessary.
+    Released,
+}
+
+/// Who gets the result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Receiver {
+    Task,
+    Callback,
+    Nobody,
+}
+
+/// What happens when a task has waited long enough.
+#[derive(Clone, Copy)]
+pub(super) enum Expiry {
+    /// The wait moves to the daemon.
+    Escalate,
+    /// The lock manager gets a callback instead.
+    Defer,
+    /// The task returns this result.
+    Leave(i32),
+    /// The task only polls.
+    Poll,
+}
+
+pub(super) struct Call<C> {
+    pub(super) id: u64,
+    pub(super) request: Record,
+    pub(super) caller: C,
+    pub(super) kind: Kind,
+    pub(super) state: State,
+    pub(super) receiver: Receiver,
+    pub(super) began_ms: u64,
+    pub(super) interrupted_ms: Option<u64>,
+    /// Whether its request waits in the daemon. nfsd tries first, so that it gets a free lock
+    /// however long the reply takes.
+    pub(super) blocks: bool,
+    /// The first byte of the next request.
+    pub(super) next: u64,
+    /// A later request of the owner may have taken part of the grant away again.
+    pub(super) is_overtaken: bool,
+    /// The daemon has granted what the VFS does not have.
+    pub(super) needs_undo: bool,
+    /// It has been escalated, and keeps the file from being delegated.
+    pub(super) is_long: bool,
+}
+
+impl<C> Call<C> {
+    pub(super) fn new(id: u64, request: Record, caller: C, kind: Kind, now_ms: u64) -> Self {
+        Self {
+            id,
+            request,
+            caller,
+            kind,
+            state: State::New,
+            receiver: Receiver::Task,
+            began_ms: now_ms,
+            interrupted_ms: None,
+            blocks: request.wait != 0 && kind != Kind::Nfsd,
+            next: request.start,
+            is_overtaken: false,
+            needs_undo: false,
+            is_long: false,
+        }
+    }
+
+    pub(super) fn overlaps(&self, other: &Record) -> bool {
+        self.request.start <= other.end && other.start <= self.request.end
+    }
+
+    /// The time until which the task waits, and what follows.
+    pub(super) fn deadline(&self, now_ms: u64, is_quorate: bool) -> (u64, Expiry) {
+        let is_release = matches!(self.state, State::Releasing(_));
+        let check = (now_ms + QUORUM_CHECK_MS, Expiry::Poll);
+        match self.interrupted_ms {
+            _ if is_release && !is_quorate => return (0, Expiry::Leave(0)),
+            Some(at) if is_release => return (at + GRACE_MS, Expiry::Leave(0)),
+            Some(at) => return (at + GRACE_MS, Expiry::Leave(EINTR)),
+            None if is_release => return check,
+            None if self.state == State::Blocked => {
+                return (self.began_ms + LOCAL_WAIT_MS, Expiry::Escalate);
+            }
+            None => {}
+        }
+        match (self.kind, self.blocks) {
+            (Kind::Program, _) | (Kind::Kernel, true) => (u64::MAX, Expiry::Poll),
+            (Kind::Lockd, true) => (0, Expiry::Defer),
+            (Kind::Nfsd, true) => (self.began_ms + NFSD_MS, Expiry::Defer),
+            (Kind::Lockd, false) => (self.began_ms + LOCKD_MS, Expiry::Leave(EAGAIN)),
+            (Kind::Kernel | Kind::Nfsd, false) if is_quorate => check,
+            // No signal would end this wait. nfsd tells its client to try again.
+            (Kind::Kernel | Kind::Nfsd, false) => {
+                (self.began_ms + GRACE_MS, Expiry::Leave(ETIMEDOUT))
+            }
+        }
+    }
+}

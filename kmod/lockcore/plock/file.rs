@@ -1,0 +1,555 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The POSIX lock calls of one file. The host serializes all methods with one mutex.
+//!
+//! The VFS has exactly the locks that callers have been told of. Unless the file is delegated, the
+//! daemon has at least those, and no more once all requests are answered:
+//!
+//! 1. A lock enters the VFS after the daemon's grant. A grant never weakens a lock: a read lock is
+//!    requested in parts, around its owner's write locks.
+//! 2. An unlock or downgrade changes the VFS and is queued in one step.
+//! 3. Such a request *overtakes* the owner's unrecorded grants in its range. They are asked again.
+//! 4. A grant that is not recorded is undone by sending what the VFS has in its range.
+
+use core::mem::take;
+
+use super::call::{Call, Expiry, Kind, Progress, Receiver, State};
+use super::host::Host;
+use super::survey::{next_part, undo, Survey};
+use crate::lockcore::errno::{EAGAIN, EINTR, EIO, ENOENT, ENOLCK};
+use crate::lockcore::fault::{fault, Fault};
+use crate::platform::{KVVec, GFP_MAY_WAIT};
+use crate::uapi::plock::{
+    Record, DELEGATED, FLAG_CLOSE, FLAG_DELEGABLE, FLAG_RECORDED, GET, HELD, LOCK, RETURN, UNLOCK,
+};
+
+/// With this many locks and calls, a file is not delegated. That bounds the cost of a return.
+const DELEGATION_LIMIT: usize = 1000;
+/// Most calls in progress for one file, apart from unlocks. Abandoned ones count.
+const CALL_LIMIT: usize = 1 << 15;
+
+/// The state of a file that has locks or calls on this node, or is delegated to it.
+pub struct File<C> {
+    fsid: u32,
+    number: u64,
+    /// Sorted by id.
+    calls: KVVec<Call<C>>,
+    last_id: u64,
+    long_calls: usize,
+    /// When an interrupted local wait began. The next one counts from then, so that it becomes
+    /// long even with frequent signals.
+    resumed_ms: Option<u64>,
+    is_delegated: bool,
+    /// A recall came before any call had seen the delegation.
+    is_recalled: bool,
+    /// A lock manager has used the file. On a conflict with a lock of nfsd, the VFS can wait for
+    /// nfsd to unlock, which needs this file's mutex. So the VFS must not decide conflicts.
+    is_exported: bool,
+}
+
+impl<C: Clone> File<C> {
+    /// The state of an unused file.
+    pub fn new(fsid: u32, number: u64) -> Self {
+        Self {
+            fsid,
+            number,
+            calls: KVVec::new(),
+            last_id: 0,
+            long_calls: 0,
+            resumed_ms: None,
+            is_delegated: false,
+            is_recalled: false,
+            is_exported: false,
+        }
+    }
+
+    /// Whether the state may be dropped, provided that the VFS has no locks.
+    pub fn is_idle(&self) -> bool {
+        !self.is_delegated && self.calls.is_empty()
+    }
+
+    /// Whether a lock manager may have locks in the file.
+    pub fn is_exported(&self) -> bool {
+        self.is_exported
+    }
+
+    /// The fast path: decides a request for a delegated file, unless it has to wait.
+    #[inline(always)]
+    pub fn try_locally(
+        &mut self,
+        host: &mut impl Host<Caller = C>,
+        request: &Record,
+        kind: Kind,
+    ) -> Option<Record> {
+        self.is_exported |= matches!(kind, Kind::Lockd | Kind::Nfsd);
+        if !self.is_delegable(host) {
+            self.give_back(host);
+        }
+        if !self.is_delegated {
+            return None;
+        }
+        if request.optype == GET {
+            let conflict = Survey::of(host, request).conflict;
+            return Some(conflict.map_or(*request, |held| held.report(request)));
+        }
+        let rv = match host.apply(request) {
+            EAGAIN if request.wait != 0 => return None,
+            ENOENT => 0,
+            0 if request.ex == 0 => {
+                self.restart(host, |it| {
+                    it.state == State::Blocked && it.overlaps(request)
+                });
+                0
+            }
+            rv => rv,
+        };
+        Some(Record { rv, ..*request })
+    }
+
+    /// Adds a call, which its task must poll until it may return. `None` without memory.
+    pub fn begin(&mut self, request: Record, caller: C, kind: Kind, now_ms: u64) -> Option<u64> {
+        self.last_id += 1;
+        let call = Call::new(self.last_id, request, caller, kind, now_ms);
+        self.calls.push(call, GFP_MAY_WAIT).ok()?;
+        Some(self.last_id)
+    }
+
+    /// Advances a call, in its own task.
+    pub fn poll(
+        &mut self,
+        host: &mut impl Host<Caller = C>,
+        id: u64,
+        now_ms: u64,
+        has_signal: bool,
+    ) -> Progress {
+        let Ok(at) = self.calls.binary_search_by_key(&id, |call| call.id) else {
+            // See `shut`.
+            return Progress::Done(Record {
+                rv: EIO,
+                ..Record::default()
+            });
+        };
+        if has_signal {
+            self.interrupt(host, at, now_ms);
+        }
+        loop {
+            if let Some(result) = self.advance(host, at) {
+                if !self.calls[at].needs_undo {
+                    self.finish(host, at);
+                    return Progress::Done(result);
+                }
+                // The reply to a test shows that the undo before it has been applied.
+                self.undo_grant(host, at);
+                self.calls[at].request.rv = result.rv;
+                self.release(host, at, GET);
+            }
+            let call = &mut self.calls[at];
+            let (deadline, expiry) = call.deadline(now_ms, host.is_quorate());
+            // An exiting process closes its files one by one, and must not wait for each.
+            let is_futile =
+                matches!(expiry, Expiry::Leave(0)) && host.queue(|it| Some(it.is_stalled()));
+            match expiry {
+                Expiry::Leave(rv) if is_futile || now_ms >= deadline => {
+                    return Progress::Done(self.abandon(host, at, rv, now_ms));
+                }
+                Expiry::Defer if now_ms >= deadline => {
+                    call.receiver = Receiver::Callback;
+                    host.leave(&call.caller, true);
+                    return Progress::Deferred;
+                }
+                Expiry::Escalate if now_ms >= deadline => {
+                    call.is_long = true;
+                    self.long_calls += 1;
+                }
+                Expiry::Escalate | Expiry::Defer | Expiry::Leave(_) | Expiry::Poll => {
+                    return Progress::Sleep {
+                        limit_ms: deadline - now_ms,
+                        is_interruptible: call.interrupted_ms.is_none(),
+                    };
+                }
+            }
+        }
+    }
+
+    /// Advances the calls whose tasks have left.
+    pub fn poll_background(&mut self, host: &mut impl Host<Caller = C>, now_ms: u64) {
+        for at in (0..self.calls.len()).rev() {
+            let call = &mut self.calls[at];
+            match call.receiver {
+                Receiver::Task => continue,
+                Receiver::Callback if !host.is_expected(&call.caller) => {
+                    call.receiver = Receiver::Nobody;
+                    self.interrupt(host, at, now_ms);
+                }
+                Receiver::Callback | Receiver::Nobody => {}
+            }
+            if let Some(result) = self.advance(host, at) {
+                host.call_back(&self.calls[at].caller, &result);
+                self.finish(host, at);
+            }
+        }
+    }
+
+    /// Ends the delegation.
+    pub fn recall(&mut self, host: &mut impl Host<Caller = C>) {
+        self.is_recalled = !self.is_delegated && !fault(Fault::RecallLost);
+        self.give_back(host);
+    }
+
+    /// Fails all calls, because the lockspace is gone.
+    pub fn shut(&mut self, host: &mut impl Host<Caller = C>) {
+        while let Some(call) = self.calls.pop() {
+            if let State::Asked(handle) | State::Releasing(handle) = call.state {
+                host.queue(|it| Some(it.detach(handle)));
+            }
+            host.call_back(&call.caller, &with_result(&call.request, EIO));
+            host.wake(&call.caller);
+        }
+    }
+
+    fn interrupt(&mut self, host: &mut impl Host<Caller = C>, at: usize, now_ms: u64) {
+        let call = &mut self.calls[at];
+        if let (None, State::Asked(handle)) = (call.interrupted_ms, call.state) {
+            host.queue(|it| it.cancel(handle));
+        }
+        call.interrupted_ms.get_or_insert(now_ms);
+    }
+
+    /// Lets the task go before the daemon has replied.
+    fn abandon(
+        &mut self,
+        host: &mut impl Host<Caller = C>,
+        at: usize,
+        rv: i32,
+        now_ms: u64,
+    ) -> Record {
+        let call = &mut self.calls[at];
+        let request = call.request;
+        if let State::Releasing(handle) = call.state {
+            host.queue(|it| Some(it.detach_overdue(handle)));
+            self.finish(host, at);
+            return request;
+        }
+        call.receiver = Receiver::Nobody;
+        host.leave(&call.caller, false);
+        self.interrupt(host, at, now_ms);
+        with_result(&request, rv)
+    }
+
+    fn finish(&mut self, host: &mut impl Host<Caller = C>, at: usize) {
+        self.undo_grant(host, at);
+        if let Ok(call) = self.calls.remove(at) {
+            self.long_calls -= usize::from(call.is_long);
+        }
+    }
+
+    /// Runs a call until it has a result or must wait.
+    fn advance(&mut self, host: &mut impl Host<Caller = C>, at: usize) -> Option<Record> {
+        loop {
+            let Call { state, request, .. } = self.calls[at];
+            let reply = match state {
+                State::New | State::Blocked | State::Yielding => return self.start(host, at),
+                State::Released => return Some(request),
+                State::Asked(handle) | State::Releasing(handle) => {
+                    host.queue(|it| Some(it.take_reply(handle)))?
+                }
+            };
+            self.resume(host);
+            match (state, reply.rv) {
+                (_, DELEGATED) => self.accept_delegation(host),
+                (State::Releasing(_), _) => return Some(request),
+                (_, 0) if request.optype == LOCK => {
+                    if self.take_grant(host, at, reply.end) {
+                        return self.record(host, at);
+                    }
+                    if self.calls[at].state == State::Yielding {
+                        return None;
+                    }
+                }
+                (_, EAGAIN | EINTR) if request.wait != 0 => {
+                    if self.calls[at].interrupted_ms.is_some() {
+                        return Some(with_result(&request, EINTR));
+                    }
+                    self.calls[at].state = State::New;
+                    self.calls[at].blocks = true;
+                    self.undo_grant(host, at);
+                }
+                _ => return Some(reply),
+            }
+        }
+    }
+
+    /// Takes the grant of a part that ends at `end`. Returns whether the lock can be recorded.
+    fn take_grant(&mut self, host: &mut impl Host<Caller = C>, at: usize, end: u64) -> bool {
+        let request = self.calls[at].request;
+        if request.ex == 0 {
+            self.overtake(&request, false);
+        }
+        let call = &mut self.calls[at];
+        (call.state, call.needs_undo, call.next) = (State::New, true, request.start);
+        if call.is_overtaken || call.receiver == Receiver::Nobody {
+            return false;
+        }
+        if end < request.end && next_part(host, &request, end + 1).is_some() {
+            call.next = end + 1;
+            return false;
+        }
+        // The grant of another thread's read lock would weaken this write lock.
+        let mut is_safe = true;
+        for it in self
+            .calls
+            .iter()
+            .filter(|it| it.request.owner == request.owner && it.overlaps(&request))
+        {
+            if let (State::Asked(handle), LOCK, true) =
+                (it.state, it.request.optype, it.request.ex < request.ex)
+            {
+                host.queue(|it| it.cancel(handle));
+                is_safe = false;
+            }
+        }
+        if !is_safe {
+            self.calls[at].state = State::Yielding;
+        }
+        is_safe
+    }
+
+    fn start(&mut self, host: &mut impl Host<Caller = C>, at: usize) -> Option<Record> {
+        let Call { request, kind, .. } = self.calls[at];
+        let result = |rv: i32| Some(with_result(&request, rv));
+        if self.calls[at].receiver == Receiver::Nobody {
+            return result(EINTR);
+        }
+        if let Some(decided) = self.try_locally(host, &request, kind) {
+            return Some(decided);
+        }
+        if self.is_delegated {
+            let call = &mut self.calls[at];
+            call.state = State::Blocked;
+            if call.interrupted_ms.is_some() {
+                self.resumed_ms = Some(self.resumed_ms.unwrap_or(u64::MAX).min(call.began_ms));
+                return result(EINTR);
+            }
+            call.began_ms = self
+                .resumed_ms
+                .take()
+                .map_or(call.began_ms, |it| it.min(call.began_ms));
+            return None;
+        }
+        if request.ex == 0 && request.optype != GET && refuses_split(host, &request) {
+            return result(ENOLCK);
+        }
+        if request.optype == UNLOCK {
+            if host.apply(&request) != 0 {
+                return result(0);
+            }
+            self.overtake(&request, true);
+            self.release(host, at, UNLOCK);
+            return None;
+        }
+        let survey = Survey::of(host, &request);
+        match (request.optype, survey.conflict) {
+            (GET, Some(held)) => Some(held.report(&request)),
+            (LOCK, Some(_)) if request.wait == 0 => result(EAGAIN),
+            (LOCK, None) if survey.downgrades && survey.is_covered => self.record(host, at),
+            _ if self.calls.len() > CALL_LIMIT => result(ENOLCK),
+            // A stream of new calls could overtake that one for ever.
+            (LOCK, _) if !self.calls[at].needs_undo && self.is_retrying(request.owner) => {
+                self.calls[at].state = State::Yielding;
+                None
+            }
+            _ => self.ask(host, at),
+        }
+    }
+
+    fn is_retrying(&self, owner: u64) -> bool {
+        self.calls
+            .iter()
+            .any(|it| it.needs_undo && it.request.owner == owner)
+    }
+
+    fn ask(&mut self, host: &mut impl Host<Caller = C>, at: usize) -> Option<Record> {
+        let call = &self.calls[at];
+        // Another thread may have locked the rest. Without any part, this would be a plain downgrade.
+        let part = next_part(host, &call.request, call.next)
+            .or_else(|| next_part(host, &call.request, call.request.start));
+        // An unrecorded grant must not block others during a wait.
+        let waits = call.blocks && !call.needs_undo && call.interrupted_ms.is_none();
+        let record = Record {
+            wait: u8::from(waits),
+            flags: self.delegable_flag(host),
+            ..part.unwrap_or(call.request)
+        };
+        let sent = host.queue(|it| match it.is_full() {
+            true => Some(None),
+            false => it.send(record, Some(&call.caller)).map(Some),
+        });
+        let Some(handle) = sent else {
+            return Some(with_result(&record, ENOLCK));
+        };
+        // The replies to equal blocking requests cannot be told apart.
+        let is_twin = |it: &Call<C>| {
+            matches!(it.state, State::Asked(_))
+                && it.request.owner == record.owner
+                && it.overlaps(&record)
+        };
+        let is_overtaken = waits && self.calls.iter().any(|it| it.is_overtaken && is_twin(it))
+            || call.is_overtaken && call.next != call.request.start;
+        let call = &mut self.calls[at];
+        (call.state, call.is_overtaken) = (State::Asked(handle), is_overtaken);
+        None
+    }
+
+    /// Enters a lock into the VFS, for which the daemon has at least that lock.
+    fn record(&mut self, host: &mut impl Host<Caller = C>, at: usize) -> Option<Record> {
+        let call = &mut self.calls[at];
+        let request = call.request;
+        let downgrades = request.ex == 0 && Survey::of(host, &request).downgrades;
+        let is_recorded = match call.receiver {
+            Receiver::Task => host.apply(&request) == 0,
+            Receiver::Callback | Receiver::Nobody => host.call_back(&call.caller, &request),
+        };
+        if !is_recorded {
+            return Some(with_result(&request, ENOLCK));
+        }
+        call.needs_undo = false;
+        self.resume(host);
+        if downgrades {
+            self.overtake(&request, false);
+            self.release(host, at, LOCK);
+        }
+        (!downgrades).then_some(request)
+    }
+
+    /// Sends the last request of a call, whose effect the VFS has already.
+    fn release(&mut self, host: &mut impl Host<Caller = C>, at: usize, optype: u8) {
+        let mut record = self.calls[at].request;
+        (record.optype, record.wait, record.rv) = (optype, 0, 0);
+        record.flags = FLAG_RECORDED | self.delegable_flag(host);
+        let call = &mut self.calls[at];
+        call.state = State::Releasing(host.queue(|it| it.send(record, Some(&call.caller))));
+    }
+
+    /// Marks the owner's requests for write locks in a range; if it `unlocks`, for read locks too.
+    fn overtake(&mut self, by: &Record, unlocks: bool) {
+        for call in self.calls.iter_mut() {
+            call.is_overtaken |= call.request.owner == by.owner
+                && call.overlaps(by)
+                && (unlocks || call.request.ex != 0)
+                && !fault(Fault::OvertakenGrantRecorded);
+        }
+    }
+
+    fn undo_grant(&mut self, host: &mut impl Host<Caller = C>, at: usize) {
+        if !take(&mut self.calls[at].needs_undo) {
+            return;
+        }
+        let request = self.calls[at].request;
+        self.overtake(&request, true);
+        self.resume(host);
+        let mut locks = host.locks();
+        if fault(Fault::UndoUnlocks) {
+            locks.clear();
+        }
+        undo(&locks, &request, |piece| {
+            host.queue(|it| it.send(piece, None));
+        });
+    }
+
+    #[inline(always)]
+    fn is_delegable(&self, host: &impl Host) -> bool {
+        (host.is_quorate() || fault(Fault::DelegatedWithoutQuorum))
+            && !self.is_exported
+            && self.long_calls == 0
+            && host.lock_count() + self.calls.len() < DELEGATION_LIMIT
+    }
+
+    fn delegable_flag(&self, host: &impl Host) -> u8 {
+        match self.is_delegable(host) {
+            true => FLAG_DELEGABLE,
+            false => 0,
+        }
+    }
+
+    /// The VFS's locks are now the only ones. No reply to an earlier request counts any more, so
+    /// this runs once for each delegation.
+    fn accept_delegation(&mut self, host: &mut impl Host<Caller = C>) {
+        self.is_delegated = true;
+        for call in self.calls.iter_mut() {
+            (call.needs_undo, call.next) = (false, call.request.start);
+            let (handle, next) = match call.state {
+                State::Asked(handle) => (handle, State::New),
+                State::Releasing(handle) => (handle, State::Released),
+                State::New | State::Blocked | State::Released | State::Yielding => continue,
+            };
+            call.state = next;
+            host.queue(|it| Some(it.detach(handle)));
+            host.wake(&call.caller);
+        }
+        if take(&mut self.is_recalled) || !self.is_delegable(host) {
+            self.give_back(host);
+        }
+    }
+
+    #[cold]
+    fn give_back(&mut self, host: &mut impl Host<Caller = C>) {
+        if !take(&mut self.is_delegated) {
+            return;
+        }
+        let end = Record {
+            optype: RETURN,
+            flags: FLAG_CLOSE,
+            fsid: self.fsid,
+            number: self.number,
+            ..Record::default()
+        };
+        for held in host.locks() {
+            let record = Record {
+                optype: HELD,
+                ex: u8::from(held.exclusive),
+                pid: held.pid,
+                start: held.start,
+                end: held.end,
+                owner: held.owner,
+                ..end
+            };
+            host.queue(|it| it.send(record, None));
+        }
+        host.queue(|it| it.send(end, None));
+        self.restart(host, |it| it.state == State::Blocked);
+    }
+
+    fn resume(&mut self, host: &mut impl Host<Caller = C>) {
+        self.restart(host, |it| it.state == State::Yielding);
+    }
+
+    #[inline(always)]
+    fn restart(&mut self, host: &mut impl Host<Caller = C>, is_meant: impl Fn(&Call<C>) -> bool) {
+        for call in self.calls.iter_mut() {
+            if is_meant(call) {
+                call.state = State::New;
+                host.wake(&call.caller);
+            }
+        }
+    }
+}
+
+/// Whether an unlock or a downgrade would add a range to a full lockspace. The daemon cannot refuse
+/// it, because the VFS applies it first.
+fn refuses_split(host: &mut impl Host, request: &Record) -> bool {
+    let is_full = host.queue(|it| Some(it.full_lockspace() == Some(request.fsid)));
+    if !is_full || !Survey::of(host, request).splits {
+        return false;
+    }
+    // Its reply tells whether that is still so.
+    let probe = Record {
+        optype: GET,
+        wait: 0,
+        ..*request
+    };
+    host.queue(|it| Some((!it.is_full()).then(|| it.send(probe, None))));
+    true
+}
+
+fn with_result(request: &Record, rv: i32) -> Record {
+    Record { rv, ..*request }
+}

@@ -1,0 +1,380 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The queue of POSIX lock requests to the daemon, and the matching of its replies.
+//!
+//! Records carry no id, so a reply belongs to the oldest unanswered request with the same fields.
+//! A request with [`FLAG_CLOSE`] gets no reply. The daemon's own work here takes constant time: a
+//! reply is only stored, and its caller (`T`) fetches it.
+
+use crate::lockcore::arena::{Arena, Key, PlockIndex};
+use crate::lockcore::errno::EINTR;
+use crate::lockcore::queue::{Linked, Links, List};
+use crate::lockcore::room::Guarded;
+use crate::platform::{KVVec, Result, GFP_MAY_WAIT};
+use crate::uapi::plock::{Record, CANCEL, FLAG_CLOSE, FLAG_FULL, GET, LOCK};
+
+/// With this many requests, new locks and tests are refused.
+const FULL: u32 = 1 << 18;
+/// Unanswered requests are hashed into 2^BUCKET_BITS lists.
+const BUCKET_BITS: u32 = 10;
+
+/// Identifies a request until its reply is taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Handle {
+    index: PlockIndex,
+    serial: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Unread,
+    Read,
+    Answered,
+}
+
+struct Entry<T> {
+    links: Links<PlockIndex>,
+    serial: u64,
+    stage: Stage,
+    /// The request, and then its reply.
+    record: Record,
+    caller: Option<T>,
+    /// The request that a [`CANCEL`] is for.
+    target: Option<Handle>,
+}
+
+impl<T> Default for Entry<T> {
+    fn default() -> Self {
+        Self {
+            links: Links::default(),
+            serial: 0,
+            stage: Stage::Unread,
+            record: Record::default(),
+            caller: None,
+            target: None,
+        }
+    }
+}
+
+impl<T> Linked<PlockIndex> for Entry<T> {
+    fn links(&self) -> &Links<PlockIndex> {
+        &self.links
+    }
+
+    fn links_mut(&mut self) -> &mut Links<PlockIndex> {
+        &mut self.links
+    }
+}
+
+/// The requests that wait for the daemon, and the replies that wait for their callers.
+pub struct Requests<T> {
+    entries: Arena<PlockIndex, Entry<T>>,
+    /// Oldest first.
+    unread: List<PlockIndex>,
+    /// By [`bucket`], oldest first.
+    read: KVVec<List<PlockIndex>>,
+    serial: u64,
+    is_stalled: bool,
+    full_lockspace: Option<u32>,
+}
+
+impl<T: Clone> Requests<T> {
+    /// An empty queue.
+    pub fn new() -> Result<Self> {
+        let mut read = KVVec::with_capacity(1 << BUCKET_BITS, GFP_MAY_WAIT)?;
+        for _ in 0..1 << BUCKET_BITS {
+            read.push(List::default(), GFP_MAY_WAIT)?;
+        }
+        Ok(Self {
+            entries: Arena::new(u32::MAX),
+            unread: List::default(),
+            read,
+            serial: 0,
+            is_stalled: false,
+            full_lockspace: None,
+        })
+    }
+
+    /// Grows the queue behind a mutex; see [`Arena::make_room`].
+    pub fn make_room(guarded: &impl Guarded<Self>) -> Result<bool>
+    where
+        T: 'static,
+    {
+        Arena::make_room(guarded, |it| &mut it.entries)
+    }
+
+    /// Whether no request and no reply is left.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Whether there is something to read.
+    pub fn is_readable(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.entries.len() >= FULL
+    }
+
+    /// A lockspace whose last reply had [`FLAG_FULL`].
+    pub(super) fn full_lockspace(&self) -> Option<u32> {
+        self.full_lockspace
+    }
+
+    /// Whether no reply has come since one was overdue.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_stalled
+    }
+
+    /// Appends a request. `None` without memory.
+    pub(super) fn send(&mut self, record: Record, caller: Option<&T>) -> Option<Handle> {
+        let index = self.entries.reserve().ok()?;
+        self.serial += 1;
+        let serial = self.serial;
+        let entry = Entry {
+            serial,
+            record,
+            caller: caller.cloned(),
+            ..Entry::default()
+        };
+        self.entries.put(index, entry);
+        self.unread.push_back(&mut self.entries, index);
+        Some(Handle { index, serial })
+    }
+
+    /// Asks to end the wait of a blocking request, which then gets `EINTR`. `None` without memory.
+    pub(super) fn cancel(&mut self, target: Handle) -> Option<()> {
+        if matches!(self.stage(target), None | Some(Stage::Answered)) {
+            return Some(());
+        }
+        let mut record = self.entries.get(target.index).record;
+        if record.wait != 0 {
+            (record.optype, record.wait, record.flags) = (CANCEL, 0, 0);
+            let cancel = self.send(record, None)?;
+            self.entries.get_mut(cancel.index).target = Some(target);
+        }
+        Some(())
+    }
+
+    pub(super) fn take_reply(&mut self, handle: Handle) -> Option<Record> {
+        self.stage(handle).filter(|it| *it == Stage::Answered)?;
+        self.entries.take(handle.index).map(|entry| entry.record)
+    }
+
+    /// Discards the reply, now or when it comes. Returns the caller if it had not been woken.
+    pub(super) fn detach(&mut self, handle: Handle) -> Option<T> {
+        self.take_reply(handle);
+        self.stage(handle)?;
+        self.entries.get_mut(handle.index).caller.take()
+    }
+
+    /// The same for a reply that should have come.
+    pub(super) fn detach_overdue(&mut self, handle: Handle) -> Option<T> {
+        let caller = self.detach(handle);
+        self.is_stalled |= caller.is_some();
+        caller
+    }
+
+    /// Hands out the oldest unread request.
+    pub fn read(&mut self) -> Option<(Handle, Record)> {
+        let index = self.unread.first();
+        if index.is_none() {
+            return None;
+        }
+        self.unread.remove(&mut self.entries, index);
+        let entry = self.entries.get_mut(index);
+        entry.stage = Stage::Read;
+        let Entry { serial, record, .. } = *entry;
+        self.read[bucket(&record)].push_back(&mut self.entries, index);
+        Some((Handle { index, serial }, record))
+    }
+
+    /// The daemon has received a request from [`Requests::read`].
+    pub fn delivered(&mut self, handle: Handle) {
+        if self.stage(handle) == Some(Stage::Read)
+            && self.entries.get(handle.index).record.flags & FLAG_CLOSE != 0
+        {
+            self.complete(handle.index, Record::default());
+        }
+    }
+
+    /// It has not received it, so the next read returns it again.
+    pub fn undelivered(&mut self, handle: Handle) {
+        if self.stage(handle) == Some(Stage::Read) {
+            self.unlink(handle.index, Stage::Unread);
+            self.unread.push_front(&mut self.entries, handle.index);
+        }
+    }
+
+    /// The daemon has died: its unanswered requests become unread. Their order is lost, but so are
+    /// the lockspaces, and the next daemon can only refuse them.
+    pub fn return_all(&mut self) {
+        for at in 0..self.read.len() {
+            while !self.read[at].is_empty() {
+                let index = self.read[at].first();
+                self.unlink(index, Stage::Unread);
+                self.unread.push_front(&mut self.entries, index);
+            }
+        }
+    }
+
+    /// Drops the unanswered requests of a lockspace that is gone. The stock daemon never answers
+    /// them, and they would take the replies of the next lockspace with this id.
+    pub fn forget(&mut self, fsid: u32) {
+        let mut walk = self.entries.walk();
+        while let Some((index, entry)) = walk.next(&self.entries) {
+            if entry.stage == Stage::Read && entry.record.fsid == fsid && entry.caller.is_none() {
+                self.complete(index, Record::default());
+            }
+        }
+    }
+
+    /// Stores the daemon's reply. Returns the caller to wake.
+    pub fn answer(&mut self, reply: &Record) -> Option<T> {
+        self.is_stalled = false;
+        let other = self.full_lockspace.filter(|it| *it != reply.fsid);
+        self.full_lockspace = (reply.flags & FLAG_FULL != 0)
+            .then_some(reply.fsid)
+            .or(other);
+        let index = self.oldest_like(reply)?;
+        let target = self.entries.get(index).target;
+        let caller = self.complete(index, *reply);
+        let Some(target) = target.filter(|_| reply.rv == 0) else {
+            return caller;
+        };
+        // A cancelled request gets no reply of its own. If the target has one, then the daemon has
+        // cancelled an equal request.
+        let cancelled = Record {
+            optype: LOCK,
+            wait: 1,
+            rv: EINTR,
+            ..*reply
+        };
+        let index = match self.stage(target) {
+            Some(Stage::Read) => target.index,
+            _ => self.oldest_like(&cancelled)?,
+        };
+        self.complete(index, cancelled)
+    }
+
+    fn stage(&self, handle: Handle) -> Option<Stage> {
+        let entry = self.entries.find(handle.index)?;
+        (entry.serial == handle.serial).then_some(entry.stage)
+    }
+
+    fn oldest_like(&self, reply: &Record) -> Option<PlockIndex> {
+        let mut all = self.read[bucket(reply)].iter(&self.entries);
+        let (index, _) = all.find(|(_, entry)| identity(&entry.record) == identity(reply))?;
+        Some(index)
+    }
+
+    fn unlink(&mut self, index: PlockIndex, next: Stage) {
+        let entry = self.entries.get_mut(index);
+        entry.stage = next;
+        let at = bucket(&entry.record);
+        self.read[at].remove(&mut self.entries, index);
+    }
+
+    fn complete(&mut self, index: PlockIndex, reply: Record) -> Option<T> {
+        self.unlink(index, Stage::Answered);
+        let entry = self.entries.get_mut(index);
+        entry.record = reply;
+        let caller = entry.caller.take();
+        if caller.is_none() {
+            self.entries.free(index);
+        }
+        caller
+    }
+}
+
+/// The fields that a reply shares with its request.
+fn identity(it: &Record) -> [u64; 6] {
+    let kind = u64::from(it.fsid) << 16 | u64::from(it.optype) << 8 | u64::from(it.wait);
+    let mode = u64::from(it.pid) << 8 | u64::from(it.ex);
+    match it.optype {
+        // The reply describes the conflicting lock in the other fields.
+        GET => [kind, it.number, it.owner, 0, 0, 0],
+        _ => [kind, it.number, it.owner, mode, it.start, it.end],
+    }
+}
+
+fn bucket(record: &Record) -> usize {
+    let mix = |hash: u64, word: u64| (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (identity(record).into_iter().fold(0, mix) >> (u64::BITS - BUCKET_BITS)) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::uapi::plock::{RETURN, UNLOCK};
+
+    fn record(optype: u8, wait: u8, number: u64) -> Record {
+        Record {
+            optype,
+            wait,
+            number,
+            ..Record::default()
+        }
+    }
+
+    fn read_all(requests: &mut Requests<u32>) -> Vec<Record> {
+        let next = || {
+            let (handle, record) = requests.read()?;
+            requests.delivered(handle);
+            Some(record)
+        };
+        std::iter::from_fn(next).collect()
+    }
+
+    #[test]
+    fn requests_are_read_in_order_and_answered_by_their_fields() {
+        let mut requests = Requests::new().unwrap();
+        let all = [(LOCK, 1), (LOCK, 1), (LOCK, 0), (UNLOCK, 0), (GET, 0)];
+        let mut all = all.map(|(optype, wait)| record(optype, wait, 1));
+        let handles = [0, 1, 2, 3, 4].map(|at| requests.send(all[at], Some(&(at as u32))).unwrap());
+        assert_eq!(requests.answer(&all[0]), None, "not read yet");
+        assert_eq!(read_all(&mut requests), all);
+        (all[4].rv, all[4].pid, all[4].end) = (1, 5, 20);
+        for at in [4, 2, 3, 0, 1] {
+            assert_eq!(requests.take_reply(handles[at]), None);
+            assert_eq!(requests.answer(&all[at]), Some(at as u32));
+            assert_eq!(requests.take_reply(handles[at]), Some(all[at]));
+        }
+        assert_eq!(requests.answer(&all[0]), None);
+        assert!(requests.is_empty() && !requests.entries.has_strayed());
+    }
+
+    #[test]
+    fn a_failed_read_or_a_dead_daemon_loses_no_request() {
+        let mut requests = Requests::new().unwrap();
+        let (mut one_way, lock) = (record(RETURN, 0, 1), record(LOCK, 1, 2));
+        one_way.flags = FLAG_CLOSE;
+        requests.send(one_way, None);
+        requests.send(lock, None);
+        let (handle, _) = requests.read().unwrap();
+        requests.undelivered(handle);
+        assert_eq!(read_all(&mut requests), [one_way, lock]);
+        requests.return_all();
+        assert_eq!(read_all(&mut requests), [lock]);
+        requests.forget(lock.fsid + 1);
+        assert!(!requests.is_empty());
+        requests.forget(lock.fsid);
+        assert!(requests.is_empty());
+    }
+
+    #[test]
+    fn a_cancel_ends_its_target_or_else_an_equal_request() {
+        let mut requests = Requests::new().unwrap();
+        let (lock, cancel) = (record(LOCK, 1, 1), record(CANCEL, 0, 1));
+        let handles = [0, 1, 2].map(|caller| requests.send(lock, Some(&caller)).unwrap());
+        requests.cancel(handles[2]);
+        requests.cancel(handles[0]);
+        assert_eq!(read_all(&mut requests)[3..], [cancel; 2]);
+        assert_eq!(requests.answer(&cancel), Some(2));
+        assert_eq!(requests.answer(&lock), Some(0));
+        assert_eq!(requests.answer(&cancel), Some(1));
+        let results = handles.map(|it| requests.take_reply(it).unwrap().rv);
+        assert_eq!(results, [0, EINTR, EINTR]);
+        assert!(requests.is_empty());
+    }
+}

@@ -1,0 +1,364 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Runs lockcore's state of a file in the kernel: in the calling task, or in a worker.
+//!
+//! Lock order: `File::state`, a waiter's `Deferred`, and then `Plocks::requests` or the spinlocks.
+//! The daemon's threads never take the first two, because the VFS walks long lists under them.
+
+use kernel::{
+    alloc::KVVec,
+    impl_has_work,
+    new_mutex,
+    new_poll_condvar,
+    new_work,
+    prelude::*,
+    sync::{
+        atomic::{
+            ordering,
+            Atomic, //
+        },
+        poll::PollCondVar,
+        Arc,
+        Mutex, //
+    },
+    workqueue::{
+        Work,
+        WorkItem, //
+    }, //
+};
+
+use super::table::{
+    Key,
+    Table, //
+};
+use crate::ffi::{
+    completion::Latch,
+    file_lock::{
+        deferred::{
+            Deferred,
+            Keeper,
+            Operations, //
+        },
+        list::LockList,
+        FileLock, //
+    },
+    memory::{
+        self,
+        NoReclaim, //
+    },
+    rcu::Published,
+    time,
+    workqueue::WorkQueue, //
+};
+use crate::lockcore::plock::{
+    self,
+    Held,
+    Host,
+    Requests, //
+};
+use crate::lockcore::room::Guarded;
+use crate::lockspace;
+use crate::uapi::plock::{
+    Record,
+    LOCK, //
+};
+
+/// Set while the device exists.
+pub(super) static PLOCKS: Published<Arc<Plocks>> = Published::new();
+
+type Core = plock::File<Arc<Waiter>>;
+type Queue = Requests<Arc<Waiter>>;
+
+/// What all files share.
+#[pin_data]
+pub(super) struct Plocks {
+    #[pin]
+    pub(super) requests: Mutex<Queue>,
+    /// Notified when the queue becomes readable.
+    #[pin]
+    pub(super) readable: PollCondVar,
+    pub(super) files: Table<File>,
+    workers: WorkQueue,
+}
+
+impl Plocks {
+    pub(super) fn new() -> Result<Arc<Self>> {
+        let (requests, files) = (Requests::new()?, Table::new()?);
+        let workers = WorkQueue::per_cpu(c"dlm_plock")?;
+        let init = pin_init!(Self {
+            requests <- new_mutex!(requests, "dlm_plocks"),
+            readable <- new_poll_condvar!("dlm_plocks"),
+            files: files,
+            workers: workers,
+        });
+        Arc::pin_init(init, GFP_KERNEL)
+    }
+
+    /// Ends the delegations of a file system that has released its lockspace. Abandoned calls go
+    /// on unless the lockspace `is_gone`. `None`: the module exits.
+    pub(super) fn forget(&self, lockspace: Option<u32>, is_gone: bool) {
+        self.files.for_each(lockspace, |file| {
+            file.with(None, |core, host| {
+                core.recall(host);
+                // Only a withdrawn file system has locks left.
+                if is_gone || host.lock_count() > 0 {
+                    core.shut(host);
+                    host.is_shut = true;
+                }
+            });
+        });
+        if let (Some(id), true) = (lockspace, is_gone) {
+            self.requests.lock().forget(id);
+        }
+        self.workers.flush();
+    }
+}
+
+impl Guarded<Queue> for Plocks {
+    fn with<R>(&self, action: impl FnOnce(&mut Queue) -> R) -> R {
+        action(&mut self.requests.lock())
+    }
+}
+
+/// A file with locks, calls or a delegation.
+#[pin_data]
+pub(super) struct File {
+    key: Key,
+    plocks: Arc<Plocks>,
+    /// `None` once the file has left the table.
+    #[pin]
+    state: Mutex<Option<(Core, LockList)>>,
+    /// For the worker.
+    is_recalled: Atomic<bool>,
+    #[pin]
+    work: Work<File>,
+}
+
+impl_has_work! {
+    impl HasWork<Self> for File { self.work }
+}
+
+impl WorkItem for File {
+    type Pointer = Arc<Self>;
+
+    fn run(this: Arc<Self>) {
+        let _memory = NoReclaim::enter();
+        this.with(None, |core, host| {
+            if this.is_recalled.xchg(false, ordering::Full) {
+                core.recall(host);
+            }
+            core.poll_background(host, time::now_ms());
+        });
+    }
+}
+
+impl File {
+    #[inline(always)]
+    pub(super) fn find(key: Key) -> Option<Arc<Self>> {
+        PLOCKS.read(|plocks| plocks.files.find(key))?
+    }
+
+    pub(super) fn find_or_create(key: Key) -> Result<Arc<Self>> {
+        if let Some(file) = Self::find(key) {
+            return Ok(file);
+        }
+        let plocks = PLOCKS.read(Arc::clone).ok_or(ENODEV)?;
+        let (state, own) = ((Core::new(key.0, key.1), LockList::new()?), plocks.clone());
+        let init = pin_init!(Self {
+            key: key,
+            plocks: own,
+            state <- new_mutex!(Some(state), "dlm_plock_file"),
+            is_recalled: Atomic::new(false),
+            work <- new_work!("dlm_plock_file"),
+        });
+        plocks.files.insert(key, Arc::pin_init(init, GFP_KERNEL)?)
+    }
+
+    /// Runs a step of the core, with the running task's request. `None` if the file has left the
+    /// table, which it does as soon as it is unused.
+    #[inline(always)]
+    pub(super) fn with<'lock, R>(
+        &self,
+        request: Option<&mut FileLock<'lock>>,
+        step: impl FnOnce(&mut Core, &mut Kernel<'_, 'lock>) -> R,
+    ) -> Option<R> {
+        let mut state = self.state.lock();
+        let (core, locks) = Option::as_mut(&mut state)?;
+        let mut host = Kernel {
+            plocks: &self.plocks,
+            locks,
+            request,
+            has_queued: false,
+            is_shut: false,
+        };
+        let result = step(core, &mut host);
+        let has_queued = host.has_queued;
+        if host.is_shut || core.is_idle() && host.lock_count() == 0 {
+            *state = None;
+            self.plocks.files.remove(self.key);
+        }
+        drop(state);
+        if has_queued {
+            // This task is about to sleep, so the daemon can have its processor.
+            self.plocks.readable.notify_sync();
+        }
+        Some(result)
+    }
+
+    /// Has a worker end the delegation.
+    pub(super) fn recall(this: &Arc<Self>) {
+        this.is_recalled.store(true, ordering::Relaxed);
+        Self::schedule(this);
+    }
+
+    fn schedule(this: &Arc<Self>) {
+        let _is_pending = this.plocks.workers.enqueue::<_, 0>(this.clone());
+    }
+}
+
+/// The kernel's side of a call that did not take the fast path.
+#[pin_data]
+pub(super) struct Waiter {
+    pub(super) file: Arc<File>,
+    #[pin]
+    pub(super) woken: Latch,
+    has_task: Atomic<bool>,
+    #[pin]
+    deferred: Deferred,
+}
+
+impl Waiter {
+    pub(super) fn new(file: Arc<File>) -> Result<Arc<Self>> {
+        let init = pin_init!(Self {
+            file: file,
+            woken <- Latch::new(),
+            has_task: Atomic::new(true),
+            deferred <- Deferred::new(),
+        });
+        Arc::pin_init(init, GFP_KERNEL)
+    }
+
+    pub(super) fn wake(&self) {
+        match self.has_task.load(ordering::Relaxed) {
+            true => self.woken.open(),
+            false => File::schedule(&self.file),
+        }
+    }
+}
+
+impl Keeper for Waiter {
+    fn operations() -> &'static Operations<Self> {
+        static OPERATIONS: Operations<Waiter> = Operations::new();
+        &OPERATIONS
+    }
+
+    fn deferred(&self) -> &Deferred {
+        &self.deferred
+    }
+
+    fn dropped(&self) {
+        self.wake();
+    }
+}
+
+/// The [`Host`] of one step.
+pub(super) struct Kernel<'a, 'lock> {
+    plocks: &'a Plocks,
+    locks: &'a mut LockList,
+    request: Option<&'a mut FileLock<'lock>>,
+    has_queued: bool,
+    is_shut: bool,
+}
+
+impl Kernel<'_, '_> {
+    /// nfsd keeps the locks of a vanished client until a request conflicts with them.
+    #[cold]
+    pub(super) fn expire_conflicts(&self, request: &Record) {
+        self.locks.visit(|lock| {
+            if held(lock).conflicts_with(request) {
+                lock.expire();
+            }
+        });
+    }
+}
+
+fn held(lock: &FileLock<'_>) -> Held {
+    let (start, end) = lock.range();
+    Held {
+        owner: lock.owner(),
+        pid: lock.pid(),
+        is_ofd: lock.is_of_open_file(),
+        exclusive: lock.is_exclusive(),
+        start,
+        end,
+    }
+}
+
+impl Host for Kernel<'_, '_> {
+    type Caller = Arc<Waiter>;
+
+    fn is_quorate(&self) -> bool {
+        lockspace::is_quorate()
+    }
+
+    fn lock_count(&self) -> usize {
+        self.locks.len()
+    }
+
+    fn visit(&self, mut visitor: impl FnMut(Held)) {
+        self.locks.visit(|lock| visitor(held(lock)));
+    }
+
+    fn locks(&self) -> KVVec<Held> {
+        let mut all = memory::patiently(|| Ok(KVVec::with_capacity(self.locks.len(), GFP_KERNEL)?));
+        // Locks are added only under the file's mutex, so all fit.
+        self.visit(|held| _ = all.push_within_capacity(held));
+        all
+    }
+
+    #[inline(always)]
+    fn apply(&mut self, request: &Record) -> i32 {
+        let exclusive = (request.optype == LOCK).then_some(request.ex != 0);
+        match &self.request {
+            Some(lock) => self.locks.set(lock, exclusive),
+            None => EINVAL.to_errno(),
+        }
+    }
+
+    fn queue<R>(&mut self, mut action: impl FnMut(&mut Queue) -> Option<R>) -> R {
+        loop {
+            let mut requests = self.plocks.requests.lock();
+            if let Some(result) = action(&mut requests) {
+                self.has_queued |= requests.is_readable();
+                return result;
+            }
+            drop(requests);
+            self.plocks.readable.notify_all();
+            if Queue::make_room(self.plocks) != Ok(true) {
+                memory::wait_for_some();
+            }
+        }
+    }
+
+    fn wake(&mut self, caller: &Arc<Waiter>) {
+        caller.wake();
+    }
+
+    fn leave(&mut self, caller: &Arc<Waiter>, calls_back: bool) {
+        if let (Some(lock), true) = (&mut self.request, calls_back) {
+            lock.defer(caller);
+        }
+        caller.has_task.store(false, ordering::Relaxed);
+        // The reply may just have woken the task.
+        caller.wake();
+    }
+
+    fn is_expected(&self, caller: &Arc<Waiter>) -> bool {
+        caller.deferred.is_pending()
+    }
+
+    fn call_back(&mut self, caller: &Arc<Waiter>, result: &Record) -> bool {
+        time::cond_resched();
+        let record = |lock: &FileLock<'_>| self.locks.set(lock, Some(result.ex != 0)) == 0;
+        caller.deferred.call_back(result.rv, record)
+    }
+}

@@ -1,0 +1,59 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0-only
+"""The applications of the scenario gfs2-posix: posix.py FUNCTION FILE [ARGUMENT...]."""
+
+import fcntl
+import os
+import random
+import sqlite3
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+
+def race(path: str) -> None:
+    """The VFS and the daemon agree after a lock has raced with another thread's close."""
+    file = os.open(path, os.O_RDWR)
+    inode = os.fstat(file).st_ino
+    for _ in range(20):
+        fcntl.lockf(file, fcntl.LOCK_EX, 1, 0)
+        other = os.dup(file)
+        locker = threading.Thread(target=fcntl.lockf, args=(file, fcntl.LOCK_EX, 1, 2))
+        locker.start()
+        os.close(other)
+        locker.join()
+        listed = subprocess.check_output(["dlm_tool", "plocks", "shared"], text=True)
+        recorded = Path("/proc/locks").read_text()
+        assert (f"{inode} WR 2-2" in listed) == (f":{inode} 2 2" in recorded)
+        fcntl.lockf(file, fcntl.LOCK_UN)
+
+
+def write(path: str, node: str) -> None:
+    """Numbers rows without gaps, in bursts that get the file delegated, and prints each commit."""
+    random.seed(node)
+    database = sqlite3.connect(path, timeout=600, isolation_level=None)
+    # With FULL, a power cut can bring the deleted journal back and so undo a commit.
+    database.execute("pragma synchronous = extra")
+    database.execute("create table if not exists log(serial, node)")
+    for count in range(1, 10_000):
+        for _ in range(random.randrange(40)):
+            database.execute("select max(serial) from log").fetchall()
+        database.execute("insert into log select count(*), ? from log", [node])
+        print(count, flush=True)
+        time.sleep(random.choice([0, 0, 0, 1 if node == "n2" else 4]))
+
+
+def check(path: str, *commits: str) -> None:
+    """The database is intact, and has each node's commits."""
+    database = sqlite3.connect(path, timeout=60)
+    assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
+    serials, nodes = zip(*database.execute("select * from log"), strict=True)
+    assert serials == tuple(range(len(serials)))
+    for node, count in enumerate(commits, 1):
+        assert nodes.count(f"n{node}") >= int(count), (node, count, nodes)
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]](*sys.argv[2:])

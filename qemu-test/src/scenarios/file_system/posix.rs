@@ -1,0 +1,333 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! POSIX locks with signals, threads, delegations and real applications.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use anyhow::ensure;
+use nix::sys::signal::Signal;
+
+use super::LOCKED;
+use super::Mounted;
+use super::WITHDRAW;
+use crate::any_stack::AnyStack;
+use crate::node::Node;
+use crate::scenario::Ctx;
+use crate::scenario::Expect;
+use crate::scenario::Scenario;
+use crate::scenarios::plock_client::PlockClient;
+use crate::shared_fs::DISK_MIB;
+use crate::shared_fs::GFS2_TOOLS;
+use crate::shared_fs::MOUNT;
+use crate::shared_fs::step;
+use crate::spec::ClusterSpec;
+use crate::spec::Kind;
+use crate::stack::Module;
+use crate::stack::STEP_LIMIT;
+use crate::stack::Stack;
+
+pub(in crate::scenarios) const GFS2_POSIX: Scenario = Scenario {
+    name: "gfs2-posix",
+    about: "POSIX locks match a local file system's, with NFS, SQLite, recalls and failures",
+    rungs: &[Kind::Uml, Kind::Qemu, Kind::Kasan],
+    limit: Duration::from_secs(1200),
+    expect: Expect::Success,
+    run: |ctx| Box::pin(run(ctx)),
+};
+
+const PROGRAM: &str = "/run/posix.py";
+
+async fn run(ctx: Ctx) -> Result<()> {
+    let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
+    let cluster = ctx.boot(&spec.with_shared_disk(DISK_MIB)).await?;
+    let module = |id| {
+        if id == 3 {
+            Module::InTree
+        } else {
+            Module::Ours
+        }
+    };
+    // A stopped dlm_controld stands for a stalled cluster.
+    let stack = Stack::new(&cluster, module).with_cluster("answer_ms = 60000");
+    let all = Mounted {
+        ctx: ctx.clone(),
+        cluster,
+        control: AnyStack::Ours(stack),
+        file_system: &GFS2_TOOLS,
+    };
+    all.control.start().await?;
+    GFS2_TOOLS.make_on(all.cluster.node(1)).await?;
+    all.mount_all().await?;
+    for node in all.cluster.nodes() {
+        node.write_file(PROGRAM, include_bytes!("posix.py"), 0o755)
+            .await?;
+    }
+    ctx.timed("oracle", all.compare_with_tmpfs()).await?;
+    ctx.timed(
+        "threads",
+        step(all.cluster.node(2), &format!("{PROGRAM} race {LOCKED}")),
+    )
+    .await?;
+    ctx.timed("signals", all.signals()).await?;
+    ctx.timed("delegation", all.delegation()).await?;
+    ctx.timed("nfs", all.lock_over_nfs()).await?;
+    ctx.timed("quorum", all.without_quorum()).await?;
+    ctx.timed("sqlite", all.sqlite()).await?;
+    ctx.timed("settings", all.settings()).await?;
+    ctx.timed("withdraw", all.leave_with_delegations()).await
+}
+
+impl Mounted {
+    pub(super) async fn client(&self, id: u32) -> Result<PlockClient> {
+        PlockClient::start(self.cluster.node(id), LOCKED).await
+    }
+
+    /// Runs `body` while the dlm_controld of node 1 is stopped.
+    pub(super) async fn stalled(&self, body: impl Future<Output = Result<()>>) -> Result<()> {
+        step(self.cluster.node(1), "kill -STOP $(pidof dlm_controld)").await?;
+        body.await?;
+        step(self.cluster.node(1), "kill -CONT $(pidof dlm_controld)").await
+    }
+
+    /// Keeps the file busy until it is delegated to the client's node.
+    pub(super) async fn delegate(&self, id: u32, client: &PlockClient) -> Result<()> {
+        let script =
+            format!("dlm_tool plocks shared | grep \"^$(stat -c %i {LOCKED}) .*DELEGATED\"");
+        for _ in 0..10 {
+            client.ask("spin 50").await?;
+            if self.cluster.node(id).sh(&script).await?.is_ok() {
+                // The listing has taken the file back.
+                return client.ask("spin 1").await.map(drop);
+            }
+        }
+        anyhow::bail!("the file is not delegated to node {id}")
+    }
+
+    /// Seeded calls on all nodes, each beside the same call on one local file.
+    async fn compare_with_tmpfs(&self) -> Result<()> {
+        let mut pairs = Vec::new();
+        for (id, is_ofd) in [(1, false), (1, true), (2, false), (2, true), (3, false)] {
+            let pair = [
+                self.client(id).await?,
+                PlockClient::start(self.cluster.node(1), "/run/local").await?,
+            ];
+            for client in pair.iter().filter(|_| is_ofd) {
+                client.expect("ofd", "ofd").await?;
+            }
+            pairs.push(pair);
+        }
+        let mut random = fastrand::Rng::with_seed(1);
+        for first in [0, 2, 0, 2, 0, 2] {
+            self.delegate(first as u32 / 2 + 1, &pairs[first][0])
+                .await?;
+            for count in 0..60 {
+                let at = if count < 25 {
+                    first + random.usize(..2)
+                } else {
+                    random.usize(..5)
+                };
+                let range = format!("{} {}", random.u8(..10), random.u8(1..6));
+                let mode = if random.bool() { "rd" } else { "wr" };
+                let command = match random.u8(..10) {
+                    0..5 => format!("lock {mode} {range}"),
+                    5..7 => format!("get {mode} {range}"),
+                    // The in-tree module's close does not wait.
+                    7 if at < 4 => "reopen".to_owned(),
+                    _ => format!("unlock {range}"),
+                };
+                let (got, local) =
+                    tokio::try_join!(pairs[at][0].ask(&command), pairs[at][1].ask(&command))?;
+                // F_GETLK may report any of the conflicting locks.
+                let is_same = got.split(" by ").next() == local.split(" by ").next();
+                ensure!(
+                    is_same,
+                    "client {at}: {command}: {got:?}, locally {local:?}"
+                );
+            }
+            for client in pairs.iter().flatten() {
+                client.expect("unlock 0 0", "unlocked 0").await?;
+            }
+        }
+        for client in pairs.iter().flatten() {
+            client.quit().await?;
+        }
+        Ok(())
+    }
+
+    async fn signals(&self) -> Result<()> {
+        let (one, two) = (self.client(1).await?, self.client(2).await?);
+        two.expect("lock wr 1 1", "locked 1").await?;
+        one.expect("wait wr 1 1", "waiting 1").await?;
+        self.wait_for_waiters(1, 1).await?;
+        one.signal(Signal::SIGUSR2).await?;
+        one.comes("restarting").await?;
+        two.expect("reopen", "reopened").await?;
+        one.comes("locked 1").await?;
+        // An abandoned read lock around that write lock.
+        self.stalled(async {
+            one.expect("alarm", "alarm").await?;
+            one.expect("lock rd 0 3", "refused 0 4").await
+        })
+        .await?;
+        one.expect("get wr 9 1", "free 9").await?;
+        two.expect("wait wr 2 1", "waiting 2").await?;
+        two.comes("locked 2").await?;
+        two.expect("lock rd 1 1", "refused 1 11").await?;
+        self.stalled(async {
+            one.tell("reopen").await?;
+            two.ask("spin 10").await?;
+            ensure!(!one.has("reopened"), "close has returned before the unlock");
+            one.kill().await
+        })
+        .await?;
+        two.quit().await
+    }
+
+    async fn delegation(&self) -> Result<()> {
+        let (one, other, peer) = (
+            self.client(1).await?,
+            self.client(1).await?,
+            self.client(3).await?,
+        );
+        self.delegate(1, &one).await?;
+        one.expect("lock rd 0 1", "locked 0").await?;
+        step(
+            self.cluster.node(1),
+            "dlm_tool plocks shared | grep 'RD 0-0 nodeid 1'",
+        )
+        .await?;
+        other.expect("lock rd 1 1", "locked 1").await?;
+        // QEMU relies on seeing another node's read lock.
+        let found = peer.ask("get wr 1 1").await?;
+        ensure!(found.ends_with(" rd 1 1"), "{found}");
+        self.delegate(1, &one).await?;
+        one.expect("wait wr 1 1", "waiting 1").await?;
+        let is_listed = "dlm_tool blockers | grep 'WR on bytes 1-1.*held RD'";
+        self.cluster
+            .node(2)
+            .wait_for_sh(is_listed, STEP_LIMIT)
+            .await?;
+        other.expect("wait wr 0 1", "waiting 0").await?;
+        other.comes("refused 0 35").await?;
+        other.quit().await?;
+        one.comes("locked 1").await?;
+        tokio::try_join!(one.quit(), peer.quit()).map(drop)
+    }
+
+    async fn without_quorum(&self) -> Result<()> {
+        let (one, other) = (self.client(1).await?, self.client(1).await?);
+        self.delegate(1, &one).await?;
+        other.expect("lock wr 1 1", "locked 1").await?;
+        self.cluster.nodes().iter().for_each(Node::isolate);
+        for node in &self.cluster.nodes()[..2] {
+            node.wait_for_sh("dmesg | grep 'shared: no quorum'", STEP_LIMIT)
+                .await?;
+        }
+        one.expect("alarm", "alarm").await?;
+        one.expect("wait wr 0 1", "waiting 0").await?;
+        one.comes("refused 0 4").await?;
+        other.expect("wait wr 2 1", "waiting 2").await?;
+        other.kill().await?;
+        self.cluster.switch().heal_all();
+        let two = self.client(2).await?;
+        two.expect("wait wr 0 3", "waiting 0").await?;
+        two.comes("locked 0").await?;
+        tokio::try_join!(one.quit(), two.quit()).map(drop)
+    }
+
+    /// Writers on all nodes lose no commit through recalls and a power cut.
+    async fn sqlite(&self) -> Result<()> {
+        let (first, database) = (self.cluster.node(1), format!("{MOUNT}/db"));
+        let mut writers = Vec::new();
+        for node in self.cluster.nodes() {
+            writers.push(node.spawn_argv("writer", &[PROGRAM, "write", &database, node.name()])?);
+        }
+        for writer in &writers {
+            writer
+                .wait_for_line(STEP_LIMIT, |line| line == "10")
+                .await?;
+        }
+        let is_delegated =
+            "dlm_tool plocks shared | grep \"^$(stat -c %i /mnt/shared/db) .*DELEGATED\"";
+        self.cluster
+            .node(2)
+            .wait_for_sh(is_delegated, STEP_LIMIT)
+            .await?;
+        self.forget_journals(2).await?;
+        self.cluster.node(2).power_off().await?;
+        self.is_replayed(2).await?;
+        for writer in [&writers[0], &writers[2]] {
+            writer
+                .wait_for_line_after(writer.position(), STEP_LIMIT, |_| true)
+                .await?;
+            writer.stop(STEP_LIMIT).await?;
+        }
+        let counts = Vec::from_iter(writers.iter().map(|it| it.lines().len().to_string()));
+        step(
+            first,
+            &format!("{PROGRAM} check {database} {}", counts.join(" ")),
+        )
+        .await?;
+        self.rejoin(2).await
+    }
+
+    /// Both settings take effect with a push.
+    async fn settings(&self) -> Result<()> {
+        let (one, two, node) = (
+            self.client(1).await?,
+            self.client(2).await?,
+            self.cluster.node(1),
+        );
+        self.delegate(1, &one).await?;
+        one.expect("lock wr 0 1", "locked 0").await?;
+        let push = r"cd /run; cp /etc/cluster/cluster.toml old
+            sed '/^.cluster.$/a config_version = 2' old >new
+            printf '[dlm]\nplock_delegation = false\nplock_deadlock_detection = false\n' >>new
+            cman_tool config push new";
+        step(node, push).await?;
+        let is_shared = "dlm_tool plocks shared | grep 'WR 0-0 nodeid 1'";
+        self.cluster
+            .node(2)
+            .wait_for_sh(is_shared, STEP_LIMIT)
+            .await?;
+        one.ask("spin 50").await?;
+        step(self.cluster.node(2), is_shared).await?;
+        two.expect("lock wr 1 1", "locked 1").await?;
+        one.expect("wait wr 1 1", "waiting 1").await?;
+        two.expect("wait wr 0 1", "waiting 0").await?;
+        self.wait_for_waiters(3, 2).await?;
+        one.kill().await?;
+        two.comes("locked 0").await?;
+        two.quit().await?;
+        step(
+            node,
+            "sed '/^.cluster.$/a config_version = 3' /run/old >/run/new
+            cman_tool config push /run/new",
+        )
+        .await
+    }
+
+    /// Neither an unmount nor a withdrawal leaves a busy inode or a stale delegation.
+    async fn leave_with_delegations(&self) -> Result<()> {
+        let node = self.cluster.node(1);
+        for withdraws in [false, true] {
+            let (one, two) = (self.client(1).await?, self.client(2).await?);
+            self.delegate(1, &one).await?;
+            one.expect("lock wr 0 1", "locked 0").await?;
+            if withdraws {
+                self.forget_journals(1).await?;
+                step(node, WITHDRAW).await?;
+                self.is_replayed(1).await?;
+            }
+            one.quit().await?;
+            node.wait_for_sh(&format!("umount {MOUNT}"), STEP_LIMIT)
+                .await?;
+            two.expect("lock wr 0 1", "locked 0").await?;
+            self.mount(1).await?;
+            let one = self.client(1).await?;
+            one.expect("lock wr 0 1", "refused 0 11").await?;
+            tokio::try_join!(one.quit(), two.quit())?;
+        }
+        self.unmount_all().await
+    }
+}

@@ -1,12 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! POSIX locks of a file system: how many locks and unlocks a second, with every one agreed on by
-//! the group (`alone`), and with files that nodes may keep for themselves (`owned`).
-//!
-//! | Figure | Who |
-//! | --- | --- |
-//! | one process | locks and unlocks a byte of its own, on one of two nodes |
-//! | 16 processes | the same side by side, in one file |
-//! | ping-pong | a process of each node: each wants the byte that the other has just had |
+//! POSIX locks on a GFS2 with two nodes. `tests/clients/plockload.c` has the workloads.
 
 use std::time::Duration;
 
@@ -21,98 +14,204 @@ use super::stacks::StackSample;
 use crate::node::Node;
 use crate::node::program_of;
 use crate::scenarios::plock_client::PlockClient;
+use crate::shared_fs::DISK;
+use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
+use crate::shared_fs::step;
+use crate::stack::Module;
 use crate::stack::STEP_LIMIT;
 
-/// Times what the distribution's stack does.
-const BAR: f64 = 1.5;
-
 const fn rate(name: &'static str) -> Figure {
-    Figure::rate(name, "1/s").with_bar(Of::Ratio, BAR)
+    Figure::rate(name, "1/s")
 }
 
-/// The figures of this bench: locks and unlocks a second.
+/// A rate as a percentage of that with `localflocks`.
+const fn share(name: &'static str, least: f64) -> Figure {
+    Figure::rate(name, "%")
+        .without_peer()
+        .with_bar(Of::Ours, least)
+}
+
+const fn delay(name: &'static str) -> Figure {
+    Figure::cost(name, "ms")
+        .without_peer()
+        .with_bar(Of::Ours, 1000.0)
+}
+
 pub(super) const FIGURES: &[Figure] = &[
-    rate("alone, one process"),
-    rate("alone, 16 processes"),
-    rate("alone, ping-pong"),
-    rate("owned, one process"),
-    rate("owned, 16 processes"),
-    rate("owned, ping-pong"),
+    rate("lock and unlock"),
+    rate("lock and unlock, ownership"),
+    rate("lock and unlock, localflocks").without_peer(),
+    share("lock and unlock, share", 70.0),
+    rate("16 processes"),
+    rate("16 processes, ownership"),
+    rate("16 processes, localflocks").without_peer(),
+    share("16 processes, share", 70.0),
+    rate("tdb"),
+    rate("tdb, ownership"),
+    rate("tdb, localflocks").without_peer(),
+    share("tdb, share", 70.0),
+    rate("SQLite read"),
+    rate("SQLite read, ownership"),
+    rate("SQLite read, localflocks").without_peer(),
+    share("SQLite read, share", 80.0),
+    rate("SQLite WAL"),
+    rate("SQLite WAL, ownership"),
+    rate("SQLite WAL, localflocks").without_peer(),
+    share("SQLite WAL, share", 80.0),
+    rate("locked once"),
+    rate("locked once, ownership"),
+    rate("locked once, no delegation").without_peer(),
+    rate("shared SQLite read"),
+    rate("shared SQLite read, ownership"),
+    rate("shared SQLite read, no delegation").without_peer(),
+    rate("ping-pong"),
+    rate("ping-pong, ownership"),
+    rate("ping-pong, no delegation").without_peer(),
+    delay("1,000 pairs after a recall"),
+    delay("1,000 pairs after a failover"),
+    Figure::cost("pair instructions", "instr").without_peer(),
+    Figure::cost("pair instructions, localflocks", "instr").without_peer(),
 ];
 
-/// Whether nodes may keep files.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Case {
-    name: &'static str,
-    settings: [&'static str; 2],
-}
-
-/// Every lock is agreed on.
-pub(super) const ALONE: Case = Case {
-    name: "alone",
-    settings: ["plock_ownership = false", "plock_ownership=0"],
-};
-
-/// Nodes keep files that they use alone.
-pub(super) const OWNED: Case = Case {
-    name: "owned",
-    settings: ["plock_ownership = true", "plock_ownership=1"],
-};
+/// The figures for a file that one node uses, with their workloads.
+const OWN_FILE: [(&str, &str); 5] = [
+    ("lock and unlock", "pair"),
+    ("16 processes", "crowd"),
+    ("tdb", "tdb"),
+    ("SQLite read", "read"),
+    ("SQLite WAL", "wal"),
+];
 
 /// The program of ctdb; it says once a second how many locks it took.
 const PING_PONG: &str = "/opt/conclave/clients/ping_pong";
 
+/// A configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Case {
+    Default,
+    Ownership,
+    NoDelegation,
+    /// The default, on one node whose clock counts instructions.
+    Instructions,
+}
+
 impl Case {
-    /// The name, which is the prefix of the figures.
     pub(super) fn name(self) -> &'static str {
-        self.name
+        match self {
+            Self::Default => "default",
+            Self::Ownership => "ownership",
+            Self::NoDelegation => "no delegation",
+            Self::Instructions => "instructions",
+        }
+    }
+
+    pub(super) fn has_peer(self) -> bool {
+        matches!(self, Self::Default | Self::Ownership)
     }
 
     /// Takes a sample of its figures.
     pub(super) async fn measure(self, sample: &mut StackSample<'_>) -> Result<()> {
-        sample.mount("", Some(self.settings)).await?;
-        let nodes = sample.cluster.nodes().to_vec();
-        let count = sample.size.pick(1000, 100);
-        let one = spun(&nodes[0], 1, count).await?;
-        let many = spun(&nodes[0], 16, count / 8).await?;
-        let seconds = sample.size.pick(8, 3);
-        let passed = ping_pong(&nodes, seconds).await?;
-        for (what, value) in [
-            ("one process", one),
-            ("16 processes", many),
+        let settings = match self {
+            // The survivor of the failover needs quorum.
+            Self::Default => ["[quorum]\ntwo_node = true", ""],
+            Self::Ownership => ["plock_ownership = true", "plock_ownership=1"],
+            Self::NoDelegation => ["plock_delegation = false", ""],
+            Self::Instructions => return instructions(sample).await,
+        };
+        sample.mount("", Some(settings)).await?;
+        let suffix = if self == Self::Default {
+            String::new()
+        } else {
+            format!(", {}", self.name())
+        };
+        let (nodes, ms) = (sample.cluster.nodes().to_vec(), sample.size.pick(2000, 200));
+        let once = load(&nodes[0], "once", "once", ms).await?;
+        load(&nodes[0], "read", "both", 1).await?;
+        let reader = |node| load(node, "read", "both", 2 * ms);
+        let (first, second) = tokio::try_join!(reader(&nodes[0]), reader(&nodes[1]))?;
+        let passed = ping_pong(&nodes, sample.size.pick(8, 3)).await?;
+        // A reader that runs on alone gets the file delegated, so the slower one counts.
+        for (name, rate) in [
+            ("locked once", once),
+            ("shared SQLite read", first.min(second)),
             ("ping-pong", passed),
         ] {
-            sample.add(&format!("{}, {what}", self.name), value)?;
+            sample.add(&format!("{name}{suffix}"), rate)?;
+        }
+        let has_ceiling = (self, sample.side) == (Self::Default, Module::Ours);
+        for (name, workload) in OWN_FILE.into_iter().filter(|_| self != Self::NoDelegation) {
+            let rate = load(&nodes[0], workload, workload, ms).await?;
+            sample.add(&format!("{name}{suffix}"), rate)?;
+            if has_ceiling {
+                let ceiling = load_locally(&nodes[0], workload, ms).await?;
+                sample.add(&format!("{name}, localflocks"), ceiling)?;
+                sample.add(&format!("{name}, share"), 100.0 * rate / ceiling)?;
+            }
+        }
+        if has_ceiling {
+            resume(sample, &nodes).await?;
         }
         Ok(())
     }
 }
 
-/// Locks and unlocks a second of so many processes of a node, each `count` times.
-async fn spun(node: &Node, processes: usize, count: u64) -> Result<f64> {
-    let file = format!("{MOUNT}/spun.{processes}");
-    let mut clients = Vec::new();
-    for _ in 0..processes {
-        clients.push(PlockClient::start(node, &file).await?);
-    }
-    // The first lock of a file may find it somebody else's.
-    clients[0].ask("spin 10").await?;
-    for client in &clients {
-        client.tell(&format!("spin {count}")).await?;
-    }
-    let mut rate = 0.0;
-    for client in clients {
-        let words = format!("spun {count} in ");
-        let line = client.begins(&words).await?;
-        let us = line
-            .strip_prefix(&words)
-            .and_then(|rest| rest.strip_suffix(" us"));
-        let us: f64 = us.with_context(|| line.clone())?.parse()?;
-        rate += 2.0 * count as f64 * 1e6 / us;
-        client.quit().await?;
-    }
+/// The operations per second of a workload.
+async fn load(node: &Node, workload: &str, file: &str, ms: u32) -> Result<f64> {
+    let (file, ms) = (format!("{MOUNT}/{file}"), ms.to_string());
+    let program = program_of(&["/opt/conclave/clients/plockload", workload, &file, &ms]);
+    Ok(node.run(program, STEP_LIMIT).await?.ok()?.text().parse()?)
+}
+
+/// The same with `localflocks`.
+async fn load_locally(node: &Node, workload: &str, ms: u32) -> Result<f64> {
+    let remount = |option: &str| {
+        format!(
+            "umount {MOUNT} && {}{option} {DISK} {MOUNT}",
+            GFS2_TOOLS.mount
+        )
+    };
+    step(node, &remount(",localflocks")).await?;
+    let rate = load(node, workload, &format!("{workload}.local"), ms).await?;
+    step(node, &remount("")).await?;
     Ok(rate)
+}
+
+async fn instructions(sample: &mut StackSample<'_>) -> Result<()> {
+    sample.mount("", None).await?;
+    let node = sample.cluster.node(1).clone();
+    sample.add(
+        "pair instructions",
+        1e9 / load(&node, "pair", "pair", 100).await?,
+    )?;
+    sample.add(
+        "pair instructions, localflocks",
+        1e9 / load_locally(&node, "pair", 100).await?,
+    )
+}
+
+/// How soon a file is fast again after another node has kept it busy, and after its failure.
+async fn resume(sample: &mut StackSample<'_>, nodes: &[Node]) -> Result<()> {
+    let file = format!("{MOUNT}/resumed");
+    let one = PlockClient::start(&nodes[0], &file).await?;
+    let two = PlockClient::start(&nodes[1], &file).await?;
+    spin_ms(&two).await?;
+    sample.add("1,000 pairs after a recall", spin_ms(&one).await?)?;
+    spin_ms(&two).await?;
+    nodes[1].power_off().await?;
+    // This waits for fencing.
+    one.expect("lock wr 0 1", "locked 0").await?;
+    sample.add("1,000 pairs after a failover", spin_ms(&one).await?)
+}
+
+async fn spin_ms(client: &PlockClient) -> Result<f64> {
+    let line = client.ask("spin 1000").await?;
+    let us: f64 = line
+        .split(' ')
+        .nth(3)
+        .with_context(|| line.clone())?
+        .parse()?;
+    Ok(us / 1000.0)
 }
 
 /// Locks a second of one of the nodes while all pass the bytes of a file round.

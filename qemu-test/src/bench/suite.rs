@@ -179,7 +179,12 @@ pub const ALL: &[Suite] = &[
         name: "plock",
         about: "POSIX locks of GFS2; the peer is Debian's corosync and dlm_controld",
         figures: plock::FIGURES,
-        parts: &[Part::Plock(plock::ALONE), Part::Plock(plock::OWNED)],
+        parts: &[
+            Part::Plock(plock::Case::Instructions),
+            Part::Plock(plock::Case::Default),
+            Part::Plock(plock::Case::NoDelegation),
+            Part::Plock(plock::Case::Ownership),
+        ],
     },
     Suite {
         name: "gfs2",
@@ -390,6 +395,7 @@ impl Part {
             self,
             Part::Hold | Part::Witness | Part::Observe(_) | Part::Release
         ) && !matches!(self, Part::Gfs2(case) if case.variant != Variant::Default)
+            && !matches!(self, Part::Plock(case) if !case.has_peer())
     }
 
     fn is_repetition(self) -> bool {
@@ -465,6 +471,11 @@ impl Part {
             Part::Recovery(case) => (case.nodes, case.memory_mib),
             Part::Scale(nodes) => (nodes, scale::MEMORY_MIB),
             Part::Etcd => return Ok(programs::cluster::spec(size)),
+            Part::Plock(plock::Case::Instructions) => {
+                return Ok(counting_spec()
+                    .with_image()
+                    .with_shared_disk(crate::shared_fs::DISK_MIB));
+            }
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
             Part::Release | Part::Steady => (2, size.pick(MEMORY_MAX_MIB, 512)),
             Part::Gfs2(case) => return Ok(case.spec(size)),

@@ -36,6 +36,14 @@ for file in $2; do
 		fi
 		how='-isystem libcorosync/usr/include'
 		with="-Wl,--allow-shlib-undefined,--as-needed $(echo libcorosync/usr/lib/*/lib*.so.?)" ;;
+	plockload.c)
+		if [ ! -e sqlite ]; then
+			apt-get -qq update
+			(mkdir -p sqlite.part; cd sqlite.part
+			 apt-get -qq download libsqlite3-dev; dpkg-deb -x ./*.deb .)
+			mv sqlite.part sqlite
+		fi
+		how='-isystem sqlite/usr/include' with="$(echo sqlite/usr/lib/*/libsqlite3.a) -lm" ;;
 	lockpairs.c) how= with=-ldlm_lt ;;
 	*) how= with='-ldlm -lpthread' ;;
 	esac

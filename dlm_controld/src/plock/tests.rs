@@ -420,7 +420,7 @@ fn other_drop_rules_apply_to_a_file_that_is_cached_already() {
 
     world.plocks.desk.reconfigure(world.now, &core);
 
-    assert_eq!(world.plocks.desk.next_timeout(), Some(Instant(100)));
+    assert_eq!(world.plocks.desk.next_timeout(), Some(Instant(0)));
     let messages = world
         .plocks
         .step(|desk, fx| desk.handle_timeout(Instant(100), fx));

@@ -96,6 +96,8 @@ pub(super) struct Call<C> {
     /// Whether its request waits in the daemon. nfsd tries first, so that it gets a free lock
     /// however long the reply takes.
     pub(super) blocks: bool,
+    /// A part has just been granted, so the grace period of a signal starts again.
+    pub(super) has_progressed: bool,
     /// The first byte of the next request.
     pub(super) next: u64,
     /// A later request of the owner may have taken part of the grant away again.
@@ -119,6 +121,7 @@ impl<C> Call<C> {
             interrupted_ms: None,
             blocks: request.wait != 0 && kind != Kind::Nfsd,
             next: request.start,
+            has_progressed: false,
             is_overtaken: false,
             needs_undo: false,
             is_long: false,

@@ -143,6 +143,9 @@ impl<C: Clone> File<C> {
                 self.release(host, at, GET);
             }
             let call = &mut self.calls[at];
+            if take(&mut call.has_progressed) {
+                call.interrupted_ms = call.interrupted_ms.and(Some(now_ms));
+            }
             let (deadline, expiry) = call.deadline(now_ms, host.is_quorate());
             // An exiting process closes its files one by one, and must not wait for each.
             let is_futile =
@@ -291,6 +294,7 @@ impl<C: Clone> File<C> {
         }
         if end < request.end && next_part(host, &request, end + 1).is_some() {
             call.next = end + 1;
+            call.has_progressed = true;
             return false;
         }
         // The grant of another thread's read lock would weaken this write lock.
@@ -369,7 +373,7 @@ impl<C: Clone> File<C> {
 
     fn ask(&mut self, host: &mut impl Host<Caller = C>, at: usize) -> Option<Record> {
         let call = &self.calls[at];
-        // Another thread may have locked the rest. Without any part, this would be a plain downgrade.
+        // Another thread may have locked the rest. A call without any part is a downgrade.
         let part = next_part(host, &call.request, call.next)
             .or_else(|| next_part(host, &call.request, call.request.start));
         // An unrecorded grant must not block others during a wait.

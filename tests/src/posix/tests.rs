@@ -571,3 +571,19 @@ fn the_unlocks_of_other_threads_do_not_starve_a_lock() {
     }
     assert!(wide > 200, "{wide}");
 }
+
+#[test]
+fn a_signal_does_not_end_a_call_whose_parts_are_being_granted() {
+    let mut world = World::new(1, false, |_| {});
+    for byte in [1, 3] {
+        world.run(request(10, LOCK, 1, byte, byte), Kind::Program);
+    }
+    world.settle();
+    let call = world.begin(request(10, LOCK, 0, 0, 5), Kind::Program);
+    world.nodes[0].module.interrupt(call);
+    for kind in [0, 1, 3, 4, 2].repeat(5) {
+        world.now += 150;
+        world.step(0, kind);
+    }
+    assert_eq!(world.results(0), [0]);
+}

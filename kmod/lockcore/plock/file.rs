@@ -1,29 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The POSIX lock calls of one file. The host serializes all methods with one mutex.
-//!
-//! The VFS has exactly the locks that callers have been told of. Unless the file is delegated, the
-//! daemon has at least those, and no more once all requests are answered:
-//!
-//! 1. A lock enters the VFS after the daemon's grant. A grant never weakens a lock: a read lock is
-//!    requested in parts, around its owner's write locks.
-//! 2. An unlock or downgrade changes the VFS and is queued in one step.
-//! 3. Such a request *overtakes* the owner's unrecorded grants in its range. They are asked again.
-//! 4. A grant that is not recorded is undone by sending what the VFS has in its range.
+
+mod delegation;
+mod grants;
 
 use core::mem::take;
 
 use super::call::{Call, Expiry, Kind, Progress, Receiver, State};
 use super::host::Host;
-use super::survey::{next_part, undo, Survey};
-use crate::lockcore::errno::{EAGAIN, EINTR, EIO, ENOENT, ENOLCK};
-use crate::lockcore::fault::{fault, Fault};
+use super::survey::Survey;
+use crate::lockcore::errno::{EAGAIN, EINTR, EIO, ENOLCK};
 use crate::platform::{KVVec, GFP_MAY_WAIT};
-use crate::uapi::plock::{
-    Record, DELEGATED, FLAG_CLOSE, FLAG_DELEGABLE, FLAG_RECORDED, GET, HELD, LOCK, RETURN, UNLOCK,
-};
+use crate::uapi::plock::{Record, DELEGATED, GET, LOCK, UNLOCK};
 
-/// With this many locks and calls, a file is not delegated. That bounds the cost of a return.
-const DELEGATION_LIMIT: usize = 1000;
 /// Most calls in progress for one file, apart from unlocks. Abandoned ones count.
 const CALL_LIMIT: usize = 1 << 15;
 
@@ -70,39 +59,6 @@ impl<C: Clone> File<C> {
     /// Whether a lock manager may have locks in the file.
     pub fn is_exported(&self) -> bool {
         self.is_exported
-    }
-
-    /// The fast path: decides a request for a delegated file, unless it has to wait.
-    #[inline(always)]
-    pub fn try_locally(
-        &mut self,
-        host: &mut impl Host<Caller = C>,
-        request: &Record,
-        kind: Kind,
-    ) -> Option<Record> {
-        self.is_exported |= matches!(kind, Kind::Lockd | Kind::Nfsd);
-        if !self.is_delegable(host) {
-            self.give_back(host);
-        }
-        if !self.is_delegated {
-            return None;
-        }
-        if request.optype == GET {
-            let conflict = Survey::of(host, request).conflict;
-            return Some(conflict.map_or(*request, |held| held.report(request)));
-        }
-        let rv = match host.apply(request) {
-            EAGAIN if request.wait != 0 => return None,
-            ENOENT => 0,
-            0 if request.ex == 0 => {
-                self.restart(host, |it| {
-                    it.state == State::Blocked && it.overlaps(request)
-                });
-                0
-            }
-            rv => rv,
-        };
-        Some(Record { rv, ..*request })
     }
 
     /// Adds a call, which its task must poll until it may return. `None` without memory.
@@ -192,12 +148,6 @@ impl<C: Clone> File<C> {
         }
     }
 
-    /// Ends the delegation.
-    pub fn recall(&mut self, host: &mut impl Host<Caller = C>) {
-        self.is_recalled = !self.is_delegated && !fault(Fault::RecallLost);
-        self.give_back(host);
-    }
-
     /// Fails all calls, because the lockspace is gone.
     pub fn shut(&mut self, host: &mut impl Host<Caller = C>) {
         while let Some(call) = self.calls.pop() {
@@ -281,42 +231,6 @@ impl<C: Clone> File<C> {
         }
     }
 
-    /// Takes the grant of a part that ends at `end`. Returns whether the lock can be recorded.
-    fn take_grant(&mut self, host: &mut impl Host<Caller = C>, at: usize, end: u64) -> bool {
-        let request = self.calls[at].request;
-        if request.ex == 0 {
-            self.overtake(&request, false);
-        }
-        let call = &mut self.calls[at];
-        (call.state, call.needs_undo, call.next) = (State::New, true, request.start);
-        if call.is_overtaken || call.receiver == Receiver::Nobody {
-            return false;
-        }
-        if end < request.end && next_part(host, &request, end + 1).is_some() {
-            call.next = end + 1;
-            call.has_progressed = true;
-            return false;
-        }
-        // The grant of another thread's read lock would weaken this write lock.
-        let mut is_safe = true;
-        for it in self
-            .calls
-            .iter()
-            .filter(|it| it.request.owner == request.owner && it.overlaps(&request))
-        {
-            if let (State::Asked(handle), LOCK, true) =
-                (it.state, it.request.optype, it.request.ex < request.ex)
-            {
-                host.queue(|it| it.cancel(handle));
-                is_safe = false;
-            }
-        }
-        if !is_safe {
-            self.calls[at].state = State::Yielding;
-        }
-        is_safe
-    }
-
     fn start(&mut self, host: &mut impl Host<Caller = C>, at: usize) -> Option<Record> {
         let Call { request, kind, .. } = self.calls[at];
         let result = |rv: i32| Some(with_result(&request, rv));
@@ -363,163 +277,6 @@ impl<C: Clone> File<C> {
             }
             _ => self.ask(host, at),
         }
-    }
-
-    fn is_retrying(&self, owner: u64) -> bool {
-        self.calls
-            .iter()
-            .any(|it| it.needs_undo && it.request.owner == owner)
-    }
-
-    fn ask(&mut self, host: &mut impl Host<Caller = C>, at: usize) -> Option<Record> {
-        let call = &self.calls[at];
-        // Another thread may have locked the rest. A call without any part is a downgrade.
-        let part = next_part(host, &call.request, call.next)
-            .or_else(|| next_part(host, &call.request, call.request.start));
-        // An unrecorded grant must not block others during a wait.
-        let waits = call.blocks && !call.needs_undo && call.interrupted_ms.is_none();
-        let record = Record {
-            wait: u8::from(waits),
-            flags: self.delegable_flag(host),
-            ..part.unwrap_or(call.request)
-        };
-        let sent = host.queue(|it| match it.is_full() {
-            true => Some(None),
-            false => it.send(record, Some(&call.caller)).map(Some),
-        });
-        let Some(handle) = sent else {
-            return Some(with_result(&record, ENOLCK));
-        };
-        // The replies to equal blocking requests cannot be told apart.
-        let is_twin = |it: &Call<C>| {
-            matches!(it.state, State::Asked(_))
-                && it.request.owner == record.owner
-                && it.overlaps(&record)
-        };
-        let is_overtaken = waits && self.calls.iter().any(|it| it.is_overtaken && is_twin(it))
-            || call.is_overtaken && call.next != call.request.start;
-        let call = &mut self.calls[at];
-        (call.state, call.is_overtaken) = (State::Asked(handle), is_overtaken);
-        None
-    }
-
-    /// Enters a lock into the VFS, for which the daemon has at least that lock.
-    fn record(&mut self, host: &mut impl Host<Caller = C>, at: usize) -> Option<Record> {
-        let call = &mut self.calls[at];
-        let request = call.request;
-        let downgrades = request.ex == 0 && Survey::of(host, &request).downgrades;
-        let is_recorded = match call.receiver {
-            Receiver::Task => host.apply(&request) == 0,
-            Receiver::Callback | Receiver::Nobody => host.call_back(&call.caller, &request),
-        };
-        if !is_recorded {
-            return Some(with_result(&request, ENOLCK));
-        }
-        call.needs_undo = false;
-        self.resume(host);
-        if downgrades {
-            self.overtake(&request, false);
-            self.release(host, at, LOCK);
-        }
-        (!downgrades).then_some(request)
-    }
-
-    /// Sends the last request of a call, whose effect the VFS has already.
-    fn release(&mut self, host: &mut impl Host<Caller = C>, at: usize, optype: u8) {
-        let mut record = self.calls[at].request;
-        (record.optype, record.wait, record.rv) = (optype, 0, 0);
-        record.flags = FLAG_RECORDED | self.delegable_flag(host);
-        let call = &mut self.calls[at];
-        call.state = State::Releasing(host.queue(|it| it.send(record, Some(&call.caller))));
-    }
-
-    /// Marks the owner's requests for write locks in a range; if it `unlocks`, for read locks too.
-    fn overtake(&mut self, by: &Record, unlocks: bool) {
-        for call in self.calls.iter_mut() {
-            call.is_overtaken |= call.request.owner == by.owner
-                && call.overlaps(by)
-                && (unlocks || call.request.ex != 0)
-                && !fault(Fault::OvertakenGrantRecorded);
-        }
-    }
-
-    fn undo_grant(&mut self, host: &mut impl Host<Caller = C>, at: usize) {
-        if !take(&mut self.calls[at].needs_undo) {
-            return;
-        }
-        let request = self.calls[at].request;
-        self.overtake(&request, true);
-        self.resume(host);
-        let mut locks = host.locks();
-        if fault(Fault::UndoUnlocks) {
-            locks.clear();
-        }
-        undo(&locks, &request, |piece| {
-            host.queue(|it| it.send(piece, None));
-        });
-    }
-
-    #[inline(always)]
-    fn is_delegable(&self, host: &impl Host) -> bool {
-        (host.is_quorate() || fault(Fault::DelegatedWithoutQuorum))
-            && !self.is_exported
-            && self.long_calls == 0
-            && host.lock_count() + self.calls.len() < DELEGATION_LIMIT
-    }
-
-    fn delegable_flag(&self, host: &impl Host) -> u8 {
-        match self.is_delegable(host) {
-            true => FLAG_DELEGABLE,
-            false => 0,
-        }
-    }
-
-    /// The VFS's locks are now the only ones. No reply to an earlier request counts any more, so
-    /// this runs once for each delegation.
-    fn accept_delegation(&mut self, host: &mut impl Host<Caller = C>) {
-        self.is_delegated = true;
-        for call in self.calls.iter_mut() {
-            (call.needs_undo, call.next) = (false, call.request.start);
-            let (handle, next) = match call.state {
-                State::Asked(handle) => (handle, State::New),
-                State::Releasing(handle) => (handle, State::Released),
-                State::New | State::Blocked | State::Released | State::Yielding => continue,
-            };
-            call.state = next;
-            host.queue(|it| Some(it.detach(handle)));
-            host.wake(&call.caller);
-        }
-        if take(&mut self.is_recalled) || !self.is_delegable(host) {
-            self.give_back(host);
-        }
-    }
-
-    #[cold]
-    fn give_back(&mut self, host: &mut impl Host<Caller = C>) {
-        if !take(&mut self.is_delegated) {
-            return;
-        }
-        let end = Record {
-            optype: RETURN,
-            flags: FLAG_CLOSE,
-            fsid: self.fsid,
-            number: self.number,
-            ..Record::default()
-        };
-        for held in host.locks() {
-            let record = Record {
-                optype: HELD,
-                ex: u8::from(held.exclusive),
-                pid: held.pid,
-                start: held.start,
-                end: held.end,
-                owner: held.owner,
-                ..end
-            };
-            host.queue(|it| it.send(record, None));
-        }
-        host.queue(|it| it.send(end, None));
-        self.restart(host, |it| it.state == State::Blocked);
     }
 
     fn resume(&mut self, host: &mut impl Host<Caller = C>) {

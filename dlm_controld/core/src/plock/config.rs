@@ -13,8 +13,7 @@ pub struct Config {
     pub ownership: bool,
     /// Whether it claims the files that it keeps busy, and delegates owned files to its kernel.
     pub delegates: bool,
-    /// A file is busy after this many consecutive requests within a second. A wrong claim costs two
-    /// extra messages.
+    /// A file is busy after this many consecutive requests. A wrong claim costs two extra messages.
     pub busy_streak: u32,
     /// Whether a cancel ends at once the waiting for a file that is recalled, and not when its
     /// owner has given it up; the same at all members, from [`crate::wire::CANCELS_RECALLED`] on.

@@ -9,8 +9,9 @@ use super::Effect;
 use super::Owner;
 use super::table::Held;
 
-/// The window in which a streak must be reached.
-const STREAK_WINDOW_MS: u64 = 1000;
+/// The window in which a streak must be reached. It is long, because a slow cluster limits the rate
+/// of calls and gains most from a delegation.
+const STREAK_WINDOW_MS: u64 = 10_000;
 
 #[derive(Debug, Clone, Default)]
 struct Delegation {

@@ -24,6 +24,7 @@ use dlm_controld_core::plock::desk::Effect;
 use dlm_controld_core::plock::desk::Matching;
 use dlm_controld_core::plock::desk::Record;
 use dlm_controld_core::waits::PosixWait;
+use tokio::sync::watch;
 
 use device::Device;
 use history::History;
@@ -56,6 +57,7 @@ pub(crate) struct Plocks {
     /// None until the kernel's was there.
     device: Option<Device>,
     history: History,
+    batches: watch::Sender<()>,
     /// When this was last called.
     now: Instant,
 }
@@ -68,6 +70,7 @@ impl Plocks {
             desk: Desk::new(settings.enabled, settings.core, matching),
             device: None,
             history: History::default(),
+            batches: watch::Sender::default(),
             now: Instant(0),
         }
     }
@@ -88,7 +91,14 @@ impl Plocks {
             messages.extend(self.step(|desk, fx| desk.handle_request(now, record, fx)));
         }
         messages.extend(self.step(Desk::flush));
+        // Fails only if nobody listens.
+        let _ = self.batches.send(());
         messages
+    }
+
+    /// Signals each later batch of records from the kernel.
+    pub(crate) fn batches(&self) -> watch::Receiver<()> {
+        self.batches.subscribe()
     }
 
     /// The core, for a step at this time.

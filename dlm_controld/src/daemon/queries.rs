@@ -8,10 +8,12 @@ use cluster_rt::server::Input;
 use dlm_controld_client::Reply;
 use dlm_controld_client::Request;
 use dlm_controld_client::Status;
+use tokio::sync::Mutex;
 
 use super::Daemon;
 use super::parts::moment;
 use crate::plock::Plocks;
+use crate::plock::reader::Locks;
 use crate::report;
 use crate::waits;
 
@@ -52,29 +54,16 @@ impl Daemon {
             Request::Lockspaces => Reply::Lockspaces(self.lockspaces(&locks.plocks)),
             Request::Dump => Reply::Dump(self.log.dump()),
             Request::Plocks { lockspace, skip } => {
-                drop(locks);
-                Reply::Plocks(self.list_plocks(&lockspace, skip).await)
+                let (locks, replier) = (Arc::clone(&self.locks), self.server.replier());
+                tokio::spawn(async move {
+                    let listing = list_plocks(&locks, &lockspace, skip).await;
+                    replier.reply(client, id, Ok(Reply::Plocks(listing)));
+                });
+                return;
             }
             Request::PlockLog => Reply::Dump(locks.plocks.log(self.clock.now())),
         };
         self.server.reply(client, id, Ok(reply));
-    }
-
-    async fn list_plocks(
-        &mut self,
-        name: &str,
-        skip: usize,
-    ) -> Option<dlm_controld_client::Plocks> {
-        let taken = self.locks.lock().await.plocks.take_back(name);
-        let end = std::time::Instant::now() + RETURN_LIMIT;
-        loop {
-            let locks = self.locks.lock().await;
-            if locks.plocks.has_back(name, &taken) || std::time::Instant::now() >= end {
-                return locks.plocks.list(name, skip, &taken);
-            }
-            drop(locks);
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
     }
 
     fn lockspaces(&self, plocks: &Plocks) -> Vec<dlm_controld_client::Lockspace> {
@@ -110,5 +99,26 @@ impl Daemon {
             lockspaces: core.report().len(),
             nodes: self.history.report(&core.accused()),
         }
+    }
+}
+
+/// Lists a lockspace's locks, once the kernel has returned the delegated files.
+async fn list_plocks(
+    locks: &Mutex<Locks>,
+    name: &str,
+    skip: usize,
+) -> Option<dlm_controld_client::Plocks> {
+    let taken = locks.lock().await.plocks.take_back(name);
+    let end = tokio::time::Instant::now() + RETURN_LIMIT;
+    loop {
+        let mut batches = {
+            let plocks = &locks.lock().await.plocks;
+            if plocks.has_back(name, &taken) || tokio::time::Instant::now() >= end {
+                return plocks.list(name, skip, &taken);
+            }
+            plocks.batches()
+        };
+        // The next pass notices a timeout.
+        let _ = tokio::time::timeout_at(end, batches.changed()).await;
     }
 }

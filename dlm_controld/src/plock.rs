@@ -147,6 +147,13 @@ impl Plocks {
             .flat_map(plock::Plocks::delegations)
     }
 
+    /// Whether a lockspace refuses new locks.
+    pub(crate) fn is_full(&self, lockspace: &str) -> bool {
+        self.desk
+            .lockspace(lockspace)
+            .is_some_and(plock::Plocks::is_full)
+    }
+
     /// Asks the kernel for the locks of the delegated files, and returns these delegations.
     pub(crate) fn take_back(&mut self, lockspace: &str) -> BTreeMap<u64, u64> {
         self.step(|desk, fx| desk.take_back(lockspace, fx));

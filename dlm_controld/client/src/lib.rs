@@ -263,6 +263,9 @@ pub struct Lockspace {
     /// The number of files whose POSIX locks this node's kernel decides.
     #[serde(default)]
     pub delegated_files: usize,
+    /// Whether this node refuses new POSIX locks, because the lockspace has reached their limit.
+    #[serde(default)]
+    pub plocks_full: bool,
 }
 
 impl Lockspace {

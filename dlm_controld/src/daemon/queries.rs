@@ -75,6 +75,7 @@ impl Daemon {
             .iter()
             .map(|one| dlm_controld_client::Lockspace {
                 delegated_files: plocks.delegations(&one.name).count(),
+                plocks_full: plocks.is_full(&one.name),
                 ..report::lockspace(one, &self.history)
             })
             .collect()

@@ -364,6 +364,10 @@ impl Findings {
         if let Some((check, state)) = lockspace_problem(lockspace) {
             self.add(check, format!("lockspace {} {state}", lockspace.name));
         }
+        if lockspace.plocks_full {
+            let text = format!("lockspace {} refuses new POSIX locks", lockspace.name);
+            self.add(Check::POSIX_LOCK_LIMIT, text);
+        }
     }
 }
 

@@ -160,7 +160,8 @@ impl Plocks {
     }
 
     /// Whether the lockspace has reached [`Config::lock_limit`].
-    pub(super) fn is_full(&self) -> bool {
+    #[must_use]
+    pub fn is_full(&self) -> bool {
         self.state.table.len() + self.private.len() >= self.config.lock_limit
     }
 

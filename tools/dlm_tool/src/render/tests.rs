@@ -44,6 +44,7 @@ fn lockspaces() -> Vec<Lockspace> {
     (dead.check_fence, dead.failed_at) = (true, 88123);
     let web = Lockspace {
         delegated_files: 2,
+        plocks_full: false,
         name: "web".into(),
         id: 0x0a81_c2f3,
         flags: CREATED_FS,
@@ -58,6 +59,7 @@ fn lockspaces() -> Vec<Lockspace> {
     };
     let joining = Lockspace {
         delegated_files: 0,
+        plocks_full: false,
         name: "new".into(),
         id: 0x77,
         flags: 0,

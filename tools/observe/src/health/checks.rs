@@ -73,6 +73,7 @@ checks! {
     STORAGE_DEGRADED: Warning, "run `fence_tool storage status` and `multipath -ll`";
     MOUNT_WAITING: Warning, "read the kernel log, and run `dlm_tool blockers`";
     LOCKSPACE_RECOVERING: Warning, "if this lasts, run `dlm_tool ls -n` on each member";
+    POSIX_LOCK_LIMIT: Warning, "find the program that holds them with `dlm_tool plocks NAME`";
     NODE_DOWN: Warning, "start the node, or read `cman_tool status` on it";
     MAINTENANCE: Warning, "run `cman_tool maintenance end` when the work is done";
     QUORUM_MARGIN: Warning, "start the missing nodes, or add a node or a witness";

@@ -141,6 +141,7 @@ fn a_lockspace_is_critical_only_while_it_cannot_recover() {
         ("", Wait::None),
         ("LOCKSPACE_RECOVERING", Wait::Stop),
         ("LOCKSPACE_BLOCKED", Wait::Quorum),
+        ("POSIX_LOCK_LIMIT", Wait::None),
     ] {
         let mut dlm = DlmControld {
             status: fixture!("dlm_tool", "status.json"),
@@ -148,6 +149,7 @@ fn a_lockspace_is_critical_only_while_it_cannot_recover() {
         };
         dlm.status.version = env!("CARGO_PKG_VERSION").to_owned();
         dlm.lockspaces.truncate(1);
+        dlm.lockspaces[0].plocks_full = expected == "POSIX_LOCK_LIMIT";
         (dlm.lockspaces[0].wait, dlm.lockspaces[0].recovering) = (wait, false);
         fails(expected, |it| it.dlm_controld = Ok(dlm));
     }

@@ -43,6 +43,8 @@ def write(path: str, node: str) -> None:
         database.execute("insert into log select count(*), ? from log", [node])
         print(count, flush=True)
         time.sleep(random.choice([0, 0, 0, 1 if node == "n2" else 4]))
+        while os.path.exists("/run/hold"):
+            time.sleep(0.1)
 
 
 def check(path: str, *commits: str) -> None:

@@ -247,6 +247,10 @@ impl Mounted {
                 .wait_for_line(STEP_LIMIT, |line| line == "10")
                 .await?;
         }
+        // On a slow machine, the other two never pause at the same time by themselves.
+        for id in [1, 3] {
+            step(self.cluster.node(id), "touch /run/hold").await?;
+        }
         let is_delegated =
             "dlm_tool plocks shared | grep \"^$(stat -c %i /mnt/shared/db) .*DELEGATED\"";
         self.cluster
@@ -255,6 +259,9 @@ impl Mounted {
             .await?;
         self.forget_journals(2).await?;
         self.cluster.node(2).power_off().await?;
+        for id in [1, 3] {
+            step(self.cluster.node(id), "rm /run/hold").await?;
+        }
         self.is_replayed(2).await?;
         for writer in [&writers[0], &writers[2]] {
             writer

@@ -18,17 +18,24 @@ impl Mounted {
             "set -e; exec </dev/null >/run/nfs.log 2>&1
             printf '{from} n1\\n{to} n2\\n' >>/etc/hosts; mkdir -p /run/rpcbind; rpcbind; rpc.statd"
         );
+        // The lockdep kernel has no NFSv4. Without nfsdcld, its grace period cannot be ended early.
+        let (count, grace) = if self.ctx.kind() == Kind::Uml {
+            (1, "")
+        } else {
+            (2, "--grace-time 10")
+        };
         // With an NFSv4 delegation, the client would keep its locks to itself.
         let export = format!(
             "{rpc}; modprobe nfsd; mountpoint /proc/fs/nfsd || mount -t nfsd nfsd /proc/fs/nfsd
             echo 0 >/proc/sys/fs/leases-enable
             exportfs -o rw,no_root_squash,no_subtree_check,fsid=0 {to}:{MOUNT}
-            rpc.mountd; rpc.nfsd 1; echo Y >/proc/fs/lockd/nlm_end_grace
-            [ ! -e /proc/fs/nfsd/v4_end_grace ] || echo Y >/proc/fs/nfsd/v4_end_grace"
+            rpc.mountd; rpc.nfsd {grace} 1; echo Y >/proc/fs/lockd/nlm_end_grace"
         );
         tokio::try_join!(step(server, &export), step(client, &rpc))?;
-        // The lockdep kernel has no NFSv4.
-        let count = if self.ctx.kind() == Kind::Uml { 1 } else { 2 };
+
+        server
+            .wait_for_sh("! grep -s N /proc/fs/nfsd/v4_end_grace", STEP_LIMIT)
+            .await?;
         let mut clients = Vec::new();
         for (version, path) in [("3", MOUNT), ("4.1", "/")].into_iter().take(count) {
             let mount = format!(

@@ -238,13 +238,17 @@ impl Mounted {
     /// Writers on all nodes lose no commit through recalls and a power cut.
     async fn sqlite(&self) -> Result<()> {
         let (first, database) = (self.cluster.node(1), format!("{MOUNT}/db"));
+        // Python's first run compiles its modules, which takes an emulated machine very long.
+        for node in self.cluster.nodes() {
+            step(node, "python3 -c 'import random, sqlite3, subprocess'").await?;
+        }
         let mut writers = Vec::new();
         for node in self.cluster.nodes() {
             writers.push(node.spawn_argv("writer", &[PROGRAM, "write", &database, node.name()])?);
         }
         for writer in &writers {
             writer
-                .wait_for_line(STEP_LIMIT, |line| line == "10")
+                .wait_for_line(STEP_LIMIT * 4, |line| line == "10")
                 .await?;
         }
         // On a slow machine, the other two never pause at the same time by themselves.

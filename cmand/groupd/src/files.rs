@@ -155,10 +155,7 @@ impl Files {
     }
 
     fn tool(&self, arguments: &[&Path]) -> Result<(), Failure> {
-        // After an upgrade, the kernel adds to this program's name, but not to its directory.
-        let tool = std::env::current_exe()
-            .unwrap_or_default()
-            .with_file_name("cman_tool");
+        let tool = cluster_rt::layout::program("cman_tool");
         let mut command = Command::new(&tool);
         command.args(["--timeout", VOTE_TIMEOUT_S, "--socket"]);
         let output = command.arg(&self.cmand).args(arguments).output();

@@ -16,6 +16,7 @@ pub mod guest;
 #[cfg(feature = "daemon")]
 pub mod keeper;
 pub mod key;
+pub mod layout;
 #[cfg(feature = "daemon")]
 pub mod listener;
 pub mod local_time;

@@ -3,6 +3,7 @@
 
 use std::io::Write;
 use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Context;
@@ -69,6 +70,7 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     };
     if !arguments.undo {
         check_configuration(stored.as_ref(), arguments.without_fenced)?;
+        unit("groupd.service")?;
     }
     let is_switching = is_switched() == arguments.undo;
     let running = Vec::from_iter(
@@ -164,13 +166,13 @@ fn check_running(has_fenced: bool, has_pacemaker: bool) -> Result<()> {
     Ok(())
 }
 
+fn unit(name: &str) -> Result<PathBuf> {
+    cluster_rt::layout::unit(name).with_context(|| format!("{name} is not installed"))
+}
+
 fn install(has_fenced: bool) -> Result<()> {
     let tool = std::env::current_exe()?;
-    let units = tool
-        .ancestors()
-        .nth(2)
-        .unwrap_or(&tool)
-        .join("lib/systemd/system");
+
     let flag = if has_fenced { "" } else { " --without-fenced" };
     let prepare = format!(
         "[Unit]\nDescription=Cluster configuration from corosync's files\n\
@@ -189,10 +191,9 @@ fn install(has_fenced: bool) -> Result<()> {
     ] {
         replace(name, |path| std::fs::write(path, text))?;
     }
-    let link = |name, unit| {
-        replace(name, |path| {
-            std::os::unix::fs::symlink(units.join(unit), path)
-        })
+    let link = |name, target| {
+        let target = unit(target)?;
+        replace(name, |path| std::os::unix::fs::symlink(target, path))
     };
     if has_fenced {
         link(FENCED, "fenced.service")?;

@@ -4,12 +4,12 @@
 //! They are those of `fence_tool ls` and `dlm_tool ls`, which are asked for them.
 
 use std::io::Write;
-use std::path::PathBuf;
 use std::process::Command;
 use std::process::Stdio;
 
 use anyhow::Context;
 use cluster_rt::exit;
+use cluster_rt::layout::program;
 use serde_json::Value;
 use serde_json::json;
 
@@ -65,13 +65,4 @@ pub(crate) fn list(options: &Options, out: &mut impl Write) -> anyhow::Result<u8
         cluster_cli::json(out, &all)?;
     }
     Ok(status)
-}
-
-/// The tool that lies beside this one, or else the one on the path.
-fn program(tool: &str) -> PathBuf {
-    let own = std::env::current_exe().ok();
-    let beside = own.map(|own| own.with_file_name(tool));
-    beside
-        .filter(|path| path.exists())
-        .unwrap_or_else(|| tool.into())
 }

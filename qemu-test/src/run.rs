@@ -173,38 +173,9 @@ fn start_time(pid: u32) -> Option<u64> {
 
 /// `YYYYMMDD-HHMMSS` in UTC.
 fn stamp(since_epoch: Duration) -> String {
-    let seconds = since_epoch.as_secs();
-    let (year, month, day) = civil_date(seconds / 86_400);
-    let time = seconds % 86_400;
-    let (hour, minute, second) = (time / 3600, time / 60 % 60, time % 60);
-    format!("{year:04}{month:02}{day:02}-{hour:02}{minute:02}{second:02}")
-}
-
-/// The Gregorian date of a day since 1970-01-01.
-fn civil_date(day: u64) -> (u64, u64, u64) {
-    let is_leap = |year: u64| {
-        year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-    };
-    let mut year = 1970;
-    let mut rest = day;
-    loop {
-        let len = if is_leap(year) { 366 } else { 365 };
-        if rest < len {
-            break;
-        }
-        rest -= len;
-        year += 1;
-    }
-    let february = if is_leap(year) { 29 } else { 28 };
-    let mut month = 1;
-    for len in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31] {
-        if rest < len {
-            break;
-        }
-        rest -= len;
-        month += 1;
-    }
-    (year, month, rest + 1)
+    (jiff::Timestamp::UNIX_EPOCH + since_epoch)
+        .strftime("%Y%m%d-%H%M%S")
+        .to_string()
 }
 
 #[cfg(test)]

@@ -19,7 +19,6 @@ pub mod key;
 pub mod layout;
 #[cfg(feature = "daemon")]
 pub mod listener;
-pub mod local_time;
 #[cfg(feature = "daemon")]
 pub mod log;
 #[cfg(feature = "daemon")]

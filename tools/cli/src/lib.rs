@@ -6,6 +6,7 @@
 
 mod choose;
 pub mod fencing;
+mod local_time;
 pub mod schema;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -28,6 +29,7 @@ use cluster_rt::exit;
 use serde::Serialize;
 
 pub use choose::choose;
+pub use local_time::local_time;
 
 /// Commands of the field's tools that are not there: their names, and what to use instead. The
 /// manual page says the same.

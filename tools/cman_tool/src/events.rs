@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster_cli::Output;
+use cluster_cli::local_time;
 use cluster_observe::stream;
 use cluster_observe::stream::Stream;
 use cluster_rt::exit;
-use cluster_rt::local_time::local_time;
 
 use crate::Options;
 

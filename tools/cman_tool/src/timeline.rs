@@ -3,8 +3,8 @@
 
 use std::io::Write;
 
+use cluster_cli::local_time;
 use cluster_rt::events::Node;
-use cluster_rt::local_time::local_time;
 use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::timeline::Timeline;

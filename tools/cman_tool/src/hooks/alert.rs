@@ -2,9 +2,9 @@
 //! A hook's environment. The `CRM_alert_` variables are those that Pacemaker's
 //! `lib/lrmd/lrmd_alerts.c` sets for node and fencing alerts.
 
+use cluster_cli::local_time;
 use cluster_observe::stream::Entry;
 use cluster_rt::events::Kind;
-use cluster_rt::local_time::local_time;
 
 /// Pacemaker's agents print the description of their own kinds only. With `is_for_agent`, an event
 /// that stops this node is therefore an alert of the kind `node`.

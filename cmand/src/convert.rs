@@ -57,7 +57,7 @@ pub(crate) fn core_config(
 /// Whether a new cluster fences every absent node.
 pub(crate) fn has_startup_fencing(config: &Config) -> bool {
     let fence = &config.fence;
-    let is_skipped = |node: &config::Node| fence.skip_undefined && !config.can_fence(node);
+    let is_skipped = |node: &config::Node| fence.skip_undefined && !config.has_fence_method(node);
     fence.enabled && !fence.clean_start && !config.nodes.iter().any(is_skipped)
 }
 

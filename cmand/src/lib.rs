@@ -114,7 +114,12 @@ fn serve(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         let watchdog = config.watchdog.as_ref().map(arm).transpose()?;
         let (bpf, awaits_all) = (config.cluster.bpf, wait_for_all::is_set(&args.socket));
         let commands = engine::start(core, sockets, notices, kernel, watchdog, bpf, awaits_all)?;
-        if config.fence.enabled && config.nodes.iter().any(|node| config.can_fence(node)) {
+        if config.fence.enabled
+            && config
+                .nodes
+                .iter()
+                .any(|node| config.has_fence_method(node))
+        {
             // The victims are unknown until fenced has reported them.
             let nodes = Vec::new();
             let unknown = Request::KeepListed { view: 0, nodes };

@@ -76,7 +76,8 @@ pub(crate) enum Report {
         device: String,
         /// Seconds since the epoch.
         at: u64,
-        result: Result<(), String>,
+        /// The error of each address that failed, by its node if each has its own.
+        failures: BTreeMap<Option<NodeId>, String>,
     },
     /// The result of an attempt to unfence this node.
     Unfenced(u64, Result<(), String>),
@@ -359,12 +360,12 @@ impl Agents {
         };
         let task = tokio::spawn(async move {
             loop {
-                let result = check(&checks, action).await;
+                let failures = check(&checks, action).await;
                 let at = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
                 let report = Report::Device {
                     device: call.device.clone(),
                     at: at.map_or(0, |since| since.as_secs()),
-                    result,
+                    failures,
                 };
                 if sender.send(report).await.is_err() {
                     return;
@@ -382,15 +383,22 @@ impl Drop for Agents {
     }
 }
 
-/// Runs a device's checks, and returns the first failure.
-async fn check(checks: &[(String, Call)], action: Action) -> Result<(), String> {
+/// Runs a device's checks, and returns the failures.
+async fn check(
+    checks: &[(Option<(NodeId, String)>, Call)],
+    action: Action,
+) -> BTreeMap<Option<NodeId>, String> {
+    let mut failures = BTreeMap::new();
     for (subject, call) in checks {
         // A device that reports "off" has answered.
         if let Outcome::Failure(why) = fence_agent::run(call, action).await {
-            return Err(format!("{subject}{why}"));
+            match subject {
+                Some((node, name)) => failures.insert(Some(*node), format!("for {name}: {why}")),
+                None => failures.insert(None, why),
+            };
         }
     }
-    Ok(())
+    failures
 }
 
 /// Runs the action `on` of each call, in order.

@@ -161,7 +161,7 @@ impl Daemon {
         };
         Ok(Self {
             node: Node::new(settings.for_core(), stored),
-            devices: Devices::new(&settings.plan),
+            devices: Devices::new(&settings.plan, settings.domain.node),
             settings,
             server,
             cmand,

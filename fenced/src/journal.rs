@@ -15,7 +15,8 @@ use crate::settings::Settings;
 
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    last_failure: String,
+    /// The error, and the victim if there was one.
+    last_failure: (String, Option<NodeId>),
     /// Victims whose current attempt is not logged, because many have failed before it.
     quiet: BTreeSet<NodeId>,
 }
@@ -23,7 +24,11 @@ pub(crate) struct Journal {
 impl Journal {
     /// The last error of this node's agents since a victim was fenced; empty if there is none.
     pub(crate) fn last_failure(&self) -> &str {
-        &self.last_failure
+        &self.last_failure.0
+    }
+
+    pub(crate) fn last_failed(&self) -> Option<NodeId> {
+        self.last_failure.1
     }
 
     pub(crate) fn record(&mut self, effect: &Effect, domain: &Domain, settings: &Settings) {
@@ -62,7 +67,7 @@ impl Journal {
             Effect::Cleared { node, record } => {
                 let (how, by) = (report::how(record.how), record.by);
                 tracing::info!(%node, name = name(node), %how, %by, "fenced");
-                self.last_failure.clear();
+                self.last_failure = (String::new(), None);
             }
             Effect::Returned { node, record } => log_false_success(*node, record, settings),
             Effect::Known => {
@@ -116,14 +121,14 @@ impl Journal {
                 if !self.quiet.contains(&node) {
                     tracing::error!(%node, name, %why, "fencing failed; retrying");
                 }
-                self.last_failure = format!("{name}: {why}");
+                self.last_failure = (format!("{name}: {why}"), Some(node));
             }
         }
     }
 
     pub(crate) fn record_unfencing_error(&mut self, why: String) {
         tracing::error!(%why, "cannot unfence this node; retrying");
-        self.last_failure = why;
+        self.last_failure = (why, None);
     }
 }
 

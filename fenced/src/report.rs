@@ -98,6 +98,8 @@ pub(crate) fn status(
         doing: String::new(),
         devices: Vec::new(),
         complaints: Vec::new(),
+        unfenceable: Vec::new(),
+        last_failed: None,
     }
 }
 

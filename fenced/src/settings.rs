@@ -63,7 +63,8 @@ impl Settings {
             let rank = |node: &Node| (Reverse(node.fence_priority), node.id);
             rank(other) < rank(own)
         };
-        let is_undefined = |node: &Node| config.fence.skip_undefined && !config.can_fence(node);
+        let is_undefined =
+            |node: &Node| config.fence.skip_undefined && !config.has_fence_method(node);
         let those = |is_meant: &dyn Fn(&Node) -> bool| {
             let nodes = config.nodes.iter().filter(|node| is_meant(node));
             nodes.map(|node| NodeId(node.id)).collect()

@@ -14,6 +14,8 @@ use toml_edit::Table;
 use toml_edit::TableLike;
 use toml_edit::Value;
 
+pub use nodes::selectors;
+
 /// Stands behind a list that nobody wrote.
 const REMARK: &str =
     " # maintained by cmand: the votes of these nodes count again when they rejoin";

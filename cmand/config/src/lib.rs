@@ -43,6 +43,7 @@ pub use changes::Change;
 pub use changes::changes;
 pub use changes::differ_only_in_votes;
 pub use edit::Edit;
+pub use edit::selectors;
 pub use fence::FenceDevice;
 pub use fence::FenceMethod;
 pub use fence::FenceUse;
@@ -355,9 +356,10 @@ impl Config {
             .any(Options::has_secrets)
     }
 
-    /// Whether a node has a fence method, including the one that `[watchdog]` adds.
+    /// Whether a node has a fence method, including the one that `[watchdog]` adds. Whether that
+    /// method can fence it depends on its agents; see `Plan::can_fence` in `fence-agent`.
     #[must_use]
-    pub fn can_fence(&self, node: &Node) -> bool {
+    pub fn has_fence_method(&self, node: &Node) -> bool {
         self.watchdog.is_some() || !node.fence.is_empty()
     }
 

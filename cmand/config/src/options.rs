@@ -20,6 +20,9 @@ const SWITCHES: [&str; 4] = ["yes", "on", "true", "false"];
 struct Value {
     text: String,
     is_secret: bool,
+    /// Its line, if it is from a secrets file.
+    line: Option<usize>,
+    is_name_secret: bool,
 }
 
 /// Options by name, in the order of names.
@@ -65,6 +68,8 @@ impl Options {
         let value = Value {
             text: text.to_owned(),
             is_secret: is_secret_too || is_secret(name),
+            line: None,
+            is_name_secret: false,
         };
         self.values.insert(name.to_owned(), value);
     }
@@ -86,14 +91,15 @@ impl Options {
     }
 
     /// Adds the options of a file, all of them secret: `name=value` lines, comments with `#`.
+    /// A value keeps its spaces, unless the line is written as `name = value`.
     ///
     /// # Errors
     /// The first line that is none of these; nothing was added then.
     pub fn add_secret_lines(&mut self, text: &str) -> Result<(), OptionsError> {
         let mut read = Vec::new();
-        for (at, line) in text.lines().enumerate() {
-            let line = line.trim_end_matches('\r');
-            if line.trim().is_empty() || line.starts_with('#') {
+        for (at, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+            let line = line.trim_start().trim_end_matches('\r');
+            if line.is_empty() || line.starts_with('#') {
                 continue;
             }
             let error = OptionsError { line: at + 1 };
@@ -103,12 +109,48 @@ impl Options {
                     is_one_option(name.trim(), value) && line.len() <= LINE_LIMIT
                 })
                 .ok_or(error)?;
-            read.push((name.trim(), value));
+            let is_spaced = name.ends_with(char::is_whitespace);
+            let value = Value {
+                text: if is_spaced { value.trim() } else { value }.to_owned(),
+                is_secret: true,
+                line: Some(at + 1),
+                is_name_secret: false,
+            };
+            read.push((name.trim().to_owned(), value));
         }
-        for (name, value) in read {
-            self.set(name, value, true);
-        }
+        self.values.extend(read);
         Ok(())
+    }
+
+    /// The first line of a secrets file that may not mean what it says, and why.
+    #[must_use]
+    pub fn ambiguity(&self) -> Option<(usize, &'static str)> {
+        let found = self.values.values().filter_map(|Value { text, line, .. }| {
+            let reason = if !text.is_empty() && text.trim_matches('=').is_empty() {
+                "looks like a bare password; write password=VALUE"
+            } else if text.trim() != text {
+                "has a space around its value; remove it, or put the value in double quotes"
+            } else if text.len() > 1 && text.starts_with('\'') && text.ends_with('\'') {
+                "has single quotes, which agents keep; use double quotes or none"
+            } else {
+                return None;
+            };
+            Some(((*line)?, reason))
+        });
+        found.min()
+    }
+
+    /// The line of an option that is from a secrets file.
+    #[must_use]
+    pub fn line_of(&self, name: &str) -> Option<usize> {
+        self.values.get(name)?.line
+    }
+
+    /// Makes the unknown names from a secrets file secret. One may be part of a bare password.
+    pub fn hide_names(&mut self, is_known: impl Fn(&str) -> bool) {
+        for (name, value) in &mut self.values {
+            value.is_name_secret = value.line.is_some() && !is_known(name);
+        }
     }
 
     /// Adds all options of `other`; they win.
@@ -165,7 +207,15 @@ impl Options {
 
     fn secrets(&self) -> impl Iterator<Item = &str> {
         let secret = self.values.values().filter(|value| value.is_secret);
-        let texts = secret.map(|value| value.text.trim());
+        let names = self
+            .values
+            .iter()
+            .filter(|(_, it)| it.is_name_secret)
+            .map(|(name, _)| name);
+        let texts = secret
+            .map(|value| &value.text)
+            .chain(names)
+            .map(|it| it.trim());
         // A switch in a file of secrets hides nothing, and every other word contains it.
         texts.filter(|text| text.len() > 1 && !SWITCHES.contains(&text.to_lowercase().as_str()))
     }
@@ -287,7 +337,7 @@ mod tests {
         let mut options = Options::default();
         let text = "# power of rack 4\n\nusername = admin\npassword=a=b c\r\n";
         options.add_secret_lines(text).unwrap();
-        assert_eq!(options.lines(), "password=a=b c\nusername= admin\n");
+        assert_eq!(options.lines(), "password=a=b c\nusername=admin\n");
         assert_eq!(options.open("username"), None, "all of it is secret");
         options.set("ssl", "1", true);
         options.set("lanplus", "on", true);
@@ -301,5 +351,24 @@ mod tests {
         assert_eq!(error, OptionsError { line: 2 });
         assert!(!error.to_string().contains("hunter2"));
         assert_eq!(none, Options::default());
+    }
+
+    #[test]
+    fn a_secrets_file_is_read_as_typed_or_questioned() {
+        let read = |text| {
+            let mut options = Options::default();
+            options.add_secret_lines(text).unwrap();
+            options
+        };
+        for text in ["\u{feff}password=x y", "  # note\n\tpassword = x y \r\n"] {
+            assert_eq!(read(text).lines(), "password=x y\n");
+            assert_eq!(read(text).ambiguity(), None);
+        }
+        for text in ["\nc2VjcmV0==", "\npassword= x", "\npassword='x'"] {
+            assert_eq!(read(text).ambiguity().unwrap().0, 2);
+        }
+        let mut bare = read("hunter=22\nusername=ada");
+        bare.hide_names(|name| name == "username");
+        assert_eq!(bare.scrub("username: hunter=22"), "username: ***=***");
     }
 }

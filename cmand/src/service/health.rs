@@ -114,7 +114,10 @@ pub(super) fn add_margins(
     health.indispensable = indispensable.filter_map(name).collect();
     // Two nodes survive one failure by fencing.
     let survives_one = core.quorate && health.indispensable.is_empty();
-    let unfenceable = config.nodes.iter().filter(|node| !config.can_fence(node));
+    let unfenceable = config
+        .nodes
+        .iter()
+        .filter(|node| !config.has_fence_method(node));
     health.detection_ms = config.cluster.detection_ms.into();
     health.losses_survived = margins.tolerated.max(survives_one.into());
     health.fencing_enabled = config.fence.enabled;

@@ -304,6 +304,7 @@ mod tests {
 
     fn method(name: &str, agent: &str) -> Method {
         let call = Call {
+            source: None,
             device: "d".into(),
             agent: agent.into(),
             options: Options::default(),

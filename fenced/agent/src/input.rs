@@ -76,6 +76,7 @@ impl Input<'_> {
             options.extend(layer);
         }
         self.extend_timeouts(&mut options);
+        options.hide_names(|name| self.metadata.is_none_or(|it| it.accepts(name)));
         options
     }
 

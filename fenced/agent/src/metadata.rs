@@ -285,12 +285,15 @@ impl Metadata {
     pub fn complaints(&self, options: &Options) -> Vec<String> {
         let given: BTreeSet<String> = options.names().map(normal).collect();
         let mut found = Vec::new();
-        for name in &given {
-            if !self.accepts(name) {
-                found.push(format!(
-                    "the agent does not know the option {name:?}; remove it, or correct its name"
-                ));
-            }
+        for name in options.names().filter(|it| !self.accepts(it)) {
+            // In a secrets file, the name may be part of a password.
+            let name = match options.line_of(name) {
+                Some(line) => format!("in line {line} of the secrets"),
+                None => format!("{:?}", normal(name)),
+            };
+            found.push(format!(
+                "the agent does not know the option {name}; remove it, or correct its name"
+            ));
         }
         for name in options.names() {
             let first = self.name_in(options, name).unwrap_or(name);

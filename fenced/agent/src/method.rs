@@ -235,6 +235,17 @@ impl Method {
         }
     }
 
+    /// The same, if the method works after any kind of failure. One that waits for a crash dump
+    /// does not.
+    #[must_use]
+    pub fn coverage(&self, known: &BTreeMap<String, Metadata>) -> Option<End> {
+        let needs_crash = self
+            .calls
+            .iter()
+            .any(|(call, _)| kind(call, known) == Kind::Crash);
+        self.end(known).filter(|_| !needs_crash)
+    }
+
     /// Whether the node is switched on again when it joins the cluster in another boot: every
     /// device that cuts it off sees to that.
     fn unfences_at_start(&self, known: &BTreeMap<String, Metadata>) -> bool {
@@ -302,6 +313,7 @@ mod tests {
     fn method(calls: &[(&str, Action)]) -> Method {
         let call = |(at, (agent, action)): (usize, &(&str, Action))| {
             let call = Call {
+                source: None,
                 device: format!("d{at}"),
                 agent: (*agent).to_owned(),
                 options: Options::default(),

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_rt::config::Action;
@@ -30,6 +32,7 @@ use crate::Metadata;
 use crate::MetadataError;
 use crate::Method;
 use crate::Purpose;
+use crate::Source;
 use crate::input::Input;
 use crate::validation::Validation;
 
@@ -56,6 +59,7 @@ struct Sources {
     nodes: Vec<Node>,
     /// Each with the options from its file and its credential.
     devices: Vec<(FenceDevice, Options)>,
+    credentials: Option<PathBuf>,
     quorum: Quorum,
     watchdog: Option<Watchdog>,
     /// Whether the cluster runs fenced.
@@ -77,16 +81,16 @@ pub struct Device {
 }
 
 impl Device {
-    /// The calls with which a node checks the device, each with a prefix for its error. A node
+    /// The calls with which a node checks the device, each with the node that it is about. A node
     /// never fences itself, and often cannot reach its own controller.
     #[must_use]
-    pub fn checks(&self, own: NodeId) -> Vec<(String, Call)> {
+    pub fn checks(&self, own: NodeId) -> Vec<(Option<(NodeId, String)>, Call)> {
         if self.uses.is_empty() {
-            return vec![(String::new(), self.call.clone())];
+            return vec![(None, self.call.clone())];
         }
         let others = self.uses.iter().filter(|(node, ..)| *node != own);
         others
-            .map(|(_, name, call)| (format!("for {name}: "), call.clone()))
+            .map(|(node, name, call)| (Some((*node, name.clone())), call.clone()))
             .collect()
     }
 }
@@ -107,6 +111,17 @@ fn locates_device(used: &FenceUse, input: &Input<'_>) -> bool {
 
 /// The options in which agents take the address of their device.
 const ADDRESSES: [&str; 2] = ["ip", "ipaddr"];
+
+impl Call {
+    /// The address of the device, or its name if the agent is told none.
+    #[must_use]
+    pub fn place(&self) -> &str {
+        ADDRESSES
+            .iter()
+            .find_map(|name| self.options.open(name))
+            .unwrap_or(&self.device)
+    }
+}
 
 /// A device that can be asked about a node.
 #[derive(Debug, Clone)]
@@ -158,6 +173,10 @@ impl Plan {
         let sources = Sources {
             nodes: config.nodes.clone(),
             devices,
+            credentials: match credentials {
+                Credentials::Here(directory) => directory.map(Path::to_owned),
+                Credentials::Elsewhere => None,
+            },
             quorum: config.quorum.clone(),
             watchdog: config.watchdog.clone(),
             is_enabled: config.fence.enabled,
@@ -179,7 +198,7 @@ impl Plan {
         let inputs: Vec<Input<'_>> = inputs.collect();
         let call = |used: &FenceUse, node: &Node| {
             let input = inputs.iter().find(|it| it.device.name == used.device)?;
-            let call = device_call(input.device, input.for_node(node, &used.options));
+            let call = self.sources.call(input, Some((node, &used.options)));
             Some((call, used.action.or(input.device.action)))
         };
         let methods = |node: &Node| {
@@ -207,7 +226,7 @@ impl Plan {
             for node in &self.sources.nodes {
                 let all = node.fence.iter().flat_map(|method| &method.devices);
                 for used in all.filter(|it| it.device == input.device.name) {
-                    let call = device_call(input.device, input.for_node(node, &used.options));
+                    let call = self.sources.call(input, Some((node, &used.options)));
                     let entry = (NodeId(node.id), node.name.clone(), call);
                     if locates_device(used, input) && !uses.contains(&entry) {
                         uses.push(entry);
@@ -216,7 +235,7 @@ impl Plan {
             }
             Device {
                 uses,
-                call: device_call(input.device, input.for_device()),
+                call: self.sources.call(input, None),
                 interval: (interval > 0).then(|| Duration::from_secs(interval)),
                 line: input.device.line,
             }
@@ -273,12 +292,14 @@ impl Plan {
     pub fn devices_of(&self, node: NodeId) -> BTreeSet<String> {
         let methods = self.methods.get(&node).into_iter().flatten();
         let calls = methods.flat_map(|method| &method.calls);
-        let place = |(call, _): &(Call, _)| {
-            let mut names = ADDRESSES.iter();
-            let address = names.find_map(|name| call.options.open(name));
-            address.unwrap_or(&call.device).to_owned()
-        };
-        calls.map(place).collect()
+        calls.map(|(call, _)| call.place().to_owned()).collect()
+    }
+
+    /// Whether a node has a method that fences it after any kind of failure.
+    #[must_use]
+    pub fn can_fence(&self, node: NodeId) -> bool {
+        let mut methods = self.methods.get(&node).into_iter().flatten();
+        self.sources.watchdog.is_some() || methods.any(|it| it.coverage(&self.known).is_some())
     }
 
     /// Each device that the methods of a node use, with the method's name, to be asked how the node
@@ -401,12 +422,28 @@ impl Plan {
     }
 }
 
-fn device_call(device: &FenceDevice, options: Options) -> Call {
-    Call {
-        device: device.name.clone(),
-        agent: device.agent.clone(),
-        options,
-        timeout: Duration::from_secs(u64::from(device.timeout_s)),
+impl Sources {
+    /// The call about a node with the options of its use, or else about the device.
+    fn call(&self, input: &Input<'_>, target: Option<(&Node, &Options)>) -> Call {
+        let device = input.device;
+        let source = || {
+            Arc::new(Source {
+                device: device.clone(),
+                credentials: self.credentials.clone(),
+                metadata: input.metadata.cloned(),
+                target: target.map(|(node, used)| (node.clone(), used.clone())),
+            })
+        };
+        Call {
+            device: device.name.clone(),
+            agent: device.agent.clone(),
+            options: target.map_or_else(
+                || input.for_device(),
+                |(node, used)| input.for_node(node, used),
+            ),
+            timeout: Duration::from_secs(u64::from(device.timeout_s)),
+            source: device.options_file.is_some().then(source),
+        }
     }
 }
 
@@ -518,7 +555,31 @@ mod tests {
         let plan = Plan::new(&config, None).unwrap();
         assert!(!format!("{plan:?}").contains("hunter2"));
         assert!(plan.devices[1].call.options.has_secrets());
+        let call = &plan.methods[&NodeId(1)][0].calls[0].0;
+        fs::write(&path, "password=changed\n").unwrap();
+        assert_eq!(
+            call.current_options().unwrap().lines(),
+            call.options.lines().replace("hunter2", "changed")
+        );
         fs::remove_file(&path).unwrap();
+        assert_eq!(call.current_options(), None);
+    }
+
+    #[test]
+    fn only_power_fabric_or_a_watchdog_can_fence_a_node() {
+        for (agents, can_fence) in [
+            (["fence_vm", "fence_heuristics_ping"], true),
+            (["fence_scsi", "fence_dummy"], true),
+            (["fence_heuristics_ping", "fence_dummy"], false),
+            (["fence_kdump", "fence_vm"], false),
+        ] {
+            let text = TEXT
+                .replace("fence_vm", agents[0])
+                .replace("fence_san", agents[1]);
+            let plan = |text: &str| Plan::of_checker(&cluster_rt::config::parse(text).unwrap());
+            assert_eq!(plan(&text).can_fence(NodeId(1)), can_fence, "{agents:?}");
+            assert!(plan(&(text + "[watchdog]")).can_fence(NodeId(1)));
+        }
     }
 
     /// A program of the system that prints this, whatever it is asked.

@@ -19,6 +19,7 @@ use tokio::process::Child;
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 
+use crate::Source;
 use crate::group;
 use crate::group::ControlGroup;
 use crate::metadata::Metadata;
@@ -70,6 +71,8 @@ pub struct Call {
     pub options: Options,
     /// How long one run may take.
     pub timeout: Duration,
+    /// Set if the device has an `options_file`, which each run reads again.
+    pub source: Option<Arc<Source>>,
 }
 
 /// How one run ended.
@@ -86,7 +89,8 @@ pub enum Outcome {
 /// Runs one agent to its end or its time limit. Dropping the future ends the run: its processes
 /// are killed.
 pub async fn run(call: &Call, action: Action) -> Outcome {
-    let options = &call.options;
+    let current = call.current_options();
+    let options = current.as_ref().unwrap_or(&call.options);
     let mut command = match command(&call.agent) {
         Ok(command) => command,
         Err(error) => return Outcome::Failure(error),

@@ -19,6 +19,7 @@ use fence_device::Complaint;
 use fence_device::Severity;
 
 use crate::Call;
+use crate::End;
 use crate::Kind;
 use crate::Metadata;
 use crate::Method;
@@ -141,7 +142,11 @@ impl Validation<'_> {
             .methods(node)
             .flat_map(|(_, method)| self.fencing(method));
         let kinds: Vec<Kind> = calls.map(|(_, kind)| kind).collect();
-        if kinds.contains(&Kind::Power) || self.has_watchdog || self.nodes.len() == 1 {
+        let ends = Vec::from_iter(
+            self.methods(node)
+                .filter_map(|(_, it)| it.coverage(self.known)),
+        );
+        if ends.contains(&End::Boot) || self.has_watchdog || self.nodes.len() == 1 {
             return None;
         }
         let (name, line) = (&node.name, node.fence.first().map_or(0, |first| first.line));
@@ -157,7 +162,7 @@ impl Validation<'_> {
                 _ => Complaint::warning(line, message),
             });
         }
-        if kinds.contains(&Kind::Fabric) {
+        if !ends.is_empty() {
             return None;
         }
         let has = if kinds.contains(&Kind::Crash) {

@@ -104,6 +104,9 @@ pub struct Why {
     /// Milliseconds until this node's next attempt; null if another node handles it, or an attempt
     /// is in progress.
     pub next_ms: Option<u64>,
+    /// A request about the node cannot be withdrawn, and has not taken effect.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unagreed: bool,
     /// Names of the methods in the order in which the next run tries them.
     pub methods: Vec<String>,
     /// How the node was last cleared as a victim, if the history still has it.

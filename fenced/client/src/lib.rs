@@ -399,6 +399,12 @@ pub struct Status {
     /// Errors in the fencing configuration on this node, one line each.
     #[serde(default)]
     pub complaints: Vec<String>,
+    /// Names of the nodes that no method fences after every kind of failure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfenceable: Vec<String>,
+    /// The victim of the attempt in `last_failure`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failed: Option<NodeId>,
 }
 
 /// The two halves of a subscriber's connection.

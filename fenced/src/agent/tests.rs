@@ -15,6 +15,7 @@ use super::*;
 /// A method whose only device ends as a program of the system does.
 fn method(name: &str, agent: &str) -> Method {
     let call = Call {
+        source: None,
         device: "test".into(),
         agent: agent.into(),
         options: Options::default(),
@@ -281,18 +282,14 @@ async fn a_watched_device_is_reported_with_what_it_said() {
     plan.devices.push(device);
     agents.watch(&plan, NodeId(1));
     let Some(Report::Device {
-        device: name,
-        result,
+        device: name, failures,
         ..
     }) = agents.next().await
     else {
         panic!("the device's answer")
     };
     assert_eq!(name, "test");
-    assert!(result.unwrap_err().contains("exit status: 1"));
-    plan.devices[0].call.agent = "true".into();
+    assert!(failures[&None].contains("exit status: 1")); plan.devices[0].call.agent = "true".into();
     agents.watch(&plan, NodeId(1));
-    let Some(Report::Device { result: Ok(()), .. }) = agents.next().await else {
-        panic!("it answers")
-    };
+    let Some(Report::Device { failures, .. }) = agents.next().await else { panic!("it answers") }; assert!(failures.is_empty());
 }

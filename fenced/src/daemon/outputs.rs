@@ -129,7 +129,7 @@ impl Daemon {
         settings.complain();
         self.agents.watch(&settings.plan, settings.domain.node);
         self.agents.set_watchdog(settings.watchdog.clone());
-        self.devices = Devices::new(&settings.plan);
+        self.devices = Devices::new(&settings.plan, settings.domain.node);
         let previous = std::mem::replace(&mut self.settings, *settings);
         if self.settings.storage.scheme != previous.storage.scheme {
             self.storage.reconfigure(&previous);

@@ -31,6 +31,11 @@ impl Daemon {
         (status.doing, status.devices) = (self.doing(None), self.devices.all());
         self.update_reservation_devices(&mut status.devices);
         status.complaints = Vec::from_iter(self.settings.plan.errors().map(ToString::to_string));
+        let unfenceable = names
+            .iter()
+            .filter(|(node, _)| !self.settings.plan.can_fence(**node));
+        status.unfenceable = unfenceable.map(|(_, name)| name.clone()).collect();
+        status.last_failed = self.journal.last_failed();
         if self.node.awaits_unfencing() && !status.last_failure.is_empty() {
             let text = "this node is not unfenced yet; see `fence_tool ls`";
             status.complaints.push(text.to_owned());
@@ -144,6 +149,7 @@ impl Daemon {
             doing,
             failure,
             next_ms: domain.due(node).map(|due| due.since(now)),
+            unagreed: false,
             methods: self.tried(node),
             last: last.map(|entry| self.past(entry)),
         };
@@ -153,10 +159,12 @@ impl Daemon {
                 reason: reason.clone(),
                 wait: Wait::Quorum,
                 doing: format!("{UNAGREED} the request to fence it"),
+                unagreed: true,
                 ..why
             },
             Some(Undelivered::Acknowledgement) if why.victim => Why {
                 doing: format!("{UNAGREED} an operator's acknowledgement"),
+                unagreed: true,
                 ..why
             },
             Some(_) | None => why,

@@ -70,8 +70,12 @@ impl Daemon {
             Report::Settings { version, settings } => {
                 return self.reload.prepared(version, settings);
             }
-            Report::Device { device, at, result } => {
-                let changed = self.devices.record(&device, at, result)?;
+            Report::Device {
+                device,
+                at,
+                failures,
+            } => {
+                let changed = self.devices.record(&device, at, failures)?;
                 self.publish_device(&changed);
             }
             Report::Tested {

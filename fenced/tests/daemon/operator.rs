@@ -117,7 +117,7 @@ async fn a_command_that_is_refused_without_quorum_does_nothing_after_the_repair(
     let fenced_client::Reply::Why(why) = lab.answer(why).await else {
         panic!("another reply")
     };
-    assert!(why.victim && why.doing.starts_with(fenced_client::UNAGREED));
+    assert!(why.victim && why.unagreed && why.doing.starts_with(fenced_client::UNAGREED));
     lab.cmand.say(accusation);
     lab.until(1, &[3]).await;
 }

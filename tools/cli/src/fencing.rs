@@ -77,7 +77,7 @@ pub fn agree(
     );
     let name = &why.name;
     let has_taken_effect = why.victim == matches!(request, Request::Fence { .. });
-    if has_taken_effect || why.doing.starts_with(fenced_client::UNAGREED) {
+    if has_taken_effect || why.unagreed {
         bail!(
             "{late}, but the operation has begun and cannot be withdrawn; `fence_tool why {name}` \
              shows it"

@@ -167,7 +167,7 @@ impl Goal<'_> {
                 return Err(Obstacle::Member(member.name.clone()));
             }
         }
-        let can_fence = |node: &Node| self.text.is_some() && new.can_fence(node);
+        let can_fence = |node: &Node| self.text.is_some() && new.has_fence_method(node);
         check_added_nodes(old, new, can_fence).map_err(Obstacle::Invalid)?;
         let (old, new) = (old.quorum_rule(), new.quorum_rule());
         if old == new {

@@ -162,6 +162,8 @@ pub(crate) mod tests {
             doing: "n2: method power: device pdu: off".into(),
             devices: vec![device("pdu", 60, true), device("san", 0, false)],
             complaints: Vec::new(),
+            unfenceable: Vec::new(),
+            last_failed: None,
         }
     }
 

@@ -14,10 +14,11 @@ impl Edit {
     /// Adds a `[[node]]` without addresses, with the fence methods of the last node.
     ///
     /// An option that has that node's name gets the new name, and one that all nodes share is kept.
-    /// `own` has the values of the others, such as the address of a management controller.
+    /// `own` has the values of the others, such as the address of a management controller. Its
+    /// keys are [`selectors`].
     ///
     /// # Errors
-    /// `own` lacks an option, or has one that no method uses.
+    /// `own` lacks an option, has one that no method uses, or is ambiguous.
     pub fn add_node(
         &mut self,
         (id, name): (u32, &str),
@@ -28,31 +29,46 @@ impl Edit {
         let all = Vec::from_iter(nodes.iter().map(|it| inline(it.get("fence"))));
         let model = nodes.iter().last().and_then(|it| it.get("name")?.as_str());
         let mut methods = all.last().cloned().flatten();
-        let mut unused = own.clone();
+        let devices = Vec::from_iter(
+            methods
+                .iter_mut()
+                .flat_map(uses)
+                .map(|it| it.get("device").map(plain).unwrap_or_default()),
+        );
+        // For each key of `own`, the other nodes' values of the option that it has set.
+        let mut applied = BTreeMap::new();
         for (place, used) in methods.iter_mut().flat_map(uses).enumerate() {
             for (key, value) in used.iter_mut() {
                 let (key, text) = (key.get(), plain(value));
-                let has_it = |other: &Option<Value>| {
-                    let mut other = other.clone();
+                let others = Vec::from_iter(all.iter().cloned().map(|mut other| {
                     let used = other.iter_mut().flat_map(uses).nth(place);
-                    used.and_then(|it| it.get(key)).map(plain) == Some(text.clone())
-                };
-                let is_shared = all.iter().all(has_it);
-                if key == "device" && is_shared {
+                    used.and_then(|it| it.get(key)).map(plain)
+                }));
+                let is_shared = others.iter().all(|it| it.as_ref() == Some(&text));
+                let selectors = selectors(&devices, place, key);
+                let is_repeated = devices.iter().filter(|it| **it == devices[place]).count() > 1;
+                let exact = &selectors[usize::from(!is_repeated) + usize::from(devices.len() == 1)];
+                let given = selectors.iter().find_map(|it| own.get_key_value(it));
+                if key == "device" && is_shared && given.is_none_or(|it| it.0 != exact) {
                     continue;
-                } else if let Some(given) = own.get(key) {
+                } else if let Some((selector, given)) = given {
+                    if *applied.entry(selector).or_insert(others.clone()) != others {
+                        return Err(format!(
+                            "each node has several values for {selector}; give each its own option, \
+                             such as --each {exact}=VALUE"
+                        ));
+                    }
                     *value = given.into();
-                    unused.remove(key);
                 } else if Some(text.as_str()) == model {
                     *value = name.into();
                 } else if key != "action" && (all.len() == 1 || !is_shared) {
                     return Err(format!(
-                        "each node has its own {key} for fencing; add --each {key}=VALUE"
+                        "each node has its own {key} for fencing; add --each {exact}=VALUE"
                     ));
                 }
             }
         }
-        if let Some(key) = unused.keys().next() {
+        if let Some(key) = own.keys().find(|it| !applied.contains_key(it)) {
             return Err(format!(
                 "the other nodes' fence methods have no option {key}"
             ));
@@ -76,12 +92,41 @@ impl Edit {
         }
     }
 
+    /// Sets `lease_ms` in `[watchdog]`.
+    pub fn set_lease(&mut self, lease_ms: u32) {
+        if let Some(watchdog) = self.section("watchdog") {
+            super::set(watchdog, "lease_ms", i64::from(lease_ms).into());
+        }
+    }
+
+    /// Whether the text has a `config_version`.
+    #[must_use]
+    pub fn has_version(&self) -> bool {
+        self.document
+            .get("cluster")
+            .is_some_and(|it| it.get("config_version").is_some())
+    }
+
     /// Sets `config_version`. The text of an edit has the next one.
     pub fn follow_version(&mut self, version: u32) {
         if let Some(cluster) = self.section("cluster") {
             super::set(cluster, "config_version", i64::from(version).into());
         }
     }
+}
+
+/// The names of an option, from the most specific: `DEVICE.N.KEY`, `DEVICE.KEY` and `KEY`.
+///
+/// `devices` has the device of each use in a node's methods, and `place` is the option's use.
+#[must_use]
+pub fn selectors(devices: &[String], place: usize, key: &str) -> [String; 3] {
+    let device = &devices[place];
+    let number = devices[..=place].iter().filter(|it| *it == device).count();
+    [
+        format!("{device}.{number}.{key}"),
+        format!("{device}.{key}"),
+        key.to_owned(),
+    ]
 }
 
 /// Tables keep their place in the document when they are copied, and values do not.

@@ -31,6 +31,7 @@ fn call(name: &str, text: &str) -> Call {
     options.set("plug", "a=b c", false);
     options.set("password", "hunter2", false);
     Call {
+        source: None,
         device: "test".into(),
         agent: script(name, text).to_str().unwrap().into(),
         options,

@@ -179,7 +179,7 @@ pub(super) fn adopt(options: &Options) -> Result<()> {
 /// Refuses changes after which the old fencing would not work. No member validates an adopted file.
 fn check_fencing(old: &Config, new: &Config) -> Result<()> {
     check_added_nodes(old, new, |_| false).map_err(anyhow::Error::msg)?;
-    for node in old.nodes.iter().filter(|it| old.can_fence(it)) {
+    for node in old.nodes.iter().filter(|it| old.has_fence_method(it)) {
         let (id, was) = (node.id, &node.name);
         let name = new.node(id).map_or(was, |it| &it.name);
         ensure!(

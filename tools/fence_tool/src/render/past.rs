@@ -244,6 +244,7 @@ mod tests {
                       was killed"
                 .into(),
             next_ms: Some(1_900),
+            unagreed: false,
             methods: vec!["power".into(), "san".into()],
             last: Some(fenced()),
         };

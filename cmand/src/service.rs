@@ -7,10 +7,12 @@
 mod disk_check;
 mod executor;
 mod fencing;
+mod file_check;
 mod file_thread;
 mod groups;
 mod health;
 mod heuristics;
+mod incidents;
 mod journal;
 mod peers;
 mod ports;
@@ -56,6 +58,8 @@ use tokio::time::Instant;
 
 use self::disk_check::DiskCheck;
 use self::executor::Executor;
+use self::file_check::FileCheck;
+use self::incidents::Incidents;
 use self::peers::Peers;
 use crate::args::Args;
 use crate::clock::clock;
@@ -112,6 +116,8 @@ struct Service<'a> {
     timelines: Timelines,
     peers: Peers,
     disk_check: DiskCheck,
+    file_check: FileCheck,
+    incidents: Incidents,
     witness: Witness,
     changes: Changes<Config>,
     executor: Executor,
@@ -150,6 +156,8 @@ pub(crate) async fn run(
         timelines: Timelines::new(setup.me, &setup.args.socket),
         peers: Peers::new(setup.me, &setup.args.socket),
         disk_check: DiskCheck::new(),
+        file_check: FileCheck::new(&setup.args.config),
+        incidents: Incidents::default(),
         programs: Programs::new(setup.me, &setup.args.socket),
         setup,
         ports: Ports { server, core },
@@ -256,6 +264,10 @@ impl Service<'_> {
             Some(warnings) = self.peers.next() => self.ports.core.put(Command::Warnings(warnings)),
             () = sleep_until(Some(self.disk_check.due())) => {
                 self.disk_check.start(&self.setup.memory);
+            }
+            () = self.file_check.due() => {
+                let active = self.changes.active();
+                self.file_check.start(&active.settings, &active.text, &self.changes.key().0);
             }
             Some(it) = self.programs.next() => self.programs.handle_request(&self.ports.core, it),
         }
@@ -489,6 +501,7 @@ impl Service<'_> {
                     return Ok(());
                 }
                 self.journal.record(&effect, self.setup.me, file);
+                self.incidents.record(clock(), self.setup.me, &effect);
                 self.executor.put(executor::Input::Effect(effect.clone()));
                 self.handle_effect(effect)?;
                 self.run_changes()?;
@@ -632,9 +645,11 @@ impl Service<'_> {
         }
         if matches!(request, Request::Health) {
             warnings.extend(realtime::refusal().map(|it| (Topic::Scheduling, it)));
+            warnings.extend(self.file_check.warnings());
+            warnings.extend(self.incidents.warning(clock(), self.config()));
             let mut health = Health {
                 warnings,
-                silences: self.journal.silences(),
+                silences: self.incidents.silences(clock()),
                 peers: self.peers.warnings(),
                 failed_daemons: self.groups.failed_daemons(),
                 ..Health::default()

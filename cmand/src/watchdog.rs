@@ -297,12 +297,17 @@ impl Holder {
                 if matches!(status.phase, Phase::Lapsed | Phase::Poisoned) {
                     warnings.push((Topic::Lease, format!("the watchdog is {}", status.phase)));
                 }
-                warnings.extend(
-                    status
-                        .warnings
-                        .iter()
-                        .map(|it| (Topic::Watchdog, it.clone())),
-                );
+                // A holder that reports no driver is too old to report its disks.
+                let faulty = status.disks.iter().filter_map(|it| it.warning()).count();
+                for (place, text) in status.warnings.iter().enumerate() {
+                    let is_driver = status.driver.is_some() && place >= faulty;
+                    let topic = if is_driver {
+                        Topic::WatchdogDriver
+                    } else {
+                        Topic::Watchdog
+                    };
+                    warnings.push((topic, text.clone()));
+                }
             }
             Err(error) => warnings.push((
                 Topic::Lease,

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! cmand's input to the health checks.
 
+use std::path::Path;
+
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -8,7 +10,7 @@ use serde::Serialize;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Health {
-    /// The entries of [`crate::Status::troubles`], and any refusal of real-time scheduling.
+    /// The entries of [`crate::Status::troubles`], and the warnings that only health shows.
     pub warnings: Vec<(Topic, String)>,
     /// The silence after which a node counts as failed.
     pub detection_ms: u64,
@@ -95,7 +97,32 @@ pub enum Topic {
     FenceConfig,
     /// Real-time scheduling was refused.
     Scheduling,
+    /// A weakness of the watchdog's driver, which does not endanger the lease.
+    WatchdogDriver,
+    /// `cluster.toml` differs from the active configuration.
+ConfigFile,
+/// The key file lacks the key in use.
+KeyFile,
+/// A fence device's `options_file` is unusable.
+SecretsFile,
+/// The witness's heuristics program. The witness itself stays usable.
+    Heuristics,
+    /// Another cluster of the same name sends packets to this node.
+    SecondCluster,
     /// A topic that this release does not know.
     #[serde(other)]
     Other,
+}
+
+/// groupd's warnings, each with the name of its health check. `cmand` is cmand's socket.
+///
+/// groupd has no public socket, so it keeps files with lines of `CHECK MESSAGE`.
+#[must_use]
+pub fn groupd_warnings(cmand: &Path) -> Vec<(String, String)> {
+    let files = ["groupd.warnings", "groupd.memory"].map(|name| cmand.with_file_name(name));
+    let text = String::from_iter(files.iter().flat_map(std::fs::read_to_string));
+    let lines = text.lines().filter_map(|it| it.split_once(' '));
+    lines
+        .map(|(check, text)| (check.to_owned(), text.to_owned()))
+        .collect()
 }

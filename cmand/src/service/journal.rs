@@ -1,45 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Derives the public events from the core's effects, and remembers late heartbeats.
+//! Derives the public events from the core's effects.
 #![expect(
     clippy::wildcard_enum_match_arm,
     reason = "an event is private unless it is listed"
 )]
-
-use std::collections::BTreeMap;
 
 use cluster_rt::config::Config;
 use cluster_rt::events::Event;
 use cluster_rt::events::Kind;
 use cluster_rt::events::publish;
 use cmand_client::Departure;
-use cmand_client::health::Silence;
 use cmand_core::Effect;
 use cmand_core::Event as Core;
-use cmand_core::Instant;
 use cmand_core::NodeId;
 use cmand_core::View;
 use cmand_core::changes;
 use cmand_core::changes::File;
 
-use crate::clock::clock;
-
 #[derive(Default)]
 pub(super) struct Journal {
     is_quorate: bool,
-    /// The end and the length of each node's latest silence.
-    silences: BTreeMap<NodeId, (Instant, u64)>,
 }
 
 impl Journal {
-    pub(super) fn silences(&self) -> Vec<Silence> {
-        let silence = |(&node, &(at, silent_ms))| Silence {
-            node,
-            silent_ms,
-            age_ms: clock().since(at),
-        };
-        self.silences.iter().map(silence).collect()
-    }
-
     pub(super) fn record(&mut self, effect: &Effect, me: NodeId, file: &File<Config>) {
         let (kind, node, text) = match effect {
             Effect::View(view) => return record_view(view, file),
@@ -63,22 +46,16 @@ impl Journal {
             }
             Effect::Event(Core::HeartbeatLate {
                 node, silent_ms, ..
-            }) => {
-                self.silences.insert(*node, (clock(), *silent_ms));
-                (
-                    Kind::HeartbeatLate,
-                    *node,
-                    format!("was silent for {silent_ms} ms"),
-                )
-            }
-            Effect::Event(Core::Paused { paused_ms }) => {
-                self.silences.insert(me, (clock(), *paused_ms));
-                (
-                    Kind::HeartbeatLate,
-                    me,
-                    format!("was paused for {paused_ms} ms"),
-                )
-            }
+            }) => (
+                Kind::HeartbeatLate,
+                *node,
+                format!("was silent for {silent_ms} ms"),
+            ),
+            Effect::Event(Core::Paused { paused_ms }) => (
+                Kind::HeartbeatLate,
+                me,
+                format!("was paused for {paused_ms} ms"),
+            ),
             Effect::Event(event) => return record_verbatim(event),
             _ => return,
         };

@@ -153,11 +153,9 @@ async fn collect(cmand: &Path) -> Option<Warnings> {
             Some(_) | None => all.push((Topic::Daemon, "fenced does not answer".to_owned())),
         }
     }
-    let groupd = std::fs::read_to_string(cmand.with_file_name("groupd.warnings"));
-    for line in groupd.unwrap_or_default().lines() {
-        let mismatch = line.strip_prefix("CONFIG_MISMATCH ");
-        all.extend(mismatch.map(|it| (Topic::Config, it.to_owned())));
-    }
+    let groupd = cmand_client::health::groupd_warnings(cmand).into_iter();
+    let mismatches = groupd.filter(|(check, _)| check == "CONFIG_MISMATCH");
+    all.extend(mismatches.map(|(_, text)| (Topic::Config, text)));
     all.splice(..0, failed.iter().map(|name| down(name)));
     Some(all)
 }

@@ -92,11 +92,7 @@ mod tests {
         let message = "a|b=1\nCLUSTER OK\u{1b}\u{9b}".to_owned();
         let report = Report {
             status: Severity::Critical,
-            checks: vec![Finding {
-                check: Check::ALL[0],
-                message,
-                peer: None,
-            }],
+            checks: vec![Check::ALL[0].fails(message)],
             watchdog: None,
         };
         let mut out = Vec::new();

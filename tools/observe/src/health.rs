@@ -2,6 +2,9 @@
 //! The health checks, as a pure function of a [`Snapshot`].
 
 mod checks;
+mod finding;
+
+use std::collections::BTreeSet;
 
 use cluster_rt::daemons::Daemon;
 use cmand_client::Membership;
@@ -10,8 +13,6 @@ use cmand_client::health::Topic;
 use dlm_controld_client::Lockspace;
 use dlm_controld_client::Wait;
 use fenced_client::storage;
-use schemars::JsonSchema;
-use serde::Serialize;
 
 use crate::daemon::Cause;
 use crate::daemon::Unavailable;
@@ -22,6 +23,8 @@ use crate::snapshot::Snapshot;
 
 pub use checks::Check;
 pub use checks::Severity;
+pub use finding::Finding;
+pub use finding::Subject;
 
 /// How long a late heartbeat is reported: several rounds of a typical monitoring system.
 const SILENCE_MEMORY_MS: u64 = 15 * 60 * 1000;
@@ -31,19 +34,6 @@ const FALSE_SUCCESS_MEMORY_S: u64 = 24 * 60 * 60;
 
 /// A mount that takes longer is reported. Replaying large journals takes seconds.
 const MOUNT_PATIENCE_S: u64 = 30;
-
-/// A failed check. One check can fail several times, for example once for each link.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub struct Finding {
-    /// The check.
-    #[serde(flatten)]
-    pub check: Check,
-    /// What is wrong. It can quote a fence agent, so escape it.
-    pub message: String,
-    /// The name of the other member that reports the problem; absent for this node's findings.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub peer: Option<String>,
-}
 
 /// Runs all checks, and returns the failures in the order of [`Check::ALL`].
 #[must_use]
@@ -87,10 +77,10 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
             }
         }
     }
-    for (name, message) in snapshot.groupd.lines().filter_map(|it| it.split_once(' ')) {
-        let check = Check::ALL.iter().find(|check| check.name == name);
-        found.add(*check.unwrap_or(&Check::OTHER_WARNING), message);
+    for (name, message) in &snapshot.groupd {
+        found.add(Check::named(name), message);
     }
+    found.unfenceable(snapshot, health);
     found.file_systems(&snapshot.file_systems);
     found
         .0
@@ -123,23 +113,34 @@ pub fn lockspace_problem(lockspace: &Lockspace) -> Option<(Check, &'static str)>
     })
 }
 
+fn of_topic(topic: Topic, message: &str) -> Finding {
+    let files = [Topic::ConfigFile, Topic::KeyFile, Topic::SecretsFile, Topic::Heuristics];
+let driver = (topic == Topic::WatchdogDriver).then_some(Subject::WatchdogDriver);
+let subject = driver.or(files.contains(&topic).then_some(Subject::Files));
+    Finding {
+        subject,
+        ..check_of(topic).fails(message)
+    }
+}
+
 fn check_of(topic: Topic) -> Check {
     match topic {
+        Topic::SecondCluster => Check::SECOND_CLUSTER,
         Topic::Eviction => Check::EVICTION_RISK,
         Topic::Storage => Check::STATE_FILE,
         Topic::Admission => Check::NODE_DOWN,
         Topic::Module => Check::MODULE_MISSING,
         Topic::Link => Check::LINK_DOWN,
         Topic::Mtu => Check::LINK_MTU,
-        Topic::Key => Check::KEY_MISMATCH,
+        Topic::Key | Topic::KeyFile => Check::KEY_MISMATCH,
         Topic::Votes => Check::QUORUM_MARGIN,
-        Topic::Config => Check::CONFIG_MISMATCH,
-        Topic::Witness => Check::WITNESS_UNAVAILABLE,
-        Topic::Watchdog => Check::WATCHDOG_DEGRADED,
+        Topic::Config | Topic::ConfigFile => Check::CONFIG_MISMATCH,
+        Topic::Witness | Topic::Heuristics => Check::WITNESS_UNAVAILABLE,
+        Topic::Watchdog | Topic::WatchdogDriver => Check::WATCHDOG_DEGRADED,
         Topic::Lease => Check::WATCHDOG_LEASE,
         Topic::Daemon => Check::DAEMON_DOWN,
         Topic::FenceDevice => Check::FENCE_DEVICE_FAILING,
-        Topic::FenceConfig => Check::FENCE_CONFIG,
+        Topic::FenceConfig | Topic::SecretsFile => Check::FENCE_CONFIG,
         Topic::Scheduling => Check::REALTIME_REFUSED,
         Topic::Other => Check::OTHER_WARNING,
     }
@@ -149,12 +150,18 @@ struct Findings(Vec<Finding>);
 
 impl Findings {
     fn add(&mut self, check: Check, message: impl Into<String>) {
-        let message = message.into();
-        self.0.push(Finding {
-            check,
-            message,
-            peer: None,
-        });
+        self.0.push(check.fails(message.into()));
+    }
+
+    fn add_about(
+        &mut self,
+        check: Check,
+        subject: fn(String) -> Subject,
+        name: &str,
+        text: String,
+    ) {
+        self.0
+            .push(check.fails(text).about(subject(name.to_owned())));
     }
 
     fn add_all(&mut self, check: Check, messages: &[String]) {
@@ -187,11 +194,21 @@ impl Findings {
         for node in &cmand.nodes {
             if node.expelled {
                 let text = format!("{} is expelled and still runs; it must be reset", node.name);
-                self.add(Check::NODE_DOWN, text);
+                self.add_about(Check::NODE_DOWN, Subject::Node, &node.name, text);
             } else if !node.heard {
-                self.add(Check::NODE_DOWN, format!("{} is unreachable", node.name));
+                self.add_about(
+                    Check::NODE_DOWN,
+                    Subject::Node,
+                    &node.name,
+                    format!("{} is unreachable", node.name),
+                );
             } else if !node.member && status.quorate {
-                self.add(Check::NODE_DOWN, format!("{} is not a member", node.name));
+                self.add_about(
+                    Check::NODE_DOWN,
+                    Subject::Node,
+                    &node.name,
+                    format!("{} is not a member", node.name),
+                );
             }
         }
         if let Some(window) = &status.maintenance {
@@ -209,7 +226,7 @@ impl Findings {
             return self.add_all(Check::OTHER_WARNING, &status.troubles);
         };
         for (topic, message) in &health.warnings {
-            self.add(check_of(*topic), message);
+            self.0.push(of_topic(*topic, message));
         }
         let private = Daemon::ALL
             .into_iter()
@@ -228,10 +245,10 @@ impl Findings {
         for warning in &health.peers {
             let is_sender = |it: &&cmand_client::Node| it.node == warning.node && it.heard;
             if let Some(node) = cmand.nodes.iter().find(is_sender) {
+                let text = format!("{} reports: {}", node.name, warning.message);
                 self.0.push(Finding {
-                    check: check_of(warning.topic),
-                    message: format!("{} reports: {}", node.name, warning.message),
                     peer: Some(node.name.clone()),
+                    ..of_topic(warning.topic, &text)
                 });
             }
         }
@@ -245,10 +262,7 @@ impl Findings {
                 format!("quorum is lost if {names} fails"),
             );
         }
-        if health.fencing_enabled && nodes.len() > 1 && !health.unfenceable.is_empty() {
-            let names = health.unfenceable.join(", ");
-            self.add(Check::FENCE_CONFIG, format!("no fence method for {names}"));
-        }
+
         for silence in health
             .silences
             .iter()
@@ -270,7 +284,23 @@ impl Findings {
                 longest_ms.max(silence.silent_ms),
                 health.detection_ms
             );
-            self.add(Check::HEARTBEAT_MARGIN, text);
+            self.add_about(Check::HEARTBEAT_MARGIN, Subject::Node, &node.name, text);
+        }
+    }
+
+    /// cmand knows the nodes without a method, and fenced also those whose methods are not enough.
+    fn unfenceable(&mut self, snapshot: &Snapshot, health: Option<&Health>) {
+        if !snapshot.cmand.as_ref().is_ok_and(|it| it.nodes.len() > 1) {
+            return;
+        }
+        let bare = health
+            .iter()
+            .filter(|it| it.fencing_enabled)
+            .flat_map(|it| &it.unfenceable);
+        let uncovered = snapshot.fenced.iter().flat_map(|it| &it.status.unfenceable);
+        for name in BTreeSet::from_iter(bare.chain(uncovered)) {
+            let text = format!("no fence method for {name} works after every kind of failure");
+            self.add_about(Check::FENCE_CONFIG, Subject::Node, name, text);
         }
     }
 
@@ -285,13 +315,10 @@ impl Findings {
             if node.victim || status.tie.is_some_and(|tie| tie.node == node.node) {
                 let reason = if node.victim { &node.reason } else { "tie" };
                 let mut text = format!("{} must be fenced ({reason})", node.name);
-                if let Some(error) = status
-                    .last_failure
-                    .strip_prefix(&format!("{}: ", node.name))
-                {
-                    text += &format!("; the last attempt failed: {error}");
+                if status.last_failed == Some(node.node) {
+                    text += &format!("; the last attempt failed: {}", status.last_failure);
                 }
-                self.add(Check::FENCE_PENDING, text);
+                self.add_about(Check::FENCE_PENDING, Subject::Node, &node.name, text);
             }
             // The time is from another node's clock, which may be ahead.
             let mut refuted = history
@@ -299,7 +326,7 @@ impl Findings {
                 .filter(|it| it.refuted && it.node == node.node);
             if refuted.any(|it| it.at.abs_diff(now_s) < FALSE_SUCCESS_MEMORY_S) {
                 let text = format!("{} was still running after it was fenced", node.name);
-                self.add(Check::FENCE_FALSE_SUCCESS, text);
+                self.add_about(Check::FENCE_FALSE_SUCCESS, Subject::Node, &node.name, text);
             }
         }
     }
@@ -322,9 +349,8 @@ impl Findings {
                 .map(|it| format!("{it} reports: {message}"))
                 .unwrap_or(message);
             self.0.push(Finding {
-                check,
-                message,
                 peer,
+                ..check.fails(message)
             });
         }
     }
@@ -335,10 +361,10 @@ impl Findings {
             let name = &device.name;
             if device.at == 0 {
                 let text = format!("device {name} has not been tested from this node");
-                self.add(Check::FENCE_DEVICE_UNTESTED, text);
+                self.add_about(Check::FENCE_DEVICE_UNTESTED, Subject::Device, name, text);
             } else if !device.answers && self.0.iter().all(|it| it.message != device.failure) {
                 let text = format!("device {name}: {}", device.failure);
-                self.add(Check::FENCE_DEVICE_FAILING, text);
+                self.add_about(Check::FENCE_DEVICE_FAILING, Subject::Device, name, text);
             }
         }
     }
@@ -362,11 +388,21 @@ impl Findings {
 
     fn lockspace(&mut self, lockspace: &Lockspace) {
         if let Some((check, state)) = lockspace_problem(lockspace) {
-            self.add(check, format!("lockspace {} {state}", lockspace.name));
+            self.add_about(
+                check,
+                Subject::Lockspace,
+                &lockspace.name,
+                format!("lockspace {} {state}", lockspace.name),
+            );
         }
         if lockspace.plocks_full {
             let text = format!("lockspace {} refuses new POSIX locks", lockspace.name);
-            self.add(Check::POSIX_LOCK_LIMIT, text);
+            self.add_about(
+                Check::POSIX_LOCK_LIMIT,
+                Subject::Lockspace,
+                &lockspace.name,
+                text,
+            );
         }
     }
 }

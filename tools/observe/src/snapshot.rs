@@ -38,8 +38,8 @@ pub struct Snapshot {
     pub cmand: Result<Cmand, Unavailable>,
     /// Fencing.
     pub fenced: Result<Fenced, Unavailable>,
-    /// groupd's warnings. Each line has the name of a check and a message.
-    pub groupd: String,
+    /// groupd's warnings, each with the name of its check.
+    pub groupd: Vec<(String, String)>,
     /// Lockspaces.
     pub dlm_controld: Result<DlmControld, Unavailable>,
 }
@@ -121,10 +121,7 @@ impl Snapshot {
                 has_module: Path::new("/sys/kernel/dlm").exists()
                     || Path::new("/sys/module/dlm").exists(),
                 file_systems: FileSystems::read(Path::new("/")),
-                groupd: ["groupd.warnings", "groupd.memory"]
-                    .iter()
-                    .flat_map(|name| std::fs::read_to_string(socket.with_file_name(name)))
-                    .collect(),
+                groupd: cmand_client::health::groupd_warnings(socket),
                 cmand: cmand(&session(Daemon::Cmand)),
                 fenced: fenced.join().expect("a query does not panic"),
                 dlm_controld: dlm_controld.join().expect("a query does not panic"),

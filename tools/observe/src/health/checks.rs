@@ -2,6 +2,8 @@
 //! The list of checks. Names are a stable interface, and each has a section in docs/health.md.
 
 use schemars::JsonSchema;
+use serde::Deserialize;
+use serde::Deserializer;
 use serde::Serialize;
 
 /// How urgent a problem is.
@@ -40,16 +42,16 @@ pub struct Check {
 }
 
 macro_rules! checks {
-    ($($name:ident: $severity:ident, $remedy:literal;)*) => {
+    ($($name:ident: $severity:ident, $remedy:literal;)* => $list:ident, $about:literal) => {
         impl Check {
-            $(pub(super) const $name: Self = Self {
+            $(#[doc = $remedy] pub const $name: Self = Self {
                 name: stringify!($name),
                 severity: Severity::$severity,
                 remedy: $remedy,
             };)*
 
-            /// All checks, the critical ones first.
-            pub const ALL: &[Self] = &[$(Self::$name),*];
+            #[doc = $about]
+            pub const $list: &[Self] = &[$(Self::$name),*];
         }
     };
 }
@@ -59,6 +61,7 @@ checks! {
     DAEMON_UNRESPONSIVE: Critical, "check the daemon with `systemctl status`, and the node's load";
     INQUORATE: Critical, "start the missing nodes, or restore the network to them";
     EXPELLED: Critical, "reset this node";
+    SECOND_CLUSTER: Critical, "find out which cluster has the data, and stop the other one";
     EVICTION_RISK: Critical, "restore the daemon or the DLM connection";
     STATE_FILE: Critical, "check the file system of /var/lib/cluster";
     MODULE_MISSING: Critical, "install the module for the node's running kernel";
@@ -91,4 +94,37 @@ checks! {
     KEY_MISMATCH: Warning, "compare the key in `cman_tool status` on the nodes";
     MIXED_RELEASES: Warning, "finish the upgrade: on one node at a time, stop its services and restart the daemons";
     OTHER_WARNING: Warning, "follow the message, and read cmand's log";
+    => ALL, "The checks of `health`, the critical ones first."
+}
+
+checks! {
+    FOREIGN_NODE: Critical, "check that the node's name leads ssh to the right machine";
+    UNCHECKED: Critical, "restore access to the node, and repeat the command";
+    CONFIG_INVALID: Critical, "correct the file";
+    PORT_BLOCKED: Critical, "open the port in the firewalls between the nodes";
+    UNSAFE_STEP: Critical, "remove the cause, or repeat the command with --force";
+    NODE_SETUP: Warning, "correct the machine's setup";
+    FENCE_UNPROVED: Warning, "run `cman_tool drill`";
+    => OF_COMMANDS, "The checks that only `verify`, `config check` and the procedures make."
+}
+
+impl Check {
+    /// The check with this name. One of another release is [`Self::OTHER_WARNING`].
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        let mut all = Self::ALL.iter().chain(Self::OF_COMMANDS);
+        *all.find(|it| it.name == name)
+            .unwrap_or(&Self::OTHER_WARNING)
+    }
+}
+
+impl<'de> Deserialize<'de> for Check {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Named {
+            #[serde(default)]
+            name: String,
+        }
+        Ok(Self::named(&Named::deserialize(from)?.name))
+    }
 }

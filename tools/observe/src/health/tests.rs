@@ -46,7 +46,7 @@ fn healthy() -> Snapshot {
     Snapshot {
         time_ms: 1_800_000_000_000,
         has_module: false,
-        groupd: String::new(),
+        groupd: Vec::new(),
         file_systems: FileSystems::default(),
         cmand: Ok(cmand),
         fenced: Ok(Fenced {

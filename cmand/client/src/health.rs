@@ -100,12 +100,12 @@ pub enum Topic {
     /// A weakness of the watchdog's driver, which does not endanger the lease.
     WatchdogDriver,
     /// `cluster.toml` differs from the active configuration.
-ConfigFile,
-/// The key file lacks the key in use.
-KeyFile,
-/// A fence device's `options_file` is unusable.
-SecretsFile,
-/// The witness's heuristics program. The witness itself stays usable.
+    ConfigFile,
+    /// The key file lacks the key in use.
+    KeyFile,
+    /// A fence device's `options_file` is unusable.
+    SecretsFile,
+    /// The witness's heuristics program. The witness itself stays usable.
     Heuristics,
     /// Another cluster of the same name sends packets to this node.
     SecondCluster,

@@ -282,14 +282,19 @@ async fn a_watched_device_is_reported_with_what_it_said() {
     plan.devices.push(device);
     agents.watch(&plan, NodeId(1));
     let Some(Report::Device {
-        device: name, failures,
+        device: name,
+        failures,
         ..
     }) = agents.next().await
     else {
         panic!("the device's answer")
     };
     assert_eq!(name, "test");
-    assert!(failures[&None].contains("exit status: 1")); plan.devices[0].call.agent = "true".into();
+    assert!(failures[&None].contains("exit status: 1"));
+    plan.devices[0].call.agent = "true".into();
     agents.watch(&plan, NodeId(1));
-    let Some(Report::Device { failures, .. }) = agents.next().await else { panic!("it answers") }; assert!(failures.is_empty());
+    let Some(Report::Device { failures, .. }) = agents.next().await else {
+        panic!("it answers")
+    };
+    assert!(failures.is_empty());
 }

@@ -1,30 +1,198 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The commands that act on all nodes from one machine.
-//!
-//! Each looks at the nodes, and then takes only the steps that are missing, so it can be repeated
-//! after an interruption. On every node, `cman_tool agent` does the work.
-//!
-//! - `init`, `nodes`, `edit` and `lifecycle` are the commands. Start reading at `lifecycle`.
-//! - `cluster` is a configuration with its machines, and `host` reaches one of them over ssh.
-//! - `agent` has the requests; `facts`, `units`, `files` and `apply` serve them.
-//! - `draft` and `network` make a new configuration.
+//! The arguments, local files and output of the commands that `cluster-admin` implements.
 
-pub(crate) mod agent;
-mod apply;
-pub(crate) mod cluster;
-mod draft;
 pub(crate) mod edit;
-pub(crate) mod facts;
-mod files;
-pub(crate) mod host;
 pub(crate) mod init;
-pub(crate) mod lifecycle;
-mod network;
-pub(crate) mod nodes;
-pub(crate) mod progress;
-#[cfg(test)]
-mod released;
-mod request;
-mod units;
+pub(crate) mod secrets;
 
-pub(crate) use request::Request;
+use std::io::IsTerminal;
+use std::io::Write;
+
+use anyhow::Result;
+use clap::Args;
+use clap::Subcommand;
+use cluster_admin::Operator;
+use cluster_admin::Progress;
+use cluster_admin::Session;
+use cluster_admin::network;
+use cluster_admin::procedures::add;
+use cluster_admin::procedures::remove;
+use cluster_admin::verify::Verification;
+use cluster_cli::one_line;
+use cluster_cli::tell;
+use cluster_rt::exit;
+
+use crate::Options;
+use crate::commands::show;
+use crate::ssh::Ssh;
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct Login {
+    /// Log in to the other machines as this user, who needs sudo without a password
+    #[arg(long, value_name = "USER", value_parser = network::name)]
+    user: Option<String>,
+}
+
+#[derive(Debug, Default, Clone, Copy, Args)]
+pub(crate) struct Force {
+    /// Go on even if a healthy node could be reset, or quorum be lost
+    #[arg(long)]
+    force: bool,
+}
+
+impl Force {
+    /// Checks the live state for a command that asks only this node.
+    pub(crate) fn check(
+        self,
+        options: &Options,
+        check: impl FnOnce(Session<'_>) -> Result<()>,
+    ) -> Result<()> {
+        check(Session {
+            force: self.force,
+            ..session(&Ssh::new(options, None))
+        })
+    }
+}
+
+// A procedure's own arguments, and those of all procedures. clap would show a doc comment.
+#[derive(Debug, Args)]
+pub(crate) struct Procedure<T: Args> {
+    #[command(flatten)]
+    own: T,
+    /// Show the steps, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    force: Force,
+    #[command(flatten)]
+    login: Login,
+}
+
+impl<T: Args> Procedure<T> {
+    /// Runs it, prints the result, and returns the exit status.
+    pub(crate) fn run(
+        &self,
+        options: &Options,
+        procedure: impl FnOnce(Session<'_>, &T) -> Result<Progress>,
+    ) -> Result<u8> {
+        let ssh = Ssh::new(options, self.login.user.as_deref());
+        let progress = procedure(
+            Session {
+                dry_run: self.dry_run,
+                force: self.force.force,
+                ..session(&ssh)
+            },
+            &self.own,
+        )?;
+        show(options, &progress, render)?;
+        Ok(progress.verification.as_ref().map_or(exit::OK, status))
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Nodes {
+    /// Names or ids of the nodes; the default is all
+    #[arg(value_name = "NODE")]
+    pub(crate) nodes: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OneNode {
+    /// Name of the node
+    #[arg(value_parser = network::name)]
+    node: String,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum NodeCommand {
+    /// Configure a machine, add it to the running cluster, and start it; or repair a listed one
+    Add(Procedure<add::Arguments>),
+    /// Stop a node, and remove it from the running cluster
+    Remove(Procedure<OneNode>),
+}
+
+pub(crate) fn node(options: &Options, command: &NodeCommand) -> Result<u8> {
+    match command {
+        NodeCommand::Add(it) => it.run(options, add::run),
+        NodeCommand::Remove(it) => it.run(options, |session, it| remove::run(session, &it.node)),
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Verify {
+    /// Send no test event through the hooks
+    #[arg(long)]
+    no_hooks: bool,
+    #[command(flatten)]
+    login: Login,
+}
+
+pub(crate) fn verify(options: &Options, Verify { no_hooks, login }: &Verify) -> Result<u8> {
+    let verification = cluster_admin::verify::run(
+        session(&Ssh::new(options, login.user.as_deref())),
+        !no_hooks,
+    )?;
+    show(options, &verification, render_verification)?;
+    Ok(status(&verification))
+}
+
+fn session<'a>(machines: &'a Ssh<'_>) -> Session<'a> {
+    Session {
+        machines,
+        operator: &Terminal,
+        dry_run: false,
+        force: false,
+    }
+}
+
+struct Terminal;
+
+impl Operator for Terminal {
+    fn tell(&self, line: &str) {
+        tell(&format!("{}\n", one_line(line)));
+    }
+
+    fn confirm(&self) -> Option<bool> {
+        if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+            return None;
+        }
+        tell("Continue? [y/N] ");
+        let answer = std::io::stdin()
+            .lines()
+            .next()
+            .and_then(Result::ok)
+            .unwrap_or_default();
+        Some(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+    }
+}
+
+fn status(verification: &Verification) -> u8 {
+    if verification.is_good() {
+        exit::OK
+    } else {
+        exit::NO
+    }
+}
+
+fn render(out: &mut impl Write, progress: &Progress) -> std::io::Result<()> {
+    if let Some(text) = &progress.configuration {
+        writeln!(out, "{text}")?;
+    }
+    for step in progress.steps.iter().filter(|_| progress.dry_run) {
+        writeln!(out, "would {}", one_line(step))?;
+    }
+    if progress.steps.is_empty() {
+        writeln!(out, "nothing to change")?;
+    }
+    progress
+        .verification
+        .iter()
+        .try_for_each(|it| render_verification(out, it))
+}
+
+fn render_verification(out: &mut impl Write, verification: &Verification) -> std::io::Result<()> {
+    verification
+        .lines()
+        .iter()
+        .try_for_each(|it| writeln!(out, "{}", one_line(it)))
+}

@@ -8,6 +8,8 @@ use std::io::Write;
 use std::path::Path;
 
 use cluster_cli::explain;
+use cluster_observe::health::Check;
+use cluster_observe::health::Finding;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::LoadError;
@@ -45,7 +47,8 @@ pub(crate) struct Findings {
 struct Mistake {
     /// Line number, from 1; 0 if no line applies.
     line: usize,
-    message: String,
+    #[serde(flatten)]
+    finding: Finding,
 }
 
 impl Findings {
@@ -69,7 +72,9 @@ impl Findings {
         let may_share = plan.errors().any(|error| is_shared(error.severity)) && is_active();
         let mut findings = Self::default();
         let length = config::check_length(text).err();
-        findings.errors.extend(length.map(Mistake::of_file));
+        findings
+            .errors
+            .extend(length.map(|it| Mistake::of_file(Check::CONFIG_INVALID, it)));
         for complaint in plan.complaints {
             let refuses = complaint.refuses() && !(may_share && is_shared(complaint.severity));
             let list = match refuses {
@@ -78,7 +83,7 @@ impl Findings {
             };
             list.push(Mistake {
                 line: complaint.line,
-                message: complaint.message,
+                finding: Check::FENCE_CONFIG.fails(complaint.message),
             });
         }
         Ok((findings, plan.known.into_keys().collect()))
@@ -88,13 +93,19 @@ impl Findings {
     /// so that is only a warning.
     fn judge_driver(&mut self, watchdog: &config::Watchdog) {
         match Host::local().select(&watchdog.device, watchdog.identity.as_deref()) {
-            Ok(found) => self
-                .warnings
-                .extend(found.profile.warning().map(Mistake::of_file)),
+            Ok(found) => self.warnings.extend(
+                found
+                    .profile
+                    .warning()
+                    .map(|it| Mistake::of_file(Check::WATCHDOG_DEGRADED, it)),
+            ),
             Err(error @ watchdog_driver::Error::NeverResets { .. }) => {
-                self.errors.push(Mistake::of_file(error.to_string()));
+                self.errors
+                    .push(Mistake::of_file(Check::WATCHDOG_DEGRADED, error));
             }
-            Err(error) => self.warnings.push(Mistake::of_file(error.to_string())),
+            Err(error) => self
+                .warnings
+                .push(Mistake::of_file(Check::WATCHDOG_DEGRADED, error)),
         }
     }
 
@@ -102,19 +113,18 @@ impl Findings {
         self.errors.is_empty()
     }
 
-    /// The first error that `old` does not have.
-    pub(crate) fn new_error(&self, old: &Self) -> Option<&str> {
-        let mut messages = self.errors.iter().map(|it| it.message.as_str());
-        messages.find(|new| old.errors.iter().all(|it| it.message != *new))
-    }
-
-    /// Whether each finding is an error, and its text.
-    pub(crate) fn messages(&self) -> impl Iterator<Item = (bool, String)> {
+    /// Each finding with its line in the message, and whether it is an error.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (bool, Finding)> {
         let errors = self.errors.iter().map(|it| (true, it));
         let all = errors.chain(self.warnings.iter().map(|it| (false, it)));
-        all.map(|(is_error, Mistake { line, message })| match line {
-            0 => (is_error, message.clone()),
-            line => (is_error, format!("cluster.toml:{line}: {message}")),
+        all.map(|(is_error, Mistake { line, finding })| match line {
+            0 => (is_error, finding.clone()),
+            line => (
+                is_error,
+                finding
+                    .check
+                    .fails(format!("cluster.toml:{line}: {finding}")),
+            ),
         })
     }
 
@@ -127,10 +137,10 @@ impl Findings {
     /// Writes a line for each finding.
     pub(crate) fn render(&self, out: &mut impl Write, file: &str) -> std::io::Result<()> {
         for (label, list) in [("", &self.errors), ("warning: ", &self.warnings)] {
-            for Mistake { line, message } in list {
+            for Mistake { line, finding } in list {
                 match line {
-                    0 => writeln!(out, "{file}: {label}{message}")?,
-                    line => writeln!(out, "{file}:{line}: {label}{message}")?,
+                    0 => writeln!(out, "{file}: {label}{finding}")?,
+                    line => writeln!(out, "{file}:{line}: {label}{finding}")?,
                 }
             }
         }
@@ -139,8 +149,11 @@ impl Findings {
 }
 
 impl Mistake {
-    fn of_file(message: String) -> Self {
-        Self { line: 0, message }
+    fn of_file(check: Check, message: impl ToString) -> Self {
+        Self {
+            line: 0,
+            finding: check.fails(message),
+        }
     }
 }
 
@@ -177,10 +190,12 @@ pub(crate) fn check(
     if let Err(error) = config.local_node(name) {
         findings
             .errors
-            .insert(0, Mistake::of_file(error.to_string()));
+            .insert(0, Mistake::of_file(Check::NODE_SETUP, error));
     }
     let pauses = guest::warning(&config);
-    findings.warnings.extend(pauses.map(Mistake::of_file));
+    findings
+        .warnings
+        .extend(pauses.map(|it| Mistake::of_file(Check::HEARTBEAT_MARGIN, it)));
     if let Some(watchdog) = &config.watchdog {
         findings.judge_driver(watchdog);
     }
@@ -199,13 +214,13 @@ fn mistakes(error: LoadError) -> Vec<Mistake> {
             let mistakes = mistakes.into_iter();
             let mistakes = mistakes.map(|mistake| Mistake {
                 line: mistake.line,
-                message: mistake.message,
+                finding: Check::CONFIG_INVALID.fails(mistake.message),
             });
             mistakes.collect()
         }
         error @ (LoadError::Read { .. } | LoadError::Open { .. }) => vec![Mistake {
             line: 0,
-            message: explain(&error),
+            finding: Check::CONFIG_INVALID.fails(explain(&error)),
         }],
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use anyhow::Result;
+use cluster_admin::live::check_links;
 use cluster_cli::Output;
 use cluster_cli::local_time;
 use cluster_rt::exit;
@@ -14,6 +15,7 @@ use cmand_client::Request;
 use cmand_client::Status;
 use cmand_client::WitnessState;
 use cmand_client::health::Health;
+use cmand_client::health::Topic;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -212,8 +214,21 @@ pub(crate) fn diff(options: &Options, file: &Path) -> Result<u8> {
     Ok(ok_or(differences.can_be_pushed(), exit::NO))
 }
 
-pub(crate) fn push(options: &Options, file: &Path) -> Result<u8> {
-    let text = push::checked(file, Some(&crate::status(options)?.name))?;
+pub(crate) fn push(options: &Options, file: &Path, force: crate::Force) -> Result<u8> {
+    let status = crate::status(options)?;
+    let text = push::checked(file, Some(&status.name))?;
+    if let Some(view) = crate::agent::facts::running(options)? {
+        let (old, new) = (push::parse(&view.text)?, push::parse(&text)?);
+        // If a link has failed only between two other nodes, this node cannot tell which.
+        let reports_link = |health: &Health| health.peers.iter().any(|it| it.topic == Topic::Link);
+        let needs_all = links::of(&crate::nodes(options)?)
+            .iter()
+            .all(links::NodeLinks::are_good)
+            && matches!(ask(options, &Request::Health), Ok(Reply::Health(it)) if reports_link(&it));
+        force.check(options, |session| {
+            check_links(session, [&old, &new], &[(status.node.0, &view)], needs_all)
+        })?;
+    }
     execute(options, &Request::PushConfig { text })?;
     let config_version = crate::status(options)?.config_version;
     show(options, &Pushed { config_version }, |out, _| {

@@ -3,7 +3,7 @@
 //!
 //! - `local` compares this node's files with the active configuration. Start reading there.
 //! - `record` tells an edited file from an outdated one.
-//! - `reload` pushes the difference, in the steps that [`crate::plan`] finds.
+//! - `reload` pushes the difference, in the steps that [`cluster_admin::pushes`] finds.
 //! - `start` prepares a stopped node.
 //! - `render` writes a configuration into a `corosync.conf`.
 //!

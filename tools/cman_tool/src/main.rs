@@ -7,6 +7,7 @@
 //! success, 1 for a failure, and 2 for a negative result or an expired wait.
 
 mod admin;
+mod agent;
 mod check;
 mod commands;
 mod corosync;
@@ -14,23 +15,23 @@ mod events;
 mod expected;
 mod groups;
 mod health;
+mod help;
 mod hooks;
 mod keygen;
 mod kill;
 mod links;
 mod maintenance;
 mod migrate;
-mod plan;
 mod push;
 mod render;
 mod report;
 mod rotate;
 mod select;
 mod services;
+mod ssh;
 mod timeline;
 #[cfg(feature = "top")]
 mod top;
-mod verify;
 mod wait;
 mod what_if;
 mod witness;
@@ -44,6 +45,11 @@ use clap::Args;
 use clap::Parser;
 use clap::Subcommand;
 use clap_complete::Shell;
+use cluster_admin::Progress;
+use cluster_admin::procedures::drill;
+use cluster_admin::procedures::init;
+use cluster_admin::procedures::lifecycle;
+use cluster_admin::verify;
 use cluster_cli::Output;
 use cluster_cli::schema;
 use cluster_rt::client::CallError;
@@ -54,12 +60,14 @@ use cmand_client::Request;
 use cmand_client::Status;
 use cmand_config as config;
 
-use self::admin::lifecycle;
-use self::admin::progress::Progress;
+use self::admin::Force;
+use self::admin::Nodes;
+use self::admin::Procedure;
 
 /// Query and control cluster membership.
 #[derive(Debug, Parser)]
 #[command(name = "cman_tool", version, arg_required_else_help = true, after_help = EXIT_STATUS)]
+#[command(help_template = help::template::<Command>())]
 struct Options {
     /// Control socket of cmand
     #[arg(long, value_name = "PATH", default_value = cmand_client::SOCKET, global = true)]
@@ -82,7 +90,7 @@ const EXIT_STATUS: &str = "Exit status:\n\
      \x20    `quorum what-if` found a single failure that loses quorum; `config diff` found \
      that the\n\
      \x20    file cannot be pushed; `import` left TO DO items; `corosync reload` lacks quorum;\n\
-     \x20    `verify`, `init` or `node add` found an error; `maintenance` was not confirmed\n\
+     \x20    a verification found an error; `maintenance` was not confirmed\n\
      `health` exits with 0 (OK), 1 (WARNING) or 2 (CRITICAL).";
 
 /// Commands of the older tool that are not there.
@@ -101,18 +109,20 @@ const GONE: &cluster_cli::Gone = &[
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Configure, verify and start a new cluster, over ssh
-    Init(Box<admin::init::Arguments>),
+    Init(Box<Procedure<init::Arguments>>),
     /// Check on all nodes whether each single failure would be survived; resets nothing
-    Verify(verify::Arguments),
+    Verify(admin::Verify),
+    /// Really fence idle nodes, one at a time, to prove their fencing
+    Drill(Procedure<drill::Arguments>),
     /// Start the daemons on all nodes, in an order that fences none
-    Start(lifecycle::Arguments),
+    Start(Procedure<Nodes>),
     /// Stop the daemons on all nodes, unless one is in use
-    Stop(lifecycle::Arguments),
+    Stop(Procedure<Nodes>),
     /// Restart the daemons node by node, until a node has a problem or is in use
-    Restart(lifecycle::Arguments),
+    Restart(Procedure<Nodes>),
     /// Add or remove a node
     #[command(subcommand)]
-    Node(admin::nodes::Command),
+    Node(admin::NodeCommand),
     /// Postpone evictions during a planned pause or network outage
     #[command(subcommand)]
     Maintenance(maintenance::Command),
@@ -220,7 +230,7 @@ enum Command {
     /// Add, replace or remove the quorum witness
     #[command(subcommand)]
     Witness(witness::Command),
-    /// Edit, check, compare, push or accept a configuration
+    /// Edit, check, compare or push the configuration, or change fence passwords
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Print the daemon's debug log
@@ -326,7 +336,9 @@ enum QuorumCommand {
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
     /// Edit the configuration, and apply it on all nodes
-    Edit(admin::edit::Arguments),
+    Edit(Procedure<admin::edit::Arguments>),
+    /// Test new passwords of a fence device, and install them on all nodes
+    Secrets(Procedure<admin::secrets::Arguments>),
     /// Let this node bootstrap with its configuration, even if other nodes have a different one
     Accept,
     /// Validate a configuration file, and check its fencing against the agents' metadata
@@ -350,6 +362,8 @@ enum ConfigCommand {
         /// Configuration file
         #[arg(value_name = "FILE", default_value = config::PATH)]
         file: PathBuf,
+        #[command(flatten)]
+        force: Force,
     },
 }
 
@@ -359,6 +373,8 @@ const SCHEMAS: &schema::Schemas = &[
     ("config diff", schema::of::<push::Differences>),
     ("config edit", schema::of::<Progress>),
     ("config push", schema::of::<commands::Pushed>),
+    ("config secrets", schema::of::<Progress>),
+    ("drill", schema::of::<Progress>),
     ("dump", schema::of::<Vec<String>>),
     ("events", schema::of::<cluster_observe::stream::Entry>),
     ("expected", schema::of::<commands::Votes>),
@@ -400,15 +416,19 @@ fn main() -> ExitCode {
 fn run(options: &Options) -> anyhow::Result<u8> {
     let out = &mut Output::lock();
     match &options.command {
-        Command::Init(arguments) => admin::init::run(options, arguments),
-        Command::Verify(arguments) => verify::run(options, arguments),
-        Command::Start(arguments) => lifecycle::run(options, arguments, lifecycle::start),
-        Command::Stop(arguments) => lifecycle::run(options, arguments, lifecycle::stop),
-        Command::Restart(arguments) => lifecycle::run(options, arguments, lifecycle::restart),
-        Command::Node(command) => admin::nodes::run(options, command),
+        Command::Init(arguments) => arguments.run(options, admin::init::run),
+        Command::Verify(arguments) => admin::verify(options, arguments),
+        Command::Drill(arguments) => arguments.run(options, drill::run),
+        Command::Start(it) => it.run(options, |session, it| lifecycle::start(session, &it.nodes)),
+        Command::Stop(it) => it.run(options, |session, it| lifecycle::stop(session, &it.nodes)),
+        Command::Restart(it) => it.run(options, |session, it| {
+            lifecycle::restart(session, &it.nodes)
+        }),
+        Command::Node(command) => admin::node(options, command),
         Command::Maintenance(command) => maintenance::run(options, command),
-        Command::Agent => admin::agent::run(options, out),
-        Command::Config(ConfigCommand::Edit(arguments)) => admin::edit::run(options, arguments),
+        Command::Agent => agent::run(options, out),
+        Command::Config(ConfigCommand::Edit(it)) => it.run(options, admin::edit::run),
+        Command::Config(ConfigCommand::Secrets(it)) => it.run(options, admin::secrets::run),
         Command::Status => commands::status(options),
         Command::Health(arguments) => health::run(options, arguments),
         Command::Events { follow } => events::run(options, *follow, out),
@@ -436,7 +456,9 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         Command::Wait { quorate, limit } => wait::until_member(options, *quorate, *limit),
         Command::Kill { nodes } => kill::kill(options, nodes),
         Command::Version { reload: None } => commands::version(options),
-        Command::Version { reload: Some(_) } => commands::push(options, config::PATH.as_ref()),
+        Command::Version { reload: Some(_) } => {
+            commands::push(options, config::PATH.as_ref(), Force::default())
+        }
         Command::Services => services::list(options, out),
         Command::Groups { action } => groups::run(options, action.as_ref(), out),
         Command::Quorum(QuorumCommand::Unblock) => {
@@ -449,7 +471,9 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             commands::check(options, file, node.as_deref())
         }
         Command::Config(ConfigCommand::Diff { file }) => commands::diff(options, file),
-        Command::Config(ConfigCommand::Push { file }) => commands::push(options, file),
+        Command::Config(ConfigCommand::Push { file, force }) => {
+            commands::push(options, file, *force)
+        }
         Command::Import(arguments) => commands::import(options, arguments),
         Command::Migrate(arguments) => migrate::run(arguments, out).map(|()| exit::OK),
         Command::Corosync(command) => corosync::run(options, command),

@@ -6,21 +6,24 @@ use std::time::Duration;
 use std::time::Instant;
 
 use anyhow::Result;
-use anyhow::bail;
 use clap::Subcommand;
+use cluster_admin::Session;
+use cluster_admin::live::check_new_window;
 use cluster_cli::choose;
 use cluster_cli::tell;
 use cluster_observe::Snapshot;
 use cluster_observe::health;
+use cluster_observe::health::Check;
 use cluster_observe::health::Finding;
+use cluster_observe::health::Subject;
 use cluster_rt::daemons::Daemon;
 use cluster_rt::exit;
 use cmand_client::Maintenance;
 use cmand_client::Request;
 use schemars::JsonSchema;
 use serde::Serialize;
-use watchdog_driver::is_driver_warning;
 
+use crate::Force;
 use crate::Options;
 use crate::commands::show;
 use crate::migrate::check_no_self_fencing;
@@ -38,9 +41,11 @@ pub(crate) enum Command {
         /// Names or ids of the nodes; the default is all members
         #[arg(value_name = "NODE")]
         nodes: Vec<String>,
+        #[command(flatten)]
+        force: Force,
     },
     /// End the window; a node that is still unreachable is fenced
-    End,
+    End(Force),
 }
 
 /// The maintenance window after the command.
@@ -67,36 +72,65 @@ fn seconds(text: &str) -> Result<u32, &'static str> {
 }
 
 /// A node can be without quorum for the whole window, even one that it does not cover.
-fn check_watchdogs(options: &Options) -> Result<()> {
+fn check_watchdogs(options: &Options, session: Session<'_>) -> Result<()> {
     check_no_self_fencing("stop the cluster on the node instead")?;
     let snapshot = Snapshot::take(&options.socket, Duration::from_secs(options.timeout));
     match health::check(&snapshot).into_iter().find(endangers_lease) {
         None => Ok(()),
-        Some(finding) => bail!(
-            "a node without quorum depends on its pill disks; repair this first: {}",
-            finding.message
-        ),
+        Some(finding) => session.refuse(&format!(
+            "a node without quorum depends on its pill disks; repair this first: {finding}"
+        )),
     }
 }
 
 fn endangers_lease(finding: &Finding) -> bool {
-    finding.check.name == "WATCHDOG_DEGRADED" && !is_driver_warning(&finding.message)
+    finding.check == Check::WATCHDOG_DEGRADED && finding.subject != Some(Subject::WatchdogDriver)
+}
+
+/// Checks a new window, or the end of the open one if `wanted` has no time.
+fn check(
+    options: &Options,
+    session: Session<'_>,
+    all: &[cmand_client::Node],
+    wanted: &Maintenance,
+) -> Result<()> {
+    let open = crate::status(options)?.maintenance;
+    if wanted.left_s > 0 {
+        check_watchdogs(options, session)?;
+        return open.map_or(Ok(()), |open| check_new_window(session, &open, wanted));
+    }
+    match open.and(all.iter().find(|it| it.member && !it.heard)) {
+        Some(silent) => session.question(&format!(
+            "{} is still unreachable, so a node will be fenced",
+            silent.name
+        )),
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
     let all = crate::nodes(options)?;
     let names = Vec::from_iter(all.iter().map(|it| (it.node.0, it.name.as_str())));
-    let (seconds, nodes) = match command {
-        Command::Begin { seconds, nodes } => (*seconds, &nodes[..]),
-        Command::End => (0, &[][..]),
+    let (seconds, nodes, force) = match command {
+        Command::Begin {
+            seconds,
+            nodes,
+            force,
+        } => (*seconds, &nodes[..], force),
+        Command::End(force) => (0, &[][..], force),
     };
-    let nodes = nodes
+    let nodes: Vec<_> = nodes
         .iter()
         .map(|it| Ok(all[choose(&names, it)?].node))
         .collect::<Result<_>>()?;
-    if seconds > 0 {
-        check_watchdogs(options)?;
-    }
+    let covered = all
+        .iter()
+        .filter(|it| nodes.contains(&it.node) || nodes.is_empty() && it.member);
+    let wanted = Maintenance {
+        nodes: covered.map(|it| it.name.clone()).collect(),
+        left_s: seconds.into(),
+    };
+    force.check(options, |session| check(options, session, &all, &wanted))?;
     crate::execute(options, &Request::Maintenance { nodes, seconds })?;
     // An unreachable node learns of the end when it returns, or its own window ends.
     let is_awaited =
@@ -110,8 +144,12 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
     if seconds > 0 && status.clients.iter().any(|it| it == Daemon::Groupd.name()) {
         tell("groupd still reports a loss of quorum; put Pacemaker into maintenance mode too\n");
     }
-    let is_done =
-        !status.uninformed.iter().any(is_awaited) && status.maintenance.is_some() == (seconds > 0);
+    // Another node may have opened its own window at the same moment.
+    let is_wanted = match &status.maintenance {
+        Some(open) => seconds > 0 && wanted.nodes.iter().all(|it| open.nodes.contains(it)),
+        None => seconds == 0,
+    };
+    let is_done = is_wanted && !status.uninformed.iter().any(is_awaited);
     let window = Window {
         maintenance: status.maintenance,
         uninformed: status.uninformed,
@@ -149,23 +187,9 @@ mod tests {
 
     #[test]
     fn a_failed_pill_disk_prevents_a_window_but_a_weak_driver_does_not() {
-        let mut checks = health::Check::ALL.iter();
-        let check = *checks.find(|it| it.name == "WATCHDOG_DEGRADED").unwrap();
-        let softdog = watchdog_driver::Profile::of("Software Watchdog", None);
-        let messages = [
-            "pill disk /dev/pill: stalled".to_owned(),
-            softdog.warning().unwrap(),
-            watchdog_driver::pretimeout_warning("wdat_wdt", 2),
-        ];
-        let findings = messages.map(|message| Finding {
-            check,
-            message,
-            peer: None,
-        });
-        assert_eq!(
-            findings.each_ref().map(endangers_lease),
-            [true, false, false]
-        );
+        let finding = Check::WATCHDOG_DEGRADED.fails("");
+        assert!(endangers_lease(&finding));
+        assert!(!endangers_lease(&finding.about(Subject::WatchdogDriver)));
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::io::BufRead;
 use std::io::IsTerminal;
 use std::io::Read;
 use std::io::Write;
-use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::net::ToSocketAddrs;
 use std::os::unix::fs::MetadataExt;
@@ -24,7 +23,6 @@ use cmand_client::Request;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Edit;
-use cmand_config::Node;
 use schemars::JsonSchema;
 use serde::Serialize;
 use witness_core::Client;
@@ -33,7 +31,6 @@ use witness_core::EnrolmentId;
 use witness_core::Health;
 use witness_core::Instant;
 use witness_core::Key;
-use witness_core::escrow;
 use witness_core::wire::DATAGRAM_LIMIT;
 use witness_core::wire::Nonces;
 
@@ -93,7 +90,7 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<Edited> {
             .ok()
             .and_then(|mut all| all.next());
         let address = found.with_context(|| format!("cannot resolve {address:?}"))?;
-        superseded = set(
+        superseded = cluster_admin::draft::set_witness(
             &mut edit,
             address,
             &enrolment,
@@ -119,28 +116,6 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<Edited> {
         pushed,
         superseded,
     })
-}
-
-/// Adds or replaces the witness, and returns the keys that it supersedes.
-pub(crate) fn set(
-    edit: &mut Edit,
-    address: SocketAddr,
-    enrolment: &Enrolment,
-    cluster_key: &[u8],
-) -> Result<Vec<&'static str>> {
-    let (ip, sealed) = (
-        address.ip(),
-        escrow::seal(cluster_key, enrolment.id, &enrolment.key),
-    );
-    ensure!(
-        !matches!(ip, IpAddr::V6(it) if it.is_unicast_link_local()),
-        "{ip} is a link-local address, which needs an interface on each node; use another address"
-    );
-    let superseded = edit.set_witness(&ip.to_string(), address.port(), enrolment.id.0, &sealed);
-    if let Some(Node { name, .. }) = parse(edit)?.witness_host() {
-        bail!("{ip} is an address of {name}, so both would fail together; use another machine");
-    }
-    Ok(superseded)
 }
 
 /// A file may be invalid only for lack of a witness, as with two nodes and a watchdog.

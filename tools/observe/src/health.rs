@@ -114,9 +114,19 @@ pub fn lockspace_problem(lockspace: &Lockspace) -> Option<(Check, &'static str)>
 }
 
 fn of_topic(topic: Topic, message: &str) -> Finding {
-    let files = [Topic::ConfigFile, Topic::KeyFile, Topic::SecretsFile, Topic::Heuristics];
-let driver = (topic == Topic::WatchdogDriver).then_some(Subject::WatchdogDriver);
-let subject = driver.or(files.contains(&topic).then_some(Subject::Files));
+    let files = [
+        Topic::ConfigFile,
+        Topic::KeyFile,
+        Topic::SecretsFile,
+        Topic::Heuristics,
+    ];
+    // Release 0.3.0 has no topic for the driver, but its texts can no longer change.
+    let is_released = topic == Topic::Watchdog
+        && ["is softdog", "keeps a pretimeout"]
+            .iter()
+            .any(|it| message.contains(it));
+    let driver = (topic == Topic::WatchdogDriver || is_released).then_some(Subject::WatchdogDriver);
+    let subject = driver.or(files.contains(&topic).then_some(Subject::Files));
     Finding {
         subject,
         ..check_of(topic).fails(message)

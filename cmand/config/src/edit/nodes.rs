@@ -54,8 +54,8 @@ impl Edit {
                 } else if let Some((selector, given)) = given {
                     if *applied.entry(selector).or_insert(others.clone()) != others {
                         return Err(format!(
-                            "each node has several values for {selector}; give each its own option, \
-                             such as --each {exact}=VALUE"
+                            "each node has several values for {selector}; give each its own \
+                             option, such as --each {exact}=VALUE"
                         ));
                     }
                     *value = given.into();

@@ -85,7 +85,7 @@ pub struct Status {
     pub terms: Option<Terms>,
     /// The remaining time of the lease.
     pub lease_left_ms: Option<u64>,
-    /// Warnings about the driver, and one for each disk that has a fault.
+    /// One warning for each disk that has a fault, and then those about the driver.
     pub warnings: Vec<String>,
     /// The armed poison-pill disks.
     #[serde(default)]

@@ -12,7 +12,6 @@ use std::path::Path;
 use std::path::PathBuf;
 
 pub use profile::Profile;
-pub use profile::is_driver_warning;
 pub use profile::pretimeout_warning;
 
 /// The number of devices that the kernel's watchdog core supports.

@@ -5,22 +5,13 @@ use watchdog_core::two_stage_expiry_ms;
 
 const SOFTDOG: &str = "Software Watchdog";
 
-/// The phrases by which [`is_driver_warning`] knows the warnings, also those of other nodes.
-const IS_SOFTDOG: &str = "is softdog";
-const KEEPS_PRETIMEOUT: &str = "keeps a pretimeout, and may panic";
-
 /// The warning for a driver whose pretimeout cannot be turned off.
 #[must_use]
 pub fn pretimeout_warning(identity: &str, pretimeout_s: u32) -> String {
     format!(
-        "the watchdog {identity} {KEEPS_PRETIMEOUT} this node {pretimeout_s} s before its timeout"
+        "the watchdog {identity} keeps a pretimeout, and may panic this node {pretimeout_s} s \
+         before its timeout"
     )
-}
-
-/// Whether a warning is about a property of the driver, which does not endanger the lease.
-#[must_use]
-pub fn is_driver_warning(text: &str) -> bool {
-    text.contains(IS_SOFTDOG) || text.contains(KEEPS_PRETIMEOUT)
 }
 
 /// The behaviour of one driver.
@@ -95,7 +86,7 @@ impl Profile {
     pub fn warning(self) -> Option<String> {
         (self.0 == Kind::Softdog).then(|| {
             format!(
-                "the watchdog {IS_SOFTDOG} ({SOFTDOG:?}), a kernel timer: if the kernel hangs, \
+                "the watchdog is softdog ({SOFTDOG:?}), a kernel timer: if the kernel hangs, \
                  this node can count as fenced without being reset; select a hardware watchdog \
                  with identity in [watchdog]"
             )

@@ -10,6 +10,7 @@ use std::time::Instant;
 use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
+use cluster_admin::pushes::check_added_nodes;
 use cluster_cli::tell;
 use cluster_rt::client::CallError;
 use cluster_rt::files;
@@ -32,7 +33,6 @@ use super::reload::ADOPT;
 use super::reload::PATIENCE;
 use super::reload::PAUSE;
 use crate::Options;
-use crate::plan::check_added_nodes;
 
 const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
 

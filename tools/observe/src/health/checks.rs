@@ -102,7 +102,6 @@ checks! {
     UNCHECKED: Critical, "restore access to the node, and repeat the command";
     CONFIG_INVALID: Critical, "correct the file";
     PORT_BLOCKED: Critical, "open the port in the firewalls between the nodes";
-    UNSAFE_STEP: Critical, "remove the cause, or repeat the command with --force";
     NODE_SETUP: Warning, "correct the machine's setup";
     FENCE_UNPROVED: Warning, "run `cman_tool drill`";
     => OF_COMMANDS, "The checks that only `verify`, `config check` and the procedures make."

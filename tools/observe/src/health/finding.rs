@@ -39,8 +39,8 @@ pub enum Subject {
     Lockspace(String),
     /// The reporting node's watchdog driver.
     WatchdogDriver,
-/// The reporting node's files, as opposed to its running daemons.
-Files,
+    /// The reporting node's files, as opposed to its running daemons.
+    Files,
 }
 
 impl Check {

@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Describes how a node is fenced: for the operator, and as the subject of a drill's proof.
+
+use cmand_config::Config;
+use cmand_config::Node;
+use serde::Deserialize;
+use serde::Serialize;
+
+use crate::facts::Facts;
+
+/// One use of a device, without its secrets.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Call {
+    method: String,
+    agent: String,
+    options: Vec<(String, String)>,
+}
+
+fn calls(config: &Config, node: &Node) -> Vec<Call> {
+    let mut all = Vec::new();
+    for method in &node.fence {
+        for used in &method.devices {
+            let device = config
+                .fence_device(&used.device)
+                .expect("the parser has checked it");
+            let mut options = device.options.clone();
+            options.extend(&used.options);
+            if let Some(action) = used.action.or(device.action) {
+                options.set("action", action.name(), false);
+            }
+            let open = options
+                .names()
+                .filter_map(|it| Some((it.to_owned(), options.open(it)?.to_owned())));
+            all.push(Call {
+                method: method.name.clone(),
+                agent: device.agent.clone(),
+                options: open.collect(),
+            });
+        }
+    }
+    all.extend(config.watchdog.as_ref().map(|it| Call {
+        method: it.method().to_owned(),
+        agent: it.device_name(),
+        options: Vec::new(),
+    }));
+    all
+}
+
+/// A line with a node's addresses, and one for each fence call.
+pub(crate) fn describe(config: &Config, node: &Node) -> Vec<String> {
+    let (name, addresses) = (
+        &node.name,
+        Vec::from_iter(node.addresses().map(|it| it.1.to_string())),
+    );
+    let calls = calls(config, node).into_iter().map(
+        |Call {
+             method,
+             agent,
+             options,
+         }| {
+            let options =
+                String::from_iter(options.iter().map(|(key, value)| format!(" {key}={value}")));
+            format!("{name}: fence method {method}: {agent}{options}")
+        },
+    );
+    [format!("{name}: address {}", addresses.join(", "))]
+        .into_iter()
+        .chain(calls)
+        .collect()
+}
+
+/// The result of a node's last drill.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Proof {
+    node: String,
+    address: std::net::IpAddr,
+    pub(crate) method: String,
+    calls: Vec<Call>,
+    pub(crate) time_s: u64,
+    /// Whether these calls have reset this node, and no other.
+    pub(crate) has_passed: bool,
+}
+
+impl Proof {
+    pub(crate) fn new(
+        config: &Config,
+        node: &Node,
+        method: String,
+        time_s: u64,
+        has_passed: bool,
+    ) -> Self {
+        let mut calls = calls(config, node);
+        calls.retain(|it| it.method == method);
+        Self {
+            node: node.name.clone(),
+            address: node.address,
+            method,
+            calls,
+            time_s,
+            has_passed,
+        }
+    }
+
+    /// The machine's stored proof, unless the method has changed or the machine is a copy.
+    pub(crate) fn of(config: &Config, node: &Node, facts: &Facts) -> Option<Self> {
+        let stored: Self = serde_json::from_slice(&facts.proof.as_ref()?.0).ok()?;
+        (stored
+            == Self::new(
+                config,
+                node,
+                stored.method.clone(),
+                stored.time_s,
+                stored.has_passed,
+            ))
+        .then_some(stored)
+    }
+}

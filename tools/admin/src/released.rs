@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The requests and replies that released versions exchanged over ssh are read without loss.
+
+#[allow(dead_code, reason = "tests/compat uses the rest")]
+#[path = "../../../tests/compat/json.rs"]
+mod json;
+
+use std::collections::HashSet;
+use std::mem::discriminant;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::facts::Facts;
+use super::request::File;
+use super::request::REPLY;
+use super::request::Request;
+use crate::report::Faults;
+use crate::report::Problem;
+use crate::report::Report;
+
+/// For each release, the number of its kinds of request, and alternating requests and replies.
+const RECORDINGS: [(usize, &str); 1] = [(
+    13,
+    include_str!("../../../tests/compat/fixtures/0.3.0/ssh.txt"),
+)];
+
+fn read_reply<R: Serialize + DeserializeOwned>(line: &str) {
+    let reply = json::parse(line.strip_prefix(REPLY).unwrap());
+    drop(json::read_whole::<Result<R, String>>(&reply));
+}
+
+#[test]
+fn the_requests_and_replies_of_every_release_are_read_whole() {
+    for (count, recording) in RECORDINGS {
+        let mut kinds = HashSet::new();
+        for [request, reply] in Vec::from_iter(recording.lines()).as_chunks().0 {
+            let request: Request = json::read_whole(&json::parse(request));
+            kinds.insert(discriminant(&request));
+            match request {
+                Request::Inspect => read_reply::<Facts>(reply),
+                Request::Fetch(_) => read_reply::<Vec<File>>(reply),
+                Request::PillDisk { .. } => read_reply::<String>(reply),
+                Request::Check { .. } => read_reply::<Report>(reply),
+                Request::CheckStart { .. } => read_reply::<Vec<Problem>>(reply),
+                Request::Lock
+                | Request::Listen { .. }
+                | Request::TrySecrets { .. }
+                | Request::Fence { .. } => panic!("no release has it"),
+                Request::Probe { .. } | Request::Knock { .. } => read_reply::<Faults>(reply),
+                Request::Install { .. }
+                | Request::Forget
+                | Request::Units { .. }
+                | Request::Wait { .. }
+                | Request::Push { .. }
+                | Request::DropVotes => read_reply::<()>(reply),
+            }
+        }
+        assert_eq!(kinds.len(), count);
+    }
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `cman_tool agent`: serves one request of another cman_tool, as root on a node.
+
+mod checks;
+mod daemons;
+pub(crate) mod facts;
+mod fencing;
+pub(crate) mod files;
+mod links;
+mod units;
+
+use std::io::BufRead;
+use std::io::Write;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::ensure;
+use cluster_admin::Held;
+use cluster_admin::request::REPLY;
+use cluster_admin::request::Request;
+use cluster_rt::exit;
+use cluster_rt::files::open_lock;
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::to_value;
+
+use crate::Options;
+use crate::corosync::start;
+
+/// An agent releases what it holds when its caller has been silent for this long. sshd may take
+/// hours to notice that the caller's machine has failed.
+pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(60);
+
+const COMMAND_LOCK: &str = "/run/cman_tool.lock";
+const FILES_LOCK: &str = "/run/cman_tool.files.lock";
+
+pub(crate) fn run(options: &Options, out: &mut impl Write) -> Result<u8> {
+    let mut held = None;
+    let reply = serve(options, &mut held).map_err(|error| format!("{error:#}"));
+    writeln!(out, "\n{REPLY}{}", serde_json::to_string(&reply)?)?;
+    if held.is_some() {
+        let (sender, lines) = mpsc::channel();
+        std::thread::spawn(move || {
+            std::io::stdin()
+                .lock()
+                .lines()
+                .map_while(Result::ok)
+                .try_for_each(|it| sender.send(it))
+        });
+        while lines.recv_timeout(HOLD_LIMIT).is_ok() {}
+    }
+    Ok(exit::OK)
+}
+
+fn serve(options: &Options, held: &mut Option<Held>) -> Result<Value> {
+    // The parser's message could quote a secret.
+    let request = Request::deserialize(&mut serde_json::Deserializer::from_reader(
+        std::io::stdin().lock(),
+    ))
+    .ok();
+    let request = request.context("unknown request; install the same release on all nodes")?;
+    ensure!(nix::unistd::geteuid().is_root(), "run this command as root");
+    Ok(match request {
+        Request::Inspect => to_value(facts::gather(options)?),
+        Request::Lock => {
+            let lock = open_lock(COMMAND_LOCK.as_ref())?;
+            if lock.try_lock().is_ok() {
+                *held = Some(Box::new(lock));
+            }
+            to_value(held.is_some())
+        }
+        Request::Fetch(paths) => to_value(files::fetch(&paths)?),
+        Request::Install { files, may_replace } => {
+            let _lock = open_lock(FILES_LOCK.as_ref())
+                .and_then(|it| it.lock().map(|()| it))
+                .context(FILES_LOCK)?;
+            to_value(files::install(&files, may_replace)?)
+        }
+        Request::Forget => to_value(start::forget()?),
+        Request::Units { verb, units } => to_value(units::control(&verb, &units)?),
+        Request::Wait { members, fencing } => to_value(daemons::wait(options, &members, &fencing)?),
+        Request::Push { base, steps } => to_value(daemons::push(options, &base, steps)?),
+        Request::DropVotes => to_value(crate::expected::remove(options, false)?),
+        Request::Fence { node } => to_value(daemons::fence(options, node)?),
+        Request::PillDisk {
+            path,
+            nodes,
+            create_s,
+        } => to_value(files::prepare_disk(&path, &nodes, create_s)?),
+        Request::Check {
+            text,
+            running,
+            tests_hooks,
+        } => to_value(checks::check(options, &text, &running, tests_hooks)?),
+        Request::CheckStart { text } => to_value(checks::check_start(&text)?),
+        Request::TrySecrets {
+            text,
+            file,
+            targets,
+        } => to_value(fencing::try_secrets(options, text, &file, &targets)?),
+        Request::Probe { text, peers } => to_value(links::probe(&text, &peers)?),
+        Request::Knock {
+            text,
+            peers,
+            listen,
+        } => to_value(links::knock(&text, &peers, listen)?),
+        Request::Listen { text } => {
+            *held = Some(Box::new(links::listen(&text)?));
+            Ok(Value::Null)
+        }
+    }?)
+}

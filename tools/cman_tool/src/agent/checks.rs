@@ -1,0 +1,291 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The checks that each node runs on itself. They include those of `config check` and `health`.
+
+use std::fs::OpenOptions;
+use std::path::Path;
+use std::process::Command;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::bail;
+use anyhow::ensure;
+use cluster_admin::pushes::Step;
+use cluster_admin::report::Means;
+use cluster_admin::report::Method;
+use cluster_admin::report::Problem;
+use cluster_admin::report::Problems;
+use cluster_admin::report::Report;
+use cluster_observe::Snapshot;
+use cluster_observe::health;
+use cluster_observe::health::Check;
+use cluster_observe::health::Subject;
+use cluster_rt::key;
+use cmand_client::NodeId;
+use cmand_config as config;
+use cmand_config::Config;
+use cmand_config::Node;
+use nix::unistd::AccessFlags;
+use pill_disk::Fault;
+use watchdog_driver::Host;
+use witness_core::EnrolmentId;
+use witness_core::escrow;
+
+use super::facts::has_address;
+use super::facts::interface;
+use super::facts::works;
+use super::fencing::Fencing;
+use crate::Options;
+use crate::check::Findings;
+use crate::hooks;
+use crate::witness;
+
+/// The checks of `health` that do not keep a failure from being survived.
+const MINOR: [Check; 6] = [
+    Check::FENCE_DEVICE_UNTESTED,
+    Check::HEARTBEAT_MARGIN,
+    Check::LINK_MTU,
+    Check::MAINTENANCE,
+    Check::MIXED_RELEASES,
+    Check::REALTIME_REFUSED,
+];
+
+/// Whether this node's daemons could start with a configuration.
+pub(super) fn check_start(text: &str) -> Result<Vec<Problem>> {
+    let config = Step::new(text.to_owned()).context(config::PATH)?.config;
+    let own = config.local_node(None)?;
+    let mut problems = Problems::new(&own.name);
+    check_files(&config, text, own, &mut problems)?;
+    check_watchdog(&config, own, &mut problems);
+    Ok(problems.into_vec())
+}
+
+pub(super) fn check(
+    options: &Options,
+    text: &str,
+    running: &[u32],
+    tests_hooks: bool,
+) -> Result<Report> {
+    let config = Step::new(text.to_owned())?.config;
+    let own = config.local_node(None)?;
+    let (mut report, mut problems) = (Report::default(), Problems::new(&own.name));
+    let active = crate::expected::present(options).and_then(|it| crate::push::parse(&it));
+    let is_active = active.is_ok_and(|it| config::changes(&it, &config).is_empty());
+    check_files(&config, text, own, &mut problems)?;
+    report.watchdog_wait_ms = check_watchdog(&config, own, &mut problems);
+    let fencing = Fencing::new(options, &config, is_active)?;
+    if let Some(scheme) = fencing.plan.scheme(&config.cluster.name, NodeId(own.id)) {
+        report.initiators = storage_io::admin::initiators(&scheme);
+    }
+    for target in config.nodes.iter().filter(|_| config.fence.enabled) {
+        if target.id == own.id {
+            report.methods.insert(own.id, fencing.methods(own));
+            continue;
+        }
+        let methods = fencing.test(target, running.contains(&target.id), &mut problems);
+        let works = |it: &Method| {
+            it.answers == Some(true) && it.means.is_some_and(|it| it != Means::Watchdog)
+        };
+        report
+            .can_fence
+            .extend(methods.iter().any(works).then_some(target.id));
+        report.methods.insert(target.id, methods);
+        report
+            .turn_ms
+            .insert(target.id, fencing.turn_ms(own, target));
+    }
+    if let Some(witness) = &config.quorum.witness {
+        let result = check_witness(&config, witness, options.timeout, &mut problems);
+        report.reaches_witness = result
+            .map_err(|error| problems.error(Check::WITNESS_UNAVAILABLE.fails(format!("{error:#}"))))
+            .is_ok();
+        if let Ok(source) = cluster_rt::udp::connect(witness.address).and_then(|it| it.local_addr())
+        {
+            let others = own
+                .addresses()
+                .filter(|it| interface(it.1) != interface(source.ip()));
+            report.witness_avoids = others.map(|it| it.0).collect();
+        }
+    }
+    report.has_hooks = hooks::exist();
+    if report.has_hooks
+        && tests_hooks
+        && let Err(error) = hooks::test_as_service()
+    {
+        problems.error(Check::NODE_SETUP.fails(format!("{error:#}")));
+    }
+    if is_active {
+        report.broken_links = check_health(options, &mut problems);
+    }
+    report.problems = problems.into_vec();
+    Ok(report)
+}
+
+fn check_files(config: &Config, text: &str, own: &Node, problems: &mut Problems) -> Result<()> {
+    let (findings, _) = Findings::of(config, text, || false)?;
+    findings
+        .iter()
+        .for_each(|(is_error, it)| problems.add(is_error, it));
+    if let Some(warning) = crate::check::guest::warning(config) {
+        problems.warning(Check::HEARTBEAT_MARGIN.fails(warning));
+    }
+    if let Err(error @ config::LoadError::Open { .. }) = config::load(config::PATH.as_ref()) {
+        problems.error(Check::CONFIG_INVALID.fails(error));
+    }
+    if let Err(error) = key::read(&config.cluster.key_file) {
+        problems.error(Check::KEY_MISMATCH.fails(error));
+    }
+    for (_, address) in own.addresses().filter(|(_, it)| !has_address(*it)) {
+        problems.error(Check::NODE_SETUP.fails(format!("it does not have the address {address}")));
+    }
+    let state = ["/var/lib/cluster", "/var/lib"]
+        .map(Path::new)
+        .into_iter()
+        .find(|it| it.exists());
+    if let Some(state) = state
+        && let Err(error) = nix::unistd::access(state, AccessFlags::W_OK)
+    {
+        problems.error(Check::STATE_FILE.fails(format!(
+            "{} is not writable: {}",
+            state.display(),
+            error.desc()
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the fencing wait, if the watchdog can fence this node.
+fn check_watchdog(config: &Config, own: &Node, problems: &mut Problems) -> Option<u64> {
+    let watchdog = config.watchdog.as_ref()?;
+    let (before, mut armed) = (problems.error_count(), watchdog.terms);
+    match Host::local().select(&watchdog.device, watchdog.identity.as_deref()) {
+        Ok(found) => {
+            armed = armed.with_timeout(found.profile.expiry_ms(armed.timeout_ms));
+            if let Some(warning) = found.profile.warning() {
+                problems.warning(
+                    Check::WATCHDOG_DEGRADED
+                        .fails(warning)
+                        .about(Subject::WatchdogDriver),
+                );
+            }
+        }
+        Err(error) => problems.error(Check::WATCHDOG_DEGRADED.fails(error)),
+    }
+    if cluster_rt::guest::is_this_machine() && !watchdog.allow_guest {
+        problems.error(Check::WATCHDOG_DEGRADED.fails(config::GUEST_REFUSAL));
+    }
+    for (setting, is_error) in [("RuntimeWatchdog", true), ("RebootWatchdog", false)] {
+        let property = format!("--property={setting}USec");
+        let output = Command::new("systemctl")
+            .args(["show", "--value", &property])
+            .output();
+        if output.is_ok_and(|it| !matches!(it.stdout.trim_ascii(), b"" | b"0" | b"infinity")) {
+            let advice = format!("set {setting}Sec=off in /etc/systemd/system.conf");
+            problems.add(
+                is_error,
+                Check::WATCHDOG_DEGRADED.fails(format!("systemd can feed the watchdog; {advice}")),
+            );
+        }
+    }
+    for disk in &watchdog.disks {
+        if let Err(error) = check_disk(&disk.path, &disk.uuid, &own.name, watchdog.terms.wait_ms())
+        {
+            problems.error(Check::WATCHDOG_DEGRADED.fails(format!("{error:#}")));
+        }
+    }
+    (problems.error_count() == before).then(|| armed.wait_ms())
+}
+
+/// A clone has the UUID too. Only the marks of a running cluster show that a disk is shared.
+fn check_disk(path: &Path, uuid: &str, name: &str, wait_ms: u64) -> Result<()> {
+    let (table, shown) = (pill_disk::read(path)?, path.display());
+    ensure!(
+        table.header.uuid.to_string() == uuid,
+        "{shown} is another disk than the configured one"
+    );
+    ensure!(
+        table.slot(name).is_ok(),
+        "{shown} has no slot for {name}; run `fence_tool disk add`"
+    );
+    let msgwait_s = table.header.msgwait_s;
+    if u64::from(msgwait_s) * 1000 < wait_ms {
+        bail!("{shown}: {}", Fault::Msgwait { msgwait_s, wait_ms });
+    }
+    let device = path.canonicalize()?;
+    let flag = Path::new("/sys/class/block")
+        .join(device.file_name().unwrap_or_default())
+        .join("ro");
+    let is_read_only = std::fs::read(flag).is_ok_and(|it| it.starts_with(b"1"));
+    let opened = OpenOptions::new().write(true).open(path);
+    ensure!(!is_read_only && opened.is_ok(), "{shown} is not writable");
+    Ok(())
+}
+
+fn check_witness(
+    config: &Config,
+    settings: &config::Witness,
+    timeout_s: u64,
+    problems: &mut Problems,
+) -> Result<()> {
+    let (id, address) = (EnrolmentId(settings.id), settings.address);
+    if has_address(address.ip()) && !address.ip().is_loopback() {
+        bail!("the witness runs on this node, and so fails with it; move it");
+    }
+    let key = escrow::open(
+        &key::read(&config.cluster.key_file)?,
+        id,
+        &settings.sealed_key,
+    );
+    let key =
+        key.context("the cluster key does not decrypt sealed_key; run `cman_tool witness add`")?;
+    witness::ping(address, id, key, timeout_s)?;
+    if !settings.heuristics.is_empty() {
+        let mut command = Command::new("timeout");
+        command
+            .arg(timeout_s.to_string())
+            .args(&settings.heuristics);
+        if !command.stdin(Stdio::null()).output()?.status.success() {
+            let delay_ms = config.heuristics_timeout_ms();
+            problems.error(Check::WITNESS_UNAVAILABLE.fails(format!(
+                "the witness's heuristics fail, which delays a tie by {delay_ms} ms"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the links that do not work to some reachable node.
+fn check_health(options: &Options, problems: &mut Problems) -> Vec<u8> {
+    let snapshot = Snapshot::take(&options.socket, Duration::from_secs(options.timeout));
+    // The files have just been checked directly.
+    let is_own = |it: &health::Finding| it.peer.is_none() && it.subject != Some(Subject::Files);
+    for finding in health::check(&snapshot).into_iter().filter(is_own) {
+        let is_minor =
+            MINOR.contains(&finding.check) || finding.subject == Some(Subject::WatchdogDriver);
+        problems.add(!is_minor, finding);
+    }
+    let nodes = snapshot
+        .cmand
+        .iter()
+        .flat_map(|it| &it.nodes)
+        .filter(|it| it.heard);
+
+    let broken = nodes.flat_map(|it| &it.links).filter(|it| !works(it));
+    broken.map(|it| it.link).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pill_disk_must_allow_the_fencing_wait() {
+        let disk = tempfile::NamedTempFile::new().unwrap();
+        disk.as_file().set_len(4 << 20).unwrap();
+        let header = pill_disk::create(disk.path(), 30, &["n1"]).unwrap().header;
+        let check = |wait_ms| check_disk(disk.path(), &header.uuid.to_string(), "n1", wait_ms);
+        check(30_000).unwrap();
+        assert!(check(30_001).unwrap_err().to_string().contains("msgwait"));
+    }
+}

@@ -1,0 +1,223 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Reads and creates a node's files, and prepares its pill disks.
+
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::ensure;
+use cluster_admin::request::File;
+use cluster_rt::files;
+use cmand_client::NewKey;
+use nix::unistd::Group;
+use nix::unistd::User;
+
+/// A configuration, a key or a hook is far smaller.
+const SIZE_MAX: u64 = 16 << 20;
+
+/// Enough for `/etc/cluster/hooks.d`, and it ends a loop of links.
+const DEPTH_MAX: u32 = 3;
+
+pub(crate) fn fetch(paths: &[PathBuf]) -> Result<Vec<File>> {
+    let mut all = Vec::new();
+    for path in paths {
+        collect(path, 0, &mut all).with_context(|| format!("reading {}", path.display()))?;
+    }
+    all.sort_by(|one, other| one.path.cmp(&other.path));
+    all.dedup();
+    Ok(all)
+}
+
+fn collect(path: &Path, depth: u32, all: &mut Vec<File>) -> Result<()> {
+    let metadata = match path.metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        metadata => metadata?,
+    };
+    if metadata.is_dir() && depth < DEPTH_MAX {
+        for entry in std::fs::read_dir(path)? {
+            collect(&entry?.path(), depth + 1, all)?;
+        }
+    } else if metadata.is_file() {
+        ensure!(
+            metadata.len() <= SIZE_MAX,
+            "{} has more than 16 MiB",
+            path.display()
+        );
+        all.push(File {
+            path: path.to_owned(),
+            mode: effective_mode(path, metadata.mode())?,
+            owner: owner(&metadata),
+            directory_modes: directory_modes(path)?,
+            replaces: None,
+            content: NewKey(std::fs::read(path)?),
+        });
+    }
+    Ok(())
+}
+
+fn directory_modes(path: &Path) -> std::io::Result<Vec<u32>> {
+    path.ancestors()
+        .skip(1)
+        .map(|it| Ok(it.metadata()?.mode() & 0o7777))
+        .collect()
+}
+
+/// A file's permissions without those that its directories deny. The copy's directories may be more
+/// open, and a link becomes a file.
+fn effective_mode(path: &Path, mode: u32) -> std::io::Result<u32> {
+    let directories = [
+        directory_modes(path)?,
+        directory_modes(&path.canonicalize()?)?,
+    ]
+    .concat();
+    let allowed = directories.iter().map(|it| match it & 0o011 {
+        0 => 0o700,
+        0o010 => 0o770,
+        _ => 0o777,
+    });
+    Ok(allowed.fold(mode, |mode, it| mode & it))
+}
+
+fn owner(metadata: &std::fs::Metadata) -> Option<(String, String)> {
+    let (user, group) = Some((metadata.uid(), metadata.gid())).filter(|it| *it != (0, 0))?;
+    Some((
+        User::from_uid(user.into()).ok()??.name,
+        Group::from_gid(group.into()).ok()??.name,
+    ))
+}
+
+/// Writes in the given order, and nothing if any file is in the way.
+pub(crate) fn install(files: &[File], may_replace: bool) -> Result<()> {
+    let mut new = Vec::new();
+    for file in files {
+        let (present, path) = (super::facts::read(&file.path)?, file.path.display());
+        ensure!(
+            present
+                .as_ref()
+                .is_none_or(|it| file.admits(it, may_replace)),
+            "{path} exists with other content, and is not replaced"
+        );
+        new.extend((present.as_ref() != Some(&file.content.0)).then_some(file));
+    }
+    new.into_iter()
+        .try_for_each(|it| write(it).with_context(|| format!("writing {}", it.path.display())))
+}
+
+fn write(
+    File {
+        path,
+        mode,
+        content,
+        owner,
+        directory_modes,
+        ..
+    }: &File,
+) -> Result<()> {
+    let directories = Vec::from_iter(path.ancestors().skip(1).filter(|it| *it != Path::new("")));
+    for (place, directory) in directories.into_iter().enumerate().rev() {
+        files::make_directory(
+            directory,
+            *directory_modes
+                .get(place)
+                .unwrap_or(&files::PUBLIC_DIRECTORY),
+        )?;
+    }
+    preserve(path)?;
+    files::replace(path, &content.0, *mode)?;
+    if let Some((user, group)) = owner {
+        // Without such an account, the file stays root's.
+        nix::unistd::chown(
+            path,
+            User::from_name(user)?.map(|it| it.uid),
+            Group::from_name(group)?.map(|it| it.gid),
+        )?;
+    }
+    Ok(())
+}
+
+/// Keeps a file that is about to be replaced as `NAME.old.N`.
+fn preserve(path: &Path) -> std::io::Result<()> {
+    for number in 1..u16::MAX {
+        match std::fs::hard_link(path, format!("{}.old.{number}", path.display())) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            result => return result,
+        }
+    }
+    Err(ErrorKind::AlreadyExists.into())
+}
+
+pub(super) fn prepare_disk(path: &Path, nodes: &[String], create_s: Option<u32>) -> Result<String> {
+    let table = match (create_s, pill_disk::read(path)) {
+        (None, _) => pill_disk::add(path, nodes)?,
+        (Some(msgwait_s), Err(_)) => pill_disk::create(path, msgwait_s, nodes)?,
+        // An interrupted `init` has left it, or it is another cluster's.
+        (Some(_), Ok(table)) => {
+            let is_unused = table.slots.iter().all(|it| it.trace.is_none());
+            let is_ours = table.slots.iter().map(|it| &it.node).eq(nodes);
+            ensure!(
+                is_unused && is_ours,
+                "{} is the pill disk of another cluster",
+                path.display()
+            );
+            table
+        }
+    };
+    Ok(table.header.uuid.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_in_the_way_keeps_all_from_being_written() {
+        let directory = std::env::temp_dir().join(format!("cman-install-{}", std::process::id()));
+        let file = |name: &str, text: &str| File::private(directory.join(name), text);
+        install(&[file("key", "old")], false).unwrap();
+        install(&[file("key", "old")], false).unwrap();
+        let new = [file("hooks.d/mail", "x"), file("key", "new")];
+        let error = install(&new, false).unwrap_err().to_string();
+        assert!(error.contains("key exists with other content"), "{error}");
+        let paths = std::slice::from_ref(&directory);
+        let fetch = |paths| {
+            fetch(paths).map(|all| {
+                Vec::from_iter(
+                    all.into_iter()
+                        .map(|it| File::private(it.path, it.content.0)),
+                )
+            })
+        };
+        assert_eq!(fetch(paths).unwrap(), [file("key", "old")]);
+        let stale = File {
+            replaces: Some(NewKey(b"older".into())),
+            ..file("key", "new")
+        };
+        install(&[stale], true).unwrap_err();
+        install(&new, true).unwrap();
+        let all = [&new[..], &[file("key.old.1", "old")]].concat();
+        assert_eq!(fetch(paths).unwrap(), all);
+        std::fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_copy_is_as_private_as_its_original() {
+        let root = tempfile::tempdir().unwrap();
+        let (directory, script) = (
+            root.path().join("private"),
+            root.path().join("private/password"),
+        );
+        files::make_directory(&directory, 0o700).unwrap();
+        files::replace(&script, b"secret", 0o755).unwrap();
+        std::os::unix::fs::symlink(&script, root.path().join("link")).unwrap();
+        let copies = fetch(&[root.path().into()]).unwrap();
+        std::fs::remove_dir_all(root.path()).unwrap();
+        install(&copies, false).unwrap();
+        for path in [directory, script, root.path().join("link")] {
+            assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o700, "{path:?}");
+        }
+    }
+}

@@ -16,48 +16,20 @@ macro_rules! source {
     };
 }
 
-/// The modules that define the enums, their source code, and the names of the enums.
-const ENUMS: &[(&str, &str, &[&str])] = &[
-    (
-        "cmand_core::effect",
-        source!("cmand/core/src/effect.rs"),
-        &["Effect"],
-    ),
-    (
-        "cmand_core::services::changes::action",
-        source!("cmand/core/src/services/changes/action.rs"),
-        &["Action", "Call"],
-    ),
-    (
-        "groupd_core::host",
-        source!("cmand/groupd/core/src/host.rs"),
-        &["Effect"],
-    ),
-    (
-        "fenced_core::node::io",
-        source!("fenced/core/src/node/io.rs"),
-        &["Input", "Request", "Output"],
-    ),
-    (
-        "fenced_core::domain::effect",
-        source!("fenced/core/src/domain/effect.rs"),
-        &["Effect"],
-    ),
-    (
-        "dlm_controld_core::node::io",
-        source!("dlm_controld/core/src/node/io.rs"),
-        &["Input", "Output"],
-    ),
-    (
-        "dlm_controld_core::effect",
-        source!("dlm_controld/core/src/effect.rs"),
-        &["Effect"],
-    ),
-    (
-        "dlm_controld_core::plock::desk",
-        source!("dlm_controld/core/src/plock/desk.rs"),
-        &["Effect"],
-    ),
+/// The enums of the cores' inputs and effects.
+const ENUMS: &[fn() -> Vec<String>] = &[
+    variants::<cmand_core::Effect>,
+    variants::<cmand_core::changes::Action<()>>,
+    variants::<cmand_core::changes::Call<()>>,
+    variants::<groupd_core::Effect>,
+    variants::<fenced_core::node::Input>,
+    variants::<fenced_core::node::Request>,
+    variants::<fenced_core::node::Output>,
+    variants::<fenced_core::Effect>,
+    variants::<dlm_controld_core::node::Input>,
+    variants::<dlm_controld_core::node::Output>,
+    variants::<dlm_controld_core::Effect>,
+    variants::<dlm_controld_core::plock::desk::Effect>,
 ];
 
 /// The cores whose inputs are methods, and the source code of those.
@@ -146,19 +118,16 @@ fn first_word(text: &str) -> &str {
         .unwrap_or(text)
 }
 
-/// Reads the variants from formatted source code, so that the cores need no list of them.
-fn variants<'a>(source: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
-    let definition = source
-        .split("\npub enum ")
-        .find(|it| first_word(it) == name);
-    let lines = definition
-        .expect("the module defines the enum")
-        .lines()
-        .take_while(|line| *line != "}");
-    lines
-        .filter_map(|line| line.strip_prefix("    "))
-        .map(first_word)
-        .filter(|it| !it.is_empty())
+/// The path of a variant of `T`.
+fn path<T>(variant: &str) -> String {
+    format!(
+        "{}::{variant}",
+        type_name::<T>().split('<').next().unwrap_or_default()
+    )
+}
+
+fn variants<T: strum::VariantNames>() -> Vec<String> {
+    T::VARIANTS.iter().map(|it| path::<T>(it)).collect()
 }
 
 /// The public methods that change their object.
@@ -194,10 +163,7 @@ impl Coverage {
             BuildHasherDefault::<DefaultHasher>::new().hash_one(std::mem::discriminant(value));
         self.0
             .entry((variant, type_name::<T>()))
-            .or_insert_with(|| {
-                let path = type_name::<T>().split('<').next().unwrap_or_default();
-                format!("{path}::{}", first_word(&format!("{value:?}")))
-            });
+            .or_insert_with(|| path::<T>(first_word(&format!("{value:?}"))));
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
@@ -207,12 +173,7 @@ impl Coverage {
     /// The paths of the unreached variants, each with the reason if that is expected.
     #[must_use]
     pub fn gaps(&self) -> Vec<(String, Option<&'static str>)> {
-        let mut all = Vec::new();
-        for (module, source, names) in ENUMS {
-            for name in *names {
-                all.extend(variants(source, name).map(|it| format!("{module}::{name}::{it}")));
-            }
-        }
+        let mut all = Vec::from_iter(ENUMS.iter().flat_map(|it| it()));
         for (name, sources) in METHODS {
             let direct = sources
                 .iter()

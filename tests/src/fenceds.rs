@@ -476,7 +476,7 @@ fn recall_ms(env: &Env, node: u32) -> u64 {
     u64::from(waits) * env.file_of(node).answer_ms
 }
 
-fn tie_times(env: &Env) -> TieTimes {
+pub(crate) fn tie_times(env: &Env) -> TieTimes {
     let attempt = Attempt {
         limit_ms: AGENT_MS + env.plan.fencing.agent_ms + connect_ms(env),
         ..Attempt::default()

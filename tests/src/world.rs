@@ -56,12 +56,7 @@ pub fn run(
         Some(_) | None => None,
     });
     let env = Env::new(seed, features, options, keep_trace);
-    let mut world = World {
-        agents: Agents::default(),
-        drills: Drills::default(),
-        faults: Faults::new(seed, &env.plan),
-        cluster: Cluster::new(seed, env),
-    };
+    let mut world = World::new(seed, env);
     let result = world.simulate();
     let mut cluster = world.cluster;
     cluster.env.summary.coverage.note_calls();
@@ -81,6 +76,15 @@ pub fn run(
 }
 
 impl World {
+    fn new(seed: u64, env: Env) -> Self {
+        Self {
+            agents: Agents::default(),
+            drills: Drills::default(),
+            faults: Faults::new(seed, &env.plan),
+            cluster: Cluster::new(seed, env),
+        }
+    }
+
     fn schedule_start(&mut self) {
         for node in 1..=self.cluster.env.plan.nodes {
             let delay = self.cluster.env.random.below(3_000);
@@ -393,3 +397,6 @@ impl World {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod promises;

@@ -29,7 +29,7 @@ impl Sink for Vec<Effect> {
 }
 
 /// An action that a core asks its caller to carry out.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, strum::VariantNames)]
 pub enum Effect {
     /// Send this datagram; it may get lost.
     Send {

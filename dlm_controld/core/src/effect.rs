@@ -41,7 +41,7 @@ pub struct Start {
 /// Effects on one lockspace in the kernel (stop, start, answer, forget) must be done in order;
 /// different lockspaces may overtake each other. With the in-tree module, none of them may overtake
 /// an effect on the kernel's nodes, or be overtaken by one.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, strum::VariantNames)]
 pub enum Effect {
     /// Ask cmand to join a group.
     GroupJoin {

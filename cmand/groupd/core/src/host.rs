@@ -20,7 +20,7 @@ pub enum Rejected {
 }
 
 /// An infrequent action for the shell.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, strum::VariantNames)]
 pub enum Effect {
     /// Clients see a new ring, or a new quorum state in the same ring.
     Ring(Ring),

@@ -11,7 +11,7 @@ use crate::plock;
 
 /// An input. Each source must keep its order, and the kernel's queued events precede the result of
 /// a kernel job. Names are those of lockspaces.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, strum::VariantNames)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Input {
     /// The daemon is connected to cmand, fenced and the kernel.
@@ -71,7 +71,7 @@ pub enum Input {
 }
 
 /// An action for the driver, which must keep their order.
-#[derive(Debug)]
+#[derive(Debug, strum::VariantNames)]
 pub enum Output {
     /// An effect of the lockspaces.
     Lockspace(Effect),

@@ -52,7 +52,7 @@ const ENOLCK: i32 = 37;
 const ENOSYS: i32 = 38;
 
 /// An action for the caller to carry out. Effects are carried out in order.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, strum::VariantNames)]
 pub enum Effect {
     /// Send something to a group.
     Send {

@@ -18,7 +18,7 @@ pub const LOG_FULL: u32 = 3;
 pub const LOG_EVERY: u32 = 600;
 
 /// An action that the domain asks its caller to carry out, or a fact that it reports.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, strum::VariantNames)]
 pub enum Effect {
     /// Send this to the group.
     Send(Message),

@@ -57,7 +57,7 @@ pub struct Caller {
 }
 
 /// An input. Those from cmand must keep their order. Fields named `at` are seconds since the epoch.
-#[derive(Debug)]
+#[derive(Debug, strum::VariantNames)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Input {
     /// A cluster view.
@@ -120,7 +120,7 @@ pub enum Input {
 }
 
 /// A request that changes something.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, strum::VariantNames)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Request {
     /// Send this client the state from now on.
@@ -197,7 +197,7 @@ pub enum Obstacle {
 }
 
 /// An action for the driver, which must keep their order.
-#[derive(Debug)]
+#[derive(Debug, strum::VariantNames)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Output {
     /// An effect of the domain.

@@ -13,7 +13,7 @@ use crate::seal::Fingerprint;
 use crate::seal::Secret;
 
 /// An action for the driver.
-#[derive(Debug)]
+#[derive(Debug, strum::VariantNames)]
 pub enum Action<S> {
     /// Pass this to the core. Its outcome follows the effects of the call.
     Call(Call<S>),
@@ -34,7 +34,7 @@ pub enum Action<S> {
 }
 
 /// A call of the core's method with the same name.
-#[derive(Debug)]
+#[derive(Debug, strum::VariantNames)]
 pub enum Call<S> {
     /// Broadcast in total order. If this starts an operation, a failure is [`Outcome::NotSent`].
     Tell(Vec<u8>, Option<Operation>),

@@ -18,6 +18,7 @@ mod daemon_death;
 mod deadlock;
 mod devices;
 mod directory;
+mod drill;
 mod exporter;
 mod fence_agent;
 mod fence_ipmi;

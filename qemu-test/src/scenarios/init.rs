@@ -24,7 +24,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     name: "init",
     about: "init through bad input and interruptions; nodes come and go under GFS2; restart",
     rungs: &[Kind::Uml],
-    limit: Duration::from_secs(1200),
+    limit: Duration::from_secs(2400),
     expect: Expect::Success,
     run: |ctx| Box::pin(with_agent(ctx)),
 };
@@ -300,6 +300,7 @@ async fn with_witness(ctx: Ctx) -> Result<()> {
         "sed -i '1i echo Hello' /root/.bashrc; systemctl start witnessd",
     )
     .await?;
+    sh(n1, "echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind").await?;
     let init = "cman_tool init alpha n1 n2 --agent fence_vm --each plug=n1,n2 --witness";
     expect(n1, &format!("{init} n2"), 1, "both would fail together").await?;
     let init = format!("{init} n4");

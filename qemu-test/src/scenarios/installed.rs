@@ -80,7 +80,7 @@ pub(super) async fn boot_as(ctx: &Ctx, spec: &ClusterSpec) -> Result<Arc<Cluster
     Ok(cluster)
 }
 
-async fn install(cluster: &Cluster, node: &Node) -> Result<()> {
+pub(super) async fn install(cluster: &Cluster, node: &Node) -> Result<()> {
     for (name, text) in UNITS {
         let path = format!("/usr/lib/systemd/system/{name}.service");
         node.write_file(&path, text.as_bytes(), 0o644).await?;

@@ -149,7 +149,12 @@ const IN_TREE: &[&str] = &[
 ];
 const LIBRARY_LOCKS: &[&str] = &["tools/conclave", "tools/dlm_tool/src/lock"];
 const GFS2: &[&str] = &["qemu-test/src/shared_fs", "kmod/capi", "kmod/plock"];
-const ADMIN: &[&str] = &["tools/cman_tool/src/admin", "tools/cman_tool/src/verify"];
+const ADMIN: &[&str] = &[
+    "tools/cman_tool/src/admin",
+    "tools/cman_tool/src/agent",
+    "tools/cman_tool/src/ssh",
+    "tools/admin",
+];
 const GROUPD: &[&str] = &[
     "cmand/groupd/src",
     "cmand/groupd/core/src",
@@ -285,6 +290,7 @@ registry! {
     Full 75 pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
     Full 75 pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
     Full 100 init::SCENARIO guards ADMIN;
+    Full 100 drill::SCENARIO guards ADMIN;
     Full 100 init::WITNESS guards ADMIN;
     Full 100 init::DISK_PILL guards ADMIN;
     Full 50 maintenance::SCENARIO guards &["cmand/core/src/membership/window", "cmand/rt/src/pause"];

@@ -299,6 +299,8 @@ fn copy_files(
         files.retain(|it| !is_own(&it.path) && it.path != config.cluster.key_file);
     }
     files.push(File::private(&config.cluster.key_file, key.0.clone()));
+    // Without a member as the source, this node may be the one with the old secrets.
+    shared.retain(|_| cluster.quorate().is_ok());
     shared.push(config.cluster.key_file.clone());
     let mut files = compare(session, new, files)?;
     let differs = |it: &mut File| {

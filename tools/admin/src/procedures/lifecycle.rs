@@ -28,7 +28,14 @@ const CLIENTS: [Daemon; 3] = [Daemon::Fenced, Daemon::DlmControld, Daemon::Group
 pub fn start(session: Session<'_>, nodes: &[String]) -> Result<Progress> {
     let (cluster, _locks) = Cluster::lock(session)?;
     cluster.check_without_corosync()?;
-    let targets = cluster.select_unless(nodes, |it| it.reported.is_none() && !cluster.hears(it))?;
+    let is_member = |machine: &Machine| {
+        cluster
+            .members()
+            .is_ok_and(|all| all.iter().any(|it| it.0 == machine.id))
+    };
+    let targets = cluster.select_unless(nodes, |it| {
+        it.reported.is_none() && !cluster.hears(it) && !is_member(it)
+    })?;
     check_start(&cluster, &targets)?;
     let mut plan = Plan::new(session);
     plan.start(&cluster, &targets, false);
@@ -104,7 +111,7 @@ fn check_restart(cluster: &Cluster<'_>, name: &str) -> Result<()> {
         .is_ok_and(|(_, it)| it.present().iter().any(|it| it.0 != machine.id));
     if cluster.needs_votes_of(&[machine]) || !has_others && cluster.machines.len() > 1 {
         cluster.session.refuse(&format!(
-            "the other nodes would lose quorum without {name}; start the missing ones"
+            "the other nodes would lose quorum without {name}; start any missing ones"
         ))?;
     }
     let mut survey = Survey::new(cluster);
@@ -176,6 +183,7 @@ impl<'a> Plan<'a> {
                 (cluster.session, observer.host.clone(), members.clone());
             move || session.call::<()>(&host, &Request::Wait { members, fencing })
         };
+        let held = self.hold_back_fencing(cluster, targets);
         // After `[watchdog]` was added, cmand cannot join without it at the next boot.
         let holder = Daemon::FencedWatchdog;
         self.control("enable", holder, targets, |it| {
@@ -187,11 +195,49 @@ impl<'a> Plan<'a> {
         let joined = wait(Vec::new());
         self.gate(|| joined().context("fenced was not started"));
         for daemon in CLIENTS {
-            self.control("start", daemon, targets, |it| is_due(it, daemon));
+            let was_held =
+                |it: &Facts| it.runs(daemon) && held.iter().any(|held| held.facts() == Ok(it));
+            let others = held.iter().filter(|it| !ids.contains(&it.id));
+            let all = Vec::from_iter(targets.iter().chain(others).copied());
+            self.control("start", daemon, &all, |it| {
+                is_due(it, daemon) || was_held(it)
+            });
         }
         if cluster.config.fence.enabled {
             self.gate(wait(ids));
         }
+    }
+
+    /// Stops the clients on the nodes that have booted alone, and returns those nodes. Their fenced
+    /// would reset a late node as soon as the first ones give it quorum.
+    fn hold_back_fencing<'c>(
+        &mut self,
+        cluster: &'c Cluster<'a>,
+        targets: &[&Machine],
+    ) -> Vec<&'c Machine> {
+        if cluster.quorate().is_ok() || targets.iter().all(|it| it.cmand().is_some()) {
+            return Vec::new();
+        }
+        let waits = |machine: &&Machine| {
+            machine.cmand().is_some_and(|it| it.members.is_empty())
+                && machine.facts().is_ok_and(|it| it.runs(Daemon::Fenced))
+        };
+        let (idle, busy): (Vec<_>, Vec<_>) = cluster
+            .machines
+            .iter()
+            .filter(waits)
+            .partition(|it| check_idle(it).is_ok());
+        if !busy.is_empty() {
+            let busy = names(&busy);
+            let session = cluster.session;
+            self.check(move || {
+                session.refuse(&format!(
+                    "a mount waits on {busy}, where fenced would reset a node that is late"
+                ))
+            });
+        }
+        self.stop_clients(&idle);
+        idle
     }
 
     /// Has the daemons start at boot. Before all nodes have joined once, a reboot could fence one.

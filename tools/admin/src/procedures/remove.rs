@@ -47,7 +47,7 @@ pub fn run(session: Session<'_>, name: &str) -> Result<Progress> {
     if !drops_votes {
         ensure!(
             !cluster.needs_votes_of(&[machine]),
-            "the other nodes would lose quorum without {name}; start or remove the missing ones"
+            "the other nodes would lose quorum without {name}; see `cman_tool quorum what-if`"
         );
         cluster.push_request(staying, &text, &members)?;
     }

@@ -45,6 +45,7 @@ pub(super) struct Cmand {
     pub(super) file: Step,
     pub(super) key: NewKey,
     incarnation: u64,
+    has_view: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -151,7 +152,7 @@ impl World {
             };
             Running {
                 is_quorate: self.is_quorate(at),
-                members: group.keys().copied().collect(),
+                members: group.keys().copied().filter(|_| own.has_view).collect(),
                 awaited: None,
                 text: own.file.text.clone(),
                 key: is_new.then(|| fingerprint(&own.key)),
@@ -195,6 +196,16 @@ impl World {
             self.machines[member].write(PATH, &latest.text);
             self.machines[member].cmand.as_mut().unwrap().file = latest.clone();
         }
+        let is_quorate = self.is_quorate(at);
+        for member in self.group(at).into_values().filter(|_| is_quorate) {
+            let is_partial = self.group(at).len() < latest.config.nodes.len();
+            let machine = &mut self.machines[member];
+            let had_view = std::mem::replace(&mut machine.cmand.as_mut().unwrap().has_view, true);
+            self.resets.extend(
+                (is_partial && !had_view && machine.active.contains("fenced"))
+                    .then_some("waiting fenced"),
+            );
+        }
     }
 
     fn control(&mut self, at: usize, verb: &str, unit: &str) -> Result<()> {
@@ -214,6 +225,7 @@ impl World {
                     file: Step::new(machine.text(PATH).unwrap())?,
                     key: machine.files[Path::new(KEY_FILE)].clone(),
                     incarnation: self.serial,
+                    has_view: false,
                 });
                 self.activate(at);
             }

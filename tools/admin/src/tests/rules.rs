@@ -325,3 +325,14 @@ fn a_node_that_has_missed_an_addition_does_not_start_the_cluster_without_it() {
     lab.refuses(3, "start", "n1 has a later configuration");
     lab.ok(1, "start");
 }
+
+#[test]
+fn a_node_that_has_booted_alone_does_not_fence_during_a_start() {
+    let lab = Lab::running(3, "");
+    let running = lab.state();
+    lab.ok(1, "stop");
+    lab.run(1, "start n1 --force", None);
+    lab.machine(1).active.insert("fenced".into());
+    lab.ok(2, "start n2 n3");
+    assert_eq!(lab.state(), running);
+}

@@ -89,11 +89,12 @@ fn of_help(text: &str) -> Known {
         let word = line.strip_prefix("  ")?.split(' ').next()?;
         (!word.is_empty()).then(|| word.to_owned())
     };
+    // Commands can be grouped under several headings.
     let commands = text
-        .lines()
-        .skip_while(|line| *line != "Commands:")
-        .skip(1)
-        .take_while(|line| !line.is_empty())
+        .split("\n\n")
+        .skip_while(|it| !it.starts_with("Usage:"))
+        .take_while(|it| !it.starts_with("Arguments:") && !it.starts_with("Options:"))
+        .flat_map(str::lines)
         .filter_map(first_word)
         .filter(|command| command != "help");
     let options = text

@@ -63,8 +63,14 @@ fn first_unknown(line: &str) -> Option<&str> {
                 Some(_) => {}
                 None => return Some(word),
             }
-        } else if let Some(commands) = help.split("\nCommands:\n").nth(1) {
-            let commands = commands.lines().take_while(|line| !line.is_empty());
+        } else if let Some((_, commands)) = help.split_once("\nCommands:\n").or(help
+            .split_once("<COMMAND>\n\n")
+            .filter(|it| !it.1.starts_with("Arguments:")))
+        {
+            // They can be grouped under several headings.
+            let commands = commands
+                .lines()
+                .take_while(|line| !["Arguments:", "Options:"].contains(line));
             let mut commands =
                 commands.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
             if !commands.any(|command| command == word) {

@@ -43,7 +43,7 @@ fn schemas_describe_every_field_of_the_golden_outputs() {
                 ("cman_tool", "services") => continue,
                 ("cman_tool", "status") => "status-alone",
                 ("cman_tool", "config-edit" | "node-add" | "node-remove") => "init",
-                ("cman_tool", "start" | "stop" | "restart") => "init",
+                ("cman_tool", "start" | "stop" | "restart" | "drill" | "config-secrets") => "init",
                 ("cman_tool", "maintenance-end") => "maintenance-begin",
                 ("fence_tool", "disk-add" | "disk-create") => "disk-list",
                 (_, name) => name.trim_start_matches("quorum-"),

@@ -61,6 +61,8 @@ async fn judge(dir: &Path, active: &str, file: &str) -> ([i32; 3], String) {
                 Reply::Config(active.to_owned())
             } else if matches!(request, Request::PushConfig { .. }) {
                 Reply::Done
+            } else if matches!(request, Request::Nodes) {
+                Reply::Nodes(Vec::new())
             } else {
                 let status = include_str!("../fixtures/status-alone.json");
                 Reply::Status(serde_json::from_str(status).unwrap())

@@ -171,7 +171,8 @@ impl<'a> Survey<'a> {
                 self.those(|it| it.has(Daemon::DlmControld)),
             );
             self.knock(&all, &[new], listener.is_some());
-            self.knock(&[new], &all, false);
+            let idle = self.those(|it| it.has(Daemon::DlmControld) && it.lockspaces.is_empty());
+            self.knock(&[new], &idle, false);
         }
         let subject = Some(Subject::Node(new.name().to_owned()));
         for machine in cluster

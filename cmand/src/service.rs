@@ -156,7 +156,7 @@ pub(crate) async fn run(
         timelines: Timelines::new(setup.me, &setup.args.socket),
         peers: Peers::new(setup.me, &setup.args.socket),
         disk_check: DiskCheck::new(),
-        file_check: FileCheck::new(&setup.args.config),
+        file_check: FileCheck::new(setup.me, &setup.args.config),
         incidents: Incidents::default(),
         programs: Programs::new(setup.me, &setup.args.socket),
         setup,

@@ -107,6 +107,8 @@ pub enum Topic {
     SecretsFile,
     /// The witness's heuristics program. The witness itself stays usable.
     Heuristics,
+    /// This node's last fence drill has not passed.
+    Drill,
     /// Another cluster of the same name sends packets to this node.
     SecondCluster,
     /// A topic that this release does not know.

@@ -9,7 +9,9 @@ use std::time::Duration;
 use cluster_rt::config;
 use cluster_rt::config::Config;
 use cmand_client::health::Topic;
+use cmand_core::NodeId;
 use cmand_core::seal::Fingerprint;
+use fence_device::Proof;
 use tokio::time::Instant;
 
 use super::file_thread::FileThread;
@@ -19,6 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 type Warnings = Vec<(Topic, String)>;
 
 pub(super) struct FileCheck {
+    me: NodeId,
     path: PathBuf,
     thread: FileThread<Warnings>,
     due: Instant,
@@ -27,8 +30,9 @@ pub(super) struct FileCheck {
 }
 
 impl FileCheck {
-    pub(super) fn new(path: &Path) -> Self {
+    pub(super) fn new(me: NodeId, path: &Path) -> Self {
         Self {
+            me,
             path: path.to_owned(),
             thread: FileThread::new(),
             due: Instant::now() + INTERVAL,
@@ -53,9 +57,12 @@ impl FileCheck {
             text.to_owned(),
             Fingerprint::of(key),
         );
+        let me = self.me;
         self.thread.run(move || {
             cluster_rt::realtime::leave();
-            check(&path, &active, &text, key)
+            let mut all = check(&path, &active, &text, key);
+            all.extend(failed_drill(&active, me).map(|it| (Topic::Drill, it)));
+            all
         });
     }
 
@@ -105,6 +112,15 @@ fn check(path: &Path, active: &Config, text: &str, key: Fingerprint) -> Warnings
         ));
     }
     all
+}
+
+fn failed_drill(active: &Config, me: NodeId) -> Option<String> {
+    Proof::of(
+        active,
+        active.node(me.0)?,
+        &std::fs::read(Proof::PATH).ok()?,
+    )?
+    .failure()
 }
 
 #[cfg(test)]

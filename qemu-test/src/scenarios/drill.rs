@@ -108,6 +108,9 @@ async fn drill(cluster: &Cluster) -> Result<()> {
     tokio::try_join!(
         expect(n1, "cman_tool drill n3 --yes", 0, "fencing of n1, n2."),
         boot
-    )
-    .map(drop)
+    )?;
+    sh(n3, "sed -i s/:true/:false/ /var/lib/cluster/drill.json").await?;
+    until(n1, "cman_tool health | grep 'last drill'")
+        .await
+        .map(drop)
 }

@@ -108,7 +108,8 @@ async fn interrupt(node: &Node, command: &str, step: &str) -> Result<()> {
     let script = format!(
         "rm -f /run/steps; mkfifo /run/steps
          setsid env --default-signal=INT {command} 2>/run/steps &
-         grep -m1 '{step}' /run/steps; kill -INT -$!; ! wait $!"
+         sed '/{step}/q' /run/steps | tee /run/seen >&2
+         grep -q '{step}' /run/seen; kill -INT -$!; ! wait $!"
     );
     sh(node, &script).await.map(drop)
 }

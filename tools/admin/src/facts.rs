@@ -16,9 +16,6 @@ use serde::Serialize;
 /// The unit that runs the hooks.
 pub const HOOKS: &str = "cman-hooks";
 
-/// Where a node keeps the result of its last drill.
-pub const PROOF: &str = "/var/lib/cluster/drill.json";
-
 /// The reply to [`crate::request::Request::Inspect`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Facts {
@@ -39,7 +36,7 @@ pub struct Facts {
     pub file: Option<String>,
     /// The content of the key file.
     pub key: Option<NewKey>,
-    /// The content of [`PROOF`].
+    /// The content of [`fence_device::Proof::PATH`].
     pub proof: Option<NewKey>,
     /// The state of cmand, if it runs.
     pub cmand: Option<Running>,

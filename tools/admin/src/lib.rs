@@ -15,7 +15,6 @@
 mod cluster;
 pub mod draft;
 pub mod facts;
-mod fence_calls;
 mod identity;
 pub mod live;
 pub mod network;

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use cluster_observe::health::Check;
+use fence_device::Proof;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -21,7 +22,6 @@ use self::table::Table;
 use crate::Session;
 use crate::cluster::Cluster;
 use crate::cluster::names;
-use crate::fence_calls::Proof;
 use crate::report::Problem;
 use crate::report::Problems;
 
@@ -58,17 +58,14 @@ impl Verification {
             if facts.cmand.is_none() && !cluster.is_stopped() {
                 stopped.push(machine.id);
             }
-            match Proof::of(&cluster.config, cluster.node(machine), facts) {
-                Some(it) if it.has_passed => proofs.extend([(machine.id, (it.method, it.time_s))]),
-                Some(it) => {
-                    let (name, method) = (machine.name(), it.method);
-                    let text = format!(
-                        "the last drill of its method {method} has not passed; repair it, and run \
-                         `cman_tool drill {name}`"
-                    );
-                    survey.fail(machine, Check::FENCE_UNPROVED.fails(text));
+            let file = facts.proof.as_ref();
+            if let Some(proof) =
+                file.and_then(|it| Proof::of(&cluster.config, cluster.node(machine), &it.0))
+            {
+                match proof.failure() {
+                    Some(text) => survey.fail(machine, Check::FENCE_UNPROVED.fails(text)),
+                    None => proofs.extend([(machine.id, (proof.method, proof.time_s))]),
                 }
-                None => {}
             }
         }
         let table = Table {

@@ -216,6 +216,8 @@ enum Command {
         /// Push this node's cluster.toml, like `config push`; NUMBER is ignored
         #[arg(short = 'r', long, value_name = "NUMBER")]
         reload: Option<Option<u32>>,
+        #[command(flatten)]
+        force: Force,
     },
     /// Show the fence domain and the lockspaces, as fence_tool ls and dlm_tool ls do
     Services,
@@ -455,10 +457,11 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         }
         Command::Wait { quorate, limit } => wait::until_member(options, *quorate, *limit),
         Command::Kill { nodes } => kill::kill(options, nodes),
-        Command::Version { reload: None } => commands::version(options),
-        Command::Version { reload: Some(_) } => {
-            commands::push(options, config::PATH.as_ref(), Force::default())
-        }
+        Command::Version { reload: None, .. } => commands::version(options),
+        Command::Version {
+            reload: Some(_),
+            force,
+        } => commands::push(options, config::PATH.as_ref(), *force),
         Command::Services => services::list(options, out),
         Command::Groups { action } => groups::run(options, action.as_ref(), out),
         Command::Quorum(QuorumCommand::Unblock) => {

@@ -119,6 +119,7 @@ fn of_topic(topic: Topic, message: &str) -> Finding {
         Topic::KeyFile,
         Topic::SecretsFile,
         Topic::Heuristics,
+        Topic::Drill,
     ];
     // Release 0.3.0 has no topic for the driver, but its texts can no longer change.
     let is_released = topic == Topic::Watchdog
@@ -151,6 +152,7 @@ fn check_of(topic: Topic) -> Check {
         Topic::Daemon => Check::DAEMON_DOWN,
         Topic::FenceDevice => Check::FENCE_DEVICE_FAILING,
         Topic::FenceConfig | Topic::SecretsFile => Check::FENCE_CONFIG,
+        Topic::Drill => Check::FENCE_UNPROVED,
         Topic::Scheduling => Check::REALTIME_REFUSED,
         Topic::Other => Check::OTHER_WARNING,
     }

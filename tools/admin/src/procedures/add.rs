@@ -17,6 +17,7 @@ use cmand_config::Layout;
 use cmand_config::Listed;
 use cmand_config::Node;
 use cmand_config::selectors;
+use fence_device::describe;
 
 use crate::Progress;
 use crate::Session;
@@ -25,7 +26,6 @@ use crate::cluster::Machine;
 use crate::draft;
 use crate::facts::Facts;
 use crate::facts::fingerprint;
-use crate::fence_calls::describe;
 use crate::identity::check_host_name;
 use crate::live::check_idle;
 use crate::network::Candidate;

@@ -10,6 +10,8 @@ use anyhow::bail;
 use anyhow::ensure;
 use clap::Args;
 use cluster_observe::health::Check;
+use fence_device::Proof;
+use fence_device::describe;
 
 use crate::Progress;
 use crate::Session;
@@ -17,9 +19,6 @@ use crate::cluster::Cluster;
 use crate::cluster::Machine;
 use crate::cluster::inspect;
 use crate::cluster::names;
-use crate::facts::PROOF;
-use crate::fence_calls::Proof;
-use crate::fence_calls::describe;
 use crate::live::check_idle;
 use crate::plan::Plan;
 use crate::report::Means;
@@ -90,7 +89,7 @@ pub fn run(session: Session<'_>, arguments: &Arguments) -> Result<Progress> {
                 session.machines.time_s(),
                 has_passed,
             );
-            serde_json::to_vec(&proof).map(|it| File::private(PROOF, it))
+            serde_json::to_vec(&proof).map(|it| File::private(Proof::PATH, it))
         };
         // The drill counts as failed until it has passed, because it may reset this node.
         let begun = File {

@@ -7,12 +7,12 @@ use anyhow::ensure;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Edit;
+use fence_device::describe;
 
 use crate::Progress;
 use crate::Session;
 use crate::cluster::Cluster;
 use crate::cluster::Machine;
-use crate::fence_calls::describe;
 use crate::identity::check_host_name;
 use crate::live::check_links;
 use crate::plan::Plan;

@@ -17,6 +17,7 @@ use cmand_client::NewKey;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Edit;
+use fence_device::describe;
 
 use crate::Host;
 use crate::Progress;
@@ -29,7 +30,6 @@ use crate::draft::NewNode;
 use crate::draft::Settings;
 use crate::facts::Facts;
 use crate::facts::fingerprint;
-use crate::fence_calls::describe;
 use crate::identity::Identity;
 use crate::identity::check_host_name;
 use crate::network;

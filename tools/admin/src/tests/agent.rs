@@ -21,12 +21,12 @@ use cmand_config::Config;
 use cmand_config::Edit;
 use cmand_config::KEY_FILE;
 use cmand_config::PATH;
+use fence_device::Proof;
 use serde_json::Value;
 use serde_json::json;
 
 use crate::draft::SECRETS;
 use crate::facts::Facts;
-use crate::facts::PROOF;
 use crate::facts::Peer;
 use crate::facts::Running;
 use crate::facts::Unit;
@@ -174,7 +174,7 @@ impl World {
             is_in_tree: Some(false),
             file: machine.text(PATH),
             key: machine.files.get(Path::new(KEY_FILE)).cloned(),
-            proof: machine.files.get(Path::new(PROOF)).cloned(),
+            proof: machine.files.get(Path::new(Proof::PATH)).cloned(),
             cmand,
             lockspaces: machine.lockspaces.clone(),
             units: Daemon::ALL.map(unit).into(),

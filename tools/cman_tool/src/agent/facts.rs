@@ -9,7 +9,6 @@ use std::process::Command;
 use anyhow::Context;
 use anyhow::Result;
 use cluster_admin::facts::Facts;
-use cluster_admin::facts::PROOF;
 use cluster_admin::facts::Peer;
 use cluster_admin::facts::Running;
 use cluster_admin::request::VERSION;
@@ -18,6 +17,7 @@ use cmand_client::Link;
 use cmand_client::LinkState;
 use cmand_client::NewKey;
 use cmand_config as config;
+use fence_device::Proof;
 use nix::sys::socket::SockaddrStorage;
 
 use super::units;
@@ -34,7 +34,7 @@ pub(super) fn gather(options: &Options) -> Result<Facts> {
     Ok(Facts {
         version: VERSION,
         boot: std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok(),
-        proof: read(PROOF.as_ref())?.map(NewKey),
+        proof: read(Proof::PATH.as_ref())?.map(NewKey),
         is_migrated: crate::migrate::is_switched(),
         host_name: nix::unistd::gethostname()?.to_string_lossy().into_owned(),
         addresses: addresses()?,

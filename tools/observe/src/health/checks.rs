@@ -87,6 +87,7 @@ checks! {
     WITNESS_UNAVAILABLE: Warning, "check witnessd and the network to it";
     WATCHDOG_DEGRADED: Warning, "run `fence_tool watchdog status` on the affected node";
     FENCE_CONFIG: Warning, "run `cman_tool config check`, and push a corrected file";
+    FENCE_UNPROVED: Warning, "run `cman_tool drill`";
     FENCE_DEVICE_FAILING: Warning, "repair the device, then run `fence_tool test NODE`";
     FENCE_DEVICE_UNTESTED: Warning, "set monitor_s, or run `fence_tool test NODE`";
     GROUP_MEMORY: Warning, "run `cman_tool groups`, and delete what is abandoned";
@@ -103,7 +104,6 @@ checks! {
     CONFIG_INVALID: Critical, "correct the file";
     PORT_BLOCKED: Critical, "open the port in the firewalls between the nodes";
     NODE_SETUP: Warning, "correct the machine's setup";
-    FENCE_UNPROVED: Warning, "run `cman_tool drill`";
     => OF_COMMANDS, "The checks that only `verify`, `config check` and the procedures make."
 }
 

@@ -6,8 +6,6 @@ use cmand_config::Node;
 use serde::Deserialize;
 use serde::Serialize;
 
-use crate::facts::Facts;
-
 /// One use of a device, without its secrets.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Call {
@@ -47,7 +45,8 @@ fn calls(config: &Config, node: &Node) -> Vec<Call> {
 }
 
 /// A line with a node's addresses, and one for each fence call.
-pub(crate) fn describe(config: &Config, node: &Node) -> Vec<String> {
+#[must_use]
+pub fn describe(config: &Config, node: &Node) -> Vec<String> {
     let (name, addresses) = (
         &node.name,
         Vec::from_iter(node.addresses().map(|it| it.1.to_string())),
@@ -71,18 +70,25 @@ pub(crate) fn describe(config: &Config, node: &Node) -> Vec<String> {
 
 /// The result of a node's last drill.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Proof {
+pub struct Proof {
     node: String,
     address: std::net::IpAddr,
-    pub(crate) method: String,
+    /// The method that was tried.
+    pub method: String,
     calls: Vec<Call>,
-    pub(crate) time_s: u64,
+    /// Seconds since the epoch.
+    pub time_s: u64,
     /// Whether these calls have reset this node, and no other.
-    pub(crate) has_passed: bool,
+    pub has_passed: bool,
 }
 
 impl Proof {
-    pub(crate) fn new(
+    /// The file that holds it, on the node that was fenced.
+    pub const PATH: &str = "/var/lib/cluster/drill.json";
+
+    /// The result of a drill of this method.
+    #[must_use]
+    pub fn new(
         config: &Config,
         node: &Node,
         method: String,
@@ -102,8 +108,9 @@ impl Proof {
     }
 
     /// The machine's stored proof, unless the method has changed or the machine is a copy.
-    pub(crate) fn of(config: &Config, node: &Node, facts: &Facts) -> Option<Self> {
-        let stored: Self = serde_json::from_slice(&facts.proof.as_ref()?.0).ok()?;
+    #[must_use]
+    pub fn of(config: &Config, node: &Node, file: &[u8]) -> Option<Self> {
+        let stored: Self = serde_json::from_slice(file).ok()?;
         (stored
             == Self::new(
                 config,
@@ -113,5 +120,17 @@ impl Proof {
                 stored.has_passed,
             ))
         .then_some(stored)
+    }
+
+    /// The problem, if the drill has failed or was interrupted.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        let Self { node, method, .. } = self;
+        (!self.has_passed).then(|| {
+            format!(
+                "the last drill of its method {method} has not passed; repair it, and run \
+                 `cman_tool drill {node}`"
+            )
+        })
     }
 }

@@ -20,8 +20,11 @@ use super::remarks::Remarks;
 use super::source::Place;
 use super::toml::text;
 
+/// The default of `token` since corosync 3.1.
+const TOKEN_MS: u32 = 3000;
+
 /// What corosync adds to `token` for each node beyond two, by default.
-const TOKEN_COEFFICIENT_MS: u64 = 650;
+const TOKEN_COEFFICIENT_MS: u32 = 650;
 
 const TIMERS: &str = "all timers follow from detection_ms";
 const TRANSPORT: &str =
@@ -135,35 +138,27 @@ fn name(totem: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
     draft.cluster.push(("name", text(&name)));
 }
 
-/// Explicit settings are kept. Corosync's defaults are not, because ours are meant to be shorter.
+/// The token timeout that corosync would use.
 fn detection_ms(totem: &Settings<'_>, node_count: usize, remarks: &mut Remarks) -> Option<u32> {
-    let Some(token) = totem.get("token") else {
-        let message = format!(
-            "there is no token, so detection_ms has its default of {} ms, which is shorter than \
-             corosync's; raise it if nodes can pause for that long",
-            config::DETECTION_MS
-        );
-        remarks.note(Place::NONE, message);
-        return None;
-    };
-    let mut token_ms = u64::from(remarks.number(token)?);
     let further = u64::try_from(node_count.saturating_sub(2)).unwrap_or(0);
-    let mut message = "token became detection_ms".to_owned();
-    match totem.get("token_coefficient") {
-        _ if further == 0 => {}
-        Some(coefficient) => {
-            token_ms += further * u64::from(remarks.number(coefficient).unwrap_or(0));
-            message += ", with token_coefficient for each node beyond two";
-        }
-        None => {
-            let old_ms = token_ms + further * TOKEN_COEFFICIENT_MS;
-            message +=
-                &format!("; with its default token_coefficient corosync allowed {old_ms} ms");
-        }
-    }
-    remarks.note(token.place, message);
+    let (token, coefficient) = (
+        totem.get("token"),
+        totem.get("token_coefficient").filter(|_| further > 0),
+    );
+    let mut number = |item: Option<&Item>| item.and_then(|it| remarks.number(it));
+    let base_ms = number(token).filter(|it| *it > 0).unwrap_or(TOKEN_MS);
+    let token_ms = u64::from(base_ms)
+        + further * u64::from(number(coefficient).unwrap_or(TOKEN_COEFFICIENT_MS));
+    let message = format!(
+        "detection_ms is corosync's timeout of {token_ms} ms: token, plus token_coefficient for \
+         each node beyond two"
+    );
+    remarks.note(token.map_or(Place::NONE, |it| it.place), message);
     let limits = config::DETECTION_MS_MIN..=config::DETECTION_MS_MAX;
-    let detection_ms = remarks.limit(token, token_ms, limits, " ms");
+    let detection_ms = match token.or(coefficient) {
+        Some(item) => remarks.limit(item, token_ms, limits, " ms"),
+        None => token_ms.try_into().ok()?,
+    };
     (detection_ms != config::DETECTION_MS).then_some(detection_ms)
 }
 

@@ -8,7 +8,7 @@ fn with_dlm(text: &str) -> Imported {
 }
 
 #[test]
-fn an_explicit_token_coefficient_counts() {
+fn the_timeout_is_corosyncs_with_its_defaults() {
     let totem = |lines: &str| {
         import(
             &format!("{}totem {{\n{lines}\n}}", corosync_conf(4, "")),
@@ -16,13 +16,12 @@ fn an_explicit_token_coefficient_counts() {
             None,
         )
     };
-    totem("token: 3000")
-        .assert_has("detection_ms = 3000")
-        .assert_has("allowed 4300 ms");
+    totem("").assert_has("detection_ms = 4300");
+    totem("token: 1000").assert_has("detection_ms = 2300");
     totem("token: 3000\ntoken_coefficient: 100").assert_has("detection_ms = 3200");
     totem("token: 90000")
         .assert_has("detection_ms = 60000")
-        .assert_has("90000 ms");
+        .assert_has("91300 ms");
     totem("token: 3s").assert_todo("not a number");
 }
 

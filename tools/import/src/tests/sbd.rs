@@ -68,7 +68,8 @@ fn the_lease_keeps_sbds_timeout() {
         ("SBD_WATCHDOG_TIMEOUT=9\nSBD_OPTS=-1 20", 20_000),
         ("SBD_WATCHDOG_TIMEOUT=9\nSBD_DEVICE=/dev/wait120", 60_000),
     ] {
-        let imported = cluster(3, sbd, None);
+        let conf = corosync_conf(3, "") + "totem {\ntoken: 1000\ntoken_coefficient: 0\n}";
+        let imported = import_sbd(&conf, sbd, None);
         assert_eq!(imported.assert_complete().terms().lease_ms, lease_ms);
         assert!(!imported.body().contains("timeout_s"), "{sbd}");
     }

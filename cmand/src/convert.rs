@@ -30,6 +30,7 @@ pub(crate) fn core_config(
         priorities,
         detection_ms,
         answer_ms,
+        is_permissive,
     } = live_config(config);
     core::Config {
         priorities,
@@ -46,6 +47,7 @@ pub(crate) fn core_config(
         absent,
         detection_ms,
         answer_ms,
+        is_permissive,
         view_floor: memory.view_floor(),
         open: memory.open_vote(),
         remembered: memory.config(),
@@ -98,6 +100,7 @@ pub(crate) fn live_config(config: &Config) -> core::LiveConfig {
         priorities: priorities(config),
         detection_ms: u64::from(config.cluster.detection_ms),
         answer_ms: u64::from(config.cluster.answer_ms),
+        is_permissive: config.is_permissive(),
     }
 }
 

@@ -80,7 +80,6 @@ pub(crate) fn start(
     kernel: Option<mpsc::Sender<known::Update>>,
     mut watchdog: Option<Watchdog>,
     bpf: bool,
-    awaits_all: bool,
 ) -> Result<Commands, Error> {
     let system = |source| Error::System {
         what: "cannot start the membership thread",
@@ -123,11 +122,7 @@ pub(crate) fn start(
             commands: queue,
             observer,
         };
-        let mut core = Core::new(config, clock());
-        if awaits_all {
-            core.await_all();
-        }
-        thread.run(core, held);
+        thread.run(Core::new(config, clock()), held);
     };
     std::thread::Builder::new()
         .name("membership".to_owned())

@@ -44,7 +44,6 @@ use cluster_rt::key;
 use cluster_rt::log::Log;
 use cluster_rt::notify::Manager;
 use cluster_rt::signals::Blocked;
-use cluster_rt::wait_for_all;
 use cmand_client::Request;
 use cmand_core::changes::Changes;
 use cmand_core::seal::Fingerprint;
@@ -112,8 +111,8 @@ fn serve(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     let result = runtime.block_on(service::run(setup, changes, blocked, |notices| {
         let arm = |settings| Watchdog::start(args, settings, &core, running, condition);
         let watchdog = config.watchdog.as_ref().map(arm).transpose()?;
-        let (bpf, awaits_all) = (config.cluster.bpf, wait_for_all::is_set(&args.socket));
-        let commands = engine::start(core, sockets, notices, kernel, watchdog, bpf, awaits_all)?;
+
+        let commands = engine::start(core, sockets, notices, kernel, watchdog, config.cluster.bpf)?;
         if config.fence.enabled
             && config
                 .nodes

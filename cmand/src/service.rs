@@ -447,6 +447,9 @@ impl Service<'_> {
                 ports.accept(caller, request);
             }
             Request::PushConfig { text } => self.executor.put(executor::Input::Push(caller, text)),
+            Request::ImposeConfig { text } => {
+                self.executor.put(executor::Input::Impose(caller, text))
+            }
             Request::RotateKey { key } => {
                 let key = Secret(key.0);
                 self.executor.put(executor::Input::Rotate(caller, key));

@@ -509,6 +509,7 @@ pub(crate) fn cmand_config(env: &mut Env, node: u32) -> Config {
         absent: live.absent,
         detection_ms: live.detection_ms,
         answer_ms: live.answer_ms,
+        is_permissive: false,
         view_floor,
         remembered,
         half: env.machines[node].disk.half,

@@ -79,8 +79,10 @@ const EXCUSES: &[(&str, &str)] = &[
     ),
     ("Core::note_arrivals", UNIT),
     ("Core::set_priorities", UNIT),
-    ("Core::await_all", UNIT),
-    ("Groupd::await_all", UNIT),
+    (
+        "Changes::impose",
+        "it excludes fenced; the permissive seeds of cmand-core call it",
+    ),
     ("Groupd::set_lagging", UNIT),
     (
         "host::Effect::Stop",

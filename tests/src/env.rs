@@ -119,6 +119,7 @@ impl Env {
             priorities: Default::default(),
             detection_ms: file.detection_ms,
             answer_ms: file.answer_ms,
+            is_permissive: false,
         }
     }
 

@@ -630,28 +630,6 @@ fn pcs_sees_reachable_nodes_as_joined_while_cmand_waits_for_all() {
 }
 
 #[test]
-fn pcs_can_cancel_a_wait_that_only_corosync_conf_asks_for() {
-    let mut rig = Rig::new(true, false);
-    rig.core = Groupd::new(LOCAL, host::cluster(3), &mut rig.host);
-    rig.core.await_all();
-    beside_peer(&mut rig, 0);
-    assert_eq!(unblock(&mut rig), Some(1));
-    assert_eq!(rig.host.effects.last(), Some(&Effect::Unblock));
-}
-
-#[test]
-fn such_a_wait_includes_a_node_that_runs_only_cmand() {
-    let mut rig = Rig::new(true, false);
-    rig.core = Groupd::new(LOCAL, host::cluster(3), &mut rig.host);
-    rig.core.await_all();
-    rig.view(1, &[1, 2, 3]);
-    rig.greet(1, &[1, 2], 0);
-    assert_eq!(rig.after(0), (2, false));
-    rig.form(2, &[1, 2, 3], 0);
-    assert_eq!(rig.after(0), (3, true));
-}
-
-#[test]
 fn a_confirmation_reaches_fenced_although_no_message_is_delivered() {
     let message = br#"<st-reply st_op="st_notify"><st_notify_fence st_target="N1" st_delegate="a human" rc-code="0"/>"#;
     for has_fenced in [true, false] {

@@ -170,6 +170,12 @@ pub enum Request {
         /// Text of the whole configuration file.
         text: String,
     },
+    /// Switch this node alone to a configuration, as a restart would. Refused unless the cluster
+    /// follows `corosync.conf` and has no fenced.
+    ImposeConfig {
+        /// Text of the whole configuration file.
+        text: String,
+    },
     /// Have all members take another key. Answered by [`Reply::Rotated`] when all of them use it,
     /// or refused with what one of them has against it, and then nobody has taken it.
     RotateKey {
@@ -238,6 +244,7 @@ impl Request {
             | Self::AcceptConfig
             | Self::Config
             | Self::PushConfig { .. }
+            | Self::ImposeConfig { .. }
             | Self::RotateKey { .. }
             | Self::Leave { .. } => false,
         }

@@ -56,7 +56,7 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
     }
     for node in &old.nodes {
         match new.node(node.id) {
-            Some(other) => all.compare_nodes(node, other),
+            Some(other) => all.compare_nodes(node, other, old.is_permissive()),
             None => all.note(&format!("node {} is gone", node.name), true, None),
         }
     }
@@ -158,9 +158,13 @@ impl Changes {
         self.note("deadlock_detection", is_other, None);
     }
 
-    fn compare_nodes(&mut self, old: &Node, new: &Node) {
+    fn compare_nodes(&mut self, old: &Node, new: &Node, may_rename: bool) {
         let of = |key: &str| format!("{key} of {}", old.name);
-        self.note(&of("name"), old.name != new.name, Some(IDENTITY));
+        self.note(
+            &of("name"),
+            old.name != new.name,
+            (!may_rename).then_some(IDENTITY),
+        );
         self.note(&of("votes"), old.votes != new.votes, None);
         self.note(&of("address"), old.address != new.address, None);
         self.note(&of("wire"), old.wire != new.wire, None);

@@ -11,6 +11,9 @@ use super::Config;
 /// Where corosync's tools keep its configuration.
 pub const PATH: &str = "/etc/corosync/corosync.conf";
 
+/// Where Pacemaker keeps its configuration.
+pub const CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
+
 /// The SHA-256 digest in hexadecimal.
 #[must_use]
 pub fn digest(bytes: &[u8]) -> String {
@@ -18,14 +21,65 @@ pub fn digest(bytes: &[u8]) -> String {
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The stamp for a `config_version` that is made from this file. It ignores comments and spacing.
-#[must_use]
-pub fn stamp(version: u32, file: &[u8]) -> String {
+/// The keys that determine a [`crate::Layout`] start with one of these.
+const LAYOUT_KEYS: [&str; 15] = [
+    "auto_tie_breaker",
+    "cluster_name",
+    "expected_votes",
+    "ip_version",
+    "knet_link_priority",
+    "last_man_standing",
+    "linknumber",
+    "mcastport",
+    "name",
+    "nodeid",
+    "quorum_votes",
+    "ring",
+    "token",
+    "two_node",
+    "wait_for_all",
+];
+
+/// The lines without comments and spacing.
+fn lines(file: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(file);
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let lines = Vec::from_iter(lines.map(|line| String::from_iter(line.split_whitespace())));
-    format!("{version}:{:.16}", digest(lines.join("\n").as_bytes()))
+    lines
+        .map(|line| line.split_whitespace().collect())
+        .collect()
+}
+
+/// The stamp for a `config_version` that is made from this file, as release 0.3.0 checks it.
+#[must_use]
+pub fn stamp(version: u32, file: &[u8]) -> String {
+    format!(
+        "{version}:{:.16}",
+        digest(lines(file).join("\n").as_bytes())
+    )
+}
+
+/// A stamp that also ignores the lines without effect, such as those of `logging`.
+#[must_use]
+pub fn layout_stamp(version: u32, file: &[u8]) -> String {
+    let mut lines = lines(file);
+    lines.retain(|line| LAYOUT_KEYS.iter().any(|key| line.starts_with(key)));
+    stamp(version, lines.join("\n").as_bytes())
+}
+
+/// The stamp of a version whose layout one node has taken from its own file, without a vote.
+#[must_use]
+pub fn local_stamp(version: u32) -> String {
+    format!("local:{version}")
+}
+
+/// Whether the members have yet to confirm that their files have this layout.
+#[must_use]
+pub fn is_unconfirmed(config: &Config) -> bool {
+    let version = config.cluster.config_version;
+    // A node that joins from corosync's files has version 0, and must find a later one.
+    config.groupd.follows_corosync_conf
+        && (version == 0 || config.groupd.stamp == Some(local_stamp(version)))
 }
 
 /// Checks a pushed configuration against this node's file. A stamp binds only its own version.
@@ -42,7 +96,7 @@ pub fn check_stamp(
         return Ok(());
     };
     let file = read().map_err(|error| format!("cannot read {PATH}: {error}"))?;
-    if stamp(version, &file) == wanted {
+    if stamp(version, &file) == wanted || layout_stamp(version, &file) == wanted {
         return Ok(());
     }
     Err(format!(

@@ -381,8 +381,34 @@ impl Config {
                 let host = nix::unistd::gethostname()
                     .map_err(|source| IdentityError::Hostname(source.into()))?;
                 self.hosted(&host.to_string_lossy())
+                    .or_else(|error| self.node_at_local_address().ok_or(error))
             }
         }
+    }
+
+    /// corosync's node names need not be host names.
+    fn node_at_local_address(&self) -> Option<&Node> {
+        let interfaces = self
+            .groupd
+            .follows_corosync_conf
+            .then(nix::ifaddrs::getifaddrs)?
+            .ok()?;
+        let local = Vec::from_iter(interfaces.filter_map(|it| {
+            let address = it.address?;
+            let v4 = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
+            v4.or(address.as_sockaddr_in6().map(|it| it.ip().into()))
+        }));
+        let mut found = self
+            .nodes
+            .iter()
+            .filter(|node| node.addresses().any(|it| local.contains(&it.1)));
+        found.next().filter(|_| found.next().is_none())
+    }
+
+    /// Whether `corosync.conf` alone decides about nodes and votes, with corosync's risks.
+    #[must_use]
+    pub fn is_permissive(&self) -> bool {
+        self.groupd.follows_corosync_conf && !self.fence.enabled
     }
 
     fn hosted(&self, host: &str) -> Result<&Node, IdentityError> {

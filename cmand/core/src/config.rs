@@ -62,6 +62,8 @@ pub struct Config {
     pub wait_for_all: bool,
     /// Whether the cluster runs fenced. All nodes must agree, and it never changes in a core.
     pub has_fencing: bool,
+    /// See [`LiveConfig::is_permissive`].
+    pub is_permissive: bool,
     /// Nodes whose votes are not counted while they are away.
     pub absent: Absent,
     /// A node silent for this long is suspected.
@@ -133,6 +135,15 @@ pub struct NodeConfig {
     pub locks_on_link_0: bool,
 }
 
+impl NodeConfig {
+    /// Whether both have an address in common, on any link.
+    pub(crate) fn shares_address(&self, other: &Self) -> bool {
+        self.addresses
+            .values()
+            .any(|own| other.addresses.values().any(|it| it == own))
+    }
+}
+
 /// See [`Config::short_interval_ms`].
 pub(crate) fn short_interval_ms(detection_ms: u64) -> u64 {
     (detection_ms / BEATS).clamp(1, SHORT_INTERVAL_MS_MAX)
@@ -157,6 +168,9 @@ pub struct LiveConfig {
     pub detection_ms: u64,
     /// See [`Config::answer_ms`].
     pub answer_ms: u64,
+    /// The operator's files decide about quorum, as in corosync: no stored state and no other node
+    /// keeps a majority down. It excludes fencing; see `docs/internals/corosync-conf.md`.
+    pub is_permissive: bool,
 }
 
 impl LiveConfig {
@@ -185,6 +199,7 @@ impl Config {
             priorities,
             detection_ms,
             answer_ms,
+            is_permissive,
         } = live;
         Self {
             nodes,
@@ -195,8 +210,23 @@ impl Config {
             priorities,
             detection_ms,
             answer_ms,
+            is_permissive,
             ..self.clone()
         }
+    }
+
+    /// The nodes of `new` that this configuration does not have at any of their addresses.
+    pub(crate) fn strangers(&self, new: &Self) -> Vec<NodeId> {
+        let is_known = |id: &NodeId| {
+            self.nodes
+                .get(id)
+                .is_some_and(|it| it.shares_address(&new.nodes[id]))
+        };
+        new.nodes
+            .keys()
+            .copied()
+            .filter(|id| !is_known(id))
+            .collect()
     }
 
     /// The nodes of both configurations whose address on link 0 differs.

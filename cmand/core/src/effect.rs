@@ -57,14 +57,15 @@ pub enum Effect {
         /// Where it was heard.
         at: Endpoint,
     },
-    /// Another node offers its configuration to this one, which is in no view: see
+    /// Another node offers its configuration to this one: see
     /// [`crate::Core::adopt_config`].
     Offered {
         /// The node that offers the file.
         from: NodeId,
         /// The whole file.
         text: String,
-        /// Whether that node is quorate, so that the file is the active configuration.
+        /// Whether that node is quorate, so that the file is the active configuration. In a
+        /// permissive cluster: whether its side outranks this node's.
         is_active: bool,
     },
     /// Something about the cluster's key.

@@ -39,6 +39,10 @@ pub(crate) struct ActiveConfig {
 
 impl ActiveConfig {
     pub(crate) fn new(config: Config) -> Self {
+        assert!(
+            !(config.is_permissive && config.has_fencing),
+            "a cluster that can have lockspaces is never permissive"
+        );
         Self {
             digest: config.digest(),
             votes_digest: config.majorities(),

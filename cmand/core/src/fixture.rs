@@ -69,6 +69,7 @@ pub(crate) fn config(id: u8) -> ActiveConfig {
         absent: Absent::default(),
         detection_ms: 1000,
         answer_ms: 10_000,
+        is_permissive: false,
         view_floor: 0,
         open: None,
         half: None,

@@ -145,3 +145,24 @@ pub struct ViewId {
     /// Drawn at random by whoever proposed it.
     pub tag: u64,
 }
+
+impl ViewId {
+    /// The upper half of a provisional view's tag. A flag in the value would be malformed for
+    /// earlier releases.
+    const PROVISIONAL: u64 = 0x7072_6f76;
+
+    pub(crate) fn new(number: u64, random: u64, is_provisional: bool) -> Self {
+        let tag = match is_provisional {
+            true => (Self::PROVISIONAL << 32) | (random >> 32),
+            false if random >> 32 == Self::PROVISIONAL => !random,
+            false => random,
+        };
+        Self { number, tag }
+    }
+
+    /// Whether the view exists only by the permissive rules, so that another cluster may be quorate
+    /// beside it. It issues no fencing tokens.
+    pub(crate) fn is_provisional(self) -> bool {
+        self.tag >> 32 == Self::PROVISIONAL
+    }
+}

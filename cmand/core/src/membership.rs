@@ -20,6 +20,7 @@ mod history;
 mod learner;
 mod lost_state;
 mod mismatch;
+pub(crate) mod permissive;
 mod plan;
 mod preference;
 mod proposer;
@@ -48,6 +49,7 @@ pub use window::WindowStatus;
 
 use std::collections::BTreeMap;
 
+use self::permissive::Stalemate;
 use crate::BootId;
 use crate::Config;
 use crate::Effect;
@@ -99,6 +101,7 @@ pub(crate) struct Membership {
     proposer: Proposer,
     acceptor: Acceptor,
     learner: Learner,
+    stalemate: Stalemate,
 }
 
 impl Membership {
@@ -108,6 +111,7 @@ impl Membership {
             proposer: Proposer::new(env.config.seed),
             acceptor: Acceptor::default(),
             learner: Learner::default(),
+            stalemate: Stalemate::default(),
         }
     }
 
@@ -296,9 +300,14 @@ impl Membership {
             && self.state.standing == Standing::Joining
             && !cx.peers.transport.keyring().is_catching_up()
         {
-            self.state.standing = Standing::Refused;
             let reason = format!("{} reports: {text}", cx.peers.config.name(from));
-            cx.out.push(Effect::Refused { reason });
+            // The sender may be the one with the stale file.
+            if cx.peers.config.is_permissive {
+                self.state.rejection = Some((cx.peers.now, reason));
+            } else {
+                self.state.standing = Standing::Refused;
+                cx.out.push(Effect::Refused { reason });
+            }
         }
     }
 
@@ -343,7 +352,7 @@ impl Membership {
             self.state.has_votes(cx.peers) && !is_fellow,
             &mut self.state.mismatches,
         );
-        known.meet(cx, from, (has_votes, beat.quorate), needs_offer)
+        known.meet(cx, from, (has_votes, beat), needs_offer)
     }
 
     /// See [`learner::compare_mismatched`].
@@ -363,7 +372,8 @@ impl Membership {
         let (silent, dead) = state.evidence.accusations(peers, state.value(), limits);
         let health = Health {
             disk: state.storage.disk(peers.env()),
-            is_blank: state::is_blank(state, peers, &peers.config.me()),
+            is_blank: state::is_blank(state, peers, &peers.config.me())
+                || state.is_provisional() && state.storage.is_blank(),
             ..peers.health(&heard)
         };
         let half = HalfFields {
@@ -382,7 +392,7 @@ impl Membership {
             view: state.view_id(),
             quorate: state.has_votes(peers),
             stopped: state.mismatches.has_own_conflict(),
-            founds: state.may_bootstrap(peers).is_ok(),
+            founds: state.founds(peers),
             waives: state.skips_wait,
             member: false,
             blocked: self.acceptor.blocked_since().is_some() || state.petitioner.is_view_spent(),
@@ -413,9 +423,13 @@ impl Membership {
         self.proposer.consider(&mut self.state, &self.acceptor, cx);
     }
 
-    /// Gives up a view that the votes of restarted nodes have made impossible to continue.
-    pub(crate) fn check_doubt(&self, peers: Peers) -> Option<Transition> {
-        doubt::disproof(&self.state, peers).map(Transition::Evicted)
+    /// Gives up a view that cannot be continued.
+    pub(crate) fn check_view(&mut self, peers: Peers, is_disposable: bool) -> Option<Transition> {
+        self.state.mismatches.expire(peers.env());
+        let stalemate = self.stalemate.check(&self.state, peers, is_disposable);
+        doubt::disproof(&self.state, peers)
+            .or(stalemate)
+            .map(Transition::Evicted)
     }
 
     /// Repeats or abandons the current ballot.
@@ -459,6 +473,7 @@ impl Membership {
         let (installed, changes) = Installed::new(env.config.node, decided, state.view.take());
         state.view = Some(installed);
         state.skips_wait = false;
+        state.is_vouched_for &= state.is_provisional();
         if state.standing == Standing::Joining {
             state.standing = Standing::Member;
         }
@@ -618,7 +633,7 @@ impl Membership {
         if recorded >= NUMBER_JUMP / 2 || cx.peers.config.ties != Ties::Witness(witness) {
             return;
         }
-        state.history.witnessed = recorded;
+        state.history.witnessed = Some(recorded);
         if let Some(ViewId { number: view, .. }) = state.view_id()
             && view <= recorded
             && state.is_quorate(cx.peers)
@@ -645,8 +660,9 @@ impl Membership {
         self.state.barred = Barred::new(nodes);
     }
 
-    pub(crate) fn await_all(&mut self) {
-        self.state.awaits_all = true;
+    /// Bars these nodes too.
+    pub(crate) fn bar_more(&mut self, nodes: Vec<NodeId>) {
+        self.state.barred.extend(nodes);
     }
 
     pub(crate) fn waive_wait_for_all(&mut self) {
@@ -656,6 +672,7 @@ impl Membership {
     /// See [`crate::Core::accept_config`].
     pub(crate) fn accept_config(&mut self, config: &ActiveConfig, out: &mut Output) {
         self.state.mismatches.accept();
+        self.state.is_vouched_for = self.state.is_provisional();
         out.report(Event::ConfigAccepted);
         // The operator vouches for the configuration, and not for the views that were missed.
         if self.state.view.is_none() && !self.state.is_config_confirmed(config) {
@@ -663,12 +680,13 @@ impl Membership {
         }
     }
 
+    /// A provisional view confirms no configuration, so it leaves the stored one alone.
     fn remember_config(&mut self, config: &ActiveConfig, out: &mut Output) {
-        let storage = &mut self.state.storage;
+        let state = &mut self.state;
         // The other members may yet activate a prepared recount.
-        let is_stored = storage.config() == RememberedConfig::Digest(config.majorities());
-        if self.state.recount.is_none() && !is_stored {
-            storage.store_config(config.majorities(), out);
+        let is_stored = state.storage.config() == RememberedConfig::Digest(config.majorities());
+        if state.recount.is_none() && !is_stored && !state.is_provisional() {
+            state.storage.store_config(config.majorities(), out);
         }
     }
 
@@ -683,9 +701,21 @@ impl Membership {
     }
 
     /// Prepares and stores a change of nodes or votes, which the successor of `base` may activate.
-    pub(crate) fn prepare_recount(&mut self, base: ViewId, new: Config, out: &mut Output) {
-        self.state.storage.store_config(new.majorities(), out);
-        self.state.recount = Some(Recount::new(base, new));
+    pub(crate) fn prepare_recount(
+        &mut self,
+        base: ViewId,
+        old: &Config,
+        new: Config,
+        out: &mut Output,
+    ) {
+        let members = Vec::from_iter(self.state.members().map(|it| it.node));
+        let is_unsafe =
+            old.is_permissive && old.rule().check_change(&new.rule(), &members).is_err();
+        let is_provisional = base.is_provisional() || is_unsafe;
+        if !is_provisional {
+            self.state.storage.store_config(new.majorities(), out);
+        }
+        self.state.recount = Some(Recount::new(base, new, is_provisional));
     }
 
     /// Records that all members voted for this change.
@@ -703,9 +733,9 @@ impl Membership {
             .take_if(|it| may_abort && !it.is_committed())
             .is_some()
         {
-            self.state.storage.store_config(config.majorities(), out);
+            self.remember_config(config, out);
         }
-        recount.is_none()
+        self.state.recount.is_none()
     }
 
     /// Ends the prepared change with the next view, and returns it if that view activates it.
@@ -722,7 +752,7 @@ impl Membership {
             return new;
         }
         if new.is_some() {
-            self.state.storage.store_config(config.majorities(), out);
+            self.remember_config(config, out);
         }
         None
     }

@@ -238,7 +238,7 @@ impl Core {
             self.groups.purge(self.config.node, self.membership.state());
             // Also without a delivery: an operation can have more chunks than the window.
             self.submit(out);
-            if self.state().is_leave_complete(self.config.at(now)) {
+            if self.state().is_leave_complete(self.peers(now)) {
                 self.membership.finish_leave(out);
             }
             let (view, leaves) = (self.state().view_id(), self.state().leaving().len());
@@ -324,9 +324,14 @@ impl Core {
         self.broadcast_heartbeat(now, out);
     }
 
+    /// Whether this incarnation can end without a reset, although it has clients.
+    fn is_disposable(&self) -> bool {
+        !self.config.has_fencing && self.groups.are_stateless()
+    }
+
     /// The cluster has continued without this node, which may rejoin only if it holds nothing.
     fn evict(&mut self, now: Instant, reason: String, out: &mut Output) {
-        let is_disposable = !self.config.has_fencing && self.groups.are_stateless();
+        let is_disposable = self.is_disposable();
         let is_idle = self.groups.is_empty();
         if !matches!(self.state().standing(), Standing::Going { .. }) {
             self.lease.iter_mut().for_each(OwnLease::forfeit);
@@ -402,7 +407,11 @@ impl Core {
         let (env, beat) = (self.config.at(now), self.heartbeat(now));
         self.transport.answer_unlisted(env, &beat, out);
         let serial = self.detector.schedule_mut().next_serial();
-        for node in Vec::from_iter(self.config.others()) {
+        let others = self
+            .config
+            .others()
+            .filter(|it| !self.state().ignores(&self.config, *it));
+        for node in Vec::from_iter(others) {
             self.send_heartbeat(now, node, beat.clone(), Some(serial), out);
         }
     }

@@ -146,6 +146,9 @@ impl Transport {
             return Err(Drop::Unlisted);
         }
         let Some(peer) = peer else {
+            if env.config.is_permissive {
+                return Err(Drop::UnknownNode);
+            }
             let (_, body) = self.keyring.open(&header, None, view, datagram, out)?;
             let message = self.unlisted.receive(env.now, from, &header, &body)?;
             let is_peer = env.config.is_peer(header.from);

@@ -178,6 +178,7 @@ pub(crate) fn cluster(text: &str) -> Result<Cluster> {
         )
     };
     Ok(Cluster {
+        is_permissive: config.is_permissive(),
         nodes: config.nodes.iter().map(node).collect(),
         name: config.cluster.name,
         config_version: config.cluster.config_version,

@@ -10,7 +10,6 @@ use cluster_rt::log;
 use cluster_rt::notify::Manager;
 use cluster_rt::notify::State;
 use cluster_rt::realtime;
-use cluster_rt::wait_for_all;
 use cmand_client::Request;
 use groupd_core::Cluster;
 use groupd_core::Effect;
@@ -32,6 +31,7 @@ use crate::files;
 use crate::files::Done;
 use crate::files::Files;
 use crate::files::Job;
+use crate::pending::Quorum;
 use crate::programs;
 use crate::server::Limits;
 use crate::server::Server;
@@ -85,15 +85,13 @@ pub(crate) fn run(options: Options) -> Result<()> {
     let Some((node, cluster)) = wait_for_cmand(&options, &signals)? else {
         return Ok(());
     };
-    let (files, content) = Files::open(&options, &cluster.key_file);
+    let (files, content) = Files::open(&options, &cluster);
     let programs = programs::Thread::start(&options.cmand, node, &cluster)
         .inspect_err(|error| tracing::error!("the group services are unavailable: {error:#}"))
         .ok();
     let mut core = Groupd::new(node, cluster, &mut server.clients);
     core.load(&content, &mut server.clients);
-    if wait_for_all::is_set(&options.cmand) {
-        core.await_all();
-    }
+
     let files = Worker::start("files", files).context("cannot start a thread")?;
     let calls = Worker::start("calls", Calls(options.fenced.clone()));
     let calls = calls.context("cannot start a thread")?;
@@ -188,10 +186,14 @@ impl Daemon {
         let Some(deadline) = self.ready_by else {
             return;
         };
+        // By then, each running peer has answered a heartbeat.
+        let has_listened =
+            STATE_MS - deadline.since(now) > u64::from(self.core.cluster().detection_ms) / 3;
         if self
             .programs
             .as_ref()
             .is_some_and(programs::Thread::is_starting)
+            && !(has_listened && self.core.reaches_minority())
         {
             if now < deadline {
                 return;
@@ -230,9 +232,7 @@ impl Daemon {
     fn receive(&mut self, now: Instant) {
         let Some(cmand) = &mut self.cmand else { return };
         match cmand.receive(now, &mut self.core, &mut self.server.clients) {
-            Ok(true) => self
-                .files
-                .submit(Job::Follow(self.core.cluster().key_file.clone())),
+            Ok(true) => self.files.submit(Job::Follow(self.core.cluster().clone())),
             Ok(false) => {}
             Err(error) => {
                 if log::is_due("cmand lost", "") {
@@ -290,7 +290,12 @@ impl Daemon {
                     self.manager.tell(State::Status(line));
                     let warning = self.core.quorum_warning();
                     warning.iter().for_each(|it| tracing::warn!("{it}"));
-                    self.files.submit(Job::Ring(ring.is_quorate, warning));
+                    let quorum = match (ring.is_quorate, self.core.is_cmand_usable()) {
+                        (true, true) => Quorum::Held,
+                        (true, false) => Quorum::Overridden,
+                        (false, _) => Quorum::Lost,
+                    };
+                    self.files.submit(Job::Ring(quorum, warning));
                 }
                 Effect::Fence { member, reason } => self.calls.submit(Call::Fence(member, reason)),
                 Effect::Confirm(node) => self.calls.submit(Call::Confirm(node)),
@@ -311,9 +316,11 @@ impl Daemon {
     fn stop(&mut self, now: Instant, reason: &str) {
         tracing::info!("stopping: {reason}");
         self.manager.tell(State::Stopping);
-        self.stop_by.get_or_insert(now.after(STOP_MS));
+        let may_deliver = self.core.is_cmand_usable() || self.core.cluster().has_fenced;
+        let limit_ms = if may_deliver { STOP_MS } else { 0 };
+        self.stop_by.get_or_insert(now.after(limit_ms));
         if let Some(programs) = &mut self.programs {
-            programs.stop(STOP_MS);
+            programs.stop(limit_ms);
         }
     }
 

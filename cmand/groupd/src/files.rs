@@ -8,12 +8,19 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
+use std::process::Output;
+use std::time::Duration;
+use std::time::Instant;
 
+use cluster_rt::config::corosync::CIB;
 use cluster_rt::exit;
 use cluster_rt::files;
+use groupd_core::Cluster;
 use groupd_core::LocalFiles;
 
 use crate::Options;
+use crate::pending::PendingReload;
+use crate::pending::Quorum;
 use crate::uidgid;
 use crate::worker::Work;
 
@@ -22,14 +29,14 @@ const VOTE_TIMEOUT_S: &str = "30";
 
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// The configuration has changed, and has this key file.
-    Follow(PathBuf),
+    /// The configuration has changed.
+    Follow(Cluster),
     /// Another node reloads.
     Reread,
     /// A client reloads.
     Reload,
-    /// The ring has changed. It may be quorate, and may have a warning.
-    Ring(bool, Option<String>),
+    /// The ring has changed. It may have a warning.
+    Ring(Quorum, Option<String>),
     Expect(u32),
 }
 
@@ -46,17 +53,17 @@ struct Failure {
     is_premature: bool,
 }
 
-/// The inode, size and time of change of `corosync.conf`, `authkey` and the cluster key.
-type Versions = [Option<(u64, u64, i64, i64)>; 3];
+/// The inode, size and time of change of `corosync.conf`, `authkey`, the cluster key and the CIB.
+type Versions = [Option<(u64, u64, i64, i64)>; 4];
 
 pub(crate) struct Files {
     cmand: PathBuf,
     conf: Option<PathBuf>,
-    key_file: PathBuf,
+    cluster: Cluster,
     versions: Versions,
-    /// corosync would have read the files at its start, but a push needs quorum. A refusal is
-    /// final, or a stale file would win as soon as the other members are down.
-    owes_reload: bool,
+    pending: PendingReload,
+    /// The lines of health warnings that `cman_tool` has printed.
+    hazards: String,
     access: LocalFiles,
     /// Why `corosync.conf` or `authkey` is not in effect.
     conf_error: Option<String>,
@@ -72,25 +79,38 @@ impl Work for Files {
     }
 
     fn run(&mut self, job: Job) -> Option<Done> {
+        let now = Instant::now();
         match job {
-            Job::Follow(key_file) => {
-                self.key_file = key_file;
-                self.compare("sync");
+            Job::Follow(cluster) => {
+                self.cluster = cluster;
+                self.pending.note_change(now);
+                self.update();
             }
-            Job::Reread => self.access = uidgid::read(uidgid::DIRECTORY.as_ref()),
+            Job::Reread => {
+                self.access = uidgid::read(uidgid::DIRECTORY.as_ref());
+                // As in corosync, each member applies its own file.
+                if self.cluster.is_permissive {
+                    self.pending.request(now, content(self.conf.as_deref()));
+                }
+            }
             Job::Reload => {
                 self.access = uidgid::read(uidgid::DIRECTORY.as_ref());
-                self.compare("reload");
+                self.pending.request(now, content(self.conf.as_deref()));
+                self.update();
+                self.reload();
                 return Some(Done::Reloaded(self.publish()));
             }
-            Job::Ring(is_quorate, warning) => {
+            Job::Ring(quorum, warning) => {
                 self.quorum_warning = warning;
-                if is_quorate && self.owes_reload {
-                    self.compare("reload");
+                self.pending.note_ring(now, quorum);
+                if quorum == Quorum::Held {
+                    self.update();
                 }
             }
             Job::Expect(votes) => {
-                let result = self.tool(&["expected".as_ref(), votes.to_string().as_ref()]);
+                let result = self
+                    .tool(&["expected".as_ref(), votes.to_string().as_ref()])
+                    .1;
                 let result = result.inspect_err(|error| tracing::warn!("{}", error.message));
                 return Some(Done::Expected(result.is_ok()));
             }
@@ -99,8 +119,12 @@ impl Work for Files {
     }
 
     fn poll(&mut self) -> Option<Done> {
-        (self.read_versions() != self.versions).then(|| {
-            self.compare("sync");
+        let has_changed = self.read_versions() != self.versions;
+        if has_changed {
+            self.pending.note_change(Instant::now());
+        }
+        (has_changed || self.is_reload_due()).then(|| {
+            self.update();
             Done::Loaded(self.publish())
         })
     }
@@ -108,61 +132,117 @@ impl Work for Files {
 
 impl Files {
     /// Reads the files, and brings `corosync.conf` up to date.
-    pub(crate) fn open(options: &Options, key_file: &Path) -> (Self, LocalFiles) {
+    pub(crate) fn open(options: &Options, cluster: &Cluster) -> (Self, LocalFiles) {
         let mut files = Self {
             cmand: options.cmand.clone(),
             conf: options.corosync_conf.clone(),
-            key_file: key_file.to_owned(),
+            cluster: cluster.clone(),
             versions: Versions::default(),
-            owes_reload: true,
+            pending: PendingReload::of_start(
+                Instant::now(),
+                content(options.corosync_conf.as_deref()),
+            ),
+            hazards: String::new(),
             access: uidgid::read(uidgid::DIRECTORY.as_ref()),
             conf_error: None,
             quorum_warning: None,
         };
-        files.compare("sync");
-        let content = files.publish();
-        (files, content)
+        files.update();
+        let loaded = files.publish();
+        (files, loaded)
     }
 
     fn read_versions(&self) -> Versions {
         let Some(conf) = &self.conf else {
             return Versions::default();
         };
-        [conf, &conf.with_file_name("authkey"), &self.key_file].map(|path| {
+        [
+            conf,
+            &conf.with_file_name("authkey"),
+            &self.cluster.key_file,
+            &CIB.into(),
+        ]
+        .map(|path| {
             let it = path.metadata().ok()?;
             Some((it.ino(), it.size(), it.ctime(), it.ctime_nsec()))
         })
     }
 
-    /// Runs `cman_tool corosync VERB`.
-    fn compare(&mut self, verb: &str) {
+    fn is_reload_due(&self) -> bool {
+        let patience = Duration::from_millis(3 * u64::from(self.cluster.detection_ms));
+        let has_work = self.cluster.is_permissive && self.conf_error.is_some();
+        self.conf.is_some()
+            && self
+                .pending
+                .is_due(Instant::now(), has_work.then_some(patience))
+    }
+
+    /// Compares the files with the configuration, and repeats a pending reload if that is due.
+    fn update(&mut self) {
+        let Some(conf) = self.conf.clone() else {
+            return;
+        };
         let versions = self.read_versions();
         let is_unchanged = std::mem::replace(&mut self.versions, versions) == versions;
-        let Some(conf) = &self.conf else { return };
-        let error = self.tool(&["corosync".as_ref(), verb.as_ref(), conf]).err();
-        if verb == "reload" {
-            self.owes_reload &= error.as_ref().is_some_and(|it| it.is_premature);
+        let (hazards, result) = self.tool(&["corosync".as_ref(), "sync".as_ref(), &conf]);
+        self.hazards = hazards;
+        self.pending.note_file(&content(Some(&conf)));
+        if self.is_reload_due() {
+            return self.reload();
         }
-        let error = error.map(|it| it.message);
         // The reason for a refusal says more than the difference that remains.
-        if verb == "sync" && is_unchanged && error.is_some() && self.conf_error.is_some() {
-            return;
+        if !(is_unchanged && result.is_err() && self.conf_error.is_some()) {
+            self.set_error(result.err().map(|it| it.message));
         }
+    }
+
+    fn reload(&mut self) {
+        let Some(conf) = &self.conf else { return };
+        let error = self
+            .tool(&["corosync".as_ref(), "reload".as_ref(), conf])
+            .1
+            .err();
+        // With fenced a refusal is final, or a stale file would win once the others are down.
+        let may_pass = |it: &Failure| it.is_premature || self.cluster.is_permissive;
+        self.pending
+            .note_attempt(Instant::now(), !error.as_ref().is_some_and(may_pass));
+        let suffix = if self.pending.is_open() {
+            " (the reload stays pending)"
+        } else {
+            ""
+        };
+        self.set_error(error.map(|it| it.message + suffix));
+    }
+
+    fn set_error(&mut self, error: Option<String>) {
         if let Some(error) = error.as_ref().filter(|_| error != self.conf_error) {
             tracing::warn!("{error}");
         }
         self.conf_error = error;
     }
 
-    fn tool(&self, arguments: &[&Path]) -> Result<(), Failure> {
+    /// Runs `cman_tool`, and returns its output and its result.
+    fn tool(&self, arguments: &[&Path]) -> (String, Result<(), Failure>) {
         let tool = cluster_rt::layout::program("cman_tool");
         let mut command = Command::new(&tool);
         command.args(["--timeout", VOTE_TIMEOUT_S, "--socket"]);
         let output = command.arg(&self.cmand).args(arguments).output();
-        let output = output.map_err(|error| Failure {
-            message: format!("cannot run {}: {error}", tool.display()),
-            is_premature: false,
-        })?;
+        match output {
+            Ok(output) => (
+                String::from_utf8_lossy(&output.stdout).into_owned(),
+                Self::result_of(&output),
+            ),
+            Err(error) => (
+                String::new(),
+                Err(Failure {
+                    message: format!("cannot run {}: {error}", tool.display()),
+                    is_premature: false,
+                }),
+            ),
+        }
+    }
+
+    fn result_of(output: &Output) -> Result<(), Failure> {
         let text = String::from_utf8_lossy(&output.stderr)
             .trim()
             .replace('\n', " ");
@@ -186,7 +266,7 @@ impl Files {
         ];
         let lines = warnings.map(|(check, text)| text.as_ref().map(|it| format!("{check} {it}\n")));
         let (text, path) = (
-            String::from_iter(lines.into_iter().flatten()),
+            String::from_iter(lines.into_iter().flatten()) + &self.hazards,
             warnings_path(&self.cmand),
         );
         if std::fs::read_to_string(&path).unwrap_or_default() != text
@@ -199,6 +279,11 @@ impl Files {
             ..self.access.clone()
         }
     }
+}
+
+fn content(conf: Option<&Path>) -> Vec<u8> {
+    conf.and_then(|it| std::fs::read(it).ok())
+        .unwrap_or_default()
 }
 
 /// The file that the health checks read. Each line has the name of a check and a message.

@@ -13,6 +13,7 @@ mod calls;
 mod cmand;
 mod daemon;
 mod files;
+mod pending;
 mod programs;
 mod server;
 mod uidgid;

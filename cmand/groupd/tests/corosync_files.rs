@@ -8,6 +8,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use lab::Home;
@@ -40,7 +41,8 @@ impl Network {
 
     fn conf(&self, count: u8, quorum: &str) -> String {
         let mut text = format!(
-            "totem {{\ncluster_name: a\ntoken: 2000\ninterface {{\nmcastport: {PORT}\n}}\n}}\n\
+            "totem {{\ncluster_name: a\ntoken: 2000\ninterface {{\nmcastport: {PORT}\n}}\n\
+             token_coefficient: 0\n}}\n\
              quorum {{\nprovider: corosync_votequorum\n{quorum}\n}}\n\
              logging {{\ndebug: off\n}}\nnodelist {{\n"
         );
@@ -131,6 +133,11 @@ impl Node {
         serde_json::from_str::<serde_json::Value>(&status).unwrap()[field].take()
     }
 
+    fn token(&self) -> Option<u64> {
+        let socket = UnixStream::connect(self.home.file("run/cluster/cmand.tokens")).unwrap();
+        std::io::read_to_string(socket).unwrap().trim().parse().ok()
+    }
+
     fn health(&self) -> String {
         self.tool("health").unwrap_or_else(|text| text)
     }
@@ -189,19 +196,24 @@ fn a_cluster_grows_from_one_node_and_shrinks() {
         settle(&nodes);
         assert!(nodes.iter().all(|node| node.home.read(CONF) == conf));
     }
-    distribute(&nodes, CONF, network.conf(3, ""));
-    nodes[0].refuses(&["line 15: node n4 is removed", "n4 is a member"]);
+    // n4 keeps running with its old file.
+    let _removed = nodes.pop().unwrap();
     for (count, quorum) in [(3, ""), (2, TWO_NODE)] {
-        nodes.pop().unwrap().stop();
+        nodes
+            .drain(usize::from(count)..)
+            .for_each(|mut it| it.stop());
         distribute(&nodes, CONF, network.conf(count, quorum));
         nodes[1].tool("corosync reload").unwrap();
         settle(&nodes);
     }
     assert!(nodes[0].home.read(TOML).contains("tie_is_quorate = true"));
+    assert!(nodes[0].token().is_some());
 
     nodes.pop().unwrap().stop();
     distribute(&nodes, CONF, network.conf(1, ""));
-    nodes[0].refuses(&["corosync adopt"]);
+    nodes[0].tool("corosync reload").unwrap();
+    settle(&nodes);
+    assert_eq!(nodes[0].token(), None);
     assert!(
         nodes[0]
             .tool("corosync adopt")
@@ -214,10 +226,11 @@ fn a_cluster_grows_from_one_node_and_shrinks() {
     nodes[0].start();
     settle(&nodes);
     assert!(nodes[0].status("view").as_u64() > view);
+    assert!(nodes[0].token().is_some());
 }
 
 #[test]
-fn nodes_without_state_bootstrap_only_all_together() {
+fn a_majority_without_state_starts_and_issues_tokens_once_all_have_met() {
     let Some(network) = Network::reserve() else {
         return;
     };
@@ -227,12 +240,11 @@ fn nodes_without_state_bootstrap_only_all_together() {
         .home
         .write(CONF, conf.replace("debug: off", "debug: on"));
     nodes[..2].iter_mut().for_each(Node::start);
-    wait_until("two nodes", || {
-        let reason = nodes[0].status("reason").to_string();
-        reason.contains("wait_for_all: waiting for n3;")
-    });
+    wait_until("two nodes", || nodes[0].status("quorate") == true);
+    assert_eq!(nodes[0].token(), None);
     nodes[2].start();
     settle(&nodes);
+    assert!(nodes[0].token().is_some());
     nodes.iter_mut().for_each(Node::stop);
     nodes[..2].iter_mut().for_each(Node::start);
     wait_until("a majority", || nodes[0].status("quorate") == true);
@@ -294,29 +306,31 @@ fn bad_files_change_nothing_and_health_reports_them() {
             old.as_str(),
             ["line 3: ", "differs from that of the reloading"],
         ),
-        (&new[..new.len() - 9], ["line 26: ", "truncated"]),
+        (&new[..new.len() - 9], ["line 27: ", "truncated"]),
         (
             &network.conf(3, "expected_votes: 1"),
-            ["line 10: ", "two partitions"],
+            ["line 11: ", "two partitions"],
         ),
-        (&renamed, ["line 2: ", "the name cannot change"]),
+        (&renamed, ["line 2: ", "restart corosync.service"]),
     ] {
         nodes[2].home.write(CONF, file);
         nodes[2].refuses(&parts);
     }
     nodes[2].stop();
+    nodes[2].home.write(CONF, "totem {");
     let error = nodes[2].tool("corosync prepare").unwrap_err();
-    assert!(
-        error.contains("line 2: the cluster is named a, not b"),
-        "{error}"
-    );
-    // Nor does a stale file undo a change when its node starts.
+    assert!(error.contains("truncated"), "{error}");
+    // A stale file stays pending until the other members have it too.
     nodes[2].home.write(CONF, &old);
     nodes[2].start();
     wait_until("health", || {
         [0, 2].map(|at| nodes[at].health().contains("differs from that of")) == [true; 2]
     });
     assert!(nodes[0].home.read(TOML).contains("detection_ms = 3000"));
+    assert_eq!(nodes[2].home.read(CONF), old);
+    distribute(&nodes[..2], CONF, &old);
+    settle(&nodes);
+    assert!(nodes[0].home.read(TOML).contains("detection_ms = 2000"));
 }
 
 #[test]
@@ -336,12 +350,13 @@ fn keys_and_pushes_flow_in_both_directions() {
     nodes[0].tool("corosync reload").unwrap();
     assert_eq!(read(&nodes[1], "etc/cluster/cluster.key"), [2; 256]);
 
+    nodes[2].start();
+    settle(&nodes);
     let toml = nodes[0].home.read(TOML).replace("= 2000", "= 2500");
     nodes[0]
         .home
-        .write("new.toml", toml.replace("version = 1", "version = 2"));
+        .write("new.toml", toml.replace("version = ", "version = 9"));
     nodes[0].tool("config push new.toml").unwrap();
-    nodes[2].start();
     settle(&nodes);
     nodes[0].tool("key rotate").unwrap();
     let key = read(&nodes[0], "etc/cluster/cluster.key");
@@ -397,12 +412,21 @@ fn a_witness_decides_a_tie_after_new_keys_and_a_new_node() {
     distribute(&nodes, AUTHKEY, [3; 256]);
     nodes.iter_mut().for_each(Node::start);
     settle(&nodes);
+    // One node gets a key by a rotation, and the other by a start.
+    nodes[1].stop();
+    distribute(&nodes, AUTHKEY, [4; 256]);
+    nodes[0].tool("corosync reload").unwrap();
+    nodes[1].start();
+    settle(&nodes);
     let key = fs::read(nodes[1].home.file("etc/cluster/cluster.key")).unwrap();
-    assert!(key.starts_with(&[3; 256]));
+    assert!(key.starts_with(&[4; 256]));
     nodes[0].daemons.clear();
     wait_until("the grant", || {
         nodes[1].status("members") == 1 && nodes[1].status("quorate") == true
     });
+    nodes[1].stop();
+    nodes[1].start();
+    wait_until("the survivor", || nodes[1].status("quorate") == true);
     nodes[0].start();
     settle(&nodes);
 
@@ -421,7 +445,8 @@ fn a_witness_decides_a_tie_after_new_keys_and_a_new_node() {
 
     nodes.pop().unwrap().stop();
     distribute(&nodes, CONF, network.conf(2, TWO_NODE));
-    nodes[0].refuses(&["cman_tool config edit"]);
+    nodes[0].tool("corosync reload").unwrap();
+    settle(&nodes);
 }
 
 #[test]
@@ -526,22 +551,105 @@ fn without_the_option_an_edit_is_refused_and_never_overwritten() {
 }
 
 #[test]
-fn a_refused_file_is_not_applied_when_the_other_node_stops() {
+fn two_survivors_of_four_continue_until_the_others_return() {
     let Some(network) = Network::reserve() else {
         return;
     };
-    let conf = network.conf(2, TWO_NODE);
-    let mut nodes = cluster(2, &conf);
-    nodes[1].stop();
-    nodes[1].home.write(CONF, conf.replace("2000", "3000"));
-    nodes[1].start();
-    wait_until("health", || {
-        nodes[1].health().contains("differs from that of")
+    let conf = network.conf(4, "");
+    let mut nodes = cluster(4, &conf);
+    nodes[2..].iter_mut().for_each(|it| it.daemons.clear());
+    wait_until("a minority", || nodes[1].tool("expected 2").is_ok());
+    settle(&nodes[..2]);
+    nodes[2..].iter_mut().for_each(Node::start);
+    settle(&nodes);
+    assert!(nodes.iter().all(|it| it.home.read(CONF) == conf));
+}
+
+#[test]
+fn a_restored_backup_is_kept_and_used_by_the_next_start() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(1, &network.conf(1, ""));
+    let node = &mut nodes[0];
+    let read = |node: &Node, path| fs::read(node.home.file(path)).unwrap();
+    let backup = ["etc/corosync/.conclave-applied", CONF, AUTHKEY].map(|it| (it, read(node, it)));
+    for line in ["votes -v 2", "key rotate", "corosync sync"] {
+        node.tool(line).unwrap();
+    }
+    assert!(node.home.read(CONF).contains("quorum_votes: 2"));
+    for (path, content) in &backup {
+        node.home.write(path, content);
+    }
+    node.tool("corosync sync").unwrap_err();
+    node.stop();
+    node.start();
+    assert_eq!(read(node, "etc/cluster/cluster.key"), [1; 256]);
+    assert!(backup[1..].iter().all(|it| read(node, it.0) == it.1));
+    settle(&nodes);
+}
+
+#[test]
+fn with_fenced_a_start_takes_only_further_links_and_the_key() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let conf = network.conf(3, "");
+    let node = Node::new(1, &conf);
+    node.tool("corosync prepare").unwrap();
+    for edited in [
+        network.conf(2, ""),
+        conf.replace("name: a", "name: b"),
+        conf.replace("127.", "10."),
+    ] {
+        node.home.write(CONF, edited);
+        assert!(
+            node.tool("corosync prepare")
+                .unwrap_err()
+                .contains("corosync restore")
+        );
+    }
+    node.tool("corosync restore").unwrap();
+    node.tool("corosync prepare").unwrap();
+    let linked = (1..=3).fold(conf, |text, id| {
+        text.replace(
+            &format!("name: n{id}"),
+            &format!("name: n{id}\nring1_addr: 10.0.0.{id}"),
+        )
     });
-    nodes[0].stop();
-    nodes[1].daemons[1].prints("members=2 quorate=yes");
-    // groupd handles the ring before it notices this edit.
-    nodes[1].home.write(CONF, "totem {");
-    wait_until("health", || nodes[1].health().contains("truncated"));
-    assert!(nodes[1].home.read(TOML).contains("detection_ms = 2000"));
+    node.home.write(CONF, linked);
+    node.home.write(AUTHKEY, "k".repeat(256));
+    node.tool("corosync prepare").unwrap();
+    assert!(node.home.read(TOML).contains("10.0.0.3"));
+    assert_eq!(
+        node.home.read("etc/cluster/cluster.key"),
+        node.home.read(AUTHKEY)
+    );
+}
+
+#[test]
+fn health_reports_a_quorum_device_and_an_ignored_quorum() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut node = Node::new(
+        1,
+        &network
+            .conf(4, "device {\nmodel: net\n}")
+            .replace("name: n", "name: private"),
+    );
+    assert!(node.tool("corosync prepare --without-fenced").is_err());
+    let own = format!("{}\n", address(network.0, 1));
+    node.home
+        .write(CONF, node.home.read(CONF).replace(&own, "127.0.0.1\n"));
+    node.start();
+    wait_until("the device", || node.health().contains("witnessd enrol"));
+    assert!(!node.health().contains("QUORUM_POLICY"));
+    node.home.write(
+        CIB,
+        "<cib><configuration><crm_config><cluster_property_set id='a'>
+         <nvpair id='b' name='no-quorum-policy' value='ignore'/>
+         </cluster_property_set></crm_config></configuration></cib>",
+    );
+    wait_until("the policy", || node.health().contains("QUORUM_POLICY"));
 }

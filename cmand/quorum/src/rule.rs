@@ -107,7 +107,8 @@ impl Rule {
         self.is_chosen_half(nodes) && self.voters().count() > 2
     }
 
-    fn is_chosen_half(&self, nodes: impl IntoIterator<Item = NodeId>) -> bool {
+    /// Whether these distinct nodes are a half that a witness or a tie-breaker can choose.
+    pub fn is_chosen_half(&self, nodes: impl IntoIterator<Item = NodeId>) -> bool {
         matches!(self.ties, Ties::Witness(_) | Ties::Breaker(_))
             && self.expected_votes.is_multiple_of(2)
             && self.votes(nodes) == self.half()
@@ -117,7 +118,7 @@ impl Rule {
         let has_voter = |role| proposal.with(&[role]).any(|node| self.is_voter(node));
         // While the whole half was down, an operator may have removed it from the others' rule.
         let is_continuous = has_voter(Stays) || proposal.is_first && proposal.skips_wait;
-        self.is_site(proposal.with(&[Stays, Joins])) && has_voter(Joins) && is_continuous
+        self.is_chosen_half(proposal.with(&[Stays, Joins])) && has_voter(Joins) && is_continuous
     }
 
     fn resolve_tie(&self, proposal: &Proposal) -> Option<Ground> {
@@ -223,11 +224,19 @@ impl Rule {
             });
         }
         self.overlaps(new)?;
-        let proposal = Proposal::successor(members().map(|node| (node, Stays)));
-        if !new.decide(&proposal).is_some_and(Ground::is_quorate) {
+        new.check_quorate(&Vec::from_iter(members()))
+    }
+
+    /// Checks that a view with these members stays quorate under this rule.
+    ///
+    /// # Errors
+    /// [`ChangeError::LosesQuorum`].
+    pub fn check_quorate(&self, members: &[NodeId]) -> Result<(), ChangeError> {
+        let proposal = Proposal::successor(members.iter().map(|node| (*node, Stays)));
+        if !self.decide(&proposal).is_some_and(Ground::is_quorate) {
             return Err(ChangeError::LosesQuorum {
-                votes: new.votes(members()),
-                quorum: new.quorum(),
+                votes: self.votes(members.iter().copied()),
+                quorum: self.quorum(),
             });
         }
         Ok(())

@@ -37,7 +37,6 @@ mod stranger;
 #[cfg(feature = "daemon")]
 mod stream;
 pub mod udp;
-pub mod wait_for_all;
 #[cfg(feature = "daemon")]
 pub mod watch;
 

@@ -91,6 +91,7 @@ pub(super) fn execute(
         | Request::WatchExpelled
         | Request::Config
         | Request::PushConfig { .. }
+        | Request::ImposeConfig { .. }
         | Request::RotateKey { .. } => unreachable!("the service does not forward this request"),
     }
     Some(Notice::Reply(caller?, result.map(|()| Reply::Done)))

@@ -45,6 +45,7 @@ pub(super) enum Input {
     Timeout,
     Victims(Vec<NodeId>),
     Push(Caller, String),
+    Impose(Caller, String),
     Rotate(Caller, Secret),
     Abandon(Operation),
 }
@@ -104,7 +105,12 @@ impl Executor {
                 Input::Outcome(outcome) => changes.handle_outcome(clock(), outcome),
                 Input::Timeout => changes.handle_timeout(clock()),
                 Input::Victims(nodes) => changes.set_victims(&nodes),
-                Input::Push(by, text) => self.push(changes, by, text).unwrap_or_else(refuse(by)),
+                Input::Push(by, text) => self
+                    .await_push(by, changes.push(text))
+                    .unwrap_or_else(refuse(by)),
+                Input::Impose(by, text) => self
+                    .await_push(by, changes.impose(text))
+                    .unwrap_or_else(refuse(by)),
                 Input::Rotate(by, key) => self.rotate(changes, by, key).unwrap_or_else(refuse(by)),
                 Input::Abandon(operation) => changes.abandon(clock(), operation),
             }
@@ -112,13 +118,12 @@ impl Executor {
         None
     }
 
-    fn push(
+    fn await_push(
         &mut self,
-        changes: &mut Changes<Config>,
         caller: Caller,
-        text: String,
+        started: Result<(), changes::Refusal>,
     ) -> Result<(), Refusal> {
-        changes.push(text).map_err(refusal)?;
+        started.map_err(refusal)?;
         self.pusher = Some(caller);
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use cluster_rt::config;
 use cluster_rt::config::Config;
 use cluster_rt::config::Edit;
+use cluster_rt::config::Layout;
 use cluster_rt::files;
 use cmand_core::NodeId;
 use cmand_core::changes;
@@ -109,7 +110,13 @@ impl ConfigFile {
             ConfigTask::Check(new) => Outcome::Checked(self.check(active, &new)),
             ConfigTask::Stage(new) => {
                 let read = || std::fs::read(config::corosync::PATH);
-                let checked = config::corosync::check_stamp(&new.settings, read)
+                let keeps_layout = Layout::of(&active.settings) == Layout::of(&new.settings);
+                let stamped = if keeps_layout {
+                    Ok(())
+                } else {
+                    config::corosync::check_stamp(&new.settings, read)
+                };
+                let checked = stamped
                     .and_then(|()| check_witness(active, &new))
                     .and_then(|()| self.check(active, &new));
                 Outcome::Checked(checked.and_then(|()| self.write(&staged, &new)))

@@ -142,6 +142,7 @@ impl Node {
             absent: cmand_core::Absent::default(),
             detection_ms: 1000,
             answer_ms: 10_000,
+            is_permissive: false,
             view_floor: 0,
             open: None,
             half: None,

@@ -48,6 +48,7 @@ fn start_cmand(node: NodeId, disk: (u64, RememberedConfig), world: &mut World) -
         absent: Absent::default(),
         detection_ms: DETECTION_MS.into(),
         answer_ms: 30_000,
+        is_permissive: false,
         view_floor: disk.0,
         open: None,
         half: None,

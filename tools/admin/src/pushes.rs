@@ -57,7 +57,20 @@ impl std::error::Error for Obstacle {}
 /// If the members would lose quorum, as one node does when it gets a second, the new nodes are
 /// added as absent. cmand counts their votes when they have joined.
 pub fn plan(active: &Step, wanted: &Layout, members: &[NodeId]) -> Result<Vec<Step>, Obstacle> {
-    route(active, wanted, None, members)
+    route(active, wanted, None, members).or_else(|obstacle| {
+        if !active.config.is_permissive() {
+            return Err(obstacle);
+        }
+        // This step has corosync's risk, so it makes the view provisional.
+        Goal {
+            wanted,
+            text: None,
+            members,
+            absent: &[],
+            is_strict: false,
+        }
+        .route(active)
+    })
 }
 
 /// The same for a whole configuration, whose `config_version` does not matter. If the witness keeps
@@ -91,6 +104,7 @@ fn route(
         text,
         members,
         absent,
+        is_strict: true,
     };
     goal(&[])
         .route(active)
@@ -103,6 +117,8 @@ struct Goal<'a> {
     text: Option<&'a str>,
     members: &'a [NodeId],
     absent: &'a [u32],
+    /// The old and the new quorums must intersect.
+    is_strict: bool,
 }
 
 impl Goal<'_> {
@@ -155,10 +171,14 @@ impl Goal<'_> {
             return Err(Obstacle::Running(text));
         }
         for member in self.members.iter().filter_map(|id| old.node(id.0)) {
-            if new
-                .node(member.id)
-                .is_none_or(|it| it.address != member.address)
-            {
+            let stays = |it: &Node| {
+                it.address == member.address
+                    || old.is_permissive()
+                        && it
+                            .addresses()
+                            .any(|own| member.addresses().any(|was| was.1 == own.1))
+            };
+            if !new.node(member.id).is_some_and(stays) {
                 return Err(Obstacle::Member(member.name.clone()));
             }
         }
@@ -168,7 +188,10 @@ impl Goal<'_> {
         if old == new {
             return Ok(());
         }
-        let result = old.check_change(&new, self.members);
+        let result = match self.is_strict {
+            true => old.check_change(&new, self.members),
+            false => new.check_quorate(self.members),
+        };
         result.map_err(|error| Obstacle::Running(error.to_string()))
     }
 }

@@ -28,6 +28,7 @@ use serde_json::to_value;
 
 use crate::Options;
 use crate::corosync::start;
+use crate::corosync::with_write_back;
 
 /// An agent releases what it holds when its caller has been silent for this long. sshd may take
 /// hours to notice that the caller's machine has failed.
@@ -76,12 +77,16 @@ fn serve(options: &Options, held: &mut Option<Held>) -> Result<Value> {
             let _lock = open_lock(FILES_LOCK.as_ref())
                 .and_then(|it| it.lock().map(|()| it))
                 .context(FILES_LOCK)?;
-            to_value(files::install(&files, may_replace)?)
+            to_value(with_write_back(options, || {
+                files::install(&files, may_replace)
+            })?)
         }
         Request::Forget => to_value(start::forget()?),
         Request::Units { verb, units } => to_value(units::control(&verb, &units)?),
         Request::Wait { members, fencing } => to_value(daemons::wait(options, &members, &fencing)?),
-        Request::Push { base, steps } => to_value(daemons::push(options, &base, steps)?),
+        Request::Push { base, steps } => to_value(with_write_back(options, || {
+            daemons::push(options, &base, steps)
+        })?),
         Request::DropVotes => to_value(crate::expected::remove(options, false)?),
         Request::Fence { node } => to_value(daemons::fence(options, node)?),
         Request::PillDisk {

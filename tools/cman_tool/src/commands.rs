@@ -229,7 +229,7 @@ pub(crate) fn push(options: &Options, file: &Path, force: crate::Force) -> Resul
             check_links(session, [&old, &new], &[(status.node.0, &view)], needs_all)
         })?;
     }
-    execute(options, &Request::PushConfig { text })?;
+    crate::corosync::with_write_back(options, || execute(options, &Request::PushConfig { text }))?;
     let config_version = crate::status(options)?.config_version;
     show(options, &Pushed { config_version }, |out, _| {
         let state = "is active on this node; all members voted for it";

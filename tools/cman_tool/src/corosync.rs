@@ -1,20 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `cman_tool corosync`: corosync's files propose, and `cluster.toml` decides.
+//! `cman_tool corosync`: keeps the daemons' configuration in step with corosync's files.
 //!
-//! - `local` compares this node's files with the active configuration. Start reading there.
-//! - `record` tells an edited file from an outdated one.
-//! - `reload` pushes the difference, in the steps that [`cluster_admin::pushes`] finds.
-//! - `start` prepares a stopped node.
-//! - `render` writes a configuration into a `corosync.conf`.
+//! - `start` derives it from the files before cmand starts. Start reading there.
+//! - `reload` applies the files to a running node.
+//! - `local` reads them, and writes the changes of Conclave's own tools into them. `record` tells
+//!   such a change from an edit, and `render` produces the text.
+//! - `hazards` finds the settings that are safe only on corosync.
 //!
-//! `docs/internals/reconfiguration.md` explains why this is safe.
+//! `docs/internals/corosync-conf.md` has the design.
 
-mod local;
+pub(crate) mod hazards;
+pub(crate) mod local;
 mod record;
 mod reload;
 mod render;
 pub(crate) mod start;
+mod write_back;
 
+use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::Result;
@@ -24,17 +27,18 @@ use cluster_rt::exit;
 use cmand_config::corosync::PATH;
 
 use self::local::Local;
+pub(crate) use self::write_back::with_write_back;
 use crate::Options;
 use crate::expected;
 use crate::push;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Push the changes in this node's files to the running cluster
+    /// Apply this node's files to the running cluster
     Reload(File),
     /// Update the files after a push, and fail if they have changes that are not active
     Sync(File),
-    /// Before cmand starts, configure a node without state from the files
+    /// Before cmand starts, configure this node from the files
     Prepare {
         /// Leave the fencing of a new configuration to Pacemaker or other software
         #[arg(long)]
@@ -42,6 +46,8 @@ pub(crate) enum Command {
     },
     /// On a stopped node, accept changes that a reload refuses; all listed nodes must then start
     Adopt,
+    /// Discard the edits of the files, and write cluster.toml and its key into them
+    Restore,
 }
 
 #[derive(Debug, Args)]
@@ -64,9 +70,17 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
             let local = Local::new(&file.path);
             let _lock = local.lock()?;
             let active = push::parse(&expected::present(options)?)?;
-            local.check_applied(&local.sync(&active)?, &active)
+            let reading = local.sync(options, &active)?;
+            let mut out = cluster_cli::Output::lock();
+            for (check, text) in hazards::warnings(&reading.conf.proposal, &active) {
+                writeln!(out, "{} {text}", check.name)?;
+            }
+            local.check_applied(&reading, &active)
         }
         Command::Prepare { without_fenced } => start::prepare(options, *without_fenced),
+        Command::Restore => {
+            Local::standard().restore(&cmand_config::load(cmand_config::PATH.as_ref())?)
+        }
         Command::Adopt => start::adopt(options),
     };
     result.map(|()| exit::OK)

@@ -37,7 +37,14 @@ enum Step {
 
 /// Has all members expect so many votes.
 pub(crate) fn expect(options: &Options, votes: u32) -> anyhow::Result<()> {
-    check_quorate(&status(options)?, "the expected votes")?;
+    if let Err(refusal) = check_quorate(&status(options)?, "the expected votes") {
+        let is_permissive = |text: &String| push::parse(text).is_ok_and(|it| it.is_permissive());
+        return force(
+            options,
+            &present(options).ok().filter(is_permissive).ok_or(refusal)?,
+            votes,
+        );
+    }
     let members = nodes(options)?.into_iter().filter(|node| node.member);
     let members = members.map(|node| node.node.0).collect();
     for step in steps(&push::parse(&present(options)?)?, &members, votes)? {
@@ -45,6 +52,24 @@ pub(crate) fn expect(options: &Options, votes: u32) -> anyhow::Result<()> {
         carry_out(options, step).with_context(|| format!("the expected votes are {expected}"))?;
     }
     Ok(())
+}
+
+/// Gives a minority quorum, as corosync does. The nodes that this one reaches follow it.
+fn force(options: &Options, text: &str, votes: u32) -> anyhow::Result<()> {
+    let reachable = nodes(options)?
+        .into_iter()
+        .filter(|it| it.heard)
+        .map(|it| it.node.0);
+    let steps = steps(&push::parse(text)?, &reachable.collect(), votes).context(
+        "cannot force quorum; instead remove the lost nodes from /etc/corosync/corosync.conf on \
+         the others, and run `corosync-cfgtool -R` there",
+    )?;
+    crate::execute(
+        options,
+        &Request::ImposeConfig {
+            text: edited(text, &steps)?,
+        },
+    )
 }
 
 /// Gives a node so many votes, one more or less at a time. Without a name it is this node.
@@ -104,14 +129,20 @@ pub(crate) fn present(options: &Options) -> anyhow::Result<String> {
 }
 
 fn carry_out(options: &Options, step: Step) -> anyhow::Result<()> {
-    let mut edit = Edit::of(&present(options)?).map_err(anyhow::Error::msg)?;
-    match step {
-        Step::Expect(votes) => edit.expect_votes(votes),
-        Step::Count(node, counts) => edit.count(node, counts),
-        Step::Give(node, votes) => edit.give_votes(node, votes),
-    }
-    let text = edit.to_string();
+    let text = edited(&present(options)?, &[step])?;
     crate::execute(options, &Request::PushConfig { text })
+}
+
+fn edited(text: &str, steps: &[Step]) -> anyhow::Result<String> {
+    let mut edit = Edit::of(text).map_err(anyhow::Error::msg)?;
+    for step in steps {
+        match *step {
+            Step::Expect(votes) => edit.expect_votes(votes),
+            Step::Count(node, counts) => edit.count(node, counts),
+            Step::Give(node, votes) => edit.give_votes(node, votes),
+        }
+    }
+    Ok(edit.to_string())
 }
 
 /// A part that could change the count alone would be a second cluster.

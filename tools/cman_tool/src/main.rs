@@ -452,7 +452,9 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             commands::show_votes(options)
         }
         Command::Votes { votes, node } => {
-            expected::give(options, node.as_deref(), *votes)?;
+            corosync::with_write_back(options, || {
+                expected::give(options, node.as_deref(), *votes)
+            })?;
             commands::show_votes(options)
         }
         Command::Wait { quorate, limit } => wait::until_member(options, *quorate, *limit),
@@ -569,6 +571,7 @@ mod tests {
             "quorum unblock",
             "migrate",
             "corosync adopt",
+            "corosync restore",
             "corosync prepare",
             "corosync reload",
             "corosync sync",

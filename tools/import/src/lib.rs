@@ -32,6 +32,7 @@ use serde::Serialize;
 use self::draft::Draft;
 use self::machine::Machine;
 use self::machine::ThisMachine;
+pub use self::pacemaker::quorum_policy;
 pub use self::proposal::Proposal;
 use self::remarks::Remark;
 use self::remarks::Remarks;

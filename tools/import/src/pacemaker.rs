@@ -59,6 +59,20 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Item, Malformed> {
     Ok(root)
 }
 
+/// The `no-quorum-policy` of a CIB in lower case, if it is set.
+#[must_use]
+pub fn quorum_policy(cib: &[u8]) -> Option<String> {
+    let root = parse(cib).ok()?;
+    let pairs = properties::pairs(root.named("configuration").next()?, &mut Remarks::default());
+    Some(
+        pairs
+            .settings
+            .get("no-quorum-policy")?
+            .peek()
+            .to_ascii_lowercase(),
+    )
+}
+
 pub(super) fn translate(
     cib: &Item,
     machine: &dyn Machine,

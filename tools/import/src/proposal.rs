@@ -32,13 +32,17 @@ pub struct Proposal {
     pub layout: Layout,
     /// `keyfile`, if it is set.
     pub key_file: Option<PathBuf>,
+    /// Whether it has a quorum device.
+    pub has_device: bool,
+    /// What corosync would do differently with this file.
+    pub caveats: Vec<&'static str>,
     /// The line of each node.
     node_lines: BTreeMap<u32, usize>,
     root: Item,
 }
 
 impl Proposal {
-    /// Reads a file. In a cluster that `has_witness`, a quorum device stands for the witness.
+    /// Reads a file. A quorum device has no effect; a witness takes its place.
     ///
     /// # Errors
     /// The first error, as `line N: REASON`.
@@ -54,14 +58,15 @@ impl Proposal {
     ) -> Result<Self, Malformed> {
         let mut root = corosync::parse(bytes)?;
         check_complete(&root, bytes)?;
-        if has_witness {
-            for quorum in root.children.iter_mut().filter(|it| it.name == "quorum") {
-                let has_device = quorum.named("device").next().is_some();
-                quorum.children.retain(|item| match item.name.as_str() {
-                    "device" | "expected_votes" => !has_device,
-                    name => !TIE_RULES.contains(&name),
-                });
-            }
+        let has_device = root
+            .named("quorum")
+            .any(|it| it.named("device").next().is_some());
+        for quorum in root.children.iter_mut().filter(|it| it.name == "quorum") {
+            quorum.children.retain(|item| match item.name.as_str() {
+                "device" | "expected_votes" => !has_device,
+                // corosync does not combine these with a device either.
+                name => !((has_witness || has_device) && TIE_RULES.contains(&name)),
+            });
         }
         let (mut draft, mut remarks) = (Draft::default(), Remarks::default());
         corosync::translate(&root, machine, &mut draft, &mut remarks);
@@ -80,6 +85,8 @@ impl Proposal {
         })?;
         Ok(Self {
             layout: Layout::of(&config),
+            has_device,
+            caveats: caveats(&root),
             key_file: setting(&root, "totem", "keyfile").map(|item| item.peek().into()),
             node_lines: draft
                 .nodes
@@ -133,6 +140,42 @@ fn place(root: &Item, section: &str, name: &str) -> Place {
     let items = root.named(section).flat_map(|section| &section.children);
     let item = items.filter(|item| item.name == name).last();
     item.or(root.named(section).next()).unwrap_or(root).place
+}
+
+fn caveats(root: &Item) -> Vec<&'static str> {
+    let has = |section| root.named(section).next().is_some();
+    let is = |section, key, value| setting(root, section, key).is_some_and(|it| it.peek() == value);
+    let all = [
+        (
+            has("uidgid"),
+            "uidgid has no effect; move it to a file in /etc/corosync/uidgid.d",
+        ),
+        (
+            has("nozzle"),
+            "nozzle has no effect; there is no virtual network device",
+        ),
+        (
+            has("resources"),
+            "resources has no effect; nothing feeds its watchdog",
+        ),
+        (
+            is("logging", "to_logfile", "yes"),
+            "the daemons log to the journal, not to logfile",
+        ),
+        (
+            is("quorum", "allow_downscale", "1"),
+            "allow_downscale has no effect",
+        ),
+        (
+            is("quorum", "expected_votes_tracking", "1"),
+            "expected_votes_tracking has no effect",
+        ),
+        (
+            is("quorum", "last_man_standing", "1"),
+            "last_man_standing implies wait_for_all, and disables auto_tie_breaker",
+        ),
+    ];
+    all.into_iter().filter(|it| it.0).map(|it| it.1).collect()
 }
 
 /// A file that is cut off between two sections has a valid syntax.

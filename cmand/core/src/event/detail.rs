@@ -163,6 +163,7 @@ messages! {
             "{node} is in view {theirs} without this node, which is in view {own}";
         Outdated { node: Named, theirs: u64, own: u64 } =>
             "{node} was in view {theirs} before it restarted, but this node is in view {own}";
+        Stalemate { own: u64 } => "the reachable majority cannot continue view {own}";
         Undecidable { node: Named, own: u64 } =>
             "{node} voted to continue after view {own} without this node, and all that could know \
              the result have restarted";

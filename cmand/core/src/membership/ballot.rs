@@ -8,6 +8,7 @@ use cmand_quorum::Ground;
 
 use super::context::Context;
 use super::doubt::rests_on_doubt;
+use super::lost_state::UNSEEN_CLUSTERS;
 use super::lost_state::first_number;
 use super::state::State;
 use super::state::assert_legal;
@@ -247,12 +248,20 @@ impl Attempt {
         let end = state.view().map(|it| it.preview(flush)).unwrap_or_default();
         let ground = state.ground(peers.config, &self.targets, &end.leaving);
         let floor = floors.fold(own, u64::max);
+        let is_provisional = super::permissive::is_provisional(state, peers, &self.targets);
         let number = match self.base {
+            Some(base)
+                if base.is_provisional()
+                    && !is_provisional
+                    && !super::permissive::have_history(state, peers, &self.targets) =>
+            {
+                floor + UNSEEN_CLUSTERS
+            }
             Some(_) => floor + 1,
             None => first_number(state, peers, &self.targets, floor),
         };
         Value {
-            id: ViewId { number, tag },
+            id: ViewId::new(number, tag, is_provisional),
             base: self.base,
             flush,
             quorate: ground.is_some_and(Ground::is_quorate),

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Fabric-fenced nodes, which keep running but must not be members.
+//! Nodes that keep running but must not be members: they are fabric-fenced, or the operator has
+//! dropped them from this node's file in a permissive cluster.
 //!
 //! A barred boot counts as unreachable in this node's plans and heartbeats. All members of a new
 //! view must reach each other, so one informed member is enough to keep it out.
@@ -29,6 +30,14 @@ impl Barred {
     pub(super) fn contains(&self, node: NodeId, boot: BootId) -> bool {
         let barred = self.nodes.get(&node);
         barred.is_some_and(|barred| barred.is_none_or(|barred| barred == boot))
+    }
+
+    pub(super) fn extend(&mut self, nodes: Vec<NodeId>) {
+        self.nodes.extend(nodes.into_iter().map(|it| (it, None)));
+    }
+
+    pub(super) fn has_every_boot(&self, node: NodeId) -> bool {
+        self.nodes.get(&node) == Some(&None)
     }
 
     /// Reports a running boot once if it is barred.

@@ -99,6 +99,11 @@ fn lost_quorum(state: &State, peers: Peers) -> String {
 
 fn joining(state: &State, peers: Peers) -> String {
     let (config, is_first) = (peers.config, !peers.has_cluster());
+    if let Some((at, reason)) = &state.rejection
+        && peers.env().is_recent(*at)
+    {
+        return reason.clone();
+    }
     if is_first && let Err(blocker) = state.may_bootstrap(peers) {
         // Only the nodes with the latest configuration can form the cluster.
         let is_behind = matches!(
@@ -132,8 +137,7 @@ fn joining(state: &State, peers: Peers) -> String {
     }
     let voters = config.rule().voters();
     let missing = config.names(voters.filter(|node| !state.counts(peers, *node)));
-    let waits = config.wait_for_all || state.awaits_all;
-    if is_first && waits && !state.skips_wait && !missing.is_empty() {
+    if is_first && config.wait_for_all && !state.skips_wait && !missing.is_empty() {
         return format!(
             "wait_for_all: waiting for {missing}; start them, or run `cman_tool quorum unblock` to \
              form the cluster without them"
@@ -210,8 +214,13 @@ fn admission(state: &State, peers: Peers) -> String {
     }
     for node in config.others().filter(|node| !peers.is_reachable(*node)) {
         if let Some((other, _)) = deciders.iter().find(|(_, beat)| beat.heard.contains(&node)) {
+            let files = if config.is_permissive {
+                "both corosync.conf files, and "
+            } else {
+                ""
+            };
             causes.push(format!(
-                "{}, although {} reaches it: check the network and firewall between them",
+                "{}, although {} reaches it: check {files}the network and firewall between them",
                 absence(state, peers, node),
                 config.name(*other)
             ));
@@ -247,7 +256,7 @@ fn objection(
         format!("does not admit this node; if this persists, run `{command}` there")
     } else if let Some(obstacle) = obstacle(config, beat, others) {
         obstacle.to_string()
-    } else if beat.view.is_none() && !beat.founds {
+    } else if beat.view.is_none() && !beat.founds && !config.is_permissive {
         "cannot form a new cluster; run `cman_tool status` there".to_owned()
     } else if beat.view.is_some() && (!beat.quorate || beat.stopped) {
         "is in a view without quorum; run `cman_tool status` there".to_owned()

@@ -32,8 +32,8 @@ pub(super) struct History {
     quorate: u64,
     /// The number of the last view that included each node.
     seen: BTreeMap<NodeId, u64>,
-    /// The number of the last view that the witness has granted.
-    pub(super) witnessed: u64,
+    /// The number of the last view that the witness has granted, once it has answered.
+    pub(super) witnessed: Option<u64>,
     /// This node behaves like an earlier release, which takes every node to have history.
     #[cfg(test)]
     pub(super) is_ignored: bool,

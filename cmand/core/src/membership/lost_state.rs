@@ -26,7 +26,7 @@ const UNSEEN_VIEWS: u64 = 1000;
 
 /// The same if no member has history, as after `config accept`. The lost nodes may themselves have
 /// skipped [`UNSEEN_VIEWS`] several times.
-const UNSEEN_CLUSTERS: u64 = 10 * UNSEEN_VIEWS;
+pub(super) const UNSEEN_CLUSTERS: u64 = 10 * UNSEEN_VIEWS;
 
 /// Whether this node must not accept a value, because it lacks history and the ballot relies on it.
 pub(super) fn must_refuse(state: &State, peers: Peers, ballot: &[Member], value: &Value) -> bool {
@@ -41,7 +41,7 @@ pub(super) fn must_refuse(state: &State, peers: Peers, ballot: &[Member], value:
 /// The number of a first view of these nodes, whose highest stored number is `floor`. It skips
 /// ahead if the cluster has run before and none of them need have seen its last view.
 pub(super) fn first_number(state: &State, peers: Peers, nodes: &[Member], floor: u64) -> u64 {
-    let (rule, witnessed) = (peers.config.rule(), state.history.witnessed);
+    let (rule, witnessed) = (peers.config.rule(), state.history.witnessed.unwrap_or(0));
     let informed = informed(state, peers, nodes);
     let all = || nodes.iter().map(|member| member.node);
     // A marked half was the last to be quorate.

@@ -20,6 +20,7 @@ use crate::Instant;
 use crate::NodeId;
 use crate::detector::Peers;
 use crate::endpoint::Origin;
+use crate::env::Env;
 use crate::env::Throttle;
 use crate::event::BootstrapBlocker;
 use crate::event::Difference;
@@ -27,6 +28,7 @@ use crate::event::Mismatch;
 use crate::file_parts::OFFER_MS;
 use crate::transport::Peer;
 use crate::wire::FileSummary;
+use crate::wire::Heartbeat;
 use crate::wire::Message;
 
 /// The most mismatched nodes that are remembered.
@@ -48,6 +50,9 @@ struct Foreign {
     /// It has been quorate since a time at which this node was too.
     is_conflict: bool,
     difference: Option<Difference>,
+    /// Its last proof, and when that arrived.
+    proof: Option<(Instant, Heartbeat)>,
+    summary: Option<FileSummary>,
     summaries: Throttle,
     offers: Throttle,
     log: Throttle,
@@ -60,6 +65,8 @@ impl Foreign {
             is_quorate: false,
             is_conflict: false,
             difference: None,
+            proof: None,
+            summary: None,
             summaries: Throttle::default(),
             offers: Throttle::default(),
             log,
@@ -87,13 +94,13 @@ pub(crate) struct Mismatches {
 }
 
 impl Mismatches {
-    /// Records a proof, given whether this node and the sender are quorate. Returns the summary to
+    /// Records a proof, given whether this node is quorate. Returns the summary to
     /// send back, if one is due.
     pub(super) fn meet(
         &mut self,
         cx: &mut Context,
         from: Origin,
-        (has_votes, is_quorate): (bool, bool),
+        (has_votes, beat): (bool, &Heartbeat),
         needs_offer: bool,
     ) -> Option<Message> {
         let (id, now) = (self.identify(cx.peers, from), cx.peers.now);
@@ -106,7 +113,10 @@ impl Mismatches {
         if foreign.incarnation != from.incarnation {
             *foreign = Foreign::new(from.incarnation, foreign.log);
         }
-        let is_accepted = self.accepted.contains(&from.incarnation);
+        foreign.proof = Some((now, beat.clone()));
+        let is_quorate = beat.quorate;
+        let is_accepted =
+            cx.peers.config.is_permissive || self.accepted.contains(&from.incarnation);
         let begins = has_votes && is_quorate && !foreign.is_conflict && !is_accepted;
         foreign.is_quorate = is_quorate;
         foreign.is_conflict = (foreign.is_conflict || begins) && is_quorate;
@@ -152,6 +162,19 @@ impl Mismatches {
         self.records(sender).map(|(_, it)| it.is_quorate).max()
     }
 
+    /// The last heartbeat and the settings of a mismatched sender.
+    pub(super) fn report_of(&self, sender: Origin) -> Option<(&Heartbeat, &FileSummary)> {
+        self.records(sender)
+            .find_map(|(_, it)| Some((&it.proof.as_ref()?.1, it.summary.as_ref()?)))
+    }
+
+    /// A permissive node forgets the senders that have fallen silent.
+    pub(super) fn expire(&mut self, env: Env) {
+        self.foreign.retain(|_, it| {
+            !env.config.is_permissive || it.proof.as_ref().is_some_and(|it| env.is_recent(it.0))
+        });
+    }
+
     /// Whether a sender is known to be in another cluster, whose view numbers mean nothing here.
     pub(super) fn is_rival(&self, sender: Origin) -> bool {
         self.accepted.contains(&sender.incarnation)
@@ -171,7 +194,8 @@ impl Mismatches {
         let difference = Some(difference(cx.peers.config, to, summary));
         if let Some(foreign) = self.foreign.get_mut(&id)
             && foreign.incarnation == from.incarnation
-            && foreign.difference != difference
+            && (foreign.summary.replace(summary.clone()).is_none()
+                || foreign.difference != difference)
         {
             let is_first = replace(&mut foreign.difference, difference).is_none();
             if foreign.log.admit(cx.peers.now, LOG_MS) || is_first {

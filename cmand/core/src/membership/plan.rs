@@ -125,7 +125,7 @@ impl<'a> Graph<'a> {
                 (Some(own), Some(theirs)) if is_member && theirs.number > own.number => {
                     return None;
                 }
-                (None, None) if !beat.founds => continue,
+                (None, None) if !super::permissive::bootstraps(peers, beat) => continue,
                 _ if is_member => &mut graph.stayers,
                 _ if !beat.joining => continue,
                 _ if state.member(node).is_some() => &mut graph.returners,

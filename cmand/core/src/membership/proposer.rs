@@ -122,7 +122,7 @@ impl Proposer {
         if let Some(rest) = state.without_joiners(cx, &plan.members) {
             plan.members = rest;
         }
-        let is_due = is_recount || state.petitioner.is_view_spent();
+        let is_due = is_recount || state.is_vouched_for || state.petitioner.is_view_spent();
         let (staying, dropped): (Vec<_>, Vec<_>) =
             current.iter().partition(|old| plan.members.contains(old));
         if plan.members == current && !is_due && !is_stuck(state, acceptor, cx.peers)

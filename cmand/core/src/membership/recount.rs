@@ -26,15 +26,18 @@ pub(super) struct Recount {
     config: Config,
     digest: u64,
     is_committed: bool,
+    /// So is the view that activates it.
+    pub(super) is_provisional: bool,
 }
 
 impl Recount {
-    pub(super) fn new(base: ViewId, config: Config) -> Self {
+    pub(super) fn new(base: ViewId, config: Config, is_provisional: bool) -> Self {
         Self {
             base,
             digest: config.majorities(),
             config,
             is_committed: false,
+            is_provisional,
         }
     }
 

@@ -11,7 +11,12 @@ use crate::wire::HalfFields;
 /// Identifies the voters among these nodes and the rule, if they are a half that can resume.
 pub(super) fn mark(config: &ActiveConfig, nodes: impl Iterator<Item = NodeId>) -> Option<u64> {
     let (rule, nodes) = (config.rule(), Vec::from_iter(nodes));
-    rule.is_site(nodes.iter().copied()).then(|| {
+    // Only fenced lets an operator start the other one of two voters alone.
+    let can_resume = match config.is_permissive {
+        true => rule.is_chosen_half(nodes.iter().copied()),
+        false => rule.is_site(nodes.iter().copied()),
+    };
+    can_resume.then(|| {
         let bits = rule.voters().map(|node| u64::from(nodes.contains(&node)));
         bits.fold(0, |mask, bit| mask << 1 | bit) ^ config.majorities()
     })

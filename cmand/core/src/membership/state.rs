@@ -91,8 +91,10 @@ pub(crate) struct State {
     pub(super) recount: Option<Recount>,
     /// An operator has unblocked the bootstrap, and no view is known yet.
     pub(super) skips_wait: bool,
-    /// See [`crate::Core::await_all`].
-    pub(super) awaits_all: bool,
+    /// An operator has declared that no cluster runs beside this provisional view.
+    pub(super) is_vouched_for: bool,
+    /// When and why a peer has last rejected this permissive node.
+    pub(super) rejection: Option<(Instant, String)>,
     /// The watchdog is armed but still fed without a lease, so this node could survive its fencing.
     pub(super) is_standby: bool,
     /// A new cluster fences every absent node before it starts a lockspace.
@@ -111,6 +113,8 @@ pub(crate) struct State {
     pub(super) own_protocol: u16,
     /// When the process began to listen.
     started_at: Instant,
+    /// An earlier incarnation of this process had a view.
+    had_view: bool,
 }
 
 /// Whether `member` is known not to hear `other`.
@@ -129,7 +133,8 @@ impl State {
             view: None,
             recount: None,
             skips_wait: false,
-            awaits_all: false,
+            is_vouched_for: false,
+            rejection: None,
             is_standby: false,
             has_startup_fencing: false,
             announced: Announced::default(),
@@ -144,6 +149,7 @@ impl State {
             window: Window::default(),
             own_protocol: PROTOCOL,
             started_at: env.now,
+            had_view: false,
         }
     }
 
@@ -162,8 +168,8 @@ impl State {
             own_protocol: self.own_protocol,
             is_standby: self.is_standby,
             has_startup_fencing: self.has_startup_fencing,
-            awaits_all: self.awaits_all && self.view.is_none(),
             started_at: self.started_at,
+            had_view: self.had_view || self.view.is_some(),
             ..Self::new(env)
         }
     }
@@ -223,10 +229,28 @@ impl State {
         self.view().map_or(&NONE, Installed::leaving)
     }
 
-    /// Whether this node's leave was delivered, and it need not wait for the others any longer.
-    pub(crate) fn is_leave_complete(&self, env: Env) -> bool {
-        let is_over = |since| self.members().count() <= 1 || !env.is_recent(since);
+    /// Whether this node need not wait any longer for the others to agree to its leave.
+    pub(crate) fn is_leave_complete(&self, peers: Peers) -> bool {
+        let is_over = |since| self.members().count() <= 1 || !peers.env().is_recent(since);
+        // Nothing is delivered then, and without fenced an unclean exit costs no reset.
+        let is_hopeless = || {
+            !peers.config.has_fencing
+                && !self.has_votes(peers)
+                && !self.members().all(|it| self.counts(peers, it.node))
+        };
         matches!(self.standing, Standing::Going { since } if is_over(since))
+            || self.standing == Standing::Leaving && is_hopeless()
+    }
+
+    /// See [`ViewId::is_provisional`].
+    pub(super) fn is_provisional(&self) -> bool {
+        self.view_id().is_some_and(ViewId::is_provisional)
+    }
+
+    /// Whether all packets of a node are dropped, because this node's own file does not list it.
+    pub(crate) fn ignores(&self, config: &ActiveConfig, node: NodeId) -> bool {
+        config.is_permissive
+            && (!config.nodes.contains_key(&node) || self.barred.has_every_boot(node))
     }
 
     /// Whether a member is known to have left or exited, or to be expelled or fenced.
@@ -351,14 +375,25 @@ impl State {
 
     /// Whether this node may help to form the first view of a cluster.
     pub(super) fn may_bootstrap(&self, peers: Peers) -> Result<(), BootstrapBlocker> {
+        if peers.config.is_permissive {
+            return Ok(());
+        }
+        self.check_stored(peers.config)?;
+        self.mismatches.may_bootstrap(peers, self.started_at)
+    }
+
+    /// Whether this node counts for a first view that is not provisional.
+    pub(super) fn founds(&self, peers: Peers) -> bool {
+        self.check_stored(peers.config).is_ok() && self.may_bootstrap(peers).is_ok()
+    }
+
+    fn check_stored(&self, config: &ActiveConfig) -> Result<(), BootstrapBlocker> {
         match self.storage.config() {
             RememberedConfig::Unreadable => Err(BootstrapBlocker::StateUnreadable),
-            RememberedConfig::Digest(_) if !self.is_config_confirmed(peers.config) => {
+            RememberedConfig::Digest(_) if !self.is_config_confirmed(config) => {
                 Err(BootstrapBlocker::ConfigChanged)
             }
-            RememberedConfig::Digest(_) | RememberedConfig::Nothing => {
-                self.mismatches.may_bootstrap(peers, self.started_at)
-            }
+            RememberedConfig::Digest(_) | RememberedConfig::Nothing => Ok(()),
         }
     }
 
@@ -422,11 +457,20 @@ impl State {
         let (members, departed) = (self.arrivals(next), self.departures(next, leaving));
         let mut proposal = self.proposal(self.view.is_none(), &members, &departed);
         proposal.resumes = self.has_marked(config, next.iter().map(|it| it.node));
-        if self.awaits_all && proposal.is_first {
-            let mut rule = config.rule().clone();
-            rule.wait_for_all = true;
-            return rule.decide(&proposal);
-        }
+        proposal.skips_wait |= config.is_permissive
+            && match proposal.resumes {
+                // The witness has chosen no other half since this one was quorate.
+                true => {
+                    !config.wait_for_all
+                        && self
+                            .history
+                            .witnessed
+                            .is_some_and(|it| it < self.storage.floor())
+                }
+                // As in corosync, `wait_for_all` applies to the start of the daemon only.
+                false => self.had_view,
+            };
+
         config.rule().decide(&proposal)
     }
 
@@ -545,7 +589,8 @@ impl State {
             let is_later = self.view.is_none() && !value.has(config.node, config.incarnation);
             let is_safe = is_later || by_new.is_some_and(Ground::is_quorate);
             let may_change = [Ground::Majority, Ground::Breaker, Ground::Unopposed];
-            ground = ground.filter(|old| may_change.contains(old) && is_safe);
+            ground = ground
+                .filter(|old| (may_change.contains(old) || value.id.is_provisional()) && is_safe);
         }
         let is_listed = |member: Member| {
             value.has(member.node, member.incarnation)
@@ -665,12 +710,16 @@ pub(super) fn is_blank(state: &State, peers: Peers, member: &Member) -> bool {
         return false;
     }
     let (node, incarnation) = (member.node, member.incarnation);
+    // The members of a provisional view store no digest, but remember their votes while it lasts.
     if node == peers.config.node {
-        return state.storage.is_blank();
+        return state.storage.is_blank() && !state.is_provisional();
+    }
+    let beat = peers.beat_of(node, incarnation);
+    if beat.is_some_and(|it| it.view.is_some_and(ViewId::is_provisional)) {
+        return false;
     }
     // A member's last heartbeat may be older than the view.
     let is_admitted = |view: &Value| view.quorate && view.has(node, incarnation);
-    let beat = peers.beat_of(node, incarnation);
     // A promise for a first view is outdated once its sender has a view without this node.
     let has_moved_on = state.view.is_none() && beat.is_some_and(|it| it.view.is_some());
     let has_shown = state.history.has_shown_blank(member) && !has_moved_on;

@@ -101,6 +101,9 @@ impl Core {
         let (env, view) = (self.config.at(now), self.membership.state().value());
         let (header, received) = self.transport.receive(env, view, at, datagram, out)?;
         let from = header.origin(at);
+        if self.state().ignores(&self.config, from.node) {
+            return Err(Drop::UnknownNode);
+        }
         match received {
             Received::Nothing => Ok(Review::Skip),
             Received::Current(Message::Heartbeat(beat))
@@ -281,7 +284,8 @@ impl Core {
 
     /// Handles a proof from a node with a different configuration.
     fn on_mismatch(&mut self, now: Instant, from: Origin, beat: &Heartbeat, out: &mut Output) {
-        let offer = Offers::applies(self.peers(now), self.state(), from.node, beat);
+        let offer = self.config.is_permissive
+            || Offers::applies(self.peers(now), self.state(), from.node, beat);
         let summary = self.step(now, out, |it, cx| it.handle_mismatch(cx, from, beat, offer));
         if let Some(summary) = summary {
             self.transport.send_to(from.node, from.at, &summary, out);

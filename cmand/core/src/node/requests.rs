@@ -165,12 +165,6 @@ impl Core {
         self.membership.limit_protocol(protocol);
     }
 
-    /// Proposes a first view only as `wait_for_all` allows, even if the configuration lacks that
-    /// option. Other nodes need not agree, because this node still accepts their proposals.
-    pub fn await_all(&mut self) {
-        self.membership.await_all();
-    }
-
     /// Lets the first view form without nodes that were never seen, despite `wait_for_all`, or
     /// from the half that was last quorate.
     pub fn waive(&mut self, now: Instant, fx: &mut dyn Sink) {
@@ -476,15 +470,25 @@ impl Core {
 
     /// Joins with an offered configuration, as a new incarnation. Pending requests of clients stay
     /// valid. A node that was admitted meanwhile, or may be, applies it as the members did.
+    ///
+    /// A permissive node leaves its view if necessary, and ignores nodes that it did not list.
     pub fn adopt_config(&mut self, now: Instant, live: LiveConfig, fx: &mut dyn Sink) {
+        if self.config.is_permissive {
+            self.membership
+                .bar_more(self.config.strangers(&self.config.with(live.clone())));
+        }
         let is_admitted =
             self.state().standing() == Standing::Member || self.membership.pending().is_some();
-        if is_admitted && self.config.with(live.clone()).majorities() == self.config.majorities() {
+        let new = self.config.with(live.clone());
+        let fits_view = match self.config.is_permissive {
+            true => new.digest() == self.config.digest(),
+            false => new.majorities() == self.config.majorities(),
+        };
+        if is_admitted && fits_view {
             self.take_config(now, live, fx);
-        } else if self.state().standing() == Standing::Joining {
+        } else if self.state().standing() == Standing::Joining || self.config.is_permissive {
             self.update(now, fx, |core, out| {
-                let reason = "adopted the cluster's configuration".to_owned();
-                core.restart(now, reason, Vec::new(), out);
+                core.evict(now, "adopted another configuration".to_owned(), out);
                 core.reconfig = Reconfig::default();
                 core.config = ActiveConfig::new(core.config.with(live));
                 core.reconfigure_layers(now);

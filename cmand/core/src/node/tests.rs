@@ -27,6 +27,8 @@ mod last_words;
 mod leases;
 mod links;
 mod lost_state;
+mod permissive;
+mod permissive_seeds;
 mod recount;
 mod recount_seeds;
 mod rounds;
@@ -63,7 +65,9 @@ impl Core {
         let base = view.ok_or("this node is not a cluster member")?;
         let new = self.config.with(live.clone());
         self.reconfig.expect(Some(new.digest()));
-        self.run(fx, |it, out| it.membership.prepare_recount(base, new, out));
+        self.run(fx, |it, out| {
+            it.membership.prepare_recount(base, &it.config, new, out)
+        });
         Ok(())
     }
 }

@@ -74,7 +74,8 @@ impl Core {
         }
         if self.is_due(Timer::Heartbeat, now) {
             self.poll_lease(now, out);
-            self.drive(now, out, |it, cx| it.check_doubt(cx.peers));
+            let is_disposable = self.is_disposable();
+            self.drive(now, out, |it, cx| it.check_view(cx.peers, is_disposable));
             if self.has_stopped() {
                 return;
             }

@@ -100,7 +100,20 @@ impl<S> Changes<S> {
     /// This node is inquorate, or has another proposal open. Nothing changed.
     pub fn push(&mut self, text: String) -> Result<(), Refusal> {
         self.check_quorate()?;
-        self.push.start(text)
+        self.push.start(text, false)
+    }
+
+    /// Switches this node alone to a file, as a restart would. Ends with [`Action::Pushed`].
+    ///
+    /// # Errors
+    /// The cluster is not permissive, or another proposal is open. Nothing changed.
+    pub fn impose(&mut self, text: String) -> Result<(), Refusal> {
+        if !self.active().live.is_permissive {
+            return Err(Refusal::Invalid(
+                "this cluster changes its configuration only by a vote".to_owned(),
+            ));
+        }
+        self.push.start(text, true)
     }
 
     /// Starts an operator's key rotation, which ends with [`Action::Rotated`].

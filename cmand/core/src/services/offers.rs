@@ -6,6 +6,8 @@
 //! starting. The daemon adopts only a newer version, and joins with it as a new incarnation. It
 //! cannot form a cluster with it, because its state file still has the old digest.
 //!
+//! Permissive nodes offer theirs to every mismatched peer, and [`permissive::compare`] decides.
+//!
 //! The digest does not cover addresses. A joining node that missed a move is recognized because it
 //! fails to reach a node that this one reaches.
 
@@ -23,6 +25,7 @@ use crate::file_parts::FileParts;
 use crate::file_parts::OFFER_MS;
 use crate::membership::Standing;
 use crate::membership::State;
+use crate::membership::permissive;
 use crate::wire::FilePart;
 use crate::wire::Heartbeat;
 use crate::wire::Message;
@@ -79,11 +82,21 @@ impl Offers {
         part: FilePart,
         out: &mut Output,
     ) {
-        let matching = peers.beat_of(from.node, from.incarnation);
-        let mismatched = state.mismatches().is_quorate(from);
-        if let Some(is_active) = matching.map(|beat| beat.quorate).max(mismatched)
-            && state.standing() == Standing::Joining
-            && (is_active || !peers.has_cluster())
+        let is_active = if peers.config.is_permissive {
+            permissive::compare(state, peers, from)
+                .filter(|it| it.is_ge())
+                .map(|it| it.is_gt())
+        } else {
+            let matching = peers
+                .beat_of(from.node, from.incarnation)
+                .map(|beat| beat.quorate);
+            matching
+                .max(state.mismatches().is_quorate(from))
+                .filter(|is_active| {
+                    state.standing() == Standing::Joining && (*is_active || !peers.has_cluster())
+                })
+        };
+        if let Some(is_active) = is_active
             && let Some(text) = self.parts.take(part)
         {
             out.push(Effect::Offered {

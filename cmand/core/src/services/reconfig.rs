@@ -81,7 +81,9 @@ impl Reconfig {
     ) -> Result<(), String> {
         let (digest, moved) = (new.digest(), config.moved(&new));
         for node in &moved {
-            if membership.state().member(*node).is_some() {
+            let keeps_link =
+                config.is_permissive && config.nodes[node].shares_address(&new.nodes[node]);
+            if membership.state().member(*node).is_some() && !keeps_link {
                 return Err(member_cannot_move(config.name(*node)));
             }
             victims.check(config, *node, "its address cannot change until then")?;
@@ -99,7 +101,7 @@ impl Reconfig {
             if !membership.abort_recount(config, out) {
                 return Err("another change of nodes or votes is in progress; try again".into());
             }
-            membership.prepare_recount(base, new, out);
+            membership.prepare_recount(base, config, new, out);
         }
         self.moving_since = (!moved.is_empty() || !rewired.is_empty()).then_some(now);
         self.expect(Some(digest));
@@ -205,7 +207,10 @@ pub(crate) fn check_recount(
         victims.check(config, node, &why)?;
     }
     let members = Vec::from_iter(view.nodes());
-    let result = config.rule().check_change(new, &members);
+    let result = match config.is_permissive {
+        true => new.check_quorate(&members),
+        false => config.rule().check_change(new, &members),
+    };
     result.map(|()| view.id).map_err(|error| error.to_string())
 }
 

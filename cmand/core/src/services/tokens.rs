@@ -9,6 +9,7 @@ use std::mem::take;
 
 use crate::Effect;
 use crate::NodeId;
+use crate::ViewId;
 
 /// The first protocol whose members sync a view's number before it is decided, and read claims.
 pub(crate) const PROTOCOL: u16 = 3;
@@ -31,6 +32,8 @@ pub enum Denial {
     Inquorate,
     /// Some member does not support tokens.
     OlderMember,
+    /// Another cluster may be issuing tokens.
+    Provisional,
     /// The count or the view number does not fit a token.
     Exhausted,
 }
@@ -40,6 +43,7 @@ impl fmt::Display for Denial {
         f.write_str(match self {
             Self::Inquorate => "inquorate",
             Self::OlderMember => "not all members run cmand 0.2.0 or later; upgrade them",
+            Self::Provisional => "another cluster could be quorate; see cmand.tokens in cmand(8)",
             Self::Exhausted => "this view has no tokens left; see cmand(8)",
         })
     }
@@ -77,8 +81,8 @@ pub type Answer<C> = (C, Result<u64, Denial>);
 #[derive(Debug)]
 pub struct Tokens<C> {
     me: NodeId,
-    /// The number of the installed view, if a quorum has decided it.
-    view: Option<u64>,
+    /// The installed view, if a quorum has decided it.
+    view: Option<ViewId>,
     is_quorate: bool,
     /// The tokens that all members have claimed in this view.
     claimed: u64,
@@ -160,7 +164,11 @@ impl<C> Tokens<C> {
                 }
             }
             Effect::View(view) => {
-                (self.view, self.claimed) = (view.quorate.then_some(view.number), 0);
+                let id = ViewId {
+                    number: view.number,
+                    tag: view.tag,
+                };
+                (self.view, self.claimed) = (view.quorate.then_some(id), 0);
                 // The protocol was checked for the members of the previous view only.
                 self.queued.append(&mut self.claimants);
             }
@@ -189,9 +197,14 @@ impl<C> Tokens<C> {
             return;
         }
         for (caller, count) in self.claimants.drain(..).zip(counts) {
-            let view = self.view.filter(|it| *it < VIEW_LIMIT && count < PER_VIEW);
-            let token = view.map(|view| view * PER_VIEW + count);
-            self.answers.push((caller, token.ok_or(Denial::Exhausted)));
+            let token = match self.view {
+                Some(view) if view.is_provisional() => Err(Denial::Provisional),
+                Some(view) if view.number < VIEW_LIMIT && count < PER_VIEW => {
+                    Ok(view.number * PER_VIEW + count)
+                }
+                Some(_) | None => Err(Denial::Exhausted),
+            };
+            self.answers.push((caller, token));
         }
     }
 

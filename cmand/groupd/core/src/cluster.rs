@@ -41,6 +41,8 @@ pub struct Cluster {
     pub tie_is_quorate: bool,
     /// Whether the cluster runs fenced.
     pub has_fenced: bool,
+    /// Whether `corosync.conf` alone decides about nodes and votes.
+    pub is_permissive: bool,
     /// The Unix group whose members may use [`crate::programs`].
     pub socket_group: Option<String>,
     /// The path of the cluster key.

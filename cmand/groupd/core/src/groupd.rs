@@ -102,6 +102,18 @@ impl Groupd {
         self.rings.ring()
     }
 
+    /// Whether cmand is inquorate, and reaches too few nodes to change that.
+    #[must_use]
+    pub fn reaches_minority(&self) -> bool {
+        self.rings.reaches_minority(&self.cluster)
+    }
+
+    /// Whether cmand delivers messages.
+    #[must_use]
+    pub fn is_cmand_usable(&self) -> bool {
+        self.rings.is_cmand_usable()
+    }
+
     /// Whether everything that clients have sent is delivered.
     #[must_use]
     pub fn is_drained(&self) -> bool {
@@ -123,11 +135,6 @@ impl Groupd {
             self.quorum.notify_expected(cluster.expected_votes, host);
         }
         self.cluster = cluster;
-    }
-
-    /// Notes that cmand applies `wait_for_all` to this start, so that clients can cancel the wait.
-    pub fn await_all(&mut self) {
-        self.rings.await_all();
     }
 
     /// Applies the content of the local files.
@@ -295,7 +302,7 @@ impl Groupd {
     /// The connection to cmand is lost, or this node is expelled.
     pub fn handle_disconnect(&mut self, now: Instant, host: &mut dyn Host) {
         self.handle_poll(now, Reachability::new(), host);
-        self.rings.handle_disconnect();
+        self.rings.handle_disconnect(now, &self.cluster);
         self.publish_waiting(host);
         self.advance(now, host);
     }

@@ -65,9 +65,14 @@ impl Overrides {
         host: &mut dyn Host,
     ) -> Result<(), Rejected> {
         let (cluster, has_quorum) = (target.cluster, target.rings.has_quorum());
+        // Several nodes need a view of cmand in order to see each other.
+        let can_lower = cluster.is_permissive
+            && !target.rings.is_alone()
+            && !target.serves_dlm
+            && !host.has_lockspaces();
         let outcome = match request {
             Override::Expect(_) if self.waiting.is_some() => return Err(Rejected::Throttled),
-            Override::Expect(votes) if !has_quorum => force(target, votes, host),
+            Override::Expect(votes) if !has_quorum && !can_lower => force(target, votes, host),
             Override::Expect(votes) if votes == cluster.expected_votes => DONE,
             Override::Expect(votes) => {
                 self.waiting = Some(client);

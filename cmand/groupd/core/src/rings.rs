@@ -126,9 +126,9 @@ pub(crate) struct Rings {
     /// The ring's quorum state without `forced`.
     has_quorum: bool,
     forced: Option<Forced>,
+    /// Until when an overridden quorum outlasts the incarnation of cmand, which a reload can end.
+    bridge_until: Option<Instant>,
     has_been_quorate: bool,
-    /// cmand applies `wait_for_all` to this start, whatever the configuration says.
-    awaits_all: bool,
     /// Nodes that have departed from a view since `ring` was formed.
     departed: BTreeSet<NodeId>,
     holding_since: Option<Instant>,
@@ -153,8 +153,8 @@ impl Rings {
             turnout: Turnout::default(),
             has_quorum: false,
             forced: None,
+            bridge_until: None,
             has_been_quorate: false,
-            awaits_all: false,
             departed: BTreeSet::new(),
             holding_since: None,
             health: Health::Absent,
@@ -185,13 +185,9 @@ impl Rings {
         self.has_quorum
     }
 
-    pub(crate) fn await_all(&mut self) {
-        self.awaits_all = true;
-    }
-
     /// Whether cmand answers, and waits for all nodes before it forms its first view.
     pub(crate) fn waits_for_all(&self, cluster: &Cluster) -> bool {
-        (cluster.wait_for_all || cluster.two_node || self.awaits_all)
+        (cluster.wait_for_all || cluster.two_node)
             && self.cmand.polled_at.is_some()
             && self.cmand.view.is_none()
             && !self.cmand.has_mismatches
@@ -204,6 +200,14 @@ impl Rings {
             && !self.cmand.has_mismatches
             && self.cmand.reachable.keys().all(is_local)
             && self.ring.members.iter().all(is_local)
+    }
+
+    pub(crate) fn reaches_minority(&self, cluster: &Cluster) -> bool {
+        let votes = cluster.votes(&Vec::from_iter(self.cmand.reachable.keys().copied()));
+        self.cmand.polled_at.is_some()
+            && !self.cmand.is_quorate
+            && !self.cmand.has_mismatches
+            && votes < cmand_quorum::majority(cluster.expected_votes)
     }
 
     pub(crate) fn force(&mut self, expected_votes: u32) {
@@ -298,7 +302,14 @@ impl Rings {
         self.cmand.reachable = reachable;
     }
 
-    pub(crate) fn handle_disconnect(&mut self) {
+    /// Whether the clients see a quorum that cmand does not have, by the operator's choice.
+    pub(crate) fn is_overridden(&self) -> bool {
+        self.ring.is_quorate && (self.forced.is_some() || self.is_in_quorate_tie)
+    }
+
+    pub(crate) fn handle_disconnect(&mut self, now: Instant, cluster: &Cluster) {
+        let is_bridged = cluster.is_permissive && self.is_overridden();
+        self.bridge_until = is_bridged.then(|| now.after(2 * u64::from(cluster.detection_ms)));
         self.cmand = Session::default();
         self.forced = None;
     }
@@ -330,7 +341,6 @@ impl Rings {
         self.turnout = Turnout {
             absent,
             is_established: cmand.hellos.values().any(|hello| hello.has_been_quorate),
-            awaits_all: self.awaits_all,
         };
         let hellos = std::mem::take(&mut cmand.hellos);
         let mut surplus = std::mem::take(&mut cmand.surplus);
@@ -445,7 +455,6 @@ impl Rings {
             Health::Unresponsive | Health::Absent => false,
         };
         self.has_been_quorate |= self.has_quorum;
-        self.awaits_all &= !self.has_quorum;
         let (has_merged, is_alone) = (
             self.has_quorum || self.ring.members.len() > 1,
             self.is_alone(),
@@ -453,13 +462,15 @@ impl Rings {
         self.forced
             .take_if(|forced| has_merged || !forced.holds(now, !is_alone));
         let is_forced = self.forced.is_some() && self.lease(cluster).is_some_and(|end| now < end);
-        self.ring.is_quorate = self.has_quorum || is_forced;
+        self.bridge_until.take_if(|end| has_merged || *end <= now);
+        self.ring.is_quorate = self.has_quorum || is_forced || self.bridge_until.is_some();
         self.ring.is_quorate != was_shown
     }
 
     pub(crate) fn next_timeout(&self, now: Instant, cluster: &Cluster) -> Option<Instant> {
         let health = self.health(now, cluster);
         let deadlines = [
+            self.bridge_until,
             self.lease(cluster),
             self.quorum_until(health, cluster),
             self.ring_until(health, cluster),

@@ -15,8 +15,6 @@ pub(crate) struct Turnout {
     /// Some member has been quorate before. As with corosync's `wait_for_all`, it takes more votes
     /// to gain quorum than to keep it.
     pub(crate) is_established: bool,
-    /// `wait_for_all` applies to this start, whatever the configuration says.
-    pub(crate) awaits_all: bool,
 }
 
 impl Turnout {
@@ -27,7 +25,7 @@ impl Turnout {
         let (votes, expected) = (cluster.votes(members), cluster.expected_votes);
         let is_majority = votes >= cmand_quorum::majority(expected);
         if !self.is_established {
-            return is_majority && !cluster.wait_for_all && !self.awaits_all;
+            return is_majority && !cluster.wait_for_all;
         }
         let resolves_ties = cluster.two_node || cluster.has_witness || cluster.auto_tie_breaker;
         is_majority
@@ -59,7 +57,6 @@ mod tests {
             let turnout = Turnout {
                 absent: absent.to_vec(),
                 is_established,
-                awaits_all: false,
             };
             turnout.suffices(members, &cluster)
         };

@@ -86,7 +86,8 @@ fn without_quorum_groupd_gives_cmand_time_to_join() {
         let start = Instant::now();
         n1.restart_groupd_under(&n1.file("notify"));
         wait_for_readiness(&manager);
-        assert!(start.elapsed().as_secs() >= 5);
+        // A third of `detection_ms`.
+        assert!(start.elapsed().as_millis() >= 1666);
         assert!(!n1.groupd.output().contains("no peer has sent"));
     });
 }

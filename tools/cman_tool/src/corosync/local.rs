@@ -1,12 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! This node's `corosync.conf` and `authkey`, compared with the active configuration.
 //!
-//! The [`Record`] tells why a file differs:
-//!
-//! | The file is | Meaning | Result |
-//! | --- | --- | --- |
-//! | as recorded, or there is no record | the cluster has changed | the file is updated |
-//! | not as recorded | somebody has edited it | the change is pending until a reload |
+//! A file that differs is updated only if the [`Record`] shows that the cluster has changed since.
+//! Otherwise it has an edit, which waits for a reload or a start.
 
 use std::fs::File;
 use std::fs::Permissions;
@@ -24,24 +20,28 @@ use cluster_rt::files;
 use cluster_rt::key;
 use cmand_config::Config;
 use cmand_config::Layout;
+use cmand_config::corosync::PATH;
+use cmand_config::corosync::is_unconfirmed;
 
 use super::record::Record;
 use super::render;
+use crate::Options;
 use crate::keygen::KEY_LEN;
 
 /// A `corosync.conf` that was read and understood.
-pub(super) struct Conf {
+pub(crate) struct Conf {
     pub(super) bytes: Vec<u8>,
-    pub(super) proposal: Proposal,
+    pub(crate) proposal: Proposal,
 }
 
-/// The edits that are not active.
-pub(super) struct Pending {
-    pub(super) conf: Option<Conf>,
+/// The files, as a running node has found them.
+pub(super) struct Reading {
+    pub(super) conf: Conf,
+    /// The `authkey`, if it is to become the cluster key.
     pub(super) key: Option<Vec<u8>>,
 }
 
-pub(super) struct Local {
+pub(crate) struct Local {
     path: PathBuf,
 }
 
@@ -49,6 +49,14 @@ impl Local {
     pub(super) fn new(path: &Path) -> Self {
         let path = path.to_owned();
         Self { path }
+    }
+
+    pub(crate) fn standard() -> Self {
+        Self::new(PATH.as_ref())
+    }
+
+    pub(crate) fn load(&self, config: Option<&Config>) -> Result<Conf> {
+        self.parse(self.read()?, config)
     }
 
     /// Keeps other commands away from the files. Take it before reading the active configuration,
@@ -65,17 +73,17 @@ impl Local {
         anyhow!("{}: {text}", self.path.display())
     }
 
-    pub(super) fn read(&self) -> Result<Vec<u8>> {
+    fn read(&self) -> Result<Vec<u8>> {
         std::fs::read(&self.path).with_context(|| format!("reading {}", self.path.display()))
     }
 
-    pub(super) fn parse(&self, bytes: Vec<u8>, active: Option<&Config>) -> Result<Conf> {
+    fn parse(&self, bytes: Vec<u8>, active: Option<&Config>) -> Result<Conf> {
         let has_witness = active.is_some_and(|it| it.quorum.witness.is_some());
         let proposal = Proposal::parse(&bytes, has_witness).map_err(|it| self.error(&it))?;
         Ok(Conf { bytes, proposal })
     }
 
-    pub(super) fn key_path(&self, conf: &Conf) -> PathBuf {
+    pub(crate) fn key_path(&self, conf: &Conf) -> PathBuf {
         let named = conf.proposal.key_file.clone();
         named.unwrap_or_else(|| self.path.with_file_name("authkey"))
     }
@@ -84,55 +92,78 @@ impl Local {
         self.path.with_file_name(".conclave-applied")
     }
 
-    /// Updates the files that the cluster has left behind, and returns the edits.
-    pub(super) fn sync(&self, active: &Config) -> Result<Pending> {
-        let old = Record::load(&self.record_path());
-        let mut record = old.clone();
-        let conf = self.sync_conf(active, &mut record)?;
-        let key = match active.groupd.follows_corosync_conf {
-            true => sync_key(&self.key_path(&conf), active, &mut record),
-            false => Ok(None),
+    /// Updates the files that the cluster has left behind.
+    pub(super) fn sync(&self, options: &Options, active: &Config) -> Result<Reading> {
+        let (mut record, me) = (
+            Record::load(&self.record_path()),
+            crate::status(options)?.node,
+        );
+        let own = crate::nodes(options)?.into_iter().find(|it| it.node == me);
+        let incarnation = own.and_then(|it| it.incarnation).map(|it| it.to_string());
+        let (layout, follows) = (Layout::of(active), active.groupd.follows_corosync_conf);
+        let is_outdated = match self.read() {
+            // The tools delete the file of a node that they destroy.
+            Err(_) => !self.path.exists() && (!follows || record.is_empty()),
+            Ok(bytes) if follows => record.is_outdated(&self.path, &bytes, &layout),
+            Ok(bytes) => !record.has_edited_conf(&self.path, &bytes),
         };
-        if record != old {
-            record.store(&self.record_path())?;
+        let has_voted = record.is_continuous(incarnation.as_deref()) && !is_unconfirmed(active);
+        let conf = match is_outdated && (has_voted || !active.is_permissive()) {
+            true => self.restore_conf(active)?,
+            false => self.load(Some(active))?,
+        };
+        if conf.proposal.layout == layout {
+            let incarnation = incarnation.filter(|_| !is_unconfirmed(active));
+            record.set_conf(&self.path, &conf.bytes, &layout, incarnation.as_deref());
         }
-        Ok(Pending {
-            conf: Some(conf).filter(|it| it.proposal.layout != Layout::of(active)),
-            key: key?,
-        })
-    }
-
-    fn sync_conf(&self, active: &Config, record: &mut Record) -> Result<Conf> {
-        let layout = Layout::of(active);
-        // The tools delete the file of a node that they destroy.
-        let is_required = active.groupd.follows_corosync_conf && record.has_conf();
-        let is_missing = !is_required && !self.path.exists();
-        let bytes = if is_missing { Vec::new() } else { self.read()? };
-        let is_edited =
-            !is_missing && (record.has_edited_conf(&bytes) || record.has_layout(&layout));
-        let conf = match self.parse(bytes.clone(), Some(active)) {
-            Ok(conf) if conf.proposal.layout == layout => conf,
-            conf if is_edited => return conf,
-            Err(error) if !is_missing && record.has_conf() => return Err(error),
-            conf => {
-                let base = conf.is_ok().then(|| String::from_utf8_lossy(&bytes));
-                let text = render::conf(&layout, base.as_deref());
-                if !is_missing && !render::is_rendered(&bytes) {
-                    set_aside(&self.path, "before-conclave")?;
-                }
-                files::replace(&self.path, text.as_bytes(), 0o644)
-                    .with_context(|| format!("writing {}", self.path.display()))?;
-                self.parse(text.into_bytes(), Some(active))?
-            }
+        let key = if follows {
+            sync_key(&self.key_path(&conf), active, &mut record)
+        } else {
+            Ok(None)
         };
-        record.set_conf(&conf.bytes, &layout);
-        Ok(conf)
+        record.store(&self.record_path())?;
+        Ok(Reading { conf, key: key? })
     }
 
-    /// Fails with the first pending edit.
-    pub(super) fn check_applied(&self, pending: &Pending, active: &Config) -> Result<()> {
-        let conf = pending.conf.as_ref();
-        let difference = conf.and_then(|it| it.proposal.difference(&Layout::of(active)));
+    /// Makes `corosync.conf` mean this configuration. An original is kept beside it.
+    pub(super) fn restore_conf(&self, config: &Config) -> Result<Conf> {
+        let layout = Layout::of(config);
+        let base = match self.load(Some(config)) {
+            Ok(conf) if conf.proposal.layout == layout => return Ok(conf),
+            conf => conf
+                .ok()
+                .map(|it| String::from_utf8_lossy(&it.bytes).into_owned()),
+        };
+        if self.read().is_ok_and(|it| !render::is_rendered(&it)) {
+            keep_copy(&self.path)?;
+        }
+        files::make_directory(&self.path.with_file_name("."), files::PUBLIC_DIRECTORY)
+            .and_then(|()| {
+                files::replace(
+                    &self.path,
+                    render::conf(&layout, base.as_deref()).as_bytes(),
+                    0o644,
+                )
+            })
+            .with_context(|| format!("writing {}", self.path.display()))?;
+        self.load(Some(config))
+    }
+
+    /// The same for both files.
+    pub(crate) fn restore(&self, config: &Config) -> Result<()> {
+        let (path, key) = (
+            self.key_path(&self.restore_conf(config)?),
+            key::read(&config.cluster.key_file)?,
+        );
+        if std::fs::read(&path).is_ok_and(|it| it != key) {
+            keep_copy(&path)?;
+        }
+        write(&path, &key)
+    }
+
+    /// Fails with the first edit that is not in effect.
+    pub(super) fn check_applied(&self, pending: &Reading, active: &Config) -> Result<()> {
+        let difference = pending.conf.proposal.difference(&Layout::of(active));
         let remedy = match active.groupd.follows_corosync_conf {
             true => "run `corosync-cfgtool -R` to apply that",
             false => {
@@ -156,27 +187,30 @@ fn sync_key(path: &Path, active: &Config, record: &mut Record) -> Result<Option<
     let (own, name) = (read_authkey(path)?, path.display());
     // A rotation appends to the new key what a witness needs.
     let is_in_use = own.as_ref().is_some_and(|own| in_use.starts_with(own));
+    let is_edited = |own: &[u8]| {
+        record.has_edited_key(path, own) || active.is_permissive() && !record.has_key()
+    };
     match own {
         Some(own) if own == in_use => {}
         Some(own) if record.has_retired(&own) && !is_in_use => bail!(
             "{name} has a key that the cluster has retired; delete the file to get the active key"
         ),
-        Some(own) if record.has_edited_key(&own) && !is_in_use => return Ok(Some(own)),
+        Some(own) if is_edited(&own) && !is_in_use => return Ok(Some(own)),
         _ if in_use.len() < KEY_LEN => bail!(
             "the cluster key is too short to become {name}, so added nodes could not join; run \
              `cman_tool key rotate`"
         ),
         _ => {
             if own.is_some() && !record.has_key() {
-                set_aside(path, "before-conclave")?;
+                keep_copy(path)?;
             }
             write(path, &in_use)?;
             if let Some(own) = own.filter(|_| is_in_use) {
-                record.set_key(&own);
+                record.rotate_key(path, &own);
             }
         }
     }
-    record.set_key(&in_use);
+    record.rotate_key(path, &in_use);
     Ok(None)
 }
 
@@ -198,15 +232,27 @@ pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
         .with_context(|| format!("writing {}", path.display()))
 }
 
-/// Renames a file, if it exists, to `PATH.SUFFIX`, or else `PATH.SUFFIX.1` and so on.
-pub(super) fn set_aside(path: &Path, suffix: &str) -> Result<()> {
+/// `PATH.SUFFIX` if that is free, or else `PATH.SUFFIX.1` and so on.
+fn free_name(path: &Path, suffix: &str) -> PathBuf {
     let first = path.with_added_extension(suffix);
-    let (mut copy, mut count) = (first.clone(), 0);
-    while copy.symlink_metadata().is_ok() {
+    let (mut name, mut count) = (first.clone(), 0);
+    while name.symlink_metadata().is_ok() {
         count += 1;
-        copy = first.with_added_extension(count.to_string());
+        name = first.with_added_extension(count.to_string());
     }
-    match files::rename(path, &copy) {
+    name
+}
+
+/// The file itself stays, because a start needs it.
+fn keep_copy(path: &Path) -> Result<()> {
+    std::fs::copy(path, free_name(path, "before-conclave"))
+        .map(drop)
+        .with_context(|| format!("copying {}", path.display()))
+}
+
+/// Renames a file, if it exists.
+pub(super) fn set_aside(path: &Path, suffix: &str) -> Result<()> {
+    match files::rename(path, &free_name(path, suffix)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result.with_context(|| format!("renaming {}", path.display())),
     }

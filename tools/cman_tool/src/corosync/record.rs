@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What corosync's files were when they last agreed with the cluster.
+//! What corosync's files were when they last agreed with the running cluster. Only such a file may
+//! be updated.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::Context;
@@ -14,84 +16,145 @@ use super::render;
 /// How many keys are remembered.
 const KEY_LIMIT: usize = 100;
 
-/// Digests. The file has one line `NAME DIGEST` for each.
+/// The file has one line `NAME VALUE` for each entry. Of several, the last one is current.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Record {
-    conf: Option<String>,
-    layout: Option<String>,
-    /// The current key is the last one.
-    keys: Vec<String>,
+pub(super) struct Record(Vec<(String, String)>);
+
+/// The stored format has the digest of this text, which lacks the default timeout.
+fn layout_digest(layout: &Layout) -> String {
+    let text = render::conf(layout, None).replace("\ttoken_coefficient: 0\n", "");
+    digest(text.replace("\ttoken: 1000\n", "").as_bytes())
 }
 
-fn layout_digest(layout: &Layout) -> String {
-    digest(render::conf(layout, None).as_bytes())
+/// A restored backup has the record too, but not this time.
+fn change_time(path: &Path) -> String {
+    path.metadata()
+        .map(|it| format!("{}.{}", it.ctime(), it.ctime_nsec()))
+        .unwrap_or_default()
 }
 
 impl Record {
     pub(super) fn load(path: &Path) -> Self {
         let text = std::fs::read_to_string(path).unwrap_or_default();
-        let values = |name| {
-            let values = text.lines().filter_map(|line| line.strip_prefix(name));
-            Vec::from_iter(values.map(str::to_owned))
-        };
-        Self {
-            conf: values("conf ").pop(),
-            layout: values("layout ").pop(),
-            keys: values("key "),
-        }
+        let entries = text.lines().filter_map(|line| line.split_once(' '));
+        Self(
+            entries
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        )
     }
 
     pub(super) fn store(&self, path: &Path) -> Result<()> {
-        let conf = self.conf.iter().map(|it| format!("conf {it}\n"));
-        let layout = self.layout.iter().map(|it| format!("layout {it}\n"));
-        let keys = self.keys.iter().map(|it| format!("key {it}\n"));
-        let text = String::from_iter(conf.chain(layout).chain(keys));
+        if *self == Self::load(path) {
+            return Ok(());
+        }
+        let text = String::from_iter(
+            self.0
+                .iter()
+                .map(|(name, value)| format!("{name} {value}\n")),
+        );
         files::replace(path, text.as_bytes(), files::PRIVATE_FILE)
             .with_context(|| format!("writing {}", path.display()))
     }
 
-    /// A record by which any `corosync.conf` counts as edited.
-    pub(super) fn of_new_configuration(key: &[u8]) -> Self {
-        Self {
-            conf: Some("edited".to_owned()),
-            layout: None,
-            keys: vec![digest(key)],
+    fn get(&self, name: &str) -> Option<&str> {
+        Some(&self.0.iter().rfind(|it| it.0 == name)?.1)
+    }
+
+    fn differs(&self, name: &str, value: &str) -> bool {
+        self.get(name).is_some_and(|it| it != value)
+    }
+
+    fn set(&mut self, name: &str, value: String) {
+        match self.0.iter_mut().rfind(|it| it.0 == name) {
+            Some(entry) => entry.1 = value,
+            None => self.0.push((name.to_owned(), value)),
         }
     }
 
-    pub(super) fn has_conf(&self) -> bool {
-        self.conf.is_some()
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    pub(super) fn has_edited_conf(&self, bytes: &[u8]) -> bool {
-        self.conf.as_ref().is_some_and(|it| *it != digest(bytes))
+    pub(super) fn has_edited_conf(&self, path: &Path, bytes: &[u8]) -> bool {
+        self.differs("conf", &digest(bytes)) || self.differs("conf-time", &change_time(path))
     }
 
-    /// If so, a file that differs without an edit has a host name with a new address.
-    pub(super) fn has_layout(&self, layout: &Layout) -> bool {
-        self.layout == Some(layout_digest(layout))
+    /// Whether the configuration has changed to this layout, and the file has not. If neither has,
+    /// a file that differs has a host name with a new address, or relies on a default of corosync
+    /// that release 0.3.0 ignored.
+    pub(super) fn is_outdated(&self, path: &Path, bytes: &[u8], layout: &Layout) -> bool {
+        !self.has_edited_conf(path, bytes) && self.get("layout") != Some(&layout_digest(layout))
     }
 
-    pub(super) fn set_conf(&mut self, bytes: &[u8], layout: &Layout) {
-        (self.conf, self.layout) = (Some(digest(bytes)), Some(layout_digest(layout)));
+    /// Whether this node has been a member ever since, so that it has voted on each change.
+    pub(super) fn is_continuous(&self, incarnation: Option<&str>) -> bool {
+        !self.is_empty() && incarnation.is_some_and(|it| !self.differs("incarnation", it))
+    }
+
+    pub(super) fn set_conf(
+        &mut self,
+        path: &Path,
+        bytes: &[u8],
+        layout: &Layout,
+        incarnation: Option<&str>,
+    ) {
+        self.set("conf", digest(bytes));
+        self.set("conf-time", change_time(path));
+        self.set("layout", layout_digest(layout));
+        self.set("incarnation", incarnation.unwrap_or("none").to_owned());
+    }
+
+    /// Makes any `corosync.conf` count as edited.
+    pub(super) fn forget_conf(&mut self) {
+        self.set("conf", "edited".to_owned());
     }
 
     pub(super) fn has_key(&self) -> bool {
-        !self.keys.is_empty()
+        self.get("key").is_some()
     }
 
-    pub(super) fn has_edited_key(&self, key: &[u8]) -> bool {
-        self.keys.last().is_some_and(|it| *it != digest(key))
+    pub(super) fn has_edited_key(&self, path: &Path, key: &[u8]) -> bool {
+        self.differs("key", &digest(key)) || self.differs("key-time", &change_time(path))
     }
 
     pub(super) fn has_retired(&self, key: &[u8]) -> bool {
-        self.has_edited_key(key) && self.keys.contains(&digest(key))
+        self.differs("key", &digest(key)) && self.0.contains(&("key".to_owned(), digest(key)))
     }
 
-    pub(super) fn set_key(&mut self, key: &[u8]) {
-        let digest = digest(key);
-        self.keys.retain(|it| *it != digest);
-        self.keys.push(digest);
-        self.keys.drain(..self.keys.len().saturating_sub(KEY_LIMIT));
+    /// Records the key of a start. Only the cluster retires a key, so the previous one is dropped.
+    pub(super) fn replace_key(&mut self, path: &Path, key: &[u8]) {
+        self.set("key", digest(key));
+        self.set("key-time", change_time(path));
+    }
+
+    /// Records the cluster's key, and retires the previous one.
+    pub(super) fn rotate_key(&mut self, path: &Path, key: &[u8]) {
+        if self.differs("key", &digest(key)) {
+            self.0.push(("key".to_owned(), digest(key)));
+        }
+        let keys = Vec::from_iter((0..self.0.len()).filter(|at| self.0[*at].0 == "key"));
+        if keys.len() > KEY_LIMIT {
+            self.0.remove(keys[0]);
+        }
+        self.replace_key(path, key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_change_of_the_configuration_outdates_a_file() {
+        let [old, new] = [1, 2].map(|host| {
+            let node = format!("[[node]]\nid = 1\nname = 'a'\naddress = '10.0.0.{host}'");
+            Layout::of(&cmand_config::parse(&format!("[cluster]\nname = 'a'\n{node}")).unwrap())
+        });
+        let (mut record, path) = (Record::default(), Path::new("missing"));
+        record.set_conf(path, b"file", &old, None);
+        assert!(record.is_outdated(path, b"file", &new));
+        assert!(!record.is_outdated(path, b"edited", &new));
+        assert!(!record.is_outdated(path, b"file", &old));
     }
 }

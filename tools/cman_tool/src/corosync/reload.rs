@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Pushes the pending edits of this node's files.
+//! Applies this node's files to the running cluster: by pushes, or without quorum to this node.
 
 use std::time::Duration;
 use std::time::Instant;
 
+use anyhow::Context;
 use anyhow::Result;
 use anyhow::anyhow;
 use anyhow::ensure;
@@ -11,166 +12,277 @@ use cluster_admin::pushes::Obstacle;
 use cluster_admin::pushes::Step;
 use cluster_admin::pushes::plan;
 use cluster_admin::pushes::plan_text;
+use cmand_client::Kept;
 use cmand_client::NewKey;
 use cmand_client::NodeId;
 use cmand_client::Request;
 use cmand_client::Status;
 use cmand_config::Edit;
 use cmand_config::Layout;
+use cmand_config::Node;
+use cmand_config::corosync::is_unconfirmed;
+use cmand_config::corosync::layout_stamp;
 use cmand_config::corosync::stamp;
 
 use super::local::Conf;
 use super::local::Local;
+use super::start::with_layout;
 use crate::Options;
 use crate::ask;
+use crate::execute;
 use crate::expected::present;
-use crate::push;
 use crate::push::is_busy;
 
-/// How long a reload waits for a node to leave, or for another change to end. Proxmox VE removes a
-/// node right after it has told it to stop.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a reload waits for another change to end, or for a node to leave. An eviction takes
+/// [`EVICTION`] detection times more.
+const PATIENCE: Duration = Duration::from_secs(5);
+const EVICTION: u32 = 3;
 
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(100);
 
-/// The end of every error that only a stopped cluster can resolve.
-pub(super) const ADOPT: &str = "To apply the file anyway, stop the cluster, and run `cman_tool \
-                                corosync adopt` on each of its nodes";
+/// cmand's first protocol whose release reads `token` as corosync does, and knows `layout_stamp`.
+const COROSYNC_DEFAULTS: u16 = 5;
 
-#[derive(Debug)]
-struct StillMember(String);
-
-impl std::fmt::Display for StillMember {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let name = &self.0;
-        write!(f, "{name} is a member; stop the cluster on that node first")
-    }
+/// Why a change cannot be made yet.
+#[derive(Debug, thiserror::Error)]
+enum Wait {
+    #[error("{0} is a member; stop the cluster on that node first")]
+    Member(String),
+    #[error(
+        "{0} is a member, so its address on link 0 cannot change; stop the cluster on that node \
+         first. To change all of them, stop all nodes, and run `cman_tool corosync adopt` on each"
+    )]
+    Moving(String),
+    #[error(
+        "cannot apply corosync's files without quorum: {0}. A restart of corosync.service applies \
+         them, or names the steps"
+    )]
+    Quorum(String),
+    #[error(
+        "a member runs release 0.3.0, whose timeout is shorter than corosync's; the file's timeout \
+         takes effect when all nodes are upgraded"
+    )]
+    Upgrade,
 }
 
-#[derive(Debug)]
-struct Inquorate(String);
+/// Whether the members have not judged the change.
+pub(super) fn is_premature(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(Wait::Quorum(_) | Wait::Upgrade)) || is_busy(error)
+}
 
-impl std::fmt::Display for Inquorate {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "cannot apply corosync's files without quorum: {}. If the missing nodes are gone for \
-             good, see `corosync adopt` in cman_tool(8)",
-            self.0
-        )
-    }
+/// What a step is based on.
+struct Reload<'a> {
+    options: &'a Options,
+    active: Step,
+    status: Status,
+    members: Vec<NodeId>,
 }
 
 pub(super) fn run(options: &Options, local: &Local) -> Result<()> {
-    let _lock = local.lock()?;
-    let mut deadline = Instant::now() + PATIENCE;
-    let mut before = state(options)?;
+    await_first_view(options)?;
+    let mut progress_at = Instant::now();
     loop {
-        let result = advance(options, local, &before.0);
-        let after = state(options)?;
+        let lock = local.lock()?;
+        let before = Reload::new(options)?;
+        let result = before.advance(local);
+        let has_changed = Reload::new(options)?.epoch() != before.epoch();
+        drop(lock);
+        let is_patient = progress_at.elapsed() < before.patience();
+        let may_pass = |error: &anyhow::Error| {
+            matches!(
+                error.downcast_ref(),
+                Some(Wait::Member(_) | Wait::Moving(_))
+            ) || is_busy(error)
+        };
         match result {
-            Ok(true) => return Ok(()),
-            Ok(false) => deadline = Instant::now() + PATIENCE,
-            Err(error) if Instant::now() < deadline && (after != before || may_pass(&error)) => {
-                std::thread::sleep(PAUSE);
+            Ok(false) => progress_at = Instant::now(),
+            _ if is_patient && (has_changed || result.as_ref().is_err_and(may_pass)) => {
+                std::thread::sleep(PAUSE)
             }
-            Err(error) => return Err(error),
+            result => return result.map(drop),
         }
-        before = state(options)?;
     }
-}
-
-/// The active configuration, the fingerprint of the key, and the view. A change of any can abort a
-/// vote.
-fn state(options: &Options) -> Result<(String, String, u64)> {
-    let status = crate::status(options)?;
-    Ok((present(options)?, status.key, status.view))
-}
-
-fn may_pass(error: &anyhow::Error) -> bool {
-    error.is::<StillMember>() || is_busy(error)
-}
-
-/// Whether the members have not judged the change, so that groupd may try it again.
-pub(super) fn is_premature(error: &anyhow::Error) -> bool {
-    error.is::<Inquorate>() || is_busy(error)
-}
-
-/// Makes one change, or returns true if none is left.
-fn advance(options: &Options, local: &Local, text: &str) -> Result<bool> {
-    let config = push::parse(text)?;
-    let pending = local.sync(&config)?;
-    let applied = local.check_applied(&pending, &config);
-    // A node that joins from corosync's files has version 0, and must find a later one.
-    let is_unversioned = config.cluster.config_version == 0;
-    if !config.groupd.follows_corosync_conf || (applied.is_ok() && !is_unversioned) {
-        return applied.map(|()| true);
-    }
-    let status = await_first_view(options, config.cluster.detection_ms)?;
-    let active = Step {
-        text: text.to_owned(),
-        config,
-    };
-    if !status.quorate {
-        ensure!(applied.is_ok(), Inquorate(status.reason));
-        return Ok(true);
-    } else if let Some(conf) = &pending.conf {
-        push_step(options, &active, conf).map_err(|error| {
-            let difference = conf.proposal.difference(&Layout::of(&active.config));
-            error.context(local.error(&difference.unwrap_or_default()))
-        })?;
-    } else if let Some(key) = pending.key {
-        let rotated = ask(options, &Request::RotateKey { key: NewKey(key) });
-        rotated.map_err(|error| error.context("cannot make corosync's authkey the cluster key"))?;
-    } else {
-        let text = Edit::of(text).map_err(anyhow::Error::msg)?.to_string();
-        crate::execute(options, &Request::PushConfig { text })?;
-    }
-    Ok(false)
 }
 
 /// A cluster whose nodes are all present is quorate a moment after `corosync.service` has started.
-fn await_first_view(options: &Options, detection_ms: u32) -> Result<Status> {
+fn await_first_view(options: &Options) -> Result<()> {
+    let detection_ms = Step::new(present(options)?)?.config.cluster.detection_ms;
     let deadline = Instant::now() + Duration::from_millis(detection_ms.into());
-    loop {
-        let status = crate::status(options)?;
-        let is_forming = status.view == 0 && crate::nodes(options)?.iter().all(|it| it.heard);
-        if !is_forming || Instant::now() >= deadline {
-            return Ok(status);
-        }
+    while Instant::now() < deadline
+        && crate::status(options)?.view == 0
+        && crate::nodes(options)?.iter().all(|it| it.heard)
+    {
         std::thread::sleep(PAUSE);
     }
+    Ok(())
 }
 
-/// Whether the change is possible without the witness. A reload does not take that route, because
-/// nothing would restore the witness after an interruption.
-fn can_edit(active: &Step, conf: &Conf, members: &[NodeId]) -> bool {
-    Edit::of(&active.text).is_ok_and(|mut edit| {
-        edit.set_layout(&conf.proposal.layout);
-        plan_text(active, &edit.to_string(), members).is_ok()
-    })
-}
-
-fn push_step(options: &Options, active: &Step, conf: &Conf) -> Result<()> {
-    let members = crate::nodes(options)?.into_iter().filter(|it| it.member);
-    let members = Vec::from_iter(members.map(|it| it.node));
-    let steps = plan(active, &conf.proposal.layout, &members).map_err(|it| match it {
-        Obstacle::Member(name) => anyhow!(StillMember(name)),
-        Obstacle::Running(reason) if can_edit(active, conf, &members) => anyhow!(
-            "{reason}. Make this change with `cman_tool config edit`, which suspends the witness"
-        ),
-        Obstacle::Running(reason) => anyhow!("{reason}. {ADOPT}"),
-        Obstacle::Invalid(reason) => anyhow!(reason),
-    })?;
-    let mut edit = Edit::of(&steps[0].text).map_err(anyhow::Error::msg)?;
-    // At version 0, the bootstrap has shown that all files mean the same, whatever their text.
-    let bootstrapped = Layout {
-        wait_for_all: true,
-        ..conf.proposal.layout.clone()
-    };
-    if active.config.cluster.config_version > 0 || Layout::of(&active.config) != bootstrapped {
-        edit.set_stamp(&stamp(steps[0].config.cluster.config_version, &conf.bytes));
+impl<'a> Reload<'a> {
+    fn new(options: &'a Options) -> Result<Self> {
+        let (status, text) = (crate::status(options)?, present(options)?);
+        let members = crate::nodes(options)?
+            .into_iter()
+            .filter(|it| it.member)
+            .map(|it| it.node)
+            .collect();
+        Ok(Self {
+            options,
+            active: Step {
+                config: crate::push::parse(&text)?,
+                text,
+            },
+            status,
+            members,
+        })
     }
-    let text = edit.same_version();
-    crate::execute(options, &Request::PushConfig { text })
+
+    /// A change of any of these can abort a vote.
+    fn epoch(&self) -> (&str, &str, u64) {
+        (&self.active.text, &self.status.key, self.status.view)
+    }
+
+    fn patience(&self) -> Duration {
+        let config = &self.active.config;
+        let eviction_ms = if config.is_permissive() {
+            EVICTION * config.cluster.detection_ms
+        } else {
+            0
+        };
+        PATIENCE + Duration::from_millis(eviction_ms.into())
+    }
+
+    /// Makes one change, or returns true if none is left.
+    fn advance(&self, local: &Local) -> Result<bool> {
+        let config = &self.active.config;
+        let reading = local.sync(self.options, config)?;
+        if !config.groupd.follows_corosync_conf {
+            return local.check_applied(&reading, config).map(|()| true);
+        }
+        let (conf, layout) = (&reading.conf, Layout::of(config));
+        let difference = conf.proposal.difference(&layout).unwrap_or_default();
+        let in_file = || local.error(&difference);
+        if config.is_permissive() {
+            self.exclude_dropped(&conf.proposal.layout)
+                .with_context(in_file)?;
+        }
+        // The timeout goes last, because an earlier release or a watchdog can hold it up.
+        let wanted = Layout {
+            detection_ms: layout.detection_ms,
+            ..conf.proposal.layout.clone()
+        };
+        // Another timeout would also end the view, and with it the quorum of a tie.
+        let own = if layout.two_node && wanted.two_node {
+            &wanted
+        } else {
+            &conf.proposal.layout
+        };
+        if !self.status.quorate && config.is_permissive() && *own != layout {
+            let text = with_layout(&self.active.text, config, own)?.same_version();
+            execute(self.options, &Request::ImposeConfig { text }).with_context(in_file)?;
+            await_first_view(self.options)?;
+        } else if !self.status.quorate {
+            ensure!(
+                local.check_applied(&reading, config).is_ok(),
+                Wait::Quorum(self.status.reason.clone())
+            );
+            return Ok(true);
+        } else if wanted != layout {
+            self.push_step(conf, &wanted).with_context(in_file)?;
+        } else if let Some(key) = reading.key {
+            ask(self.options, &Request::RotateKey { key: NewKey(key) })
+                .context("cannot make corosync's authkey the cluster key")?;
+        } else if conf.proposal.layout != layout {
+            ensure!(
+                self.status.protocol >= COROSYNC_DEFAULTS,
+                anyhow!(Wait::Upgrade).context(in_file())
+            );
+            self.push_step(conf, &conf.proposal.layout)
+                .with_context(in_file)?;
+        } else if is_unconfirmed(config) {
+            self.push_step(conf, &layout)?;
+        } else {
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// Has cmand ignore the nodes that the file has dropped, even if other members disagree.
+    /// Fails for a file that only a restart can apply.
+    fn exclude_dropped(&self, file: &Layout) -> Result<()> {
+        let (config, me) = (&self.active.config, self.status.node);
+        let is_listed = |node: &&Node| {
+            file.nodes.get(&node.id).is_some_and(|it| {
+                node.addresses()
+                    .any(|own| it.addresses.values().any(|it| *it == own.1))
+            })
+        };
+        ensure!(
+            file.nodes.contains_key(&me.0),
+            "the file does not list this node"
+        );
+        ensure!(
+            (&file.name, file.port) == (&config.cluster.name, config.cluster.port),
+            "restart corosync.service on each node to apply that"
+        );
+        let mut nodes = Vec::new();
+        for dropped in config.nodes.iter().filter(|it| !is_listed(it)) {
+            let (node, name) = (NodeId(dropped.id), &dropped.name);
+            let is_running = node == me || self.status.quorate && self.members.contains(&node);
+            ensure!(
+                !is_running || !file.nodes.contains_key(&node.0),
+                "{name} keeps its addresses until corosync.service is restarted there"
+            );
+            nodes.push(Kept {
+                node,
+                boot_id: None,
+            });
+        }
+        execute(self.options, &Request::KeepOut { nodes })
+    }
+
+    /// Whether the change is possible without the witness. A reload does not take that route,
+    /// because nothing would restore the witness after an interruption.
+    fn can_edit(&self, wanted: &Layout) -> bool {
+        Edit::of(&self.active.text).is_ok_and(|mut edit| {
+            edit.set_layout(wanted);
+            plan_text(&self.active, &edit.to_string(), &self.members).is_ok()
+        })
+    }
+
+    fn explain(&self, obstacle: Obstacle, wanted: &Layout) -> anyhow::Error {
+        match obstacle {
+            Obstacle::Member(name) if wanted.nodes.values().any(|it| it.name == name) => {
+                anyhow!(Wait::Moving(name))
+            }
+            Obstacle::Member(name) => anyhow!(Wait::Member(name)),
+            Obstacle::Invalid(reason) => anyhow!(reason),
+            Obstacle::Running(reason) if self.active.config.is_permissive() => anyhow!(reason),
+            Obstacle::Running(reason) if self.can_edit(wanted) => anyhow!(
+                "{reason}. Make this change with `cman_tool config edit`, which suspends the \
+                 witness"
+            ),
+            Obstacle::Running(reason) => anyhow!(
+                "{reason}. To apply the file anyway, stop the cluster, and run `cman_tool corosync \
+                 adopt` on each of its nodes"
+            ),
+        }
+    }
+
+    fn push_step(&self, conf: &Conf, wanted: &Layout) -> Result<()> {
+        let steps =
+            plan(&self.active, wanted, &self.members).map_err(|it| self.explain(it, wanted))?;
+        let mut edit = Edit::of(&steps[0].text).map_err(anyhow::Error::msg)?;
+        let stamp = if self.status.protocol >= COROSYNC_DEFAULTS {
+            layout_stamp
+        } else {
+            stamp
+        };
+        edit.set_stamp(&stamp(steps[0].config.cluster.config_version, &conf.bytes));
+        execute(
+            self.options,
+            &Request::PushConfig {
+                text: edit.same_version(),
+            },
+        )
+    }
 }

@@ -14,9 +14,8 @@ const EMPTY: &str = "totem {\n\tversion: 2\n\ttransport: knet\n\tcrypto_cipher: 
                      \tcrypto_hash: sha256\n}\n";
 
 /// The items that a layout replaces, by their paths.
-const REPLACED: [&str; 6] = [
+const REPLACED: [&str; 5] = [
     "nodelist",
-    "quorum",
     "totem.cluster_name",
     "totem.interface",
     "totem.token",
@@ -29,7 +28,8 @@ pub(super) fn is_rendered(file: &[u8]) -> bool {
         .any(|it| file.starts_with(it.as_bytes()))
 }
 
-/// A file with this layout, and with all other lines of `base`, which must be valid.
+/// A file with this layout, and with all other lines of `base`, which must be valid. Its
+/// `config_version` stays: pmxcfs never replaces a local file that has a higher one than its own.
 pub(super) fn conf(layout: &Layout, base: Option<&str>) -> String {
     let base = base.unwrap_or(EMPTY).trim_start_matches('\u{feff}');
     let mut text = String::from(if is_rendered(base.as_bytes()) {
@@ -37,7 +37,11 @@ pub(super) fn conf(layout: &Layout, base: Option<&str>) -> String {
     } else {
         MARK
     });
-    let (mut path, mut totem) = (Vec::new(), Some(totem(layout)));
+    let mut device = String::new();
+    let has_interfaces = base
+        .lines()
+        .any(|it| it.trim_start().starts_with("interface"));
+    let (mut path, mut totem) = (Vec::new(), Some(totem(layout, has_interfaces)));
     for line in base.lines() {
         let words = Some(line.trim())
             .filter(|it| !it.starts_with('#'))
@@ -45,7 +49,9 @@ pub(super) fn conf(layout: &Layout, base: Option<&str>) -> String {
         let is_opening = !words.starts_with('}') && words.contains('{');
         path.push(words.split([':', '{']).next().unwrap_or_default().trim());
         let is_replaced = |depth| REPLACED.contains(&path[..depth].join(".").as_str());
-        if !(1..=path.len()).any(is_replaced) {
+        if path[0] == "quorum" {
+            device.extend((path.get(1) == Some(&"device")).then(|| format!("{line}\n")));
+        } else if !(1..=path.len()).any(is_replaced) {
             text.extend([line, "\n"]);
         }
         if is_opening && path == ["totem"] {
@@ -60,30 +66,49 @@ pub(super) fn conf(layout: &Layout, base: Option<&str>) -> String {
     format!(
         "{}\n\n{}\n{}",
         text.trim_end(),
-        quorum(layout),
+        quorum(layout, &device),
         nodes(layout)
     )
 }
 
-fn totem(layout: &Layout) -> String {
-    let mut text = format!("\tcluster_name: {}\n", layout.name);
-    if layout.detection_ms != config::DETECTION_MS {
-        text += &format!("\ttoken: {}\n", layout.detection_ms);
-    }
+/// The same file with a higher `config_version`.
+pub(super) fn next_version(file: &str) -> String {
+    let raise = |line: &str| {
+        let (key, value) = line.split_once(':')?;
+        let version = value.trim().parse::<u64>().ok()?.checked_add(1)?;
+        (key.trim() == "config_version").then(|| format!("{key}: {version}"))
+    };
+    let lines = file.lines();
+    String::from_iter(lines.map(|line| raise(line).unwrap_or_else(|| line.to_owned()) + "\n"))
+}
+
+/// Proxmox VE rejects a file that has an `interface` section for only some of its links.
+fn totem(layout: &Layout, has_interfaces: bool) -> String {
+    let Layout {
+        name, detection_ms, ..
+    } = layout;
+    let mut text =
+        format!("\tcluster_name: {name}\n\ttoken: {detection_ms}\n\ttoken_coefficient: 0\n");
     for link in (0..).take(config::LINK_LIMIT) {
         let port = (link == 0 && layout.port != config::PORT).then_some(layout.port);
         let port = port.map(|it| format!("\t\tmcastport: {it}\n"));
         let priority = layout.priorities.get(&link);
         let priority = priority.map(|it| format!("\t\tknet_link_priority: {it}\n"));
         let settings = String::from_iter(port.into_iter().chain(priority));
-        if !settings.is_empty() {
+        let is_used = || {
+            layout
+                .nodes
+                .values()
+                .any(|it| it.addresses.contains_key(&link))
+        };
+        if !settings.is_empty() || has_interfaces && is_used() {
             text += &format!("\tinterface {{\n\t\tlinknumber: {link}\n{settings}\t}}\n");
         }
     }
     text
 }
 
-fn quorum(layout: &Layout) -> String {
+fn quorum(layout: &Layout, device: &str) -> String {
     let flag = |is_set: bool| is_set.then(|| "1".to_owned());
     let window_ms = layout.last_man_standing_s.map(|it| it * 1000);
     let breaker = layout.tie_breaker.as_ref().map(|it| match it {
@@ -108,7 +133,7 @@ fn quorum(layout: &Layout) -> String {
     ];
     let lines = settings.map(|(key, value)| value.map(|it| format!("\t{key}: {it}\n")));
     let lines = String::from_iter(lines.into_iter().flatten());
-    format!("quorum {{\n\tprovider: corosync_votequorum\n{lines}}}\n")
+    format!("quorum {{\n\tprovider: corosync_votequorum\n{lines}{device}}}\n")
 }
 
 fn nodes(layout: &Layout) -> String {
@@ -132,7 +157,7 @@ mod tests {
     #[test]
     fn the_file_means_the_layout_and_keeps_its_other_lines() {
         let mut text =
-            "# ours\r\nlogging {\n debug: on\n}\ntotem {\n token : 9\n cluster_uuid: 7\n \
+            "# ours\r\nlogging {\n debug: on\n}\ntotem {\n token : 9\n config_version: 3\n \
                         interface {\n  # why\n  mcastport: 9\n }\n cluster_name: old\n}\n"
                 .to_owned();
         let node = |id| {
@@ -156,11 +181,16 @@ mod tests {
                 assert_eq!(meaning.layout, layout, "{text}");
             }
         }
-        let head =
-            "# ours\nlogging {\n debug: on\n}\ntotem {\n\tcluster_name: a\n cluster_uuid: 7\n}";
+        let head = "# ours\nlogging {\n debug: on\n}\ntotem {\n\tcluster_name: a\n\ttoken: 1000\n\
+             \ttoken_coefficient: 0\n\tinterface {\n\t\tlinknumber: 0\n\t}\n\
+             \tinterface {\n\t\tlinknumber: 2\n\t}\n config_version: 3\n}";
         assert!(
             text.starts_with(&format!("{MARK}{head}\n\nquorum")),
             "{text}"
+        );
+        assert_eq!(
+            next_version(&text),
+            text.replace("version: 3", "version: 4")
         );
     }
 }

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Configures a stopped node from corosync's files.
 //!
-//! Such a configuration has `wait_for_all`, so it bootstraps a cluster only if every listed node is
-//! present and has the same one. The first reload then removes the option.
+//! Without fenced, every start takes them as they are. With fenced, it takes only what cannot give
+//! two partitions quorum, and fails otherwise.
 
 use std::path::Path;
+use std::time::Duration;
 use std::time::Instant;
 
 use anyhow::Context;
@@ -15,11 +16,14 @@ use cluster_cli::tell;
 use cluster_rt::client::CallError;
 use cluster_rt::files;
 use cluster_rt::key;
-use cluster_rt::wait_for_all;
+use cmand_client::Membership;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Edit;
 use cmand_config::Layout;
+use cmand_config::corosync::CIB;
+use cmand_config::corosync::PATH;
+use cmand_config::corosync::local_stamp;
 use witness_core::EnrolmentId;
 use witness_core::escrow;
 
@@ -29,9 +33,6 @@ use super::local::read_authkey;
 use super::local::set_aside;
 use super::local::write;
 use super::record::Record;
-use super::reload::ADOPT;
-use super::reload::PATIENCE;
-use super::reload::PAUSE;
 use crate::Options;
 
 const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
@@ -47,96 +48,211 @@ const STATE: [&str; 4] = [
     config::PATH,
 ];
 
-const CIB_DIRECTORY: &str = "/var/lib/pacemaker/cib";
+/// systemd gives cmand this long to stop.
+const STOP_LIMIT: Duration = Duration::from_secs(30);
 
-fn local() -> Local {
-    Local::new(config::corosync::PATH.as_ref())
+/// `systemctl stop corosync` returns just before cmand gets its signal.
+const SIGNAL_LIMIT: Duration = Duration::from_secs(1);
+
+const POLL: Duration = Duration::from_millis(100);
+
+const STEPS: &str = "With fenced, a start cannot apply that. If other nodes are running, reload \
+    the file there, and copy /etc/cluster/cluster.toml from one of them. If all nodes are stopped, \
+    run `cman_tool corosync adopt` on each. To discard the edit, run `cman_tool corosync restore`";
+
+/// Waits for a cmand that is leaving, and returns whether none is running.
+fn await_stop(options: &Options) -> bool {
+    let began = Instant::now();
+    loop {
+        let limit = match crate::status(options) {
+            Err(error) if matches!(error.downcast_ref(), Some(CallError::NotRunning { .. })) => {
+                return true;
+            }
+            Ok(status) if status.membership != Membership::Leaving => SIGNAL_LIMIT,
+            Ok(_) | Err(_) => STOP_LIMIT,
+        };
+        if began.elapsed() >= limit {
+            return false;
+        }
+        std::thread::sleep(POLL);
+    }
 }
 
-fn is_cmand_running(options: &Options) -> bool {
-    let error = crate::status(options).err();
-    !matches!(
-        error.as_ref().and_then(|it| it.downcast_ref()),
-        Some(CallError::NotRunning { .. })
-    )
+/// corosync's files, and the configuration of the last run.
+struct Start {
+    local: Local,
+    conf: Conf,
+    key: Vec<u8>,
+    record: Record,
+    stored: Config,
+    text: String,
 }
 
-/// Whether the CIB was deleted after corosync's files were last in effect. pcs and crmsh do that to
-/// a node that they destroy or set up, and know no other state.
-fn has_lost_cib(local: &Local) -> bool {
-    let directory = Path::new(CIB_DIRECTORY);
-    let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
-    modified(directory) > modified(&local.record_path()) && !directory.join("cib.xml").exists()
+impl Start {
+    fn read((stored, text): (Config, String)) -> Result<Self> {
+        let local = Local::standard();
+        let conf = local.load(Some(&stored))?;
+        let (key, record) = (read_key(&local, &conf)?, Record::load(&local.record_path()));
+        Ok(Self {
+            local,
+            conf,
+            key,
+            record,
+            stored,
+            text,
+        })
+    }
+
+    fn stored_key(&self) -> Vec<u8> {
+        key::read(&self.stored.cluster.key_file).unwrap_or_default()
+    }
+
+    /// Whether the node was set up anew, so that nothing in `cluster.toml` applies any more.
+    fn is_of_another_cluster(&self) -> bool {
+        // pcs and crmsh delete the CIB of a node that they destroy, and know no other state.
+        let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+        let cib = Path::new(CIB);
+        let has_lost_cib = !cib.exists()
+            && !self.record.is_empty()
+            && cib.parent().and_then(modified) > modified(&self.local.record_path());
+        let is_renamed = self.conf.proposal.layout.name != self.stored.cluster.name;
+        let has_new_key = !self.stored_key().starts_with(&self.key);
+        has_lost_cib && (is_renamed || has_new_key)
+            || self.stored.is_permissive() && is_renamed && has_new_key
+    }
+
+    /// Stores a configuration with the key of the files.
+    fn store(mut self, text: &str) -> Result<()> {
+        parse(text)?.local_node(None)?;
+        if text != self.text {
+            self.record.forget_conf();
+            write(config::PATH.as_ref(), text.as_bytes())?;
+        }
+        let old = self.stored_key();
+        if !old.starts_with(&self.key) {
+            self.record
+                .replace_key(&self.local.key_path(&self.conf), &self.key);
+            // The other nodes may have got this key by a rotation, which extends it likewise.
+            if let Some(witness) = &self.stored.quorum.witness {
+                escrow::carry_over(&old, EnrolmentId(witness.id), &mut self.key);
+            }
+            write(&self.stored.cluster.key_file, &self.key)?;
+        }
+        self.record.store(&self.local.record_path())
+    }
+
+    fn apply_permissively(self) -> Result<()> {
+        let mut edit = with_layout(&self.text, &self.stored, &self.conf.proposal.layout)?;
+        // As in corosync, lowered expected votes do not outlast the cluster.
+        self.stored
+            .quorum
+            .absent
+            .keys()
+            .for_each(|id| edit.count(*id, true));
+        self.store(&edit.same_version())
+    }
+
+    fn apply_strictly(mut self) -> Result<()> {
+        let (old, new) = (Layout::of(&self.stored), &self.conf.proposal.layout);
+        // The first reload changes the timeout, and removes `wait_for_all`.
+        let mut wanted = Layout {
+            detection_ms: old.detection_ms,
+            wait_for_all: old.wait_for_all || new.wait_for_all,
+            ..new.clone()
+        };
+        // cmand can run without groupd, which then has not updated the files.
+        if self.record.has_key()
+            && !self
+                .record
+                .has_edited_key(&self.local.key_path(&self.conf), &self.key)
+        {
+            self.key = self.stored_key();
+        }
+        if !self.record.is_empty()
+            && self
+                .record
+                .is_outdated(PATH.as_ref(), &self.conf.bytes, &old)
+        {
+            wanted = old.clone();
+        }
+        if without_further_links(&wanted) != without_further_links(&old) {
+            let difference = self.conf.proposal.difference(&Layout {
+                detection_ms: new.detection_ms,
+                ..old
+            });
+            return Err(self
+                .local
+                .error(&format!("{}. {STEPS}", difference.unwrap_or_default())));
+        }
+        if self.record.is_empty() {
+            self.record.forget_conf();
+        }
+        let edit = with_layout(&self.text, &self.stored, &wanted)?;
+        self.store(&edit.same_version())
+    }
+}
+
+fn without_further_links(layout: &Layout) -> Layout {
+    let mut layout = layout.clone();
+    layout.priorities.clear();
+    layout
+        .nodes
+        .values_mut()
+        .for_each(|node| node.addresses.retain(|link, _| *link == 0));
+    layout
+}
+
+/// A configuration with the layout of this node's file. Its version stays, so that it does not
+/// displace settings that this node has missed.
+pub(super) fn with_layout(text: &str, config: &Config, layout: &Layout) -> Result<Edit> {
+    let mut edit = Edit::of(text).map_err(anyhow::Error::msg)?;
+    if Layout::of(config) != *layout {
+        edit.set_layout(layout);
+        edit.set_stamp(&local_stamp(config.cluster.config_version));
+    }
+    Ok(edit)
 }
 
 pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
-    if is_cmand_running(options) {
+    // groupd applies the files to a running cmand.
+    if !await_stop(options) {
         return Ok(());
     }
-    let await_all = |is_wanted| {
-        wait_for_all::set(&options.socket, is_wanted).context("passing wait_for_all to cmand")
-    };
-    await_all(false)?;
     if !Path::new(config::PATH).exists() {
         return create(without_fenced);
     }
-    let (local, (stored, text)) = (local(), config::load_text(config::PATH.as_ref())?);
+    let (stored, text) = config::load_text(config::PATH.as_ref())?;
     if !stored.groupd.follows_corosync_conf {
         return Ok(());
-    } else if text.starts_with(HEAD) && stored.cluster.config_version == 0 {
-        return create(without_fenced);
     }
-    // groupd reports an invalid file, and the stored configuration stays valid.
-    let Ok(conf) = local.parse(local.read()?, Some(&stored)) else {
-        return Ok(());
-    };
-    let (record, layout) = (Record::load(&local.record_path()), Layout::of(&stored));
-    let in_use = key::read(&stored.cluster.key_file).unwrap_or_default();
-    let is_new = |key: &Vec<u8>| {
-        record.has_edited_key(key) && !record.has_retired(key) && !in_use.starts_with(key)
-    };
-    let new_key = read_authkey(&local.key_path(&conf))?.filter(is_new);
-    let difference = conf
-        .proposal
-        .difference(&layout)
-        .filter(|_| record.has_edited_conf(&conf.bytes));
-    if has_lost_cib(&local) && (difference.is_some() || new_key.is_some()) {
+    let start = Start::read((stored, text))?;
+    if start.is_of_another_cluster() {
         // Nothing is set aside for files that cannot replace it.
         draft(without_fenced)?;
-        tell("the CIB is gone and corosync's files are new, so this node starts without state\n");
+        tell("corosync's files are those of a new cluster, so this node starts without state\n");
         forget()?;
-        return create(without_fenced);
+        create(without_fenced)
+    } else if start.stored.is_permissive() {
+        start.apply_permissively()
+    } else {
+        start.apply_strictly()
     }
-    await_all(difference.is_some() && conf.proposal.layout.wait_for_all)?;
-    if let Some(difference) = difference.filter(|_| conf.proposal.layout.name != layout.name) {
-        return Err(local.error(&format!("{difference}. {ADOPT}")));
-    }
-    new_key.map_or(Ok(()), |key| replace_key(&stored, key))
-}
-
-/// Extends the key as a rotation does, so that a witness stays usable and all nodes get the same.
-fn replace_key(stored: &Config, mut key: Vec<u8>) -> Result<()> {
-    let path = &stored.cluster.key_file;
-    if let (Some(witness), Ok(old)) = (&stored.quorum.witness, key::read(path)) {
-        escrow::carry_over(&old, EnrolmentId(witness.id), &mut key);
-    }
-    write(path, &key)
 }
 
 /// The text and the key of a new configuration.
 pub(crate) fn draft(without_fenced: bool) -> Result<(String, Vec<u8>)> {
-    let local = local();
-    let conf = local.parse(local.read()?, None)?;
-    let key = read_key(&local, &conf)?;
-    let fence = if without_fenced {
-        "[fence]\nenabled = false\n\n"
+    let local = Local::standard();
+    let conf = local.load(None)?;
+    // The stock dlm_controld never returns EDEADLK, and threaded programs can depend on that.
+    let section = if without_fenced {
+        "[fence]\nenabled = false"
     } else {
-        ""
+        "[dlm]\nplock_deadlock_detection = false"
     };
-    let base = format!("{HEAD}[cluster]\n\n{fence}[groupd]\nfollow_corosync_conf = true\n");
-    let text = waiting_for_all(&base, &conf)?.same_version();
+    let base = format!("{HEAD}[cluster]\n\n{section}\n\n[groupd]\nfollow_corosync_conf = true\n");
+    let text = without_history(&base, &conf, !without_fenced)?.same_version();
     parse(&text)?.local_node(None)?;
-    Ok((text, key))
+    Ok((text, read_key(&local, &conf)?))
 }
 
 fn create(without_fenced: bool) -> Result<()> {
@@ -145,34 +261,27 @@ fn create(without_fenced: bool) -> Result<()> {
     let directory = path.parent().unwrap_or(path);
     files::make_directory(directory, files::PUBLIC_DIRECTORY)
         .with_context(|| format!("creating {}", directory.display()))?;
-    // A cluster of version 0 has not got past its bootstrap, and has no history to protect.
-    forget_digest()?;
     if !without_fenced {
+        forget_digest()?;
         tell("a new cluster has no fence methods; add them with `cman_tool config push`\n");
     }
-    Record::of_new_configuration(&key).store(&local().record_path())?;
+    let mut record = Record::default();
+    record.forget_conf();
+    record.store(&Local::standard().record_path())?;
     write(config::KEY_FILE.as_ref(), &key)?;
     write(path, text.as_bytes())
 }
 
 pub(super) fn adopt(options: &Options) -> Result<()> {
-    // `pcs cluster stop` returns before cmand has left.
-    let deadline = Instant::now() + PATIENCE;
-    while is_cmand_running(options) {
-        ensure!(
-            Instant::now() < deadline,
-            "cmand is running; stop the cluster on all nodes first"
-        );
-        std::thread::sleep(PAUSE);
-    }
-    let (local, (stored, text)) = (local(), config::load_text(config::PATH.as_ref())?);
-    let conf = local.parse(local.read()?, Some(&stored))?;
-    let text = waiting_for_all(&text, &conf)?.to_string();
-    check_fencing(&stored, &parse(&text)?)?;
-    let key = read_key(&local, &conf)?;
-    Record::of_new_configuration(&key).store(&local.record_path())?;
-    replace_key(&stored, key)?;
-    write(config::PATH.as_ref(), text.as_bytes())?;
+    ensure!(
+        await_stop(options),
+        "cmand is running; stop the cluster on all nodes first"
+    );
+    let start = Start::read(config::load_text(config::PATH.as_ref())?)?;
+    let text =
+        without_history(&start.text, &start.conf, !start.stored.is_permissive())?.to_string();
+    check_fencing(&start.stored, &parse(&text)?)?;
+    start.store(&text)?;
     forget_digest()
 }
 
@@ -233,17 +342,18 @@ fn read_key(local: &Local, conf: &Conf) -> Result<Vec<u8>> {
     })
 }
 
-fn waiting_for_all(base: &str, conf: &Conf) -> Result<Edit> {
+/// A strict cluster without history forms only with all nodes. Its first reload ends that.
+fn without_history(base: &str, conf: &Conf, is_strict: bool) -> Result<Edit> {
     let mut edit = Edit::of(base).map_err(anyhow::Error::msg)?;
     edit.set_layout(&Layout {
-        wait_for_all: true,
+        wait_for_all: is_strict || conf.proposal.layout.wait_for_all,
         ..conf.proposal.layout.clone()
     });
     Ok(edit)
 }
 
 fn parse(text: &str) -> Result<Config> {
-    config::parse(text).map_err(|errors| local().error(&errors[0].message))
+    config::parse(text).map_err(|errors| Local::standard().error(&errors[0].message))
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ fn errors_and_differences_name_their_line() {
             "two_node: 1\nwait_for_all: 0",
             "line 21: two",
         ),
-        ("two_node: 1", "device {\n}", "line 20: replace the quorum"),
+        ("two_node: 1", "device {\n}", "line 18: the quorum options"),
     ] {
         let outcome = read(&FILE.replacen(from, to, 1), false)
             .map(|new| new.difference(&old).unwrap_or("same".to_owned()));

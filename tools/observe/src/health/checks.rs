@@ -80,6 +80,7 @@ checks! {
     NODE_DOWN: Warning, "start the node, or read `cman_tool status` on it";
     MAINTENANCE: Warning, "run `cman_tool maintenance end` when the work is done";
     QUORUM_MARGIN: Warning, "start the missing nodes, or add a node or a witness";
+    QUORUM_POLICY: Warning, "set Pacemaker's no-quorum-policy to stop or freeze";
     HEARTBEAT_MARGIN: Warning, "find the packet loss or the pause, or raise detection_ms";
     REALTIME_REFUSED: Warning, "give cmand a real-time budget, and restart it";
     LINK_DOWN: Warning, "run `cman_tool links`, and repair the network";

@@ -316,6 +316,7 @@ impl History {
         let views: BTreeSet<u64> = acting
             .filter(|core| core.is_quorate(now))
             .filter_map(|core| core.state().view_id())
+            .filter(|view| !view.is_provisional())
             .map(|view| view.number)
             .collect();
         if views.len() < 2 {

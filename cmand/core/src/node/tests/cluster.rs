@@ -237,6 +237,7 @@ impl Cluster {
             absent: Absent::default(),
             detection_ms: DETECTION_MS,
             answer_ms: ANSWER_MS,
+            is_permissive: false,
             view_floor: self.nodes[&node].floor,
             open: self.nodes[&node]
                 .open
@@ -249,7 +250,10 @@ impl Cluster {
             seed: self.random.next_u64(),
         };
         match self.nodes[&node].given.clone() {
-            Some(given) => config.with(given.live.clone()),
+            Some(given) => Config {
+                has_fencing: self.has_fencing && !given.live.is_permissive,
+                ..config.with(given.live.clone())
+            },
             None => config,
         }
     }

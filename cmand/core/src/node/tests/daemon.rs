@@ -111,6 +111,9 @@ pub(super) fn secret(number: u8) -> Secret {
 
 fn compare(old: &File<()>, new: &File<()>) -> Difference {
     match old.live == new.live {
+        _ if old.live.is_permissive != new.live.is_permissive => {
+            Difference::Restart("enabled".to_owned(), "")
+        }
         true => Difference::None,
         false => Difference::Live,
     }

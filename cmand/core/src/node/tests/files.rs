@@ -35,6 +35,7 @@ pub(super) fn file(votes: &[(u32, u32)], ties: Ties) -> LiveConfig {
         priorities: BTreeMap::new(),
         detection_ms: DETECTION_MS,
         answer_ms: ANSWER_MS,
+        is_permissive: false,
     }
 }
 

@@ -407,24 +407,6 @@ fn a_cluster_waits_for_all_until_an_operator_says_otherwise() {
     assert!(quorate(&cluster, 2));
 }
 
-#[test]
-fn one_start_can_wait_for_all_without_the_option() {
-    let mut cluster = cluster(4, &[1; 3], Ties::Nobody);
-    let start = |cluster: &mut Cluster, node| {
-        cluster.start(NodeId(node));
-        cluster.with(NodeId(node), |core, _, _| core.await_all());
-        cluster.run(5000);
-        quorate(cluster, node)
-    };
-    assert_eq!(
-        [1, 2, 3].map(|node| start(&mut cluster, node)),
-        [false, false, true]
-    );
-    cluster.crash(NodeId(1));
-    cluster.run(2 * DETECTION_MS);
-    assert!(quorate(&cluster, 2));
-}
-
 /// A run of an agent.
 #[derive(Debug, Clone, Copy)]
 struct Run {

@@ -89,7 +89,10 @@ impl<S> File<S> {
             Err(format!(
                 "cannot remove {name} while it is a member: stop cmand on {name} first"
             ))
-        } else if new.address(me) != self.address(me) {
+        } else if new.address(me) != self.address(me)
+            && !(self.live.is_permissive
+                && self.live.nodes[&me].shares_address(&new.live.nodes[&me]))
+        {
             Err(member_cannot_move(&name))
         } else {
             Ok(())

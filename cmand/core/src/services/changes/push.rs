@@ -59,6 +59,7 @@ enum Motive {
 #[derive(Debug, Clone, Copy)]
 enum Source {
     Local,
+    Imposed,
     Proposed(Proposal),
     Presented { from: NodeId, is_tentative: bool },
     Offered { from: NodeId, is_active: bool },
@@ -149,11 +150,18 @@ impl<S> Push<S> {
         self.actions.pop_front()
     }
 
-    pub(super) fn start(&mut self, text: String) -> Result<(), Refusal> {
+    pub(super) fn start(&mut self, text: String, is_imposed: bool) -> Result<(), Refusal> {
         let reason = match self.motive {
             None => {
                 self.motive = Some(Motive::Operator);
-                self.parse(text, Source::Local);
+                self.parse(
+                    text,
+                    if is_imposed {
+                        Source::Imposed
+                    } else {
+                        Source::Local
+                    },
+                );
                 return Ok(());
             }
             Some(Motive::Operator | Motive::Abandoned) => {
@@ -310,7 +318,8 @@ impl<S> Push<S> {
                 Ok(()) => self.begin(ConfigTask::Check(file.clone()), Pending::CheckOwn(file)),
                 Err(reason) => self.withdraw(reason),
             },
-            (Source::Local, Err(error)) => self.withdraw(error.message),
+            (Source::Imposed, Ok(file)) => self.adopt(self.me, file, Route::Offered),
+            (Source::Local | Source::Imposed, Err(error)) => self.withdraw(error.message),
             (Source::Proposed(of), Ok(file)) => self.examine(of, file),
             (Source::Proposed(of), Err(error)) => self.vote(of, Err(error.message)),
             (Source::Presented { from, is_tentative }, Ok(file)) => {
@@ -516,7 +525,13 @@ impl<S> Push<S> {
     }
 
     fn compare_offered(&mut self, from: NodeId, file: FileRef<S>, is_active: bool) {
-        if file.version > self.active.version {
+        if self.active.live.is_permissive {
+            // Sides of equal rank need any order on which both agree.
+            let is_later = (file.version, &file.text) > (self.active.version, &self.active.text);
+            if file.text != self.active.text && (is_active || is_later) {
+                self.adopt(from, file, Route::Offered);
+            }
+        } else if file.version > self.active.version {
             self.adopt(from, file, Route::Offered);
         } else if file.version < self.active.version
             && is_active
@@ -570,7 +585,9 @@ impl<S> Push<S> {
                 Route::Presented { .. } | Route::Offered => {}
             }
         }
-        if is_refused {
+        if from == self.me {
+            self.conclude(result.map(drop).map_err(Refusal::Invalid));
+        } else if is_refused {
             let copy = result.map(Option::unwrap_or_default);
             self.warn(Warning::Refused {
                 version,

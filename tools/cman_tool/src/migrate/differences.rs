@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! What will differ from corosync in this cluster.
+
+use cluster_import::Proposal;
+use cmand_config::Config;
+
+use crate::corosync::hazards;
+
+pub(super) fn list(file: &Proposal, config: &Config) -> Vec<String> {
+    let (layout, port) = (&file.layout, config.cluster.port);
+    let (detection_ms, hold_ms) = (config.cluster.detection_ms, config.groupd.hold_ms);
+    let mut all = vec![
+        format!(
+            "A silent node is evicted after {detection_ms} ms, without a consensus timeout on \
+             top. It learns of its loss of quorum {hold_ms} ms later"
+        ),
+        format!("All links use UDP port {port}, and are always encrypted"),
+        "A reload takes effect once all members have the same corosync.conf".to_owned(),
+    ];
+    let conditional = [
+        (
+            hazards::has_large_minority(layout),
+            "The nodes of a minority do not see each other",
+        ),
+        (
+            layout.two_node || layout.wait_for_all,
+            "Quorum returns when all nodes have switched; if one is away, run `pcs quorum unblock`",
+        ),
+        (
+            layout.last_man_standing_s.is_some() && !config.fence.enabled,
+            "last_man_standing lowers no votes without fenced; use `corosync-quorumtool -e`",
+        ),
+        (
+            !config.groupd.follows_corosync_conf,
+            "Edits of corosync.conf have no effect until you push follow_corosync_conf = true",
+        ),
+        (
+            file.has_device && config.quorum.witness.is_none(),
+            hazards::DEVICE,
+        ),
+    ];
+    all.extend(
+        conditional
+            .into_iter()
+            .filter(|it| it.0)
+            .map(|it| it.1.to_owned()),
+    );
+    all.extend(file.caveats.iter().map(|it| (*it).to_owned()));
+    all
+}

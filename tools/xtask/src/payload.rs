@@ -56,7 +56,8 @@ const FETCH_LIBVIRT: &str = "[ ! $1/root.erofs -nt /mnt/var/lib/dpkg/status ] ||
 /// two builds, so that no feature of a test program ends up in the packages.
 pub(crate) fn compile(layout: &Layout) -> Result<PathBuf> {
     install::packaged_programs(layout)?;
-    let selection = "-p guest-programs -p nemesis -p conclave --bins --examples".split(' ');
+    let selection =
+        "-p guest-programs -p nemesis -p differential -p conclave --bins --examples".split(' ');
     build::targets(layout, Profile::Release, "the test programs", selection)
 }
 

@@ -40,7 +40,7 @@ const PARTS: &[(&str, &str)] = &[
         module-switch@qemu:6.12 outage@qemu:6.12 tracepoints@qemu:6.12"),
     ("stock-storage", "gfs2@qemu:6.12 lvmlockd@qemu:6.12 md-cluster-groupd@qemu:6.12 \
         ocfs2@qemu:6.12 gfs2-posix@qemu:6.12"),
-    ("corosync", "corosync-*"),
+    ("corosync", "corosync-* differential:*"),
     ("pacemaker", "pacemaker* sbd*"),
     ("oracle", "oracle@*"),
     ("lock-benches", "bench:instructions bench:local bench:memory bench:million bench:observe \

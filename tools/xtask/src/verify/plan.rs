@@ -91,6 +91,7 @@ impl Plan<'_> {
         plan.tests.extend(scenarios);
         if is_full {
             plan.faults()?;
+            plan.differential()?;
         }
         let compiler = run::output("rustc", Command::new("rustc").arg("--version"))?;
         let manifests =
@@ -262,6 +263,26 @@ impl Plan<'_> {
                 .reading(agents)
                 .with_load(100),
         ]);
+        Ok(())
+    }
+
+    /// Every fourth seed starts with an upgrade from release 0.3.0.
+    fn differential(&mut self) -> Result<()> {
+        let sources = self.sources.of_programs(&["differential"])?;
+        let (programs, release) = (self.builds.programs(), self.builds.extra("release-0.3.0"));
+        for seed in 1..=if self.tier == Tier::Full { 4 } else { 100 } {
+            let name = format!("differential:{seed}");
+            let command = format!("task program release differential -- --seed={seed}");
+            let job = match seed % 4 {
+                0 => {
+                    let option = "--upgrade-from=target/setup/release-0.3.0/bin";
+                    Job::new(name, format!("{command} {option}")).after(&release)
+                }
+                _ => Job::new(name, command),
+            };
+            self.tests
+                .push(job.with_load(25).after(&programs).reading(&sources));
+        }
         Ok(())
     }
 

@@ -1,0 +1,173 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Applies each step to both clusters. Every tolerated difference is in `docs/pacemaker.md`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+use std::time::Instant;
+
+use crate::administrator::Action;
+use crate::administrator::Files;
+use crate::administrator::MACHINES;
+use crate::rack::Rack;
+use crate::rack::Ring;
+use crate::rack::shell;
+
+/// corosync has settled when nothing has changed for longer than its token and consensus timeouts.
+const QUIET: Duration = Duration::from_secs(6);
+const LIMIT: Duration = Duration::from_secs(45);
+const POLL: Duration = Duration::from_secs(2);
+
+type Rings = BTreeMap<u8, Ring>;
+
+pub(crate) struct Comparison {
+    corosync: Rack,
+    conclave: Rack,
+    files: BTreeMap<u8, Files>,
+}
+
+impl Comparison {
+    /// Conclave's nodes start with the programs in `release`, if there is one.
+    pub(crate) fn new(root: &Path, release: Option<&Path>) -> Self {
+        shell("mount -t tmpfs none /run");
+        let [corosync, conclave] = ["corosync", "conclave"].map(|name| Rack::new(name, root));
+        MACHINES
+            .into_iter()
+            .for_each(|id| conclave.install(id, release));
+        Self {
+            corosync,
+            conclave,
+            files: BTreeMap::new(),
+        }
+    }
+
+    /// Returns lines for the log, or the difference.
+    pub(crate) fn apply(&mut self, action: &Action) -> Result<String, String> {
+        let racks = [&mut self.corosync, &mut self.conclave];
+        match action {
+            Action::Write(nodes, files) => {
+                for id in nodes {
+                    racks.iter().for_each(|it| it.write(*id, files));
+                    self.files.insert(*id, files.clone());
+                }
+            }
+            Action::PowerOff(nodes) => {
+                for rack in racks {
+                    nodes.iter().for_each(|it| rack.power_off(*it));
+                }
+            }
+            Action::PowerOn(nodes) => {
+                for rack in racks {
+                    nodes.iter().for_each(|it| rack.power_on(*it));
+                }
+            }
+            Action::Run(nodes, line) => self.run(nodes, line)?,
+            Action::Upgrade(node) => self.conclave.install(*node, None),
+            Action::Compare => return self.compare(),
+        }
+        Ok(String::new())
+    }
+
+    fn run(&self, nodes: &[u8], line: &str) -> Result<(), String> {
+        std::thread::scope(|scope| {
+            let start = |id: u8| {
+                (
+                    id,
+                    [&self.corosync, &self.conclave]
+                        .map(|rack| scope.spawn(move || rack.run(id, line))),
+                )
+            };
+            for (id, threads) in Vec::from_iter(nodes.iter().copied().map(start)) {
+                let [theirs, ours] = threads.map(|it| it.join().expect("the command runs"));
+                if theirs.0 != ours.0 {
+                    return Err(format!(
+                        "n{id}: corosync gives {theirs:?}, and Conclave {ours:?}"
+                    ));
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn compare(&self) -> Result<String, String> {
+        let (began, mut theirs) = (Instant::now(), self.corosync.rings());
+        let mut changed_at = began;
+        loop {
+            std::thread::sleep(POLL);
+            let now = self.corosync.rings();
+            if now != theirs {
+                (theirs, changed_at) = (now, Instant::now());
+            }
+            let is_late = began.elapsed() > LIMIT;
+            if changed_at.elapsed() < QUIET && !is_late {
+                continue;
+            }
+            let ours = self.conclave.rings();
+            let lines = format!(
+                "  corosync:{}\n  Conclave:{}\n",
+                describe(&theirs),
+                describe(&ours)
+            );
+            match self
+                .files
+                .keys()
+                .find_map(|id| Some((id, self.difference(*id, &theirs, &ours)?)))
+            {
+                None => return Ok(lines),
+                Some((id, what)) if is_late => return Err(format!("n{id} {what}\n{lines}")),
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn difference(&self, id: u8, theirs: &Rings, ours: &Rings) -> Option<&'static str> {
+        if !self.conclave.has(id, &self.files[&id]) {
+            return Some("has other files");
+        }
+        let expected = theirs.get(&id)?;
+        let Some(own) = ours.get(&id) else {
+            return Some("is not running");
+        };
+        // corosync exits if a member has a higher config_version.
+        let has_exited = |it: &u8| {
+            !theirs.contains_key(it)
+                && self.files[it].version < self.files.values().filter_map(|it| it.version).max()
+        };
+        let is_short = expected.members.iter().any(|it| !own.members.contains(it));
+        if expected.is_quorate && (!own.is_quorate || is_short) {
+            Some("stays down")
+        } else if own
+            .members
+            .iter()
+            .any(|it| !expected.members.contains(it) && !has_exited(it))
+        {
+            Some("has merged")
+        } else {
+            None
+        }
+    }
+
+    pub(crate) fn logs(&self) -> String {
+        let lines = [
+            "journalctl -n 25 -u corosync -u cmand -u cmand-prepare",
+            "cman_tool health",
+        ];
+        MACHINES
+            .iter()
+            .flat_map(|id| lines.map(|it| self.conclave.run(*id, it).1))
+            .collect()
+    }
+}
+
+fn describe(rings: &Rings) -> String {
+    rings
+        .iter()
+        .map(|(id, it)| {
+            format!(
+                " n{id}={:?}{}",
+                it.members,
+                if it.is_quorate { "Q" } else { "" }
+            )
+        })
+        .collect()
+}

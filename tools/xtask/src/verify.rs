@@ -14,6 +14,8 @@ mod snapshot;
 mod sources;
 mod task;
 
+use std::num::NonZeroU32;
+
 use anyhow::Result;
 use anyhow::ensure;
 
@@ -58,6 +60,9 @@ pub(crate) struct Args {
     /// Run --full, --platforms or --long here instead of in a copy; edit nothing meanwhile.
     #[arg(long)]
     in_place: bool,
+    /// Start jobs as for this many processors; fast ones can take more than their number.
+    #[arg(long, value_name = "N")]
+    processors: Option<NonZeroU32>,
 }
 
 impl Args {
@@ -95,7 +100,7 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
         true => layout.own_logs().join("results"),
         false => layout.results(),
     };
-    let mut run = Run::new(layout, &results)?;
+    let mut run = Run::new(layout, &results, args.processors)?;
     if !run.jobs(&plan::preparation(tier), |_| true)? {
         return run.close();
     }

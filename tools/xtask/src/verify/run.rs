@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fs;
 use std::fs::File;
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
@@ -42,6 +43,7 @@ const OVERRIDES: &str = "SEED SEEDS CORE_TEST_SEED CORE_TEST_SEEDS COMPAT_TREE F
 pub(super) struct Run {
     begin: Instant,
     logs: PathBuf,
+    processors: u32,
     record: Record,
     watch: Watch,
     total: Tally,
@@ -49,7 +51,11 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn new(layout: &Layout, results: &Path) -> Result<Run> {
+    pub(super) fn new(
+        layout: &Layout,
+        results: &Path,
+        processors: Option<NonZeroU32>,
+    ) -> Result<Run> {
         let logs = layout.own_logs().join("jobs");
         for dir in results.parent().into_iter().chain([&*logs]) {
             fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
@@ -58,6 +64,10 @@ impl Run {
         Ok(Run {
             begin: Instant::now(),
             logs,
+            processors: match processors {
+                Some(count) => count.get(),
+                None => std::thread::available_parallelism()?.get().try_into()?,
+            },
             record: Record::open(results)
                 .with_context(|| format!("reading {}", results.display()))?,
             watch: Watch::new(layout)?,
@@ -92,8 +102,7 @@ impl Run {
 
     /// Runs the wanted jobs and their builds. True if no job has failed so far.
     pub(super) fn jobs(&mut self, jobs: &[Job], is_wanted: impl Fn(&Job) -> bool) -> Result<bool> {
-        let processors = std::thread::available_parallelism()?.get().try_into()?;
-        let mut queue = Queue::new(jobs, processors, is_wanted, |job| {
+        let mut queue = Queue::new(jobs, self.processors, is_wanted, |job| {
             self.record.has_failed(job)
         });
         let mut children = BTreeMap::new();

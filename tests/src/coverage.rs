@@ -79,10 +79,6 @@ const EXCUSES: &[(&str, &str)] = &[
     ),
     ("Core::note_arrivals", UNIT),
     ("Core::set_priorities", UNIT),
-    (
-        "Changes::impose",
-        "it excludes fenced; the permissive seeds of cmand-core call it",
-    ),
     ("Groupd::set_lagging", UNIT),
     (
         "host::Effect::Stop",

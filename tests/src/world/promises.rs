@@ -22,8 +22,11 @@ use crate::fenceds::AGENT_MS;
 use crate::fenceds::tie_times;
 use crate::file::DETECTION_MS;
 
-/// For a ballot, the drift of the clocks, the liveness probe and the lockspace's recovery.
+/// For a ballot, the liveness probe and the lockspace's recovery.
 const SLACK_MS: u64 = 1_500;
+
+/// A row's time passes on the survivors' clocks, which can run at this rate.
+const SLOWEST_PERCENT: u64 = 95;
 
 /// How long a failure lasts. It covers the wait for any watchdog.
 const WATCH_MS: u64 = 25_000;
@@ -247,12 +250,13 @@ impl Trial {
 #[ignore = "slow: it runs a cluster for each row"]
 fn each_row_of_verify_comes_true() {
     let (mut seen, mut wrong) = (BTreeSet::new(), Vec::new());
-    for seed in 0..std::env::var("SEEDS").map_or(40, |it| it.parse().unwrap()) {
+    for seed in 0..std::env::var("CORE_TEST_SEEDS").map_or(40, |it| it.parse().unwrap()) {
         let trial = Trial::new(seed);
         for row in trial.rows() {
             let (outcome, took_ms) = Trial::new(seed).inject(row.kind);
-            let limit_ms =
-                row.after_ms + SLACK_MS + AGENT_MS * u64::from(row.means == Some(Means::Power));
+            let limit_ms = row.after_ms * 100 / SLOWEST_PERCENT
+                + SLACK_MS
+                + AGENT_MS * u64::from(row.means == Some(Means::Power));
             if outcome != row.outcome || row.survived && took_ms > limit_ms {
                 let (
                     Row {

@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use cmand_config::Config;
 use cmand_config::Layout;
+use cmand_config::Node;
 
 use crate::corosync;
 use crate::document::Item;
@@ -42,22 +44,32 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// Reads a file. A quorum device has no effect; a witness takes its place.
+    /// Reads a file for a cluster with this configuration. A quorum device has no effect; a
+    /// witness takes its place.
     ///
     /// # Errors
     /// The first error, as `line N: REASON`.
-    pub fn parse(bytes: &[u8], has_witness: bool) -> Result<Self, String> {
-        Self::read(bytes, has_witness, &ThisMachine::default())
+    pub fn parse(bytes: &[u8], active: Option<&Config>) -> Result<Self, String> {
+        Self::read(bytes, active, &ThisMachine::default())
             .map_err(|error| format!("line {}: {}", error.place.line.max(1), error.message))
     }
 
     pub(crate) fn read(
         bytes: &[u8],
-        has_witness: bool,
+        active: Option<&Config>,
         machine: &dyn Machine,
     ) -> Result<Self, Malformed> {
         let mut root = corosync::parse(bytes)?;
         check_complete(&root, bytes)?;
+        // Release 0.3.0 preferred IPv4, and an upgraded node must stay on its peers' network.
+        let uses_ipv4 = |node: &Node| node.addresses().all(|it| it.1.is_ipv4());
+        if active.is_some_and(|it| it.nodes.iter().all(uses_ipv4))
+            && setting(&root, "totem", "ip_version").is_none()
+        {
+            let default = corosync::parse(b"totem {\nip_version: ipv4-6\n}")?;
+            root.children.extend(default.children);
+        }
+        let has_witness = active.is_some_and(|it| it.quorum.witness.is_some());
         let has_device = root
             .named("quorum")
             .any(|it| it.named("device").next().is_some());

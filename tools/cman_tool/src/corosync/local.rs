@@ -78,8 +78,7 @@ impl Local {
     }
 
     fn parse(&self, bytes: Vec<u8>, active: Option<&Config>) -> Result<Conf> {
-        let has_witness = active.is_some_and(|it| it.quorum.witness.is_some());
-        let proposal = Proposal::parse(&bytes, has_witness).map_err(|it| self.error(&it))?;
+        let proposal = Proposal::parse(&bytes, active).map_err(|it| self.error(&it))?;
         Ok(Conf { bytes, proposal })
     }
 

@@ -177,7 +177,7 @@ mod tests {
             let layout = Layout::of(&config::parse(&toml).unwrap());
             text = conf(&layout, Some(&text));
             for text in [&text, &conf(&layout, None)] {
-                let meaning = Proposal::parse(text.as_bytes(), false).unwrap();
+                let meaning = Proposal::parse(text.as_bytes(), None).unwrap();
                 assert_eq!(meaning.layout, layout, "{text}");
             }
         }

@@ -18,6 +18,8 @@ use crate::source::Place;
 struct Resolver<'a> {
     machine: &'a dyn Machine,
     ip_version: Option<&'a Item>,
+    /// The `ip_version` of a file that has none.
+    default: &'static str,
 }
 
 /// The nodes, ordered by id. `interfaces` is ordered by link.
@@ -29,9 +31,11 @@ pub(super) fn read(
     remarks: &mut Remarks,
 ) -> Vec<Node> {
     let ip_version = totem.get("ip_version");
+    let is_multicast = totem.get("transport").is_some_and(|it| it.peek() == "udp");
     let resolver = Resolver {
         machine,
         ip_version,
+        default: if is_multicast { "ipv4" } else { "ipv6-4" },
     };
     let lists = root.enter("nodelist");
     let sections = lists.iter().flat_map(|list| list.enter("node"));
@@ -129,14 +133,25 @@ impl Resolver<'_> {
     /// The address, or the name itself with a TO DO.
     fn resolve(&self, item: &Item, remarks: &mut Remarks) -> String {
         let name = item.read();
-        if let Ok(address) = name.parse::<IpAddr>() {
-            return address.to_string();
+        let usable = |address: IpAddr, remarks: &mut Remarks| {
+            if matches!(address, IpAddr::V6(it) if it.is_unicast_link_local()) {
+                let message = format!(
+                    "{name} is link-local, which cmand cannot use; give the nodes \
+                     other IPv6 addresses, such as unique local ones"
+                );
+                remarks.todo(item.place, message);
+            }
+            address.to_string()
+        };
+        if let Ok(address) = name.parse() {
+            return usable(address, remarks);
         }
-        let families: &[fn(&IpAddr) -> bool] = match self.ip_version.map(Item::read) {
-            Some("ipv4") => &[IpAddr::is_ipv4],
-            Some("ipv6") => &[IpAddr::is_ipv6],
-            Some("ipv6-4") => &[IpAddr::is_ipv6, IpAddr::is_ipv4],
-            Some(_) | None => &[IpAddr::is_ipv4, IpAddr::is_ipv6],
+        let version = self.ip_version.map_or(self.default, Item::read);
+        let families: &[fn(&IpAddr) -> bool] = match version {
+            "ipv4" => &[IpAddr::is_ipv4],
+            "ipv6" => &[IpAddr::is_ipv6],
+            "ipv4-6" => &[IpAddr::is_ipv4, IpAddr::is_ipv6],
+            _ => &[IpAddr::is_ipv6, IpAddr::is_ipv4],
         };
         let all = self.machine.addresses(name);
         let mut families = families.iter();
@@ -144,7 +159,7 @@ impl Resolver<'_> {
             Some(address) => {
                 let message = format!("{name} was resolved to {address} on this machine");
                 remarks.note(item.place, message);
-                address.to_string()
+                usable(address, remarks)
             }
             None => {
                 let message = format!("cannot resolve {name}; put its address below");

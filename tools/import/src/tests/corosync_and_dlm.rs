@@ -27,8 +27,16 @@ fn the_timeout_is_corosyncs_with_its_defaults() {
 
 #[test]
 fn host_names_resolve_in_the_family_of_ip_version() {
-    let conf = corosync_conf(2, "").replace("192.0.2.", "host") + "totem {\nip_version: ipv6\n}";
-    import(&conf, None, None).assert_has("address = \"2001:db8::2\"");
+    for (line, address) in [
+        ("ip_version: ipv6", "2001:db8::2"),
+        ("ip_version: ipv4-6", "192.0.2.12"),
+        ("", "2001:db8::2"),
+        ("transport: udp", "192.0.2.12"),
+    ] {
+        let conf = corosync_conf(2, "").replace("192.0.2.", "host");
+        import(&format!("{conf}totem {{\n{line}\n}}"), None, None)
+            .assert_has(&format!("address = \"{address}\""));
+    }
 }
 
 #[test]

@@ -27,7 +27,14 @@ quorum {
 ";
 
 fn read(text: &str, has_witness: bool) -> Result<Proposal, String> {
-    Proposal::read(text.as_bytes(), has_witness, &Lab)
+    let node = |id| format!("[[node]]\nid = {id}\nname = 'n{id}'\naddress = '10.0.0.{id}'\n");
+    let text_of_active = format!("[cluster]\nname = 'a'\n{}{}", node(1), node(2));
+    let mut active = config::Edit::of(&text_of_active).unwrap();
+    if has_witness {
+        active.set_witness("10.0.0.9", 5406, 1, &[1; 48]);
+    }
+    let active = config::parse(&active.to_string()).unwrap();
+    Proposal::read(text.as_bytes(), Some(&active), &Lab)
         .map_err(|error| format!("line {}: {}", error.place.line, error.message))
 }
 
@@ -58,6 +65,7 @@ fn errors_and_differences_name_their_line() {
         ("}\nquorum", third, "line 17: node n3 is new"),
         ("3000", "soon", "line 3: token is \"soon\""),
         ("192.0.2.2", "nowhere", "line 15: cannot resolve"),
+        ("192.0.2.2", "fe80::2", "line 15: fe80::2 is link-local"),
         ("192.0.2.2", "host1", "line 12: "),
         ("nodeid: 2", "", "line 12: node n2 needs a nodeid"),
         ("some_later_key", "key", "line 4: a key in this file"),

@@ -653,3 +653,39 @@ fn health_reports_a_quorum_device_and_an_ignored_quorum() {
     );
     wait_until("the policy", || node.health().contains("QUORUM_POLICY"));
 }
+
+#[test]
+fn an_undo_starts_the_quorum_device_and_tokens_grow_after_the_next_migration() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(1, &network.conf(1, ""));
+    let node = &mut nodes[0];
+    node.stop();
+    node.start();
+    wait_until("a token", || node.token().is_some());
+    let before = node.token();
+    node.stop();
+
+    let units = "etc/systemd/system/corosync.service.d";
+    fs::create_dir_all(node.home.file(units)).unwrap();
+    node.home.write(&format!("{units}/conclave.conf"), "");
+    for name in ["systemctl", "corosync-cpgtool"] {
+        let script =
+            "#!/bin/sh\necho $* >>calls\ncase $2$3 in is-*corosync*) ;; is-*) exit 1; esac";
+        let path = node.home.write(name, script);
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let path = format!("{}:/usr/bin:/bin", node.home.path().display());
+    let mut undo = node.command("cman_tool migrate --undo");
+    assert!(undo.env("PATH", path).status().unwrap().success());
+    let calls = node.home.read("calls");
+    for unit in ["corosync-qdevice", "corosync-notifyd"] {
+        assert!(calls.contains(&format!("start {unit}\n")), "{calls}");
+    }
+    assert!(!node.home.file(TOML).exists());
+
+    node.start();
+    wait_until("a token", || node.token().is_some());
+    assert!(node.token() > before);
+}

@@ -19,6 +19,7 @@ use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 
 use self::units::is_active;
+use self::units::is_enabled;
 pub(crate) use self::units::is_switched;
 use self::units::output;
 use self::units::systemctl;
@@ -28,6 +29,12 @@ use crate::corosync::start;
 
 /// Lists the units that an interrupted run has stopped. A boot starts the enabled ones itself.
 const STOPPED: &str = "/run/cman_tool.migrate";
+
+/// The units that stop with corosync, and work on both stacks.
+const SERVICES: [&str; 3] = ["corosync", "corosync-notifyd", "pacemaker"];
+
+/// It works only on corosync.
+const QDEVICE: &str = "corosync-qdevice";
 
 const STOP_FIRST: &str = "stop pacemaker and corosync on all nodes first; see \
                           /usr/share/doc/conclave/pacemaker.md";
@@ -61,11 +68,9 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     }
     let is_switching = is_switched() == arguments.undo;
     let stopped = std::fs::read_to_string(STOPPED).unwrap_or_default();
-    let running = Vec::from_iter(
-        ["corosync", "pacemaker"]
-            .into_iter()
-            .filter(|it| stopped.contains(it) || is_switching && is_active(it)),
-    );
+    let was_running =
+        |unit: &&str| stopped.split(' ').any(|it| it == *unit) || is_switching && is_active(unit);
+    let running = Vec::from_iter(SERVICES.into_iter().filter(was_running));
     if is_switching && is_active("corosync") {
         check_running(has_fenced, is_active("pacemaker"))?;
     }
@@ -94,6 +99,11 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     systemctl(&["daemon-reload"])?;
     for unit in &running {
         systemctl(&["start", unit])?;
+        if *unit == "corosync" && arguments.undo && is_enabled(QDEVICE) {
+            // It may have reached its start limit while groupd refused it.
+            systemctl(&["reset-failed", QDEVICE])?;
+            systemctl(&["start", QDEVICE])?;
+        }
     }
     std::fs::remove_file(STOPPED).context(STOPPED)?;
     let daemons = if arguments.undo {
@@ -157,7 +167,7 @@ fn check_configuration(stored: Option<&Config>, without_fenced: bool) -> Result<
              --without-fenced. Otherwise run `cman_tool import` first"
         );
         ensure!(
-            systemctl(&["--quiet", "is-enabled", "sbd"]).is_err(),
+            !is_enabled("sbd"),
             "sbd is enabled, and its timeouts may have to change: run `cman_tool import` first"
         );
         let is_configured = Path::new(config::corosync::PATH).exists();

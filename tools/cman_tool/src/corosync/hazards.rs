@@ -8,8 +8,9 @@ use cmand_config::Layout;
 use cmand_config::corosync::CIB;
 
 pub(crate) const DEVICE: &str = "the quorum device in corosync.conf has no effect, so half of the \
-    nodes cannot continue alone. Disable corosync-qdevice on all nodes, start witnessd on its \
-    HOST, and run `ssh HOST witnessd enrol CLUSTER | cman_tool witness add HOST` on one node";
+    nodes cannot continue alone. Disable corosync-qdevice on all nodes, and start witnessd on its \
+    HOST. Run `witnessd enrol CLUSTER` there, and pipe its output into `cman_tool witness add \
+    HOST` on one node";
 
 pub(crate) const IGNORED_QUORUM: &str = "no-quorum-policy is ignore, but the nodes of a minority \
     do not see each other here, so they would fence each other or run resources twice; run \

@@ -39,10 +39,9 @@ const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
 
 const VIEW: &str = "/var/lib/cluster/cmand.view";
 
-/// Everything that ties a node to its cluster. The configuration goes last, so that an interrupted
-/// attempt is repeated.
-const STATE: [&str; 4] = [
-    VIEW,
+/// What ties a node to its cluster, beside [`VIEW`]. The configuration goes last, so that an
+/// interrupted attempt is repeated.
+const STATE: [&str; 3] = [
     "/var/lib/cluster/fenced.state",
     config::KEY_FILE,
     config::PATH,
@@ -309,16 +308,24 @@ fn check_fencing(old: &Config, new: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Whether the configuration was made from corosync's files.
-pub(crate) fn is_derived() -> bool {
-    std::fs::read_to_string(config::PATH).is_ok_and(|text| text.starts_with(HEAD))
+/// Renames a configuration that was made from corosync's files, so that a later migration does not
+/// find the nodes of today. The view number stays, because fencing tokens must continue to grow.
+pub(crate) fn forget_derived() -> Result<()> {
+    if std::fs::read_to_string(config::PATH).is_ok_and(|text| text.starts_with(HEAD)) {
+        forget_digest()?;
+        retire(&STATE)?;
+    }
+    Ok(())
 }
 
 /// Renames the node's configuration, key and state.
 pub(crate) fn forget() -> Result<()> {
-    STATE
-        .iter()
-        .try_for_each(|path| set_aside(path.as_ref(), "former"))
+    retire(&[VIEW]).and_then(|()| retire(&STATE))
+}
+
+fn retire(paths: &[&str]) -> Result<()> {
+    let mut paths = paths.iter();
+    paths.try_for_each(|path| set_aside(path.as_ref(), "former"))
 }
 
 /// Lets the node bootstrap with other votes. Its first view then skips the numbers that it may

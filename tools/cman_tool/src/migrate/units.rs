@@ -108,10 +108,7 @@ pub(super) fn uninstall() -> Result<()> {
     // Otherwise the daemons belong to a cluster without corosync.
     if is_switched() {
         systemctl(&["disable", "--now", "fenced", "cmand"])?;
-        // A later migration must not find the nodes of today.
-        if start::is_derived() {
-            start::forget()?;
-        }
+        start::forget_derived()?;
     }
     let names = [DROP_IN, MEMBERSHIP, CMAND, PREPARE, FENCED];
     names.into_iter().try_for_each(remove)
@@ -135,6 +132,10 @@ fn replace(name: &str, create: impl FnOnce(&Path) -> std::io::Result<()>) -> Res
 
 pub(super) fn is_active(unit: &str) -> bool {
     systemctl(&["--quiet", "is-active", unit]).is_ok()
+}
+
+pub(super) fn is_enabled(unit: &str) -> bool {
+    systemctl(&["--quiet", "is-enabled", unit]).is_ok()
 }
 
 pub(super) fn systemctl(arguments: &[&str]) -> Result<()> {

@@ -208,6 +208,27 @@ fn a_cancel_that_lost_its_race_is_not_taken_for_the_next_one() {
 }
 
 #[test]
+fn an_unlock_behind_a_cancel_ends_although_the_master_changes() {
+    for resource in 0..6 {
+        let mut c = Cluster::new(resource as u64, 3);
+        let writer = granted(&mut c, 1, resource, Mode::Ex, LockFlags::NONE);
+        let request = |c: &mut Cluster| c.request(2, resource, Mode::Ex, LockFlags::NONE, &ZERO);
+        let lock = request(&mut c).unwrap();
+        c.settle();
+        assert!(c.unlock(lock, CANCEL, &ZERO));
+        while c.deliver_between(2, 1) {}
+        // The master gives up the resource before node 2 has heard of the cancel's success.
+        assert!(c.unlock(writer, LockFlags::NONE, &ZERO));
+        (0..3).for_each(|_| c.pass(1500));
+        let next = request(&mut c).unwrap();
+        assert!(c.unlock(lock, FORCEUNLOCK, &ZERO));
+        assert_eq!(outcome(&mut c, lock).0, Status::Unlocked);
+        assert_eq!(c.locks[&next].holds, Some(Mode::Ex));
+        c.finish();
+    }
+}
+
+#[test]
 fn a_lost_writer_makes_the_value_invalid_until_somebody_writes() {
     let mut c = Cluster::new(8, 3);
     let keeper = mastered_by(&mut c, 1, 0);

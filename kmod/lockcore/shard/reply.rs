@@ -336,10 +336,13 @@ impl<O> Shard<O> {
     ) -> Received {
         let found = self.process_copy(from, m);
         let Some(i) = found.filter(|i| self.lock(*i).waiting == Waiting::Unlock) else {
-            return Received::Dropped;
+            // The reply to a cancel has ended the lock already.
+            return match m.result {
+                ENOENT => Received::Done,
+                _ => Received::Dropped,
+            };
         };
         match m.result {
-            // Unknown there: a cancel before it has ended the request.
             UNLOCKED | ENOENT => self.end(i, Status::Unlocked, fx),
             _odd => self.odd_reply(i),
         }
@@ -359,6 +362,12 @@ impl<O> Shard<O> {
         let lock = self.lock_mut(i);
         if lock.stale_cancels > 0 {
             lock.stale_cancels -= 1;
+            // The master has dropped the request, and can give up the resource before the unlock
+            // arrives. The lock must not remain in the queue of a resource with another master.
+            let is_unlocking = lock.waiting == Waiting::Unlock && lock.queue == Queue::Wait;
+            if m.result == CANCELLED && is_unlocking {
+                self.end(i, Status::Unlocked, fx);
+            }
             return Received::Done;
         }
         if lock.waiting != Waiting::Cancel {

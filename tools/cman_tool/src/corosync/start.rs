@@ -106,7 +106,7 @@ impl Start {
         key::read(&self.stored.cluster.key_file).unwrap_or_default()
     }
 
-    /// Whether the node was set up anew, so that nothing in `cluster.toml` applies any more.
+    /// Whether the node was set up from scratch, so that nothing in `cluster.toml` applies.
     fn is_of_another_cluster(&self) -> bool {
         // pcs and crmsh delete the CIB of a node that they destroy, and know no other state.
         let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();

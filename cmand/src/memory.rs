@@ -7,9 +7,12 @@
 //! An unusable file is logged and preserved. Its number is ignored, and the node does not bootstrap
 //! a cluster until it has been admitted to one or an operator accepts its configuration.
 //! Every failed write is logged.
+//!
+//! A file from a backup may predate views in which the node took part. Only its number is used.
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use cluster_rt::keeper::Keeper;
 use cluster_rt::keeper::read_note;
@@ -29,6 +32,9 @@ const UNKNOWN: &str = "unknown";
 const REMEDY: &str = "This node can join a quorate cluster, but does not form a new one. If no \
                       other node is quorate, check that this node has the latest configuration \
                       and run `cman_tool config accept`";
+
+/// More than the coarsest resolution of a file system's timestamps.
+const TIMESTAMP_SLACK: Duration = Duration::from_secs(2);
 
 /// The view number, the configuration, the mark of a half, and the open vote.
 pub(crate) type State = (u64, RememberedConfig, Option<u64>, Option<OpenVote>);
@@ -74,6 +80,13 @@ fn parse(line: &str, note: Option<String>) -> Option<State> {
     is_whole.then_some((number, config, half, open))
 }
 
+/// Whether the file was created after its last modification. Backup tools keep the time of the
+/// modification, and cannot set that of the creation.
+fn is_restored(path: &Path) -> io::Result<bool> {
+    let file = path.metadata()?;
+    Ok(file.created()? > file.modified()? + TIMESTAMP_SLACK)
+}
+
 /// The stored state, or why the file is unusable.
 fn read(path: &Path) -> Result<State, String> {
     let text = match std::fs::read_to_string(path) {
@@ -108,6 +121,17 @@ impl Memory {
         let path = directory.join("cmand.view");
         let cost = "this node cannot take part in a new view";
         let (state, keeper) = match read(&path) {
+            Ok((view_floor, RememberedConfig::Digest(_), ..))
+                if is_restored(&path).unwrap_or(false) =>
+            {
+                tracing::warn!(
+                    "{} was restored or copied, and may be outdated. This node counts as new until \
+                     it has been in a quorate view",
+                    path.display()
+                );
+                let state = (view_floor, RememberedConfig::Nothing, None, None);
+                (state, Keeper::start(path, cost)?)
+            }
             Ok(state) => (state, Keeper::start(path, cost)?),
             Err(cause) => (
                 (0, RememberedConfig::Unreadable, None, None),
@@ -173,11 +197,40 @@ impl Memory {
 
 #[cfg(test)]
 mod tests {
+    use std::time::SystemTime;
+
     use super::*;
 
     fn kept(directory: &Path) -> (u64, RememberedConfig) {
         let memory = Memory::open(directory).unwrap();
         (memory.view_floor(), memory.config())
+    }
+
+    #[test]
+    fn a_file_from_a_backup_gives_only_its_number() {
+        let directory = std::env::temp_dir().join(format!("cmand-backup-{}", std::process::id()));
+        let (path, digest) = (directory.join("cmand.view"), RememberedConfig::Digest(0xab));
+        let shift = |seconds: i64| {
+            let (file, now) = (std::fs::File::open(&path).unwrap(), SystemTime::now());
+            let span = Duration::from_secs(seconds.unsigned_abs());
+            let time = if seconds < 0 { now - span } else { now + span };
+            file.set_modified(time).unwrap();
+        };
+        Memory::open(&directory)
+            .unwrap()
+            .keep((40, digest, Some(3), None), drop);
+        // On a full disk, the file is overwritten long after its creation.
+        shift(3600);
+        assert_eq!(kept(&directory), (40, digest));
+        shift(-3600);
+        if path.metadata().unwrap().created().is_ok() {
+            let memory = Memory::open(&directory).unwrap();
+            assert_eq!(memory.state, (40, RememberedConfig::Nothing, None, None));
+            memory.when_kept(drop);
+            drop(memory);
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), "40\n");
+        }
+        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]

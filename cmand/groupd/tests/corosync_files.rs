@@ -10,6 +10,8 @@ use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
+use std::time::Duration;
+use std::time::SystemTime;
 
 use lab::Home;
 use lab::Process;
@@ -20,6 +22,7 @@ const PORT: u16 = 15407;
 const CONF: &str = "etc/corosync/corosync.conf";
 const AUTHKEY: &str = "etc/corosync/authkey";
 const TOML: &str = "etc/cluster/cluster.toml";
+const VIEW: &str = "lib/cluster/cmand.view";
 const CIB: &str = "lib/pacemaker/cib/cib.xml";
 const TWO_NODE: &str = "two_node: 1";
 
@@ -587,6 +590,54 @@ fn a_restored_backup_is_kept_and_used_by_the_next_start() {
     assert_eq!(read(node, "etc/cluster/cluster.key"), [1; 256]);
     assert!(backup[1..].iter().all(|it| read(node, it.0) == it.1));
     settle(&nodes);
+}
+
+#[test]
+fn tokens_grow_after_a_node_is_restored_from_a_backup() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(3, &network.conf(3, ""));
+    let backup = nodes[0].home.read(VIEW);
+    nodes[2].stop();
+    for _ in 0..2 {
+        nodes[1].stop();
+        nodes[1].start();
+        wait_until("a token", || nodes[1].token().is_some());
+    }
+    let before = nodes[1].token();
+    nodes.iter_mut().for_each(Node::stop);
+
+    let restored = fs::File::open(nodes[0].home.write(VIEW, backup)).unwrap();
+    let yesterday = SystemTime::now() - Duration::from_secs(86_400);
+    restored.set_modified(yesterday).unwrap();
+    nodes.swap(1, 2);
+    nodes[..2].iter_mut().for_each(Node::start);
+    wait_until("a majority", || nodes[0].status("quorate") == true);
+    let token = nodes[0].token();
+    assert!(token.is_none() || token > before, "{token:?} {before:?}");
+    nodes[2].start();
+    settle(&nodes);
+    wait_until("a higher token", || nodes[0].token() > before);
+}
+
+#[test]
+fn a_change_is_written_to_the_cluster_file_system_of_proxmox() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let conf = network
+        .conf(1, "")
+        .replace("token:", "config_version: 7\ntoken:");
+    let nodes = cluster(1, &conf);
+    let (node, path) = (&nodes[0], "etc/pve/corosync.conf");
+    fs::create_dir(node.home.file("etc/pve")).unwrap();
+    node.home.write(path, conf);
+    node.tool("votes -v 2").unwrap();
+    let written = node.home.read(path);
+    for line in ["quorum_votes: 2", "config_version: 8", "debug: off"] {
+        assert!(written.contains(line), "{written}");
+    }
 }
 
 #[test]

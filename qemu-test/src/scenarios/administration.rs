@@ -229,7 +229,7 @@ async fn run(ctx: Ctx, script: Script, is_ours: bool) -> Result<()> {
         if let Some(disk) = disk {
             victim.wait_until_up().await?;
             victim.write_file("/run/disk.tar", &disk, 0o600).await?;
-            boot(&cluster, victim, script, "tar xf /run/disk.tar -C /").await?;
+            boot(&cluster, victim, script, walkthrough::RESTORE).await?;
         }
     }
     ensure!(differences.is_empty(), "{}", differences.join("\n"));

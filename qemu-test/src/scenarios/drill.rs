@@ -8,6 +8,7 @@ use anyhow::Result;
 use super::installed;
 use super::installed::check_resets;
 use super::installed::expect;
+use super::walkthrough::RESTORE;
 use super::walkthrough::sh;
 use super::walkthrough::until;
 use crate::cluster::Cluster;
@@ -102,7 +103,7 @@ async fn drill(cluster: &Cluster) -> Result<()> {
         until(n2, "fence_tool history | grep n3").await?;
         n3.wait_until_up().await?;
         n3.write_file("/run/disk.tar", &disk, 0o600).await?;
-        sh(n3, "tar xf /run/disk.tar -C /").await?;
+        sh(n3, RESTORE).await?;
         installed::install(cluster, n3).await
     };
     tokio::try_join!(

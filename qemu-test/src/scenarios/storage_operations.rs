@@ -159,7 +159,7 @@ impl Pair {
         };
         if let Some(disk) = disk {
             node.write_file("/run/disk.tar", disk, 0o600).await?;
-            script += "\ntar xf /run/disk.tar -C /";
+            script += &format!("\n{}", walkthrough::RESTORE);
         }
         walkthrough::start_systemd(node, &script).await?;
         walkthrough::wait_for_boot(node).await

@@ -33,6 +33,10 @@ const SAVE: &str = "cd /; tar cf run/disk.tar --one-file-system etc/cluster etc/
     etc/systemd etc/modules-load.d etc/tmpfiles.d srv var/lib/cluster var/lib/dpkg/status \
     etc/corosync $(find var/lib/dpkg/info -name 'conclave*')";
 
+/// Unpacks saved files. They stand for a disk that has survived, which cmand must not take for a
+/// backup.
+pub(super) const RESTORE: &str = "tar xf /run/disk.tar -C /\ntouch -c /var/lib/cluster/cmand.view";
+
 /// Unpacks the daemons and tools without running the packages' scripts.
 pub(super) const UNPACK: &str =
     "dpkg -x /root/conclave_*.deb /; dpkg -x /root/conclave-base_*.deb /";
@@ -159,7 +163,6 @@ impl SystemDisk {
         node.wait_until_up().await?;
         copy_packages(ctx, node).await?;
         node.write_file("/run/disk.tar", &self.0, 0o600).await?;
-        let restore = "tar xf /run/disk.tar -C /";
-        start_systemd(node, &format!("{UNPACK}\n{restore}\n{script}")).await
+        start_systemd(node, &format!("{UNPACK}\n{RESTORE}\n{script}")).await
     }
 }

@@ -2,7 +2,6 @@
 //! Remembers the events that health reports for a while: silences, and packets of a second cluster.
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use cluster_rt::config::Config;
@@ -12,6 +11,7 @@ use cmand_client::health::Topic;
 use cmand_core::Effect;
 use cmand_core::Event;
 use cmand_core::Instant;
+use cmand_core::Member;
 use cmand_core::NodeId;
 use cmand_core::seal::Drop;
 
@@ -22,7 +22,7 @@ const STRANGER_MEMORY_MS: u64 = 15_000;
 pub(super) struct Incidents {
     /// The end and the length of each node's latest silence.
     silences: BTreeMap<NodeId, (Instant, u64)>,
-    members: BTreeSet<NodeId>,
+    members: Vec<Member>,
     is_window_open: bool,
     /// When each unreachable member was found to be so, and how long it had been silent.
     unreachable: BTreeMap<NodeId, (Instant, u64)>,
@@ -34,11 +34,11 @@ impl Incidents {
     #[expect(clippy::wildcard_enum_match_arm, reason = "few effects matter here")]
     pub(super) fn record(&mut self, now: Instant, me: NodeId, effect: &Effect) {
         if let Effect::View(view) = effect {
-            self.members = view.members.iter().map(|it| it.node).collect();
-            // Such a silence was a failure, not a near miss.
-            for gone in &view.departed {
-                self.unreachable.remove(&gone.member.node);
-                self.silences.remove(&gone.member.node);
+            let before = std::mem::replace(&mut self.members, view.members.clone());
+            // Such a silence was a failure, not a near miss. A first view lists nobody as departed.
+            for gone in before.iter().filter(|it| !view.members.contains(it)) {
+                self.unreachable.remove(&gone.node);
+                self.silences.remove(&gone.node);
             }
         }
         let Effect::Event(event) = effect else { return };
@@ -50,7 +50,7 @@ impl Incidents {
             Event::WindowOpened { .. } => self.is_window_open = true,
             Event::WindowClosed => self.is_window_open = false,
             Event::NodeUnreachable { node, silent_ms }
-                if self.members.contains(&node) && !self.is_window_open =>
+                if self.members.iter().any(|it| it.node == node) && !self.is_window_open =>
             {
                 self.unreachable.insert(node, (now, silent_ms));
             }
@@ -94,36 +94,54 @@ impl Incidents {
 
 #[cfg(test)]
 mod tests {
+    use cmand_core::BootId;
+    use cmand_core::Incarnation;
+    use cmand_core::View;
+
     use super::*;
+
+    fn first_view(nodes: &[u32]) -> Effect {
+        let member = |id: &u32| Member {
+            node: NodeId(*id),
+            incarnation: Incarnation(1),
+            boot: BootId([0; 16]),
+        };
+        Effect::View(View {
+            number: 1,
+            tag: 0,
+            members: nodes.iter().map(member).collect(),
+            joined: Vec::new(),
+            departed: Vec::new(),
+            quorate: true,
+        })
+    }
 
     #[test]
     fn an_outage_that_evicts_nobody_is_remembered_unless_it_was_planned() {
-        for (is_window_open, expected) in [(false, vec![4000]), (true, vec![])] {
-            let node = NodeId(2);
+        for (is_window_open, survivors, expected) in [
+            (false, &[1, 2][..], vec![4000]),
+            (true, &[1, 2], vec![]),
+            (false, &[1], vec![]),
+        ] {
+            let (node, silent_ms) = (NodeId(2), 1000);
             let mut incidents = Incidents {
-                members: [node].into(),
                 is_window_open,
                 ..Incidents::default()
             };
-            for (at, event) in [
+            for (at, effect) in [
+                (0, first_view(&[1, 2])),
                 (
                     5000,
-                    Event::NodeUnreachable {
-                        node,
-                        silent_ms: 1000,
-                    },
+                    Effect::Event(Event::NodeUnreachable { node, silent_ms }),
                 ),
-                (8000, Event::NodeReachable { node }),
+                (6000, first_view(survivors)),
+                (8000, Effect::Event(Event::NodeReachable { node })),
             ] {
-                incidents.record(Instant(at), NodeId(1), &Effect::Event(event));
+                incidents.record(Instant(at), NodeId(1), &effect);
             }
+            let silences = incidents.silences(Instant(9000));
             assert_eq!(
-                Vec::from_iter(
-                    incidents
-                        .silences(Instant(9000))
-                        .iter()
-                        .map(|it| it.silent_ms)
-                ),
+                Vec::from_iter(silences.iter().map(|it| it.silent_ms)),
                 expected
             );
         }

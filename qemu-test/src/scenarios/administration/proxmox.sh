@@ -38,6 +38,17 @@ propose() {
 	done
 }
 
+# Succeeds if a start of corosync.service ends, with a failure, while cmand keeps failing.
+fails_without_cmand() {
+	[ -e /etc/systemd/system/cmand-prepare.service ] || return 0
+	cd /run/systemd/system && mkdir -p cmand.service.d corosync.service.d || return
+	printf '[Service]\nExecStart=\nExecStart=/bin/false\n' >cmand.service.d/broken.conf
+	printf '[Service]\nTimeoutStartSec=10\n' >corosync.service.d/broken.conf
+	systemctl daemon-reload
+	timeout 120 systemctl start corosync && return 1
+	[ $? = 1 ] && rm ./*.service.d/broken.conf && systemctl stop cmand && systemctl daemon-reload
+}
+
 join() {
 	scp n1:/etc/corosync/authkey n1:/etc/corosync/corosync.conf /etc/corosync &&
 		systemctl start corosync

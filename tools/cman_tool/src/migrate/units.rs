@@ -31,12 +31,16 @@ ExecStopPost=+/bin/sh -c '[ "$$SERVICE_RESULT$$(systemctl show -P Job %n)" != su
     systemctl stop --no-block cmand'
 "#;
 
+/// groupd exits with 0 if its start times out while it waits for cmand. A direct restart would keep
+/// the start job, and whoever waits for it, forever.
+const FAILS_WITHOUT_CMAND: &str = "RestartPreventExitStatus=0\n";
+
 /// The first systemd whose `RestartMode=direct` keeps a restart away from dependent units.
 const DIRECT_RESTARTS: u32 = 257;
 
 /// Replaces `Restart=` before that. A start job does not propagate, and yields to a stop job.
 const STARTS_AGAIN: &str = r#"Restart=no
-ExecStopPost=-+/bin/sh -c 'case $$SERVICE_RESULT.$$EXIT_STATUS in success.* | *.2) ;; \
+ExecStopPost=-+/bin/sh -c 'case $$SERVICE_RESULT.$$EXIT_STATUS in success.* | *.[02]) ;; \
     *) sleep 1; systemctl start --no-block --job-mode=fail %n ;; esac'
 "#;
 
@@ -98,7 +102,7 @@ fn restart_settings(version: &str) -> &'static str {
         .nth(1)
         .and_then(|it| it.parse().ok());
     if number >= Some(DIRECT_RESTARTS) {
-        ""
+        FAILS_WITHOUT_CMAND
     } else {
         STARTS_AGAIN
     }
@@ -161,7 +165,7 @@ mod tests {
 
     #[test]
     fn only_a_recent_systemd_is_trusted_with_the_restart() {
-        assert_eq!(restart_settings("systemd 257 (257.8-1~deb13u2)\n+PAM"), "");
+        assert!(!restart_settings("systemd 257 (257.8-1~deb13u2)\n+PAM").contains("Restart=no"));
         for version in ["systemd 252 (252.38-1~deb12u1)", "systemd 255 (255.4)", ""] {
             assert!(restart_settings(version).contains("Restart=no"));
         }

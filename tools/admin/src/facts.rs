@@ -139,6 +139,21 @@ impl Facts {
             .or_else(|| self.key.as_ref().map(fingerprint))
     }
 
+    /// What a new node loses if it lacks Conclave's module.
+    pub(crate) fn module_warning(&self) -> Option<String> {
+        let effect = match self.is_in_tree {
+            Some(false) => return None,
+            Some(true) => "it uses the kernel's own, whose DLM traffic is unencrypted",
+            None => "its kernel has no DLM either, so it cannot mount cluster file systems",
+        };
+        self.has(Daemon::DlmControld).then(|| {
+            format!(
+                "{} lacks Conclave's dlm.ko: {effect}; see /usr/share/doc/conclave/install.md",
+                self.host_name
+            )
+        })
+    }
+
     /// Whether the machine has any of a node's addresses.
     pub(crate) fn is_at(&self, node: &cmand_config::Node) -> bool {
         node.addresses()

@@ -213,6 +213,9 @@ fn with_node(cluster: &Cluster<'_>, Arguments { node, each }: &Arguments) -> Res
         node.addresses.len() <= last.addresses().count(),
         "{name} has more addresses than the cluster has links"
     );
+    facts
+        .module_warning()
+        .inspect(|it| cluster.session.warn(it));
     let candidate = Candidate::new(cluster.session, node, &facts);
     let addresses = last
         .addresses()

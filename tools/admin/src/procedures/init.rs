@@ -292,6 +292,7 @@ impl<'a> Founding<'a> {
                 !facts.runs_corosync(),
                 "{name} runs corosync; see `cman_tool migrate`"
             );
+            facts.module_warning().inspect(|it| session.warn(it));
             machines.push((host, facts));
         }
         let candidates = arguments

@@ -128,6 +128,17 @@ fn the_last_working_link_and_a_window_need_force() {
 }
 
 #[test]
+fn a_new_node_without_the_module_is_named() {
+    let lab = Lab::new();
+    lab.machine(2).is_in_tree = true;
+    lab.machine(4).is_in_tree = true;
+    let output = lab.ok(1, &init_line(3, ""));
+    assert!(output.contains("warning: n2 lacks Conclave's dlm.ko"));
+    assert_eq!(output.matches("lacks").count(), 1, "{output}");
+    assert!(lab.ok(1, "add n4").contains("n4 lacks"));
+}
+
+#[test]
 fn a_stop_that_costs_quorum_asks_and_can_be_undone() {
     let mut lab = Lab::running(3, "");
     lab.kill(3);

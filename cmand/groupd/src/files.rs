@@ -82,7 +82,8 @@ impl Work for Files {
         let now = Instant::now();
         match job {
             Job::Follow(cluster) => {
-                self.cluster = cluster;
+                // An earlier refusal may not hold for this configuration.
+                (self.cluster, self.versions) = (cluster, Versions::default());
                 self.pending.note_change(now);
                 self.update();
             }

@@ -57,6 +57,16 @@ impl Network {
     }
 }
 
+fn result_of(command: &mut Command) -> Result<String, String> {
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    if output.status.success() {
+        Ok(text)
+    } else {
+        Err(text)
+    }
+}
+
 struct Node {
     daemons: Vec<Process>,
     name: String,
@@ -98,16 +108,29 @@ impl Node {
     }
 
     fn tool(&self, line: &str) -> Result<String, String> {
-        let output = self
-            .command(&format!("cman_tool --timeout 30 {line}"))
-            .output()
-            .unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        if output.status.success() {
-            Ok(text)
-        } else {
-            Err(text)
+        result_of(&mut self.command(&format!("cman_tool --timeout 30 {line}")))
+    }
+
+    fn mark_as_switched(&self) {
+        let units = "etc/systemd/system/corosync.service.d";
+        fs::create_dir_all(self.home.file(units)).unwrap();
+        self.home.write(&format!("{units}/conclave.conf"), "");
+    }
+
+    /// systemctl only logs its calls. The units that match `active` are active and enabled.
+    fn migrate(&self, active: &str, options: &str) -> Result<String, String> {
+        let script = format!(
+            "#!/bin/sh\necho $* >>calls\ncase $2:$3 in is-*:{active}) ;; is-*) exit 1; esac"
+        );
+        for name in ["systemctl", "corosync-cpgtool"] {
+            let path = self.home.write(name, &script);
+            fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
         }
+        let path = format!("{}:/usr/bin:/bin", self.home.path().display());
+        result_of(
+            self.command(&format!("cman_tool migrate{options}"))
+                .env("PATH", path),
+        )
     }
 
     fn start(&mut self) {
@@ -554,6 +577,20 @@ fn without_the_option_an_edit_is_refused_and_never_overwritten() {
 }
 
 #[test]
+fn one_of_two_nodes_that_has_started_alone_reloads_its_timeout() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let conf = network.conf(2, TWO_NODE);
+    let mut node = Node::new(1, &conf);
+    node.start();
+    node.home
+        .write(CONF, conf.replace("token: 2000", "token: 3000"));
+    node.tool("corosync reload").unwrap();
+    assert!(node.home.read(TOML).contains("detection_ms = 3000"));
+}
+
+#[test]
 fn two_survivors_of_four_continue_until_the_others_return() {
     let Some(network) = Network::reserve() else {
         return;
@@ -679,6 +716,96 @@ fn with_fenced_a_start_takes_only_further_links_and_the_key() {
 }
 
 #[test]
+fn with_fenced_a_new_setup_keeps_the_configuration() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let node = Node::new(1, &network.conf(3, ""));
+    node.tool("corosync prepare").unwrap();
+    let toml = node.home.read(TOML) + "# The fence methods\n";
+    node.home.write(TOML, &toml);
+    // As `pcs cluster destroy` and `pcs cluster setup` do.
+    fs::remove_file(node.home.file(CIB)).unwrap();
+    let directory = fs::File::open(node.home.file("lib/pacemaker/cib")).unwrap();
+    let later = SystemTime::now() + Duration::from_secs(60);
+    directory.set_modified(later).unwrap();
+    node.home.write(AUTHKEY, [2; 256]);
+    node.home.write(CONF, network.conf(2, TWO_NODE));
+    let error = node.tool("corosync prepare").unwrap_err();
+    assert!(error.contains("corosync adopt"), "{error}");
+    node.home.write(CONF, network.conf(3, ""));
+    node.tool("corosync prepare").unwrap();
+    assert_eq!(node.home.read(TOML), toml);
+}
+
+#[test]
+fn with_fenced_the_removal_of_wait_for_all_must_be_adopted() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut node = Node::new(1, &network.conf(1, "wait_for_all: 1"));
+    node.tool("corosync prepare").unwrap();
+    node.start();
+    node.spawn("fenced --debug");
+    wait_until("the first reload", || node.status("config_version") == 1);
+    node.stop();
+    node.home.write(CONF, network.conf(1, ""));
+    let error = node.tool("corosync prepare").unwrap_err();
+    assert!(error.contains("the quorum options change"), "{error}");
+    node.tool("corosync adopt").unwrap();
+    node.start();
+    node.spawn("fenced --debug");
+    wait_until("the edit", || {
+        !node.home.read(TOML).contains("wait_for_all = true")
+    });
+}
+
+#[test]
+fn a_node_that_has_missed_a_reload_drops_its_config_version() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let conf = |version: u32, token: u32| {
+        let lines = format!("config_version: {version}\ntoken: {token}");
+        network.conf(3, "").replace("token: 2000", &lines)
+    };
+    let start = |node: &mut Node| {
+        node.tool("corosync prepare").unwrap();
+        node.start();
+        node.spawn("fenced --debug");
+    };
+    let mut nodes = [1, 2, 3].map(|id| Node::new(id, &conf(1, 2000)));
+    for node in &mut nodes {
+        node.tool("corosync prepare").unwrap();
+        node.home
+            .write(TOML, node.home.read(TOML) + "[fence]\nclean_start = true\n");
+        start(node);
+    }
+    settle(&nodes);
+    nodes[2].stop();
+    distribute(&nodes[..2], CONF, conf(2, 3000));
+    nodes[0].tool("corosync reload").unwrap();
+    start(&mut nodes[2]);
+    settle(&nodes);
+    let written = nodes[2].home.read(CONF);
+    assert!(written.contains("token: 3000") && !written.contains("config_version"));
+    assert_eq!(nodes[0].home.read(CONF), conf(2, 3000));
+}
+
+#[test]
+fn a_damaged_configuration_does_not_block_the_way_back() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let node = Node::new(1, &network.conf(1, ""));
+    node.tool("corosync prepare").unwrap();
+    node.home.write(TOML, "[");
+    node.mark_as_switched();
+    let output = node.migrate("none", " --undo").unwrap();
+    assert!(output.contains("runs corosync"), "{output}");
+}
+
+#[test]
 fn health_reports_a_quorum_device_and_an_ignored_quorum() {
     let Some(network) = Network::reserve() else {
         return;
@@ -718,18 +845,8 @@ fn an_undo_starts_the_quorum_device_and_tokens_grow_after_the_next_migration() {
     let before = node.token();
     node.stop();
 
-    let units = "etc/systemd/system/corosync.service.d";
-    fs::create_dir_all(node.home.file(units)).unwrap();
-    node.home.write(&format!("{units}/conclave.conf"), "");
-    for name in ["systemctl", "corosync-cpgtool"] {
-        let script =
-            "#!/bin/sh\necho $* >>calls\ncase $2$3 in is-*corosync*) ;; is-*) exit 1; esac";
-        let path = node.home.write(name, script);
-        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
-    }
-    let path = format!("{}:/usr/bin:/bin", node.home.path().display());
-    let mut undo = node.command("cman_tool migrate --undo");
-    assert!(undo.env("PATH", path).status().unwrap().success());
+    node.mark_as_switched();
+    node.migrate("corosync*", " --undo").unwrap();
     let calls = node.home.read("calls");
     for unit in ["corosync-qdevice", "corosync-notifyd"] {
         assert!(calls.contains(&format!("start {unit}\n")), "{calls}");

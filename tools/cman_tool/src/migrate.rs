@@ -2,6 +2,7 @@
 //! `cman_tool migrate`: switches the daemons behind `corosync.service` on this node.
 
 mod differences;
+mod hand_over;
 mod units;
 
 use std::io::Write;
@@ -54,11 +55,12 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     let stored = Path::new(config::PATH)
         .exists()
         .then(|| config::load(config::PATH.as_ref()));
-    let stored = stored.transpose()?;
     let has_fenced = match &stored {
-        Some(stored) => stored.fence.enabled,
+        Some(stored) => stored.as_ref().map_or(true, |it| it.fence.enabled),
         None => !arguments.without_fenced && !arguments.undo,
     };
+    // A damaged file must not block the way back.
+    let stored = stored.filter(|_| !arguments.undo).transpose()?;
     let mut differences = Vec::new();
     if !arguments.undo {
         units::unit("groupd.service")?;
@@ -67,6 +69,11 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
         }
     }
     let is_switching = is_switched() == arguments.undo;
+    let follows = |config: &&Config| config.groupd.follows_corosync_conf;
+    let hand_over = match stored.as_ref().filter(follows) {
+        Some(stored) if is_switching => hand_over::plan(&Local::standard(), stored)?,
+        Some(_) | None => None,
+    };
     let stopped = std::fs::read_to_string(STOPPED).unwrap_or_default();
     let was_running =
         |unit: &&str| stopped.split(' ').any(|it| it == *unit) || is_switching && is_active(unit);
@@ -87,14 +94,13 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     if arguments.undo {
         units::uninstall()?;
     } else {
-        let follows = stored
-            .as_ref()
-            .is_none_or(|it| it.groupd.follows_corosync_conf);
-        stored
-            .iter()
-            .filter(|_| follows && is_switching)
-            .try_for_each(hand_over)?;
-        units::install(has_fenced, follows)?;
+        if let Some(hand_over) = hand_over {
+            Local::standard().restore(&hand_over.config)?;
+            if hand_over.is_edit {
+                writeln!(out, "corosync.conf now has the settings of cluster.toml.")?;
+            }
+        }
+        units::install(has_fenced, stored.iter().all(|it| follows(&it)))?;
     }
     systemctl(&["daemon-reload"])?;
     for unit in &running {
@@ -126,19 +132,6 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
         )?;
     }
     Ok(())
-}
-
-/// From now on corosync's files decide, so they get what `import` and `keygen` have prepared.
-fn hand_over(stored: &Config) -> Result<()> {
-    let local = Local::standard();
-    let is_complete = local
-        .load(Some(stored))
-        .is_ok_and(|it| local.key_path(&it).exists());
-    if stored.is_permissive() && is_complete {
-        Ok(())
-    } else {
-        local.restore(stored)
-    }
 }
 
 /// Refuses the differences from corosync that can harm, and returns the others.

@@ -46,7 +46,7 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(super) fn new(path: &Path) -> Self {
+    pub(crate) fn new(path: &Path) -> Self {
         let path = path.to_owned();
         Self { path }
     }
@@ -69,7 +69,7 @@ impl Local {
     }
 
     /// An error about a line of the file.
-    pub(super) fn error(&self, text: &str) -> anyhow::Error {
+    pub(crate) fn error(&self, text: &str) -> anyhow::Error {
         anyhow!("{}: {text}", self.path.display())
     }
 
@@ -108,7 +108,7 @@ impl Local {
         };
         let has_voted = record.is_continuous(incarnation.as_deref()) && !is_unconfirmed(active);
         let conf = match is_outdated && (has_voted || !active.is_permissive()) {
-            true => self.restore_conf(active)?,
+            true => self.restore_conf(active, has_voted)?,
             false => self.load(Some(active))?,
         };
         if conf.proposal.layout == layout {
@@ -124,8 +124,9 @@ impl Local {
         Ok(Reading { conf, key: key? })
     }
 
-    /// Makes `corosync.conf` mean this configuration. An original is kept beside it.
-    pub(super) fn restore_conf(&self, config: &Config) -> Result<Conf> {
+    /// Makes `corosync.conf` mean this configuration. An original is kept beside it. A node that has
+    /// missed a change does not know the `config_version` of the other nodes' files.
+    pub(super) fn restore_conf(&self, config: &Config, knows_version: bool) -> Result<Conf> {
         let layout = Layout::of(config);
         let base = match self.load(Some(config)) {
             Ok(conf) if conf.proposal.layout == layout => return Ok(conf),
@@ -136,14 +137,12 @@ impl Local {
         if self.read().is_ok_and(|it| !render::is_rendered(&it)) {
             keep_copy(&self.path)?;
         }
+        let text = match render::conf(&layout, base.as_deref()) {
+            text if knows_version => text,
+            text => render::without_version(&text),
+        };
         files::make_directory(&self.path.with_file_name("."), files::PUBLIC_DIRECTORY)
-            .and_then(|()| {
-                files::replace(
-                    &self.path,
-                    render::conf(&layout, base.as_deref()).as_bytes(),
-                    0o644,
-                )
-            })
+            .and_then(|()| files::replace(&self.path, text.as_bytes(), 0o644))
             .with_context(|| format!("writing {}", self.path.display()))?;
         self.load(Some(config))
     }
@@ -151,7 +150,7 @@ impl Local {
     /// The same for both files.
     pub(crate) fn restore(&self, config: &Config) -> Result<()> {
         let (path, key) = (
-            self.key_path(&self.restore_conf(config)?),
+            self.key_path(&self.restore_conf(config, false)?),
             key::read(&config.cluster.key_file)?,
         );
         if std::fs::read(&path).is_ok_and(|it| it != key) {

@@ -171,7 +171,7 @@ impl<'a> Reload<'a> {
             ..conf.proposal.layout.clone()
         };
         // Another timeout would also end the view, and with it the quorum of a tie.
-        let own = if layout.two_node && wanted.two_node {
+        let own = if layout.two_node && wanted.two_node && !self.members.is_empty() {
             &wanted
         } else {
             &conf.proposal.layout

@@ -82,6 +82,14 @@ pub(super) fn next_version(file: &str) -> String {
     String::from_iter(lines.map(|line| raise(line).unwrap_or_else(|| line.to_owned()) + "\n"))
 }
 
+/// The same file without a `config_version`. corosync then skips the comparison by which it exits
+/// if another member has a higher one.
+pub(super) fn without_version(file: &str) -> String {
+    let is_version = |line: &str| line.split(':').next().map(str::trim) == Some("config_version");
+    let lines = file.lines().filter(|line| !is_version(line));
+    String::from_iter(lines.flat_map(|line| [line, "\n"]))
+}
+
 /// Proxmox VE rejects a file that has an `interface` section for only some of its links.
 fn totem(layout: &Layout, has_interfaces: bool) -> String {
     let Layout {

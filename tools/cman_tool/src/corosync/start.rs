@@ -23,6 +23,7 @@ use cmand_config::Edit;
 use cmand_config::Layout;
 use cmand_config::corosync::CIB;
 use cmand_config::corosync::PATH;
+use cmand_config::corosync::is_unconfirmed;
 use cmand_config::corosync::local_stamp;
 use witness_core::EnrolmentId;
 use witness_core::escrow;
@@ -57,7 +58,8 @@ const POLL: Duration = Duration::from_millis(100);
 
 const STEPS: &str = "With fenced, a start cannot apply that. If other nodes are running, reload \
     the file there, and copy /etc/cluster/cluster.toml from one of them. If all nodes are stopped, \
-    run `cman_tool corosync adopt` on each. To discard the edit, run `cman_tool corosync restore`";
+    run `cman_tool corosync adopt` on each, and start them all. If this file is wrong or outdated, \
+    run `cman_tool corosync restore`";
 
 /// Waits for a cmand that is leaving, and returns whether none is running.
 fn await_stop(options: &Options) -> bool {
@@ -106,7 +108,8 @@ impl Start {
         key::read(&self.stored.cluster.key_file).unwrap_or_default()
     }
 
-    /// Whether the node was set up from scratch, so that nothing in `cluster.toml` applies.
+    /// Whether the node was set up from scratch, so that nothing in `cluster.toml` applies. With
+    /// fenced, only an operator may discard that file, because it has the fence methods.
     fn is_of_another_cluster(&self) -> bool {
         // pcs and crmsh delete the CIB of a node that they destroy, and know no other state.
         let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
@@ -116,8 +119,8 @@ impl Start {
             && cib.parent().and_then(modified) > modified(&self.local.record_path());
         let is_renamed = self.conf.proposal.layout.name != self.stored.cluster.name;
         let has_new_key = !self.stored_key().starts_with(&self.key);
-        has_lost_cib && (is_renamed || has_new_key)
-            || self.stored.is_permissive() && is_renamed && has_new_key
+        self.stored.is_permissive()
+            && (has_lost_cib && (is_renamed || has_new_key) || is_renamed && has_new_key)
     }
 
     /// Stores a configuration with the key of the files.
@@ -153,10 +156,10 @@ impl Start {
 
     fn apply_strictly(mut self) -> Result<()> {
         let (old, new) = (Layout::of(&self.stored), &self.conf.proposal.layout);
-        // The first reload changes the timeout, and removes `wait_for_all`.
+        // The first reload changes the timeout, and removes what `without_history` has added.
         let mut wanted = Layout {
             detection_ms: old.detection_ms,
-            wait_for_all: old.wait_for_all || new.wait_for_all,
+            wait_for_all: new.wait_for_all || old.wait_for_all && is_unconfirmed(&self.stored),
             ..new.clone()
         };
         // cmand can run without groupd, which then has not updated the files.
@@ -227,10 +230,10 @@ pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
     let start = Start::read((stored, text))?;
     if start.is_of_another_cluster() {
         // Nothing is set aside for files that cannot replace it.
-        draft(without_fenced)?;
+        draft(true)?;
         tell("corosync's files are those of a new cluster, so this node starts without state\n");
         forget()?;
-        create(without_fenced)
+        create(true)
     } else if start.stored.is_permissive() {
         start.apply_permissively()
     } else {
@@ -277,8 +280,10 @@ pub(super) fn adopt(options: &Options) -> Result<()> {
         "cmand is running; stop the cluster on all nodes first"
     );
     let start = Start::read(config::load_text(config::PATH.as_ref())?)?;
-    let text =
-        without_history(&start.text, &start.conf, !start.stored.is_permissive())?.to_string();
+    let mut edit = without_history(&start.text, &start.conf, !start.stored.is_permissive())?;
+    let version = start.stored.cluster.config_version.saturating_add(1);
+    edit.set_stamp(&local_stamp(version));
+    let text = edit.to_string();
     check_fencing(&start.stored, &parse(&text)?)?;
     start.store(&text)?;
     forget_digest()
@@ -308,11 +313,11 @@ fn check_fencing(old: &Config, new: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Renames a configuration that was made from corosync's files, so that a later migration does not
-/// find the nodes of today. The view number stays, because fencing tokens must continue to grow.
+/// Lets a later migration have other nodes, and renames a configuration that was made from
+/// corosync's files. The view number stays, because fencing tokens must continue to grow.
 pub(crate) fn forget_derived() -> Result<()> {
+    forget_digest()?;
     if std::fs::read_to_string(config::PATH).is_ok_and(|text| text.starts_with(HEAD)) {
-        forget_digest()?;
         retire(&STATE)?;
     }
     Ok(())

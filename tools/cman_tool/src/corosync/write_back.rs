@@ -47,7 +47,7 @@ pub(crate) fn with_write_back<T>(
                 .context(PROXMOX)
         }
         Err(_) if is_running => Ok(()),
-        Err(_) => Local::standard().restore_conf(&new).map(drop),
+        Err(_) => Local::standard().restore_conf(&new, true).map(drop),
     };
     result.and_then(|it| {
         written

@@ -27,13 +27,17 @@ impl Files {
         self.cluster.to_string().repeat(256)
     }
 
+    pub(crate) fn is_two_node(&self) -> bool {
+        self.version.is_none() && self.votes.values().eq(&[1, 1])
+    }
+
     pub(crate) fn conf(&self) -> String {
         let Self { cluster, token, .. } = self;
         let version = self
             .version
             .map(|it| format!("config_version: {it}\n"))
             .unwrap_or_default();
-        let two_node = u8::from(self.version.is_none() && self.votes.values().eq(&[1, 1]));
+        let two_node = u8::from(self.is_two_node());
         let mut text = format!(
             "totem {{\nversion: 2\ncluster_name: c{cluster}\nsecauth: on\ntoken: {token}\n\
              token_coefficient: 100\n{version}}}\nlogging {{\nto_syslog: yes\n}}\n\

@@ -2,6 +2,7 @@
 //! Applies each step to both clusters. Every tolerated difference is in `docs/pacemaker.md`.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use std::time::Instant;
@@ -9,6 +10,7 @@ use std::time::Instant;
 use crate::administrator::Action;
 use crate::administrator::Files;
 use crate::administrator::MACHINES;
+use crate::administrator::RELOAD;
 use crate::rack::Rack;
 use crate::rack::Ring;
 use crate::rack::shell;
@@ -24,6 +26,8 @@ pub(crate) struct Comparison {
     corosync: Rack,
     conclave: Rack,
     files: BTreeMap<u8, Files>,
+    /// The nodes that have reloaded `two_node` without quorum, and so wait for their peer.
+    waiting: BTreeSet<u8>,
 }
 
 impl Comparison {
@@ -38,6 +42,7 @@ impl Comparison {
             corosync,
             conclave,
             files: BTreeMap::new(),
+            waiting: BTreeSet::new(),
         }
     }
 
@@ -61,11 +66,24 @@ impl Comparison {
                     nodes.iter().for_each(|it| rack.power_on(*it));
                 }
             }
-            Action::Run(nodes, line) => self.run(nodes, line)?,
+            Action::Run(nodes, line) => {
+                self.note_waiting(nodes, line);
+                self.run(nodes, line)?;
+            }
             Action::Upgrade(node) => self.conclave.install(*node, None),
             Action::Compare => return self.compare(),
         }
         Ok(String::new())
+    }
+
+    fn note_waiting(&mut self, nodes: &[u8], line: &str) {
+        let reloads = |id: &u8| line == RELOAD && self.files[id].is_two_node();
+        self.waiting.extend(nodes.iter().copied().filter(reloads));
+        if !self.waiting.is_empty() {
+            let rings = self.conclave.rings();
+            self.waiting
+                .retain(|id| rings.get(id).is_some_and(|it| !it.is_quorate));
+        }
     }
 
     fn run(&self, nodes: &[u8], line: &str) -> Result<(), String> {
@@ -134,7 +152,8 @@ impl Comparison {
                 && self.files[it].version < self.files.values().filter_map(|it| it.version).max()
         };
         let is_short = expected.members.iter().any(|it| !own.members.contains(it));
-        if expected.is_quorate && (!own.is_quorate || is_short) {
+        let may_wait = self.waiting.contains(&id) && expected.members == [id];
+        if expected.is_quorate && !may_wait && (!own.is_quorate || is_short) {
             Some("stays down")
         } else if own
             .members

@@ -18,6 +18,7 @@ use crate::kmod::Kind;
 use crate::kmod::Request;
 use crate::licences;
 use crate::paths::Layout;
+use crate::reference;
 use crate::report::Tally;
 use crate::rules;
 use crate::run;
@@ -41,6 +42,7 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
     tally.check("formatting", formatting(layout));
     tally.check("rules", rules::violations(layout).and_then(none_of));
     tally.check("licences", licences::violations(layout).and_then(none_of));
+    tally.check("reference", reference::violations(layout).and_then(none_of));
     if !args.quick {
         tally.check("clippy", clippy(layout, args.full));
     }

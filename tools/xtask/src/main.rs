@@ -41,6 +41,7 @@ mod nodes;
 mod paths;
 mod payload;
 mod programs;
+mod reference;
 mod released;
 mod report;
 mod root;
@@ -126,6 +127,8 @@ enum Command {
     Rpm,
     /// Print the licence notices of the crates that the packaged programs link.
     Notices,
+    /// Generate docs/reference from the manual pages.
+    Reference,
     /// Run a cluster of three nodes on loopback; needs no root and no virtual machine.
     Try(trial::Args),
     /// Make Debian packages, in target/deb/out.
@@ -281,6 +284,7 @@ fn dispatch(layout: Layout, command: Command) -> anyhow::Result<()> {
                 },
             )
         }
+        Command::Reference => reference::write(&layout),
         Command::Headers => {
             headers::check(&layout, &setup::run(&layout, setup::Options::default())?)
         }

@@ -10,7 +10,6 @@ use std::time::Instant;
 use crate::administrator::Action;
 use crate::administrator::Files;
 use crate::administrator::MACHINES;
-use crate::administrator::RELOAD;
 use crate::rack::Rack;
 use crate::rack::Ring;
 use crate::rack::shell;
@@ -26,7 +25,7 @@ pub(crate) struct Comparison {
     corosync: Rack,
     conclave: Rack,
     files: BTreeMap<u8, Files>,
-    /// The nodes that have reloaded `two_node` without quorum, and so wait for their peer.
+    /// The nodes that have been alone since their file turned `two_node` on. They wait for a peer.
     waiting: BTreeSet<u8>,
 }
 
@@ -53,7 +52,10 @@ impl Comparison {
             Action::Write(nodes, files) => {
                 for id in nodes {
                     racks.iter().for_each(|it| it.write(*id, files));
-                    self.files.insert(*id, files.clone());
+                    let old = self.files.insert(*id, files.clone());
+                    if files.is_two_node() && old.is_some_and(|it| !it.is_two_node()) {
+                        self.waiting.insert(*id);
+                    }
                 }
             }
             Action::PowerOff(nodes) => {
@@ -67,7 +69,7 @@ impl Comparison {
                 }
             }
             Action::Run(nodes, line) => {
-                self.note_waiting(nodes, line);
+                self.end_waits();
                 self.run(nodes, line)?;
             }
             Action::Upgrade(node) => self.conclave.install(*node, None),
@@ -76,13 +78,11 @@ impl Comparison {
         Ok(String::new())
     }
 
-    fn note_waiting(&mut self, nodes: &[u8], line: &str) {
-        let reloads = |id: &u8| line == RELOAD && self.files[id].is_two_node();
-        self.waiting.extend(nodes.iter().copied().filter(reloads));
+    fn end_waits(&mut self) {
         if !self.waiting.is_empty() {
             let rings = self.conclave.rings();
             self.waiting
-                .retain(|id| rings.get(id).is_some_and(|it| !it.is_quorate));
+                .retain(|id| rings.get(id).is_some_and(|it| it.members == [*id]));
         }
     }
 
@@ -152,7 +152,8 @@ impl Comparison {
                 && self.files[it].version < self.files.values().filter_map(|it| it.version).max()
         };
         let is_short = expected.members.iter().any(|it| !own.members.contains(it));
-        let may_wait = self.waiting.contains(&id) && expected.members == [id];
+        let may_wait =
+            self.waiting.contains(&id) && self.files[&id].is_two_node() && expected.members == [id];
         if expected.is_quorate && !may_wait && (!own.is_quorate || is_short) {
             Some("stays down")
         } else if own

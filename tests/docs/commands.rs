@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Compares the command lines in a page with the programs' help. Only `--help` is ever run.
 
+use std::collections::BTreeMap;
 use std::process::Command;
+use std::sync::Mutex;
 
 use crate::page::Page;
 
@@ -21,8 +23,8 @@ const PROGRAMS: [(&str, &str); 12] = [
     ("dlm_controld -", "dlm_controld"),
 ];
 
-/// Commands of the stock tools, which the migration guide mentions.
-const STOCK: [&str; 1] = ["dlm_tool fence_ack"];
+/// Commands of the stock tools, which the manual mentions.
+const STOCK: [&str; 2] = ["dlm_tool fence_ack", "dlm_controld -s 0"];
 
 /// The commands and options in a page that its programs do not have.
 pub(crate) fn unknown(page: &Page) -> Vec<String> {
@@ -91,6 +93,15 @@ fn first_unknown(line: &str) -> Option<&str> {
 }
 
 fn help_of(path: &[&str]) -> String {
+    static KNOWN: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+    let mut known = KNOWN.lock().expect("no test has failed");
+    known
+        .entry(path.join(" "))
+        .or_insert_with(|| ask(path))
+        .clone()
+}
+
+fn ask(path: &[&str]) -> String {
     let output = Command::new(lab::built_in_workspace(path[0]))
         .args(&path[1..])
         .arg("--help")

@@ -124,8 +124,8 @@ impl Local {
         Ok(Reading { conf, key: key? })
     }
 
-    /// Makes `corosync.conf` mean this configuration. An original is kept beside it. A node that has
-    /// missed a change does not know the `config_version` of the other nodes' files.
+    /// Makes `corosync.conf` mean this configuration. An original is kept beside it. A node that
+    /// has missed a change does not know the `config_version` of the other nodes' files.
     pub(super) fn restore_conf(&self, config: &Config, knows_version: bool) -> Result<Conf> {
         let layout = Layout::of(config);
         let base = match self.load(Some(config)) {

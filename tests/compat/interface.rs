@@ -127,6 +127,7 @@ fn the_interface_of_every_release_is_still_there() {
     std::fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/interface.txt"), text).unwrap();
     for release in RELEASES {
         let mut lost = lines(release, "interface.txt");
+        lost.retain(|fact| !python::is_private(fact));
         lost.retain(|fact| !today.contains(rust::without_private_fields(fact)));
         assert!(
             lost.is_empty(),

@@ -8,13 +8,17 @@ use std::path::PathBuf;
 use super::rust;
 use crate::read;
 
-/// A module with this name exists only for the fuzz targets, and is not part of the interface.
-const FUZZING: &str = "fuzzing";
+/// These modules exist for the fuzz targets and the Python module, and are no interface.
+const HIDDEN: [&str; 2] = ["fuzzing", "steps"];
 
 /// The Rust files of a directory, or of a module with its submodules.
 pub(super) fn files(path: &Path) -> Vec<PathBuf> {
     let own = Some(path.with_extension("rs")).filter(|file| file.is_file());
-    let own = own.filter(|file| !file.with_extension("").ends_with(FUZZING));
+    let own = own.filter(|file| {
+        !HIDDEN
+            .iter()
+            .any(|it| file.with_extension("").ends_with(it))
+    });
     let below = path.with_extension("").read_dir().into_iter().flatten();
     let mut all = Vec::from_iter(own);
     all.extend(below.flat_map(|entry| files(&entry.unwrap().path())));
@@ -32,7 +36,7 @@ pub(super) fn api(tree: &Path, path: &str) -> Vec<String> {
 }
 
 fn items(tree: &Path, path: &Path, only: Option<&str>) -> Vec<String> {
-    let is_wanted = |item: &str| item != FUZZING && only.is_none_or(|only| only == item);
+    let is_wanted = |item: &str| !HIDDEN.contains(&item) && only.is_none_or(|only| only == item);
     let mut facts = Vec::new();
     for source in files(path).into_iter().map(read) {
         let own = rust::items(&source).into_iter();
@@ -68,7 +72,7 @@ fn locate(tree: &Path, module: &str) -> Option<PathBuf> {
 fn paths(file: &Path, directory: &Path, module: &str) -> Vec<String> {
     let mut facts = Vec::new();
     let items = rust::items(&read(file)).into_iter();
-    for fact in items.filter(|it| it.item != FUZZING) {
+    for fact in items.filter(|it| !HIDDEN.contains(&it.item.as_str())) {
         let path = format!("{module}::{}", fact.item);
         if fact.text.starts_with("pub mod ") {
             let inner = directory.join(&fact.item);

@@ -25,6 +25,15 @@ pub(super) fn stubs(text: &str) -> Vec<String> {
     facts
 }
 
+/// Whether a fact is about a name with one leading underscore, which no program may use.
+pub(super) fn is_private(fact: &str) -> bool {
+    let subject = fact
+        .strip_prefix("Python: ")
+        .and_then(|it| it.split(' ').nth(1));
+    let mut names = subject.unwrap_or_default().split('.');
+    names.any(|name| name.starts_with('_') && !name.starts_with("__"))
+}
+
 /// Each parameter is a fact of its own, so a function can gain optional ones.
 fn function(text: &str) -> Vec<String> {
     let (name, rest) = text.split_once('(').unwrap();

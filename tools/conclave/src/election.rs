@@ -151,16 +151,16 @@ impl Election {
         self.request("leader", Options::new(mode).with_value())
     }
 
-    fn observe(
+    pub(crate) fn observe<F: Fn(Option<&Leader>) -> bool>(
         &self,
-        is_wanted: impl Fn(Option<&Leader>) -> bool,
-    ) -> impl FnMut() -> Result<Step<Option<Leader>>> {
-        let mut pending = None;
+        is_wanted: F,
+    ) -> impl FnMut() -> Result<Step<Option<Leader>>> + use<F> {
+        let (this, mut pending) = (self.clone(), None);
         move || {
-            self.lockspace.check()?;
+            this.lockspace.check()?;
             let request = match &mut pending {
                 Some(request) => request,
-                None => pending.insert(self.request_value(Mode::ConcurrentRead)?),
+                None => pending.insert(this.request_value(Mode::ConcurrentRead)?),
             };
             let leader = Leader::decode(ready!(request.step()?).value()?);
             pending = None;
@@ -205,7 +205,7 @@ impl Campaign {
         wait::drive(|| self.step()).await
     }
 
-    fn step(&mut self) -> Result<Step<Leadership>> {
+    pub(crate) fn step(&mut self) -> Result<Step<Leadership>> {
         let reason = "the campaign has ended; start a new one";
         let mut stage = self.stage.take().ok_or(Error::Misuse { reason })?;
         let (stage, wake) = loop {
@@ -252,8 +252,8 @@ impl Campaign {
 #[must_use = "dropping the leadership resigns"]
 pub struct Leadership {
     // Released in this order.
-    value: Guard,
-    seat: Guard,
+    pub(crate) value: Guard,
+    pub(crate) seat: Guard,
     token: Option<Token>,
 }
 

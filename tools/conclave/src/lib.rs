@@ -27,6 +27,8 @@ pub mod group;
 mod lock;
 mod paths;
 mod quorum;
+#[doc(hidden)]
+pub mod steps;
 mod token;
 mod wait;
 
@@ -51,3 +53,7 @@ pub use token::Token;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/programming.md")]
 struct Manual;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -61,11 +61,11 @@ impl TokenRequest {
         }
     }
 
-    pub(crate) fn wait(mut self, timeout: Option<Duration>) -> Result<Token> {
+    pub(crate) fn wait(&self, timeout: Option<Duration>) -> Result<Token> {
         let (start, mut line) = (Instant::now(), [0; 256]);
         loop {
             // cmand writes its answer in one piece.
-            match self.0.read(&mut line) {
+            match (&self.0).read(&mut line) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 result => return parse(&line[..result.unwrap_or(0)]),
             }

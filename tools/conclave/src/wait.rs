@@ -22,27 +22,46 @@ use crate::Error;
 use crate::Result;
 
 /// How often a wait checks for what its descriptor does not report, such as a removed lockspace.
-pub(crate) const RECHECK: Duration = Duration::from_millis(250);
+pub const RECHECK: Duration = Duration::from_millis(250);
 
-pub(crate) enum Step<T> {
+/// How far an operation has come.
+pub enum Step<T> {
+    /// It has ended.
     Done(T),
+    /// It must be called again.
     Wait(Wake),
 }
 
-/// When to call an operation again. An earlier call is harmless.
-pub(crate) enum Wake {
+/// When to call an operation again, at the latest after [`RECHECK`]. An earlier call is harmless.
+pub enum Wake {
+    /// When the descriptor is readable or hung up.
     Readable(Arc<dyn AsFd + Send + Sync>),
+    /// When the bell rings.
     Rung(Arc<Bell>),
+    /// After this time.
     After(Duration),
 }
 
 impl Wake {
     pub(crate) const LATER: Self = Self::After(RECHECK);
+
+    /// Blocks until the next call is due, but no longer than `limit`.
+    ///
+    /// # Errors
+    /// [`Error::System`].
+    pub fn wait(&self, limit: Duration) -> Result<()> {
+        match self {
+            Self::Readable(fd) => _ = is_readable(fd.as_fd(), limit.min(RECHECK))?,
+            Self::Rung(bell) => bell.wait(limit.min(RECHECK)),
+            Self::After(pause) => std::thread::sleep(limit.min(*pause)),
+        }
+        Ok(())
+    }
 }
 
 /// Wakes one waiter, which needs no descriptor. A ring before the wait is not lost.
 #[derive(Debug, Default)]
-pub(crate) struct Bell {
+pub struct Bell {
     /// Whether it has rung, and the waiting task.
     state: Mutex<(bool, Option<Waker>)>,
     threads: Condvar,
@@ -61,14 +80,16 @@ impl Bell {
         woken.unwrap_or_else(PoisonError::into_inner).0.0 = false;
     }
 
+    /// Whether it has rung since the last call. The next ring wakes `waker`.
+    pub fn has_rung(&self, waker: &Waker) -> bool {
+        std::mem::replace(&mut *locked(&self.state), (false, Some(waker.clone()))).0
+    }
+
     #[cfg(feature = "tokio")]
     async fn rung(&self) {
-        std::future::poll_fn(|context| {
-            let waiting = (false, Some(context.waker().clone()));
-            match std::mem::replace(&mut *locked(&self.state), waiting) {
-                (true, _) => std::task::Poll::Ready(()),
-                (false, _) => std::task::Poll::Pending,
-            }
+        std::future::poll_fn(|context| match self.has_rung(context.waker()) {
+            true => std::task::Poll::Ready(()),
+            false => std::task::Poll::Pending,
         })
         .await;
     }
@@ -104,12 +125,10 @@ pub(crate) fn block<T>(
         let left = timeout.map_or(Duration::MAX, |timeout| {
             timeout.saturating_sub(start.get_or_insert_with(Instant::now).elapsed())
         });
-        match wake {
-            _ if left.is_zero() => return Err(Error::Timeout),
-            Wake::Readable(fd) => _ = is_readable(fd.as_fd(), left.min(RECHECK))?,
-            Wake::Rung(bell) => bell.wait(left.min(RECHECK)),
-            Wake::After(pause) => std::thread::sleep(left.min(pause)),
+        if left.is_zero() {
+            return Err(Error::Timeout);
         }
+        wake.wait(left)?;
     }
 }
 

@@ -9,7 +9,7 @@ import os
 import sys
 import threading
 
-from ._lock import Lock
+from . import _owner, _waits  # noqa: F401  Loaded now, so that no call has to import them.
 from .conclave import (
     Barrier,
     BarrierBroken,
@@ -22,6 +22,7 @@ from .conclave import (
     InvalidArgument,
     Leader,
     Leadership,
+    Lock,
     LockLost,
     Lockspace,
     Misuse,

@@ -1,25 +1,23 @@
 # SPDX-License-Identifier: MIT OR Apache-2.0
-"""The part of the package that is written in Rust."""
+"""The part of the package that is written in Rust.
+
+A method whose name ends in `_async` behaves like the one without that ending, but lets the event
+loop run.
+"""
 
 from typing import ClassVar, final
 
-from typing_extensions import Self
+from typing_extensions import Self, disjoint_base
 
 __all__ = [
     "Barrier", "BarrierBroken", "Deadlock", "Disconnected", "Election", "Error", "Forked", "Guard",
-    "InvalidArgument", "Leader", "Leadership", "LockLost", "Lockspace", "Misuse", "Mode",
+    "InvalidArgument", "Leader", "Leadership", "Lock", "LockLost", "Lockspace", "Misuse", "Mode",
     "NoDaemon", "NoLockspace", "NoQuorum", "NoToken", "PermissionDenied", "Timeout", "WouldBlock",
-    "_Request", "_disown_locks", "_note_crash",
+    "_disown_locks", "_note_crash",
 ]
 
 def _disown_locks() -> None: ...
 def _note_crash(is_thread: bool) -> None: ...
-
-@final
-class _Request:
-    def wait(self) -> Guard: ...
-    def poll(self) -> Guard | None: ...
-    def cancel(self) -> None: ...
 
 class Error(Exception):
     """The base of this module's exceptions. Each message names the cause and the remedy."""
@@ -60,10 +58,6 @@ class Lockspace:
         continue, and new requests wait.
         """
 
-    def _request(
-        self, name: str | bytes, mode: Mode, patience: float | None, owner: int | None
-    ) -> _Request: ...
-
     def lock(
         self,
         name: str | bytes,
@@ -78,9 +72,73 @@ class Lockspace:
         With blocking=False, raise WouldBlock instead of waiting for other holders.
         """
 
+    async def lock_async(
+        self,
+        name: str | bytes,
+        mode: Mode = ...,
+        *,
+        blocking: bool = True,
+        timeout: float | None = None,
+        owner: int | None = None,
+    ) -> Guard: ...
+
+@disjoint_base
+class Lock:
+    """A cluster lock that is acquired by `with` or `async with`, like threading.Lock.
+
+    Any number of threads and tasks can use one object. They wait for each other as they do for
+    other processes. The lock is not reentrant. The checks and tokens of `held` in
+    `with lock as held` belong to that acquisition, in any thread.
+
+    `timeout` limits how long `with` waits for other holders before it raises Timeout. `owner` is a
+    nonzero number below 2**63 that replaces the thread or task in deadlock detection.
+    """
+
+    def __init__(
+        self,
+        lockspace: Lockspace,
+        name: str | bytes,
+        mode: Mode = ...,
+        *,
+        timeout: float | None = None,
+        owner: int | None = None,
+    ) -> None: ...
+
+    def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
+        """Wait for the lock. Return False only if another holder is in the way.
+
+        A recovery of the cluster is always waited for. A timeout of -1 means None.
+        """
+
+    def release(self) -> None:
+        """Release the lock. Raise NoQuorum or LockLost if it could not be trusted any more."""
+
+    def locked(self) -> bool:
+        """Whether a thread or task has acquired this object."""
+
+    def check(self) -> None:
+        """Raise NoQuorum, LockLost, Forked or Misuse unless the lock can be trusted now."""
+
+    def token(self, timeout: float | None = None) -> int:
+        """Get a fencing token for an exclusive lock. Each call returns a greater one."""
+
+    def wait_lost(self, timeout: float | None = None) -> bool:
+        """Return True as soon as check() would raise, or False at the timeout."""
+
+    async def acquire_async(self, blocking: bool = True, timeout: float | None = None) -> bool: ...
+    async def release_async(self) -> None: ...
+    async def token_async(self, timeout: float | None = None) -> int: ...
+    async def wait_lost_async(self, timeout: float | None = None) -> bool: ...
+    def __enter__(self) -> Self: ...
+    def __exit__(self, *exception: object) -> None: ...
+    async def __aenter__(self) -> Self: ...
+    async def __aexit__(self, *exception: object) -> None: ...
+    def __eq__(self, other: object, /) -> bool: ...
+    def __hash__(self) -> int: ...
+
 @final
 class Guard:
-    """A granted lock. Its one `with` block releases it, and so does the end of its last reference."""
+    """A granted lock for one `with` block. Dropping it releases the lock, with a warning."""
 
     def check(self) -> None:
         """Raise NoQuorum, LockLost, Forked or Misuse unless the lock can be trusted now."""
@@ -94,8 +152,13 @@ class Guard:
     def release(self) -> None:
         """Release the lock, unless it is already released or belongs to the parent process."""
 
+    async def release_async(self) -> None: ...
+    async def token_async(self, timeout: float | None = None) -> int: ...
+    async def wait_lost_async(self, timeout: float | None = None) -> bool: ...
     def __enter__(self) -> Self: ...
     def __exit__(self, *exception: object) -> None: ...
+    async def __aenter__(self) -> Self: ...
+    async def __aexit__(self, *exception: object) -> None: ...
 
 @final
 class Election:
@@ -110,6 +173,12 @@ class Election:
 
     def wait_changed(self, known: Leader | None, timeout: float | None = None) -> Leader | None:
         """Wait until the leader differs from `known`, and return it."""
+
+    async def campaign_async(self, id: str, timeout: float | None = None) -> Leadership: ...
+    async def leader_async(self, timeout: float | None = None) -> Leader | None: ...
+    async def wait_changed_async(
+        self, known: Leader | None, timeout: float | None = None
+    ) -> Leader | None: ...
 
 @final
 class Leader:
@@ -129,8 +198,12 @@ class Leadership:
     def check(self) -> None: ...
     def wait_lost(self, timeout: float | None = None) -> bool: ...
     def resign(self) -> None: ...
+    async def resign_async(self) -> None: ...
+    async def wait_lost_async(self, timeout: float | None = None) -> bool: ...
     def __enter__(self) -> Self: ...
     def __exit__(self, *exception: object) -> None: ...
+    async def __aenter__(self) -> Self: ...
+    async def __aexit__(self, *exception: object) -> None: ...
 
 @final
 class Barrier:
@@ -146,6 +219,7 @@ class Barrier:
         call resumes the wait.
         """
 
+    async def wait_async(self, timeout: float | None = None) -> int: ...
     def leave(self) -> None: ...
     def fail(self) -> None:
         """Depart as a failed member, so that the others get BarrierBroken."""

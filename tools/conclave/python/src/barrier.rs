@@ -8,19 +8,23 @@ use std::sync::Weak;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::thread::ThreadId;
+use std::time::Instant;
 
 use conclave::Error;
 use conclave::group;
 use conclave::group::Membership;
+use conclave::steps;
 use parking_lot::Mutex;
 use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 
+use crate::call;
+use crate::call::ANSWER_TIME;
+use crate::call::Call;
+use crate::call::Reply;
 use crate::error::Result;
 use crate::slot::Slot;
-use crate::wait::REPEATED;
-use crate::wait::RESUMED;
 
 /// The program is exiting because of an uncaught exception.
 static HAS_CRASHED: AtomicBool = AtomicBool::new(false);
@@ -35,9 +39,35 @@ thread_local! {
 
 struct Member {
     slot: Slot<group::Barrier>,
-    /// The thread that has created it, or last waited on it. Locked during a wait, because two
-    /// threads would otherwise share one arrival.
+    /// The thread that has created it, or last waited on it.
     user: Mutex<ThreadId>,
+    is_waiting: AtomicBool,
+}
+
+/// The only wait of a member. Two would share one arrival.
+struct Turn(Arc<Member>);
+
+impl Turn {
+    fn take(member: &Arc<Member>) -> conclave::Result<Self> {
+        if member.is_waiting.swap(true, Ordering::Relaxed) {
+            let reason =
+                "another thread or task is waiting as this member; create a Barrier for each";
+            return Err(Error::Misuse { reason });
+        }
+        *member.user.lock() = std::thread::current().id();
+        note_use(member);
+        Ok(Self(member.clone()))
+    }
+
+    fn step(&self) -> conclave::Result<steps::Step<u64>> {
+        self.0.slot.with(steps::barrier)
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.0.is_waiting.store(false, Ordering::Relaxed);
+    }
 }
 
 fn note_use(member: &Arc<Member>) {
@@ -56,7 +86,7 @@ pub(crate) fn _note_crash(py: Python<'_>, is_thread: bool) {
     HAS_THREAD_CRASHED.set(true);
     let this = std::thread::current().id();
     for member in USED.take().iter().filter_map(Weak::upgrade) {
-        if member.user.try_lock().is_some_and(|user| *user == this) {
+        if *member.user.lock() == this {
             py.detach(|| member.slot.take().map(Membership::fail));
         }
     }
@@ -92,24 +122,31 @@ impl Barrier {
     #[new]
     #[pyo3(signature = (name, size, timeout = None))]
     fn new(py: Python<'_>, name: &str, size: u32, timeout: Option<f64>) -> Result<Self> {
-        let member = REPEATED.run(py, timeout, |it| group::Barrier::join(name, size, it))?;
+        let (start, timeout) = (Instant::now(), call::duration(timeout)?);
+        let member = loop {
+            let left = timeout.saturating_sub(start.elapsed());
+            match py.detach(|| group::Barrier::join(name, size, Some(left.min(ANSWER_TIME)))) {
+                Err(Error::Timeout) if left > ANSWER_TIME => py.check_signals()?,
+                result => break result?,
+            }
+        };
         let member = Arc::new(Member {
             slot: Slot::new(member),
             user: Mutex::new(std::thread::current().id()),
+            is_waiting: AtomicBool::new(false),
         });
         note_use(&member);
         Ok(Self(member))
     }
 
     #[pyo3(signature = (timeout = None))]
-    fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> Result<u64> {
-        let reason = "another thread is waiting as this member; create a Barrier for each thread";
-        let mut user = self.0.user.try_lock().ok_or(Error::Misuse { reason })?;
-        *user = std::thread::current().id();
-        note_use(&self.0);
-        RESUMED.run(py, timeout, |it| {
-            self.0.slot.with_mut(|member| member.wait(it))
-        })
+    fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
+        self.arrive(timeout)?.block(py)
+    }
+
+    #[pyo3(signature = (timeout = None))]
+    fn wait_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
+        self.arrive(timeout)?.coroutine(py)
     }
 
     fn leave(&self, py: Python<'_>) {
@@ -130,6 +167,14 @@ impl Barrier {
             true => self.leave(exception.py()),
             false => self.fail(exception.py()),
         }
+    }
+}
+
+impl Barrier {
+    fn arrive(&self, timeout: Option<f64>) -> Result<Call> {
+        let (timeout, turn) = (call::duration(timeout)?, Turn::take(&self.0)?);
+        let step = move || turn.step();
+        Ok(Call::new(timeout, step, |round| Ok(round?)))
     }
 }
 

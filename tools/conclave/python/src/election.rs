@@ -3,67 +3,103 @@
 
 use conclave::Error;
 use conclave::Token;
+use conclave::steps;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 
-use crate::error::Failure;
+use crate::call;
+use crate::call::Call;
+use crate::call::Reply;
 use crate::error::Result;
-use crate::lock::Lockspace;
-use crate::slot::Slot;
-use crate::usage::Usage;
-use crate::wait;
-use crate::wait::ANSWER_TIME;
-use crate::wait::REPEATED;
-use crate::wait::RESUMED;
+use crate::held::Scoped;
+use crate::lockspace;
+use crate::lockspace::Lockspace;
 
 /// Elects one leader among the processes that use the same lockspace and name.
 #[pyclass(module = "conclave", frozen)]
-pub(crate) struct Election(conclave::Election);
+pub(crate) struct Election {
+    lockspace: Py<Lockspace>,
+    name: String,
+}
 
 #[pymethods]
 impl Election {
     #[new]
-    fn new(lockspace: &Lockspace, name: &str) -> Result<Self> {
-        Ok(Self(conclave::Election::new(&lockspace.0, name)?))
+    fn new(py: Python<'_>, lockspace: Py<Lockspace>, name: String) -> Result<Self> {
+        let this = Self { lockspace, name };
+        this.own(py).map(|_| this)
     }
 
     #[pyo3(signature = (id, timeout = None))]
-    fn campaign(&self, py: Python<'_>, id: &str, timeout: Option<f64>) -> Result<Leadership> {
-        let mut campaign = match timeout.map(wait::duration).transpose()? {
-            Some(short) if short.as_secs_f64() < ANSWER_TIME => self.0.try_campaign(id, short)?,
-            Some(_) | None => self.0.campaign(id)?,
-        };
-        let timeout = timeout.map(|timeout| timeout.max(ANSWER_TIME));
-        let term = match RESUMED.run(py, timeout, |it| campaign.wait(it)) {
-            Err(Failure::Library(Error::WouldBlock)) => return Err(Error::Timeout.into()),
-            result => result?,
-        };
-        Ok(Leadership {
-            token: term.token().map(Token::get),
-            term: Slot::new(term),
-            usage: Usage::new(
-                c"a leader has resigned because its term was dropped unused; use `with`",
-            ),
-        })
+    fn campaign(&self, py: Python<'_>, id: String, timeout: Option<f64>) -> Reply {
+        self.start(py, id, timeout)?.block(py)
+    }
+
+    #[pyo3(signature = (id, timeout = None))]
+    fn campaign_async(&self, py: Python<'_>, id: String, timeout: Option<f64>) -> Reply {
+        self.start(py, id, timeout)?.coroutine(py)
     }
 
     #[pyo3(signature = (timeout = None))]
-    fn leader(&self, py: Python<'_>, timeout: Option<f64>) -> Result<Option<Leader>> {
-        let leader = REPEATED.run(py, timeout, |it| self.0.leader(it))?;
-        Ok(leader.map(Leader))
+    fn leader(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
+        self.observe(py, |_| true, timeout)?.block(py)
+    }
+
+    #[pyo3(signature = (timeout = None))]
+    fn leader_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
+        self.observe(py, |_| true, timeout)?.coroutine(py)
     }
 
     #[pyo3(signature = (known, timeout = None))]
-    fn wait_changed(
+    fn wait_changed(&self, py: Python<'_>, known: Option<&Leader>, timeout: Option<f64>) -> Reply {
+        self.observe(py, differs_from(known), timeout)?.block(py)
+    }
+
+    #[pyo3(signature = (known, timeout = None))]
+    fn wait_changed_async(
         &self,
         py: Python<'_>,
         known: Option<&Leader>,
         timeout: Option<f64>,
-    ) -> Result<Option<Leader>> {
-        let known = known.map(|leader| &leader.0);
-        let leader = REPEATED.run(py, timeout, |it| self.0.wait_changed(known, it))?;
-        Ok(leader.map(Leader))
+    ) -> Reply {
+        self.observe(py, differs_from(known), timeout)?
+            .coroutine(py)
     }
+}
+
+impl Election {
+    fn own(&self, py: Python<'_>) -> Result<conclave::Election> {
+        let lockspace = self.lockspace.get().own(py)?;
+        Ok(conclave::Election::new(&lockspace, &self.name)?)
+    }
+
+    fn start(&self, py: Python<'_>, id: String, timeout: Option<f64>) -> Result<Call> {
+        let (election, (patience, timeout)) = (self.own(py)?, lockspace::divide(timeout)?);
+        let submit = move || election.try_campaign(&id, patience);
+        let step = call::lazily(submit, steps::campaign);
+        Ok(Call::new(timeout, step, |result| match result {
+            Err(Error::WouldBlock) => Err(Error::Timeout.into()),
+            result => Ok(Leadership::new(result?)),
+        }))
+    }
+
+    fn observe(
+        &self,
+        py: Python<'_>,
+        is_wanted: impl Fn(Option<&conclave::Leader>) -> bool + Send + 'static,
+        timeout: Option<f64>,
+    ) -> Result<Call> {
+        Ok(Call::new(
+            call::duration(timeout)?,
+            steps::observe(&self.own(py)?, is_wanted),
+            |leader| Ok(leader?.map(Leader)),
+        ))
+    }
+}
+
+fn differs_from(known: Option<&Leader>) -> impl Fn(Option<&conclave::Leader>) -> bool + use<> {
+    let known = known.map(|leader| leader.0.clone());
+    move |leader| leader != known.as_ref()
 }
 
 /// A leader, as an observer sees it.
@@ -91,52 +127,61 @@ impl Leader {
 /// A leader's term.
 #[pyclass(module = "conclave", frozen)]
 pub(crate) struct Leadership {
-    term: Slot<conclave::Leadership>,
+    term: Scoped,
+    #[pyo3(get)]
     token: Option<u64>,
-    usage: Usage,
 }
 
 impl Leadership {
-    fn used(&self) -> &Slot<conclave::Leadership> {
-        self.usage.note();
-        &self.term
+    fn new(term: conclave::Leadership) -> Self {
+        let warning = c"a leader has resigned because its term was dropped unused by `with` or \
+            resign(); keep the term for as long as you lead";
+        Self {
+            token: term.token().map(Token::get),
+            term: Scoped::new(steps::guards(term), warning),
+        }
     }
 }
 
 #[pymethods]
 impl Leadership {
-    #[getter]
-    fn token(&self) -> Option<u64> {
-        self.usage.note();
-        self.token
-    }
-
-    fn check(&self, py: Python<'_>) -> Result<()> {
-        Ok(py.detach(|| self.used().with(conclave::Leadership::check))?)
+    fn check(&self) -> Result<()> {
+        self.term.held.check()
     }
 
     #[pyo3(signature = (timeout = None))]
-    fn wait_lost(&self, py: Python<'_>, timeout: Option<f64>) -> Result<bool> {
-        wait::is_lost(py, timeout, |it| {
-            self.used().with(|term| Ok(term.wait_lost(it)))
-        })
+    fn wait_lost(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
+        self.term.held.wait_lost(timeout)?.block(py)
     }
 
-    fn resign(&self, py: Python<'_>) -> Result<()> {
-        Ok(py.detach(|| self.used().take().map_or(Ok(()), |term| term.check()))?)
+    #[pyo3(signature = (timeout = None))]
+    fn wait_lost_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
+        self.term.held.wait_lost(timeout)?.coroutine(py)
     }
 
-    fn __enter__(this: Bound<'_, Self>) -> Result<Bound<'_, Self>> {
-        let term = this.get();
-        term.usage.enter()?;
-        term.check(this.py())
-            .inspect_err(|_| drop(term.resign(this.py())))?;
-        Ok(this)
+    fn resign(&self, py: Python<'_>) -> Reply {
+        self.term.held.release().block(py)
+    }
+
+    fn resign_async(&self, py: Python<'_>) -> Reply {
+        self.term.held.release().coroutine(py)
+    }
+
+    fn __enter__(this: Py<Self>) -> Result<Py<Self>> {
+        this.get().term.enter().map(|()| this)
     }
 
     #[pyo3(signature = (*exception))]
-    fn __exit__(&self, exception: &Bound<'_, PyTuple>) -> Result<()> {
-        self.used().fail_on(exception);
-        self.resign(exception.py())
+    fn __exit__(&self, exception: &Bound<'_, PyTuple>) -> Reply {
+        self.term.held.exit(exception).block(exception.py())
+    }
+
+    fn __aenter__(this: Py<Self>, py: Python<'_>) -> Reply {
+        Call::ready(Self::__enter__(this)?).awaitable(py)
+    }
+
+    #[pyo3(signature = (*exception))]
+    fn __aexit__(&self, exception: &Bound<'_, PyTuple>) -> Reply {
+        self.term.held.exit(exception).awaitable(exception.py())
     }
 }

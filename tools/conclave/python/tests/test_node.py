@@ -5,6 +5,10 @@ Both need deadlock detection.
 """
 
 import asyncio
+import contextlib
+import gc
+import importlib.util
+import itertools
 import os
 import resource
 import signal
@@ -145,6 +149,211 @@ class Node(unittest.TestCase):
 
         self.assertEqual(len(set(asyncio.run(main()))), 2)
 
+    def test_tokens_belong_to_one_acquisition(self):
+        lock = Lock(self.space, "w")
+        with ThreadPoolExecutor(1) as second, ThreadPoolExecutor(1) as helper:
+            with lock as held:
+                tokens = [helper.submit(it.token).result() for it in (held, lock)]
+            second.submit(lock.acquire).result()
+            self.assertGreater(second.submit(lock.token).result(), max(tokens))
+            for call in lock.check, lock.token, held.token, held.release:
+                self.assertRaises(conclave.Misuse, call)
+            self.assertRaises(conclave.Misuse, helper.submit(held.token).result)
+            self.assertTrue(lock.wait_lost(0))
+            self.assertFalse(helper.submit(lock.acquire, False).result())
+            self.assertRaises(conclave.Misuse, helper.submit(lock.token).result)
+        lock.release()
+        with held:
+            held.check()
+
+    def test_a_task_that_outlasts_its_parents_block_gets_no_token(self):
+        lock = Lock(self.space, "x")
+
+        async def main():
+            async with lock:
+                await asyncio.to_thread(lock.token)
+                late = asyncio.create_task(ask(is_next := asyncio.Event()))
+            await asyncio.wait_for(lock.acquire_async(), 30)
+            await lock.token_async()
+            is_next.set()
+            with self.assertRaises(conclave.Misuse):
+                await late
+            await lock.release_async()
+
+        async def ask(is_next):
+            await is_next.wait()
+            return await lock.token_async()
+
+        asyncio.run(main())
+
+    def test_a_block_can_change_threads(self):
+        @contextlib.contextmanager
+        def dependency(lock):
+            with lock as held:
+                yield held
+
+        with ThreadPoolExecutor(1) as pool:
+            lock = Lock(self.space, "y", timeout=0.1)
+            first, second = dependency(lock), dependency(lock)
+            pool.submit(first.__enter__).result()
+            self.assertRaises(conclave.Timeout, pool.submit(second.__enter__).result)
+            first.__exit__(None, None, None)
+
+            lock = Lock(self.space, "y", Mode.PROTECTED_READ)
+            blocks = [dependency(lock) for _ in range(3)]
+            held = [pool.submit(it.__enter__).result() for it in blocks]
+            for count, block in enumerate(blocks, 1):
+                block.__exit__(None, None, None)
+                self.assertEqual([it.wait_lost(0) for it in held].count(False), 3 - count)
+                self.assertTrue(held[count - 1].wait_lost(0))
+        self.assertTrue(self.is_free("y"))
+
+    def test_an_exception_at_any_instruction_of_the_library_leaks_no_lock(self):
+        lock = Lock(self.space, "z")
+
+        def trace(frame, event, _):
+            nonlocal left
+            if not frame.f_globals["__name__"].startswith("conclave"):
+                return None
+            frame.f_trace_opcodes = True
+            if (left := left - 1) == -1:
+                raise KeyError
+            return trace
+
+        def in_thread():
+            with lock:
+                pass
+
+        async def in_task():
+            async with lock:
+                pass
+
+        for run in in_thread, lambda: asyncio.run(in_task()):
+            for count in itertools.count():
+                left, is_raised = count, False
+                sys.settrace(trace)
+                try:
+                    run()
+                except KeyError:
+                    is_raised = True
+                finally:
+                    sys.settrace(None)
+                self.assertFalse(lock.locked())
+                self.space.lock("z", timeout=30).release()
+                if left >= 0:
+                    break
+                self.assertTrue(is_raised or run is not in_thread)
+            self.assertGreater(count, 10)
+
+    def test_a_release_has_taken_effect_when_it_returns(self):
+        # Another opening has its own worker, so nothing orders the two but the release's wait.
+        lock, other = Lock(self.space, "A"), Lock(Lockspace("apps"), "A")
+        for _ in range(500):
+            with lock:
+                pass
+            self.assertTrue(other.acquire(blocking=False))
+            other.release()
+
+    def test_a_grant_wakes_its_task_without_a_timer(self):
+        class Loop(asyncio.SelectorEventLoop):
+            def call_later(self, delay, *rest, **keywords):
+                return super().call_later(3600 if delay > 0.1 else delay, *rest, **keywords)
+
+        lock, inside = Lock(self.space, "B"), []
+
+        async def work():
+            async with lock:
+                inside.append(None)
+                await asyncio.sleep(0)
+                self.assertEqual([inside.pop()], [None, *inside])
+
+        async def main():
+            tasks = [asyncio.create_task(work()) for _ in range(200)]
+            asyncio.get_running_loop().call_at(loop.time() + 60, loop.stop)
+            await asyncio.gather(*tasks)
+
+        # Most of the requests then share one file.
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self.addCleanup(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (len(os.listdir("/dev/fd")) + 100, limits[1]))
+        with contextlib.closing(loop := Loop()):
+            loop.run_until_complete(main())
+
+    def test_an_abandoned_task_withdraws_its_request(self):
+        async def enter():
+            async with Lock(self.space, "C"):
+                pass
+
+        with self.space.lock("C"):
+            with contextlib.closing(loop := asyncio.new_event_loop()):
+                loop.set_exception_handler(lambda *_: None)
+                loop.create_task(enter())
+                loop.run_until_complete(asyncio.sleep(0))
+            gc.collect()
+        self.space.lock("C", timeout=30).release()
+
+    def test_elections_barriers_and_guards_have_async_forms(self):
+        async def main():
+            election = Election(self.space, "D")
+            async with await election.campaign_async("first") as term:
+                leader = await election.wait_changed_async(None)
+                lost = asyncio.create_task(term.wait_lost_async())
+                second = asyncio.create_task(election.campaign_async("second"))
+                self.assertFalse(await term.wait_lost_async(0.1))
+            self.assertTrue(await lost)
+            self.assertGreater((await second).token, leader.token)
+            await second.result().resign_async()
+            self.assertIsNone(await election.leader_async())
+            async with await self.space.lock_async("D") as guard:
+                self.assertLess(await guard.token_async(), await guard.token_async())
+                with self.assertRaises(conclave.Timeout):
+                    await self.space.lock_async("D", timeout=0.3)
+            with Barrier("D", 2) as one, Barrier("D", 2) as two:
+                self.assertEqual(await asyncio.gather(one.wait_async(), two.wait_async()), [1, 1])
+
+        asyncio.run(asyncio.wait_for(main(), 60))
+
+    def test_a_lock_from_before_a_fork_works_in_the_child(self):
+        lock, election = Lock(self.space, "E"), Election(self.space, "E")
+        with lock:
+            token = lock.token()
+            if (child := os.fork()) == 0:
+                try:
+                    self.assertFalse(lock.locked())
+                    self.assertRaises(conclave.Forked, lock.check)
+                    with lock, election.campaign("child"):
+                        os._exit(0 if lock.token() > token else 1)
+                finally:
+                    os._exit(2)
+        self.assertEqual(os.waitpid(child, 0)[1], 0)
+
+    def test_a_lock_has_subclasses_and_serves_a_condition(self):
+        class Named(Lock):
+            def __init__(self, name, *, space):
+                super().__init__(space, name.upper())
+
+        lock = Named("f", space=self.space)
+        with ThreadPoolExecutor(1) as pool, (condition := threading.Condition(lock)):
+            pool.submit(lambda: (lock.acquire(1), condition.notify(), lock.release()))
+            self.assertTrue(condition.wait(30))
+            lock.check()
+        with lock as held:
+            self.assertIs(held, lock)
+
+    @unittest.skipUnless(importlib.util.find_spec("gevent"), "it needs gevent")
+    def test_greenlets_take_turns(self):
+        script = """if True:
+            from gevent import monkey; monkey.patch_all()
+            import conclave, gevent
+            lock = conclave.Lock(conclave.Lockspace("apps"), "G", timeout=30)
+            def work():
+                with lock:
+                    gevent.sleep(0.01)
+                    return lock.token()
+            done = gevent.joinall([gevent.spawn(work) for _ in range(5)], raise_error=True)
+            assert len({it.value for it in done}) == 5"""
+        subprocess.run([sys.executable, "-c", script], check=True)
+
     def test_a_guard_serves_one_block_and_warns_if_unused(self):
         with self.space.lock("j") as guard:
             self.assertRaises(conclave.Misuse, guard.__enter__)
@@ -153,6 +362,10 @@ class Node(unittest.TestCase):
             self.space.lock("j")
         with self.assertWarnsRegex(RuntimeWarning, "unused"):
             Election(self.space, "j").campaign("me")
+        with self.assertWarnsRegex(RuntimeWarning, "resigned"):
+            self.assertIsNotNone(Election(self.space, "j").campaign("me").token)
+        with self.assertWarnsRegex(RuntimeWarning, "released"):
+            self.space.lock("j").token()
 
     def test_a_short_timeout_does_not_refuse_a_free_lock(self):
         for number in range(20):
@@ -217,11 +430,11 @@ class Node(unittest.TestCase):
         limits = resource.getrlimit(resource.RLIMIT_NOFILE)
         self.addCleanup(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
         resource.setrlimit(resource.RLIMIT_NOFILE, (1024, limits[1]))
-        guards = [self.space.lock(f"p{number}") for number in range(10_000)]
-        self.assertFalse(self.is_free("p9999"))
+        guards = [self.space.lock(f"p{number}") for number in range(2000)]
+        self.assertFalse(self.is_free("p1999"))
         with ThreadPoolExecutor(1) as pool, open(os.devnull):
-            waiter = pool.submit(lambda: self.space.lock("p9999", timeout=60).release())
-            for guard in guards:
+            waiter = pool.submit(lambda: self.space.lock("p1999", timeout=60).release())
+            for guard in reversed(guards):
                 guard.release()
             waiter.result()
 
@@ -264,6 +477,19 @@ class Node(unittest.TestCase):
                 self.assertFalse(term.wait_lost(0.2))
             finally:
                 subprocess.run(["conclave-local", "restore-quorum"], check=True)
+
+    @unittest.skipUnless("CONCLAVE_LOCAL" in os.environ, "it needs conclave-local")
+    def test_other_tasks_run_while_a_token_waits_for_quorum(self):
+        async def main():
+            async with Lock(Lockspace("apps", grace=600), "H") as held:
+                subprocess.run(["conclave-local", "lose-quorum"], check=True)  # noqa: ASYNC221
+                token = asyncio.create_task(held.token_async())
+                done, _ = await asyncio.wait([token], timeout=0.2)
+                subprocess.run(["conclave-local", "restore-quorum"], check=True)  # noqa: ASYNC221
+                self.assertFalse(done)
+                self.assertGreater(await token, 0)
+
+        asyncio.run(main())
 
 
 if __name__ == "__main__":

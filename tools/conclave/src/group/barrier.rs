@@ -1,12 +1,18 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! Barriers.
 
+use std::time::Duration;
+
 use conclave_services::barrier;
 use conclave_services::barrier::Notice;
 
 use super::Address;
 use super::GroupError;
 use super::connection::Connection;
+use crate::Error;
+use crate::Result;
+use crate::wait::Step;
+use crate::wait::Wake;
 
 /// A member of a reusable barrier.
 #[derive(Debug)]
@@ -16,6 +22,13 @@ pub struct Barrier {
 }
 
 impl Barrier {
+    pub(crate) fn step(&mut self) -> Result<Step<u64>> {
+        match self.wait(Some(Duration::ZERO)) {
+            Err(Error::Timeout) => Ok(Step::Wait(Wake::Readable(self.connection.socket.clone()))),
+            result => result.map(Step::Done),
+        }
+    }
+
     calls! {
         /// Joins a barrier that opens whenever `size` members are waiting.
         ///

@@ -9,6 +9,7 @@ use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use conclave_services::Departure;
 use conclave_services::GroupError;
@@ -66,7 +67,7 @@ enum State {
 }
 
 pub(super) struct Connection<S> {
-    socket: OwnedFd,
+    pub(super) socket: Arc<OwnedFd>,
     owner: u32,
     member: Member,
     /// What a drop means.
@@ -149,7 +150,7 @@ impl Connection<()> {
 impl<S> Connection<S> {
     fn new(socket: OwnedFd) -> Self {
         Self {
-            socket,
+            socket: Arc::new(socket),
             owner: std::process::id(),
             member: Member::default(),
             departure: Departure::Left,

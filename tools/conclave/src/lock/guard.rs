@@ -230,7 +230,13 @@ impl Guard {
         Ok(Step::Done(()))
     }
 
-    fn step_lost(&self) -> Result<Step<Infallible>> {
+    /// Releases a lock that has no pending conversion.
+    pub(crate) fn step_unlock(&mut self) -> Result<Step<()>> {
+        let (slot, device) = self.0.parts();
+        slot.step_release(device, Caller::Impatient)
+    }
+
+    pub(crate) fn step_lost(&self) -> Result<Step<Infallible>> {
         self.0.device().validity.check().map(Step::Wait)
     }
 
@@ -254,7 +260,6 @@ impl Guard {
         if !is_answered {
             return Ok(Step::Wait(Wake::Readable(pending.insert(request).clone())));
         }
-        let request = Arc::into_inner(request).expect("a wait ends before the next step");
         match request.wait(None) {
             Err(Error::NoQuorum) if !validity.grace.is_zero() => Ok(Step::Wait(validity::IN_GRACE)),
             result => result.map(Step::Done),
@@ -293,8 +298,7 @@ impl Guard {
     /// Like [`Self::unlock`].
     pub async fn unlock_async(mut self) -> Result<()> {
         self.withdraw()?;
-        let (slot, device) = self.0.parts();
-        wait::drive(|| slot.step_release(device, Caller::Impatient)).await
+        wait::drive(|| self.step_unlock()).await
     }
 }
 

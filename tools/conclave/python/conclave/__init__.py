@@ -9,7 +9,7 @@ import os
 import sys
 import threading
 
-from . import _owner, _waits  # noqa: F401  Loaded now, so that no call has to import them.
+from . import _caller, _waits  # noqa: F401  The native module must not have to import them.
 from .conclave import (
     Barrier,
     BarrierBroken,
@@ -57,6 +57,7 @@ def _on_thread_exception(arguments: threading.ExceptHookArgs) -> None:
     _next_hook(arguments)
 
 
+_waits.make_coroutines(Barrier, Election, Guard, Leadership, Lock, Lockspace)
 _next_hook, threading.excepthook = threading.excepthook, _on_thread_exception
 atexit.register(_at_exit)
 os.register_at_fork(after_in_child=_disown_locks)

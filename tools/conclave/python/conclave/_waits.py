@@ -8,21 +8,25 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import select
+import sys
+import time
 import weakref
-from collections.abc import Awaitable, Iterator
-from typing import Protocol, TypeVar
-
-_T = TypeVar("_T")
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Protocol
 
 # The seconds between two looks for what no descriptor reports, such as a removed lockspace.
 _RECHECK = 0.25
 
+# How many of the queued requests each look covers. If one has ended, it covers them all.
+_SAMPLE = 8
+
 
 class _Waiter(Protocol):
     def has_rung(self) -> bool: ...
-    def recheck(self) -> bool: ...
+    def recheck(self, is_thorough: bool) -> bool: ...
 
 
 class _Readers:
@@ -32,6 +36,7 @@ class _Readers:
         self._loop = loop
         self._waiters: dict[int, dict[asyncio.Future[None], _Waiter]] = {}
         self._timer: asyncio.TimerHandle | None = None
+        self._round = 0
 
     def add(self, fd: int, is_doorbell: bool, future: asyncio.Future[None], who: _Waiter) -> None:
         self._timer = self._timer or self._loop.call_later(_RECHECK, self._recheck)
@@ -60,14 +65,28 @@ class _Readers:
         self._timer = None
         if self._waiters:
             self._timer = self._loop.call_later(_RECHECK, self._recheck)
-        for fd, waiters in list(self._waiters.items()):
-            for future in [future for future, waiter in list(waiters.items()) if waiter.recheck()]:
+        waiting = [(fd, *it) for fd, each in self._waiters.items() for it in each.items()]
+        stride, self._round = len(waiting) // _SAMPLE + 1, self._round + 1
+        has_ended = any(who.recheck(True) for _, _, who in waiting[self._round % stride :: stride])
+        for fd, future, who in waiting:
+            if who.recheck(has_ended):
                 _resume(future)
                 self.remove(fd, future)
 
 
-# By the id of the event loop, which keeps the object alive for as long as a task waits.
-_readers: weakref.WeakValueDictionary[int, _Readers] = weakref.WeakValueDictionary()
+# By the id of the event loop, which keeps the object alive for as long as a task waits. A
+# WeakValueDictionary has callbacks, in which the exception of a signal handler would be lost.
+_readers: dict[int, weakref.ref[_Readers]] = {}
+
+
+def _readers_of(loop: asyncio.AbstractEventLoop) -> _Readers:
+    if (known := _readers.get(id(loop))) and (readers := known()):
+        return readers
+    for key, other in _readers.copy().items():
+        if other() is None and _readers.get(key) is other:
+            _readers.pop(key, None)
+    _readers[id(loop)] = weakref.ref(readers := _Readers(loop))
+    return readers
 
 
 def _resume(future: asyncio.Future[None]) -> None:
@@ -81,26 +100,45 @@ def pause_task(
     """Yield the future that ends the pause. The caller then closes the generator."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[None] = loop.create_future()
-    with contextlib.ExitStack() as stack:
-        if seconds is not None:
-            stack.callback(loop.call_later(seconds, _resume, future).cancel)
+    readers = _readers_of(loop)
+    timer = None if seconds is None else loop.call_later(seconds, _resume, future)
+    try:
         if fd is not None:
-            readers = _readers.get(id(loop)) or _readers.setdefault(id(loop), _Readers(loop))
-            stack.callback(readers.remove, fd, future)
             readers.add(fd, is_doorbell, future, waiter)
         yield from future.__await__()
+    finally:
+        if fd is not None:
+            readers.remove(fd, future)
+        if timer:
+            timer.cancel()
 
 
-async def run(call: Awaitable[_T]) -> _T:
-    """A coroutine for a call of the native module."""
-    return await call
+def make_coroutines(*classes: type) -> None:
+    """Turn the `_async` methods into coroutine functions, which do nothing until they are run."""
+
+    def wrap(method: Callable[..., Awaitable[object]]) -> object:
+        @functools.wraps(method)
+        async def coroutine(*arguments: object, **keywords: object) -> object:
+            return await method(*arguments, **keywords)
+
+        return coroutine
+
+    for each in classes:
+        for name in [name for name in vars(each) if name.endswith("_async")]:
+            setattr(each, name, wrap(getattr(each, name)))
 
 
 def is_green(function: object) -> bool:
-    """Whether this replacement of `select.select` lets other greenlets run."""
-    return str(getattr(function, "__module__", "")).startswith(("gevent.", "eventlet."))
+    """Whether this is gevent's `select.select`, and the caller is not its hub, which cannot wait."""
+    hub = sys.modules.get("gevent.hub")
+    is_patched = getattr(function, "__module__", None) == "gevent.select"
+    return is_patched and hub is not None and not isinstance(hub.getcurrent(), hub.Hub)
 
 
 def pause_greenlet(fd: int | None, seconds: float) -> None:
     """Let other greenlets run until the descriptor is readable, or the time is over."""
-    select.select([] if fd is None else [fd], [], [], seconds)
+    if fd is None:
+        return time.sleep(seconds)
+    poll = select.poll()
+    poll.register(fd, select.POLLIN)
+    poll.poll(1000 * seconds)

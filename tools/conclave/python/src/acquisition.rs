@@ -1,21 +1,18 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //! The acquisitions of one `Lock`, and which of them a caller means.
 //!
-//! Each request is recorded in the caller's `contextvars` context, which its child tasks inherit.
-//! The record outlasts the release, so a former holder never reaches the next holder's grant. A
-//! `with` block is also known by its frame, which stays the same if a generator changes threads.
-//!
 //! The mutexes here are locked only with the interpreter, and no Python code runs meanwhile.
 
-use std::sync::Arc;
-use std::sync::Weak;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering;
 
 use conclave::Error;
 use parking_lot::Mutex;
-use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::sync::PyOnceLock;
 
+use crate::caller::Caller;
+use crate::caller::Generator;
+use crate::caller::Identity;
 use crate::error::Result;
 use crate::held::Held;
 
@@ -23,206 +20,156 @@ const NOT_HELD: Error = Error::Misuse {
     reason: "the lock is not held here; use the object of `with lock as held` inside its block",
 };
 
-/// The context variables of dropped locks. A context never forgets a variable, so they are reused.
-static SPARE: Mutex<Vec<Py<PyAny>>> = Mutex::new(Vec::new());
+/// Names an acquisition. It is never used again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Serial(u64);
 
-/// The frame that runs a `with` statement.
-type Frame = Py<PyAny>;
-
-enum State {
-    Requested,
-    Granted(Held, Option<Frame>),
-    /// It was released inside its `with` block, which has not ended yet.
-    ReleasedEarly,
-    Ended,
+impl Serial {
+    pub(crate) fn next() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
 }
 
-/// One request, from the call until its failure or release.
-pub(crate) struct Acquisition {
-    state: Mutex<State>,
+/// A `with` block.
+#[derive(Clone, Copy)]
+pub(crate) struct Block {
+    pub(crate) serial: Serial,
+    pub(crate) generator: Option<Generator>,
+}
+
+/// It lasts until its block ends, or without a block until its release.
+struct Acquisition {
+    /// `None` after a release inside the block, as by `threading.Condition`.
+    held: Option<Held>,
+    block: Option<Block>,
+    caller: Identity,
     pid: u32,
 }
 
 impl Acquisition {
-    pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self {
-            state: Mutex::new(State::Requested),
-            pid: std::process::id(),
-        })
-    }
-
-    pub(crate) fn held(&self) -> Result<Held> {
-        match &*self.state.lock() {
-            State::Granted(held, _) => Ok(held.clone()),
-            State::Requested | State::ReleasedEarly | State::Ended => Err(NOT_HELD.into()),
-        }
-    }
-
-    fn is(&self, test: impl FnOnce(&State) -> bool) -> bool {
-        test(&self.state.lock())
-    }
-
-    fn is_granted(&self) -> bool {
-        self.is(|it| matches!(it, State::Granted(..)))
-    }
-
     fn is_own(&self) -> bool {
         self.pid == std::process::id()
     }
 
-    fn is_block_of(&self, frame: &Bound<'_, PyAny>) -> bool {
-        self.is(|it| matches!(it, State::Granted(_, Some(own)) if own.is(frame)))
+    fn generator(&self) -> Option<Generator> {
+        self.block?.generator
     }
 }
 
-/// An acquisition that is waiting. It ends on drop, unless it was granted.
-pub(crate) struct Pending {
-    all: Arc<Acquisitions>,
-    acquisition: Arc<Acquisition>,
+/// What a call knows about the acquisition that it means.
+pub(crate) enum Who<'a> {
+    Bound(Serial),
+    User(&'a Caller),
+    /// It has a generator at the end of a block. An interrupt can have kept the caller unknown.
+    Releaser(Option<Generator>, Option<&'a Caller>),
 }
 
-impl Pending {
-    pub(crate) fn grant(self, guard: conclave::Guard, block: Option<Frame>) {
-        *self.acquisition.state.lock() = State::Granted(Held::new(vec![guard]), block);
-        self.all.granted.lock().push(self.acquisition.clone());
-    }
-}
-
-impl Drop for Pending {
-    fn drop(&mut self) {
-        let mut state = self.acquisition.state.lock();
-        if matches!(*state, State::Requested) {
-            *state = State::Ended;
-        }
-    }
-}
-
-/// The value of a lock's context variable: the latest request, after those that were still open.
-#[pyclass(module = "conclave", name = "_Record", frozen)]
-struct Record {
-    lock: Weak<Acquisitions>,
-    requests: Vec<Arc<Acquisition>>,
-}
-
+#[derive(Default)]
 pub(crate) struct Acquisitions {
-    /// A shared mode can have several. A forked child also finds those of its parent here.
-    granted: Mutex<Vec<Arc<Acquisition>>>,
-    variable: Option<Py<PyAny>>,
+    /// Oldest first. A forked child also finds those of its parent here.
+    open: Mutex<Vec<Acquisition>>,
+    /// The callers that have made a request. Their checks and tokens are only ever their own.
+    askers: Mutex<Vec<Identity>>,
 }
 
 impl Acquisitions {
-    pub(crate) fn new(py: Python<'_>) -> PyResult<Arc<Self>> {
-        static CLASS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-        let class = CLASS.import(py, "contextvars", "ContextVar")?;
-        let spare = SPARE.lock().pop();
-        let new = || class.call1(("conclave.Lock",)).map(Bound::unbind);
-        Ok(Arc::new(Self {
-            granted: Mutex::default(),
-            variable: Some(spare.map_or_else(new, Ok)?),
-        }))
+    pub(crate) fn note_request(&self, py: Python<'_>, caller: &Caller) {
+        let mut askers = self.askers.lock();
+        if !askers.iter().any(|it| it.is(&caller.identity)) {
+            if askers.len() == askers.capacity() {
+                askers.retain(|it| it.bind(py).upgrade().is_some());
+            }
+            askers.push(caller.identity.clone_ref(py));
+        }
     }
 
-    /// Records a request as the caller's.
-    pub(crate) fn begin(
-        self: &Arc<Self>,
-        py: Python<'_>,
-        acquisition: Arc<Acquisition>,
-    ) -> PyResult<Pending> {
-        let mut requests = self.recorded(py)?;
-        requests.retain(|it| it.is(|it| matches!(it, State::Requested | State::Granted(..))));
-        requests.push(acquisition.clone());
-        let (lock, all) = (Arc::downgrade(self), self.clone());
-        let pending = Pending { all, acquisition };
-        let record = Record { lock, requests };
-        (self.variable(py)).call_method1(intern!(py, "set"), (record,))?;
-        Ok(pending)
+    pub(crate) fn grant(&self, held: Held, caller: Identity, block: Option<Block>) {
+        let mut open = self.open.lock();
+        let is_resumed = |it: &&mut Acquisition| it.held.is_none() && it.caller.is(&caller);
+        match open.iter_mut().rfind(is_resumed) {
+            Some(resumed) if block.is_none() => resumed.held = Some(held),
+            Some(_) | None => open.push(Acquisition {
+                held: Some(held),
+                block,
+                caller,
+                pid: std::process::id(),
+            }),
+        }
     }
 
     /// Whether this process holds the lock.
     pub(crate) fn is_locked(&self) -> bool {
-        self.granted.lock().iter().any(|it| it.is_own())
+        let open = self.open.lock();
+        open.iter().any(|it| it.held.is_some() && it.is_own())
     }
 
-    /// Whether `frame` is inside a `with` block of this process.
-    pub(crate) fn is_inside(&self, frame: &Bound<'_, PyAny>) -> bool {
-        let is_match = |it: &Arc<Acquisition>| it.is_block_of(frame) && it.is_own();
-        self.granted.lock().iter().any(is_match)
+    /// Whether the caller would wait for itself. A pool's thread may have left a generator's block
+    /// open for another thread to end.
+    pub(crate) fn is_held_by(&self, caller: &Caller) -> bool {
+        self.open.lock().iter().any(|it| {
+            let has_left = caller.may_be_pooled && it.generator().is_some();
+            it.held.is_some() && it.caller.is(&caller.identity) && !has_left
+        })
     }
 
-    /// The acquisition for a check or a token. Only a caller that has never made a request, such as
-    /// a helper thread, gets one that is not its own.
-    pub(crate) fn in_use(self: &Arc<Self>, py: Python<'_>) -> Result<Arc<Acquisition>> {
-        match self.recorded(py)? {
-            none if none.is_empty() => self.only(),
-            own => Ok(own
-                .into_iter()
-                .rfind(|it| it.is_granted())
-                .ok_or(NOT_HELD)?),
-        }
-    }
-
-    /// The acquisition to release. As with `threading.Lock`, it may be that of another caller.
-    pub(crate) fn to_release(
-        self: &Arc<Self>,
-        py: Python<'_>,
-        block: Option<&Bound<'_, PyAny>>,
-    ) -> Result<Arc<Acquisition>> {
-        let of_block = |frame| {
-            let granted = self.granted.lock();
-            granted.iter().rfind(|it| it.is_block_of(frame)).cloned()
+    /// The grant for a check or a token. Only a caller that has never made a request, such as a
+    /// helper thread, gets one that is not its own.
+    pub(crate) fn in_use(&self, who: &Who<'_>) -> Result<Held> {
+        let open = self.open.lock();
+        let is_helper = matches!(who, Who::User(caller)
+            if !self.askers.lock().iter().any(|it| it.is(&caller.identity)));
+        let mut held = open.iter().filter(|it| it.held.is_some() && it.is_own());
+        let at = match own(&open, who) {
+            None if is_helper && held.nth(1).is_none() => any(&open, false),
+            None if open.iter().any(|it| !it.is_own()) => return Err(Error::Forked.into()),
+            own => own,
         };
-        if let Some(acquisition) = block.and_then(of_block) {
-            return Ok(acquisition);
+        Ok(at.and_then(|at| open[at].held.clone()).ok_or(NOT_HELD)?)
+    }
+
+    /// Takes the grant to release. As with `threading.Lock`, it may be that of another caller.
+    pub(crate) fn take(&self, who: &Who<'_>, is_exit: bool) -> Result<Held> {
+        let mut open = self.open.lock();
+        let other = || (!matches!(who, Who::Bound(_))).then(|| any(&open, is_exit))?;
+        let at = own(&open, who).or_else(other).ok_or(NOT_HELD)?;
+        let held = open[at].held.take();
+        if is_exit || open[at].block.is_none() {
+            open.remove(at);
         }
-        let is_open = |it: &State| matches!(it, State::Granted(..) | State::ReleasedEarly);
-        let own = self.recorded(py)?.into_iter().rfind(|it| it.is(is_open));
-        own.map_or_else(|| self.only(), Ok)
+        Ok(held.ok_or(NOT_HELD)?)
     }
+}
 
-    /// Takes the grant from an acquisition. `is_exit` tells whether its `with` block ends.
-    pub(crate) fn end(&self, acquisition: &Arc<Acquisition>, is_exit: bool) -> Result<Held> {
-        let mut state = acquisition.state.lock();
-        let is_inside = matches!(*state, State::Granted(_, Some(_)) | State::ReleasedEarly);
-        let next = match is_inside && !is_exit {
-            true => State::ReleasedEarly,
-            false => State::Ended,
-        };
-        let old = std::mem::replace(&mut *state, next);
-        drop(state);
-        (self.granted.lock()).retain(|it| !Arc::ptr_eq(it, acquisition));
-        match old {
-            State::Granted(held, _) => Ok(held),
-            State::Requested | State::ReleasedEarly | State::Ended => Err(NOT_HELD.into()),
+/// The latest acquisition that is certainly meant.
+fn own(open: &[Acquisition], who: &Who<'_>) -> Option<usize> {
+    let of_caller = |it: &Caller| open.iter().rposition(|own| own.caller.is(&it.identity));
+    match who {
+        Who::Bound(serial) => {
+            (open.iter()).position(|it| it.block.is_some_and(|block| block.serial == *serial))
+        }
+        Who::User(caller) => of_caller(caller),
+        Who::Releaser(generator, caller) => {
+            let is_same = |it: &Acquisition| generator.is_some() && it.generator() == *generator;
+            (open.iter().rposition(is_same)).or_else(|| of_caller((*caller)?))
         }
     }
+}
 
-    /// The only grant of this process, or else one that it has inherited.
-    fn only(&self) -> Result<Arc<Acquisition>> {
-        let granted = self.granted.lock();
-        let mut own = granted.iter().filter(|it| it.is_own());
-        let only = own.next().or(granted.first());
-        Ok(only
-            .filter(|_| own.next().is_none())
-            .ok_or(NOT_HELD)?
-            .clone())
-    }
-
-    fn recorded(self: &Arc<Self>, py: Python<'_>) -> PyResult<Vec<Arc<Acquisition>>> {
-        let value = (self.variable(py)).call_method1(intern!(py, "get"), (py.None(),))?;
-        let record = value.cast::<Record>().ok().map(Bound::get);
-        let record = record.filter(|it| it.lock.as_ptr() == Arc::as_ptr(self));
-        Ok(record.map(|it| it.requests.clone()).unwrap_or_default())
-    }
-
-    fn variable<'py>(&self, py: Python<'py>) -> &Bound<'py, PyAny> {
-        self.variable.as_ref().expect("only drop takes it").bind(py)
-    }
+/// The acquisition for a caller that has none: the oldest, and one of this process if possible. An
+/// unknown block may be one that has released early, and then it must not release another.
+fn any(open: &[Acquisition], is_exit: bool) -> Option<usize> {
+    let candidates = (0..open.len()).filter(|at| is_exit || open[*at].held.is_some());
+    candidates.min_by_key(|at| {
+        let it = &open[*at];
+        (!it.is_own(), it.generator().is_some(), it.held.is_some())
+    })
 }
 
 impl Drop for Acquisitions {
     fn drop(&mut self) {
         // An acquired lock stays held even if the program has no reference to it.
-        self.granted.get_mut().drain(..).for_each(std::mem::forget);
-        SPARE.lock().extend(self.variable.take());
+        let open = self.open.get_mut().drain(..);
+        open.for_each(|it| std::mem::forget(it.held));
     }
 }

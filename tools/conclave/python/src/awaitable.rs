@@ -30,7 +30,7 @@ use crate::call::waits;
 const ENDLESS: Duration = Duration::from_secs(1 << 32);
 
 impl Call {
-    /// For `__aenter__` and `__aexit__`. No Python code runs between its end and its caller.
+    /// No Python code runs between its end and its caller.
     pub(crate) fn awaitable(self, py: Python<'_>) -> Reply {
         let running = Running {
             call: self,
@@ -42,12 +42,6 @@ impl Call {
             pause: Mutex::new(None),
         };
         Ok(Py::new(py, awaitable)?.into_any())
-    }
-
-    /// A true coroutine, which all frameworks accept as a task.
-    pub(crate) fn coroutine(self, py: Python<'_>) -> Reply {
-        let run = waits(py)?.getattr(intern!(py, "run"))?;
-        Ok(run.call1((self.awaitable(py)?,))?.unbind())
     }
 }
 
@@ -167,8 +161,12 @@ impl Waiter {
         }
     }
 
-    /// Looks for what no descriptor reports, and returns whether the task must wake up.
-    fn recheck(&self, py: Python<'_>) -> bool {
+    /// Looks for what no descriptor reports, and returns whether the task must wake up. A request
+    /// that only waits for its turn is skipped, unless `is_thorough`.
+    fn recheck(&self, py: Python<'_>, is_thorough: bool) -> bool {
+        if !is_thorough && (self.0.lock().as_ref()).is_some_and(|it| it.call.is_queued()) {
+            return false;
+        }
         let Some(mut running) = self.take() else {
             return true;
         };

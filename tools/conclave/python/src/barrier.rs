@@ -146,7 +146,7 @@ impl Barrier {
 
     #[pyo3(signature = (timeout = None))]
     fn wait_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
-        self.arrive(timeout)?.coroutine(py)
+        self.arrive(timeout)?.awaitable(py)
     }
 
     fn leave(&self, py: Python<'_>) {

@@ -26,6 +26,9 @@ pub(crate) const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// How long a blocked thread may delay a signal handler.
 const SLICE: Duration = Duration::from_millis(50);
 
+/// A request can fail unnoticed while it is submitted, and polls when its patience ends.
+const SETTLING: Duration = Duration::from_millis(600);
+
 /// The polling period of a greenlet whose lock has no descriptor of its own.
 const BELL_POLL: Duration = Duration::from_millis(10);
 
@@ -36,7 +39,12 @@ pub(crate) type Reply = PyResult<Py<PyAny>>;
 pub(crate) type Finish = Box<dyn FnOnce(Python<'_>) -> Reply + Send>;
 
 /// Dropping a call withdraws its request. A release continues in the background.
-pub(crate) struct Call(Box<dyn FnMut() -> Progress + Send>);
+pub(crate) struct Call {
+    step: Box<dyn FnMut() -> Progress + Send>,
+    start: Instant,
+    /// How long it is a request that waits for other holders.
+    patience: Duration,
+}
 
 pub(crate) enum Progress {
     Done(Finish),
@@ -45,16 +53,14 @@ pub(crate) enum Progress {
 }
 
 impl Call {
-    /// `step` never waits, and `finish` gets its result or [`Error::Timeout`]. The time counts from
-    /// the first step.
+    /// `step` never waits, and `finish` gets its result or [`Error::Timeout`].
     pub(crate) fn new<T: Send + 'static, R: for<'py> IntoPyObject<'py>>(
         timeout: Duration,
         mut step: impl FnMut() -> conclave::Result<Step<T>> + Send + 'static,
         finish: impl FnOnce(conclave::Result<T>) -> Result<R> + Send + 'static,
     ) -> Self {
-        let (mut start, mut finish) = (None, Some(finish));
-        Self(Box::new(move || {
-            let start = *start.get_or_insert_with(Instant::now);
+        let (start, mut finish) = (Instant::now(), Some(finish));
+        let step = Box::new(move || {
             let result = match step() {
                 Ok(Step::Wait(wake)) => match timeout.saturating_sub(start.elapsed()) {
                     Duration::ZERO => Err(Error::Timeout),
@@ -65,7 +71,22 @@ impl Call {
             };
             let finish = finish.take().expect("a call has no step after its end");
             Progress::Done(Box::new(|py| finish(result)?.into_py_any(py)))
-        }))
+        });
+        Self {
+            step,
+            start,
+            patience: Duration::ZERO,
+        }
+    }
+
+    /// Marks a request for a lock.
+    pub(crate) fn queued_for(self, patience: Duration) -> Self {
+        Self { patience, ..self }
+    }
+
+    /// Whether only its descriptor, its timeout or the loss of the lockspace can end it for now.
+    pub(crate) fn is_queued(&self) -> bool {
+        (SETTLING..self.patience.saturating_sub(SETTLING)).contains(&self.start.elapsed())
     }
 
     /// A call that does not wait.
@@ -74,7 +95,7 @@ impl Call {
     }
 
     pub(crate) fn step(&mut self, py: Python<'_>) -> Progress {
-        py.detach(&mut self.0)
+        py.detach(&mut self.step)
     }
 
     /// Waits while other threads, greenlets and signal handlers run.
@@ -90,10 +111,15 @@ impl Call {
         }
     }
 
+    /// Waits briefly and without an interruption. The call's result is dropped.
+    pub(crate) fn finish_soon(mut self, py: Python<'_>) {
+        let _result = py.detach(|| self.wait_one_slice());
+    }
+
     fn wait_one_slice(&mut self) -> conclave::Result<Option<Finish>> {
         let start = Instant::now();
         loop {
-            match (self.0(), SLICE.saturating_sub(start.elapsed())) {
+            match ((self.step)(), SLICE.saturating_sub(start.elapsed())) {
                 (Progress::Done(finish), _) => return Ok(Some(finish)),
                 (Progress::Wait(..), Duration::ZERO) => return Ok(None),
                 (Progress::Wait(wake, left), rest) => wake.wait(left.min(rest))?,
@@ -118,7 +144,7 @@ impl Call {
     }
 }
 
-/// Whether gevent has patched the standard library.
+/// Whether the caller is a greenlet that can let others run.
 fn is_green(py: Python<'_>) -> PyResult<bool> {
     static SELECT: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
     let module = SELECT.get_or_try_init(py, || py.import("select").map(Bound::unbind))?;

@@ -37,7 +37,7 @@ impl Election {
 
     #[pyo3(signature = (id, timeout = None))]
     fn campaign_async(&self, py: Python<'_>, id: String, timeout: Option<f64>) -> Reply {
-        self.start(py, id, timeout)?.coroutine(py)
+        self.start(py, id, timeout)?.awaitable(py)
     }
 
     #[pyo3(signature = (timeout = None))]
@@ -47,7 +47,7 @@ impl Election {
 
     #[pyo3(signature = (timeout = None))]
     fn leader_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
-        self.observe(py, |_| true, timeout)?.coroutine(py)
+        self.observe(py, |_| true, timeout)?.awaitable(py)
     }
 
     #[pyo3(signature = (known, timeout = None))]
@@ -63,7 +63,7 @@ impl Election {
         timeout: Option<f64>,
     ) -> Reply {
         self.observe(py, differs_from(known), timeout)?
-            .coroutine(py)
+            .awaitable(py)
     }
 }
 
@@ -156,7 +156,7 @@ impl Leadership {
 
     #[pyo3(signature = (timeout = None))]
     fn wait_lost_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
-        self.term.held.wait_lost(timeout)?.coroutine(py)
+        self.term.held.wait_lost(timeout)?.awaitable(py)
     }
 
     fn resign(&self, py: Python<'_>) -> Reply {
@@ -164,7 +164,7 @@ impl Leadership {
     }
 
     fn resign_async(&self, py: Python<'_>) -> Reply {
-        self.term.held.release().coroutine(py)
+        self.term.held.release().awaitable(py)
     }
 
     fn __enter__(this: Py<Self>) -> Result<Py<Self>> {

@@ -34,7 +34,7 @@ impl Guard {
 
     #[pyo3(signature = (timeout = None))]
     fn token_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
-        self.0.held.token(timeout)?.coroutine(py)
+        self.0.held.token(timeout)?.awaitable(py)
     }
 
     #[pyo3(signature = (timeout = None))]
@@ -44,7 +44,7 @@ impl Guard {
 
     #[pyo3(signature = (timeout = None))]
     fn wait_lost_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
-        self.0.held.wait_lost(timeout)?.coroutine(py)
+        self.0.held.wait_lost(timeout)?.awaitable(py)
     }
 
     fn release(&self, py: Python<'_>) -> Reply {
@@ -52,7 +52,7 @@ impl Guard {
     }
 
     fn release_async(&self, py: Python<'_>) -> Reply {
-        self.0.held.release().coroutine(py)
+        self.0.held.release().awaitable(py)
     }
 
     fn __enter__(this: Py<Self>) -> Result<Py<Self>> {

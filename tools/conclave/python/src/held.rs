@@ -11,7 +11,6 @@ use conclave::Error;
 use conclave::Guard;
 use conclave::steps;
 use conclave::steps::Step;
-use pyo3::exceptions::PyGeneratorExit;
 use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
@@ -60,25 +59,6 @@ impl Held {
     /// The grant ends now, and the call waits until the master knows. If the locks cannot be
     /// trusted, it fails instead, and the release continues in the background.
     pub(crate) fn release(&self) -> Call {
-        self.end(|result| Ok(result.map(|()| None::<()>)?))
-    }
-
-    /// Like [`Self::release`], for the arguments of `__exit__`. The block's exception has priority.
-    pub(crate) fn exit(&self, exception: &Bound<'_, PyTuple>) -> Call {
-        // A generator or coroutine that is being closed may not be able to wait.
-        if exception
-            .iter()
-            .any(|it| it.is_instance_of::<PyGeneratorExit>())
-        {
-            self.0.take();
-        }
-        match exception.iter().all(|it| it.is_none()) {
-            true => self.release(),
-            false => self.end(|_| Ok(None)),
-        }
-    }
-
-    fn end(&self, finish: fn(conclave::Result<()>) -> Result<Option<()>>) -> Call {
         let mut guards = self.0.take().unwrap_or_default();
         let mut checked = Some(guards.last().map_or(Ok(()), Guard::check));
         let step = move || {
@@ -91,7 +71,19 @@ impl Held {
             }
             Ok(Step::Done(()))
         };
-        Call::new(Duration::MAX, step, finish)
+        Call::new(Duration::MAX, step, |result| {
+            Ok(result.map(|()| None::<()>)?)
+        })
+    }
+
+    /// Like [`Self::release`], for the arguments of `__exit__`. No error or cancellation may
+    /// replace the block's exception, and a generator that is being closed cannot pause.
+    pub(crate) fn exit(&self, exception: &Bound<'_, PyTuple>) -> Call {
+        if exception.iter().all(|it| it.is_none()) {
+            return self.release();
+        }
+        self.release().finish_soon(exception.py());
+        Call::ready(None::<()>)
     }
 }
 

@@ -9,6 +9,7 @@ mod acquisition;
 mod awaitable;
 mod barrier;
 mod call;
+mod caller;
 mod election;
 mod error;
 mod guard;

@@ -3,6 +3,7 @@
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::time::Duration;
 
 use conclave::Error;
 use conclave::steps::Step;
@@ -10,15 +11,19 @@ use parking_lot::Mutex;
 use pyo3::exceptions::PyValueError;
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::sync::PyOnceLock;
 use pyo3::types::PyDict;
 use pyo3::types::PyTuple;
 
-use crate::acquisition::Acquisition;
 use crate::acquisition::Acquisitions;
+use crate::acquisition::Block;
+use crate::acquisition::Serial;
+use crate::acquisition::Who;
 use crate::call;
 use crate::call::Call;
 use crate::call::Reply;
+use crate::caller::Caller;
+use crate::caller::Generator;
+use crate::error::Failure;
 use crate::error::Result;
 use crate::error::Timeout;
 use crate::held::Held;
@@ -26,9 +31,6 @@ use crate::lockspace::Lockspace;
 use crate::lockspace::Mode;
 use crate::lockspace::Name;
 use crate::lockspace::Wanted;
-
-/// `CO_COROUTINE | CO_ASYNC_GENERATOR`.
-const IS_ASYNC: u32 = 0x80 | 0x200;
 
 struct Settings {
     lockspace: Py<Lockspace>,
@@ -43,19 +45,19 @@ pub(crate) struct Lock {
     settings: Mutex<Option<Arc<Settings>>>,
     all: Arc<Acquisitions>,
     /// The object of `with lock as held` is a copy of the lock that is bound to this acquisition.
-    bound: Mutex<Option<Arc<Acquisition>>>,
+    bound: Arc<Mutex<Option<Serial>>>,
 }
 
 #[pymethods]
 impl Lock {
     #[new]
     #[pyo3(signature = (*_arguments, **_keywords), text_signature = "(*args, **kwargs)")]
-    fn new(_arguments: &Bound<'_, PyTuple>, _keywords: Option<&Bound<'_, PyDict>>) -> Result<Self> {
-        Ok(Self {
+    fn new(_arguments: &Bound<'_, PyTuple>, _keywords: Option<&Bound<'_, PyDict>>) -> Self {
+        Self {
             settings: Mutex::default(),
-            all: Acquisitions::new(_arguments.py())?,
-            bound: Mutex::default(),
-        })
+            all: Arc::default(),
+            bound: Arc::default(),
+        }
     }
 
     #[pyo3(signature = (lockspace, name, mode = Mode::Exclusive, *, timeout = None, owner = None))]
@@ -93,16 +95,16 @@ impl Lock {
         #[pyo3(from_py_with = is_true)] blocking: bool,
         timeout: Option<f64>,
     ) -> Reply {
-        self.attempt(py, blocking, timeout)?.coroutine(py)
+        self.attempt(py, blocking, timeout)?.awaitable(py)
     }
 
     /// Release the lock. Raise NoQuorum or LockLost if it could not be trusted any more.
     fn release(&self, py: Python<'_>) -> Reply {
-        self.end(py, None, false)?.release().block(py)
+        self.take(py)?.release().block(py)
     }
 
     fn release_async(&self, py: Python<'_>) -> Reply {
-        self.end(py, None, false)?.release().coroutine(py)
+        self.take(py)?.release().awaitable(py)
     }
 
     /// Whether a thread or task has acquired this object.
@@ -123,7 +125,7 @@ impl Lock {
 
     #[pyo3(signature = (timeout = None))]
     fn token_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
-        self.held(py)?.token(timeout)?.coroutine(py)
+        self.held(py)?.token(timeout)?.awaitable(py)
     }
 
     /// Return True as soon as check() would raise, or False at the timeout.
@@ -134,11 +136,11 @@ impl Lock {
 
     #[pyo3(signature = (timeout = None))]
     fn wait_lost_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
-        self.loss(py, timeout)?.coroutine(py)
+        self.loss(py, timeout)?.awaitable(py)
     }
 
     fn __enter__(this: &Bound<'_, Self>) -> Reply {
-        Self::enter(this, false)?.block(this.py())
+        Self::enter(this)?.block(this.py())
     }
 
     #[pyo3(signature = (*exception))]
@@ -147,12 +149,16 @@ impl Lock {
     }
 
     fn __aenter__(this: &Bound<'_, Self>) -> Reply {
-        Self::enter(this, true)?.awaitable(this.py())
+        Self::enter(this)?.awaitable(this.py())
     }
 
     #[pyo3(signature = (*exception))]
     fn __aexit__(&self, exception: &Bound<'_, PyTuple>) -> Reply {
         self.exit(exception)?.awaitable(exception.py())
+    }
+
+    fn __copy__(this: &Bound<'_, Self>) -> Result<Py<Self>> {
+        Self::bind(this, *this.get().bound.lock())
     }
 
     fn __eq__(&self, other: &Self) -> bool {
@@ -187,19 +193,20 @@ impl Lock {
             return Err(PyValueError::new_err(reason).into());
         }
         let timeout = if is_blocking { timeout } else { Some(0.0) };
-        self.request(py, Acquisition::new(), false, timeout, Ok)
+        self.request(py, Caller::current(py)?, None, timeout, Ok)
     }
 
-    fn enter(this: &Bound<'_, Self>, is_async: bool) -> Result<Call> {
+    fn enter(this: &Bound<'_, Self>) -> Result<Call> {
         let (py, lock) = (this.py(), this.get());
-        let settings = lock.settings()?;
-        if lock.locked() {
-            lock.refuse_nesting(py, is_async)?;
+        let (settings, caller) = (lock.settings()?, Caller::current(py)?);
+        if lock.all.is_held_by(&caller) {
+            let reason = "this thread or task already holds the lock, which is not reentrant";
+            return Err(Error::Misuse { reason }.into());
         }
-        let acquisition = Acquisition::new();
-        let entered = Self::bind(this, &acquisition)?;
-        let timeout = settings.timeout;
-        lock.request(py, acquisition, true, timeout, move |is_granted| {
+        let (serial, generator) = (Serial::next(), Generator::current(py)?);
+        let (entered, timeout) = (Self::bind(this, Some(serial))?, settings.timeout);
+        let block = Some(Block { serial, generator });
+        lock.request(py, caller, block, timeout, move |is_granted| {
             if is_granted {
                 return Ok(entered);
             }
@@ -210,14 +217,14 @@ impl Lock {
     }
 
     /// A subclass cannot be copied, and stays unbound.
-    fn bind(this: &Bound<'_, Self>, acquisition: &Arc<Acquisition>) -> Result<Py<Self>> {
+    fn bind(this: &Bound<'_, Self>, serial: Option<Serial>) -> Result<Py<Self>> {
         if !this.is_exact_instance_of::<Self>() {
             return Ok(this.clone().unbind());
         }
         let copy = Self {
             settings: Mutex::new(Some(this.get().settings()?)),
             all: this.get().all.clone(),
-            bound: Mutex::new(Some(acquisition.clone())),
+            bound: Arc::new(Mutex::new(serial)),
         };
         let (copy, attributes) = (Bound::new(this.py(), copy)?, intern!(this.py(), "__dict__"));
         copy.setattr(attributes, this.getattr(attributes)?)?;
@@ -228,73 +235,66 @@ impl Lock {
     fn request<R: for<'py> IntoPyObject<'py>>(
         &self,
         py: Python<'_>,
-        acquisition: Arc<Acquisition>,
-        is_block: bool,
+        caller: Caller,
+        block: Option<Block>,
         timeout: Option<f64>,
         reply: impl FnOnce(bool) -> Result<R> + Send + 'static,
     ) -> Result<Call> {
         let (settings, patience) = (self.settings()?, timeout.filter(|it| *it != -1.0));
-        let (lockspace, wanted) = (settings.lockspace.get().own(py)?, settings.wanted.clone());
-        let mut request = wanted.request(py, lockspace, call::duration(patience)?)?;
+        let (lockspace, patience) = (settings.lockspace.get().own(py)?, call::duration(patience)?);
+        let mut request = settings
+            .wanted
+            .clone()
+            .request(&caller, lockspace, patience);
         let step = move || match request()? {
             Step::Done(guard) => guard.check().map(|()| Step::Done(guard)),
             wait => Ok(wait),
         };
-        // A bound copy that is acquired again is an ordinary lock.
-        let _unbound = self.bound.lock().take();
-        let pending = self.all.begin(py, acquisition)?;
-        Ok(Call::new(call::duration(None)?, step, move |result| {
-            let guard = match result {
+        self.all.note_request(py, &caller);
+        let (all, bound) = (self.all.clone(), self.bound.clone());
+        let call = Call::new(Duration::MAX, step, move |result| {
+            match result {
                 Err(Error::WouldBlock) => return reply(false),
-                result => result?,
-            };
-            let frame = || Python::attach(|py| calling_frame(py).map(|it| it.map(Bound::unbind)));
-            pending.grant(guard, if is_block { frame()? } else { None });
+                result => all.grant(Held::new(vec![result?]), caller.identity, block),
+            }
+            // A bound copy that is acquired again is an ordinary lock.
+            *bound.lock() = None;
             reply(true)
-        }))
-    }
-
-    /// A block whose frame is among the callers cannot end while they wait. A task waits alone, so
-    /// only its own frames count.
-    fn refuse_nesting(&self, py: Python<'_>, is_async: bool) -> Result<()> {
-        let mut frame = calling_frame(py)?;
-        while let Some(caller) = frame {
-            let code = caller.getattr(intern!(py, "f_code"))?;
-            if is_async && code.getattr(intern!(py, "co_flags"))?.extract::<u32>()? & IS_ASYNC == 0
-            {
-                break;
-            }
-            if self.all.is_inside(&caller) {
-                let reason =
-                    "the caller is inside a `with` block of this lock, which is not reentrant";
-                return Err(Error::Misuse { reason }.into());
-            }
-            frame = Some(caller.getattr(intern!(py, "f_back"))?).filter(|it| !it.is_none());
-        }
-        Ok(())
+        });
+        Ok(call.queued_for(patience))
     }
 
     fn exit(&self, exception: &Bound<'_, PyTuple>) -> Result<Call> {
-        // An audit hook can raise here, which must not keep the lock.
-        let frame = calling_frame(exception.py());
-        let block = frame.as_ref().ok().and_then(Option::as_ref);
-        let release = self.end(exception.py(), block, true)?.exit(exception);
-        Ok(frame.map(|_| release)?)
+        // A signal handler or an audit hook can raise in these, which must not keep the lock.
+        let (generator, caller) = (
+            Generator::current(exception.py()),
+            Caller::current(exception.py()),
+        );
+        let who = Who::Releaser(*generator.as_ref().unwrap_or(&None), caller.as_ref().ok());
+        let release = self.all.take(&who, true).map(|held| held.exit(exception));
+        generator.and(caller)?;
+        release
     }
 
-    fn end(&self, py: Python<'_>, block: Option<&Bound<'_, PyAny>>, is_exit: bool) -> Result<Held> {
-        let bound = self.bound.lock().clone();
-        let acquisition = bound.map_or_else(|| self.all.to_release(py, block), Ok)?;
-        self.all.end(&acquisition, is_exit)
+    fn take(&self, py: Python<'_>) -> Result<Held> {
+        let caller = Caller::current(py);
+        let bound = self.bound.lock().map(Who::Bound);
+        let who = bound.unwrap_or(Who::Releaser(None, caller.as_ref().ok()));
+        let held = self.all.take(&who, false);
+        caller.inspect_err(|_| drop(held.as_ref().map(Held::release)))?;
+        held
     }
 
     fn held(&self, py: Python<'_>) -> Result<Held> {
-        let bound = self.bound.lock().clone();
-        bound.map_or_else(|| self.all.in_use(py), Ok)?.held()
+        let (caller, bound) = (Caller::current(py)?, self.bound.lock().map(Who::Bound));
+        self.all.in_use(&bound.unwrap_or(Who::User(&caller)))
     }
 
     fn loss(&self, py: Python<'_>, timeout: Option<f64>) -> Result<Call> {
-        (self.held(py)).map_or_else(|_| Ok(Call::ready(true)), |it| it.wait_lost(timeout))
+        match self.held(py) {
+            Err(Failure::Library(_)) => Ok(Call::ready(true)),
+            held => held?.wait_lost(timeout),
+        }
     }
 }
 
@@ -306,13 +306,4 @@ impl Settings {
 
 fn is_true(value: &Bound<'_, PyAny>) -> PyResult<bool> {
     value.is_truthy()
-}
-
-/// `None` in a thread that runs no Python code.
-fn calling_frame(py: Python<'_>) -> PyResult<Option<Bound<'_, PyAny>>> {
-    static GET: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    match GET.import(py, "sys", "_getframe")?.call0() {
-        Err(error) if error.is_instance_of::<PyValueError>(py) => Ok(None),
-        frame => frame.map(Some),
-    }
 }

@@ -12,12 +12,12 @@ use conclave::steps::Step;
 use parking_lot::Mutex;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use pyo3::sync::PyOnceLock;
 
 use crate::call;
 use crate::call::ANSWER_TIME;
 use crate::call::Call;
 use crate::call::Reply;
+use crate::caller::Caller;
 use crate::error::Result;
 use crate::guard::Guard;
 
@@ -67,23 +67,16 @@ impl Wanted {
     /// The steps of a request. It ends with [`Error::WouldBlock`] after `patience`.
     pub(crate) fn request(
         self,
-        py: Python<'_>,
+        caller: &Caller,
         lockspace: conclave::Lockspace,
         patience: Duration,
-    ) -> PyResult<impl FnMut() -> conclave::Result<Step<conclave::Guard>> + use<>> {
-        static CURRENT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-        let current = || {
-            CURRENT
-                .import(py, "conclave._owner", "current")?
-                .call0()?
-                .extract()
-        };
-        let owner = Owner::new(self.owner.map_or_else(current, Ok)?);
+    ) -> impl FnMut() -> conclave::Result<Step<conclave::Guard>> + use<> {
+        let owner = Owner::new(self.owner.unwrap_or(caller.owner));
         let how = Options::new(conclave::Mode::ALL[self.mode as usize]);
         let how = how.owned_by(owner).busy_after(patience);
         // Python may drop the request or its guard while it holds the interpreter lock.
         let submit = move || Ok(lockspace.request(&self.name, how)?.never_blocking());
-        Ok(call::lazily(submit, steps::request))
+        call::lazily(submit, steps::request)
     }
 }
 
@@ -145,7 +138,7 @@ impl Lockspace {
         owner: Option<NonZeroU64>,
     ) -> Reply {
         let wanted = Wanted::new(name, mode, owner);
-        self.request(py, wanted, blocking, timeout)?.coroutine(py)
+        self.request(py, wanted, blocking, timeout)?.awaitable(py)
     }
 }
 
@@ -174,11 +167,12 @@ impl Lockspace {
         } else {
             Duration::ZERO
         };
-        let step = wanted.request(py, self.opened.clone(), patience)?;
-        Ok(Call::new(timeout, step, move |result| match result {
+        let step = wanted.request(&Caller::current(py)?, self.opened.clone(), patience);
+        let call = Call::new(timeout, step, move |result| match result {
             Err(Error::WouldBlock) if is_blocking => Err(Error::Timeout.into()),
             result => Ok(Guard::new(result?)),
-        }))
+        });
+        Ok(call.queued_for(patience))
     }
 }
 

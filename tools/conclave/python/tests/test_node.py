@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import gc
 import importlib.util
+import inspect
 import itertools
 import os
 import resource
@@ -170,21 +171,34 @@ class Node(unittest.TestCase):
         lock = Lock(self.space, "x")
 
         async def main():
-            async with lock:
+            async with lock as held:
                 await asyncio.to_thread(lock.token)
-                late = asyncio.create_task(ask(is_next := asyncio.Event()))
-            await asyncio.wait_for(lock.acquire_async(), 30)
-            await lock.token_async()
+                late = asyncio.create_task(ask(held, is_next := asyncio.Event()))
+            await lock.acquire_async()
+            await asyncio.create_task(lock.token_async())
             is_next.set()
             with self.assertRaises(conclave.Misuse):
                 await late
+            unstarted = asyncio.create_task(lock.release_async())
+            unstarted.cancel()
+            await asyncio.wait([unstarted])
             await lock.release_async()
 
-        async def ask(is_next):
+        async def ask(held, is_next):
             await is_next.wait()
-            return await lock.token_async()
+            return await held.token_async()
 
         asyncio.run(main())
+        self.assertTrue(self.is_free("x") and inspect.iscoroutinefunction(lock.acquire_async))
+
+    def test_a_cancellation_does_not_replace_the_exception_of_a_block(self):
+        async def main():
+            async with Lock(self.space, "I"):
+                asyncio.current_task().cancel()
+                raise KeyError
+
+        self.assertRaises(KeyError, asyncio.run, main())
+        self.space.lock("I", timeout=30).release()
 
     def test_a_block_can_change_threads(self):
         @contextlib.contextmanager
@@ -197,7 +211,11 @@ class Node(unittest.TestCase):
             first, second = dependency(lock), dependency(lock)
             pool.submit(first.__enter__).result()
             self.assertRaises(conclave.Timeout, pool.submit(second.__enter__).result)
-            first.__exit__(None, None, None)
+            lock.release()
+            with lock:
+                self.assertRaises(conclave.Misuse, first.__exit__, None, None, None)
+                self.assertRaises(conclave.Misuse, dependency(lock).__enter__)
+                lock.check()
 
             lock = Lock(self.space, "y", Mode.PROTECTED_READ)
             blocks = [dependency(lock) for _ in range(3)]
@@ -344,7 +362,9 @@ class Node(unittest.TestCase):
     def test_greenlets_take_turns(self):
         script = """if True:
             from gevent import monkey; monkey.patch_all()
-            import conclave, gevent
+            import conclave, gevent, os, resource
+            resource.setrlimit(resource.RLIMIT_NOFILE, (2048, 2048))
+            files = [os.dup(2) for _ in range(1100)]
             lock = conclave.Lock(conclave.Lockspace("apps"), "G", timeout=30)
             def work():
                 with lock:

@@ -2,6 +2,7 @@
 //! Builds the library as its users do: as a Python wheel, and for a crate that names a git URL.
 
 use std::fs;
+use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -82,6 +83,23 @@ pub(crate) fn build(layout: &Layout) -> Result<PathBuf> {
     run::visible("stubtest", stubtest.current_dir(&python.dir))?;
     fs::copy(first_lock(layout, &log)?, out.join("first-lock"))?;
     Ok(out)
+}
+
+/// Runs the tests of the wheel that [`build`] has installed, on the stand-in and with gevent.
+pub(crate) fn test(layout: &Layout, programs: &Path) -> Result<()> {
+    let log = Log::create(&layout.own_logs(), "python")?;
+    let python = Python::prepare(layout, &log)?;
+    log.run("pip", &mut python.module("pip install gevent==26.9.0"))?;
+    let mut tests = Command::new(programs.join("conclave-local"));
+    tests.args(["run", "--deadlock-wait-ms", "500"]);
+    tests.arg(python.dir.join("bin/python"));
+    tests.arg(layout.workspace().join(BINDING).join("tests/test_node.py"));
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let path = [programs.into()]
+        .into_iter()
+        .chain(std::env::split_paths(&path));
+    tests.env("PATH", std::env::join_paths(path)?);
+    run::visible("the Python tests", tests.current_dir(&python.dir))
 }
 
 /// Builds the first program of the manual against the last commit.

@@ -92,6 +92,7 @@ impl Plan<'_> {
         if is_full {
             plan.faults()?;
             plan.differential()?;
+            plan.python();
         }
         let compiler = run::output("rustc", Command::new("rustc").arg("--version"))?;
         let manifests =
@@ -135,6 +136,13 @@ impl Plan<'_> {
             Job::new("doctests", "task doctests").reading((&code, examples)),
             Job::new("lint:clippy", format!("task clippy {bpf}")).reading(&code),
         ]);
+    }
+
+    fn python(&mut self) {
+        let job = Job::new("test:python", "task test-python").with_load(50);
+        let job = job.after(&self.builds.extra("consumers"));
+        self.tests
+            .push(job.reading(self.test_inputs("tools/conclave")));
     }
 
     /// One job for the tests of each package.

@@ -58,6 +58,7 @@ pub(crate) enum Task {
     LintModules,
     LintScripts,
     LintPython,
+    TestPython,
     Manpages,
     Doctests,
     Try,
@@ -102,6 +103,7 @@ impl Task {
             Task::LintModules => checks::clippy_of_modules(layout),
             Task::LintScripts => scripts::lint(layout),
             Task::LintPython => consumers::lint(layout),
+            Task::TestPython => consumers::test(layout, &programs),
             Task::Manpages => checks::none_of(manpages::violations(layout, &programs)?),
             Task::Doctests => {
                 let mut cargo = build::cargo(layout.workspace());

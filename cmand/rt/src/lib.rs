@@ -31,6 +31,7 @@ pub mod realtime;
 pub mod server;
 #[cfg(feature = "daemon")]
 pub mod signals;
+pub mod stand_in;
 #[cfg(test)]
 #[path = "../tests/support/stranger.rs"]
 mod stranger;

@@ -44,6 +44,8 @@ use anyhow::bail;
 use clap::Args;
 use clap::Parser;
 use clap::Subcommand;
+use clap::builder::PathBufValueParser;
+use clap::builder::TypedValueParser;
 use clap_complete::Shell;
 use cluster_admin::Progress;
 use cluster_admin::procedures::drill;
@@ -54,6 +56,7 @@ use cluster_cli::Output;
 use cluster_cli::schema;
 use cluster_rt::client::CallError;
 use cluster_rt::exit;
+use cluster_rt::stand_in;
 use cmand_client::Node;
 use cmand_client::Reply;
 use cmand_client::Request;
@@ -70,7 +73,8 @@ use self::admin::Procedure;
 #[command(help_template = help::template::<Command>())]
 struct Options {
     /// Control socket of cmand
-    #[arg(long, value_name = "PATH", default_value = cmand_client::SOCKET, global = true)]
+    #[arg(long, value_name = "PATH", default_value = cmand_client::SOCKET, global = true,
+          value_parser = PathBufValueParser::new().map(stand_in::socket))]
     socket: PathBuf,
     /// Seconds to wait for a reply
     #[arg(long, value_name = "SECONDS", default_value_t = 5,
@@ -415,7 +419,31 @@ fn main() -> ExitCode {
     cluster_cli::main(GONE, run)
 }
 
+impl Command {
+    /// Whether it uses nothing of the node but the sockets beside `--socket`, and named files.
+    fn works_on_stand_in(&self) -> bool {
+        matches!(
+            self,
+            Self::Status
+                | Self::Nodes { .. }
+                | Self::Links
+                | Self::Wait { .. }
+                | Self::Timeline
+                | Self::Dump
+                | Self::Groups { .. }
+                | Self::Version { reload: None, .. }
+                | Self::Quorum(QuorumCommand::WhatIf)
+                | Self::Config(ConfigCommand::Check { .. })
+                | Self::Schema { .. }
+                | Self::Completions { .. }
+        )
+    }
+}
+
 fn run(options: &Options) -> anyhow::Result<u8> {
+    if !options.command.works_on_stand_in() {
+        stand_in::refuse()?;
+    }
     let out = &mut Output::lock();
     match &options.command {
         Command::Init(arguments) => arguments.run(options, admin::init::run),

@@ -36,6 +36,7 @@ use cluster_cli::json;
 use cluster_cli::schema;
 use cluster_cli::troubles;
 use cluster_rt::exit;
+use cluster_rt::stand_in;
 use dlm_controld_client::CALL_TIMEOUT;
 use dlm_controld_client::Lockspace;
 use dlm_controld_client::Reply;
@@ -285,7 +286,23 @@ fn main() -> ExitCode {
     cluster_cli::main_with_usage_statuses(GONE, &[("lock", lock::USAGE)], run)
 }
 
+impl Command {
+    fn works_on_stand_in(&self) -> bool {
+        matches!(
+            self,
+            Self::Join(_)
+                | Self::Leave { .. }
+                | Self::Lock(_)
+                | Self::Schema { .. }
+                | Self::Completions { .. }
+        )
+    }
+}
+
 fn run(options: &Options) -> anyhow::Result<u8> {
+    if !options.command.works_on_stand_in() {
+        stand_in::refuse()?;
+    }
     let out = &mut Output::lock();
     let common = &options.common;
     match &options.command {
@@ -503,7 +520,7 @@ fn peers() -> Vec<dlm_client::Node> {
 
 /// Every lockspace exists on the stand-in, and its scripts must not touch the node's own.
 fn uses_stand_in() -> bool {
-    std::env::var_os("CONCLAVE_LOCAL").is_some_and(|dir| !dir.is_empty())
+    stand_in::directory().is_some()
 }
 
 fn join(out: &mut impl Write, common: &Common, how: &Join) -> anyhow::Result<()> {

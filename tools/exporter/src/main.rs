@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use cluster_rt::exit;
 use cluster_rt::notify::State;
+use cluster_rt::stand_in;
 use conclave_exporter::Cache;
 use conclave_exporter::server;
 use tokio::net::TcpListener;
@@ -33,6 +34,7 @@ fn main() -> ExitCode {
         "conclave-exporter",
         false,
         async |_, mut signals, manager| {
+            stand_in::refuse().map_err(|error| (exit::FAILED, error.into()))?;
             let failure = |error| {
                 let text = format!("cannot listen on {}: {error}; check --listen", args.listen);
                 (exit::FAILED, text.into())

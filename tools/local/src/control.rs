@@ -6,7 +6,6 @@
 
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
 
 use anyhow::Context;
 use anyhow::Result;
@@ -16,10 +15,7 @@ use nix::sys::socket;
 
 use crate::daemons::wait_until;
 
-/// Names the stand-in's directory, for the library and for these requests.
-pub(crate) const VARIABLE: &str = "CONCLAVE_LOCAL";
-
-/// The socket in that directory. The library's `stand_in` module describes the protocol.
+/// The socket in the stand-in's directory. The library's `stand_in` module has the protocol.
 pub(crate) const SOCKET: &str = "dlm.sock";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +43,7 @@ impl Control {
 
     /// Sends the request, and waits for its effect.
     pub(crate) fn request(self) -> Result<u8> {
-        let dir = std::env::var_os(VARIABLE).map(PathBuf::from);
+        let dir = cluster_rt::stand_in::directory();
         let dir = dir.context("CONCLAVE_LOCAL is not set; use this under `conclave-local run`")?;
         let mut answer = [0; 8];
         let called = new_socket(socket::SockFlag::empty()).and_then(|fd| {

@@ -34,6 +34,9 @@ const DETECTION_MS: u32 = 5000;
 /// A wait that takes this long has hung.
 const HUNG: Duration = Duration::from_secs(60);
 
+/// The longest `TMPDIR` that leaves room for the sockets' names in the 108 bytes of an address.
+const TMPDIR_MAX: usize = 60;
+
 const PEER: &str = "peer";
 
 /// Dropping this ends the daemons and removes their directory.
@@ -51,9 +54,7 @@ impl Daemons {
     /// Returns when tokens and group services work.
     pub(crate) fn start() -> Result<Self> {
         let port = UdpSocket::bind("127.0.0.1:0").context("cannot use the loopback interface")?;
-        let template = std::path::absolute(std::env::temp_dir())?.join("conclave-XXXXXX");
-        let dir = nix::unistd::mkdtemp(&template);
-        let dir = dir.with_context(|| format!("cannot create {}", template.display()))?;
+        let dir = new_directory()?;
         let mut cleaner = Command::new("/bin/sh");
         cleaner.args(["-c", CLEANER, "sh"]).arg(&dir);
         cleaner.stdin(Stdio::piped()).stdout(Stdio::null());
@@ -195,6 +196,16 @@ impl Drop for Daemons {
             let _ = child.wait();
         }
     }
+}
+
+fn new_directory() -> Result<PathBuf> {
+    let wanted = std::path::absolute(std::env::temp_dir())?;
+    let (parent, why) = match wanted.as_os_str().len() {
+        ..=TMPDIR_MAX => (wanted, ""),
+        _ => ("/tmp".into(), ", and TMPDIR is too long for a socket"),
+    };
+    let dir = nix::unistd::mkdtemp(&parent.join("conclave-XXXXXX"));
+    dir.with_context(|| format!("cannot create a directory in {}{why}", parent.display()))
 }
 
 /// A daemon beside this program, or else an installed one.

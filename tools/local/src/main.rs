@@ -18,9 +18,9 @@ use anyhow::Context;
 use anyhow::Result;
 use clap::Parser;
 use clap::Subcommand;
+use cluster_rt::stand_in::VARIABLE;
 
 use self::control::Control;
-use self::control::VARIABLE;
 use self::daemons::Daemons;
 use self::server::Server;
 

@@ -207,14 +207,12 @@ impl<'a> Server<'a> {
                 0
             }
             Control::Fail(pid) => {
-                let open = self
-                    .connections
-                    .iter()
-                    .filter(|(_, it)| it.lockspace.is_some());
-                let ids: Vec<u64> = open
-                    .filter(|(_, it)| descends(it.pid, pid))
-                    .map(|(id, _)| *id)
-                    .collect();
+                let mut ids = self.files(|owner| lineage(owner).any(|it| it == pid));
+                // The lock of a command under `dlm_tool lock` belongs to one of its ancestors.
+                let reach = if ids.is_empty() { usize::MAX } else { 1 };
+                let watchers = lineage(pid).skip(1).take(reach).filter(is_lock_watcher);
+                let watchers = Vec::from_iter(watchers);
+                ids.extend(self.files(|owner| watchers.contains(&owner)));
                 // Every check of the process fails before the first of its locks is passed on.
                 for id in &ids {
                     let _ = self.connections[id]
@@ -225,6 +223,13 @@ impl<'a> Server<'a> {
                 ids.len() as i64
             }
         }
+    }
+
+    /// The open files of the processes that `is_wanted` selects.
+    fn files(&self, is_wanted: impl Fn(i32) -> bool) -> Vec<u64> {
+        let all = self.connections.iter();
+        let wanted = all.filter(|(_, it)| it.lockspace.is_some() && is_wanted(it.pid));
+        wanted.map(|(id, _)| *id).collect()
     }
 
     fn deliver(&mut self) {
@@ -260,8 +265,12 @@ impl<'a> Server<'a> {
     }
 }
 
-/// Whether a process is `ancestor` or one of its descendants.
-fn descends(pid: i32, ancestor: i32) -> bool {
+fn is_lock_watcher(pid: &i32) -> bool {
+    std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"dlm-lock-watch\n")
+}
+
+/// A process and its ancestors.
+fn lineage(pid: i32) -> impl Iterator<Item = i32> {
     let parent = |pid: &i32| {
         let status = std::fs::read(format!("/proc/{pid}/status")).ok()?;
         let status = String::from_utf8_lossy(&status);
@@ -269,5 +278,5 @@ fn descends(pid: i32, ancestor: i32) -> bool {
             .lines()
             .find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok())
     };
-    std::iter::successors(Some(pid), parent).any(|pid| pid == ancestor)
+    std::iter::successors(Some(pid), parent)
 }

@@ -154,6 +154,34 @@ fn a_script_that_joins_and_leaves_runs_unchanged() {
 }
 
 #[test]
+fn a_command_under_dlm_tool_lock_can_be_failed_by_its_own_id() {
+    let stand_in = StandIn::start();
+    let job = "dlm_tool lock apps a -c 'sh -c \"conclave-local fail \\$\\$; exec sleep 999\"; :'";
+    stand_in.sh(job).exits(75);
+    stand_in.sh("dlm_tool lock apps a true").exits(0);
+}
+
+#[test]
+fn every_tool_uses_the_stand_in_or_refuses() {
+    let stand_in = StandIn::start();
+    assert!(stand_in.sh("cman_tool nodes").exits(0).contains("peer"));
+    stand_in.sh("cman_tool status && cman_tool groups").exits(0);
+    let refused = "cman_tool health,cman_tool kill -n peer,dlm_tool ls,fence_tool ls,\
+                   fence_conclave -o list,conclave-exporter --listen 127.0.0.1:0";
+    for command in refused.split(',') {
+        let said = stand_in.sh(command).exits(1);
+        assert!(said.contains("unset CONCLAVE_LOCAL"), "{command}: {said}");
+    }
+}
+
+#[test]
+fn a_long_tmpdir_does_not_matter() {
+    let script = "TMPDIR=$PWD/$(printf %090d 0); mkdir $TMPDIR
+        conclave-local run dlm_tool lock apps a true";
+    StandIn::start().sh(script).exits(0);
+}
+
+#[test]
 fn a_command_that_cannot_be_killed_is_reported() {
     if !nix::unistd::geteuid().is_root() {
         return;

@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0-only
 # A SAN with $LUNS LUNs and two paths: `san scsi|nvme FUNCTION [ARGUMENT...]`.
 # Path N leads to the address 10.99.N.4. On the hosts, the LUNs are /dev/lun1 and /dev/lun2.
+# With $BACKING, any node can serve that device as its SCSI LUN.
 # shellcheck disable=SC2086 # The variables hold numbers, and paths without spaces.
 set -eu
 protocol=$1
@@ -22,6 +23,7 @@ addresses() {
 }
 
 serve() {
+	node=n4
 	addresses "$1"
 	for lun in $luns; do truncate -s 128M "/run/lun$lun"; done
 	"serve_$protocol"
@@ -34,7 +36,7 @@ serve_scsi() {
 	for lun in $luns; do
 		disk=$lio/core/fileio_1/$lun
 		mkdir -p $disk $lio/iscsi/$iqn:san/tpgt_1/lun/lun_$lun $lio/iscsi/$iqn:san/tpgt_2/lun/lun_$lun
-		echo "fd_dev_name=/run/lun$lun,fd_dev_size=134217728" >$disk/control
+		echo "fd_dev_name=${BACKING:-/run/lun$lun},fd_dev_size=134217728" >$disk/control
 		printf 1234567%02d $lun >$disk/wwn/vpd_unit_serial
 		echo 1 >$disk/enable
 		for path in 1 2; do ln -s $disk $lio/iscsi/$iqn:san/tpgt_$path/lun/lun_$lun/disk; done

@@ -7,7 +7,6 @@
  *
  *   create          creates files of BYTES bytes
  *   stat, unlink    visits them in the order of readdir(), as ls -l and rm -r do
- *   sparse          stats every 25th file
  *   random          stats a twentieth of the files, in random order
  *   share           creates empty files directly in TREE, with names that are unique to the node
  *   append          appends BYTES bytes to TREE/log
@@ -102,9 +101,6 @@ static int step(const char *verb, int first)
 	for (int file = first; file < first + PER_DIRECTORY; file++, done++) {
 		if (!strcmp(verb, "create")) {
 			write_file(path_of(file), O_EXCL);
-		} else if (!strcmp(verb, "sparse")) {
-			stat_file(AT_FDCWD, path_of(file));
-			file += 24;
 		} else if (!strcmp(verb, "random")) {
 			stat_file(AT_FDCWD, path_of(random() % count));
 			file += 19;

@@ -15,8 +15,12 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
+pub(super) use self::workloads::ALL;
 use self::workloads::ARCHIVE;
+pub(super) use self::workloads::CREATOR_FIGURES;
+pub(super) use self::workloads::CREATORS;
 pub(super) use self::workloads::FIGURES;
+use self::workloads::MAIL;
 use self::workloads::OLD;
 use self::workloads::ROUND_TRIP;
 use self::workloads::Work;
@@ -29,6 +33,7 @@ use crate::cluster::Cluster;
 use crate::distribution::Distribution;
 use crate::node::Node;
 use crate::node::program_of;
+use crate::san;
 use crate::shared_fs::FileSystem;
 use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
@@ -43,8 +48,10 @@ use crate::switch::Link;
 /// More time than one pass takes on a busy host.
 const LIMIT: Duration = Duration::from_secs(400);
 
+const CLIENTS: &str = "/opt/conclave/clients";
+
 /// The delay in each direction. With the rig's own latency, a round trip takes 1.2 ms or more.
-pub(super) const FAR: Duration = Duration::from_micros(350);
+const FAR: Duration = Duration::from_micros(350);
 
 /// Longer than an unused resource is kept.
 const EXPIRY: Duration = Duration::from_secs(11);
@@ -71,10 +78,32 @@ pub(super) struct Case {
     pub(super) is_ocfs2: bool,
     pub(super) nodes: u32,
     pub(super) delay: Duration,
+    /// Whether a read of the disk takes a round trip too.
+    pub(super) has_remote_disk: bool,
+    /// Whether the last node has the in-tree module.
+    pub(super) is_mixed: bool,
+    pub(super) workloads: &'static [Workload],
     pub(super) variant: Variant,
 }
 
 impl Case {
+    /// The main bench, of which the others are variations.
+    pub(super) const MAIN: Self = Self {
+        is_ocfs2: false,
+        nodes: 3,
+        delay: FAR,
+        has_remote_disk: false,
+        is_mixed: false,
+        workloads: &ALL,
+        variant: Variant::Default,
+    };
+
+    /// Whether a quick run leaves it out.
+    pub(super) fn is_variation(self) -> bool {
+        let is_main = self.nodes == 3 && self.delay == FAR && self.workloads.len() == ALL.len();
+        !is_main || self.has_remote_disk || self.is_mixed
+    }
+
     pub(super) fn spec(self, size: Size) -> ClusterSpec {
         // Only the debugging kernel has OCFS2.
         let kind = if self.is_ocfs2 {
@@ -94,6 +123,9 @@ impl Case {
     pub(super) async fn measure(self, assets: &Assets, sample: &mut StackSample<'_>) -> Result<()> {
         let cluster = std::sync::Arc::clone(&sample.cluster);
         let stack = self.stack(sample);
+        if self.has_remote_disk {
+            san::put_disk_on_network(cluster.nodes()).await?;
+        }
         stack.start().await?;
         let tools = if self.is_ocfs2 { OCFS2_TOOLS } else { GFS2 };
         let mut volume = Volume::make(assets, &cluster, tools, sample.size).await?;
@@ -101,7 +133,7 @@ impl Case {
         if self.variant == Variant::Default {
             sample.add(ROUND_TRIP, round_trip)?;
         }
-        for workload in &workloads::ALL {
+        for workload in self.workloads {
             let names = match (self.variant, workload.is_adverse) {
                 (Variant::Default, _) => (workload.name, workload.bytes),
                 (Variant::Off, true) | (Variant::Ceiling, false) => {
@@ -129,7 +161,11 @@ impl Case {
         if sample.side == Module::InTree {
             return AnyStack::Distribution(Distribution::new(cluster, |_| Module::InTree));
         }
-        let stack = Stack::new(cluster, |_| Module::Ours).with_cluster("detection_ms = 5000");
+        let module = |id| match self.is_mixed && id == self.nodes {
+            true => Module::InTree,
+            false => Module::Ours,
+        };
+        let stack = Stack::new(cluster, module).with_cluster("detection_ms = 5000");
         AnyStack::Ours(match self.variant {
             Variant::Default => stack,
             Variant::Off => stack.with_parameters("read_ahead=0"),
@@ -213,11 +249,11 @@ impl<'a> Volume<'a> {
             run(node, &format!("umount {MOUNT}")).await?;
             self.tools.mount_on(node).await?;
         }
-        self.warm = if matches!(workload.work, Work::Both(..) | Work::Held) {
-            2
-        } else {
-            1
-        };
+        let uses_peer = matches!(
+            workload.work,
+            Work::Both(..) | Work::BothDeliver(..) | Work::BothScan(_) | Work::Held
+        );
+        self.warm = 1 + usize::from(uses_peer);
         let expiry = EXPIRY * u32::from(awaits_expiry);
         if matches!(workload.work, Work::Held) {
             self.files.insert("held", self.size.pick(2000, 100));
@@ -242,8 +278,25 @@ impl<'a> Volume<'a> {
             }
             Work::Both(verb, tree, bytes) => {
                 let on = |id| self.fsload(id, (verb, tree, bytes), seconds);
-                let (one, two) = tokio::try_join!(on(1), on(2))?;
-                Ok((one.0 + two.0, f64::midpoint(one.1, two.1)))
+                tokio::try_join!(on(1), on(2)).map(mean)
+            }
+            Work::Tree(verb, tree, count, bytes) => {
+                self.treeload(1, verb, tree, self.scaled(count), bytes)
+                    .await
+            }
+            Work::BothDeliver(tree, count) => {
+                let on = |id| self.treeload(id, "deliver", tree, self.scaled(count), MAIL);
+                tokio::try_join!(on(1), on(2)).map(mean)
+            }
+            Work::BothScan(tree) => {
+                let on = |id| self.treeload(id, "scan", tree, id, 0);
+                tokio::try_join!(on(1), on(2)).map(mean)
+            }
+            Work::EightWriters(tree, count, bytes) => {
+                let count = self.scaled(count);
+                let each = format!("{CLIENTS}/treeload write {MOUNT}/{tree}/@ {count} {bytes}");
+                let script = format!("mkdir {MOUNT}/{tree} && seq 8 | xargs -P8 -I@ {each}");
+                self.timed(8 * count, &script).await
             }
             Work::Parallel => {
                 let on = |tree| self.fsload(1, ("create", tree, 0), seconds);
@@ -254,16 +307,36 @@ impl<'a> Volume<'a> {
             }
             Work::Held => self.fsload(1, ("stat", "held", 0), seconds).await,
             Work::Program(command) => {
-                let begin = Instant::now();
-                run(
-                    self.cluster.node(1),
-                    &format!("ARCHIVE={ARCHIVE}; cd {MOUNT} && {command}"),
-                )
-                .await?;
-                let rate = f64::from(self.entries) / begin.elapsed().as_secs_f64();
-                Ok((self.entries, rate))
+                let script = format!("ARCHIVE={ARCHIVE}; cd {MOUNT} && {command}");
+                self.timed(self.entries, &script).await
             }
         }
+    }
+
+    /// Runs a script that handles `count` files on the first node.
+    async fn timed(&self, count: u32, script: &str) -> Result<(u32, f64)> {
+        let begin = Instant::now();
+        run(self.cluster.node(1), script).await?;
+        Ok((count, f64::from(count) / begin.elapsed().as_secs_f64()))
+    }
+
+    fn scaled(&self, count: u32) -> u32 {
+        count / self.size.pick(1, 50)
+    }
+
+    async fn treeload(
+        &self,
+        id: u32,
+        verb: &str,
+        tree: &str,
+        count: u32,
+        bytes: u32,
+    ) -> Result<(u32, f64)> {
+        self.client(
+            id,
+            &format!("treeload {verb} {MOUNT}/{tree} {count} {bytes}"),
+        )
+        .await
     }
 
     async fn fsload(
@@ -275,13 +348,25 @@ impl<'a> Volume<'a> {
         // A new tree gets about a gigabyte at most.
         let most = self.size.pick((1 << 30) / (bytes + 4096), 100);
         let count = self.files.get(tree).copied().unwrap_or(most);
-        let command =
-            format!("/opt/conclave/clients/fsload {verb} {MOUNT}/{tree} {count} {seconds} {bytes}");
-        let output = run(self.cluster.node(id), &command).await?;
+        self.client(
+            id,
+            &format!("fsload {verb} {MOUNT}/{tree} {count} {seconds} {bytes}"),
+        )
+        .await
+    }
+
+    /// Runs a client that prints its count and its time.
+    async fn client(&self, id: u32, command: &str) -> Result<(u32, f64)> {
+        let output = run(self.cluster.node(id), &format!("{CLIENTS}/{command}")).await?;
         let (count, seconds) = output.split_once(' ').context("no result")?;
         let count: u32 = count.parse()?;
         Ok((count, f64::from(count) / seconds.parse::<f64>()?))
     }
+}
+
+/// The total count and the mean rate of two nodes.
+fn mean((one, two): ((u32, f64), (u32, f64))) -> (u32, f64) {
+    (one.0 + two.0, f64::midpoint(one.1, two.1))
 }
 
 async fn run(node: &Node, script: &str) -> Result<String> {

@@ -29,6 +29,7 @@ use super::figure::Figure;
 use super::figure::Row;
 use super::figure::Sheet;
 use super::gfs2;
+use super::gfs2::Case as Files;
 use super::gfs2::Variant;
 use super::images;
 use super::load;
@@ -190,31 +191,72 @@ pub const ALL: &[Suite] = &[
         name: "gfs2",
         about: "files on 3 nodes with added delay; the peer is Debian's corosync and dlm_controld",
         figures: gfs2::FIGURES,
-        parts: &files(false, 3, gfs2::FAR),
+        parts: &files(Files::MAIN),
     },
     Suite {
         name: "gfs2-near",
         about: "the same without added delay; not with --quick",
         figures: gfs2::FIGURES,
-        parts: &files(false, 3, Duration::ZERO),
+        parts: &files(Files {
+            delay: Duration::ZERO,
+            ..Files::MAIN
+        }),
     },
     Suite {
         name: "gfs2-two",
         about: "the same on 2 nodes with added delay; not with --quick",
         figures: gfs2::FIGURES,
-        parts: &files(false, 2, gfs2::FAR),
+        parts: &files(Files {
+            nodes: 2,
+            ..Files::MAIN
+        }),
     },
     Suite {
         name: "gfs2-two-near",
         about: "the same on 2 nodes without added delay; not with --quick",
         figures: gfs2::FIGURES,
-        parts: &files(false, 2, Duration::ZERO),
+        parts: &files(Files {
+            nodes: 2,
+            delay: Duration::ZERO,
+            ..Files::MAIN
+        }),
+    },
+    Suite {
+        name: "gfs2-iscsi",
+        about: "gfs2 with a disk whose reads take a round trip; not with --quick",
+        figures: gfs2::FIGURES,
+        parts: &files(Files {
+            has_remote_disk: true,
+            ..Files::MAIN
+        }),
+    },
+    Suite {
+        name: "gfs2-mixed",
+        about: "gfs2 with the in-tree module on one idle node; not with --quick",
+        figures: gfs2::FIGURES,
+        parts: &files(Files {
+            is_mixed: true,
+            ..Files::MAIN
+        }),
     },
     Suite {
         name: "ocfs2",
         about: "the workloads of gfs2 on OCFS2, on the debugging kernel",
         figures: gfs2::FIGURES,
-        parts: &files(true, 3, gfs2::FAR),
+        parts: &files(Files {
+            is_ocfs2: true,
+            ..Files::MAIN
+        }),
+    },
+    Suite {
+        name: "ocfs2-creators",
+        about: "only its four creators, on a new volume; not with --quick",
+        figures: gfs2::CREATOR_FIGURES,
+        parts: &files(Files {
+            is_ocfs2: true,
+            workloads: &gfs2::CREATORS,
+            ..Files::MAIN
+        }),
     },
     Suite {
         name: "release",
@@ -315,20 +357,14 @@ pub const ALL: &[Suite] = &[
 ];
 
 /// The boots of a file system bench.
-const fn files(is_ocfs2: bool, nodes: u32, delay: Duration) -> [Part; 3] {
-    let case = gfs2::Case {
-        is_ocfs2,
-        nodes,
-        delay,
-        variant: Variant::Default,
-    };
+const fn files(case: Files) -> [Part; 3] {
     [
         Part::Gfs2(case),
-        Part::Gfs2(gfs2::Case {
+        Part::Gfs2(Files {
             variant: Variant::Ceiling,
             ..case
         }),
-        Part::Gfs2(gfs2::Case {
+        Part::Gfs2(Files {
             variant: Variant::Off,
             ..case
         }),
@@ -367,7 +403,7 @@ enum Part {
     /// The number of nodes.
     Scale(u32),
     Plock(plock::Case),
-    Gfs2(gfs2::Case),
+    Gfs2(Files),
     Release,
     Steady,
     Etcd,
@@ -399,7 +435,7 @@ impl Part {
     }
 
     fn is_repetition(self) -> bool {
-        matches!(self, Part::Gfs2(case) if case.nodes == 2 || case.delay.is_zero())
+        matches!(self, Part::Gfs2(case) if case.is_variation())
             || matches!(self, Part::Cluster(nodes) | Part::Cpg(nodes) if nodes > cluster::SIZES[0])
             || matches!(self, Part::TwoNodes(2) | Part::Scale(8 | 16))
             || matches!(self, Part::Reservations(2..) | Part::Priorities(1..))
@@ -777,8 +813,9 @@ mod tests {
             error,
             "no bench \"speed\"; there are local, instructions, programs, remote, wire-auth, \
              memory, recovery, million, scale, plock, gfs2, gfs2-near, gfs2-two, gfs2-two-near, \
-             ocfs2, release, steady, observe, failover, failover-witness, failover-watchdog, \
-             reservations, images, priorities, cluster, witness, cpg, pacemaker"
+             gfs2-iscsi, gfs2-mixed, ocfs2, ocfs2-creators, release, steady, observe, failover, \
+             failover-witness, failover-watchdog, reservations, images, priorities, cluster, \
+             witness, cpg, pacemaker"
         );
     }
 

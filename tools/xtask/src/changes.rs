@@ -32,12 +32,13 @@ const PACKAGES: [&str; 15] = [
 ];
 
 /// Prefixes of the paths that the benches guard.
-const BENCHES: [&str; 5] = [
+const BENCHES: [&str; 6] = [
     "qemu-test/bench/",
     "qemu-test/programs/",
     "qemu-test/src/bench",
     "tests/clients/cpgload.c",
     "tests/clients/fsload.c",
+    "tests/clients/treeload.c",
 ];
 
 /// Changed paths, relative to the workspace.

@@ -15,18 +15,26 @@ pub(super) enum Work {
     Parallel,
     /// The first node stats files that the second has just written.
     Held,
+    /// `treeload` on the first node: its verb, tree, number of files and median size.
+    Tree(&'static str, &'static str, u32, u32),
+    /// The same in eight processes, each in its own part of the tree. The figure is their sum.
+    EightWriters(&'static str, u32, u32),
+    /// Two nodes deliver this many messages each to one spool. The figure is the mean rate.
+    BothDeliver(&'static str, u32),
+    /// Two nodes scan half of a spool's maildirs each. The figure is the mean rate.
+    BothScan(&'static str),
     /// A command on the source tree. The figure is files per second.
     Program(&'static str),
 }
 
 /// A workload with the names of its figures.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Workload {
+pub(in crate::bench) struct Workload {
     pub(super) name: &'static str,
     pub(super) work: Work,
     /// The duration of `fsload`. Passes with many wrong guesses outlast their expiry.
     pub(super) seconds: u32,
-    /// Whether it should gain nothing from read-ahead. It is then compared with read-ahead turned
+    /// Whether read-ahead could do harm. It is then compared with read-ahead turned
     /// off, and otherwise with the ceiling.
     pub(super) is_adverse: bool,
     /// The rate in that comparison.
@@ -63,35 +71,51 @@ pub(super) const OLD: &str = "old";
 /// Where the first node has the archive of the source tree.
 pub(super) const ARCHIVE: &str = "/dev/disk/by-id/shared2";
 
-pub(super) const ALL: [Workload; 16] = [
+/// The median size of a message.
+pub(super) const MAIL: u32 = 12_000;
+
+const FOUR_CREATORS: Workload = workload!(gains "create, four processes", Work::Parallel, 4);
+
+pub(in crate::bench) const CREATORS: [Workload; 1] = [FOUR_CREATORS];
+
+pub(in crate::bench) const ALL: [Workload; 23] = [
+    workload!(gains "deliver mail", Work::Tree("deliver", "mail", 8000, MAIL), 0),
+    workload!(gains "scan mail", Work::Tree("scan", "mail", 0, 0), 0),
+    workload!(gains "delete half the mail", Work::Tree("thin", "mail", 0, 0), 0),
+    workload!(gains "refill mail", Work::Tree("deliver", "mail", 4000, MAIL), 0),
+    workload!(gains "scan refilled mail", Work::Tree("scan", "mail", 0, 0), 0),
+    workload!(gains "eight writers", Work::EightWriters("eight", 1000, 8000), 0),
+    workload!(gains "scan their tree", Work::Tree("scan", "eight", 0, 0), 0),
+    workload!(gains "write documents", Work::Tree("write", "documents", 4000, 60_000), 0),
+    workload!(gains "scan documents", Work::Tree("scan", "documents", 0, 0), 0),
+    workload!(adverse "scan mail, two nodes", Work::BothScan("mail")),
+    workload!(adverse "deliver mail, two nodes", Work::BothDeliver("mail", 500)),
     workload!(gains "create", Work::One("create", "empty", 0), 4),
     workload!(gains "stat", Work::One("stat", OLD, 0), 4),
-    workload!(adverse "sparse stat", Work::One("sparse", OLD, 0)),
     workload!(adverse "random stat", Work::One("random", OLD, 0)),
-    workload!(gains "create 10 kB", Work::One("create", "small", 10_000), 15),
-    workload!(gains "stat 10 kB", Work::One("stat", "small", 0), 15),
     workload!(adverse "create 256 kB", Work::One("create", "large", 262_144)),
     workload!(gains "tar x", Work::Program("mkdir tree && tar -xf $ARCHIVE -C tree"), 0),
     workload!(gains "find -ls", Work::Program("find tree -ls >/dev/null"), 0),
-    // tar would not read the files for /dev/null.
-    workload!(gains "tar c", Work::Program("tar -cf /dev/zero tree"), 0),
     workload!(gains "create, two nodes", Work::Both("share", "both", 0), 4),
     workload!(adverse "stat of held files", Work::Held),
     workload!(adverse "append, two nodes", Work::Both("append", "log", 100)),
     workload!(gains "rm -r", Work::Program("rm -r tree"), 0),
     workload!(gains "unlink", Work::One("unlink", OLD, 0), 4),
     // Last, because it fragments the free space.
-    workload!(gains "create, four processes", Work::Parallel, 4),
+    FOUR_CREATORS,
 ];
 
 /// The network's round-trip time, by `ping`.
 pub(super) const ROUND_TRIP: &str = "round trip";
 
-pub(in crate::bench) const FIGURES: &[Figure] = &{
-    let mut figures = [Figure::cost(ROUND_TRIP, "ms"); 1 + 4 * ALL.len()];
+pub(in crate::bench) const FIGURES: &[Figure] = &figures::<{ 1 + 4 * ALL.len() }>(&ALL);
+pub(in crate::bench) const CREATOR_FIGURES: &[Figure] = &figures::<5>(&CREATORS);
+
+const fn figures<const COUNT: usize>(all: &[Workload]) -> [Figure; COUNT] {
+    let mut figures = [Figure::cost(ROUND_TRIP, "ms"); COUNT];
     let mut at = 0;
-    while at < ALL.len() {
-        let (workload, rates, bytes) = (&ALL[at], 1 + 2 * at, 1 + 2 * (ALL.len() + at));
+    while at < all.len() {
+        let (workload, rates, bytes) = (&all[at], 1 + 2 * at, 1 + 2 * (all.len() + at));
         figures[rates] = Figure::rate(workload.name, "1/s");
         figures[rates + 1] = Figure::rate(workload.reference, "1/s").without_peer();
         figures[bytes] = Figure::cost(workload.bytes, "B/op");
@@ -99,4 +123,4 @@ pub(in crate::bench) const FIGURES: &[Figure] = &{
         at += 1;
     }
     figures
-};
+}

@@ -46,7 +46,7 @@ const PARTS: &[(&str, &str)] = &[
     ("lock-benches", "bench:instructions bench:local bench:memory bench:million bench:observe \
         bench:programs bench:recovery bench:remote bench:release bench:scale bench:steady \
         bench:wire-auth"),
-    ("cluster-benches", "bench:cluster bench:cpg bench:failover* bench:gfs2* bench:ocfs2 \
+    ("cluster-benches", "bench:cluster bench:cpg bench:failover* bench:gfs2* bench:ocfs2* \
         bench:pacemaker bench:plock bench:witness"),
 ];
 

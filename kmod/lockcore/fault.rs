@@ -70,6 +70,22 @@ pub enum Fault {
     RecallLost,
     /// A delegated file grants POSIX locks without quorum.
     DelegatedWithoutQuorum,
+    /// A name stays claimed after it has become a resource.
+    ClaimUsedTwice,
+    /// The same, if a lookup has made it a resource.
+    LookedUpStaysClaimed,
+    /// A lent name that its borrower has looked up does not become a full record.
+    LookedUpStaysLent,
+    /// A claim is released while its reply is outstanding.
+    ReleasedBeforeReply,
+    /// A release also removes the names that are in use.
+    UsedReleased,
+    /// A directory node lends a name that it masters.
+    OwnNameLent,
+    /// A directory node lends a name that another node masters.
+    TakenNameLent,
+    /// Claims outlast a recovery.
+    ClaimsRecovered,
 }
 
 /// Whether this mistake is planted.
@@ -106,5 +122,17 @@ impl Fault {
         ("goes-on-before-repair", Fault::GoesOnBeforeRepair),
         ("goes-on-without-directory", Fault::GoesOnWithoutDirectory),
         ("null-copies-ignored", Fault::NullCopiesIgnored),
+    ];
+
+    /// Those of claims. The model check in `host/tests/claims_model.rs` plants them.
+    pub const OF_CLAIMS: [(&'static str, Fault); 8] = [
+        ("claim-used-twice", Fault::ClaimUsedTwice),
+        ("looked-up-stays-claimed", Fault::LookedUpStaysClaimed),
+        ("looked-up-stays-lent", Fault::LookedUpStaysLent),
+        ("released-before-reply", Fault::ReleasedBeforeReply),
+        ("used-released", Fault::UsedReleased),
+        ("own-name-lent", Fault::OwnNameLent),
+        ("taken-name-lent", Fault::TakenNameLent),
+        ("claims-recovered", Fault::ClaimsRecovered),
     ];
 }

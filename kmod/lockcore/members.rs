@@ -31,6 +31,7 @@ pub struct Members {
     /// Sum of the weights that count.
     total: u64,
     has_directory: bool,
+    has_claims: bool,
 }
 
 impl Members {
@@ -47,6 +48,7 @@ impl Members {
             members: sorted,
             total,
             has_directory: true,
+            has_claims: false,
         })
     }
 
@@ -56,6 +58,25 @@ impl Members {
             has_directory: false,
             ..self
         }
+    }
+
+    /// The same members, all of which understand claims.
+    pub fn with_claims(self) -> Self {
+        Self {
+            has_claims: true,
+            ..self
+        }
+    }
+
+    /// Whether this node may claim regions.
+    pub fn has_claims(&self) -> bool {
+        self.has_claims && self.has_directory
+    }
+
+    /// The other members that keep a share of the directory.
+    pub fn other_directories(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let has_share = |it: &&Member| it.node != self.own && (it.weight > 0 || self.total == 0);
+        self.members.iter().filter(has_share).map(|it| it.node)
     }
 
     /// Whether somebody keeps who masters what; else the directory node of a name is its master.

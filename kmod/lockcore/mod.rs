@@ -33,6 +33,7 @@ pub mod plock;
 pub mod queue;
 pub mod read_ahead;
 pub mod recovery;
+pub mod region;
 pub mod room;
 pub mod rsb;
 pub mod schedule;

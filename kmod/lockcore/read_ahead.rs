@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The predictor of lock read-ahead: which inodes will a file system lock next?
 //!
+//! It serves a lockspace in which some member cannot take part in claims (`shard/claims.rs`).
+//!
 //! The name of an inode's lock contains its block number, and the inodes of a directory lie close
 //! together. Programs visit them in ascending order when they create files, and in hash order when
 //! they list a directory. So the predictor looks at density, and not at order.
@@ -8,9 +10,6 @@
 //! - Each region of the disk has a *window*: how far to guess around an inode. It grows with each
 //!   inode that is near an earlier one, and shrinks with each isolated one. Streams in different
 //!   regions are independent.
-//! - GFS2 reserves 32 blocks for each new file until it is closed, so processes that create files
-//!   at the same time place them 32 blocks apart. In such a *strided* region, only the first blocks
-//!   of the next reservations are guessed.
 //! - All streams share a *credit*. A guessed block costs credit, a hit earns it, and a miss earns a
 //!   little, so that guessing can start again. This bounds the waste of any access pattern.
 
@@ -18,6 +17,7 @@ mod inode;
 #[cfg(test)]
 mod tests;
 
+pub(super) use inode::FileSystem;
 pub use inode::Inode;
 
 use crate::platform::{KVVec, Result, GFP_MAY_WAIT};
@@ -36,13 +36,6 @@ const WINDOW_MAX: u32 = 128;
 const WINDOW_STEP: u32 = 2;
 /// The window anywhere on the disk while the credit is at least [`CONFIDENT`].
 const WINDOW_CONFIDENT: u32 = 192;
-
-/// The smallest reservation of GFS2, in blocks.
-const STRIDE: u64 = 32;
-/// The blocks to guess in a strided region, relative to an inode. A file that follows a closed one
-/// gets the next block, which shifts all later reservations.
-const STRIDE_PATTERN: u64 = 0b111 | 0b111 << STRIDE;
-const WINDOW_STRIDED: u64 = 8 * STRIDE;
 
 /// The cost of guessing one block. A miss earns 1.
 const BLOCK: u32 = 4;
@@ -66,7 +59,6 @@ struct Region {
     /// By then the first guesses have been freed, and the entry counts as empty.
     expires_ms: u64,
     window: u32,
-    is_strided: bool,
 }
 
 /// Inodes of one region whose locks should be looked up.
@@ -134,13 +126,6 @@ impl Predictor {
         let is_hit = before.guessed & bit != 0;
         let is_near =
             around(block, NEAR, NEAR).any(|(number, bits)| self.region(number).used & bits != 0);
-        let continues_stride =
-            !is_near && (1..=2).all(|steps| self.is_used(block.wrapping_sub(steps * STRIDE)));
-        if continues_stride {
-            around(block, 0, WINDOW_STRIDED)
-                .for_each(|(number, _)| self.region(number).is_strided = true);
-        }
-        let is_strided = continues_stride || before.is_strided;
         self.region(block / REGION).used |= bit;
         self.credit = CREDIT_MAX.min(self.credit + if is_hit { HIT } else { 1 });
         let mut window = if is_near {
@@ -148,7 +133,7 @@ impl Predictor {
         } else {
             before.window * 3 / 4
         };
-        if self.credit >= CONFIDENT && !is_strided {
+        if self.credit >= CONFIDENT {
             window = window.max(WINDOW_CONFIDENT);
         }
         if window > 0 {
@@ -157,15 +142,8 @@ impl Predictor {
         }
         // A window also covers half as many blocks behind the inode.
         let affordable = self.credit / BLOCK * 2 / 3;
-        if affordable < WINDOW_MIN {
-            false
-        } else if window >= WINDOW_MIN {
-            let ahead = u64::from(window.min(affordable));
-            self.guess_around(inode, ahead / 2, ahead, u64::MAX)
-        } else {
-            let pattern = STRIDE_PATTERN.rotate_left((block % REGION) as u32);
-            is_strided && self.guess_around(inode, 0, WINDOW_STRIDED, pattern)
-        }
+        let ahead = window.min(affordable);
+        ahead >= WINDOW_MIN && self.guess_around(inode, (ahead / 2).into(), ahead.into())
     }
 
     /// Records that another node uses a guessed lock. The guess can no longer count as a hit.
@@ -187,15 +165,15 @@ impl Predictor {
         self.credit = 0;
     }
 
-    /// Guesses the blocks of `pattern` in each region of a window. It waits until half of the
-    /// window is used up, so that guesses share packets.
-    fn guess_around(&mut self, inode: Inode, behind: u64, ahead: u64, pattern: u64) -> bool {
+    /// Guesses the blocks of a window. It waits until half of the window is used up, so that
+    /// guesses share packets.
+    fn guess_around(&mut self, inode: Inode, behind: u64, ahead: u64) -> bool {
         let mut half = around(inode.block, behind / 2, ahead / 2);
-        if half.all(|(number, bits)| self.unknown(number) & bits & pattern == 0) {
+        if half.all(|(number, bits)| self.unknown(number) & bits == 0) {
             return false;
         }
         for (number, bits) in around(inode.block, behind, ahead) {
-            let blocks = self.unknown(number) & bits & pattern;
+            let blocks = self.unknown(number) & bits;
             let first = Inode {
                 block: number * REGION,
                 ..inode
@@ -211,10 +189,6 @@ impl Predictor {
             }
         }
         true
-    }
-
-    fn is_used(&mut self, block: u64) -> bool {
-        self.region(block / REGION).used & 1 << (block % REGION) != 0
     }
 
     /// The blocks of a region that are neither used nor guessed.

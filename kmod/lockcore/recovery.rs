@@ -170,7 +170,7 @@ impl Recovery {
             id: 0,
             lvb_len,
             flags,
-            extensions: rcom::BATCHES | rcom::FORWARDS | rcom::STREAMS,
+            extensions: rcom::BATCHES | rcom::FORWARDS | rcom::STREAMS | rcom::CLAIMS,
             state: State::New,
             seq: 0,
             status: Status::NONE,
@@ -540,7 +540,11 @@ impl Recovery {
             };
             list.push(member, GFP)?;
         }
-        let table = Members::new(self.own, &list)?;
+        let mut table = Members::new(self.own, &list)?;
+        let mut others = self.members.iter().filter(|it| it.start.node != self.own);
+        if others.all(|it| it.poll.extensions & self.extensions & rcom::CLAIMS != 0) {
+            table = table.with_claims();
+        }
         Ok(if self.nodir {
             table.without_directory()
         } else {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A shard: the lock manager for a subset of a lockspace's resource names, selected by hash.
+//! A shard: the lock manager for a subset of a lockspace's resource names, selected by hash
+//! or, for the locks of inodes, by region.
 //!
 //! A shard is a single-threaded state machine. For its names, it holds the resources and their
 //! locks, the directory records that this node keeps, and the messages saved during recovery. The
@@ -29,6 +30,7 @@
 
 mod at_once;
 mod blocking;
+mod claims;
 mod convert;
 mod directory;
 mod disown;
@@ -41,6 +43,7 @@ mod guess;
 mod hints;
 
 mod invariants;
+mod lending;
 mod lvb;
 mod orphan;
 mod receive;
@@ -78,6 +81,7 @@ use crate::lockcore::room::Guarded;
 use crate::lockcore::rsb::{state as rsb_state, Rsb};
 use crate::lockcore::table::Table;
 use crate::platform::{Arc, Result};
+use claims::Claims;
 use core::cell::Cell;
 use directory::Directory;
 use hints::Hints;
@@ -100,7 +104,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The shard that a name with this hash is in.
+    /// The shard of a name with this shard key, which for most names is their hash.
     pub const fn shard_of_hash(hash: u32, shard_bits: u32) -> u32 {
         hash & !u32::MAX.wrapping_shl(shard_bits)
     }
@@ -135,6 +139,8 @@ pub struct Counts {
     pub resources: u32,
     /// Directory records for other masters.
     pub records: u32,
+    /// Regions that this node follows or has claimed, and its loans to other nodes.
+    pub regions: u32,
     /// Messages that wait for the end of a recovery or for quorum.
     pub saved: u32,
     /// Messages that were not for a lock here or not from a node that may send them.
@@ -167,6 +173,7 @@ pub struct Shard<O> {
     names: Table<ResourceIndex>,
     directory: Directory,
     hints: Hints,
+    claims: Claims,
     /// Idle resources, longest first.
     idle: List<ResourceIndex>,
     /// When idle resources were last freed.
@@ -206,6 +213,7 @@ impl<O> Shard<O> {
             names: Table::new()?,
             directory: Directory::new()?,
             hints: Hints::new(),
+            claims: Claims::default(),
             idle: List::default(),
             tossed_ms: 0,
             contended: List::default(),
@@ -271,6 +279,7 @@ impl<O> Shard<O> {
             locks: self.locks.len(),
             resources: self.resources.len(),
             records: self.directory.len(),
+            regions: (self.claims.len() + self.directory.loans.len()) as u32,
             saved: self.saved.len() as u32,
             dropped: self.dropped,
             odd_replies: self.odd_replies,
@@ -342,6 +351,7 @@ impl<O> Shard<O> {
         }
         self.drop_idle();
         self.directory.clear();
+        self.claims.clear();
         self.saved.clear();
         self.retry_at_ms = None;
     }
@@ -358,11 +368,11 @@ impl<O> Shard<O> {
         if self.is_blocked() {
             return None;
         }
-        let toss = self.next_toss_ms();
-        match (toss, self.retry_at_ms) {
-            (Some(toss), Some(retry)) => Some(toss.min(retry)),
-            (toss, retry) => toss.or(retry),
-        }
+        let sweep = self.claims.next_sweep_ms();
+        [self.next_toss_ms(), self.retry_at_ms, sweep]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// The same if operations since the last call may have made it earlier, else `None`.
@@ -381,6 +391,7 @@ impl<O> Shard<O> {
             return;
         }
         self.toss_idle(fx);
+        self.sweep_claims(fx);
         if self.retry_at_ms.is_some_and(|at| at <= now_ms) {
             self.retry_at_ms = None;
             self.retry_odd_replies(fx);

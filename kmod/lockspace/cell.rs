@@ -399,8 +399,8 @@ impl QuickVisit<'_> {
 }
 
 impl Lockspace {
-    /// The shard of a name with this hash, or of a lock with this id: both say it in their low
-    /// bits.
+    /// The shard of a name with this shard key, or of a lock with this id: both say it in their
+    /// low bits.
     #[inline(always)]
     pub(super) fn shard_of(&self, number: u32) -> usize {
         number as usize & self.shards.len().wrapping_sub(1)

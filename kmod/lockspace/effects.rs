@@ -30,6 +30,7 @@ use crate::lockcore::members::NodeId;
 use crate::lockcore::mode::Mode;
 use crate::lockcore::name::NAME_MAX;
 use crate::lockcore::peer::Backlog;
+use crate::lockcore::region::SET_BYTES;
 use crate::lockcore::shard::{
     Completion,
     Effects,
@@ -39,11 +40,13 @@ use crate::lockcore::shard::{
 use crate::lockcore::wire::message::MessageKind;
 use crate::lockcore::wire::message::{
     Message,
+    MessagePacket,
     MESSAGE_LEN, //
 };
 use crate::transport::{
     self,
-    Flush, //
+    Flush,
+    Sent, //
 };
 
 /// Longest lock message: it ends with a name or a value block.
@@ -148,25 +151,38 @@ impl<'a> Fx<'a> {
     }
 }
 
+#[inline(always)]
+fn queue<const MAX: usize>(to: NodeId, packet: &MessagePacket<'_>, urgency: Urgency) -> Sent {
+    let (mut bytes, mut len) = ([0; MAX], 0);
+    for part in packet.parts() {
+        bytes[len..len + part.len()].copy_from_slice(part);
+        len += part.len();
+    }
+    transport::queue(to, &bytes[..len], true, urgency)
+}
+
+/// A message about a region. Other messages do not pay for its stack frame.
+#[inline(never)]
+fn queue_large(to: NodeId, packet: &MessagePacket<'_>, urgency: Urgency) -> Sent {
+    queue::<{ MESSAGE_LEN + SET_BYTES }>(to, packet, urgency)
+}
+
 impl Effects for Fx<'_> {
     type Owner = LockOwner;
 
     fn send(&mut self, to: NodeId, message: &Message<'_>) {
         // The caller may be a file system that frees memory.
         let _memory = NoReclaim::enter();
-        let packet = message.encode(self.ls.id(), self.ls.own);
-        let mut bytes = [0; PACKET_MAX];
-        let mut len = 0;
-        for part in packet.parts() {
-            bytes[len..len + part.len()].copy_from_slice(part);
-            len += part.len();
-        }
         let mut urgency = message.urgency();
         if let Some(has_queued) = &mut self.background {
             *has_queued = true;
             urgency = Urgency::Background;
         }
-        let sent = transport::queue(to, &bytes[..len], true, urgency);
+        let packet = message.encode(self.ls.id(), self.ls.own);
+        let sent = match MESSAGE_LEN + message.extra.len() <= PACKET_MAX {
+            true => queue::<PACKET_MAX>(to, &packet, urgency),
+            false => queue_large(to, &packet, urgency),
+        };
         // Down-conversions, grants and blocking callbacks are bounded by the number of locks.
         if sent.is_crowded && (urgency == Urgency::Question || message.kind == MessageKind::Purge) {
             self.crowded = Some(to);

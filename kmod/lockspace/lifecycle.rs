@@ -66,6 +66,7 @@ use crate::lockcore::errno::{
 };
 use crate::lockcore::members::Members;
 use crate::lockcore::schedule::Schedule;
+use crate::lockcore::region::REGION_BLOCKS;
 use crate::lockcore::shard::{
     Config,
     Shard, //
@@ -225,6 +226,7 @@ impl Lockspace {
         let lvblen = u16::try_from(args.lvblen).map_err(|_| EINVAL)?;
         let members = memory::persist(|| Members::new(own, &[]))?;
         let members = Arc::new(members, GFP_KERNEL)?;
+        let reads_ahead = args.ops.is_some() && (hooks().reads_ahead)();
         for index in 0..count {
             let config = Config {
                 shard: index as u32,
@@ -232,7 +234,10 @@ impl Lockspace {
                 lvb_len: lvblen,
                 toss_ms: local.toss_ms,
             };
-            let shard = memory::persist(|| Shard::new(config, members.clone()))?;
+            let mut shard = memory::persist(|| Shard::new(config, members.clone()))?;
+            if reads_ahead {
+                shard.enable_read_ahead(REGION_BLOCKS);
+            }
             shards.push(ShardCell::new(shard)?, GFP_KERNEL)?;
         }
         let mut recovery = Recovery::new(own, args.lvblen, args.flags.shared());
@@ -242,7 +247,6 @@ impl Lockspace {
             recovery = recovery.with_clean_leaves();
         }
         recovery.set_join_timeout(JOIN_TIMEOUT_MS);
-        let reads_ahead = args.ops.is_some() && (hooks().reads_ahead)();
         let read_ahead = reads_ahead
             .then(|| ReadAhead::new(local.toss_ms))
             .transpose()?;

@@ -225,7 +225,7 @@ impl Lockspace {
         flags: LockFlags,
         caller: Caller,
     ) -> Option<()> {
-        let mut visit = self.visit_quickly(self.shard_of(name.hash()))?;
+        let mut visit = self.visit_quickly(self.shard_of(name.shard_key()))?;
         let plain = PlainRequest {
             mode,
             flags,
@@ -253,7 +253,7 @@ impl Lockspace {
     ) -> Result {
         let pid = task::pid();
         let ls = Arc::<Self>::from(self);
-        ls.run(ls.shard_of(name.hash()), Wait::Always, |shard, fx| {
+        ls.run(ls.shard_of(name.shard_key()), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let args = Request {
                 mode,
@@ -434,7 +434,7 @@ impl Lockspace {
         let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
         let owner = ProgramOwner::new(file.clone(), params)?;
         let (mut note, pid) = (Some(file.new_note()?), task::pid());
-        self.run_user(self.shard_of(name.hash()), file, is_direct, |shard, fx| {
+        self.run_user(self.shard_of(name.shard_key()), file, is_direct, |shard, fx| {
             let args = user_request(&owner, params, pid);
             let asked = Asked::lock(name.as_bytes(), args.mode, args.flags);
             let (id, is_complete) = self.traced(shard, asked, |shard| {
@@ -450,7 +450,7 @@ impl Lockspace {
         let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
         let owner = ProgramOwner::new(file.clone(), params)?;
         let (mut note, pid) = (Some(file.new_note()?), task::pid());
-        self.run(self.shard_of(name.hash()), Wait::Killable, |shard, _fx| {
+        self.run(self.shard_of(name.shard_key()), Wait::Killable, |shard, _fx| {
             let id = shard.adopt(name, user_request(&owner, params, pid))?;
             owner.set_adopted(params.mode.into());
             take_note(shard, id, &owner, file, &mut note);

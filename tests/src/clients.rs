@@ -6,7 +6,6 @@ mod transactions;
 
 use dlm_core::lockcore::flags;
 use dlm_core::lockcore::flags::LockFlags;
-use dlm_core::lockcore::hash::name_hash;
 use dlm_core::lockcore::mode::{Change, Mode};
 use dlm_core::lockcore::name::HashedName;
 use dlm_core::lockcore::name::ResourceName;
@@ -29,8 +28,15 @@ const GARBAGE: u64 = 0xdead_beef;
 /// Pause of a client that only clears up, ms.
 const CLEAR_UP_MS: u64 = 100;
 
-fn name_of(resource: u64) -> Vec<u8> {
-    format!("resource {resource}").into_bytes()
+fn name_of(env: &Env, resource: u64) -> Vec<u8> {
+    let (lock, block) = (
+        [5, 2][usize::from(resource % 4 != 0)],
+        resource - u64::from(resource % 4 == 1),
+    );
+    match env.plan.has(Feature::Claims) {
+        true => format!("{lock:8x}{block:16x}").into_bytes(),
+        false => format!("resource {resource}").into_bytes(),
+    }
 }
 
 #[derive(Default)]
@@ -157,7 +163,7 @@ impl Clients {
         if env.random.percent(15) {
             bits |= flags::NOQUEUE;
         }
-        let Some(name) = ResourceName::new(&name_of(resource)) else {
+        let Some(name) = ResourceName::new(&name_of(env, resource)) else {
             return broken("a name is too long".into());
         };
         let handle = env.checks.locks.add(now_ms, node, resource, has_lvb);
@@ -179,7 +185,7 @@ impl Clients {
             lvb: has_lvb.then_some(&buffer[..]),
             owner: handle,
         };
-        let result = space.of_hash(name_hash(name.as_bytes()), |shard, fx| {
+        let result = space.of_hash(HashedName::from(&name).shard_key(), |shard, fx| {
             shard.request(now_ms, &name, args, fx)
         });
         fail::after(None);
@@ -285,12 +291,14 @@ impl Clients {
 /// Guesses a name in any state of the lockspace. Half of the names are never locked.
 fn guess(env: &mut Env, kernels: &mut Kernels, node: u32) -> Result<(), Violation> {
     let resource = env.random.below(2 * env.plan.load.resources);
-    let name = name_of(resource);
+    let name = name_of(env, resource);
     let (Some(space), Some(name)) = (&kernels.nodes[node].space, HashedName::new(&name)) else {
         return Ok(());
     };
     env.press();
-    let result = space.of_hash(name.hash(), |shard, fx| shard.guess(env.now_ms, name, fx));
+    let result = space.of_hash(name.shard_key(), |shard, fx| {
+        shard.guess(env.now_ms, name, fx)
+    });
     trace!(env, "node {node} guesses resource {resource}: {result:?}");
     kernels.settle(env, node)
 }
@@ -310,14 +318,14 @@ fn clear_up(env: &mut Env, kernels: &mut Kernels, node: u32) -> Result<(), Viola
     Ok(())
 }
 
-fn is_blocked(kernels: &Kernels, node: u32, resource: u64) -> bool {
+fn is_blocked(env: &Env, kernels: &Kernels, node: u32, resource: u64) -> bool {
     let space = kernels.nodes[node].space.as_ref();
-    let hash = name_hash(&name_of(resource));
+    let hash = HashedName::new(&name_of(env, resource)).map_or(0, |name| name.shard_key());
     space.is_some_and(|space| space.of_hash(hash, |shard, _| shard.is_blocked()))
 }
 
 fn note_written(env: &mut Env, kernels: &Kernels, node: u32, resource: u64, value: u64) {
-    if is_blocked(kernels, node, resource) {
+    if is_blocked(env, kernels, node, resource) {
         env.checks.locks.written_in_stop(resource, value);
     } else {
         env.checks.locks.written(resource, value);
@@ -333,7 +341,7 @@ fn check_runs(
     resource: u64,
     what: &str,
 ) -> Result<(), Violation> {
-    let is_blocked = is_blocked(kernels, node, resource);
+    let is_blocked = is_blocked(env, kernels, node, resource);
     let Some(space) = kernels.nodes[node].space.as_ref() else {
         return Ok(());
     };
@@ -372,7 +380,7 @@ fn try_as_leaver(env: &mut Env, kernels: &mut Kernels, node: u32) -> Result<(), 
         return Ok(());
     };
     for resource in 0..resources {
-        let Some(name) = ResourceName::new(&name_of(resource)) else {
+        let Some(name) = ResourceName::new(&name_of(env, resource)) else {
             return broken("a name is too long".into());
         };
         let args = Request {
@@ -384,7 +392,7 @@ fn try_as_leaver(env: &mut Env, kernels: &mut Kernels, node: u32) -> Result<(), 
             lvb: None,
             owner: 0,
         };
-        let asked = space.of_hash(name_hash(name.as_bytes()), |shard, fx| {
+        let asked = space.of_hash(HashedName::from(&name).shard_key(), |shard, fx| {
             let is_blocked = shard.is_blocked();
             is_blocked.then(|| shard.request(now_ms, &name, args, fx))
         });

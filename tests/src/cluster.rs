@@ -90,6 +90,9 @@ impl Cluster {
                     shard_bits
                 };
                 let mut space = Space::new(node, shard_bits, toss_ms);
+                if self.env.plan.has(crate::Feature::Claims) {
+                    space.enable_claims(node);
+                }
                 space.set_quorate(self.kernels.nodes[node].quorate);
                 self.kernels.nodes[node].space = Some(space);
                 trace!(self.env, "node {node} wants the lockspace");

@@ -67,6 +67,8 @@ pub enum Feature {
     Drills,
     /// Fencing by reservation, with late commands, lost replies and a target that forgets.
     Reservations,
+    /// The resources are the locks of inodes, and nodes claim their region.
+    Claims,
 }
 
 impl Feature {
@@ -77,7 +79,7 @@ impl Feature {
             Self::LyingTies | Self::DeviceOutage => 3,
             Self::PillCopies => 5,
             Self::Deadlocks | Self::Reservations => 6,
-            Self::Pill | Self::LostState | Self::Shutdowns => 8,
+            Self::Pill | Self::LostState | Self::Shutdowns | Self::Claims => 8,
             Self::MixedReleases | Self::Maintenance | Self::Drills => 12,
             Self::Groupd | Self::Watchdog | Self::Rotation | Self::Tokens | Self::SingleFault => 20,
             Self::Unfencing | Self::Pushes | Self::Disks | Self::LostEvents => 25,

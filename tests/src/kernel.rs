@@ -20,6 +20,7 @@ use dlm_core::lockcore::peer::PeerEffects;
 use dlm_core::lockcore::recovery::{Done, Recovery, RecoveryEffects, Shards};
 use dlm_core::lockcore::shard::{self, Completion, Config, Shard, Status, Stop};
 use dlm_core::lockcore::wire::message::Message;
+use dlm_core::lockcore::wire::rcom;
 use dlm_core::platform::{Arc, GFP};
 
 /// Bytes of a value block.
@@ -270,7 +271,7 @@ impl Space {
         if is_in_tree {
             recovery = recovery.without_extensions();
         } else if is_earlier {
-            recovery = recovery.without(dlm_core::lockcore::wire::rcom::STREAMS);
+            recovery = recovery.without(rcom::STREAMS | rcom::CLAIMS);
         }
         let list = List::default();
         Self {
@@ -285,6 +286,18 @@ impl Space {
             shard_bits,
             was_nodir: false,
             knows_guesses: !is_in_tree && !is_earlier,
+        }
+    }
+
+    /// Turns read-ahead on. The first three nodes support claims, so they are used while no
+    /// in-tree node is a member.
+    pub fn enable_claims(&mut self, own: u32) {
+        if own <= 3 {
+            self.recovery = Recovery::new(NodeId(own), LVB_LEN as u32, 0);
+            self.knows_guesses = true;
+        }
+        if self.knows_guesses {
+            self.each(|shard, _| shard.enable_read_ahead(32));
         }
     }
 

@@ -3,6 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod at_once;
+mod claims;
+mod claims_model;
 mod cluster;
 mod first_lock;
 mod guesses;

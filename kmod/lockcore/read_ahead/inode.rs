@@ -15,7 +15,7 @@ const DIGITS: usize = 16;
 
 /// A file system whose lock names can be predicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FileSystem {
+pub(in crate::lockcore) enum FileSystem {
     /// GFS2.
     Gfs2,
     /// OCFS2.
@@ -50,56 +50,73 @@ impl FileSystem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inode {
     /// The file system, which determines the names.
-    pub(super) file_system: FileSystem,
+    pub(in crate::lockcore) file_system: FileSystem,
     /// The block number.
-    pub(super) block: u64,
+    pub(in crate::lockcore) block: u64,
 }
 
 impl Inode {
     /// The inode whose first lock has this name.
     pub fn opened_by(name: &[u8]) -> Option<Self> {
-        Self::parse(name, 0)
+        Self::parse(name).and_then(|(inode, lock)| (lock == 0).then_some(inode))
     }
 
     /// The inode that has a lock of this name.
     pub fn of_name(name: &[u8]) -> Option<Self> {
-        Self::parse(name, 0).or_else(|| Self::parse(name, 1))
+        Self::parse(name).map(|(inode, _)| inode)
     }
 
-    fn parse(name: &[u8], lock: usize) -> Option<Self> {
-        [FileSystem::Gfs2, FileSystem::Ocfs2]
-            .into_iter()
-            .find_map(|file_system| {
-                let format = file_system.format();
-                let rest = name.strip_prefix(*format.prefixes.get(lock)?)?;
-                let digits: &[u8; DIGITS] = rest.strip_suffix(format.suffix)?.try_into().ok()?;
-                let append = |block: u64, digit: &u8| {
-                    Some(block << 4 | u64::from(char::from(*digit).to_digit(16)?))
-                };
-                let block = digits.trim_ascii_start().iter().try_fold(0, append)?;
-                Some(Self { file_system, block })
-            })
+    /// The inode, and which of its locks this is. It accepts only what [`Inode::name`] writes,
+    /// because another spelling is another resource.
+    #[inline]
+    pub(in crate::lockcore) fn parse(name: &[u8]) -> Option<(Self, u8)> {
+        let file_system = match name.len() {
+            24 => FileSystem::Gfs2,
+            31 => FileSystem::Ocfs2,
+            _ => return None,
+        };
+        let format = file_system.format();
+        let [first, second] = format.prefixes.map(|prefix| name.strip_prefix(prefix));
+        let digits = first.or(second)?.strip_suffix(format.suffix)?;
+        let padded = digits.iter().take(DIGITS - 1);
+        let start = padded.take_while(|it| **it == format.padding).count();
+        let append = |block: u64, digit: &u8| match digit {
+            b'0'..=b'9' => Some(block << 4 | u64::from(digit & 0xf)),
+            b'a'..=b'f' => Some(block << 4 | u64::from((digit & 0xf) + 9)),
+            _ => None,
+        };
+        let block = match digits.get(start..)? {
+            [b'0', _, ..] => None,
+            digits => digits.iter().try_fold(0, append),
+        }?;
+        Some((Self { file_system, block }, first.is_none().into()))
+    }
+
+    /// The name of the inode's first or second lock.
+    pub(in crate::lockcore) fn name(self, lock: u8) -> Option<ResourceName> {
+        let format = self.file_system.format();
+        let (mut digits, mut rest) = ([format.padding; DIGITS], self.block);
+        for digit in digits.iter_mut().rev() {
+            *digit = b"0123456789abcdef"[rest as usize % 16];
+            rest >>= 4;
+            if rest == 0 {
+                break;
+            }
+        }
+        let (mut name, mut len) = ([0; 32], 0);
+        for part in [
+            *format.prefixes.get(usize::from(lock))?,
+            &digits,
+            format.suffix,
+        ] {
+            name.get_mut(len..len + part.len())?.copy_from_slice(part);
+            len += part.len();
+        }
+        ResourceName::new(name.get(..len)?)
     }
 
     /// The names of the inode's locks.
     pub fn names(self) -> impl Iterator<Item = ResourceName> {
-        let Format {
-            prefixes,
-            padding,
-            suffix,
-        } = self.file_system.format();
-        let digits: [u8; DIGITS] =
-            core::array::from_fn(|at| match self.block >> (4 * (DIGITS - 1 - at)) {
-                0 if at < DIGITS - 1 => padding,
-                rest => b"0123456789abcdef"[rest as usize % 16],
-            });
-        prefixes.into_iter().filter_map(move |prefix| {
-            let (mut name, mut len) = ([0; 32], 0);
-            for part in [prefix, &digits, suffix] {
-                name.get_mut(len..len + part.len())?.copy_from_slice(part);
-                len += part.len();
-            }
-            ResourceName::new(name.get(..len)?)
-        })
+        (0..2).filter_map(move |lock| self.name(lock))
     }
 }

@@ -115,25 +115,6 @@ fn streams_are_followed_beside_each_other_and_beside_a_sparse_one() {
 }
 
 #[test]
-fn concurrent_creates_are_hit_without_guessing_their_whole_reservations() {
-    // One file in `closed` follows a closed one directly.
-    for (closed, limit) in [(7, 450), (2, 800)] {
-        let blocks = (0..3000_u32).scan(1000, |block, file| {
-            let is_next = name_hash(&file.to_le_bytes()).is_multiple_of(closed);
-            *block += if is_next { 1 } else { 32 };
-            Some(*block)
-        });
-        let blocks: Vec<u64> = blocks.collect();
-        let mut warm = fresh();
-        run(&mut warm, 1 << 30..(1 << 30) + 1000, false);
-        for mut predictor in [fresh(), warm] {
-            let (hits, guesses) = run(&mut predictor, blocks.clone(), false);
-            assert!(hits >= 90 && guesses <= limit, "{closed}: {hits} {guesses}");
-        }
-    }
-}
-
-#[test]
 fn sparse_access_stops_the_guesses_even_after_a_dense_phase() {
     let strided = |stride: u64| (0..2000).map(|file| file * stride).collect::<Vec<_>>();
     let sample = |among| shuffled(0..among)[..2000].to_vec();

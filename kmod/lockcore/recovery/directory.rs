@@ -196,7 +196,7 @@ fn record<S: Shards>(
     shards: &S,
 ) -> Result {
     let bits = shards.count().trailing_zeros();
-    let shard_of = |name: HashedName<'_>| Config::shard_of_hash(name.hash(), bits) as usize;
+    let shard_of = |name: HashedName<'_>| Config::shard_of_hash(name.shard_key(), bits) as usize;
     let mut next = names.next().transpose()?;
     while let Some(first) = &next {
         let index = shard_of(first.into());

@@ -29,9 +29,8 @@
 
 use super::super::errno::{EPROTO, ETIMEDOUT};
 use super::super::fault::{fault, Fault};
-use super::super::hash::name_hash;
 use super::super::members::sort_by_node;
-use super::super::name::ResourceName;
+use super::super::name::{HashedName, ResourceName};
 use super::super::shard::{Config as ShardConfig, Drained, Shard, Sweep};
 use super::effects::{Done, RecoveryEffects, Shards};
 use super::lookups::Lookups;
@@ -417,7 +416,7 @@ impl Recovery {
 
     pub(super) fn shard_of_name<S: Shards>(&self, name: &ResourceName, shards: &S) -> usize {
         let bits = shards.count().trailing_zeros();
-        ShardConfig::shard_of_hash(name_hash(name.as_bytes()), bits) as usize
+        ShardConfig::shard_of_hash(HashedName::from(name).shard_key(), bits) as usize
     }
 
     pub(super) fn shard_of_lock<S: Shards>(&self, id: u32, shards: &S) -> usize {

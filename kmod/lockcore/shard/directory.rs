@@ -11,6 +11,7 @@
 
 use core::num::NonZeroU8;
 
+use super::lending::Loans;
 use super::Shard;
 use crate::lockcore::arena::{Arena, Key, RecordIndex};
 use crate::lockcore::hash::name_hash;
@@ -134,6 +135,8 @@ impl<const N: usize> Records<N> {
 pub(super) struct Directory {
     short: Records<SHORT>,
     long: Records<NAME_MAX>,
+    /// A lent name has no other record.
+    pub(super) loans: Loans,
 }
 
 impl Directory {
@@ -141,6 +144,7 @@ impl Directory {
         Ok(Self {
             short: Records::new()?,
             long: Records::new()?,
+            loans: Loans::default(),
         })
     }
 
@@ -160,20 +164,23 @@ impl Directory {
 
     /// The master of a name, if it is known to be another node.
     pub(super) fn master(&self, hash: u32, name: &[u8]) -> Option<NodeId> {
-        if name.len() <= SHORT {
+        let recorded = if name.len() <= SHORT {
             self.short.master(hash, name)
         } else {
             self.long.master(hash, name)
-        }
+        };
+        recorded.or_else(|| self.loans.borrower(name))
     }
 
-    /// Says who masters a name.
+    /// Says who masters a name. A lent name becomes a full record.
     pub(super) fn set(&mut self, hash: u32, name: &[u8], master: NodeId) -> Result {
         if name.len() <= SHORT {
-            self.short.set(hash, name, master)
+            self.short.set(hash, name, master)?;
         } else {
-            self.long.set(hash, name, master)
+            self.long.set(hash, name, master)?;
         }
+        self.loans.remove(name);
+        Ok(())
     }
 
     /// Forgets a name.
@@ -183,12 +190,14 @@ impl Directory {
         } else {
             self.long.remove(hash, name);
         }
+        self.loans.remove(name);
     }
 
     /// Forgets all names; a recovery begins with this and collects them anew.
     pub(super) fn clear(&mut self) {
         self.short.clear();
         self.long.clear();
+        self.loans = Loans::default();
     }
 
     /// How many pages a listing has.

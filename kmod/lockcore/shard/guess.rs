@@ -10,7 +10,7 @@
 //! at once. Later releases recognize a guess, and only name the master.
 
 use super::{Effects, Gate, Refused, Shard};
-use crate::lockcore::arena::{Key, ResourceIndex};
+use crate::lockcore::arena::{Key, LockIndex, ResourceIndex};
 use crate::lockcore::counters::Guess;
 use crate::lockcore::flags::{Asts, EXPEDITE};
 use crate::lockcore::lkb::state::{GUESS, OVERLAP_UNLOCK};
@@ -18,6 +18,7 @@ use crate::lockcore::lkb::{Lkb, Waiting};
 use crate::lockcore::mode::Mode;
 use crate::lockcore::name::HashedName;
 use crate::lockcore::peer::Backlog;
+use crate::lockcore::region::Place;
 use crate::lockcore::rsb::Origin;
 use crate::lockcore::wire::message::{Message, MessageKind};
 
@@ -39,6 +40,37 @@ impl<O> Shard<O> {
         fx: &mut F,
     ) -> Result<(), Refused> {
         self.advance(now_ms);
+        // Claims make the predictor's guesses needless.
+        if self.claims.is_enabled() && self.members.has_claims() {
+            return Err(Refused::Busy);
+        }
+        self.send_guess(name, fx)
+    }
+
+    /// A file system asks for an inode's second lock as soon as it has the first. So if the request
+    /// `i` for `name` needs a lookup, the second one is sent with it.
+    pub(super) fn guess_second_lock<F: Effects<Owner = O>>(
+        &mut self,
+        i: LockIndex,
+        name: HashedName<'_>,
+        fx: &mut F,
+    ) {
+        let is_asking = |lock: &Lkb<O>| lock.waiting == Waiting::Lookup;
+        if !self.claims.is_enabled() || !self.locks.find(i).is_some_and(is_asking) {
+            return;
+        }
+        let second = Place::of(name.as_bytes()).and_then(Place::second);
+        if let Some(name) = second.and_then(Place::name) {
+            // After a refusal, the request for it sends its own lookup.
+            let _ = self.send_guess((&name).into(), fx);
+        }
+    }
+
+    fn send_guess<F: Effects<Owner = O>>(
+        &mut self,
+        name: HashedName<'_>,
+        fx: &mut F,
+    ) -> Result<(), Refused> {
         if self.gate != Gate::Open || !self.quorate || !self.members.has_directory() {
             return Err(Refused::Blocked);
         }
@@ -51,7 +83,8 @@ impl<O> Shard<O> {
             }
             return Ok(());
         }
-        if !self.find(name.hash(), name.as_bytes()).is_none() {
+        let is_known = !self.find(name.hash(), name.as_bytes()).is_none();
+        if is_known || self.claims.contains(name.as_bytes()) {
             return Ok(());
         }
         let is_full = self.counters.unused_guesses() >= GUESSES_MAX >> self.config.shard_bits;

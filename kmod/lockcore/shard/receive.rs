@@ -81,6 +81,9 @@ impl<O> Shard<O> {
             MessageKind::Forward => self.receive_forward(from, m, fx),
             MessageKind::ForwardReply => self.receive_forward_reply(from, m, fx),
             MessageKind::Remove => self.receive_remove(from, m),
+            MessageKind::Claim => self.receive_claim(from, m, fx),
+            MessageKind::ClaimReply => self.receive_claim_reply(m),
+            MessageKind::Release => self.receive_release(from, m),
             MessageKind::Purge => {
                 self.end_orphans(m.pid, fx);
                 Received::Done
@@ -115,6 +118,7 @@ impl<O> Shard<O> {
             return Received::NoMemory;
         };
         self.note_shared(self.lock(i).resource, fx);
+        self.yield_claim(self.lock(i).resource, fx);
         let outcome = self.decide_request(i);
         self.send_reply(i, kind, outcome.result(), fx);
         self.after_request(i, mode, outcome, fx);
@@ -133,6 +137,10 @@ impl<O> Shard<O> {
             return is_master.then_some(()).ok_or(EBADR);
         }
         let r = self.find(hash, name.as_bytes());
+        let is_unused = r.is_none() || self.resource(r).is(IDLE);
+        if is_unused && self.claims.contains(name.as_bytes()) {
+            return Ok(());
+        }
         if !r.is_none() {
             let rsb = self.resource(r);
             let said_so = from == rsb.directory && rsb.is(IDLE) && self.is_settled();
@@ -380,9 +388,9 @@ impl<O> Shard<O> {
             }
             return Ok(asker);
         };
-        if recorded.is_none() && master == asker {
-            // The asker learns from this reply that it is the master. A resource in use on this
-            // node does not replace the record: its use may end without ever reaching the asker.
+        if master == asker && !(recorded.is_some() && fault(Fault::LookedUpStaysLent)) {
+            // The asker learns from this reply that it is the master, which needs a full record. A
+            // resource in use here may end without reaching the asker, and a loan may be released.
             self.directory.set(hash, name.as_bytes(), asker)?;
         }
         Ok(master)

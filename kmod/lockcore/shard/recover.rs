@@ -57,6 +57,9 @@ impl<O> Shard<O> {
         }
         self.directory.clear();
         self.hints = Hints::new();
+        if !fault(Fault::ClaimsRecovered) {
+            self.claims.clear();
+        }
         self.due.repair |= !has_directory;
         while let Some((i, lock)) = sweep.lock_if(self.due.repair, &self.locks) {
             if !lock.is_master_copy() {

@@ -75,8 +75,9 @@ impl<O> Shard<O> {
             self.retry_later(i, false);
             return Received::Done;
         }
-        if master != Some(own) {
-            self.note_shared(r, fx);
+        match master == Some(own) {
+            true => self.note_free_name(r, fx),
+            false => self.note_shared(r, fx),
         }
         self.request_again(i, fx);
         Received::Done

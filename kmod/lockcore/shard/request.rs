@@ -101,6 +101,7 @@ impl<O> Shard<O> {
         self.join(r);
         let id = self.id_of(i);
         self.start_request(i, fx);
+        self.guess_second_lock(i, name, fx);
         Ok(id)
     }
 
@@ -153,6 +154,12 @@ impl<O> Shard<O> {
             };
         }
         if rsb.directory != own {
+            let is_claimed = self.use_claim(r);
+            let rsb = self.resources.get_mut(r);
+            if is_claimed {
+                rsb.set_master(Some(own));
+                return Route::Here;
+            }
             rsb.first = i;
             rsb.set_master(self.hints.take(rsb.hash));
             return rsb.master().map_or(Route::Ask(rsb.directory), Route::To);

@@ -141,6 +141,9 @@ impl<O> Shard<O> {
                     | MessageKind::LookupReply
                     | MessageKind::Forward
                     | MessageKind::Remove
+                    | MessageKind::Claim
+                    | MessageKind::ClaimReply
+                    | MessageKind::Release
             );
             !about_directory && !gone.contains(&from) && members.contains(from)
         });

@@ -36,7 +36,10 @@ impl<O> Shard<O> {
             | MessageKind::CancelReply
             | MessageKind::Bast
             | MessageKind::LookupReply
-            | MessageKind::Purge => &[],
+            | MessageKind::Purge
+            | MessageKind::Claim
+            | MessageKind::ClaimReply
+            | MessageKind::Release => &[],
         };
         let mut asts = AST_COMPLETION;
         if lock.is(WANTS_BLOCKING) {

@@ -20,17 +20,20 @@
 //! | asts | 80 | which callbacks there are |
 //! | result | 84 | 0 or a negative number |
 //! | extra | 88 | the rest of the packet: a name or a value block |
+//!
+//! CLAIM, CLAIM_REPLY and RELEASE have a region in `lkid` (low half) and `remid`. `extra` is a
+//! bitmap of its names, without the `lvbseq` zero bytes at its start (`lockcore/region.rs`).
 
 use super::header::{Command, Header, HEADER_LEN};
 use super::{put, u32_at};
 use crate::lockcore::cork::Urgency;
 use crate::lockcore::errno::EINPROGRESS;
 use crate::lockcore::flags::{Asts, LockFlags, SharedFlags, StatusFlags, SBF_DEMOTED};
-use crate::lockcore::hash::name_hash;
 use crate::lockcore::lkb::Queue;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::mode::Mode;
-use crate::lockcore::name::ResourceName;
+use crate::lockcore::name::{HashedName, ResourceName};
+use crate::lockcore::region::Region;
 
 /// Bytes of a message without what is extra.
 pub const MESSAGE_LEN: usize = 88;
@@ -73,11 +76,17 @@ pub enum MessageKind {
     /// Our extension: the master's answer to [`MessageKind::Forward`], sent to the node that asked.
     /// It has the fields of [`MessageKind::RequestReply`].
     ForwardReply = 0x105,
+    /// Our extension: asks a directory node for those of a region's names that have no master.
+    Claim = 0x10b,
+    /// Our extension: gives up the unused names of a claim.
+    Release = 0x10c,
+    /// Our extension: the names that a [`MessageKind::Claim`] has got.
+    ClaimReply = 0x10d,
 }
 
 impl MessageKind {
     /// All kinds: those of protocol 3.2 in their order, then the extensions.
-    pub const ALL: [MessageKind; 16] = [
+    pub const ALL: [MessageKind; 19] = [
         MessageKind::Request,
         MessageKind::Convert,
         MessageKind::Unlock,
@@ -94,6 +103,9 @@ impl MessageKind {
         MessageKind::Purge,
         MessageKind::Forward,
         MessageKind::ForwardReply,
+        MessageKind::Claim,
+        MessageKind::Release,
+        MessageKind::ClaimReply,
     ];
 
     fn from_raw(raw: u32) -> Option<Self> {
@@ -155,8 +167,8 @@ impl Message<'_> {
         }
     }
 
-    /// Whether the receiver answers it in any case: a conversion down has no reply, nor has what a
-    /// master says of itself.
+    /// Whether a caller waits for the receiver's answer: a conversion down has no reply, nor has
+    /// what a master says of itself.
     fn has_answer(&self) -> bool {
         match self.kind {
             MessageKind::Request
@@ -177,7 +189,10 @@ impl Message<'_> {
             | MessageKind::LookupReply
             | MessageKind::Purge
             | MessageKind::Forward
-            | MessageKind::ForwardReply => false,
+            | MessageKind::ForwardReply
+            | MessageKind::Claim
+            | MessageKind::Release
+            | MessageKind::ClaimReply => false,
         }
     }
 }
@@ -185,7 +200,7 @@ impl Message<'_> {
 /// The shard that a message is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// The shard of the name with this hash.
+    /// The shard with this [`HashedName::shard_key`].
     Name(u32),
     /// The shard of the lock with this number.
     Lock(u32),
@@ -310,7 +325,10 @@ impl<'a> Message<'a> {
             | MessageKind::Bast
             | MessageKind::LookupReply
             | MessageKind::ForwardReply
-            | MessageKind::Purge => None,
+            | MessageKind::Purge
+            | MessageKind::Claim
+            | MessageKind::Release
+            | MessageKind::ClaimReply => None,
         }
     }
 
@@ -320,7 +338,12 @@ impl<'a> Message<'a> {
             MessageKind::Request
             | MessageKind::Lookup
             | MessageKind::Forward
-            | MessageKind::Remove => Route::Name(name_hash(self.extra)),
+            | MessageKind::Remove => {
+                Route::Name(HashedName::new(self.extra).map_or(0, |name| name.shard_key()))
+            }
+            MessageKind::Claim | MessageKind::Release | MessageKind::ClaimReply => {
+                Route::Name(Region::of_message(self).map_or(0, Region::shard_key))
+            }
             MessageKind::LookupReply => Route::Lock(self.lkid),
             MessageKind::Purge => Route::All,
             MessageKind::Convert
@@ -384,6 +407,7 @@ mod tests {
                 1 | 11 | 12 | 0x101 => Route::Name(0xe18f_6896),
                 13 => Route::Lock(5),
                 14 => Route::All,
+                0x10b..=0x10d => Route::Name(Region::of_message(&message).unwrap().shard_key()),
                 _ => Route::Lock(6),
             };
             assert_eq!(message.route(), expected, "{kind:?}");

@@ -74,6 +74,9 @@ pub const CLEAN_LEAVES: u32 = 4;
 /// the barrier bits in the result of STATUS.
 pub const STREAMS: u32 = 8;
 
+/// Bit of [`Config::extensions`]: the sender understands CLAIM, CLAIM_REPLY and RELEASE.
+pub const CLAIMS: u32 = 16;
+
 /// The kind of a recovery message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Lock read-ahead on a GFS2 with an in-tree node, and with more files than fit into memory.
+//! Lock read-ahead on a GFS2 with and without an in-tree node, and with more files than fit into
+//! memory.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use crate::stack::json;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "gfs2-read-ahead",
-    about: "guesses hit, stop on conflicts and expire; reclaim evicts locks; fsck is clean",
+    about: "guesses and claims hit, yield and expire; reclaim evicts locks; fsck is clean",
     rungs: &[Kind::Uml, Kind::Kasan],
     limit: Duration::from_secs(1200),
     expect: Expect::Success,
@@ -72,6 +73,7 @@ async fn run(ctx: Ctx) -> Result<()> {
     stack
         .wait("the expiry of all guesses", LIMIT, is_settled)
         .await?;
+    ctx.timed("claims", claims(cluster.nodes())).await?;
     ctx.timed("pressure", pressure(first, cluster.node(2)))
         .await?;
     let complaints = cluster
@@ -95,17 +97,50 @@ async fn hits(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Without a back-off, 1,000 files would cost 1,333 guesses. A full credit pays for about 550.
+/// Without a back-off, 1,000 files would cost 1,333 guesses. A full credit pays for about 550,
+/// and about 450 are for second locks.
 async fn conflicts(node: &Node, peer: &Node) -> Result<()> {
     fsload(peer, "create", peer.name(), 1000).await?;
     let before = counters(node).await?;
     fsload(node, "stat", peer.name(), 1000).await?;
     let after = counters(node).await?;
     ensure!(
-        after[2] > before[2] && after[0] - before[0] < 800,
+        after[2] > before[2] && after[0] - before[0] < 1150,
         "{before:?}, then {after:?}"
     );
     Ok(())
+}
+
+/// While the in-tree node is away, claims serve inodes that lie too far apart for the predictor.
+/// It returns while both other nodes deliver to the same maildirs.
+async fn claims(nodes: &[Node]) -> Result<()> {
+    let [first, second, in_tree] = nodes else {
+        anyhow::bail!("not three nodes");
+    };
+    let treeload = async |node, verb: &str, count: u64| {
+        let script = format!("/opt/conclave/clients/treeload {verb} {MOUNT}/mail {count} 40000");
+        step(node, &script).await
+    };
+    step(in_tree, &format!("umount {MOUNT}")).await?;
+    treeload(second, "deliver", 400).await?;
+    step(second, &format!("umount {MOUNT}")).await?;
+    GFS2_TOOLS.mount_on(second).await?;
+    let before = counters(first).await?;
+    treeload(first, "scan", 0).await?;
+    let after = counters(first).await?;
+    let (guesses, hits) = (after[0] - before[0], after[1] - before[1]);
+    ensure!(
+        hits > 450 && guesses < hits + 50,
+        "{hits} hits of {guesses}"
+    );
+    tokio::try_join!(
+        treeload(first, "deliver", 200),
+        treeload(second, "deliver", 200),
+        GFS2_TOOLS.mount_on(in_tree)
+    )?;
+    let found = treeload(in_tree, "scan", 0).await?;
+    ensure!(found.starts_with("800 "), "{found}");
+    step(first, &format!("rm -r {MOUNT}/mail")).await.map(drop)
 }
 
 /// Reclaim unlocks remote and local locks, while new ones are requested and guessed.

@@ -48,13 +48,23 @@ pub(super) const SCENARIO: Scenario = Scenario {
     rungs: &[Kind::Uml, Kind::Qemu],
     limit: Duration::from_secs(24 * 3600),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx, Module::Ours)),
+    run: |ctx| Box::pin(run(ctx, Module::Ours, GFS2)),
 };
 
 pub(super) const MIXED: Scenario = Scenario {
     name: "storm-mixed",
     about: "the same with the in-tree module on the third node",
-    run: |ctx| Box::pin(run(ctx, Module::InTree)),
+    run: |ctx| Box::pin(run(ctx, Module::InTree, GFS2)),
+    ..SCENARIO
+};
+
+pub(super) const UNDISCARDED: Scenario = Scenario {
+    name: "storm-no-discard",
+    about: "the same as storm, but freed blocks keep their contents",
+    run: |ctx| {
+        let mount = GFS2.mount.trim_end_matches(",discard");
+        Box::pin(run(ctx, Module::Ours, FileSystem { mount, ..GFS2 }))
+    },
     ..SCENARIO
 };
 
@@ -117,6 +127,7 @@ struct Storm {
     ctx: Ctx,
     cluster: Arc<Cluster>,
     stack: Stack,
+    file_system: FileSystem,
     /// The writing program of each node.
     load: Mutex<BTreeMap<u32, Running>>,
     /// The data that was written and synced: file and checksum, the oldest first.
@@ -124,7 +135,7 @@ struct Storm {
     written: u64,
 }
 
-async fn run(ctx: Ctx, third: Module) -> Result<()> {
+async fn run(ctx: Ctx, third: Module, file_system: FileSystem) -> Result<()> {
     let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
     let spec = ClusterSpec {
         // See the scenarios of file systems.
@@ -136,6 +147,7 @@ async fn run(ctx: Ctx, third: Module) -> Result<()> {
     };
     let cluster = ctx.boot(&spec).await?;
     let mut storm = Storm {
+        file_system,
         ctx: ctx.clone(),
         stack: Stack::new(&cluster, |id| if id == 3 { third } else { Module::Ours }),
         cluster,
@@ -233,7 +245,7 @@ impl Storm {
                 Ok(self.stack.status(id).await?["quorate"] == true)
             })
             .await?;
-        GFS2.mount_on(node).await?;
+        self.file_system.mount_on(node).await?;
         let load = node.spawn("load", program_of(&["sh", "-c", LOAD]))?;
         self.load.lock().await.insert(id, load);
         Ok(())

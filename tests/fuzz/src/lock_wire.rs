@@ -79,6 +79,7 @@ struct Node {
 impl Node {
     fn new(own: u32) -> Self {
         let mut space = Space::new(own, SHARD_BITS, 10_000);
+        space.enable_claims(own);
         space.set_id(LOCKSPACE);
         space.set_quorate(true);
         let mut node = Self {

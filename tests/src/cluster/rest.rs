@@ -97,7 +97,8 @@ impl Cluster {
         let mut left = None;
         space.each(|shard, _| {
             let counts = shard.counts();
-            if (counts.locks, counts.resources, counts.records, counts.saved) != (0, 0, 0, 0) {
+            if counts.locks + counts.resources + counts.records + counts.regions + counts.saved > 0
+            {
                 left = why(move || format!("still has {counts:?}"));
             }
         });

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use dlm_core::lockcore::flags::*;
-use dlm_core::lockcore::hash::name_hash;
 use dlm_core::lockcore::lkb::LockId;
 use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::mode::{Change, Mode};
@@ -21,11 +20,13 @@ use dlm_core::lockcore::wire::rcom::RcomLock;
 use dlm_core::platform::fail;
 
 use crate::support::{members_of, Random};
-use dlm_core::lockcore::name::ResourceName;
+use dlm_core::lockcore::name::{HashedName, ResourceName};
 
 pub(crate) const LVB_LEN: usize = 8;
 const SHARD_BITS: u32 = 1;
 const LOCKSPACE: u32 = 0x1234;
+/// The start of a region.
+const FIRST_BLOCK: u64 = 0x5000;
 
 /// A callback to a lock owner.
 #[derive(Clone, Debug)]
@@ -130,6 +131,8 @@ pub(crate) struct Cluster {
     gone: Vec<NodeId>,
     /// Whether the lockspace has no directory.
     nodir: bool,
+    /// The blocks of a claim; 0 without read-ahead.
+    span: u16,
     /// Whether owners go on between the steps of a recovery.
     pub(crate) is_busy: bool,
     is_recovering: bool,
@@ -175,6 +178,27 @@ impl Cluster {
         Self::of_kind(seed, count, true)
     }
 
+    /// Turns read-ahead on. The resources are then the locks of consecutive GFS2 inodes.
+    pub(crate) fn with_claims(mut self, span: u16) -> Self {
+        let name = |at: u64| format!("{:8x}{:16x}", [5, 2][at as usize % 2], FIRST_BLOCK + at / 2);
+        self.names = (0..2 * u64::from(span)).map(|at| name(at).into()).collect();
+        self.span = span;
+        let shards = self.nodes.values_mut().flatten();
+        shards.for_each(|shard| shard.enable_read_ahead(span));
+        self
+    }
+
+    /// The oldest message between two nodes.
+    pub(crate) fn peek(&self, from: u32, to: u32) -> Option<&[u8]> {
+        self.wire.get(&(from, to))?.front().map(Vec::as_slice)
+    }
+
+    /// The outcomes of read-ahead on all nodes.
+    pub(crate) fn guesses(&self) -> [u64; 4] {
+        let all = || self.nodes.values().flatten();
+        [0, 1, 2, 3].map(|at| all().map(|shard| shard.counters().guesses[at]).sum())
+    }
+
     fn of_kind(seed: u64, count: u32, nodir: bool) -> Self {
         let ids: Vec<u32> = (1..=count).collect();
         let shard = |node: u32, shard: u32| {
@@ -203,6 +227,7 @@ impl Cluster {
             names: Vec::new(),
             gone: Vec::new(),
             nodir,
+            span: 0,
             is_busy: false,
             is_recovering: false,
             gone_on: 0,
@@ -359,7 +384,7 @@ impl Cluster {
             owner: lock,
         };
         let name = self.name(resource);
-        let shard = Config::shard_of_hash(name_hash(name.as_bytes()), SHARD_BITS);
+        let shard = Config::shard_of_hash(HashedName::from(&name).shard_key(), SHARD_BITS);
         let asked = self.call(node, shard, |shard, fx| {
             shard.request(now_ms, &name, args, fx)
         });
@@ -383,7 +408,7 @@ impl Cluster {
     pub(crate) fn guess(&mut self, node: u32, resource: usize) {
         self.tell(format!("{node} guesses {resource}"));
         let (name, now_ms) = (self.name(resource), self.now_ms);
-        let shard = Config::shard_of_hash(name_hash(name.as_bytes()), SHARD_BITS);
+        let shard = Config::shard_of_hash(HashedName::from(&name).shard_key(), SHARD_BITS);
         let _ = self.call(node, shard, |shard, fx| {
             shard.guess(now_ms, (&name).into(), fx)
         });
@@ -526,16 +551,18 @@ impl Cluster {
     /// Lets time pass.
     pub(crate) fn pass(&mut self, ms: u64) {
         self.now_ms += ms;
+        self.nodes().into_iter().for_each(|node| self.wake(node));
+    }
+
+    /// Runs the timers of a node that are due.
+    pub(crate) fn wake(&mut self, node: u32) {
         let now_ms = self.now_ms;
-        let nodes: Vec<u32> = self.nodes.keys().copied().collect();
-        for node in nodes {
-            for shard in 0..1 << SHARD_BITS {
-                self.call(node, shard, |shard, fx| {
-                    if shard.next_timeout().is_some_and(|at| at <= now_ms) {
-                        shard.handle_timeout(now_ms, fx);
-                    }
-                });
-            }
+        for shard in 0..1 << SHARD_BITS {
+            self.call(node, shard, |shard, fx| {
+                if shard.next_timeout().is_some_and(|at| at <= now_ms) {
+                    shard.handle_timeout(now_ms, fx);
+                }
+            });
         }
         self.check_exclusion();
     }
@@ -568,7 +595,11 @@ impl Cluster {
     pub(crate) fn join(&mut self, node: u32) {
         let nodir = self.nodir;
         let shards = (0..1 << SHARD_BITS).map(|s| new_shard(node, s, &[node], nodir));
-        self.nodes.insert(node, shards.collect());
+        let mut shards = Vec::from_iter(shards);
+        shards
+            .iter_mut()
+            .for_each(|it| it.enable_read_ahead(self.span));
+        self.nodes.insert(node, shards);
     }
 
     pub(crate) fn nodes(&self) -> Vec<u32> {
@@ -803,7 +834,7 @@ impl Cluster {
                 let counts = shard.counts();
                 assert_eq!(counts.locks, 0, "node {node}");
                 assert_eq!(counts.resources, 0, "node {node}");
-                assert_eq!(counts.records, 0, "node {node}");
+                assert_eq!((counts.records, counts.regions), (0, 0), "node {node}");
                 assert_eq!(counts.odd_replies, 0, "node {node}");
             }
         }

@@ -66,7 +66,10 @@ pub(crate) fn members_of(own: u32, nodes: &[u32], nodir: bool) -> Arc<Members> {
             forwards: own != 4 && *node != 4,
         })
         .collect();
-    let members = Members::new(NodeId(own), &list).unwrap();
+    let mut members = Members::new(NodeId(own), &list).unwrap();
+    if !nodes.contains(&4) {
+        members = members.with_claims();
+    }
     let members = if nodir {
         members.without_directory()
     } else {

@@ -26,7 +26,7 @@ use crate::setup;
 
 /// The simulator's features that few of the mixed seeds draw.
 const RARE_FEATURES: &str = "single-fault lost-state,tokens shutdowns witness,commands maintenance \
-    watchdog pill-copies deadlocks services drills,tokens,groupd reservations";
+    watchdog pill-copies deadlocks services drills,tokens,groupd reservations claims";
 
 /// A group of jobs. `Long` covers all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,0 +1,282 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Regions: the locks of all inodes in 4,096 consecutive blocks of a file system.
+//!
+//! All names of a region are in one shard, so that one message can be about many of them.
+
+use super::name::ResourceName;
+use super::read_ahead::{FileSystem, Inode};
+use super::wire::message::{Message, MessageKind};
+use crate::platform::{KVec, Result, GFP};
+
+/// The blocks of a region.
+pub const REGION_BLOCKS: u16 = 4096;
+
+/// The bytes of a set of names. Each block has two.
+pub const SET_BYTES: usize = 2 * REGION_BLOCKS as usize / 8;
+
+/// The number of the region times two, plus one for OCFS2.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Region(u64);
+
+impl Region {
+    /// The region that a message is about. `None` if no block has so high a number.
+    pub fn of_message(message: &Message<'_>) -> Option<Self> {
+        let number = u64::from(message.remid) << 32 | u64::from(message.lkid);
+        (number / 2 <= u64::MAX / u64::from(REGION_BLOCKS)).then_some(Self(number))
+    }
+
+    /// The low bits select the shard. Adjacent regions get different ones.
+    pub fn shard_key(self) -> u32 {
+        (self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 57) as u32
+    }
+
+    /// A message about a set of this region's names.
+    pub fn message(self, kind: MessageKind, names: NameSlice<'_>) -> Message<'_> {
+        Message {
+            lkid: self.0 as u32,
+            remid: (self.0 >> 32) as u32,
+            lvbseq: names.skipped as u32,
+            extra: names.bytes,
+            ..Message::new(kind)
+        }
+    }
+}
+
+/// The name of one of an inode's locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The inode's region.
+    pub region: Region,
+    /// The block in the region times two, plus one for the second lock.
+    pub index: u16,
+}
+
+impl Place {
+    /// `None` for all other names. No two names have the same place.
+    #[inline]
+    pub fn of(name: &[u8]) -> Option<Self> {
+        let (inode, lock) = Inode::parse(name)?;
+        let blocks = u64::from(REGION_BLOCKS);
+        let is_ocfs2 = inode.file_system == FileSystem::Ocfs2;
+        Some(Self {
+            region: Region(inode.block / blocks * 2 + u64::from(is_ocfs2)),
+            index: (inode.block % blocks * 2) as u16 + u16::from(lock),
+        })
+    }
+
+    /// The inverse of [`Place::of`].
+    pub fn name(self) -> Option<ResourceName> {
+        let first = (self.region.0 / 2).checked_mul(REGION_BLOCKS.into())?;
+        let inode = Inode {
+            file_system: match self.region.0 % 2 {
+                0 => FileSystem::Gfs2,
+                _ => FileSystem::Ocfs2,
+            },
+            block: first | u64::from(self.block()),
+        };
+        inode.name((self.index % 2) as u8)
+    }
+
+    /// The block's number in its region.
+    pub fn block(self) -> u16 {
+        self.index / 2
+    }
+
+    /// The inode's second lock, if this is the first.
+    pub fn second(self) -> Option<Self> {
+        let index = self.index | 1;
+        (index != self.index).then_some(Self { index, ..self })
+    }
+}
+
+/// A set of one region's names, with a bit for each [`Place::index`].
+pub struct NameSet(KVec<u8>);
+
+impl NameSet {
+    /// An empty set.
+    pub fn new() -> Result<Self> {
+        Ok(Self(KVec::from_elem(0, SET_BYTES, GFP)?))
+    }
+
+    /// Whether it has this index.
+    pub fn contains(&self, index: u16) -> bool {
+        let byte = self.0.get(usize::from(index / 8));
+        byte.is_some_and(|byte| byte & 1 << (index % 8) != 0)
+    }
+
+    /// Adds an index.
+    pub fn insert(&mut self, index: u16) {
+        if let Some(byte) = self.0.get_mut(usize::from(index / 8)) {
+            *byte |= 1 << (index % 8);
+        }
+    }
+
+    /// Adds all names of another set.
+    pub fn extend(&mut self, other: NameSlice<'_>) {
+        let own = self.0.iter_mut().skip(other.skipped);
+        own.zip(other.bytes).for_each(|(own, more)| *own |= more);
+    }
+
+    /// Returns whether it had the index.
+    pub fn remove(&mut self, index: u16) -> bool {
+        let was_there = self.contains(index);
+        if let Some(byte) = self.0.get_mut(usize::from(index / 8)) {
+            *byte &= !(1 << (index % 8));
+        }
+        was_there
+    }
+
+    /// The set without its leading and trailing zero bytes.
+    pub fn as_slice(&self) -> NameSlice<'_> {
+        let skipped = self.0.iter().position(|byte| *byte != 0).unwrap_or(0);
+        let end = self.0.iter().rposition(|byte| *byte != 0);
+        let bytes = end.and_then(|last| self.0.get(skipped..=last));
+        NameSlice {
+            skipped,
+            bytes: bytes.unwrap_or(&[]),
+        }
+    }
+}
+
+/// A set of names as a message carries it.
+#[derive(Clone, Copy, Default)]
+pub struct NameSlice<'a> {
+    /// The zero bytes before `bytes`.
+    skipped: usize,
+    bytes: &'a [u8],
+}
+
+impl<'a> NameSlice<'a> {
+    /// `None` if the set reaches beyond its region.
+    pub fn of_message(message: &Message<'a>) -> Option<Self> {
+        let (skipped, bytes) = (message.lvbseq as usize, message.extra);
+        (skipped.checked_add(bytes.len())? <= SET_BYTES).then_some(Self { skipped, bytes })
+    }
+
+    /// The indices in ascending order.
+    pub fn indices(self) -> impl Iterator<Item = u16> + 'a {
+        let bytes = self.bytes.iter().zip(self.skipped as u16..);
+        bytes
+            .filter(|(byte, _)| **byte != 0)
+            .flat_map(|(byte, at)| {
+                let bits = (0..8).filter(move |bit| byte & 1 << bit != 0);
+                bits.map(move |bit| at.wrapping_mul(8) | bit)
+            })
+    }
+}
+
+/// A small multimap, sorted by region.
+pub struct RegionMap<T>(KVec<(Region, T)>);
+
+impl<T> RegionMap<T> {
+    /// An empty map, which takes no memory.
+    pub const fn new() -> Self {
+        Self(KVec::new())
+    }
+
+    /// The number of values.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether it has no value.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The values of a region.
+    pub fn get(&self, region: Region) -> impl Iterator<Item = &T> {
+        let rest = self.0.iter().skip(self.start(region));
+        rest.map_while(move |(key, value)| (*key == region).then_some(value))
+    }
+
+    /// The same, to change them.
+    pub fn get_mut(&mut self, region: Region) -> impl Iterator<Item = &mut T> {
+        let start = self.start(region);
+        let rest = self.0.iter_mut().skip(start);
+        rest.map_while(move |(key, value)| (*key == region).then_some(value))
+    }
+
+    /// Adds a value beside those that the region has.
+    pub fn insert(&mut self, region: Region, value: T) -> Result {
+        let start = self.start(region);
+        self.0.push((region, value), GFP)?;
+        for at in (start..self.0.len().saturating_sub(1)).rev() {
+            if let Some([before, new]) = self.0.get_mut(at..at.saturating_add(2)) {
+                core::mem::swap(before, new);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the values for which `keep` returns false.
+    pub fn retain(&mut self, mut keep: impl FnMut(Region, &mut T) -> bool) {
+        self.0.retain(|(region, value)| keep(*region, value));
+        if self.0.is_empty() {
+            self.0 = KVec::new();
+        }
+    }
+
+    fn start(&self, region: Region) -> usize {
+        self.0.partition_point(|(key, _)| *key < region)
+    }
+}
+
+impl<T> Default for RegionMap<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_has_a_place_only_in_the_file_systems_own_spelling() {
+        for block in [0, 9, 0xfff, 0x1000, 0xa_bcde, u64::MAX] {
+            let names = [
+                format!("{:8x}{block:16x}", 5),
+                format!("{:8x}{block:16x}", 2),
+                format!("O000000{block:016x}00000000"),
+                format!("M000000{block:016x}00000000"),
+            ];
+            for (at, name) in names.iter().enumerate() {
+                let place = Place::of(name.as_bytes()).unwrap();
+                assert_eq!(place.name().unwrap().as_bytes(), name.as_bytes());
+                assert_eq!(place.second().is_some(), at % 2 == 0);
+            }
+        }
+        let others = [
+            "       2           ABCDE",
+            "       2          0abcde",
+            "       2                ",
+            "       2         \t abcde",
+            "       2           ab de",
+            "       3           abcde",
+            "M000000           abcde00000000",
+        ];
+        for name in others {
+            assert_eq!(Place::of(name.as_bytes()), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_set_crosses_the_wire_and_stays_inside_its_region() {
+        let (mut set, indices) = (NameSet::new().unwrap(), [17, 23, 24, 8191]);
+        indices.into_iter().for_each(|index| set.insert(index));
+        let region = Region(0x1234_5678_9abc);
+        let mut message = region.message(MessageKind::Claim, set.as_slice());
+        assert_eq!(
+            (Region::of_message(&message), message.lvbseq),
+            (Some(region), 2)
+        );
+        assert!(NameSlice::of_message(&message)
+            .unwrap()
+            .indices()
+            .eq(indices));
+        (message.lvbseq, message.remid) = (3, u32::MAX);
+        assert!(NameSlice::of_message(&message).is_none());
+        assert_eq!(Region::of_message(&message), None);
+    }
+}

@@ -1,0 +1,244 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Claims: one lookup for all free names of a region. `lending.rs` has the directory node's side.
+//!
+//! A claimed name is an idle resource that this node masters, stored as one bit, and its directory
+//! node has a record for it. So the first request for the name, from any node, finds its master
+//! here. Safety rests on these rules, and on no clock:
+//!
+//! - The bit is cleared when the name becomes a resource that this node masters.
+//! - RELEASE gives up the bits that are left. It is not sent while a CLAIM is unanswered.
+//! - A recovery forgets all claims, as it forgets idle resources.
+//!
+//! The rest of this file only decides when to claim and to release.
+
+use super::{Effects, Gate, Received, Shard};
+use crate::lockcore::arena::ResourceIndex;
+use crate::lockcore::counters::Guess;
+use crate::lockcore::fault::{fault, Fault};
+use crate::lockcore::members::Members;
+use crate::lockcore::peer::Backlog;
+use crate::lockcore::region::{NameSet, NameSlice, Place, Region, RegionMap, REGION_BLOCKS};
+use crate::lockcore::wire::message::{Message, MessageKind};
+
+/// The maximum number of regions that a node follows in one lockspace.
+pub(super) const REGIONS_MAX: usize = 8192;
+
+/// The blocks that a claim covers in a region where another node works too.
+const WINDOW: u16 = 128;
+
+/// A claim is released when its credit is negative. Each name that this node uses earns 1.
+const CREDIT_INITIAL: i8 = 8;
+const CREDIT_MAX: i8 = 32;
+/// The cost of a name that another node wants, and that then has a remote master there.
+const CONFLICT: i8 = 4;
+
+/// Sweeps, and the claims of a whole region, are this fraction of the idle time apart.
+const STEPS: u32 = 10;
+
+/// What this node knows of one region.
+#[derive(Default)]
+struct Claim {
+    /// The unused names. It exists from the first CLAIM until the RELEASE.
+    names: Option<NameSet>,
+    /// The number of unanswered CLAIMs.
+    awaited: usize,
+    credit: i8,
+    /// The last block since the last CLAIM for which a lookup has found no master.
+    missed: Option<u16>,
+    expires_ms: u64,
+    next_claim_ms: u64,
+    /// Until then another node counts as working here.
+    shared_until_ms: u64,
+}
+
+/// The claims of one shard.
+#[derive(Default)]
+pub(super) struct Claims {
+    /// The blocks of a claim, or 0 if read-ahead is off.
+    span: u16,
+    regions: RegionMap<Claim>,
+    next_sweep_ms: Option<u64>,
+}
+
+impl Claims {
+    pub(super) fn is_enabled(&self) -> bool {
+        self.span > 0
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.regions.len()
+    }
+
+    pub(super) fn next_sweep_ms(&self) -> Option<u64> {
+        self.next_sweep_ms
+    }
+
+    pub(super) fn clear(&mut self) {
+        (self.regions, self.next_sweep_ms) = (RegionMap::new(), None);
+    }
+
+    /// Whether this name is claimed and unused.
+    pub(super) fn contains(&self, name: &[u8]) -> bool {
+        let has = |place: Place| {
+            let names = self.regions.get(place.region).next()?.names.as_ref()?;
+            Some(names.contains(place.index))
+        };
+        !self.regions.is_empty() && Place::of(name).and_then(has) == Some(true)
+    }
+
+    /// Clears the name's bit. Returns its region if that was set.
+    fn take(&mut self, name: &[u8]) -> Option<(Region, &mut Claim)> {
+        if self.regions.is_empty() {
+            return None;
+        }
+        let place = Place::of(name)?;
+        let claim = self.regions.get_mut(place.region).next()?;
+        let was_set = match fault(Fault::ClaimUsedTwice) {
+            false => claim.names.as_mut()?.remove(place.index),
+            true => claim.names.as_ref()?.contains(place.index),
+        };
+        was_set.then_some((place.region, claim))
+    }
+}
+
+impl Claim {
+    /// Gives up the unused names, unless an answer is outstanding. Returns whether none is left.
+    fn release<F: Effects>(&mut self, region: Region, members: &Members, fx: &mut F) -> bool {
+        if self.awaited > 0 && !fault(Fault::ReleasedBeforeReply) {
+            return false;
+        }
+        if let Some(names) = self.names.take() {
+            let release = region.message(MessageKind::Release, names.as_slice());
+            members
+                .other_directories()
+                .for_each(|to| fx.send(to, &release));
+        }
+        true
+    }
+
+    /// The blocks to claim after a lookup has found no master, if it is time to.
+    fn plan(&mut self, now_ms: u64, block: u16, span: u16) -> Option<core::ops::Range<u16>> {
+        let before = self.missed.replace(block).filter(|it| *it != block)?;
+        if self.awaited > 0 {
+            None
+        } else if now_ms < self.shared_until_ms {
+            let is_ascending = block.wrapping_sub(before) < WINDOW;
+            let end = block.saturating_add(WINDOW.min(span)).min(REGION_BLOCKS);
+            is_ascending.then_some(block..end)
+        } else {
+            let first = block.checked_sub(block.checked_rem(span)?)?;
+            let end = first.saturating_add(span).min(REGION_BLOCKS);
+            (now_ms >= self.next_claim_ms).then_some(first..end)
+        }
+    }
+}
+
+impl<O> Shard<O> {
+    /// Turns read-ahead on. A claim covers `span` blocks, which is a whole region except in tests.
+    pub fn enable_read_ahead(&mut self, span: u16) {
+        self.claims.span = span;
+    }
+
+    /// This node has requested a lock on `r`. Returns whether it had claimed the name.
+    pub(super) fn use_claim(&mut self, r: ResourceIndex) -> bool {
+        let Some((_, claim)) = self.claims.take(self.resources.get(r).name.as_bytes()) else {
+            return false;
+        };
+        claim.credit = CREDIT_MAX.min(claim.credit.saturating_add(1));
+        claim.expires_ms = self.now_ms.saturating_add(self.config.toss_ms.into());
+        self.counters.count_guess(Guess::Sent);
+        self.counters.count_guess(Guess::Hit);
+        true
+    }
+
+    /// This node has accepted another node's request for `r`.
+    pub(super) fn yield_claim<F: Effects>(&mut self, r: ResourceIndex, fx: &mut F) {
+        let name = self.resources.get(r).name.as_bytes();
+        let Some((region, claim)) = self.claims.take(name) else {
+            return;
+        };
+        self.counters.count_guess(Guess::Sent);
+        self.counters.count_guess(Guess::Conflict);
+        claim.credit = claim.credit.saturating_sub(CONFLICT);
+        if claim.credit < 0 {
+            claim.shared_until_ms = self.now_ms.saturating_add(self.config.toss_ms.into());
+            claim.release(region, &self.members, fx);
+        }
+    }
+
+    /// A lookup has made this node the master of `r`. After two such inodes, it claims the region.
+    pub(super) fn note_free_name<F: Effects>(&mut self, r: ResourceIndex, fx: &mut F) {
+        let name = self.resources.get(r).name.as_bytes();
+        // The reply to a CLAIM has overtaken that to the lookup.
+        let is_claimed = !fault(Fault::LookedUpStaysClaimed) && self.claims.take(name).is_some();
+        let may_claim = self.claims.is_enabled() && self.members.has_claims();
+        if is_claimed || !may_claim || self.gate != Gate::Open {
+            return;
+        }
+        if let Some(place) = Place::of(name) {
+            // Without memory, the names are looked up one by one.
+            let _ = self.claim_around(place, fx);
+        }
+    }
+
+    fn claim_around<F: Effects>(&mut self, place: Place, fx: &mut F) -> Option<()> {
+        let (now_ms, toss_ms, claims) = (self.now_ms, self.config.toss_ms, &mut self.claims);
+        let step_ms = now_ms.saturating_add((toss_ms / STEPS).max(1).into());
+        if claims.regions.get(place.region).next().is_none() {
+            (claims.len() < REGIONS_MAX >> self.config.shard_bits).then_some(())?;
+            claims.regions.insert(place.region, Claim::default()).ok()?;
+            self.has_new_timeout |= claims.next_sweep_ms.is_none();
+            claims.next_sweep_ms.get_or_insert(step_ms);
+        }
+        let claim = claims.regions.get_mut(place.region).next()?;
+        claim.expires_ms = now_ms.saturating_add(toss_ms.into());
+        let blocks = claim.plan(now_ms, place.block(), claims.span)?;
+        let mut directories = self.members.other_directories();
+        directories
+            .all(|it| fx.backlog(it) == Backlog::Short)
+            .then_some(())?;
+        let mut wanted = NameSet::new().ok()?;
+        if claim.names.is_none() {
+            (claim.names, claim.credit) = (Some(NameSet::new().ok()?), CREDIT_INITIAL);
+        }
+        let held = claim.names.as_ref()?;
+        let indices = blocks.start.wrapping_mul(2)..blocks.end.wrapping_mul(2);
+        indices
+            .filter(|it| !held.contains(*it))
+            .for_each(|it| wanted.insert(it));
+        let message = place.region.message(MessageKind::Claim, wanted.as_slice());
+        for directory in self.members.other_directories() {
+            fx.send(directory, &message);
+            claim.awaited = claim.awaited.saturating_add(1);
+        }
+        (claim.missed, claim.next_claim_ms) = (None, step_ms);
+        Some(())
+    }
+
+    /// A directory node has recorded this node as the master of these names.
+    pub(super) fn receive_claim_reply(&mut self, m: &Message<'_>) -> Received {
+        let mut add = || {
+            let granted = NameSlice::of_message(m)?;
+            let claim = self.claims.regions.get_mut(Region::of_message(m)?).next()?;
+            claim.awaited = claim.awaited.checked_sub(1)?;
+            claim.names.as_mut()?.extend(granted);
+            Some(Received::Done)
+        };
+        add().unwrap_or(Received::Dropped)
+    }
+
+    /// Releases and forgets the regions that this node has not used for the idle time.
+    pub(super) fn sweep_claims<F: Effects>(&mut self, fx: &mut F) {
+        let (now_ms, members) = (self.now_ms, &self.members);
+        if self.claims.next_sweep_ms.is_none_or(|at| at > now_ms) {
+            return;
+        }
+        if self.gate == Gate::Open {
+            self.claims.regions.retain(|region, claim| {
+                claim.expires_ms > now_ms || !claim.release(region, members, fx)
+            });
+        }
+        let next_ms = now_ms.saturating_add((self.config.toss_ms / STEPS).max(1).into());
+        self.claims.next_sweep_ms = (!self.claims.regions.is_empty()).then_some(next_ms);
+    }
+}

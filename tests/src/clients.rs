@@ -30,7 +30,7 @@ const CLEAR_UP_MS: u64 = 100;
 
 fn name_of(env: &Env, resource: u64) -> Vec<u8> {
     let (lock, block) = (
-        [5, 2][usize::from(resource % 4 != 0)],
+        [5, 2][usize::from(!resource.is_multiple_of(4))],
         resource - u64::from(resource % 4 == 1),
     );
     match env.plan.has(Feature::Claims) {

@@ -65,8 +65,8 @@ use crate::lockcore::errno::{
     ETIMEDOUT, //
 };
 use crate::lockcore::members::Members;
-use crate::lockcore::schedule::Schedule;
 use crate::lockcore::region::REGION_BLOCKS;
+use crate::lockcore::schedule::Schedule;
 use crate::lockcore::shard::{
     Config,
     Shard, //

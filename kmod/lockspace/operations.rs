@@ -434,15 +434,20 @@ impl Lockspace {
         let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
         let owner = ProgramOwner::new(file.clone(), params)?;
         let (mut note, pid) = (Some(file.new_note()?), task::pid());
-        self.run_user(self.shard_of(name.shard_key()), file, is_direct, |shard, fx| {
-            let args = user_request(&owner, params, pid);
-            let asked = Asked::lock(name.as_bytes(), args.mode, args.flags);
-            let (id, is_complete) = self.traced(shard, asked, |shard| {
-                owner.capture(is_direct, || shard.request(recent_ms(), name, args, fx))
-            })?;
-            take_note(shard, id, &owner, file, &mut note);
-            Ok((id.raw(), is_complete))
-        })
+        self.run_user(
+            self.shard_of(name.shard_key()),
+            file,
+            is_direct,
+            |shard, fx| {
+                let args = user_request(&owner, params, pid);
+                let asked = Asked::lock(name.as_bytes(), args.mode, args.flags);
+                let (id, is_complete) = self.traced(shard, asked, |shard| {
+                    owner.capture(is_direct, || shard.request(recent_ms(), name, args, fx))
+                })?;
+                take_note(shard, id, &owner, file, &mut note);
+                Ok((id.raw(), is_complete))
+            },
+        )
     }
 
     /// A program takes over an orphan of this node. Returns its id; there is no completion.
@@ -450,12 +455,16 @@ impl Lockspace {
         let name = params.name().and_then(HashedName::new).ok_or(EINVAL)?;
         let owner = ProgramOwner::new(file.clone(), params)?;
         let (mut note, pid) = (Some(file.new_note()?), task::pid());
-        self.run(self.shard_of(name.shard_key()), Wait::Killable, |shard, _fx| {
-            let id = shard.adopt(name, user_request(&owner, params, pid))?;
-            owner.set_adopted(params.mode.into());
-            take_note(shard, id, &owner, file, &mut note);
-            Ok(id.raw())
-        })
+        self.run(
+            self.shard_of(name.shard_key()),
+            Wait::Killable,
+            |shard, _fx| {
+                let id = shard.adopt(name, user_request(&owner, params, pid))?;
+                owner.set_adopted(params.mode.into());
+                take_note(shard, id, &owner, file, &mut note);
+                Ok(id.raw())
+            },
+        )
     }
 
     /// A conversion by a program. Returns whether a direct request is complete.

@@ -96,9 +96,11 @@ impl ReadAhead {
         let (now_ms, mut has_queued, mut result) = (recent_ms(), false, Ok(()));
         for name in batch.flat_map(Inode::names) {
             let name = HashedName::from(&name);
-            has_queued |= ls.visit(ls.shard_of(name.shard_key()), Visitor::Inner, |shard, fx| {
-                fx.in_background(|fx| result = shard.guess(now_ms, name, fx))
-            });
+            has_queued |= ls.visit(
+                ls.shard_of(name.shard_key()),
+                Visitor::Inner,
+                |shard, fx| fx.in_background(|fx| result = shard.guess(now_ms, name, fx)),
+            );
             if result.is_err() {
                 self.predictor.lock().back_off();
                 break;

@@ -58,7 +58,7 @@ impl Loans {
 }
 
 impl<O> Shard<O> {
-    /// Another node claims those of the names that have no master, and whose directory node this is.
+    /// Another node claims those names of this directory node that have no master.
     pub(super) fn receive_claim<F: Effects>(
         &mut self,
         from: NodeId,

@@ -9,7 +9,7 @@ import os
 import sys
 import threading
 
-from . import _caller, _waits  # noqa: F401  The native module must not have to import them.
+from . import _waits
 from .conclave import (
     Barrier,
     BarrierBroken,

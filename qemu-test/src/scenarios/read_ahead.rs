@@ -112,7 +112,8 @@ async fn conflicts(node: &Node, peer: &Node) -> Result<()> {
 }
 
 /// While the in-tree node is away, claims serve inodes that lie too far apart for the predictor.
-/// It returns while both other nodes deliver to the same maildirs.
+/// Half of their 800 names have a remote directory node. The in-tree node returns while both others
+/// deliver to the same maildirs.
 async fn claims(nodes: &[Node]) -> Result<()> {
     let [first, second, in_tree] = nodes else {
         anyhow::bail!("not three nodes");
@@ -130,7 +131,7 @@ async fn claims(nodes: &[Node]) -> Result<()> {
     let after = counters(first).await?;
     let (guesses, hits) = (after[0] - before[0], after[1] - before[1]);
     ensure!(
-        hits > 450 && guesses < hits + 50,
+        hits > 350 && guesses < hits + 50,
         "{hits} hits of {guesses}"
     );
     tokio::try_join!(

@@ -14,7 +14,8 @@
 //! each resource at one moment, not of all. A file is gone, and nobody reads it any more, when what
 //! made it is dropped.
 //!
-//! Lock: `TREE`, a leaf; files come and go outside it, because that waits for their readers.
+//! Lock: `TREE`, a leaf; files come and go outside it, because that waits for their readers. An
+//! unmount takes it under a lock that GFS2 also takes in reclaim, so nothing reclaims under it.
 
 use kernel::{
     fmt,
@@ -29,6 +30,7 @@ use crate::ffi::debugfs::{
     Text, //
 };
 use crate::ffi::global::global_mutex;
+use crate::ffi::memory::NoReclaim;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::shard::dump::Format;
 use crate::lockspace::Lockspace;
@@ -130,6 +132,7 @@ impl LockspaceFiles {
 /// Makes the files of a lockspace.
 pub(crate) fn lockspace_added(ls: &Arc<Lockspace>) -> Result {
     let files = LockspaceFiles::new(ls)?;
+    let _memory = NoReclaim::enter();
     match &mut *TREE.lock() {
         Some(tree) => Ok(tree.lockspaces.push(files, GFP_KERNEL)?),
         None => Err(ENODEV),
@@ -210,6 +213,7 @@ pub(crate) fn peer_added(node: NodeId) -> Result {
         _files: files,
         _dir: dir,
     };
+    let _memory = NoReclaim::enter();
     if let Some(tree) = &mut *TREE.lock() {
         tree.peers.push(peer, GFP_KERNEL)?;
     }

@@ -113,6 +113,11 @@ def pause_task(
             timer.cancel()
 
 
+async def then(first: Awaitable[object], finish: Callable[[object], object]) -> object:
+    """Pass the result of `first` to `finish`."""
+    return finish(await first)
+
+
 def make_coroutines(*classes: type) -> None:
     """Turn the `_async` methods into coroutine functions, which do nothing until they are run."""
 

@@ -98,6 +98,14 @@ impl Acquisitions {
         }
     }
 
+    /// Gives the caller's latest acquisition to a block.
+    pub(crate) fn open_block(&self, caller: &Caller, block: Block) {
+        let mut open = self.open.lock();
+        if let Some(at) = own(&open, &Who::User(caller)) {
+            open[at].block = Some(block);
+        }
+    }
+
     /// Whether this process holds the lock.
     pub(crate) fn is_locked(&self) -> bool {
         let open = self.open.lock();

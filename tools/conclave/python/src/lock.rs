@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use pyo3::exceptions::PyValueError;
 use pyo3::intern;
 use pyo3::prelude::*;
+use pyo3::types::IntoPyDict;
+use pyo3::types::PyCFunction;
 use pyo3::types::PyDict;
 use pyo3::types::PyTuple;
 
@@ -140,7 +142,10 @@ impl Lock {
     }
 
     fn __enter__(this: &Bound<'_, Self>) -> Reply {
-        Self::enter(this)?.block(this.py())
+        match Self::enter_through(this, "acquire")? {
+            Some((is_granted, finish)) => finish.call1(this.py(), (is_granted,)),
+            None => Self::enter(this)?.block(this.py()),
+        }
     }
 
     #[pyo3(signature = (*exception))]
@@ -149,7 +154,12 @@ impl Lock {
     }
 
     fn __aenter__(this: &Bound<'_, Self>) -> Reply {
-        Self::enter(this)?.awaitable(this.py())
+        match Self::enter_through(this, "acquire_async")? {
+            Some(steps) => Ok(call::waits(this.py())?
+                .call_method1("then", steps)?
+                .unbind()),
+            None => Self::enter(this)?.awaitable(this.py()),
+        }
     }
 
     #[pyo3(signature = (*exception))]
@@ -196,24 +206,46 @@ impl Lock {
         self.request(py, Caller::current(py)?, None, timeout, Ok)
     }
 
-    fn enter(this: &Bound<'_, Self>) -> Result<Call> {
-        let (py, lock) = (this.py(), this.get());
-        let (settings, caller) = (lock.settings()?, Caller::current(py)?);
-        if lock.all.is_held_by(&caller) {
+    /// The caller and the block of a `with`.
+    fn begin_block(&self, py: Python<'_>) -> Result<(Caller, Block)> {
+        let caller = Caller::current(py)?;
+        if self.all.is_held_by(&caller) {
             let reason = "this thread or task already holds the lock, which is not reentrant";
             return Err(Error::Misuse { reason }.into());
         }
         let (serial, generator) = (Serial::next(), Generator::current(py)?);
-        let (entered, timeout) = (Self::bind(this, Some(serial))?, settings.timeout);
-        let block = Some(Block { serial, generator });
-        lock.request(py, caller, block, timeout, move |is_granted| {
-            if is_granted {
-                return Ok(entered);
-            }
-            let (name, timeout) = (settings.name(), timeout.unwrap_or_default());
-            let reason = format!("the lock {name:?} is still in use after {timeout} s");
-            Err(Timeout::new_err(reason).into())
+        Ok((caller, Block { serial, generator }))
+    }
+
+    fn enter(this: &Bound<'_, Self>) -> Result<Call> {
+        let (py, lock) = (this.py(), this.get());
+        let (settings, (caller, block)) = (lock.settings()?, lock.begin_block(py)?);
+        let (entered, timeout) = (Self::bind(this, Some(block.serial))?, settings.timeout);
+        lock.request(py, caller, Some(block), timeout, move |is_granted| {
+            settings.require(is_granted).map(|()| entered)
         })
+    }
+
+    /// Calls `method` if a subclass overrides it. Also returns the function that takes its result.
+    fn enter_through(
+        this: &Bound<'_, Self>,
+        method: &str,
+    ) -> Result<Option<(Py<PyAny>, Py<PyCFunction>)>> {
+        let (py, class) = (this.py(), this.get_type());
+        let base = py.get_type::<Self>();
+        if class.is(&base) || class.getattr(method)?.is(base.getattr(method)?) {
+            return Ok(None);
+        }
+        let (settings, (caller, block)) = (this.get().settings()?, this.get().begin_block(py)?);
+        let keywords = [("timeout", settings.timeout)].into_py_dict(py)?;
+        let lock = this.clone().unbind();
+        let finish = PyCFunction::new_closure(py, None, None, move |result, _| -> Result<_> {
+            settings.require(result.get_item(0)?.is_truthy()?)?;
+            lock.get().all.open_block(&caller, block);
+            Ok(lock.clone_ref(result.py()))
+        })?;
+        let result = this.call_method(method, (), Some(&keywords))?;
+        Ok(Some((result.unbind(), finish.unbind())))
     }
 
     /// A subclass cannot be copied, and stays unbound.
@@ -301,6 +333,16 @@ impl Lock {
 impl Settings {
     fn name(&self) -> String {
         String::from_utf8_lossy(&self.wanted.name).into_owned()
+    }
+
+    /// Raises `Timeout` for a `with` that did not get the lock.
+    fn require(&self, is_granted: bool) -> Result<()> {
+        if is_granted {
+            return Ok(());
+        }
+        let (name, timeout) = (self.name(), self.timeout.unwrap_or_default());
+        let reason = format!("the lock {name:?} is still in use after {timeout} s");
+        Err(Timeout::new_err(reason).into())
     }
 }
 

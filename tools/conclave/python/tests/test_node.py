@@ -358,6 +358,33 @@ class Node(unittest.TestCase):
         with lock as held:
             self.assertIs(held, lock)
 
+    def test_with_calls_the_acquire_of_a_subclass(self):
+        calls = []
+
+        class Logged(Lock):
+            def acquire(self, blocking=True, timeout=None):
+                calls.append(timeout)
+                return super().acquire(blocking, timeout)
+
+            async def acquire_async(self, blocking=True, timeout=None):
+                calls.append("async")
+                return await super().acquire_async(blocking, timeout)
+
+        async def in_a_task():
+            async with lock as held:
+                held.check()
+
+        lock = Logged(self.space, "logged", timeout=0.5)
+        asyncio.run(in_a_task())
+        with ThreadPoolExecutor(1) as pool:
+            with self.assertRaises(conclave.Misuse), lock:
+                self.assertRaises(conclave.Timeout, pool.submit(lock.__enter__).result)
+                lock.release()
+                self.assertTrue(pool.submit(lock.acquire).result())
+            # The end of the block has not released the other thread's lock.
+            pool.submit(lock.release).result()
+        self.assertEqual(calls, ["async", 0.5, 0.5, None])
+
     @unittest.skipUnless(importlib.util.find_spec("gevent"), "it needs gevent")
     def test_greenlets_take_turns(self):
         script = """if True:

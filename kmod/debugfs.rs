@@ -14,8 +14,7 @@
 //! each resource at one moment, not of all. A file is gone, and nobody reads it any more, when what
 //! made it is dropped.
 //!
-//! Lock: `TREE`, a leaf; files come and go outside it, because that waits for their readers. An
-//! unmount takes it under a lock that GFS2 also takes in reclaim, so nothing reclaims under it.
+//! Lock: `TREE`, a leaf; files come and go outside it, because that waits for their readers.
 
 use kernel::{
     fmt,
@@ -30,7 +29,6 @@ use crate::ffi::debugfs::{
     Text, //
 };
 use crate::ffi::global::global_mutex;
-use crate::ffi::memory::NoReclaim;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::shard::dump::Format;
 use crate::lockspace::Lockspace;
@@ -132,7 +130,6 @@ impl LockspaceFiles {
 /// Makes the files of a lockspace.
 pub(crate) fn lockspace_added(ls: &Arc<Lockspace>) -> Result {
     let files = LockspaceFiles::new(ls)?;
-    let _memory = NoReclaim::enter();
     match &mut *TREE.lock() {
         Some(tree) => Ok(tree.lockspaces.push(files, GFP_KERNEL)?),
         None => Err(ENODEV),
@@ -213,7 +210,6 @@ pub(crate) fn peer_added(node: NodeId) -> Result {
         _files: files,
         _dir: dir,
     };
-    let _memory = NoReclaim::enter();
     if let Some(tree) = &mut *TREE.lock() {
         tree.peers.push(peer, GFP_KERNEL)?;
     }

@@ -48,23 +48,27 @@ pub(super) const SCENARIO: Scenario = Scenario {
     rungs: &[Kind::Uml, Kind::Qemu],
     limit: Duration::from_secs(24 * 3600),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx, Module::Ours, GFS2)),
+    run: |ctx| Box::pin(run(ctx, 0, GFS2)),
 };
 
 pub(super) const MIXED: Scenario = Scenario {
     name: "storm-mixed",
     about: "the same with the in-tree module on the third node",
-    run: |ctx| Box::pin(run(ctx, Module::InTree, GFS2)),
+    run: |ctx| Box::pin(run(ctx, 1, GFS2)),
     ..SCENARIO
 };
 
 pub(super) const UNDISCARDED: Scenario = Scenario {
     name: "storm-no-discard",
     about: "the same as storm, but freed blocks keep their contents",
-    run: |ctx| {
-        let mount = GFS2.mount.trim_end_matches(",discard");
-        Box::pin(run(ctx, Module::Ours, FileSystem { mount, ..GFS2 }))
-    },
+    run: |ctx| Box::pin(run(ctx, 0, without_discard())),
+    ..SCENARIO
+};
+
+pub(super) const CONTROL: Scenario = Scenario {
+    name: "storm-in-tree",
+    about: "the control for storm-no-discard, with the in-tree module on all nodes",
+    run: |ctx| Box::pin(run(ctx, 3, without_discard())),
     ..SCENARIO
 };
 
@@ -74,6 +78,11 @@ const GFS2: FileSystem = FileSystem {
     mount: "mount -t gfs2 -o rgrplvb,statfs_quantum=1,discard",
     ..GFS2_TOOLS
 };
+
+fn without_discard() -> FileSystem {
+    let mount = GFS2.mount.trim_end_matches(",discard");
+    FileSystem { mount, ..GFS2 }
+}
 
 /// How long it goes on, unless somebody says.
 const TIME: Duration = Duration::from_secs(180);
@@ -135,7 +144,8 @@ struct Storm {
     written: u64,
 }
 
-async fn run(ctx: Ctx, third: Module, file_system: FileSystem) -> Result<()> {
+/// The last `in_tree` nodes have the in-tree module. A failure keeps the disk beside the logs.
+async fn run(ctx: Ctx, in_tree: u32, file_system: FileSystem) -> Result<()> {
     let spec = ClusterSpec::new(ctx.kind(), 3).with_image();
     let spec = ClusterSpec {
         // See the scenarios of file systems.
@@ -146,10 +156,16 @@ async fn run(ctx: Ctx, third: Module, file_system: FileSystem) -> Result<()> {
         ..spec.with_shared_disk(DISK_MIB)
     };
     let cluster = ctx.boot(&spec).await?;
+    let kept = cluster.dir().join("gfs2.img");
+    std::fs::hard_link(&cluster.shared_disks()[0], &kept)?;
+    let module = |id| match id + in_tree > 3 {
+        true => Module::InTree,
+        false => Module::Ours,
+    };
     let mut storm = Storm {
         file_system,
         ctx: ctx.clone(),
-        stack: Stack::new(&cluster, |id| if id == 3 { third } else { Module::Ours }),
+        stack: Stack::new(&cluster, module),
         cluster,
         load: Mutex::default(),
         files: Vec::new(),
@@ -177,7 +193,8 @@ async fn run(ctx: Ctx, third: Module, file_system: FileSystem) -> Result<()> {
         storm.compare().await.context(what)?;
     }
     ctx.phase(&format!("{count} events"), begin.elapsed());
-    storm.end().await
+    storm.end().await?;
+    Ok(std::fs::remove_file(kept)?)
 }
 
 impl Storm {

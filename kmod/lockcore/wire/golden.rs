@@ -16,6 +16,7 @@ use crate::lockcore::lkb::Queue;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::mode::Mode;
 use crate::lockcore::name::ResourceName;
+use crate::lockcore::region::{NameSet, Place};
 
 const LOCKSPACE: u32 = 0xabcd_ef01;
 const NODE: NodeId = NodeId(7);
@@ -71,6 +72,29 @@ fn forwarded_messages_differ_from_a_request_and_its_reply_in_one_byte() {
         golden[17] = 1;
         assert_eq!(message.encode(LOCKSPACE, NODE).parts().concat(), golden);
         assert_eq!(Message::decode(&golden), Some(message));
+    }
+}
+
+#[test]
+fn messages_about_a_region() {
+    let name = format!("{:8x}{:16x}", 5, 0x1234_5678_9abc_u64);
+    let (place, mut names) = (Place::of(name.as_bytes()).unwrap(), NameSet::new().unwrap());
+    names.insert(place.index);
+    names.insert(place.second().unwrap().index + 16);
+    for (kind, number) in [
+        (MessageKind::Claim, "0b"),
+        (MessageKind::Release, "0c"),
+        (MessageKind::ClaimReply, "0d"),
+    ] {
+        let message = place.region.message(kind, names.as_slice());
+        let packet = message.encode(LOCKSPACE, NODE).parts().concat();
+        // The type, no node or process, and the region.
+        let begin = format!("{number}010000000000000000000012cf8a4602000000");
+        assert_eq!(packet[16..36], bytes(&begin));
+        // 687 zero bytes are left out.
+        assert_eq!(packet[56..60], bytes("af020000"));
+        assert_eq!(packet[88..], bytes("010002"));
+        assert_eq!(Message::decode(&packet), Some(message));
     }
 }
 

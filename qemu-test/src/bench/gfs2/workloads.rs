@@ -88,8 +88,9 @@ pub(in crate::bench) const ALL: [Workload; 23] = [
     workload!(gains "scan their tree", Work::Tree("scan", "eight", 0, 0), 0),
     workload!(gains "write documents", Work::Tree("write", "documents", 4000, 60_000), 0),
     workload!(gains "scan documents", Work::Tree("scan", "documents", 0, 0), 0),
-    workload!(adverse "scan mail, two nodes", Work::BothScan("mail")),
-    workload!(adverse "deliver mail, two nodes", Work::BothDeliver("mail", 500)),
+    // A spool of their own, because the boot without read-ahead leaves out the passes above.
+    workload!(adverse "deliver mail, two nodes", Work::BothDeliver("spool", 1000)),
+    workload!(adverse "scan mail, two nodes", Work::BothScan("spool")),
     workload!(gains "create", Work::One("create", "empty", 0), 4),
     workload!(gains "stat", Work::One("stat", OLD, 0), 4),
     workload!(adverse "random stat", Work::One("random", OLD, 0)),

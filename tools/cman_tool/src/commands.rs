@@ -168,6 +168,16 @@ pub(crate) fn version(options: &Options) -> Result<u8> {
     })
 }
 
+/// The request stays in effect until a view forms, so a node that still waits is no failure.
+pub(crate) fn unblock(options: &Options) -> Result<u8> {
+    const VIEW_TIMEOUT_S: u64 = 2;
+    execute(options, &Request::Unblock)?;
+    if let Ok(Some(reason)) = crate::wait::poll(options, true, VIEW_TIMEOUT_S) {
+        cluster_cli::tell(&format!("this node is not quorate yet: {reason}\n"));
+    }
+    Ok(exit::OK)
+}
+
 pub(crate) fn what_if(options: &Options) -> Result<u8> {
     let config = push::parse(&expected::present(options)?)?;
     let Status { node, witness, .. } = crate::status(options)?;
@@ -203,6 +213,11 @@ pub(crate) fn accept(options: &Options) -> Result<u8> {
         "keep removed nodes away from shared storage and fence devices until their configuration \
          is erased: they could form a second cluster\n",
     );
+    if let Ok(present) = expected::present(options)
+        && let Some(warning) = push::unread_edit(&present, cmand_config::PATH.as_ref())
+    {
+        cluster_cli::tell(&warning);
+    }
     show(options, &ignored, |out, nodes| render::accepted(out, nodes))
 }
 

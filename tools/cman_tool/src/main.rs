@@ -494,9 +494,7 @@ fn run(options: &Options) -> anyhow::Result<u8> {
         } => commands::push(options, config::PATH.as_ref(), *force),
         Command::Services => services::list(options, out),
         Command::Groups { action } => groups::run(options, action.as_ref(), out),
-        Command::Quorum(QuorumCommand::Unblock) => {
-            execute(options, &Request::Unblock).map(|()| exit::OK)
-        }
+        Command::Quorum(QuorumCommand::Unblock) => commands::unblock(options),
         Command::Quorum(QuorumCommand::WhatIf) => commands::what_if(options),
         Command::Witness(command) => commands::witness(options, command),
         Command::Config(ConfigCommand::Accept) => commands::accept(options),

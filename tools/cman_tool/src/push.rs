@@ -63,6 +63,20 @@ pub(crate) fn is_busy(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(CallError::Refused(it)) if it.kind == RefusalKind::Busy)
 }
 
+/// The warning of `config accept` if this cluster's `file` differs from the active configuration.
+pub(crate) fn unread_edit(present: &str, file: &Path) -> Option<String> {
+    let (active, stored) = (config::parse(present).ok()?, config::load(file).ok()?);
+    let is_edited =
+        stored.cluster.name == active.cluster.name && !config::changes(&active, &stored).is_empty();
+    is_edited.then(|| {
+        format!(
+            "{} has changes that cmand has not read, and they were not accepted; restart cmand \
+             and run this command again\n",
+            file.display()
+        )
+    })
+}
+
 /// The differences between a file and the configuration with this text.
 pub(crate) fn diff(present: &str, file: &Path) -> anyhow::Result<Differences> {
     let old = parse(present)?;
@@ -174,6 +188,23 @@ mod tests {
                 ),
             ],
         }
+    }
+
+    #[test]
+    fn only_a_changed_setting_of_this_cluster_is_an_unread_edit() {
+        let node = |id| format!("[[node]]\nid = {id}\nname = 'n{id}'\naddress = '192.0.2.{id}'\n");
+        let survivor = format!("[cluster]\nname = 'alpha'\n{}", node(1));
+        let active = format!("{survivor}{}{}", node(2), node(3));
+        let file = std::env::temp_dir().join(format!("cman_tool-unread-{}", std::process::id()));
+        for (text, is_edit) in [
+            (format!("# a comment\n{active}"), false),
+            (survivor.replace("alpha", "beta"), false),
+            (survivor, true),
+        ] {
+            std::fs::write(&file, &text).unwrap();
+            assert_eq!(unread_edit(&active, &file).is_some(), is_edit, "{text}");
+        }
+        std::fs::remove_file(&file).unwrap();
     }
 
     #[test]

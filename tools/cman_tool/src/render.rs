@@ -31,7 +31,8 @@ pub(crate) fn status(out: &mut impl Write, status: &Status) -> std::io::Result<(
         " Activity blocked"
     };
     writeln!(out, "Version: {}", status.version)?;
-    if status.protocol < status.protocol_max {
+    // An inquorate view keeps unreachable members, whose protocol is unknown and counts as 1.
+    if status.quorate && status.protocol < status.protocol_max {
         let (used, known) = (status.protocol, status.protocol_max);
         writeln!(
             out,
@@ -234,6 +235,15 @@ mod tests {
         assert_eq!(got, include_str!("../fixtures/status.txt"));
         let got = text(|out| status(out, &alone()));
         assert_eq!(got, include_str!("../fixtures/status-alone.txt"));
+    }
+
+    #[test]
+    fn only_a_quorate_node_reports_an_unfinished_upgrade() {
+        for mut node in [member(), alone()] {
+            node.protocol_max = 2;
+            let got = text(|out| status(out, &node));
+            assert_eq!(got.contains("Protocol: 1"), node.quorate, "{got}");
+        }
     }
 
     #[test]

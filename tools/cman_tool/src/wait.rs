@@ -22,6 +22,16 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Waits until this node is a member, or with `quorate` until it may act for the cluster.
 /// `limit_s`: for so long at most; 0: for ever. The exit status says whether it was in time.
 pub(crate) fn until_member(options: &Options, quorate: bool, limit_s: u64) -> anyhow::Result<u8> {
+    let missing = poll(options, quorate, limit_s)?;
+    Ok(missing.map_or(exit::OK, |missing| late(limit_s, &missing)))
+}
+
+/// Like [`until_member`], but returns the condition that was still unmet at the timeout.
+pub(crate) fn poll(
+    options: &Options,
+    quorate: bool,
+    limit_s: u64,
+) -> anyhow::Result<Option<String>> {
     let limit = Limit::new(limit_s);
     loop {
         let missing = match ask(options, &limit) {
@@ -30,10 +40,8 @@ pub(crate) fn until_member(options: &Options, quorate: bool, limit_s: u64) -> an
             Err(error) if limit.is_over() || is_broken(&error) => Some(error.to_string()),
             Err(error) => return Err(error),
         };
-        match missing {
-            None => return Ok(exit::OK),
-            Some(missing) if limit.is_over() => return Ok(late(limit_s, &missing)),
-            Some(_) => {}
+        if missing.is_none() || limit.is_over() {
+            return Ok(missing);
         }
         limit.pause();
     }

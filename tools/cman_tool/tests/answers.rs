@@ -99,6 +99,25 @@ fn nodes() -> Reply {
 }
 
 #[tokio::test]
+async fn unblocking_says_why_a_node_still_lacks_quorum() {
+    let place = Place::new("unblock");
+    let warning = "this node is not quorate yet: 2 of 3 votes needed\n";
+    for (quorate, expected) in [(true, ""), (false, warning)] {
+        let mut is_unblocked = false;
+        let (code, _, why) = with_cmand(&place, "quorum unblock", |request| {
+            Ok(if matches!(request, Request::Unblock) {
+                is_unblocked = true;
+                Reply::Done
+            } else {
+                status("member", quorate && is_unblocked, "2 of 3 votes needed")
+            })
+        })
+        .await;
+        assert_eq!((code, &*why), (0, expected));
+    }
+}
+
+#[tokio::test]
 async fn waiting_ends_when_the_node_may_act_or_the_time_is_over() {
     let place = Place::new("wait");
     let mut asked = 0;

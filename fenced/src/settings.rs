@@ -127,6 +127,11 @@ impl Settings {
         self.names.get(&node).map_or("?", String::as_str)
     }
 
+    /// For records that outlast the removal of a node from the configuration.
+    pub(crate) fn name_or_id(&self, node: NodeId) -> String {
+        (self.names.get(&node).cloned()).unwrap_or_else(|| format!("id {node}"))
+    }
+
     /// Fetches the agents' metadata, and derives the settings that depend on it.
     pub(crate) async fn prepare(&mut self) {
         self.plan.ask_agents().await;
@@ -263,6 +268,14 @@ mod tests {
     fn domain(node: &str, text: &str) -> fenced_core::Config {
         let config = cluster_rt::config::parse(text).unwrap();
         Settings::new(&config, Some(node), None).unwrap().domain
+    }
+
+    #[test]
+    fn a_removed_node_is_named_by_its_id() {
+        let config = cluster_rt::config::parse(TEXT).unwrap();
+        let settings = Settings::new(&config, Some("n1"), None).unwrap();
+        let names = [3, 4].map(|id| settings.name_or_id(NodeId(id)));
+        assert_eq!(names, ["n3", "id 4"]);
     }
 
     #[test]

@@ -182,10 +182,10 @@ impl Daemon {
         let record = &entry.record;
         Past {
             node: entry.node,
-            name: self.name(entry.node).to_owned(),
+            name: self.settings.name_or_id(entry.node),
             reason: entry.reason.to_string(),
             how: report::how(record.how),
-            by: self.name(record.by).to_owned(),
+            by: self.settings.name_or_id(record.by),
             method: self.settings.plan.method_name(entry.node, record.method),
             at: record.at,
             took_ms: record.took_ms,

@@ -41,7 +41,7 @@ pub struct Election {
 }
 
 /// A leader, as an observer sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Leader {
     /// The id with which it campaigned.
     pub id: String,

@@ -168,6 +168,16 @@ impl Barrier {
             false => self.fail(exception.py()),
         }
     }
+
+    fn __aenter__(this: Py<Self>, py: Python<'_>) -> Reply {
+        Call::ready(this).awaitable(py)
+    }
+
+    #[pyo3(signature = (*exception))]
+    fn __aexit__(&self, exception: &Bound<'_, PyTuple>) -> Reply {
+        self.__exit__(exception);
+        Call::ready(false).awaitable(exception.py())
+    }
 }
 
 impl Barrier {

@@ -103,8 +103,8 @@ fn differs_from(known: Option<&Leader>) -> impl Fn(Option<&conclave::Leader>) ->
 }
 
 /// A leader, as an observer sees it.
-#[pyclass(module = "conclave", frozen, eq)]
-#[derive(PartialEq)]
+#[pyclass(module = "conclave", frozen, eq, hash)]
+#[derive(PartialEq, Eq, Hash)]
 pub(crate) struct Leader(conclave::Leader);
 
 #[pymethods]

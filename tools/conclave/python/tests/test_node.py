@@ -315,6 +315,7 @@ class Node(unittest.TestCase):
             election = Election(self.space, "D")
             async with await election.campaign_async("first") as term:
                 leader = await election.wait_changed_async(None)
+                self.assertEqual(len({leader, await election.leader_async()}), 1)
                 lost = asyncio.create_task(term.wait_lost_async())
                 second = asyncio.create_task(election.campaign_async("second"))
                 self.assertFalse(await term.wait_lost_async(0.1))
@@ -326,8 +327,14 @@ class Node(unittest.TestCase):
                 self.assertLess(await guard.token_async(), await guard.token_async())
                 with self.assertRaises(conclave.Timeout):
                     await self.space.lock_async("D", timeout=0.3)
-            with Barrier("D", 2) as one, Barrier("D", 2) as two:
-                self.assertEqual(await asyncio.gather(one.wait_async(), two.wait_async()), [1, 1])
+            async with Barrier("D", 2) as one:
+                with self.assertRaises(KeyError):
+                    async with Barrier("D", 2) as two:
+                        rounds = await asyncio.gather(one.wait_async(), two.wait_async())
+                        self.assertEqual(rounds, [1, 1])
+                        raise KeyError
+                with self.assertRaises(conclave.BarrierBroken):
+                    await one.wait_async(30)
 
         asyncio.run(asyncio.wait_for(main(), 60))
 

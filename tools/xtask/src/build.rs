@@ -23,8 +23,8 @@ use crate::step::seconds;
 /// Cargo's messages about the test programs of a profile, in its directory.
 const TESTS: &str = "tests.jsonl";
 
-/// The packages with long simulations among their tests.
-pub(crate) const SIMULATIONS: [&str; 3] = ["sim", "cmand-core", "dlm_controld-core"];
+/// The packages with long simulations or model checks among their tests.
+pub(crate) const SIMULATIONS: [&str; 4] = ["sim", "cmand-core", "dlm_controld-core", "dlm-core"];
 
 /// Tells tests/lab not to run cargo.
 pub(crate) const PREBUILT: &str = "LAB_PREBUILT";

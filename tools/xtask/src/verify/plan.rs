@@ -182,7 +182,12 @@ impl Plan<'_> {
         let job = |args: String| Job::new(format!("test:{name}"), format!("task tests {args}"));
         let is_simulation = build::SIMULATIONS.contains(&name);
         if is_simulation && seeds > 0 {
-            let own = if name == "sim" { "tests/tests/" } else { dir };
+            let own = match name {
+                "sim" => "tests/tests/",
+                // The simulator does not read the unit tests among the module's sources.
+                "dlm-core" => "kmod/",
+                _ => dir,
+            };
             let job = job(format!("checked {dir} --seeds={seeds} -- {slow}"));
             return job
                 .after(&self.builds.simulations())

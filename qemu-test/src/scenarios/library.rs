@@ -78,8 +78,10 @@ async fn run(ctx: Ctx, module: Module) -> Result<()> {
     ctx.timed("examples", test.examples()).await?;
     ctx.timed("command", test.command()).await?;
     ctx.timed("partition", test.partition(module)).await?;
-    // The in-tree module warns when a close unlocks after the leave has ended its connections.
+    // The unlocks of a close race with the leave. The in-tree module warns and drops one that is
+    // sent after the connections have ended, or that arrives after the master has recovered.
     ctx.watchdog().allow("at dlm_midcomms_get_mhandle");
+    ctx.watchdog().allow("at _receive_message+");
     ctx.timed("leave", test.leave()).await
 }
 

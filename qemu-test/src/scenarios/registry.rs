@@ -246,7 +246,9 @@ registry! {
     Platforms 150 file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, RELEASES;
     Platforms 100 file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
-    Full 100 file_system::UPGRADE_0_3_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
+    Platforms 100 file_system::UPGRADE_0_3_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
+        &["cmand/witness", "fenced/watchdog"];
+    Full 100 file_system::UPGRADE_0_4_0 guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
         &["cmand/witness", "fenced/watchdog"];
     Full 75 lvmlockd::SCENARIO guards CONTROLD, &["kmod/device", "kmod/callback"];
     Full 100 systemd::EXPELLED guards UNITS;

@@ -27,8 +27,8 @@ use crate::uml::Flavour;
 /// A supported release; see docs/compatibility.md.
 #[derive(Debug)]
 pub(crate) struct Release {
-    version: &'static str,
-    commit: &'static str,
+    pub(crate) version: &'static str,
+    pub(crate) commit: &'static str,
     /// The scenario that upgrades from it.
     pub(crate) scenario: &'static str,
     /// The programs that the scenario runs.
@@ -38,7 +38,7 @@ pub(crate) struct Release {
     port: &'static str,
 }
 
-pub(crate) const RELEASES: [Release; 3] = [
+pub(crate) const RELEASES: [Release; 4] = [
     Release {
         version: "0.1.0",
         commit: "dfd1a6e830324458a696c96ed2dd322a68101f7b",
@@ -57,6 +57,13 @@ pub(crate) const RELEASES: [Release; 3] = [
         version: "0.3.0",
         commit: "83a630e8f29da87ff30ddf185d9794fecb72ef63",
         scenario: "upgrade-0.3.0",
+        programs: PRODUCT.split_at(10).0,
+        port: "",
+    },
+    Release {
+        version: "0.4.0",
+        commit: "6ec21475508ecc8fa01499d747d640483abb5308",
+        scenario: "upgrade-0.4.0",
         programs: PRODUCT.split_at(10).0,
         port: "",
     },

@@ -26,9 +26,9 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::to_value;
 
-use crate::Options;
 use crate::corosync::start;
 use crate::corosync::with_write_back;
+use crate::options::Options;
 
 /// An agent releases what it holds when its caller has been silent for this long. sshd may take
 /// hours to notice that the caller's machine has failed.

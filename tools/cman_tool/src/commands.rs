@@ -3,9 +3,11 @@
 
 use std::io::Write;
 use std::path::Path;
+use std::path::PathBuf;
 
 use anyhow::Context;
 use anyhow::Result;
+use clap::Args;
 use cluster_admin::live::check_links;
 use cluster_cli::Output;
 use cluster_cli::local_time;
@@ -19,12 +21,15 @@ use cmand_client::health::Topic;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::Options;
-use crate::ask;
+use crate::admin::Force;
 use crate::check;
-use crate::execute;
+use crate::cmand;
+use crate::cmand::ask;
+use crate::cmand::execute;
+use crate::cmand::wrong_answer;
 use crate::expected;
 use crate::links;
+use crate::options::Options;
 use crate::push;
 use crate::render;
 use crate::report;
@@ -32,7 +37,64 @@ use crate::rotate;
 use crate::select;
 use crate::what_if;
 use crate::witness;
-use crate::wrong_answer;
+
+#[derive(Debug, Args)]
+pub(crate) struct Leave {
+    /// Leave even if programs on this node are members of groups
+    #[arg(long)]
+    force: bool,
+    /// Wait until cmand has exited
+    #[arg(short = 'w', long)]
+    wait: bool,
+    /// Timeout for --wait; 0 waits forever
+    #[arg(short = 't', long, value_name = "SECONDS", default_value_t = 0)]
+    limit: u64,
+    /// Subtract this node's votes from the expected votes until it rejoins
+    #[arg(long)]
+    remove: bool,
+    /// The same as --force and --remove
+    #[arg(value_name = "force|remove", value_parser = ["force", "remove"],
+          hide_possible_values = true)]
+    words: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Import {
+    /// Corosync's configuration
+    #[arg(value_name = "FILE", default_value = cluster_import::COROSYNC)]
+    file: PathBuf,
+    /// Import Pacemaker's fence devices from this output of `cibadmin --query`
+    #[arg(long, value_name = "FILE")]
+    cib: Option<PathBuf>,
+    /// Configuration of the stock dlm_controld; by default /etc/dlm/dlm.conf, if corosync's
+    /// has its default path too
+    #[arg(long, value_name = "FILE")]
+    dlm: Option<PathBuf>,
+    /// Replace sbd, importing its settings from this file, such as /etc/default/sbd
+    #[arg(long, value_name = "FILE")]
+    sbd: Option<PathBuf>,
+    /// File to write instead of standard output; it must not exist
+    #[arg(short = 'o', long, value_name = "PATH")]
+    output: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Report {
+    /// Archive to create, or - for standard output; the default is a generated name in the
+    /// current directory
+    #[arg(short = 'o', long, value_name = "PATH")]
+    output: Option<PathBuf>,
+    /// Include the reports of all other nodes, fetched with ssh
+    #[arg(long)]
+    all: bool,
+    /// Hours of logs to include
+    #[arg(long, value_name = "HOURS", default_value_t = 24,
+          value_parser = clap::value_parser!(u32).range(1..=8760))]
+    hours: u32,
+    /// Configuration file
+    #[arg(long, value_name = "FILE", default_value = report::CONFIG)]
+    config: PathBuf,
+}
 
 /// A file that was created.
 #[derive(Serialize, JsonSchema)]
@@ -86,7 +148,7 @@ fn ok_or(is_ok: bool, status: u8) -> u8 {
 }
 
 pub(crate) fn status(options: &Options) -> Result<u8> {
-    show(options, &crate::status(options)?, render::status)
+    show(options, &cmand::status(options)?, render::status)
 }
 
 pub(crate) fn nodes(
@@ -95,19 +157,19 @@ pub(crate) fn nodes(
     columns: &[select::Column],
     addresses: bool,
 ) -> Result<u8> {
-    let nodes = select::only(crate::nodes(options)?, names)?;
+    let nodes = select::only(cmand::nodes(options)?, names)?;
     if options.json || columns.is_empty() {
         return show(options, &nodes, |out, nodes| {
             render::nodes(out, nodes, addresses, &local_time)
         });
     }
-    let expected_votes = crate::status(options)?.expected_votes;
+    let expected_votes = cmand::status(options)?.expected_votes;
     select::render(&mut Output::lock(), &nodes, columns, expected_votes)?;
     Ok(exit::OK)
 }
 
 pub(crate) fn links(options: &Options) -> Result<u8> {
-    let all = links::of(&crate::nodes(options)?);
+    let all = links::of(&cmand::nodes(options)?);
     show(options, &all, |out, all| links::render(out, all))?;
     Ok(ok_or(all.iter().all(links::NodeLinks::are_good), exit::NO))
 }
@@ -125,11 +187,11 @@ pub(crate) fn rotate(options: &Options, file: Option<&Path>) -> Result<u8> {
     let Reply::Rotated { key, former } = ask(options, &Request::RotateKey { key })? else {
         return wrong_answer();
     };
-    let rotated = rotate::Rotated::new(key, former, &crate::nodes(options)?);
+    let rotated = rotate::Rotated::new(key, former, &cmand::nodes(options)?);
     show(options, &rotated, rotate::render)
 }
 
-pub(crate) fn leave(options: &Options, arguments: &crate::Leave) -> Result<u8> {
+pub(crate) fn leave(options: &Options, arguments: &Leave) -> Result<u8> {
     let has_word = |word: &str| arguments.words.iter().any(|given| given == word);
     let force = arguments.force || has_word("force");
     let leave = || execute(options, &Request::Leave { force });
@@ -146,7 +208,7 @@ pub(crate) fn leave(options: &Options, arguments: &crate::Leave) -> Result<u8> {
 }
 
 pub(crate) fn show_votes(options: &Options) -> Result<u8> {
-    let status = crate::status(options)?;
+    let status = cmand::status(options)?;
     let (expected_votes, quorum) = (status.expected_votes, status.quorum);
     let votes = Votes {
         expected_votes,
@@ -158,7 +220,7 @@ pub(crate) fn show_votes(options: &Options) -> Result<u8> {
 }
 
 pub(crate) fn version(options: &Options) -> Result<u8> {
-    let status = crate::status(options)?;
+    let status = cmand::status(options)?;
     let versions = Versions {
         config_version: status.config_version,
         version: status.version,
@@ -180,7 +242,7 @@ pub(crate) fn unblock(options: &Options) -> Result<u8> {
 
 pub(crate) fn what_if(options: &Options) -> Result<u8> {
     let config = push::parse(&expected::present(options)?)?;
-    let Status { node, witness, .. } = crate::status(options)?;
+    let Status { node, witness, .. } = cmand::status(options)?;
     let is_ready = witness
         .as_ref()
         .is_some_and(|it| it.state == WitnessState::Ready);
@@ -196,7 +258,7 @@ pub(crate) fn what_if(options: &Options) -> Result<u8> {
             !health.lacks_witness(it)
         }
     };
-    let what_if = what_if::WhatIf::new(&config, &crate::nodes(options)?, witness, can_ask);
+    let what_if = what_if::WhatIf::new(&config, &cmand::nodes(options)?, witness, can_ask);
     show(options, &what_if, what_if::render)?;
     Ok(ok_or(what_if.survives_one(), exit::NO))
 }
@@ -233,14 +295,14 @@ pub(crate) fn diff(options: &Options, file: &Path) -> Result<u8> {
     Ok(ok_or(differences.can_be_pushed(), exit::NO))
 }
 
-pub(crate) fn push(options: &Options, file: &Path, force: crate::Force) -> Result<u8> {
-    let status = crate::status(options)?;
+pub(crate) fn push(options: &Options, file: &Path, force: Force) -> Result<u8> {
+    let status = cmand::status(options)?;
     let text = push::checked(file, Some(&status.name))?;
     if let Some(view) = crate::agent::facts::running(options)? {
         let (old, new) = (push::parse(&view.text)?, push::parse(&text)?);
         // If a link has failed only between two other nodes, this node cannot tell which.
         let reports_link = |health: &Health| health.peers.iter().any(|it| it.topic == Topic::Link);
-        let needs_all = links::of(&crate::nodes(options)?)
+        let needs_all = links::of(&cmand::nodes(options)?)
             .iter()
             .all(links::NodeLinks::are_good)
             && matches!(ask(options, &Request::Health), Ok(Reply::Health(it)) if reports_link(&it));
@@ -249,14 +311,14 @@ pub(crate) fn push(options: &Options, file: &Path, force: crate::Force) -> Resul
         })?;
     }
     crate::corosync::with_write_back(options, || execute(options, &Request::PushConfig { text }))?;
-    let config_version = crate::status(options)?.config_version;
+    let config_version = cmand::status(options)?.config_version;
     show(options, &Pushed { config_version }, |out, _| {
         let state = "is active on this node; all members voted for it";
         writeln!(out, "configuration version {config_version} {state}")
     })
 }
 
-pub(crate) fn import(options: &Options, arguments: &crate::Import) -> Result<u8> {
+pub(crate) fn import(options: &Options, arguments: &Import) -> Result<u8> {
     let imported = cluster_import::run(cluster_import::Inputs {
         corosync: arguments.file.as_path(),
         cib: arguments.cib.as_deref(),
@@ -285,7 +347,7 @@ pub(crate) fn import(options: &Options, arguments: &crate::Import) -> Result<u8>
     Ok(ok_or(imported.is_complete(), exit::NO))
 }
 
-pub(crate) fn report(options: &Options, arguments: &crate::Report) -> Result<u8> {
+pub(crate) fn report(options: &Options, arguments: &Report) -> Result<u8> {
     let config = &arguments.config;
     let others = arguments.all.then(|| report::other_nodes(config));
     let request = report::Request {

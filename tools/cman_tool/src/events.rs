@@ -11,7 +11,7 @@ use cluster_observe::stream;
 use cluster_observe::stream::Stream;
 use cluster_rt::exit;
 
-use crate::Options;
+use crate::options::Options;
 
 pub(crate) fn run(options: &Options, follow: bool, out: &mut Output) -> anyhow::Result<u8> {
     let mut stream = Stream::new(&options.socket, Duration::from_secs(options.timeout));

@@ -17,12 +17,13 @@ use cmand_client::Status;
 use cmand_config::Config;
 use cmand_config::Edit;
 
-use crate::Options;
-use crate::ask;
-use crate::nodes;
+use crate::cmand;
+use crate::cmand::ask;
+use crate::cmand::nodes;
+use crate::cmand::status;
+use crate::cmand::wrong_answer;
+use crate::options::Options;
 use crate::push;
-use crate::status;
-use crate::wrong_answer;
 
 /// One change of the file: of an odd count one vote can change at a time, so there may be several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +65,7 @@ fn force(options: &Options, text: &str, votes: u32) -> anyhow::Result<()> {
         "cannot force quorum; instead remove the lost nodes from /etc/corosync/corosync.conf on \
          the others, and run `corosync-cfgtool -R` there",
     )?;
-    crate::execute(
+    cmand::execute(
         options,
         &Request::ImposeConfig {
             text: edited(text, &steps)?,
@@ -130,7 +131,7 @@ pub(crate) fn present(options: &Options) -> anyhow::Result<String> {
 
 fn carry_out(options: &Options, step: Step) -> anyhow::Result<()> {
     let text = edited(&present(options)?, &[step])?;
-    crate::execute(options, &Request::PushConfig { text })
+    cmand::execute(options, &Request::PushConfig { text })
 }
 
 fn edited(text: &str, steps: &[Step]) -> anyhow::Result<String> {

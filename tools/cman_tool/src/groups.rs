@@ -15,7 +15,7 @@ use conclave::group::Address;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::Options;
+use crate::options::Options;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {

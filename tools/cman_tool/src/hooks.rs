@@ -27,7 +27,8 @@ use cluster_rt::events::Kind;
 use cluster_rt::events::Record;
 use cluster_rt::exit;
 
-use crate::Options;
+use crate::cmand;
+use crate::options::Options;
 use hook::Hook;
 
 const DIRECTORY: &str = "/etc/cluster/hooks.d";
@@ -108,7 +109,7 @@ pub(crate) fn run(
 }
 
 fn missing_quorum(options: &Options) -> Option<Entry> {
-    let status = crate::status(options).ok().filter(|it| !it.quorate)?;
+    let status = cmand::status(options).ok().filter(|it| !it.quorate)?;
     let text = format!("is inquorate: {}", status.reason);
     Some(entry(Event::about(
         Kind::QuorumLost,

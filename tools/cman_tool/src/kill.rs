@@ -8,9 +8,9 @@ use cluster_cli::complain;
 use cluster_cli::tell;
 use cluster_rt::exit;
 
-use crate::Options;
-use crate::beside;
-use crate::nodes;
+use crate::cmand::beside;
+use crate::cmand::nodes;
+use crate::options::Options;
 use crate::select::find;
 
 /// Has each of these nodes fenced. A failure for one node does not stop the others.

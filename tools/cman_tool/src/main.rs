@@ -9,6 +9,7 @@
 mod admin;
 mod agent;
 mod check;
+mod cmand;
 mod commands;
 mod corosync;
 mod events;
@@ -22,6 +23,7 @@ mod kill;
 mod links;
 mod maintenance;
 mod migrate;
+mod options;
 mod push;
 mod render;
 mod report;
@@ -38,14 +40,9 @@ mod witness;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
-use anyhow::bail;
-use clap::Args;
 use clap::Parser;
 use clap::Subcommand;
-use clap::builder::PathBufValueParser;
-use clap::builder::TypedValueParser;
 use clap_complete::Shell;
 use cluster_admin::Progress;
 use cluster_admin::procedures::drill;
@@ -54,35 +51,28 @@ use cluster_admin::procedures::lifecycle;
 use cluster_admin::verify;
 use cluster_cli::Output;
 use cluster_cli::schema;
-use cluster_rt::client::CallError;
 use cluster_rt::exit;
 use cluster_rt::stand_in;
 use cmand_client::Node;
-use cmand_client::Reply;
-use cmand_client::Request;
 use cmand_client::Status;
 use cmand_config as config;
 
 use self::admin::Force;
 use self::admin::Nodes;
 use self::admin::Procedure;
+use self::cmand::ask;
+use self::cmand::execute;
+use self::cmand::nodes;
+use self::cmand::status;
+use self::options::Options;
 
 /// Query and control cluster membership.
 #[derive(Debug, Parser)]
 #[command(name = "cman_tool", version, arg_required_else_help = true, after_help = EXIT_STATUS)]
 #[command(help_template = help::template::<Command>())]
-struct Options {
-    /// Control socket of cmand
-    #[arg(long, value_name = "PATH", default_value = cmand_client::SOCKET, global = true,
-          value_parser = PathBufValueParser::new().map(stand_in::socket))]
-    socket: PathBuf,
-    /// Seconds to wait for a reply
-    #[arg(long, value_name = "SECONDS", default_value_t = 5,
-          value_parser = clap::value_parser!(u64).range(1..=86_400), global = true)]
-    timeout: u64,
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
+struct CommandLine {
+    #[command(flatten)]
+    options: Options,
     #[command(subcommand)]
     command: Command,
 }
@@ -180,7 +170,7 @@ enum Command {
     #[command(subcommand)]
     Key(KeyCommand),
     /// Leave the cluster cleanly and stop cmand on this node
-    Leave(Leave),
+    Leave(commands::Leave),
     /// Change the expected votes, atomically on all members
     Expected {
         /// New expected votes
@@ -242,14 +232,14 @@ enum Command {
     /// Print the daemon's debug log
     Dump,
     /// Convert a corosync configuration, with remarks on what has no equivalent
-    Import(Import),
+    Import(commands::Import),
     /// Make corosync.service run Conclave on this node, or corosync again
     Migrate(migrate::Arguments),
     /// Apply corosync.conf and authkey; groupd and the units do this
     #[command(subcommand)]
     Corosync(corosync::Command),
     /// Write an archive of this node's logs, status and configuration, without secrets
-    Report(Report),
+    Report(commands::Report),
     /// Print the JSON schema of a command's output
     Schema {
         /// The command; without one, list the commands that have a schema
@@ -260,64 +250,6 @@ enum Command {
         /// The shell
         shell: Shell,
     },
-}
-
-#[derive(Debug, Args)]
-struct Leave {
-    /// Leave even if programs on this node are members of groups
-    #[arg(long)]
-    force: bool,
-    /// Wait until cmand has exited
-    #[arg(short = 'w', long)]
-    wait: bool,
-    /// Timeout for --wait; 0 waits forever
-    #[arg(short = 't', long, value_name = "SECONDS", default_value_t = 0)]
-    limit: u64,
-    /// Subtract this node's votes from the expected votes until it rejoins
-    #[arg(long)]
-    remove: bool,
-    /// The same as --force and --remove
-    #[arg(value_name = "force|remove", value_parser = ["force", "remove"],
-          hide_possible_values = true)]
-    words: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-struct Import {
-    /// Corosync's configuration
-    #[arg(value_name = "FILE", default_value = cluster_import::COROSYNC)]
-    file: PathBuf,
-    /// Import Pacemaker's fence devices from this output of `cibadmin --query`
-    #[arg(long, value_name = "FILE")]
-    cib: Option<PathBuf>,
-    /// Configuration of the stock dlm_controld; by default /etc/dlm/dlm.conf, if corosync's
-    /// has its default path too
-    #[arg(long, value_name = "FILE")]
-    dlm: Option<PathBuf>,
-    /// Replace sbd, importing its settings from this file, such as /etc/default/sbd
-    #[arg(long, value_name = "FILE")]
-    sbd: Option<PathBuf>,
-    /// File to write instead of standard output; it must not exist
-    #[arg(short = 'o', long, value_name = "PATH")]
-    output: Option<PathBuf>,
-}
-
-#[derive(Debug, Args)]
-struct Report {
-    /// Archive to create, or - for standard output; the default is a generated name in the
-    /// current directory
-    #[arg(short = 'o', long, value_name = "PATH")]
-    output: Option<PathBuf>,
-    /// Include the reports of all other nodes, fetched with ssh
-    #[arg(long)]
-    all: bool,
-    /// Hours of logs to include
-    #[arg(long, value_name = "HOURS", default_value_t = 24,
-          value_parser = clap::value_parser!(u32).range(1..=8760))]
-    hours: u32,
-    /// Configuration file
-    #[arg(long, value_name = "FILE", default_value = report::CONFIG)]
-    config: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
@@ -440,12 +372,12 @@ impl Command {
     }
 }
 
-fn run(options: &Options) -> anyhow::Result<u8> {
-    if !options.command.works_on_stand_in() {
+fn run(CommandLine { options, command }: &CommandLine) -> anyhow::Result<u8> {
+    if !command.works_on_stand_in() {
         stand_in::refuse()?;
     }
     let out = &mut Output::lock();
-    match &options.command {
+    match command {
         Command::Init(arguments) => arguments.run(options, admin::init::run),
         Command::Verify(arguments) => admin::verify(options, arguments),
         Command::Drill(arguments) => arguments.run(options, drill::run),
@@ -514,58 +446,10 @@ fn run(options: &Options) -> anyhow::Result<u8> {
             schema::print(out, "cman_tool", SCHEMAS, command).map(|()| exit::OK)
         }
         Command::Completions { shell } => {
-            cluster_cli::complete::<Options>(out, *shell)?;
+            cluster_cli::complete::<CommandLine>(out, *shell)?;
             Ok(exit::OK)
         }
     }
-}
-
-/// Sends a request whose reply has no data.
-fn execute(options: &Options, request: &Request) -> anyhow::Result<()> {
-    let Reply::Done = ask(options, request)? else {
-        return wrong_answer();
-    };
-    Ok(())
-}
-
-fn ask(options: &Options, request: &Request) -> anyhow::Result<Reply> {
-    let limit = Duration::from_secs(options.timeout);
-    let is_vote = matches!(
-        request,
-        Request::PushConfig { .. } | Request::RotateKey { .. }
-    );
-    match cmand_client::call_within(&options.socket, limit, request) {
-        Err(CallError::NoAnswer { .. }) if is_vote => bail!(
-            "the members did not finish voting within {} s, so the change is withdrawn. It had \
-             begun, and takes effect if every member had already voted for it: `cman_tool status` \
-             shows the result. To wait longer, repeat the command with --timeout",
-            options.timeout
-        ),
-        reply => Ok(reply?),
-    }
-}
-
-fn status(options: &Options) -> anyhow::Result<Status> {
-    let Reply::Status(status) = ask(options, &Request::Status)? else {
-        return wrong_answer();
-    };
-    Ok(*status)
-}
-
-fn nodes(options: &Options) -> anyhow::Result<Vec<Node>> {
-    let Reply::Nodes(nodes) = ask(options, &Request::Nodes)? else {
-        return wrong_answer();
-    };
-    Ok(nodes)
-}
-
-/// The socket of another daemon: those of a node are in one directory.
-fn beside(options: &Options, daemon: &str) -> PathBuf {
-    options.socket.with_file_name(format!("{daemon}.sock"))
-}
-
-fn wrong_answer<T>() -> anyhow::Result<T> {
-    bail!("the reply of cmand does not fit the request; finish this node's upgrade")
 }
 
 #[cfg(test)]
@@ -582,7 +466,7 @@ mod tests {
     #[test]
     fn every_command_has_its_help_under_review() {
         let usage = include_str!("../fixtures/usage.txt");
-        cluster_cli::testing::have_reviewed_help(&Options::command(), usage);
+        cluster_cli::testing::have_reviewed_help(&CommandLine::command(), usage);
     }
 
     #[test]
@@ -602,6 +486,6 @@ mod tests {
             "corosync reload",
             "corosync sync",
         ];
-        cluster_cli::testing::have_schemas(&Options::command(), SCHEMAS, &silent);
+        cluster_cli::testing::have_schemas(&CommandLine::command(), SCHEMAS, &silent);
     }
 }

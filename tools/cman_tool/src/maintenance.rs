@@ -23,10 +23,11 @@ use cmand_client::Request;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::Force;
-use crate::Options;
+use crate::admin::Force;
+use crate::cmand;
 use crate::commands::show;
 use crate::migrate::check_no_self_fencing;
+use crate::options::Options;
 
 const SECONDS_MAX: u32 = 15 * 60;
 const PAUSE: Duration = Duration::from_millis(50);
@@ -94,7 +95,7 @@ fn check(
     all: &[cmand_client::Node],
     wanted: &Maintenance,
 ) -> Result<()> {
-    let open = crate::status(options)?.maintenance;
+    let open = cmand::status(options)?.maintenance;
     if wanted.left_s > 0 {
         check_watchdogs(options, session)?;
         return open.map_or(Ok(()), |open| check_new_window(session, &open, wanted));
@@ -109,7 +110,7 @@ fn check(
 }
 
 pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
-    let all = crate::nodes(options)?;
+    let all = cmand::nodes(options)?;
     let names = Vec::from_iter(all.iter().map(|it| (it.node.0, it.name.as_str())));
     let (seconds, nodes, force) = match command {
         Command::Begin {
@@ -131,15 +132,15 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
         left_s: seconds.into(),
     };
     force.check(options, |session| check(options, session, &all, &wanted))?;
-    crate::execute(options, &Request::Maintenance { nodes, seconds })?;
+    cmand::execute(options, &Request::Maintenance { nodes, seconds })?;
     // An unreachable node learns of the end when it returns, or its own window ends.
     let is_awaited =
         |name: &String| seconds > 0 || all.iter().any(|it| it.name == *name && it.heard);
     let deadline = Instant::now() + Duration::from_secs(options.timeout);
-    let mut status = crate::status(options)?;
+    let mut status = cmand::status(options)?;
     while status.uninformed.iter().any(is_awaited) && Instant::now() < deadline {
         std::thread::sleep(PAUSE);
-        status = crate::status(options)?;
+        status = cmand::status(options)?;
     }
     if seconds > 0 && status.clients.iter().any(|it| it == Daemon::Groupd.name()) {
         tell("if Pacemaker runs, put it into maintenance mode too: isolated nodes lose quorum\n");

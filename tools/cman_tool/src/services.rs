@@ -13,8 +13,8 @@ use cluster_rt::layout::program;
 use serde_json::Value;
 use serde_json::json;
 
-use crate::Options;
-use crate::beside;
+use crate::cmand::beside;
+use crate::options::Options;
 
 /// The tools, their daemons, and what their answers are called in JSON.
 const TOOLS: [(&str, &str, &str); 2] = [

@@ -30,8 +30,8 @@ use cmand_config as config;
 use serde_json::Value;
 use witness_core::Enrolment;
 
-use crate::Options;
 use crate::agent::HOLD_LIMIT;
+use crate::options::Options;
 
 /// ssh never prompts, ignores the settings for interactive logins, and gives up on a machine that
 /// has been silent for 30 s.

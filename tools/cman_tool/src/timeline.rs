@@ -9,12 +9,13 @@ use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::timeline::Timeline;
 
-use crate::Options;
+use crate::cmand;
 use crate::commands::show;
+use crate::options::Options;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<u8> {
-    let Reply::Timeline(timeline) = crate::ask(options, &Request::Timeline)? else {
-        return crate::wrong_answer();
+    let Reply::Timeline(timeline) = cmand::ask(options, &Request::Timeline)? else {
+        return cmand::wrong_answer();
     };
     show(options, &timeline, |out, timeline| match timeline {
         Some(timeline) => render(out, timeline),

@@ -13,8 +13,8 @@ use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
 
-use crate::Options;
-use crate::wrong_answer;
+use crate::cmand::wrong_answer;
+use crate::options::Options;
 
 /// How often it is asked.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -34,7 +34,8 @@ use witness_core::Key;
 use witness_core::wire::DATAGRAM_LIMIT;
 use witness_core::wire::Nonces;
 
-use crate::Options;
+use crate::cmand;
+use crate::options::Options;
 
 /// Enough for a login banner and a token.
 const INPUT_LIMIT: u64 = 64 * 1024;
@@ -108,7 +109,7 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<Edited> {
                 files::replace(&file, text.as_bytes(), file.metadata()?.mode() & 0o777)
             })
             .with_context(|| format!("cannot write {}", file.display()))?,
-        None => crate::execute(options, &Request::PushConfig { text })?,
+        None => cmand::execute(options, &Request::PushConfig { text })?,
     }
     let pushed = target.file.is_none();
     Ok(Edited {

@@ -36,9 +36,9 @@ use super::facts::has_address;
 use super::facts::interface;
 use super::facts::works;
 use super::fencing::Fencing;
-use crate::Options;
 use crate::check::Findings;
 use crate::hooks;
+use crate::options::Options;
 use crate::witness;
 
 /// The checks of `health` that do not keep a failure from being survived.

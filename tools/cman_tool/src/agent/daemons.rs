@@ -17,8 +17,9 @@ use cmand_client::health::Topic;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 
-use crate::Options;
+use crate::cmand;
 use crate::expected::present;
+use crate::options::Options;
 use crate::push;
 
 const PAUSE: Duration = Duration::from_millis(200);
@@ -48,7 +49,7 @@ pub(super) fn wait(options: &Options, members: &[u32], fencing: &[u32]) -> Resul
 
 /// Fails while one of these members still reports a daemon as down, as it does just after a start.
 fn check_no_daemon_down(options: &Options, nodes: &[u32]) -> Result<()> {
-    if let Ok(Reply::Health(health)) = crate::ask(options, &Request::Health) {
+    if let Ok(Reply::Health(health)) = cmand::ask(options, &Request::Health) {
         let mut down = health.peers.iter().filter(|it| it.topic == Topic::Daemon);
         ensure!(!down.any(|it| nodes.contains(&it.node.0)));
     }
@@ -98,7 +99,7 @@ pub(super) fn fence(options: &Options, node: u32) -> Result<String> {
 }
 
 fn check_joined(options: &Options, members: &[u32], fencing: &[u32]) -> Result<()> {
-    let (status, nodes) = (crate::status(options)?, crate::nodes(options)?);
+    let (status, nodes) = (cmand::status(options)?, cmand::nodes(options)?);
     ensure!(status.quorate, "{}", status.reason);
     for node in nodes.iter().filter(|it| members.contains(&it.node.0)) {
         let name = &node.name;

@@ -21,7 +21,8 @@ use fence_device::Proof;
 use nix::sys::socket::SockaddrStorage;
 
 use super::units;
-use crate::Options;
+use crate::cmand;
+use crate::options::Options;
 
 pub(super) fn gather(options: &Options) -> Result<Facts> {
     let file = read(config::PATH.as_ref())?.map(|it| String::from_utf8_lossy(&it).into_owned());
@@ -65,13 +66,13 @@ pub(super) fn works(link: &Link) -> bool {
 }
 
 pub(crate) fn running(options: &Options) -> Result<Option<Running>> {
-    let status = match crate::status(options) {
+    let status = match cmand::status(options) {
         Err(error) if matches!(error.downcast_ref(), Some(CallError::NotRunning { .. })) => {
             return Ok(None);
         }
         status => status?,
     };
-    let nodes = crate::nodes(options)?;
+    let nodes = cmand::nodes(options)?;
     let members = nodes.iter().filter(|it| it.member);
     let silent = members.clone().find(|it| !it.heard);
     let peers = nodes.iter().filter(|it| it.heard).map(|node| {

@@ -27,7 +27,8 @@ use fenced_client::Answer;
 use fenced_core::turns::TieTimes;
 use pill_disk::Disks;
 
-use crate::Options;
+use crate::cmand;
+use crate::options::Options;
 
 /// The agents have timeouts of their own.
 const TEST_LIMIT: Duration = Duration::from_secs(600);
@@ -105,7 +106,7 @@ impl<'a> Fencing<'a> {
         let fenced = is_active
             .then(|| Daemon::Fenced.socket(&options.socket))
             .filter(answers);
-        let nodes = crate::nodes(options).unwrap_or_default().into_iter();
+        let nodes = cmand::nodes(options).unwrap_or_default().into_iter();
         Ok(Self {
             members: nodes.filter(|it| it.member).map(|it| it.node).collect(),
             config,

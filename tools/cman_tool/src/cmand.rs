@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! Requests to this node's cmand, through its control socket.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::bail;
+use cluster_rt::client::CallError;
+use cmand_client::Node;
+use cmand_client::Reply;
+use cmand_client::Request;
+use cmand_client::Status;
+
+use crate::options::Options;
+
+/// Sends a request whose reply has no data.
+pub(crate) fn execute(options: &Options, request: &Request) -> anyhow::Result<()> {
+    let Reply::Done = ask(options, request)? else {
+        return wrong_answer();
+    };
+    Ok(())
+}
+
+pub(crate) fn ask(options: &Options, request: &Request) -> anyhow::Result<Reply> {
+    let limit = Duration::from_secs(options.timeout);
+    let is_vote = matches!(
+        request,
+        Request::PushConfig { .. } | Request::RotateKey { .. }
+    );
+    match cmand_client::call_within(&options.socket, limit, request) {
+        Err(CallError::NoAnswer { .. }) if is_vote => bail!(
+            "the members did not finish voting within {} s, so the change is withdrawn. It had \
+             begun, and takes effect if every member had already voted for it: `cman_tool status` \
+             shows the result. To wait longer, repeat the command with --timeout",
+            options.timeout
+        ),
+        reply => Ok(reply?),
+    }
+}
+
+pub(crate) fn status(options: &Options) -> anyhow::Result<Status> {
+    let Reply::Status(status) = ask(options, &Request::Status)? else {
+        return wrong_answer();
+    };
+    Ok(*status)
+}
+
+pub(crate) fn nodes(options: &Options) -> anyhow::Result<Vec<Node>> {
+    let Reply::Nodes(nodes) = ask(options, &Request::Nodes)? else {
+        return wrong_answer();
+    };
+    Ok(nodes)
+}
+
+/// The socket of another daemon: those of a node are in one directory.
+pub(crate) fn beside(options: &Options, daemon: &str) -> PathBuf {
+    options.socket.with_file_name(format!("{daemon}.sock"))
+}
+
+pub(crate) fn wrong_answer<T>() -> anyhow::Result<T> {
+    bail!("the reply of cmand does not fit the request; finish this node's upgrade")
+}

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `fence_tool ls` beside a cmand that knows of a node without our module.
 
-#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::path::Path;
 
 use cluster_rt::server::Input;
@@ -40,11 +38,14 @@ async fn the_troubles_of_cmand_are_listed_and_no_cmand_is_needed() {
     let directory = std::env::temp_dir().join(name);
     std::fs::create_dir_all(&directory).unwrap();
     let socket = directory.join("fenced.sock");
-    let domain = serde_json::from_str(include_str!("../fixtures/ls.json")).unwrap();
+    let domain = serde_json::from_str(include_str!("../../fixtures/ls.json")).unwrap();
     play(&socket, fenced_client::Reply::Status(domain));
-    assert_eq!(ls(&socket, &[]).await, include_str!("../fixtures/ls.txt"));
+    assert_eq!(
+        ls(&socket, &[]).await,
+        include_str!("../../fixtures/ls.txt")
+    );
 
-    let status = include_str!("../../cman_tool/fixtures/status-alone.json");
+    let status = include_str!("../../../cman_tool/fixtures/status-alone.json");
     let mut status: Box<cmand_client::Status> = serde_json::from_str(status).unwrap();
     status.troubles = vec![TROUBLE.to_owned()];
     let cmand = directory.join("cmand.sock");

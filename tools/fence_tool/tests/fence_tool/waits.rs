@@ -2,8 +2,6 @@
 //! `fence_tool fence --wait`: done when the node was fenced, failed when it was not, or nobody
 //! knows.
 
-#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Output;

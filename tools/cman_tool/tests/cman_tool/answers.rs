@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Commands of the field's tool, as its scripts use them, with daemons that say what a case needs.
 
-#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::path::PathBuf;
 use std::process::Command;
 use std::process::Output;
@@ -85,7 +83,7 @@ fn said(output: Output) -> (i32, String, String) {
 }
 
 fn status(membership: &str, quorate: bool, reason: &str) -> Reply {
-    let text = include_str!("../fixtures/status-alone.json");
+    let text = include_str!("../../fixtures/status-alone.json");
     let mut status: serde_json::Value = serde_json::from_str(text).unwrap();
     status["membership"] = membership.into();
     status["quorate"] = quorate.into();
@@ -95,7 +93,7 @@ fn status(membership: &str, quorate: bool, reason: &str) -> Reply {
 
 /// n1, a member, and n3, which is not.
 fn nodes() -> Reply {
-    Reply::Nodes(serde_json::from_str(include_str!("../fixtures/nodes.json")).unwrap())
+    Reply::Nodes(serde_json::from_str(include_str!("../../fixtures/nodes.json")).unwrap())
 }
 
 #[tokio::test]

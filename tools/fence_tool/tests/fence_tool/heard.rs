@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `fence_tool ack` of a victim that is in no view and answers heartbeats all the same.
 
-#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::io::Write;
 use std::path::Path;
 use std::process::Output;

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `config check`, `config diff` and `config push` judge a file alike, beside a mock cmand.
 
-#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::path::Path;
 use std::process::Command;
 
@@ -64,7 +62,7 @@ async fn judge(dir: &Path, active: &str, file: &str) -> ([i32; 3], String) {
             } else if matches!(request, Request::Nodes) {
                 Reply::Nodes(Vec::new())
             } else {
-                let status = include_str!("../fixtures/status-alone.json");
+                let status = include_str!("../../fixtures/status-alone.json");
                 Reply::Status(serde_json::from_str(status).unwrap())
             };
             cmand.reply(client, id, Ok(reply));

@@ -25,7 +25,7 @@ const FILE: &str = "[cluster]\nname = \"alpha\"\nconfig_version = 7\n\
 fn reply(request: Request) -> serde_json::Result<Reply> {
     Ok(match request {
         Request::Nodes => Reply::Nodes(serde_json::from_str(include_str!(
-            "../fixtures/nodes.json"
+            "../../fixtures/nodes.json"
         ))?),
         Request::Config => Reply::Config(FILE.to_owned()),
         Request::PushConfig { .. } => Reply::Done,
@@ -33,7 +33,7 @@ fn reply(request: Request) -> serde_json::Result<Reply> {
         Request::Dump => Reply::Dump("view: view=1\nview: view=2\n".to_owned()),
         _ => {
             let mut status: Value =
-                serde_json::from_str(include_str!("../fixtures/status-alone.json"))?;
+                serde_json::from_str(include_str!("../../fixtures/status-alone.json"))?;
             status["membership"] = "member".into();
             status["quorate"] = true.into();
             Reply::Status(serde_json::from_value(status)?)
@@ -49,7 +49,7 @@ async fn answers_are_as_under_review() {
         ("wrong.toml", &FILE.replace("id = 3", "id = 2")),
         (
             "corosync.conf",
-            include_str!("../../import/fixtures/debian-default.conf"),
+            include_str!("../../../import/fixtures/debian-default.conf"),
         ),
     ] {
         fs::write(place.0.join(name), text).unwrap();
@@ -78,7 +78,6 @@ async fn answers_are_as_under_review() {
     services_has_the_answers_of_the_other_tools(&place);
 }
 
-#[expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 fn services_has_the_answers_of_the_other_tools(place: &Place) {
     let mut expected = serde_json::Map::new();
     for (tool, key) in [("fence_tool", "fence_domain"), ("dlm_tool", "lockspaces")] {

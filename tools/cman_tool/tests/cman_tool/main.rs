@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! `cman_tool` as its users run it, beside mock daemons.
+
+#![cfg(test)]
+
+mod answers;
+mod candidates;
+mod check;
+mod json;
+mod report;
+mod silent;
+mod usage;

@@ -6,6 +6,8 @@
 //! [`NodeId`] comes from `dlm-uapi`, because the lock manager uses the same node ids.
 
 mod fencing;
+#[cfg(feature = "fingerprint")]
+mod fingerprint;
 mod group_view;
 pub mod groups;
 mod instant;
@@ -18,6 +20,8 @@ pub use dlm_uapi::node::NodeId;
 
 pub use fencing::Fencing;
 pub use fencing::Tie;
+#[cfg(feature = "fingerprint")]
+pub use fingerprint::Fingerprint;
 pub use group_view::GroupView;
 pub use instant::Instant;
 pub use member::BootId;

@@ -9,7 +9,7 @@ use cmand_client::Maintenance;
 use cmand_client::NewKey;
 use cmand_client::NodeId;
 use cmand_config::Config;
-use cmand_core::seal::Fingerprint;
+use cmand_view::Fingerprint;
 use serde::Deserialize;
 use serde::Serialize;
 

@@ -58,6 +58,8 @@ def _on_thread_exception(arguments: threading.ExceptHookArgs) -> None:
 
 
 _waits.make_coroutines(Barrier, Election, Guard, Leadership, Lock, Lockspace)
+# Lock compares its methods with these, to see whether a subclass or a patch has replaced one.
+_LOCK_METHODS = dict(vars(Lock))
 _next_hook, threading.excepthook = threading.excepthook, _on_thread_exception
 atexit.register(_at_exit)
 os.register_at_fork(after_in_child=_disown_locks)

@@ -22,6 +22,7 @@ class _Caller:
     def __init__(self, key: tuple[int, int], is_task: bool) -> None:
         thread = threading.current_thread()
         self.key = key
+        self.thread = None if is_task else threading.get_ident()
         self.reference = weakref.ref(self)
         self.may_be_pooled = not is_task and thread is not threading.main_thread()
         # The threads of the default executor lock on behalf of many tasks.
@@ -31,15 +32,15 @@ class _Caller:
 _known: ContextVar[_Caller | None] = ContextVar("conclave.caller", default=None)
 
 
-def current() -> tuple[weakref.ref[_Caller], int, bool]:
-    """The caller's identity, its owner for deadlock detection, and whether a pool may reuse it."""
+def current() -> tuple[weakref.ref[_Caller], int, bool, int | None]:
+    """Return the fields of `Caller` in caller.rs."""
     loop = asyncio._get_running_loop()
     task = asyncio.current_task(loop) if loop else None
     key = os.getpid(), id(task) if task else threading.get_ident()
     # A copy of a context can belong to another task, thread or process.
     if (caller := _known.get()) is None or caller.key != key:
         _known.set(caller := _Caller(key, task is not None))
-    return caller.reference, caller.owner or _new_owner(), caller.may_be_pooled
+    return caller.reference, caller.owner or _new_owner(), caller.may_be_pooled, caller.thread
 
 
 def is_in_exit(lock: object) -> bool:

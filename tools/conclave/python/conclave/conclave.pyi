@@ -87,8 +87,10 @@ class Lock:
     """A cluster lock that is acquired by `with` or `async with`, like threading.Lock.
 
     Any number of threads and tasks can use one object. They wait for each other as they do for
-    other processes. The lock is not reentrant. The checks and tokens of `held` in
-    `with lock as held` belong to that acquisition, in any thread.
+    other processes. The lock is not reentrant.
+
+    check(), token() and wait_lost() mean the caller's acquisition, or else the only one. On `held`
+    in `with lock as held`, they mean only the acquisition of that block, in any thread.
 
     `timeout` limits how long `with` waits for other holders before it raises Timeout. `owner` is a
     nonzero number below 2**63 that replaces the thread or task in deadlock detection.

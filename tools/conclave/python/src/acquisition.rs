@@ -3,13 +3,11 @@
 //!
 //! The mutexes here are locked only with the interpreter, and no Python code runs meanwhile.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
 
 use conclave::Error;
 use parking_lot::Mutex;
-use pyo3::prelude::*;
 
 use crate::caller::Caller;
 use crate::caller::Generator;
@@ -46,6 +44,8 @@ struct Acquisition {
     granted: Serial,
     block: Option<Block>,
     caller: Identity,
+    /// The thread that made the request, or `None` for a task.
+    thread: Option<u64>,
     pid: u32,
 }
 
@@ -67,40 +67,25 @@ pub(crate) enum Who<'a> {
     Releaser(Option<Generator>, Option<&'a Caller>),
 }
 
+/// The grant that a check or a token uses.
+pub(crate) struct InUse {
+    pub(crate) held: Held,
+    /// It belongs to another caller's block, which may not be the block that this caller means.
+    pub(crate) is_of_other_block: bool,
+}
+
 #[derive(Default)]
 pub(crate) struct Acquisitions {
     /// Oldest first. A forked child also finds those of its parent here.
     open: Mutex<Vec<Acquisition>>,
-    /// The callers that have made a request. Their checks and tokens are only ever their own.
-    askers: Mutex<Vec<Identity>>,
-    /// `with` can return the lock itself, so a helper may mean a block that has ended.
-    refuses_helpers: AtomicBool,
 }
 
 impl Acquisitions {
-    pub(crate) fn note_request(&self, py: Python<'_>, caller: &Caller) {
-        let mut askers = self.askers.lock();
-        if !askers.iter().any(|it| it.is(&caller.identity)) {
-            if askers.len() == askers.capacity() {
-                askers.retain(|it| it.bind(py).upgrade().is_some());
-            }
-            askers.push(caller.identity.clone_ref(py));
-        }
-    }
-
-    pub(crate) fn refuse_helpers(&self) {
-        self.refuses_helpers.store(true, Ordering::Relaxed);
-    }
-
     /// If the caller has released the lock inside a block, that block continues, and is returned.
-    pub(crate) fn grant(
-        &self,
-        held: Held,
-        caller: Identity,
-        block: Option<Block>,
-    ) -> Option<Serial> {
+    pub(crate) fn grant(&self, held: Held, caller: Caller, block: Option<Block>) -> Option<Serial> {
         let mut open = self.open.lock();
-        let is_resumed = |it: &&mut Acquisition| it.held.is_none() && it.caller.is(&caller);
+        let is_resumed =
+            |known: &&mut Acquisition| known.held.is_none() && known.caller.is(&caller.identity);
         if let (Some(resumed), None) = (open.iter_mut().rfind(is_resumed), block) {
             (resumed.held, resumed.granted) = (Some(held), Serial::next());
             return Some(resumed.block?.serial);
@@ -109,7 +94,8 @@ impl Acquisitions {
             held: Some(held),
             granted: Serial::next(),
             block,
-            caller,
+            caller: caller.identity,
+            thread: caller.thread,
             pid: std::process::id(),
         });
         None
@@ -145,27 +131,47 @@ impl Acquisitions {
         })
     }
 
-    /// The grant for a check or a token. Only a caller that has never made a request, such as a
-    /// helper thread, gets one that is not its own.
-    pub(crate) fn in_use(&self, who: &Who<'_>) -> Result<Held> {
+    /// The grant for a check or a token. The lock itself means the caller's acquisition, or else
+    /// the only one. A bound copy means only that of its block.
+    pub(crate) fn in_use(&self, who: &Who<'_>) -> Result<InUse> {
         let open = self.open.lock();
-        let is_helper = !self.refuses_helpers.load(Ordering::Relaxed)
-            && matches!(who, Who::User(caller)
-            if !self.askers.lock().iter().any(|it| it.is(&caller.identity)));
-        let mut held = open.iter().filter(|it| it.held.is_some() && it.is_own());
-        let at = match own(&open, who) {
-            None if is_helper && held.nth(1).is_none() => any(&open, false),
-            None if open.iter().any(|it| !it.is_own()) => return Err(Error::Forked.into()),
-            own => own,
+        let own = own(&open, who);
+        let found = match who {
+            Who::User(caller) => own
+                .or_else(|| of_thread(&open, caller))
+                .or_else(|| only(&open)),
+            Who::Bound(_) | Who::Releaser(..) => own,
         };
-        Ok(at.and_then(|at| open[at].held.clone()).ok_or(NOT_HELD)?)
+        let Some(at) = found else {
+            let is_inherited = open.iter().any(|acquisition| !acquisition.is_own());
+            return Err(if is_inherited {
+                Error::Forked
+            } else {
+                NOT_HELD
+            }
+            .into());
+        };
+        Ok(InUse {
+            held: open[at].held.clone().ok_or(NOT_HELD)?,
+            is_of_other_block: own.is_none() && open[at].block.is_some(),
+        })
     }
 
     /// Takes the grant to release. As with `threading.Lock`, it may be that of another caller.
     pub(crate) fn take(&self, who: &Who<'_>, is_exit: bool) -> Result<Held> {
         let mut open = self.open.lock();
-        let other = || (!matches!(who, Who::Bound(_))).then(|| any(&open, is_exit))?;
+        let other = || match who {
+            Who::Bound(_) => None,
+            Who::Releaser(_, Some(caller)) if !is_exit => {
+                of_thread(&open, caller).or_else(|| any(&open, is_exit))
+            }
+            Who::User(_) | Who::Releaser(..) => any(&open, is_exit),
+        };
         let at = own(&open, who).or_else(other).ok_or(NOT_HELD)?;
+        if !open[at].is_own() {
+            // Releasing the parent's grant has no effect, so a child may do it more than once.
+            return Ok(open[at].held.clone().ok_or(NOT_HELD)?);
+        }
         let held = open[at].held.take();
         if is_exit || open[at].block.is_none() {
             open.remove(at);
@@ -189,13 +195,39 @@ fn own(open: &[Acquisition], who: &Who<'_>) -> Option<usize> {
     }
 }
 
-/// The acquisition for a caller that has none: the oldest, and one of this process if possible. An
-/// unknown block may be one that has released early, and then it must not release another.
+/// The latest acquisition that the caller's thread has made without a block. Each job of
+/// `asyncio.to_thread` is another caller, so this lets a job find that of an earlier one among
+/// several holders of a shared lock.
+fn of_thread(open: &[Acquisition], caller: &Caller) -> Option<usize> {
+    let thread = caller.thread?;
+    open.iter().rposition(|acquisition| {
+        acquisition.is_own() && acquisition.block.is_none() && acquisition.thread == Some(thread)
+    })
+}
+
+/// The acquisition by which this process holds the lock, unless there are several.
+fn only(open: &[Acquisition]) -> Option<usize> {
+    let mut holding = (0..open.len()).filter(|at| open[*at].held.is_some() && open[*at].is_own());
+    match (holding.next(), holding.next()) {
+        (Some(at), None) => Some(at),
+        _ => None,
+    }
+}
+
+/// The acquisition to release for a caller that has none: the oldest, and one of this process if
+/// possible. `release` prefers one without a block, because a block releases its own. An unknown
+/// block may be one that has released early, and then it must not release another.
 fn any(open: &[Acquisition], is_exit: bool) -> Option<usize> {
     let candidates = (0..open.len()).filter(|at| is_exit || open[*at].held.is_some());
     candidates.min_by_key(|at| {
-        let it = &open[*at];
-        (!it.is_own(), it.generator().is_some(), it.held.is_some())
+        let candidate = &open[*at];
+        let is_left_to_block = !is_exit && candidate.block.is_some();
+        (
+            !candidate.is_own(),
+            is_left_to_block,
+            candidate.generator().is_some(),
+            candidate.held.is_some(),
+        )
     })
 }
 

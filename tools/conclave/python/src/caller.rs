@@ -21,6 +21,8 @@ pub(crate) struct Caller {
     pub(crate) owner: NonZeroU64,
     /// It is a thread that may run unrelated jobs.
     pub(crate) may_be_pooled: bool,
+    /// Python's identifier of its thread or greenlet, or `None` for a task.
+    pub(crate) thread: Option<u64>,
 }
 
 impl Caller {
@@ -28,11 +30,12 @@ impl Caller {
     pub(crate) fn current(py: Python<'_>) -> PyResult<Self> {
         static CURRENT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
         let current = CURRENT.import(py, "conclave._caller", "current")?;
-        let (identity, owner, may_be_pooled) = current.call0()?.extract()?;
+        let (identity, owner, may_be_pooled, thread) = current.call0()?.extract()?;
         Ok(Self {
             identity,
             owner,
             may_be_pooled,
+            thread,
         })
     }
 }

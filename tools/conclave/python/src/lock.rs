@@ -3,6 +3,8 @@
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use conclave::Error;
@@ -11,6 +13,7 @@ use parking_lot::Mutex;
 use pyo3::exceptions::PyValueError;
 use pyo3::intern;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
 use pyo3::types::IntoPyDict;
 use pyo3::types::PyCFunction;
 use pyo3::types::PyDict;
@@ -18,6 +21,7 @@ use pyo3::types::PyTuple;
 
 use crate::acquisition::Acquisitions;
 use crate::acquisition::Block;
+use crate::acquisition::InUse;
 use crate::acquisition::Serial;
 use crate::acquisition::Who;
 use crate::call;
@@ -72,22 +76,18 @@ impl Lock {
 
     #[pyo3(signature = (lockspace, name, mode = Mode::Exclusive, *, timeout = None, owner = None))]
     fn __init__(
-        this: &Bound<'_, Self>,
+        &self,
         lockspace: Py<Lockspace>,
         name: Name,
         mode: Mode,
         timeout: Option<f64>,
         owner: Option<u64>,
-    ) -> PyResult<()> {
-        if !can_copy(this)? || overrides(this, "__enter__")? || overrides(this, "__aenter__")? {
-            this.get().all.refuse_helpers();
-        }
-        *this.get().settings.lock() = Some(Arc::new(Settings {
+    ) {
+        *self.settings.lock() = Some(Arc::new(Settings {
             lockspace,
             wanted: Wanted::new(name, mode, owner.and_then(NonZeroU64::new)),
             timeout,
         }));
-        Ok(())
     }
 
     /// Wait for the lock. Return False only if another holder is in the way.
@@ -128,18 +128,18 @@ impl Lock {
 
     /// Raise NoQuorum, LockLost, Forked or Misuse unless the lock can be trusted now.
     fn check(&self, py: Python<'_>) -> Result<()> {
-        self.held(py)?.check()
+        self.in_use(py)?.held.check()
     }
 
     /// Get a fencing token for an exclusive lock. Each call returns a greater one.
     #[pyo3(signature = (timeout = None))]
     fn token(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
-        self.held(py)?.token(timeout)?.block(py)
+        self.next_token(py, timeout)?.block(py)
     }
 
     #[pyo3(signature = (timeout = None))]
     fn token_async(&self, py: Python<'_>, timeout: Option<f64>) -> Reply {
-        self.held(py)?.token(timeout)?.awaitable(py)
+        self.next_token(py, timeout)?.awaitable(py)
     }
 
     /// Return True as soon as check() would raise, or False at the timeout.
@@ -175,8 +175,12 @@ impl Lock {
     }
 
     #[pyo3(signature = (*exception))]
-    fn __aexit__(&self, exception: &Bound<'_, PyTuple>) -> Reply {
-        self.exit(exception)?.awaitable(exception.py())
+    fn __aexit__(this: &Bound<'_, Self>, exception: &Bound<'_, PyTuple>) -> Reply {
+        if has_exit_for_both_forms(this)? {
+            this.call_method1("__exit__", exception)?;
+            return Call::ready(None::<()>).awaitable(this.py());
+        }
+        this.get().exit(exception)?.awaitable(this.py())
     }
 
     fn __copy__(this: &Bound<'_, Self>) -> Result<Py<Self>> {
@@ -238,13 +242,13 @@ impl Lock {
         })
     }
 
-    /// Calls `method` if a subclass overrides it. Also returns the function that takes its result.
+    /// Calls `method` if it is replaced. Also returns the function that takes its result.
     fn enter_through(
         this: &Bound<'_, Self>,
         method: &str,
     ) -> Result<Option<(Py<PyAny>, Py<PyCFunction>)>> {
         let py = this.py();
-        if !overrides(this, method)? {
+        if !is_replaced(this, method)? {
             return Ok(None);
         }
         let (settings, (caller, block)) = (this.get().settings()?, this.get().begin_block(py)?);
@@ -257,8 +261,8 @@ impl Lock {
                 return Ok(lock.clone_ref(result.py()));
             }
             settings.require(is_reported)?;
-            let reason = "the subclass's acquire has not acquired the lock; note that `with` does \
-                          not call its release";
+            let reason = "the overriding acquire has not acquired the lock; note that `with` does \
+                          not call release";
             Err(Error::Misuse { reason }.into())
         })?;
         let result = this.call_method(method, (), Some(&keywords))?;
@@ -303,14 +307,13 @@ impl Lock {
             Step::Done(guard) => guard.check().map(|()| Step::Done(guard)),
             wait => Ok(wait),
         };
-        self.all.note_request(py, &caller);
         let (all, bound) = (self.all.clone(), self.bound.clone());
         let call = Call::new(Duration::MAX, step, move |result| {
             let held = match result {
                 Err(Error::WouldBlock) => return reply(false),
                 result => Held::new(vec![result?]),
             };
-            let resumed = all.grant(held, caller.identity, block);
+            let resumed = all.grant(held, caller, block);
             // A bound copy that is acquired outside its block is an ordinary lock.
             bound.lock().take_if(|it| Some(*it) != resumed);
             reply(true)
@@ -343,15 +346,24 @@ impl Lock {
         held
     }
 
-    fn held(&self, py: Python<'_>) -> Result<Held> {
-        let (caller, bound) = (Caller::current(py)?, self.bound.lock().map(Who::Bound));
+    fn in_use(&self, py: Python<'_>) -> Result<InUse> {
+        let caller = Caller::current(py)?;
+        let bound = self.bound.lock().map(Who::Bound);
         self.all.in_use(&bound.unwrap_or(Who::User(&caller)))
     }
 
+    fn next_token(&self, py: Python<'_>, timeout: Option<f64>) -> Result<Call> {
+        let in_use = self.in_use(py)?;
+        if in_use.is_of_other_block {
+            log_token_of_other_block(py, &self.settings()?.name())?;
+        }
+        in_use.held.token(timeout)
+    }
+
     fn loss(&self, py: Python<'_>, timeout: Option<f64>) -> Result<Call> {
-        match self.held(py) {
+        match self.in_use(py) {
             Err(Failure::Library(_)) => Ok(Call::ready(true)),
-            held => held?.wait_lost(timeout),
+            in_use => in_use?.held.wait_lost(timeout),
         }
     }
 }
@@ -372,9 +384,39 @@ impl Settings {
     }
 }
 
-fn overrides(lock: &Bound<'_, Lock>, method: &str) -> PyResult<bool> {
-    let (class, base) = (lock.get_type(), lock.py().get_type::<Lock>());
-    Ok(!class.is(&base) && !class.getattr(method)?.is(base.getattr(method)?))
+/// Logs once in each process. A Python warning would not do, because a filter can make it raise.
+fn log_token_of_other_block(py: Python<'_>, name: &str) -> PyResult<()> {
+    static IS_LOGGED: AtomicBool = AtomicBool::new(false);
+    if IS_LOGGED.swap(true, Ordering::Relaxed) {
+        return Ok(());
+    }
+    let message = "a token of the lock %r comes from the `with` block of another thread or task, \
+                   so a late call could get the next holder's token; use the object of \
+                   `with lock as held` instead of the lock";
+    let logger = py
+        .import("logging")?
+        .call_method1("getLogger", ("conclave",))?;
+    logger.call_method1("warning", (message, name))?;
+    Ok(())
+}
+
+/// Whether a subclass, or a patch of the class or of the object, has replaced a method of `Lock`.
+fn is_replaced(lock: &Bound<'_, Lock>, method: &str) -> PyResult<bool> {
+    static ORIGINALS: PyOnceLock<Py<PyDict>> = PyOnceLock::new();
+    let py = lock.py();
+    let originals = ORIGINALS.import(py, "conclave", "_LOCK_METHODS")?;
+    let original = originals.as_any().get_item(method)?;
+    let is_replaced_in_class = !lock.get_type().getattr(method)?.is(original);
+    Ok(is_replaced_in_class || lock.getattr(intern!(py, "__dict__"))?.contains(method)?)
+}
+
+/// Whether `async with` must call the `__exit__` of a subclass. It must not if the subclass has an
+/// `__aexit__`, or if `__exit__` may depend on an `__enter__` that has no async counterpart.
+fn has_exit_for_both_forms(lock: &Bound<'_, Lock>) -> PyResult<bool> {
+    if !is_replaced(lock, "__exit__")? || is_replaced(lock, "__aexit__")? {
+        return Ok(false);
+    }
+    Ok(!is_replaced(lock, "__enter__")? || is_replaced(lock, "__aenter__")?)
 }
 
 /// A copy would not share the values of `__slots__`, and would run `__del__` too early.

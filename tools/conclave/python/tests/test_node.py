@@ -18,6 +18,7 @@ import sys
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import conclave
 from conclave import Barrier, Election, Lock, Lockspace, Mode
@@ -157,15 +158,78 @@ class Node(unittest.TestCase):
                 tokens = [helper.submit(it.token).result() for it in (held, lock)]
             second.submit(lock.acquire).result()
             self.assertGreater(second.submit(lock.token).result(), max(tokens))
-            for call in lock.check, lock.token, held.token, held.release:
+            for call in held.check, held.token, held.release:
                 self.assertRaises(conclave.Misuse, call)
             self.assertRaises(conclave.Misuse, helper.submit(held.token).result)
-            self.assertTrue(lock.wait_lost(0))
-            self.assertFalse(helper.submit(lock.acquire, False).result())
-            self.assertRaises(conclave.Misuse, helper.submit(lock.token).result)
+            self.assertTrue(held.wait_lost(0))
         lock.release()
         with held:
             held.check()
+
+    def assert_usable(self, lock):
+        lock.check()
+        self.assertGreater(lock.token(), 0)
+        self.assertFalse(lock.wait_lost(0))
+
+    def test_a_lock_serves_a_caller_that_has_asked_for_it_before(self):
+        lock = Lock(self.space, "pool")
+        with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as other:
+            for holder, user in (one, other), (other, one):
+                holder.submit(lock.acquire).result()
+                user.submit(self.assert_usable, lock).result()
+                self.assertFalse(lock.acquire(blocking=False))
+                self.assert_usable(lock)
+                lock.release()
+            with lock:
+                one.submit(self.assert_usable, lock).result()
+
+        async def main():
+            async with lock:
+                pass
+            await asyncio.create_task(lock.acquire_async())
+            self.assert_usable(lock)
+            lock.release()
+
+        asyncio.run(main())
+        self.assertRaises(conclave.Misuse, lock.token)
+        self.assertTrue(lock.wait_lost(0))
+
+    def test_jobs_of_an_executor_share_a_lock_with_a_block(self):
+        lock = Lock(self.space, "readers", Mode.PROTECTED_READ)
+
+        async def main():
+            asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+            async with lock as held:
+                await asyncio.to_thread(lock.acquire)
+                self.assertFalse(await asyncio.to_thread(lock.wait_lost, 0))
+                with ThreadPoolExecutor(1) as stranger:
+                    self.assertRaises(conclave.Misuse, stranger.submit(lock.check).result)
+                    await asyncio.to_thread(lock.release)
+                    await asyncio.to_thread(lock.acquire)
+                    stranger.submit(lock.release).result()
+                held.check()
+
+        asyncio.run(main())
+        self.assertTrue(self.is_free("readers"))
+
+    def test_a_token_from_the_block_of_another_caller_is_logged_once(self):
+        script = """if True:
+            import conclave, logging, sys
+            from concurrent.futures import ThreadPoolExecutor
+            logging.basicConfig(stream=sys.stdout)
+            lock, pool = conclave.Lock(conclave.Lockspace("apps"), "log"), ThreadPoolExecutor(1)
+            pool.submit(lock.acquire).result()
+            lock.token()
+            lock.release()
+            with lock as held:
+                lock.token()
+                pool.submit(held.token).result()
+                pool.submit(lock.check).result()
+                print("quiet so far")
+                for _ in range(2):
+                    pool.submit(lock.token).result()"""
+        output = subprocess.check_output([sys.executable, "-W", "error", "-c", script], text=True)
+        self.assertRegex(output, r"\Aquiet so far\nWARNING:conclave:.*'log'.*\n\Z")
 
     def test_a_task_that_outlasts_its_parents_block_gets_no_token(self):
         lock = Lock(self.space, "x")
@@ -346,6 +410,8 @@ class Node(unittest.TestCase):
                 try:
                     self.assertFalse(lock.locked())
                     self.assertRaises(conclave.Forked, lock.check)
+                    for _ in range(2):
+                        lock.release()
                     with lock, election.campaign("child"):
                         os._exit(0 if lock.token() > token else 1)
                 finally:
@@ -366,10 +432,10 @@ class Node(unittest.TestCase):
             held.note = 1
             self.assertEqual((type(held), held, lock.note), (Named, lock, 1))
 
-    def test_no_helper_gets_a_token_for_a_block_that_has_ended(self):
-        def help_with(method):
+    def test_held_serves_helpers_and_a_copy_does_so_only_in_its_block(self):
+        def help_with(method, *arguments):
             with ThreadPoolExecutor(1) as pool:
-                return pool.submit(method).result()
+                return pool.submit(method, *arguments).result()
 
         copied = [{}, {"acquire": lambda it, **keywords: Lock.acquire(it, **keywords)}]
         itself = [{"__slots__": ["slot"]}, {"__del__": lambda _: None}]
@@ -383,12 +449,14 @@ class Node(unittest.TestCase):
                     held.release()
                     held.acquire()
                     held.token()
-                    if members in [None, *copied]:
-                        help_with(held.token)
-                    else:
-                        self.assertIs(held, lock)
-                with lock:
-                    self.assertRaises(conclave.Misuse, help_with, held.token)
+                    help_with(self.assert_usable, held)
+                self.assertEqual(held is lock, members in itself)
+                if held is not lock:
+                    with lock:
+                        self.assertRaises(conclave.Misuse, help_with, held.token)
+                lock.acquire()
+                help_with(self.assert_usable, lock)
+                lock.release()
 
     def test_a_block_follows_the_grant_whatever_a_subclass_reports(self):
         def subclass(**members):
@@ -440,6 +508,43 @@ class Node(unittest.TestCase):
             # The end of the block has not released the other thread's lock.
             pool.submit(lock.release).result()
         self.assertEqual(calls, ["async", 0.5, 0.5, None])
+
+    def test_with_calls_a_patched_acquire(self):
+        lock = Lock(self.space, "patched", timeout=1)
+
+        async def in_a_task():
+            async with lock:
+                pass
+
+        for target in lock, Lock:
+            with mock.patch.object(target, "acquire", return_value=False) as acquire:
+                self.assertRaises(conclave.Timeout, lock.__enter__)
+            acquire.assert_called_once_with(timeout=1)
+            with mock.patch.object(target, "acquire_async", return_value=False):
+                self.assertRaises(conclave.Timeout, asyncio.run, in_a_task())
+        with mock.patch.object(lock, "acquire", wraps=lock.acquire) as acquire, lock as held:
+            held.check()
+        acquire.assert_called_once()
+
+    def test_async_with_calls_an_exit_that_serves_both_forms(self):
+        def logged(name):
+            return lambda lock, *rest: calls.append(name) or getattr(Lock, name)(lock, *rest)
+
+        async def in_a_task(lock):
+            async with lock:
+                pass
+
+        for overridden, expected in [
+            (["__exit__"], ["__exit__"]),
+            (["__exit__", "__aexit__"], ["__aexit__"]),
+            (["__enter__", "__exit__"], []),
+            (["__enter__", "__aenter__", "__exit__"], ["__aenter__", "__exit__"]),
+        ]:
+            calls = []
+            subclass = type("Sub", (Lock,), {name: logged(name) for name in overridden})
+            asyncio.run(in_a_task(subclass(self.space, "exit")))
+            self.assertEqual(calls, expected)
+            self.assertTrue(self.is_free("exit"))
 
     @unittest.skipUnless(importlib.util.find_spec("gevent"), "it needs gevent")
     def test_greenlets_take_turns(self):

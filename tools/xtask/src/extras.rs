@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! What only a few scenarios and benches need, beside the modules and the payload.
+//! What only a few scenarios need, beside the modules and the payload.
 
 use anyhow::Context;
 use anyhow::Result;
@@ -43,7 +43,6 @@ pub(crate) fn build(layout: &Layout, name: &str) -> Result<()> {
         "arm64" => Cross::prepare(layout, prepared)?.build_node(),
         "consumers" => payload::add(layout, prepared, &consumers::build(layout)?, name),
         "deb" => deb::build(layout, prepared),
-        "etcd" => payload::add_etcd(layout, prepared),
         "libvirt" => payload::add_libvirt(layout, prepared),
         "linux-6.1" => setup::add_stable(layout, prepared, stable::BOOKWORM),
         "next-protocol" => payload::add_featured(layout, prepared),

@@ -183,11 +183,9 @@ pub(crate) fn bench(layout: &Layout, args: &[OsString]) -> Result<()> {
     let has = |words: &[&str]| args.iter().any(|arg| words.iter().any(|word| arg == word));
     if !has(&["--help", "-h", "--list"]) {
         let boots = !needs_no_uml(args);
-        let etcd = !has(&["--profile"]) && (has(&["programs"]) || bench_names(args).count() == 0);
         let needs = Needs {
             uml: boots && has(&["--quick"]),
             fast: boots && !has(&["--quick", "--profile"]),
-            extras: etcd.then(|| "etcd".to_owned()).into_iter().collect(),
             ..Needs::default()
         };
         needs.prepare(layout)?;

@@ -37,11 +37,6 @@ const PACK: &str = "cd /mnt; rm -f payload.part
     mkfs.erofs --quiet -T 0 --ignore-mtime --exclude-regex='^(payload[.]|runtime)' payload.part .
     mv payload.part payload.erofs";
 
-/// Unpacks Debian's etcd into `$1`, unless it is there.
-const FETCH_ETCD: &str = "[ ! -e $1 ] || exit 0; rm -rf $1.part; mkdir -p $1.part; cd $1.part
-    apt-get -qq update; apt-get -qq download etcd-server
-    dpkg-deb -x etcd-server_*.deb .; rm etcd-server_*.deb; mv $1.part $1";
-
 /// Packs libvirt and QEMU into `$1`, with the packages that the node's root at `/mnt` lacks.
 const FETCH_LIBVIRT: &str = "[ ! $1/root.erofs -nt /mnt/var/lib/dpkg/status ] || exit 0
     rm -rf $1; mkdir -p $1/partial; cd $1; apt-get -qq update
@@ -121,18 +116,6 @@ pub(crate) fn add_featured(layout: &Layout, prepared: &Prepared) -> Result<()> {
     change(layout, prepared, |_, _| {
         collect(&programs, &layout.payload().join("featured"), &|name| {
             FEATURED.contains(&name)
-        })
-    })
-}
-
-/// Adds Debian's etcd, the peer of the bench `programs`.
-pub(crate) fn add_etcd(layout: &Layout, prepared: &Prepared) -> Result<()> {
-    change(layout, prepared, |kernels, log| {
-        let place = format!("{}/etcd", inside::BUILD);
-        kernels.shell("downloading etcd", FETCH_ETCD, &[&place], log)?;
-        let programs = kernels.in_root(&place).join("usr/bin");
-        collect(&programs, &layout.payload().join("peers"), &|name| {
-            name == "etcd"
         })
     })
 }

@@ -43,9 +43,8 @@ const PARTS: &[(&str, &str)] = &[
     ("corosync", "corosync-* differential:*"),
     ("pacemaker", "pacemaker* sbd*"),
     ("oracle", "oracle@*"),
-    ("lock-benches", "bench:instructions bench:local bench:memory bench:million bench:observe \
-        bench:programs bench:recovery bench:remote bench:release bench:scale bench:steady \
-        bench:wire-auth"),
+    ("lock-benches", "bench:instructions bench:local bench:memory bench:million \
+        bench:programs bench:recovery bench:remote bench:wire-auth"),
     ("cluster-benches", "bench:cluster bench:cpg bench:failover* bench:gfs2* bench:ocfs2* \
         bench:pacemaker bench:plock bench:witness"),
 ];

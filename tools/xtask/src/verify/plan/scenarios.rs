@@ -240,8 +240,7 @@ impl Scenarios<'_, '_> {
         let job = self.on_nodes(self.usual, "uml", &format!("bench:{name}"), &args);
         let job = job.after(&self.builds.nodes(self.usual, "qemu", self.profile));
         let job = job.reading(self.sources.below("qemu-test/"));
-        self.jobs
-            .push(job.after(&self.builds.extra("etcd")).with_load(u32::MAX));
+        self.jobs.push(job.with_load(u32::MAX));
     }
 
     fn on_nodes(&mut self, variant: Variant, kind: &str, name: &str, args: &str) -> Job {

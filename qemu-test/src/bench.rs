@@ -30,7 +30,7 @@ mod priorities;
 mod profile;
 mod programs;
 pub(crate) mod recovery;
-pub(crate) mod release;
+mod release;
 mod remote;
 mod reservations;
 mod sample;

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use anyhow::ensure;
 
 use super::beside::beside_probe;
 use super::beside::probe;
@@ -20,8 +19,7 @@ use super::load::Mode;
 use super::load::Take;
 use super::sample::Sample;
 use crate::node::Node;
-use crate::node::Running;
-use crate::node::program_of;
+use crate::scenarios::back_pressure::hoard;
 
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("idle p99", "µs").without_peer(),
@@ -94,19 +92,4 @@ pub(super) async fn measure(sample: &mut Sample<'_>) -> Result<()> {
         sample.add(name, probed.span.total_ns() as f64 / 1e9)?;
     }
     Ok(())
-}
-
-/// Starts a program that holds `count` locks in the lockspace `program` until its input ends.
-pub(crate) async fn hoard(node: &Node, count: u64) -> Result<Running> {
-    let mut program = program_of(&[
-        "/opt/conclave/clients/lockhoard",
-        "program",
-        &count.to_string(),
-        "hold",
-    ]);
-    program.is_fed = true;
-    let program = node.spawn("lockhoard", program)?;
-    let result = program.wait_for_line(RECOVERY_LIMIT, |_| true).await?;
-    ensure!(result.ends_with(" ok"), "lockhoard: {result}");
-    Ok(program)
 }

@@ -8,12 +8,14 @@ use anyhow::Result;
 use anyhow::ensure;
 
 use crate::bench::drive::Driver;
+use crate::bench::drive::RECOVERY_LIMIT;
 use crate::bench::drive::STEP_LIMIT;
 use crate::bench::drive::SpaceSpec;
 use crate::bench::drive::Wire;
 use crate::bench::load;
-use crate::bench::release::hoard;
 use crate::node::Node;
+use crate::node::Running;
+use crate::node::program_of;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
@@ -78,4 +80,19 @@ async fn exit_beside_a_paused_master(node: &Node, master: &Node) -> Result<()> {
     node.wait_for_sh(&format!("test {LEFT} = 0"), STEP_LIMIT)
         .await
         .map(drop)
+}
+
+/// Starts a program that holds `count` locks in the lockspace `program` until its input ends.
+pub(crate) async fn hoard(node: &Node, count: u64) -> Result<Running> {
+    let mut program = program_of(&[
+        "/opt/conclave/clients/lockhoard",
+        "program",
+        &count.to_string(),
+        "hold",
+    ]);
+    program.is_fed = true;
+    let program = node.spawn("lockhoard", program)?;
+    let result = program.wait_for_line(RECOVERY_LIMIT, |_| true).await?;
+    ensure!(result.ends_with(" ok"), "lockhoard: {result}");
+    Ok(program)
 }

@@ -122,36 +122,23 @@ pub(crate) fn check(records: &[Record]) -> Result<()> {
     }
 }
 
-/// Counts the writes that arrived after a write of a later holder.
-pub(crate) fn late_writes(records: &[Record]) -> usize {
-    let (mut newest, mut late) = (0, 0);
-    for (index, record) in records.iter().enumerate() {
-        let is_new = index > 0 && record.token > newest;
-        // A late write may also have replaced the first record of the next holder.
-        late += usize::from(record.token < newest || is_new && record.sequence > 0);
-        newest = newest.max(record.token);
-    }
-    late
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn overlaps_and_stale_tokens_are_found() {
-        for (log, verdict, late) in [
-            ("a 1 0,a 1 1,b 5 0,b 6 0,a 7 0,a 7 1", "ok", 0),
-            ("a 1 0,b 2 0,a 1 1,a 1 2,b 2 1", "two holders", 2),
-            ("a 1 0,a 1 1,b 2 1,b 2 2", "two holders", 1),
-            ("a 1 0,b 1 1", "two holders", 0),
-            ("a 1 0,a 1 0", "the token", 0),
-            ("a 2 0,b 1 0", "the token", 1),
+        for (log, verdict) in [
+            ("a 1 0,a 1 1,b 5 0,b 6 0,a 7 0,a 7 1", "ok"),
+            ("a 1 0,b 2 0,a 1 1,a 1 2,b 2 1", "two holders"),
+            ("a 1 0,a 1 1,b 2 1,b 2 2", "two holders"),
+            ("a 1 0,b 1 1", "two holders"),
+            ("a 1 0,a 1 0", "the token"),
+            ("a 2 0,b 1 0", "the token"),
         ] {
             let records: Vec<_> = log.split(',').filter_map(Record::parse).collect();
             let found = check(&records).map_or_else(|it| it.to_string(), |()| "ok".to_owned());
             assert!(found.starts_with(verdict), "{log}: {found}");
-            assert_eq!(late_writes(&records), late, "{log}");
         }
     }
 }

@@ -3,7 +3,7 @@
 
 mod administration;
 mod agents;
-pub(crate) mod back_pressure;
+mod back_pressure;
 mod bench_module;
 mod blockers;
 mod bmc;

@@ -83,8 +83,6 @@ pub struct Recovery {
     /// From the word to start until all members had reported the end of their recovery, as seen
     /// from here.
     pub total: Duration,
-    /// CPU time of all members during `total`; zero without [`Driver::measure_cpu`].
-    pub cpu: Duration,
     /// The report of each member's kernel.
     pub nodes: BTreeMap<u32, Recovered>,
 }
@@ -138,7 +136,6 @@ pub struct Driver {
     /// How often each node was started.
     incarnations: BTreeMap<u32, u64>,
     ids: u32,
-    measures_cpu: bool,
 }
 
 impl Driver {
@@ -177,7 +174,6 @@ impl Driver {
             spaces: BTreeMap::new(),
             incarnations: BTreeMap::new(),
             ids: 0,
-            measures_cpu: false,
         }
     }
 
@@ -409,7 +405,6 @@ impl Driver {
         for id in members {
             since.insert(*id, self.driven(*id)?.hand.watch_recovery());
         }
-        let cpu_before = self.cpu_time(members).await?;
         let at = Instant::now();
         let starts = members.iter().map(|id| async move {
             let hand = &self.driven(*id)?.hand;
@@ -432,26 +427,7 @@ impl Driver {
         });
         let nodes = all(ends).await?.into_iter().collect();
         let total = at.elapsed();
-        let cpu = self.cpu_time(members).await?.saturating_sub(cpu_before);
-        Ok(Recovery {
-            stop,
-            total,
-            cpu,
-            nodes,
-        })
-    }
-
-    /// Measures [`Recovery::cpu`] from now on, which keeps lockspaces stopped a little longer.
-    pub fn measure_cpu(&mut self) {
-        self.measures_cpu = true;
-    }
-
-    async fn cpu_time(&self, members: &BTreeSet<u32>) -> Result<Duration> {
-        if !self.measures_cpu {
-            return Ok(Duration::ZERO);
-        }
-        let times = members.iter().map(|id| self.cluster.node(*id).cpu_time());
-        Ok(all(times).await?.into_iter().sum())
+        Ok(Recovery { stop, total, nodes })
     }
 
     /// Has all nodes leave all lockspaces, and unloads both modules everywhere.

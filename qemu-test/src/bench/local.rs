@@ -205,7 +205,7 @@ pub(super) async fn instructions_of(bench: &Bench, command: &Pair, rounds: u32) 
 }
 
 /// Pairs a second with 64 of them under way.
-pub(super) async fn flight(
+async fn flight(
     bench: &Bench,
     lockspace: &str,
     tag: &str,

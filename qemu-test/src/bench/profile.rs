@@ -28,7 +28,7 @@ use super::load::Probe;
 use super::local;
 use super::local::Single;
 use super::programs;
-use super::programs::local::Client;
+use super::programs::Client;
 use super::suite;
 use crate::cluster::Host;
 use crate::node::Node;
@@ -109,7 +109,7 @@ impl Subject {
                 Ok(figure)
             }
             Subject::Program(client) => {
-                programs::local::form(driver).await?;
+                programs::form(driver).await?;
                 let figure = client.cost(node, 3, 1000).await?;
                 // A round is far longer than the trace, so that no output falls into it.
                 let running = node.spawn("pairs", client.program(1000, 50_000))?;

@@ -304,7 +304,7 @@ pub(crate) async fn logged(node: &Node, key: &str) -> Result<f64> {
     Ok(node.sh(&last).await?.ok()?.text().parse()?)
 }
 
-pub(super) fn ms(time: Duration) -> f64 {
+fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 

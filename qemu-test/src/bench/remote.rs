@@ -85,7 +85,7 @@ const NAMES: u64 = 256;
 pub(super) const MEMORY_MIB: u32 = 512;
 
 /// Name of the lockspace that this bench makes.
-pub(super) const SPACE: &str = "remote";
+const SPACE: &str = "remote";
 
 /// Takes a sample of each figure, on two nodes that have just booted.
 pub(super) async fn measure(sample: &mut Sample<'_>) -> Result<()> {
@@ -186,20 +186,12 @@ pub(super) async fn messages(sample: &mut Sample<'_>) -> Result<()> {
 
 /// How many lock messages each node sends while `holder` locks all names.
 async fn messages_of_take(nodes: &[Node], holder: &Bench) -> Result<Vec<f64>> {
-    messages_during(nodes, take(holder, "names", NAMES, Mode::Ex)).await
-}
-
-/// How many lock messages each node sends during `work`.
-pub(super) async fn messages_during<T>(
-    nodes: &[Node],
-    work: impl Future<Output = Result<T>>,
-) -> Result<Vec<f64>> {
     let begin = "t=/sys/kernel/tracing; test -d $t/events || mount -t tracefs none $t; \
                  echo 1 >$t/events/dlm/dlm_send_message/enable && echo >$t/trace";
     for node in nodes {
         node.sh(begin).await?.ok()?;
     }
-    work.await?;
+    take(holder, "names", NAMES, Mode::Ex).await?;
     let end = "cd /sys/kernel/tracing; echo 0 >events/dlm/dlm_send_message/enable; \
                grep -c dlm_send_message: trace";
     let mut counts = Vec::new();
@@ -226,7 +218,7 @@ fn pair(count: u64) -> Pair {
 }
 
 /// Locks the first `count` names of a tag, and keeps them.
-pub(super) async fn take(bench: &Bench, tag: &str, count: u64, mode: Mode) -> Result<Taken> {
+async fn take(bench: &Bench, tag: &str, count: u64, mode: Mode) -> Result<Taken> {
     let command = Take {
         lockspace: SPACE.to_owned(),
         tag: tag.to_owned(),

@@ -36,21 +36,17 @@ use super::images;
 use super::load;
 use super::local;
 use super::memory;
-use super::observe;
 use super::pacemaker;
 use super::plock;
 use super::priorities;
 use super::programs;
 use super::recovery;
-use super::release;
 use super::remote;
 use super::reservations;
 use super::sample::Sample;
 use super::sample::Size;
-use super::scale;
 use super::stacks;
 use super::stacks::StackSample;
-use super::steady;
 use super::table;
 use super::table::Conditions;
 use super::two_nodes;
@@ -62,7 +58,6 @@ use crate::cluster::Host;
 use crate::console::Watchdog;
 use crate::spec::ClusterSpec;
 use crate::spec::Kind;
-use crate::spec::MEMORY_MAX_MIB;
 use crate::spec::Wiring;
 use crate::stack::Module;
 
@@ -119,7 +114,7 @@ pub const ALL: &[Suite] = &[
         name: "programs",
         about: "locks of programs, through libdlm and through our library",
         figures: programs::FIGURES,
-        parts: &[Part::ProgramInstructions, Part::ProgramTimes, Part::Etcd],
+        parts: &[Part::ProgramInstructions, Part::ProgramTimes],
     },
     Suite {
         name: "remote",
@@ -171,12 +166,6 @@ pub const ALL: &[Suite] = &[
             Part::Recovery(recovery::CASES[12]),
             Part::Recovery(recovery::CASES[13]),
         ],
-    },
-    Suite {
-        name: "scale",
-        about: "locks and membership changes on 4, 8 and 16 nodes",
-        figures: scale::FIGURES,
-        parts: &[Part::Scale(4), Part::Scale(8), Part::Scale(16)],
     },
     Suite {
         name: "plock",
@@ -261,24 +250,6 @@ pub const ALL: &[Suite] = &[
             workloads: &gfs2::CREATORS,
             ..Files::MAIN
         }),
-    },
-    Suite {
-        name: "release",
-        about: "a lock while another lockspace releases a million",
-        figures: release::FIGURES,
-        parts: &[Part::Release],
-    },
-    Suite {
-        name: "steady",
-        about: "lookups in a large directory, and the recovery thread under load",
-        figures: steady::FIGURES,
-        parts: &[Part::Steady],
-    },
-    Suite {
-        name: "observe",
-        about: "the cost of dlm_tool blockers and of the exporter",
-        figures: observe::FIGURES,
-        parts: &[Part::Observe(1), Part::Observe(2)],
     },
     Suite {
         name: "failover",
@@ -404,15 +375,8 @@ enum Part {
     WireAuth,
     Memory(memory::Locks),
     Recovery(recovery::Case),
-    /// The number of nodes.
-    Scale(u32),
     Plock(plock::Case),
     Gfs2(Files),
-    Release,
-    Steady,
-    Etcd,
-    /// With this many processors in each node.
-    Observe(u32),
     Failover(Timeout),
     Pacemaker(Timeout),
     Watchdog(watchdog::Case),
@@ -435,17 +399,15 @@ impl Part {
     }
 
     fn has_peer(self) -> bool {
-        !matches!(
-            self,
-            Part::Hold | Part::Witness | Part::Observe(_) | Part::Release
-        ) && !matches!(self, Part::Gfs2(case) if case.variant != Variant::Default)
+        !matches!(self, Part::Hold | Part::Witness)
+            && !matches!(self, Part::Gfs2(case) if case.variant != Variant::Default)
             && !matches!(self, Part::Plock(case) if !case.has_peer())
     }
 
     fn is_repetition(self) -> bool {
         matches!(self, Part::Gfs2(case) if case.is_variation())
             || matches!(self, Part::Cluster(nodes) | Part::Cpg(nodes) if nodes > cluster::SIZES[0])
-            || matches!(self, Part::TwoNodes(2) | Part::Scale(8 | 16))
+            || matches!(self, Part::TwoNodes(2))
             || matches!(self, Part::Reservations(2..) | Part::Priorities(1..))
             || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
             || matches!(
@@ -473,11 +435,7 @@ impl Part {
             Part::Messages => "messages".to_owned(),
             Part::Directory => "directory".to_owned(),
             Part::Hold => "longest hold".to_owned(),
-            Part::Observe(cpus) => format!("100 waiters, {cpus} CPU"),
-            Part::Etcd => "three nodes".to_owned(),
             Part::Gfs2(case) => format!("files ({:?})", case.variant).to_lowercase(),
-            Part::Release => "mass release".to_owned(),
-            Part::Steady => "steady load".to_owned(),
             Part::TwoNodes(victim) => format!("n{victim} of two"),
             Part::Witness => "idle clusters".to_owned(),
             Part::Failover(Timeout::Default) | Part::Pacemaker(Timeout::Default) => {
@@ -486,7 +444,7 @@ impl Part {
             Part::Failover(Timeout::Equal) | Part::Pacemaker(Timeout::Equal) => {
                 "power cut, equal timeouts".to_owned()
             }
-            Part::Cluster(nodes) | Part::Cpg(nodes) | Part::Scale(nodes) => {
+            Part::Cluster(nodes) | Part::Cpg(nodes) => {
                 format!("{nodes} nodes")
             }
         }
@@ -508,20 +466,16 @@ impl Part {
                     ..counting_spec()
                 });
             }
-            Part::Observe(_) => (3, observe::MEMORY_MIB),
             Part::Messages => (3, remote::MEMORY_MIB),
             Part::Directory => (2, memory::MEMORY_MIB),
             Part::Memory(_) => (1, memory::MEMORY_MIB),
             Part::Recovery(case) => (case.nodes, case.memory_mib),
-            Part::Scale(nodes) => (nodes, scale::MEMORY_MIB),
-            Part::Etcd => return Ok(programs::cluster::spec(size)),
             Part::Plock(plock::Case::Instructions) => {
                 return Ok(counting_spec()
                     .with_image()
                     .with_shared_disk(crate::shared_fs::DISK_MIB));
             }
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
-            Part::Release | Part::Steady => (2, size.pick(MEMORY_MAX_MIB, 512)),
             Part::Gfs2(case) => return Ok(case.spec(size)),
             Part::Failover(_) | Part::TwoNodes(_) => return Ok(stacks::spec(size, 3)),
             Part::Cluster(_) | Part::Cpg(_) | Part::Witness => bail!("it has no machines"),
@@ -532,15 +486,12 @@ impl Part {
         let kind = size.kind();
         // One processor for each node, unless two are what is measured: a host with fewer
         // processors than its nodes stops them in the middle of a lock that others spin on.
-        let cpus = if matches!(
-            self,
-            Part::TwoProcessors | Part::Observe(2) | Part::Priorities(_)
-        ) {
+        let cpus = if matches!(self, Part::TwoProcessors | Part::Priorities(_)) {
             2
         } else {
             1
         };
-        let wiring = if nodes == 1 || matches!(self, Part::Scale(_)) {
+        let wiring = if nodes == 1 {
             Wiring::Switch
         } else {
             Wiring::Cables
@@ -575,10 +526,8 @@ impl Part {
             Part::Plock(case) => Some(case.measure(sample).await),
             Part::Watchdog(case) => Some(watchdog::measure(assets, sample, case).await),
             Part::TwoNodes(victim) => Some(two_nodes::measure(sample, victim).await),
-            Part::Observe(cpus) => Some(observe::measure(sample, cpus).await),
             Part::Reservations(luns) => Some(reservations::measure(sample, luns).await),
             Part::Images => Some(images::measure(sample).await),
-            Part::Etcd => Some(programs::cluster::measure(sample).await),
             Part::Gfs2(case) => Some(case.measure(assets, sample).await),
             Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
             Part::Pacemaker(timeout) => Some(pacemaker::measure(assets, sample, timeout).await),
@@ -593,11 +542,8 @@ impl Part {
             | Part::Messages
             | Part::Directory
             | Part::Hold
-            | Part::Release
-            | Part::Steady
             | Part::Memory(_)
             | Part::Recovery(_)
-            | Part::Scale(_)
             | Part::Cluster(_)
             | Part::Cpg(_)
             | Part::Priorities(_)
@@ -609,8 +555,6 @@ impl Part {
         match self {
             Part::Plock(_)
             | Part::Gfs2(_)
-            | Part::Etcd
-            | Part::Observe(_)
             | Part::TwoNodes(_)
             | Part::Failover(_)
             | Part::Pacemaker(_)
@@ -621,13 +565,11 @@ impl Part {
             | Part::Images
             | Part::Witness => Ok(()),
             Part::Priorities(index) => priorities::measure(sample, index).await,
-            Part::Release => release::measure(sample).await,
-            Part::Steady => steady::measure(sample).await,
             Part::Local => local::times(sample).await,
             Part::TwoProcessors => local::two_processors(sample).await,
             Part::Instructions => local::instructions(sample).await,
-            Part::ProgramTimes => programs::local::times(sample).await,
-            Part::ProgramInstructions => programs::local::instructions(sample).await,
+            Part::ProgramTimes => programs::times(sample).await,
+            Part::ProgramInstructions => programs::instructions(sample).await,
             Part::Remote => remote::measure(sample).await,
             Part::Queued => remote::queued(sample).await,
             Part::Messages => remote::messages(sample).await,
@@ -636,7 +578,6 @@ impl Part {
             Part::WireAuth => remote::wire_auth(sample).await,
             Part::Memory(locks) => locks.measure(sample).await,
             Part::Recovery(case) => case.measure(sample).await,
-            Part::Scale(nodes) => scale::measure(sample, nodes).await,
         }
     }
 }
@@ -833,10 +774,9 @@ mod tests {
         assert_eq!(
             error,
             "no bench \"speed\"; there are local, instructions, programs, remote, wire-auth, \
-             memory, recovery, million, scale, plock, gfs2, gfs2-near, gfs2-two, gfs2-two-near, \
-             gfs2-iscsi, gfs2-mixed, ocfs2, ocfs2-creators, release, steady, observe, failover, \
-             failover-witness, failover-watchdog, reservations, images, priorities, cluster, \
-             witness, cpg, pacemaker"
+             memory, recovery, million, plock, gfs2, gfs2-near, gfs2-two, gfs2-two-near, \
+             gfs2-iscsi, gfs2-mixed, ocfs2, ocfs2-creators, failover, failover-witness, \
+             failover-watchdog, reservations, images, priorities, cluster, witness, cpg, pacemaker"
         );
     }
 

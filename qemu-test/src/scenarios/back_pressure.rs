@@ -83,7 +83,7 @@ async fn exit_beside_a_paused_master(node: &Node, master: &Node) -> Result<()> {
 }
 
 /// Starts a program that holds `count` locks in the lockspace `program` until its input ends.
-pub(crate) async fn hoard(node: &Node, count: u64) -> Result<Running> {
+async fn hoard(node: &Node, count: u64) -> Result<Running> {
     let mut program = program_of(&[
         "/opt/conclave/clients/lockhoard",
         "program",

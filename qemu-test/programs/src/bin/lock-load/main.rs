@@ -1,35 +1,33 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! `lock-load WRITER LOCK COMMAND`: the client of the scenario and the bench `programs`.
+//! `lock-load WRITER LOCK COMMAND DISK`: the client of the scenario `programs`.
 //!
-//! `WRITER` names this client. `LOCK` is `dlm`, `etcd`, or the token of the caller's lock.
+//! `WRITER` names this client. `LOCK` is `dlm`, to take the lock through the `conclave` library, or
+//! the token of a lock that the caller holds.
 //!
 //! | Command | Effect |
 //! | --- | --- |
-//! | `rate MS`, `token-rate MS` | After a line of input, locks and unlocks; counts hand-overs. |
-//! | `once DISK` | Appends a few records to the disk under the lock. |
-//! | `repeat DISK` | Does so again and again. |
-//! | `hold DISK` | Keeps the lock, and appends until it is told that the lock is lost. |
-//! | `hold-blindly DISK` | Ignores that notice, so only fencing stops it. |
+//! | `once` | Appends a few records to the disk under the lock. Fails if the lock is lost. |
+//! | `repeat` | Does so again and again. |
+//! | `hold-blindly` | Keeps appending even if the lock is lost, so only fencing stops it. |
 
-mod dlm;
-mod etcd;
-mod grpc;
 mod log;
 
 use std::io;
 use std::io::Write;
 use std::thread;
 use std::time::Duration;
-use std::time::Instant;
 
 use anyhow::Context;
 use anyhow::Result;
 use anyhow::bail;
 use anyhow::ensure;
+use conclave::Lockspace;
+use conclave::Mode;
+use conclave::Options;
 
 use crate::log::Log;
 
-const USAGE: &str = "usage: lock-load WRITER dlm|etcd|TOKEN COMMAND ARGUMENT";
+const USAGE: &str = "usage: lock-load WRITER dlm|TOKEN once|repeat|hold-blindly DISK";
 
 /// The name of the lock.
 const NAME: &str = "disk";
@@ -42,75 +40,65 @@ const FEW: u64 = 3;
 
 /// An exclusive lock, as its holder sees it.
 struct Held<'a> {
-    /// False if this client was also the previous holder.
-    is_handed_over: bool,
-    token: &'a dyn Fn() -> Result<u64>,
+    token: u64,
     is_lost: &'a dyn Fn() -> bool,
 }
 
-/// A lasting connection to a lock service.
-trait Session {
-    fn with_lock(&mut self, work: &mut dyn FnMut(Held<'_>) -> Result<()>) -> Result<()>;
+/// Where the exclusive lock comes from.
+enum Lock {
+    /// This process takes it in the lockspace.
+    Own(Lockspace),
+    /// The caller holds it, with this token.
+    Inherited(u64),
 }
 
-/// The token of a lock that the caller holds.
-struct Inherited(u64);
-
-impl Session for Inherited {
-    fn with_lock(&mut self, work: &mut dyn FnMut(Held<'_>) -> Result<()>) -> Result<()> {
-        work(Held {
-            is_handed_over: false,
-            token: &|| Ok(self.0),
-            is_lost: &|| false,
-        })
+impl Lock {
+    /// Runs `work` under the lock.
+    fn hold(&self, work: impl FnOnce(Held<'_>) -> Result<()>) -> Result<()> {
+        match self {
+            Lock::Own(lockspace) => {
+                let guard = lockspace.lock(NAME, Options::new(Mode::Exclusive), None)?;
+                work(Held {
+                    token: guard.token(None)?.get(),
+                    is_lost: &|| !guard.is_held(),
+                })?;
+                Ok(guard.unlock()?)
+            }
+            Lock::Inherited(token) => work(Held {
+                token: *token,
+                is_lost: &|| false,
+            }),
+        }
     }
 }
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().collect();
-    let [_, writer, lock, command, argument] = &args[..] else {
+    let [_, writer, lock, command, disk] = &args[..] else {
         bail!(USAGE);
     };
-    let session: &mut dyn Session = match lock.as_str() {
-        "dlm" => &mut dlm::Dlm::open(writer)?,
-        "etcd" => &mut etcd::Etcd::open()?,
-        token => &mut Inherited(token.parse().context(USAGE)?),
+    let lock = match lock.as_str() {
+        "dlm" => Lock::Own(Lockspace::open("programs")?),
+        token => Lock::Inherited(token.parse().context(USAGE)?),
     };
-    let mut write = |records, is_blind| {
-        let mut log = Log::open(argument)?;
-        session.with_lock(&mut |held| {
-            let token = (held.token)()?;
+    let write = |records: u64, is_blind: bool| {
+        let mut log = Log::open(disk)?;
+        lock.hold(|Held { token, is_lost }| {
             writeln!(io::stdout(), "granted {token}")?;
-            (0..records).try_for_each(|sequence| {
-                ensure!(is_blind || !(held.is_lost)(), "the lock is lost");
+            for sequence in 0..records {
+                ensure!(is_blind || !is_lost(), "the lock is lost");
                 thread::sleep(WORK);
-                log.append(&format!("{writer} {token} {sequence}"))
-            })
+                log.append(&format!("{writer} {token} {sequence}"))?;
+            }
+            Ok(())
         })
     };
     match command.as_str() {
-        "rate" => rate(session, argument.parse()?, false),
-        "token-rate" => rate(session, argument.parse()?, true),
         "once" => write(FEW, false),
         "repeat" => loop {
             write(FEW, false)?;
         },
-        "hold" => write(u64::MAX, false),
         "hold-blindly" => write(u64::MAX, true),
         _ => bail!(USAGE),
     }
-}
-
-fn rate(session: &mut dyn Session, millis: u64, with_tokens: bool) -> Result<()> {
-    writeln!(io::stdout(), "ready")?;
-    io::stdin().read_line(&mut String::new())?;
-    let end = Instant::now() + Duration::from_millis(millis);
-    let mut count = 0;
-    while Instant::now() < end {
-        session.with_lock(&mut |held| {
-            count += u64::from(held.is_handed_over);
-            with_tokens.then(held.token).transpose().map(drop)
-        })?;
-    }
-    Ok(writeln!(io::stdout(), "hand-overs {count}")?)
 }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Builds the library as its users do: as a Python wheel, and for a crate that names a git URL.
 
+mod releases;
+
 use std::fs;
 use std::path::Path;
 use std::path::PathBuf;
@@ -17,6 +19,9 @@ use crate::run::Log;
 use crate::step::Turn;
 
 const BINDING: &str = "tools/conclave/python";
+const PYTHON_TESTS: &str = "tools/conclave/python/tests/test_node.py";
+const PYTHON_PAGE: &str = "docs/python.md";
+const RUST_PAGE: &str = "docs/programming.md";
 
 /// A virtual environment with the linter and the type checker.
 struct Python<'a> {
@@ -53,6 +58,43 @@ impl<'a> Python<'a> {
     }
 }
 
+/// Runs each program on a `conclave-local` of its own.
+struct StandIn<'a> {
+    python: &'a Python<'a>,
+    /// The directory of `conclave-local` and its daemons.
+    programs: &'a Path,
+}
+
+impl StandIn<'_> {
+    /// The caller adds the program and its arguments.
+    fn command(&self) -> Result<Command> {
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        let mut path = vec![self.programs.to_owned()];
+        path.extend(std::env::split_paths(&inherited));
+        let mut command = Command::new(self.programs.join("conclave-local"));
+        command.args(["run", "--deadlock-wait-ms", "500"]);
+        command.env("PATH", std::env::join_paths(path)?);
+        command.current_dir(&self.python.dir);
+        Ok(command)
+    }
+
+    /// Runs the named tests of a Python file, or all if `names` is empty.
+    fn run_tests(&self, file: &Path, names: &[String]) -> Result<()> {
+        let mut command = self.command()?;
+        command.arg(self.python.dir.join("bin/python"));
+        run::visible("the Python tests", command.arg(file).args(names))
+    }
+
+    /// Runs the examples of a version of the manual's page on Python.
+    fn run_examples(&self, page: &Path) -> Result<()> {
+        let binding = self.python.layout.workspace().join(BINDING);
+        let mut command = self.command()?;
+        command.arg(self.python.dir.join("bin/python"));
+        command.arg(binding.join("tests/run_examples.py"));
+        run::visible("the Python examples", command.arg(page))
+    }
+}
+
 /// Checks the Python and the Rust code of the binding, which is not a member of the workspace.
 pub(crate) fn lint(layout: &Layout) -> Result<()> {
     let python = Python::prepare(layout, &Log::create(&layout.own_logs(), "python")?)?;
@@ -81,37 +123,54 @@ pub(crate) fn build(layout: &Layout) -> Result<PathBuf> {
     log.run("pip", python.module(install).arg(&out))?;
     let mut stubtest = python.module("mypy.stubtest conclave");
     run::visible("stubtest", stubtest.current_dir(&python.dir))?;
-    fs::copy(first_lock(layout, &log)?, out.join("first-lock"))?;
+    build_rust_examples(layout, &log)?;
+    fs::copy(
+        rust_programs(layout).join("first-lock"),
+        out.join("first-lock"),
+    )?;
     Ok(out)
 }
 
-/// Runs the tests of the wheel that [`build`] has installed, on the stand-in and with gevent.
+/// Runs today's and the releases' tests and examples on the stand-in. It needs [`build`].
 pub(crate) fn test(layout: &Layout, programs: &Path) -> Result<()> {
     let log = Log::create(&layout.own_logs(), "python")?;
     let python = Python::prepare(layout, &log)?;
     log.run("pip", &mut python.module("pip install gevent==26.9.0"))?;
-    let mut tests = Command::new(programs.join("conclave-local"));
-    tests.args(["run", "--deadlock-wait-ms", "500"]);
-    tests.arg(python.dir.join("bin/python"));
-    tests.arg(layout.workspace().join(BINDING).join("tests/test_node.py"));
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let path = [programs.into()]
-        .into_iter()
-        .chain(std::env::split_paths(&path));
-    tests.env("PATH", std::env::join_paths(path)?);
-    run::visible("the Python tests", tests.current_dir(&python.dir))
+    let stand_in = StandIn {
+        python: &python,
+        programs,
+    };
+    stand_in.run_tests(&layout.workspace().join(PYTHON_TESTS), &[])?;
+    stand_in.run_examples(&layout.workspace().join(PYTHON_PAGE))?;
+    releases::test(layout, &stand_in, &rust_programs(layout))
 }
 
-/// Builds the first program of the manual against the last commit.
-fn first_lock(layout: &Layout, log: &Log) -> Result<PathBuf> {
-    let page = fs::read_to_string(layout.workspace().join("docs/programming.md"))?;
-    let block = page.split("```").find(|it| it.starts_with("rust"));
+fn first_rust_example(page: &str) -> Result<String> {
+    let block = page.split("```").find(|block| block.starts_with("rust"));
     let (_, source) = block
-        .and_then(|it| it.split_once('\n'))
+        .and_then(|block| block.split_once('\n'))
         .context("no Rust example")?;
+    Ok(source.to_owned())
+}
+
+/// The directory into which [`build_rust_examples`] builds.
+fn rust_programs(layout: &Layout) -> PathBuf {
+    layout.target().join("first-lock/debug")
+}
+
+/// Builds the first program of today's manual, and of each release's, against the last commit.
+fn build_rust_examples(layout: &Layout, log: &Log) -> Result<()> {
+    let page = fs::read_to_string(layout.workspace().join(RUST_PAGE))?;
+    let released = releases::rust_examples(layout)?;
     let dir = std::env::temp_dir().join(format!("first-lock-{}", std::process::id()));
-    fs::create_dir_all(dir.join("src"))?;
-    fs::write(dir.join("src/main.rs"), source)?;
+    fs::create_dir_all(dir.join("src/bin"))?;
+    fs::write(dir.join("src/main.rs"), first_rust_example(&page)?)?;
+    for example in released {
+        fs::write(
+            dir.join(format!("src/bin/{}.rs", example.name)),
+            example.source,
+        )?;
+    }
     let url = format!("file://{}", layout.workspace().display());
     let target = layout.target().join("first-lock");
     let steps: [&[&str]; 3] = [
@@ -128,5 +187,5 @@ fn first_lock(layout: &Layout, log: &Log) -> Result<PathBuf> {
         )
     });
     fs::remove_dir_all(&dir)?;
-    built.map(|()| target.join("debug/first-lock"))
+    built
 }

@@ -61,13 +61,22 @@ pub(crate) fn set_key(map: &str, key: Key, is_persistent: bool) -> Result<(), Er
     };
     // Each registration sets the persistence of the whole LUN.
     let wanted = format!("{key}{}", if is_persistent { ":aptpl" } else { "" });
-    if ask("getprkey", "")? != wanted && ask("setprkey", &format!(" key {wanted}"))? != "ok" {
-        return Err(Error::Failed(format!(
-            "multipathd would not register a new path of {map}; set `reservation_key file` in \
-             multipath.conf, and run `multipathd reconfigure`"
-        )));
+    let present = ask("getprkey", "")?;
+    if present != wanted && ask("setprkey", &format!(" key {wanted}"))? != "ok" {
+        return Err(refusal(map, key, &present));
     }
     ask("setprstatus", "").map(drop)
+}
+
+/// The error if multipathd does not accept `key`. `present` is its reply to `getprkey`.
+fn refusal(map: &str, key: Key, present: &str) -> Error {
+    match Key::parse(present.trim_end_matches(":aptpl")) {
+        Some(other) if other != key => Error::OtherKey(other),
+        Some(_) | None => Error::Failed(format!(
+            "multipathd would not register a new path of {map}; set `reservation_key file` in \
+             multipath.conf, and run `multipathd reconfigure`"
+        )),
+    }
 }
 
 fn connect() -> io::Result<UnixStream> {
@@ -90,4 +99,19 @@ fn call(mut stream: &UnixStream, request: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&reply)
         .trim_matches(['\0', '\n'])
         .to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_names_only_a_key_that_is_not_the_nodes() {
+        for present in ["0x7", "0x7:aptpl"] {
+            assert_eq!(refusal("a", Key(1), present), Error::OtherKey(Key(7)));
+        }
+        for present in ["0x1", "0x1:aptpl", "none", "fail"] {
+            assert!(matches!(refusal("a", Key(1), present), Error::Failed(_)));
+        }
+    }
 }

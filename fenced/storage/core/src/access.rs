@@ -16,6 +16,7 @@ use crate::disk::Outcome;
 use crate::disk::Path;
 use crate::disk::Reservations;
 use crate::io::Outbox;
+use crate::keys::KeyCounts;
 
 /// The most changes in one round, in case a target accepts them without effect.
 const BUDGET: u32 = 16;
@@ -62,6 +63,10 @@ pub(crate) struct Access {
     repeat_from: u64,
     read_from: u64,
     verify_from: u64,
+    /// The unknown keys of the newest read. Every valid verification began after they were read.
+    unknown: KeyCounts,
+    /// Those of them that are proved to be on none of this node's paths.
+    disowned: KeyCounts,
     spent: u32,
     error: Option<Error>,
 }
@@ -91,6 +96,10 @@ impl Access {
 
     pub(crate) fn multipath_error(&self) -> Option<&Error> {
         self.multipathd.error.as_ref()
+    }
+
+    pub(crate) fn disowned(&self) -> &KeyCounts {
+        &self.disowned
     }
 
     fn runs(&self, is_meant: impl Fn(Command) -> bool) -> bool {
@@ -127,10 +136,36 @@ impl Access {
         for path in &disk.paths {
             if !self.paths.contains_key(path) {
                 self.paths.insert(path.clone(), Nexus::default());
+                // The target may have kept a former key for this path.
+                self.disowned.clear();
             }
         }
         if std::mem::replace(&mut self.key, key) != key {
             self.doubt(out);
+        }
+    }
+
+    /// Finds out which of the `unknown` keys of the newest read cannot be this node's.
+    ///
+    /// A path has one key. So if all paths are verified after that read, none has an unknown key.
+    /// That stays true when a path fails, or when a fencing removes its key.
+    pub(crate) fn disown(&mut self, disk: &Disk, unknown: KeyCounts, out: &mut Outbox) {
+        if unknown != self.unknown {
+            self.disowned
+                .retain(|key, count| unknown.get(key) == Some(count));
+            self.unknown = unknown;
+            self.doubt(out);
+        }
+        // `is_registered` excuses a failed path, which can return with a former key.
+        let is_verified = |nexus: &Nexus| nexus.status == Status::Registered;
+        let has_own_key_everywhere =
+            self.is_registered(disk) && self.paths.values().all(is_verified);
+        if has_own_key_everywhere {
+            self.disowned = self.unknown.clone();
+        }
+        // multipathd registers its key on a restored path, if the LUN still has that key.
+        if let Some(Error::OtherKey(key)) = &self.multipathd.error {
+            self.disowned.remove(key);
         }
     }
 

@@ -163,17 +163,24 @@ pub enum Error {
     Conflict,
     /// The disk does not have the command, or one of its options.
     Unsupported,
+    /// multipathd has this key instead of the node's, and does not accept another.
+    OtherKey(Key),
     /// The command may or may not have taken effect.
     Failed(String),
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Conflict => "reservation conflict",
-            Self::Unsupported => "it does not support persistent reservations",
-            Self::Failed(why) => why,
-        })
+        match self {
+            Self::Conflict => f.write_str("reservation conflict"),
+            Self::Unsupported => f.write_str("it does not support persistent reservations"),
+            Self::OtherKey(key) => write!(
+                f,
+                "multipathd has the key {key}, which is not this node's; set `reservation_key \
+                 file` in multipath.conf, and run `multipathd reconfigure`"
+            ),
+            Self::Failed(why) => f.write_str(why),
+        }
     }
 }
 

@@ -51,6 +51,9 @@ impl fmt::Display for Key {
     }
 }
 
+/// Keys, each with the number of its registrations on a LUN.
+pub(crate) type KeyCounts = BTreeMap<Key, usize>;
+
 /// How a cluster uses reservations, as one node needs to know it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scheme {
@@ -134,6 +137,17 @@ impl Scheme {
             .iter()
             .copied()
             .find(|key| !has_joined || self.owner(*key).is_none())
+    }
+
+    /// The keys on a LUN that belong to no node.
+    pub(crate) fn unknown_keys(&self, state: &Reservations) -> KeyCounts {
+        let mut counts = KeyCounts::new();
+        for key in &state.keys {
+            if self.owner(*key).is_none() {
+                *counts.entry(*key).or_default() += 1;
+            }
+        }
+        counts
     }
 
     pub(crate) fn key_of(&self, node: NodeId, state: &Reservations) -> Option<Key> {

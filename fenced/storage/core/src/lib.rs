@@ -9,6 +9,8 @@
 //! 3. A victim is excluded only by reads that follow the end of its announced registrations.
 //! 4. A LUN is reserved only when every member that uses it has registered its paths.
 //! 5. Only keys of victims and of fenced nodes are removed.
+//! 6. An exclusion succeeds beside an unknown key only if every member and every victim has
+//!    verified all its paths since it read that key.
 //!
 //! `docs/internals/storage.md` has the reasons, and the assumptions about the target.
 

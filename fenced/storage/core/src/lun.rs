@@ -26,6 +26,9 @@ use crate::report::Entry;
 use crate::report::Kind;
 use crate::report::LIST_LIMIT;
 
+const UNKNOWN_KEY_REMEDY: &str =
+    "if it is a retired machine's, remove it with `sg_persist --out --preempt`";
+
 /// What the decisions about all LUNs depend on.
 pub(crate) struct Context<'a> {
     pub(crate) now: Instant,
@@ -196,6 +199,10 @@ impl Lun {
         };
         self.access
             .update(&self.disk, self.own_key(cx, scheme), out);
+        if let Some(state) = self.access.state().filter(|_| !scheme.is_native) {
+            let unknown = scheme.unknown_keys(state);
+            self.access.disown(&self.disk, unknown, out);
+        }
         self.access.verify(&self.disk, out);
         match (self.next_change(cx, scheme, targets), plan) {
             (None, _) => self.access.read(out),
@@ -392,11 +399,47 @@ impl Lun {
         }
         match scheme.key_of(victim, state) {
             Some(key) => wait(format!("LUN {} still has the key {key}", self.id)),
-            None => self.check_owners(scheme, state),
+            None => self.check_unknown_keys(cx, scheme, state),
         }
     }
 
-    /// An unknown key could be one that a node had under an earlier configuration.
+    /// An unknown key could be one that a node had under an earlier configuration. With a stock
+    /// agent's name, it is tolerated if every member and every victim has disowned it.
+    fn check_unknown_keys(
+        &self,
+        cx: &Context,
+        scheme: &Scheme,
+        state: &Reservations,
+    ) -> Result<(), Obstacle> {
+        if scheme.is_native || !scheme.has_joined(state) {
+            return self.check_owners(scheme, state);
+        }
+        let mut nodes = cx.cluster.survivors();
+        nodes.extend(cx.cluster.victims.keys());
+        for (key, count) in scheme.unknown_keys(state) {
+            let could_own = |node: &&NodeId| !self.has_disowned(cx, **node, key, count);
+            if let Some(node) = nodes.iter().find(could_own) {
+                return refuse(format!(
+                    "LUN {} has the key {key}, which could be a former key of node {node}; \
+                     {UNKNOWN_KEY_REMEDY}",
+                    self.id
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a node's last report shows that it has none of the `count` registrations of a key.
+    /// With another count, the node may have registered the key since.
+    fn has_disowned(&self, cx: &Context, node: NodeId, key: Key, count: usize) -> bool {
+        let entry = cx
+            .peers
+            .report(node)
+            .and_then(|report| report.get(&self.id));
+        entry.is_some_and(|entry| entry.claim.disowned.contains(&(key, count)))
+    }
+
+    /// Checks that all keys are this cluster's.
     fn check_owners(&self, scheme: &Scheme, state: &Reservations) -> Result<(), Obstacle> {
         scheme.foreign_key(state).map_or(Ok(()), |key| {
             refuse(format!(
@@ -422,12 +465,14 @@ impl Lun {
     }
 
     pub(crate) fn claim(&self, is_held: bool) -> Claim {
+        let disowned = self.access.disowned().clone();
         Claim {
             wanted: self.is_wanted(),
             in_use: self.disk.is_active || is_held,
             registering: self.is_registering(),
             registered: self.access.is_registered(&self.disk) && !self.is_registering(),
             initiators: self.disk.initiators.clone(),
+            disowned: disowned.into_iter().take(LIST_LIMIT).collect(),
         }
     }
 
@@ -476,9 +521,15 @@ impl Lun {
             return found;
         };
         let state = self.access.state();
-        let owners = state.map_or(Ok(()), |it| self.check_owners(scheme, it));
+        let owners = state.map_or(Ok(()), |state| self.check_unknown_keys(cx, scheme, state));
         if let Err(obstacle) = self.check_protected(cx, scheme, state).and(owners) {
             found.push((Kind::Unprotected, obstacle.text));
+        } else if let Some(key) = state.and_then(|state| scheme.foreign_key(state)) {
+            let text = format!(
+                "LUN {id} has the key {key}, which is not from this cluster, and can block \
+                 fencing after a restart of a node; {UNKNOWN_KEY_REMEDY}"
+            );
+            found.push((Kind::Degraded, text));
         }
         let silent = cx
             .cluster

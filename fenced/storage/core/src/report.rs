@@ -16,7 +16,7 @@ use crate::Key;
 use crate::STALL_MS;
 use crate::disk::LunId;
 
-/// The most users or paths that an entry lists.
+/// The most users, paths or unknown keys that an entry lists.
 pub(crate) const LIST_LIMIT: usize = 32;
 
 /// A node's LUNs.
@@ -51,6 +51,10 @@ pub struct Claim {
     pub registered: bool,
     /// The names by which the target knows the node.
     pub initiators: BTreeSet<String>,
+    /// The unknown keys that are on none of the node's paths, each with the number of registrations
+    /// that it had when the node proved that. Release 0.4.0 neither sends nor relays this field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disowned: Vec<(Key, usize)>,
 }
 
 /// A node's state of one LUN.
@@ -88,7 +92,8 @@ impl Entry {
         let texts = names
             .chain(self.problems.iter().map(|it| &it.1))
             .chain([id]);
-        256 + texts.map(|it| 2 * it.len() + 20).sum::<usize>()
+        let text_bytes: usize = texts.map(|text| 2 * text.len() + 20).sum();
+        256 + text_bytes + 48 * self.claim.disowned.len()
     }
 }
 

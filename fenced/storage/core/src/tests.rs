@@ -2,6 +2,7 @@
 //! Fencing, repairs and stalls on a modelled target. The lab checks the survivors' writes.
 
 mod lab;
+mod unknown_keys;
 
 use cmand_view::{BootId, NodeId, PAYLOAD_LIMIT};
 

@@ -129,7 +129,7 @@ impl<'a> Device<'a> {
         if agent.name == "fence_scsi" && !options.contains_key("key") {
             let message = "fenced gives the nodes other reservation keys than fence_scsi derived \
                            from corosync. Once the old cluster is stopped, clear its keys with \
-                           sg_persist, or fencing will fail";
+                           sg_persist, or fencing can fail";
             remarks.note(place, message);
         }
         let index = draft.add_device(draft::Device {

@@ -11,6 +11,7 @@ use cmand_view::NodeId;
 
 use crate::Cluster;
 use crate::Input;
+use crate::Key;
 use crate::Output;
 use crate::Scheme;
 use crate::Settings;
@@ -24,6 +25,7 @@ use crate::disk::Outcome;
 use crate::disk::Path;
 use crate::disk::Protocol;
 use crate::disk::Survey;
+use crate::model::Nexus;
 use crate::model::Target;
 use crate::report::Kind;
 use crate::report::Part;
@@ -48,6 +50,10 @@ pub(super) struct Lab {
     pub(super) targets: BTreeMap<String, Target>,
     /// The commands that do not reach the target yet.
     pub(super) holds: fn(u32, &Path, Command) -> bool,
+    /// The paths on which every command fails.
+    pub(super) failed_paths: BTreeSet<Nexus>,
+    /// The nodes whose `multipath.conf` has a fixed key.
+    pub(super) multipathd_keys: BTreeMap<u32, Key>,
     /// The share of replies to changes that are lost, in percent.
     pub(super) loss: u64,
     /// The nodes and LUNs on which no write may fail at any step.
@@ -100,6 +106,8 @@ impl Lab {
             hosts: BTreeMap::new(),
             targets: LUNS.map(|it| (it.into(), Target::default())).into(),
             holds: |_, _, _| false,
+            failed_paths: BTreeSet::new(),
+            multipathd_keys: BTreeMap::new(),
             writers: BTreeSet::new(),
             changes: Vec::new(),
             jobs: Vec::new(),
@@ -301,7 +309,15 @@ impl Lab {
                     ..Survey::default()
                 }));
             }
-            Job::Multipath(..) => return Ok(Answer::Done),
+            Job::Multipath(..) => {
+                return match self.multipathd_keys.get(&node) {
+                    Some(key) => Err(Error::OtherKey(*key)),
+                    None => Ok(Answer::Done),
+                };
+            }
+            Job::Command(path, _) if self.failed_paths.contains(&(node, path.sequence)) => {
+                return Err(Error::Failed("the path is down".into()));
+            }
             Job::Command(path, Command::ReadKeys) if path.protocol == Protocol::Other => {
                 return Err(Error::Unsupported);
             }

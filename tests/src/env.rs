@@ -76,7 +76,7 @@ impl Env {
             machines: PerNode::with(plan.nodes, || Machine::new(&plan, &mut random)),
             next_process: 0,
             network: Network::default(),
-            san: Default::default(),
+            san: san::San::new(seed, plan.nodes),
             files: vec![plan.file.clone()],
             checks: Checks {
                 mourned: PerNode::new(plan.nodes),

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! One LUN with two paths from each machine. Commands are delayed, replies are lost, and the target
-//! forgets its keys.
+//! forgets its keys. In half of the runs, the LUN starts with keys that no configuration has.
 //!
 //! An exclusion precedes each agent, because the lock checkers need a victim to stop. The checks:
 //! an excluded boot cannot write and does not register, and no command locks a healthy node out.
@@ -39,7 +39,7 @@ pub(crate) fn settings(env: &Env) -> Option<Settings> {
     let scheme = Scheme {
         cluster: CLUSTER.into(),
         nodes: (1..=env.plan.nodes).map(NodeId).collect(),
-        is_native: true,
+        is_native: !env.san.is_migrated,
         ..Scheme::default()
     };
     env.plan.has(Feature::Reservations).then_some(Settings {
@@ -107,6 +107,9 @@ pub(crate) fn execute(
                 .exclusions
                 .remove(&(process, run))
                 .expect("it has begun");
+            if result.is_ok() && env.san.has_former_key(victim) {
+                return broken(format!("node {victim} is excluded, and has its former key"));
+            }
             let machine = &env.machines[victim];
             if result.is_ok()
                 && machine.boot == boot

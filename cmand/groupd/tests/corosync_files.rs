@@ -21,6 +21,8 @@ use nix::sys::signal::Signal;
 const PORT: u16 = 15407;
 const CONF: &str = "etc/corosync/corosync.conf";
 const AUTHKEY: &str = "etc/corosync/authkey";
+const RECORD: &str = "etc/corosync/.conclave-applied";
+const CLUSTER_KEY: &str = "etc/cluster/cluster.key";
 const TOML: &str = "etc/cluster/cluster.toml";
 const VIEW: &str = "lib/cluster/cmand.view";
 const CIB: &str = "lib/pacemaker/cib/cib.xml";
@@ -115,6 +117,17 @@ impl Node {
         let units = "etc/systemd/system/corosync.service.d";
         fs::create_dir_all(self.home.file(units)).unwrap();
         self.home.write(&format!("{units}/conclave.conf"), "");
+    }
+
+    /// Leaves only the lines of the record that release 0.3.0 wrote.
+    fn downgrade_record(&self) {
+        let mut record = String::new();
+        for line in self.home.read(RECORD).lines() {
+            if matches!(line.split_once(' '), Some(("conf" | "layout" | "key", _))) {
+                record += &format!("{line}\n");
+            }
+        }
+        self.home.write(RECORD, record);
     }
 
     /// systemctl only logs its calls. The units that match `active` are active and enabled.
@@ -374,7 +387,7 @@ fn keys_and_pushes_flow_in_both_directions() {
     )
     .unwrap();
     nodes[0].tool("corosync reload").unwrap();
-    assert_eq!(read(&nodes[1], "etc/cluster/cluster.key"), [2; 256]);
+    assert_eq!(read(&nodes[1], CLUSTER_KEY), [2; 256]);
 
     nodes[2].start();
     settle(&nodes);
@@ -385,14 +398,9 @@ fn keys_and_pushes_flow_in_both_directions() {
     nodes[0].tool("config push new.toml").unwrap();
     settle(&nodes);
     nodes[0].tool("key rotate").unwrap();
-    let key = read(&nodes[0], "etc/cluster/cluster.key");
+    let key = read(&nodes[0], CLUSTER_KEY);
     wait_until("the record", || {
-        nodes[0]
-            .home
-            .read("etc/corosync/.conclave-applied")
-            .matches("key ")
-            .count()
-            == 3
+        nodes[0].home.read(RECORD).matches("key ").count() == 3
     });
     nodes[0].home.write(AUTHKEY, [1; 256]);
     nodes[0].refuses(&["retired"]);
@@ -444,7 +452,7 @@ fn a_witness_decides_a_tie_after_new_keys_and_a_new_node() {
     nodes[0].tool("corosync reload").unwrap();
     nodes[1].start();
     settle(&nodes);
-    let key = fs::read(nodes[1].home.file("etc/cluster/cluster.key")).unwrap();
+    let key = fs::read(nodes[1].home.file(CLUSTER_KEY)).unwrap();
     assert!(key.starts_with(&[4; 256]));
     nodes[0].daemons.clear();
     wait_until("the grant", || {
@@ -509,10 +517,7 @@ fn armed_nodes_change_their_key_and_remove_a_node() {
     nodes[0].tool("corosync reload").unwrap();
     settle(&nodes);
     for node in &nodes {
-        assert_eq!(
-            fs::read(node.home.file("etc/cluster/cluster.key")).unwrap(),
-            [2; 256]
-        );
+        assert_eq!(fs::read(node.home.file(CLUSTER_KEY)).unwrap(), [2; 256]);
         assert!(!node.health().contains("WATCHDOG"), "{}", node.health());
     }
 }
@@ -606,6 +611,102 @@ fn two_survivors_of_four_continue_until_the_others_return() {
 }
 
 #[test]
+fn an_edit_that_release_0_3_0_refused_takes_effect_only_when_it_is_adopted() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(3, &network.conf(3, ""));
+    nodes[0].stop();
+    let toml = nodes[0].home.read(TOML);
+    nodes[0].home.write(CONF, network.conf(1, ""));
+    nodes[0].downgrade_record();
+    nodes[0].start();
+    assert_eq!(nodes[0].home.read(TOML), toml);
+    wait_until("the join", || nodes[0].status("members") == 3);
+    wait_until("health", || nodes[0].health().contains("n2 is removed"));
+
+    // Neither a later start nor a reload without quorum applies it.
+    nodes.iter_mut().for_each(Node::stop);
+    let node = &mut nodes[0];
+    node.start();
+    node.refuses(&["n2 is removed", "corosync adopt"]);
+    assert_eq!(node.status("expected_votes"), 3);
+    node.stop();
+
+    // With a new name and key, the files would otherwise be those of a new cluster.
+    let renamed = network.conf(1, "").replace("name: a", "name: b");
+    node.home.write(CONF, renamed);
+    node.home.write(AUTHKEY, [2; 256]);
+    let error = node.tool("corosync prepare").unwrap_err();
+    assert!(error.contains("corosync restore"), "{error}");
+
+    node.tool("corosync adopt").unwrap();
+    node.start();
+    settle(&nodes[..1]);
+}
+
+#[test]
+fn the_members_accept_a_valid_edit_that_release_0_3_0_left_pending() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(3, &network.conf(3, ""));
+    nodes.iter_mut().for_each(Node::stop);
+    distribute(&nodes, CONF, network.conf(3, "auto_tie_breaker: 1"));
+    distribute(&nodes, AUTHKEY, [2; 256]);
+    nodes.iter().for_each(Node::downgrade_record);
+    nodes.iter_mut().for_each(Node::start);
+    settle(&nodes);
+    let node = &mut nodes[0];
+    assert!(node.home.read(TOML).contains("auto_tie_breaker = true"));
+    assert_eq!(node.home.read(CLUSTER_KEY).as_bytes(), [2; 256]);
+
+    // The files have been in effect, so the next start takes them as they are.
+    node.stop();
+    node.home.write(CONF, network.conf(1, ""));
+    node.tool("corosync prepare").unwrap();
+    assert!(!node.home.read(TOML).contains("n2"));
+}
+
+#[test]
+fn a_half_does_not_accept_votes_that_release_0_3_0_refused() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let conf = network.conf(2, "auto_tie_breaker: 1");
+    let mut nodes = cluster(2, &conf);
+    nodes[1].stop();
+    let node = &nodes[0];
+    wait_until("a half", || {
+        node.status("members") == 1 && node.status("quorate") == true
+    });
+    let edited = conf.replace("name: n1", "name: n1\nquorum_votes: 3");
+    node.home.write(CONF, edited);
+    node.downgrade_record();
+    node.refuses(&["node n1 is changed", "release 0.3.0"]);
+}
+
+#[test]
+fn no_start_takes_a_key_that_release_0_3_0_retired() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = cluster(1, &network.conf(1, ""));
+    let node = &mut nodes[0];
+    node.home.write(AUTHKEY, [2; 256]);
+    node.tool("corosync reload").unwrap();
+    node.stop();
+    node.home.write(AUTHKEY, [1; 256]);
+    node.downgrade_record();
+    for _ in 0..2 {
+        node.start();
+        assert_eq!(node.home.read(CLUSTER_KEY).as_bytes(), [2; 256]);
+        node.refuses(&["retired"]);
+        node.stop();
+    }
+}
+
+#[test]
 fn a_restored_backup_is_kept_and_used_by_the_next_start() {
     let Some(network) = Network::reserve() else {
         return;
@@ -613,7 +714,7 @@ fn a_restored_backup_is_kept_and_used_by_the_next_start() {
     let mut nodes = cluster(1, &network.conf(1, ""));
     let node = &mut nodes[0];
     let read = |node: &Node, path| fs::read(node.home.file(path)).unwrap();
-    let backup = ["etc/corosync/.conclave-applied", CONF, AUTHKEY].map(|it| (it, read(node, it)));
+    let backup = [RECORD, CONF, AUTHKEY].map(|it| (it, read(node, it)));
     for line in ["votes -v 2", "key rotate", "corosync sync"] {
         node.tool(line).unwrap();
     }
@@ -624,7 +725,7 @@ fn a_restored_backup_is_kept_and_used_by_the_next_start() {
     node.tool("corosync sync").unwrap_err();
     node.stop();
     node.start();
-    assert_eq!(read(node, "etc/cluster/cluster.key"), [1; 256]);
+    assert_eq!(read(node, CLUSTER_KEY), [1; 256]);
     assert!(backup[1..].iter().all(|it| read(node, it.0) == it.1));
     settle(&nodes);
 }
@@ -709,10 +810,7 @@ fn with_fenced_a_start_takes_only_further_links_and_the_key() {
     node.home.write(AUTHKEY, "k".repeat(256));
     node.tool("corosync prepare").unwrap();
     assert!(node.home.read(TOML).contains("10.0.0.3"));
-    assert_eq!(
-        node.home.read("etc/cluster/cluster.key"),
-        node.home.read(AUTHKEY)
-    );
+    assert_eq!(node.home.read(CLUSTER_KEY), node.home.read(AUTHKEY));
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub(super) struct Reading {
     pub(super) conf: Conf,
     /// The `authkey`, if it is to become the cluster key.
     pub(super) key: Option<Vec<u8>>,
+    /// See [`Record::needs_vote`].
+    pub(super) needs_vote: bool,
 }
 
 pub(crate) struct Local {
@@ -121,7 +123,11 @@ impl Local {
             Ok(None)
         };
         record.store(&self.record_path())?;
-        Ok(Reading { conf, key: key? })
+        Ok(Reading {
+            conf,
+            key: key?,
+            needs_vote: record.needs_vote(active),
+        })
     }
 
     /// Makes `corosync.conf` mean this configuration. An original is kept beside it. A node that

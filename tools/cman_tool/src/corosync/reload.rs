@@ -24,8 +24,9 @@ use cmand_config::corosync::is_unconfirmed;
 use cmand_config::corosync::layout_stamp;
 use cmand_config::corosync::stamp;
 
-use super::local::Conf;
 use super::local::Local;
+use super::local::Reading;
+use super::record::NEEDS_VOTE;
 use super::start::with_layout;
 use crate::Options;
 use crate::ask;
@@ -58,6 +59,8 @@ enum Wait {
          them, or names the steps"
     )]
     Quorum(String),
+    #[error("this node is inquorate; {NEEDS_VOTE}")]
+    Vote,
     #[error(
         "a member runs release 0.3.0, whose timeout is shorter than corosync's; the file's timeout \
          takes effect when all nodes are upgraded"
@@ -67,7 +70,10 @@ enum Wait {
 
 /// Whether the members have not judged the change.
 pub(super) fn is_premature(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(Wait::Quorum(_) | Wait::Upgrade)) || is_busy(error)
+    matches!(
+        error.downcast_ref(),
+        Some(Wait::Quorum(_) | Wait::Vote | Wait::Upgrade)
+    ) || is_busy(error)
 }
 
 /// What a step is based on.
@@ -161,7 +167,8 @@ impl<'a> Reload<'a> {
         let (conf, layout) = (&reading.conf, Layout::of(config));
         let difference = conf.proposal.difference(&layout).unwrap_or_default();
         let in_file = || local.error(&difference);
-        if config.is_permissive() {
+        let may_apply_alone = config.is_permissive() && !reading.needs_vote;
+        if may_apply_alone {
             self.exclude_dropped(&conf.proposal.layout)
                 .with_context(in_file)?;
         }
@@ -176,10 +183,12 @@ impl<'a> Reload<'a> {
         } else {
             &conf.proposal.layout
         };
-        if !self.status.quorate && config.is_permissive() && *own != layout {
+        if !self.status.quorate && may_apply_alone && *own != layout {
             let text = with_layout(&self.active.text, config, own)?.same_version();
             execute(self.options, &Request::ImposeConfig { text }).with_context(in_file)?;
             await_first_view(self.options)?;
+        } else if !self.status.quorate && reading.needs_vote {
+            return Err(anyhow!(Wait::Vote).context(in_file()));
         } else if !self.status.quorate {
             ensure!(
                 local.check_applied(&reading, config).is_ok(),
@@ -187,8 +196,8 @@ impl<'a> Reload<'a> {
             );
             return Ok(true);
         } else if wanted != layout {
-            self.push_step(conf, &wanted).with_context(in_file)?;
-        } else if let Some(key) = reading.key {
+            self.push_step(&reading, &wanted).with_context(in_file)?;
+        } else if let Some(key) = reading.key.clone() {
             ask(self.options, &Request::RotateKey { key: NewKey(key) })
                 .context("cannot make corosync's authkey the cluster key")?;
         } else if conf.proposal.layout != layout {
@@ -196,10 +205,10 @@ impl<'a> Reload<'a> {
                 self.status.protocol >= COROSYNC_DEFAULTS,
                 anyhow!(Wait::Upgrade).context(in_file())
             );
-            self.push_step(conf, &conf.proposal.layout)
+            self.push_step(&reading, &conf.proposal.layout)
                 .with_context(in_file)?;
         } else if is_unconfirmed(config) {
-            self.push_step(conf, &layout)?;
+            self.push_step(&reading, &layout)?;
         } else {
             return Ok(true);
         }
@@ -268,16 +277,31 @@ impl<'a> Reload<'a> {
         }
     }
 
-    fn push_step(&self, conf: &Conf, wanted: &Layout) -> Result<()> {
+    /// Refuses the step that only a permissive cluster takes.
+    fn check_quorums_intersect(&self, step: &Step) -> Result<()> {
+        let old = self.active.config.quorum_rule();
+        let new = step.config.quorum_rule();
+        if old == new {
+            return Ok(());
+        }
+        old.check_change(&new, &self.members)
+            .map_err(|error| anyhow!("{error}; {NEEDS_VOTE}"))
+    }
+
+    fn push_step(&self, reading: &Reading, wanted: &Layout) -> Result<()> {
         let steps =
             plan(&self.active, wanted, &self.members).map_err(|it| self.explain(it, wanted))?;
+        if reading.needs_vote {
+            self.check_quorums_intersect(&steps[0])?;
+        }
         let mut edit = Edit::of(&steps[0].text).map_err(anyhow::Error::msg)?;
         let stamp = if self.status.protocol >= COROSYNC_DEFAULTS {
             layout_stamp
         } else {
             stamp
         };
-        edit.set_stamp(&stamp(steps[0].config.cluster.config_version, &conf.bytes));
+        let version = steps[0].config.cluster.config_version;
+        edit.set_stamp(&stamp(version, &reading.conf.bytes));
         execute(
             self.options,
             &Request::PushConfig {

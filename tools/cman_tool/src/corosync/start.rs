@@ -2,7 +2,8 @@
 //! Configures a stopped node from corosync's files.
 //!
 //! Without fenced, every start takes them as they are. With fenced, it takes only what cannot give
-//! two partitions quorum, and fails otherwise.
+//! two partitions quorum, and fails otherwise. Neither takes a `corosync.conf` that is inherited
+//! from release 0.3.0, because that release kept running with a file that it had refused.
 
 use std::path::Path;
 use std::time::Duration;
@@ -33,6 +34,7 @@ use super::local::Local;
 use super::local::read_authkey;
 use super::local::set_aside;
 use super::local::write;
+use super::record::NEEDS_VOTE;
 use super::record::Record;
 use crate::Options;
 
@@ -108,15 +110,41 @@ impl Start {
         key::read(&self.stored.cluster.key_file).unwrap_or_default()
     }
 
+    /// pcs and crmsh delete the CIB of a node that they destroy, and know no other state.
+    fn has_lost_cib(&self) -> bool {
+        let modified = |path: &Path| path.metadata().and_then(|data| data.modified()).ok();
+        let cib = Path::new(CIB);
+        !cib.exists()
+            && !self.record.is_empty()
+            && cib.parent().and_then(modified) > modified(&self.local.record_path())
+    }
+
+    /// Keeps the cluster key where release 0.3.0 did: if `authkey` has a retired or outdated key.
+    fn ignore_stale_inherited_key(&mut self) {
+        let path = self.local.key_path(&self.conf);
+        let is_stale =
+            !self.record.has_edited_key(&path, &self.key) || self.record.has_retired(&self.key);
+        if self.record.has_inherited_key() && is_stale {
+            self.key = self.stored_key();
+        }
+    }
+
+    /// Starts from `cluster.toml`. groupd then reloads the file, and the members vote on it.
+    fn keep_configuration(self) -> Result<()> {
+        let old = &self.stored.cluster.name;
+        let new = &self.conf.proposal.layout.name;
+        if old != new {
+            let text = format!("the cluster is named {old}, not {new}; {NEEDS_VOTE}");
+            return Err(self.local.error(&text));
+        }
+        let text = self.text.clone();
+        self.store(&text)
+    }
+
     /// Whether the node was set up from scratch, so that nothing in `cluster.toml` applies. With
     /// fenced, only an operator may discard that file, because it has the fence methods.
     fn is_of_another_cluster(&self) -> bool {
-        // pcs and crmsh delete the CIB of a node that they destroy, and know no other state.
-        let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
-        let cib = Path::new(CIB);
-        let has_lost_cib = !cib.exists()
-            && !self.record.is_empty()
-            && cib.parent().and_then(modified) > modified(&self.local.record_path());
+        let has_lost_cib = self.has_lost_cib();
         let is_renamed = self.conf.proposal.layout.name != self.stored.cluster.name;
         let has_new_key = !self.stored_key().starts_with(&self.key);
         self.stored.is_permissive()
@@ -227,8 +255,11 @@ pub(super) fn prepare(options: &Options, without_fenced: bool) -> Result<()> {
     if !stored.groupd.follows_corosync_conf {
         return Ok(());
     }
-    let start = Start::read((stored, text))?;
-    if start.is_of_another_cluster() {
+    let mut start = Start::read((stored, text))?;
+    start.ignore_stale_inherited_key();
+    if start.record.needs_vote(&start.stored) && !start.has_lost_cib() {
+        start.keep_configuration()
+    } else if start.is_of_another_cluster() {
         // Nothing is set aside for files that cannot replace it.
         draft(true)?;
         tell("corosync's files are those of a new cluster, so this node starts without state\n");

@@ -32,6 +32,7 @@ use serde::de::DeserializeOwned;
 use crate::frame;
 use crate::frame::Decoder;
 use crate::frame::FrameError;
+use crate::stand_in;
 
 #[cfg(feature = "daemon")]
 pub use connection::*;
@@ -189,7 +190,7 @@ fn connect_error(daemon: &'static str, path: &Path, source: std::io::Error) -> C
 ///
 /// # Errors
 /// Any [`CallError`]. After [`CallError::Broken`] the request may have been
-/// carried out.
+/// carried out. Under `conclave-local`, a socket of the node's own cluster is refused.
 pub fn call<Q, R, E>(
     daemon: &'static str,
     path: &Path,
@@ -201,6 +202,8 @@ where
     R: DeserializeOwned,
     E: DeserializeOwned,
 {
+    stand_in::protect(path)
+        .map_err(|refused| Refusal::new(RefusalKind::Permission, refused.to_string()))?;
     let deadline = Instant::now() + limit;
     let late = || CallError::NoAnswer {
         daemon,

@@ -70,8 +70,6 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 fn nodes(options: &Options) -> anyhow::Result<Vec<Node>> {
-    // Every action that talks to fenced begins here.
-    cluster_rt::stand_in::refuse()?;
     let Reply::Status(status) = fenced_client::call(&options.socket, &Request::Status)? else {
         bail!(UNEXPECTED);
     };

@@ -22,6 +22,7 @@ use cluster_admin::request::REPLY;
 use cluster_admin::request::Request;
 use cluster_rt::exit;
 use cluster_rt::files::open_lock;
+use cluster_rt::stand_in;
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::to_value;
@@ -38,6 +39,7 @@ const COMMAND_LOCK: &str = "/run/cman_tool.lock";
 const FILES_LOCK: &str = "/run/cman_tool.files.lock";
 
 pub(crate) fn run(options: &Options, out: &mut impl Write) -> Result<u8> {
+    stand_in::refuse("the node's files and units")?;
     let mut held = None;
     let reply = serve(options, &mut held).map_err(|error| format!("{error:#}"));
     writeln!(out, "\n{REPLY}{}", serde_json::to_string(&reply)?)?;

@@ -12,6 +12,7 @@ use cluster_admin::live::check_links;
 use cluster_cli::Output;
 use cluster_cli::local_time;
 use cluster_rt::exit;
+use cluster_rt::stand_in;
 use cmand_client::Reply;
 use cmand_client::Request;
 use cmand_client::Status;
@@ -175,6 +176,7 @@ pub(crate) fn links(options: &Options) -> Result<u8> {
 }
 
 pub(crate) fn keygen(options: &Options, path: &Path) -> Result<u8> {
+    stand_in::protect(path)?;
     crate::keygen::write(path)?;
     show(options, &Created { path }, |out, _| {
         let advice = "copy it to every node, readable by root only";
@@ -205,6 +207,19 @@ pub(crate) fn leave(options: &Options, arguments: &Leave) -> Result<u8> {
         return Ok(crate::wait::until_gone(options, arguments.limit));
     }
     Ok(exit::OK)
+}
+
+pub(crate) fn votes(options: &Options, node: Option<&str>, votes: u32) -> Result<u8> {
+    with_write_back(options, || expected::give(options, node, votes))?;
+    show_votes(options)
+}
+
+/// Runs a change, and writes it into corosync's files. Those never describe a stand-in.
+fn with_write_back(options: &Options, change: impl FnOnce() -> Result<()>) -> Result<()> {
+    if stand_in::directory().is_some() {
+        return change();
+    }
+    crate::corosync::with_write_back(options, change)
 }
 
 pub(crate) fn show_votes(options: &Options) -> Result<u8> {
@@ -290,12 +305,14 @@ pub(crate) fn check(options: &Options, file: &Path, node: Option<&str>) -> Resul
 }
 
 pub(crate) fn diff(options: &Options, file: &Path) -> Result<u8> {
+    stand_in::protect(file)?;
     let differences = push::diff(&expected::present(options)?, file)?;
     show(options, &differences, push::render)?;
     Ok(ok_or(differences.can_be_pushed(), exit::NO))
 }
 
 pub(crate) fn push(options: &Options, file: &Path, force: Force) -> Result<u8> {
+    stand_in::protect(file)?;
     let status = cmand::status(options)?;
     let text = push::checked(file, Some(&status.name))?;
     if let Some(view) = crate::agent::facts::running(options)? {
@@ -310,7 +327,7 @@ pub(crate) fn push(options: &Options, file: &Path, force: Force) -> Result<u8> {
             check_links(session, [&old, &new], &[(status.node.0, &view)], needs_all)
         })?;
     }
-    crate::corosync::with_write_back(options, || execute(options, &Request::PushConfig { text }))?;
+    with_write_back(options, || execute(options, &Request::PushConfig { text }))?;
     let config_version = cmand::status(options)?.config_version;
     show(options, &Pushed { config_version }, |out, _| {
         let state = "is active on this node; all members voted for it";
@@ -319,6 +336,7 @@ pub(crate) fn push(options: &Options, file: &Path, force: Force) -> Result<u8> {
 }
 
 pub(crate) fn import(options: &Options, arguments: &Import) -> Result<u8> {
+    stand_in::protect(&arguments.file)?;
     let imported = cluster_import::run(cluster_import::Inputs {
         corosync: arguments.file.as_path(),
         cib: arguments.cib.as_deref(),
@@ -326,6 +344,7 @@ pub(crate) fn import(options: &Options, arguments: &Import) -> Result<u8> {
         sbd: arguments.sbd.as_deref(),
     })?;
     if let Some(output) = &arguments.output {
+        stand_in::protect(output)?;
         cluster_import::save(output, &imported.toml)?;
     }
     show(options, &imported, |out, _| {
@@ -348,6 +367,7 @@ pub(crate) fn import(options: &Options, arguments: &Import) -> Result<u8> {
 }
 
 pub(crate) fn report(options: &Options, arguments: &Report) -> Result<u8> {
+    stand_in::refuse("the node's logs and state")?;
     let config = &arguments.config;
     let others = arguments.all.then(|| report::other_nodes(config));
     let request = report::Request {

@@ -26,6 +26,7 @@ use cluster_rt::events::Event;
 use cluster_rt::events::Kind;
 use cluster_rt::events::Record;
 use cluster_rt::exit;
+use cluster_rt::stand_in;
 
 use crate::cmand;
 use crate::options::Options;
@@ -60,6 +61,7 @@ pub(crate) fn run(
     options: &Options,
     Arguments { directory, test }: &Arguments,
 ) -> anyhow::Result<u8> {
+    stand_in::protect(directory)?;
     ensure!(
         !nix::unistd::geteuid().is_root(),
         "hooks must not run as root; use `systemctl start cman-hooks`"

@@ -32,7 +32,6 @@ mod select;
 mod services;
 mod ssh;
 mod timeline;
-#[cfg(feature = "top")]
 mod top;
 mod wait;
 mod what_if;
@@ -135,7 +134,6 @@ enum Command {
     /// Show the steps of the last node failure, with their durations
     Timeline,
     /// Show a live view of nodes, health, fencing, lockspaces and blockers
-    #[cfg(feature = "top")]
     Top,
     /// Run the hook programs for each new event; cman-hooks.service does this
     Hooks(hooks::Arguments),
@@ -351,31 +349,7 @@ fn main() -> ExitCode {
     cluster_cli::main(GONE, run)
 }
 
-impl Command {
-    /// Whether it uses nothing of the node but the sockets beside `--socket`, and named files.
-    fn works_on_stand_in(&self) -> bool {
-        matches!(
-            self,
-            Self::Status
-                | Self::Nodes { .. }
-                | Self::Links
-                | Self::Wait { .. }
-                | Self::Timeline
-                | Self::Dump
-                | Self::Groups { .. }
-                | Self::Version { reload: None, .. }
-                | Self::Quorum(QuorumCommand::WhatIf)
-                | Self::Config(ConfigCommand::Check { .. })
-                | Self::Schema { .. }
-                | Self::Completions { .. }
-        )
-    }
-}
-
 fn run(CommandLine { options, command }: &CommandLine) -> anyhow::Result<u8> {
-    if !command.works_on_stand_in() {
-        stand_in::refuse()?;
-    }
     let out = &mut Output::lock();
     match command {
         Command::Init(arguments) => arguments.run(options, admin::init::run),
@@ -395,7 +369,6 @@ fn run(CommandLine { options, command }: &CommandLine) -> anyhow::Result<u8> {
         Command::Health(arguments) => health::run(options, arguments),
         Command::Events { follow } => events::run(options, *follow, out),
         Command::Timeline => timeline::run(options),
-        #[cfg(feature = "top")]
         Command::Top => top::run(&options.socket, options.timeout, options.json),
         Command::Hooks(arguments) => hooks::run(options, arguments),
         Command::Nodes {
@@ -411,12 +384,7 @@ fn run(CommandLine { options, command }: &CommandLine) -> anyhow::Result<u8> {
             expected::expect(options, votes.or(*option).unwrap_or_default())?;
             commands::show_votes(options)
         }
-        Command::Votes { votes, node } => {
-            corosync::with_write_back(options, || {
-                expected::give(options, node.as_deref(), *votes)
-            })?;
-            commands::show_votes(options)
-        }
+        Command::Votes { votes, node } => commands::votes(options, node.as_deref(), *votes),
         Command::Wait { quorate, limit } => wait::until_member(options, *quorate, *limit),
         Command::Kill { nodes } => kill::kill(options, nodes),
         Command::Version { reload: None, .. } => commands::version(options),
@@ -439,7 +407,10 @@ fn run(CommandLine { options, command }: &CommandLine) -> anyhow::Result<u8> {
         }
         Command::Import(arguments) => commands::import(options, arguments),
         Command::Migrate(arguments) => migrate::run(arguments, out).map(|()| exit::OK),
-        Command::Corosync(command) => corosync::run(options, command),
+        Command::Corosync(command) => {
+            stand_in::refuse("corosync's files")?;
+            corosync::run(options, command)
+        }
         Command::Report(arguments) => commands::report(options, arguments),
         Command::Dump => commands::dump(options),
         Command::Schema { command } => {

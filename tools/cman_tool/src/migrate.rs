@@ -13,6 +13,7 @@ use anyhow::Result;
 use anyhow::ensure;
 use clap::Args;
 use cluster_rt::files;
+use cluster_rt::stand_in;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Layout;
@@ -51,6 +52,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
+    stand_in::refuse("the node's files and units")?;
     ensure!(nix::unistd::geteuid().is_root(), "run this command as root");
     let stored = Path::new(config::PATH)
         .exists()

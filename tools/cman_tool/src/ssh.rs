@@ -26,6 +26,7 @@ use cluster_admin::Machines;
 use cluster_admin::request::REPLY;
 use cluster_admin::request::Request;
 use cluster_cli::one_line;
+use cluster_rt::stand_in;
 use cmand_config as config;
 use serde_json::Value;
 use witness_core::Enrolment;
@@ -49,6 +50,9 @@ const SSH_FAILED: i32 = 255;
 
 /// Stays below sshd's default of ten unauthenticated connections, if a jump host is shared.
 const PARALLEL: usize = 8;
+
+/// What the stand-in of `conclave-local` lacks.
+const MACHINES: &str = "the cluster's machines";
 
 pub(crate) struct Ssh<'a> {
     options: &'a Options,
@@ -106,6 +110,7 @@ impl<'a> Ssh<'a> {
 
     /// Runs plain words as root.
     fn as_root(&self, host: &Host, words: &str) -> Result<Command> {
+        stand_in::refuse(MACHINES)?;
         // The login shell need not be a Bourne shell.
         let line = format!(
             "sh -c 'PATH=$PATH:/usr/local/sbin:/usr/sbin; \
@@ -115,6 +120,7 @@ impl<'a> Ssh<'a> {
     }
 
     fn agent(&self, host: &Host) -> Result<Command> {
+        stand_in::refuse(MACHINES)?;
         let is_local = !config::host_name::best_matches(&[&host.name], &host_name()).is_empty();
         if !is_local || !nix::unistd::geteuid().is_root() {
             return self.as_root(host, "cman_tool agent");
@@ -127,6 +133,7 @@ impl<'a> Ssh<'a> {
 
 impl Machines for Ssh<'_> {
     fn home(&self) -> Result<(String, String)> {
+        stand_in::refuse(MACHINES)?;
         let text = match crate::expected::present(self.options) {
             Ok(text) => text,
             Err(_) => config::load_text(config::PATH.as_ref())?.1,

@@ -19,6 +19,7 @@ use anyhow::bail;
 use anyhow::ensure;
 use cluster_rt::files;
 use cluster_rt::key;
+use cluster_rt::stand_in;
 use cmand_client::Request;
 use cmand_config as config;
 use cmand_config::Config;
@@ -77,13 +78,17 @@ pub(crate) struct Edited {
 pub(crate) fn run(options: &Options, command: &Command) -> Result<Edited> {
     let (Command::Add { target, .. } | Command::Remove(target)) = command;
     let text = match &target.file {
-        Some(file) => load(file)?,
+        Some(file) => {
+            stand_in::protect(file)?;
+            load(file)?
+        }
         None => crate::expected::present(options)?,
     };
     let mut edit = Edit::of(&text).map_err(anyhow::Error::msg)?;
     let mut superseded = Vec::new();
     if let Command::Add { address, port, .. } = command {
         let cluster = with_any_witness(&text)?.cluster;
+        stand_in::protect(&cluster.key_file)?;
         let enrolment = read_token(&cluster.name)?;
         // The daemons never use a name server, so the file gets the IP address.
         let found = (address.as_str(), *port)

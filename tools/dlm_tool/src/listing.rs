@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use anyhow::bail;
+use cluster_rt::stand_in;
 use dlm_waits::debugfs;
 
 use crate::Common;
@@ -93,6 +94,7 @@ fn listing(common: &Common, name: &str, kind: &str) -> anyhow::Result<(PathBuf, 
         // No lockspace has such a name, and files elsewhere are not meant.
         return no_lockspace(name);
     }
+    stand_in::protect(&common.debugfs)?;
     let path = common.debugfs.join(format!("{name}{kind}"));
     match std::fs::read(&path) {
         Ok(bytes) => Ok((path, bytes)),

@@ -286,23 +286,7 @@ fn main() -> ExitCode {
     cluster_cli::main_with_usage_statuses(GONE, &[("lock", lock::USAGE)], run)
 }
 
-impl Command {
-    fn works_on_stand_in(&self) -> bool {
-        matches!(
-            self,
-            Self::Join(_)
-                | Self::Leave { .. }
-                | Self::Lock(_)
-                | Self::Schema { .. }
-                | Self::Completions { .. }
-        )
-    }
-}
-
 fn run(options: &Options) -> anyhow::Result<u8> {
-    if !options.command.works_on_stand_in() {
-        stand_in::refuse()?;
-    }
     let out = &mut Output::lock();
     let common = &options.common;
     match &options.command {
@@ -431,6 +415,8 @@ fn no_lockspace<T>(name: &str) -> anyhow::Result<T> {
 }
 
 fn status(out: &mut impl Write, common: &Common) -> anyhow::Result<()> {
+    // Without the daemon, the module would answer instead.
+    stand_in::protect(&common.socket)?;
     let peers = peers();
     let status = match (common.ask(&Request::Status), steered_otherwise()) {
         (Ok(Reply::Status(status)), _) => status,

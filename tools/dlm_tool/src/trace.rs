@@ -14,6 +14,7 @@ use clap::Args;
 use cluster_bpf::LockTrace;
 use cluster_cli::json;
 use cluster_cli::tell;
+use cluster_rt::stand_in;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SfdFlags;
@@ -43,6 +44,7 @@ pub(crate) struct Trace {
 
 /// Traces a lockspace and prints the result.
 pub(crate) fn run(out: &mut impl Write, how: &Trace, is_json: bool) -> anyhow::Result<()> {
+    stand_in::refuse("the kernel's lockspaces")?;
     let Trace { name, seconds, top } = how;
     let path = Path::new(LOCKSPACES).join(name).join("id");
     let Ok(id) = std::fs::read_to_string(&path) else {

@@ -34,7 +34,7 @@ fn main() -> ExitCode {
         "conclave-exporter",
         false,
         async |_, mut signals, manager| {
-            stand_in::refuse().map_err(|error| (exit::FAILED, error.into()))?;
+            stand_in::protect(&args.socket).map_err(|error| (exit::FAILED, error.into()))?;
             let failure = |error| {
                 let text = format!("cannot listen on {}: {error}; check --listen", args.listen);
                 (exit::FAILED, text.into())

@@ -9,6 +9,7 @@ use std::time::Instant;
 use anyhow::bail;
 use clap::builder::RangedI64ValueParser;
 use cluster_cli::tell;
+use cluster_rt::stand_in;
 use fenced_client::Wait;
 
 use crate::Options;
@@ -52,6 +53,8 @@ pub(crate) fn join(options: &Options, limits: &Limits) -> anyhow::Result<()> {
         members,
         wait,
     } = limits;
+    // Waiting would not end this refusal.
+    stand_in::protect(&options.socket)?;
     if !is_in_time(*start, || Ok(status(options).is_ok()))? {
         // Says why.
         status(options)?;

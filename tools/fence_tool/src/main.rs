@@ -33,7 +33,6 @@ use cluster_cli::schema;
 use cluster_cli::tell;
 use cluster_cli::troubles;
 use cluster_rt::exit;
-use cluster_rt::stand_in;
 use fenced_client::CallError;
 use fenced_client::Plan;
 use fenced_client::PlannedMethod;
@@ -212,12 +211,6 @@ fn main() -> ExitCode {
 
 /// Carries out the command and returns the exit status.
 fn run(options: &Options) -> anyhow::Result<u8> {
-    if !matches!(
-        options.command,
-        Command::Schema { .. } | Command::Completions { .. }
-    ) {
-        stand_in::refuse()?;
-    }
     let out = &mut Output::lock();
     let yes = |is_yes| if is_yes { exit::OK } else { exit::NO };
     match &options.command {

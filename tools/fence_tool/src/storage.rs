@@ -13,6 +13,7 @@ use anyhow::ensure;
 use clap::Subcommand;
 use cluster_cli::one_line;
 use cluster_cli::tell;
+use cluster_rt::stand_in;
 use cmand_client::BootId;
 use cmand_client::NodeId;
 use fenced_client::CallError;
@@ -67,6 +68,7 @@ fn ask(options: &Options) -> Result<Storage> {
 }
 
 fn release(options: &Options, device: &Path, config: &Path, is_confirmed: bool) -> Result<()> {
+    stand_in::protect(config)?;
     let (config, device) = (cmand_config::load(config)?, std::path::absolute(device)?);
     let (node, cluster) = (
         NodeId(config.local_node(None)?.id),

@@ -162,15 +162,45 @@ fn a_command_under_dlm_tool_lock_can_be_failed_by_its_own_id() {
 }
 
 #[test]
-fn every_tool_uses_the_stand_in_or_refuses() {
+fn no_tool_reaches_the_nodes_own_cluster() {
     let stand_in = StandIn::start();
     assert!(stand_in.sh("cman_tool nodes").exits(0).contains("peer"));
     stand_in.sh("cman_tool status && cman_tool groups").exits(0);
-    let refused = "cman_tool health,cman_tool kill -n peer,dlm_tool ls,fence_tool ls,\
-                   fence_conclave -o list,conclave-exporter --listen 127.0.0.1:0";
-    for command in refused.split(',') {
+    // None of these would change the node if it were not refused.
+    for command in [
+        "cman_tool import",
+        "cman_tool config diff",
+        "cman_tool verify --no-hooks",
+        "dlm_tool ls",
+        "dlm_tool status",
+        "dlm_tool lockdump apps",
+        "fence_tool ls",
+        "fence_tool join",
+        "fence_tool watchdog status",
+        "fence_conclave -o list",
+        "conclave-exporter --listen 127.0.0.1:0",
+    ] {
         let said = stand_in.sh(command).exits(1);
         assert!(said.contains("unset CONCLAVE_LOCAL"), "{command}: {said}");
+    }
+}
+
+#[test]
+fn commands_work_on_named_files_and_sockets() {
+    let stand_in = StandIn::start();
+    let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    for command in [
+        "cman_tool keygen new.key",
+        "cman_tool init a n1=192.0.2.1 n2=192.0.2.2 n3=192.0.2.3 --watchdog --output out",
+        "cman_tool config diff cluster.toml",
+        "cman_tool --socket $CONCLAVE_LOCAL/cmand.sock events",
+        "cman_tool --socket $CONCLAVE_LOCAL/cmand.sock health | grep ^CLUSTER",
+        "truncate -s 8M disk && fence_tool disk create disk n1 n2 && fence_tool disk list disk",
+        "dlm_tool --socket $CONCLAVE_LOCAL/dlm_controld.sock dump_config",
+        &format!("cman_tool import {tools}/import/fixtures/pcs-knet.conf | grep name"),
+        &format!("dlm_tool --debugfs {tools}/dlm_tool/fixtures lockdump web"),
+    ] {
+        stand_in.sh(command).exits(0);
     }
 }
 

@@ -16,6 +16,13 @@ const LINE_LIMIT: usize = 4096;
 /// Values of switches, as agents read them.
 const SWITCHES: [&str; 4] = ["yes", "on", "true", "false"];
 
+/// The opening and closing quotes of shells and word processors. Agents remove only `"`.
+const OTHER_QUOTES: [(char, char); 3] = [
+    ('\'', '\''),
+    ('\u{2018}', '\u{2019}'),
+    ('\u{201c}', '\u{201d}'),
+];
+
 #[derive(Clone, PartialEq, Eq)]
 struct Value {
     text: String,
@@ -59,6 +66,27 @@ pub fn is_secret(name: &str) -> bool {
 pub(super) fn is_one_option(name: &str, value: &str) -> bool {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     !name.is_empty() && name.chars().all(is_legal) && !value.contains(['\n', '\r', '\0'])
+}
+
+/// Why a value in a secrets file may include more than its author meant.
+fn doubt(text: &str) -> Option<&'static str> {
+    let trimmed = text.trim();
+    let inside = |open, close| trimmed.strip_prefix(open)?.strip_suffix(close);
+    let is_double_quoted = inside('"', '"').is_some_and(|inner| !inner.contains('"'));
+    let starts_comment = |word: &str| word.starts_with(['#', ';']) || word.starts_with("//");
+    let has_comment = text.split(char::is_whitespace).skip(1).any(starts_comment);
+    let has_other_quotes = OTHER_QUOTES
+        .into_iter()
+        .any(|(open, close)| inside(open, close).is_some());
+    if has_comment && !is_double_quoted {
+        Some("seems to end in a comment, which is part of the value; move it to a line of its own")
+    } else if has_other_quotes {
+        Some("has quotes that agents take as part of the value; use plain double quotes or none")
+    } else if trimmed != text {
+        Some("has a space around its value, which agents may keep; remove it if it is not meant")
+    } else {
+        None
+    }
 }
 
 impl Options {
@@ -122,22 +150,24 @@ impl Options {
         Ok(())
     }
 
-    /// The first line of a secrets file that may not mean what it says, and why.
+    /// The first line of a secrets file that has only a password with base64 padding, such as
+    /// `c2VjcmV0==`. It parses as an option, but no agent could log in with it.
     #[must_use]
-    pub fn ambiguity(&self) -> Option<(usize, &'static str)> {
-        let found = self.values.values().filter_map(|Value { text, line, .. }| {
-            let reason = if !text.is_empty() && text.trim_matches('=').is_empty() {
-                "looks like a bare password; write password=VALUE"
-            } else if text.trim() != text {
-                "has a space around its value; remove it, or put the value in double quotes"
-            } else if text.len() > 1 && text.starts_with('\'') && text.ends_with('\'') {
-                "has single quotes, which agents keep; use double quotes or none"
-            } else {
-                return None;
-            };
-            Some(((*line)?, reason))
-        });
-        found.min()
+    pub fn bare_password_line(&self) -> Option<usize> {
+        let is_padding = |text: &str| !text.is_empty() && text.chars().all(|c| c == '=');
+        let values = self.values.values();
+        let bare = values.filter(|value| is_padding(&value.text));
+        bare.filter_map(|value| value.line).min()
+    }
+
+    /// The lines of a secrets file whose value may not be what its author meant, each with the
+    /// reason. A password can have any of these forms, so the value is used as it is.
+    #[must_use]
+    pub fn doubtful_lines(&self) -> BTreeMap<usize, &'static str> {
+        let values = self.values.values();
+        values
+            .filter_map(|value| value.line.zip(doubt(&value.text)))
+            .collect()
     }
 
     /// The line of an option that is from a secrets file.
@@ -355,18 +385,36 @@ mod tests {
 
     #[test]
     fn a_secrets_file_is_read_as_typed_or_questioned() {
-        let read = |text| {
+        let read = |text: &str| {
             let mut options = Options::default();
             options.add_secret_lines(text).unwrap();
             options
         };
         for text in ["\u{feff}password=x y", "  # note\n\tpassword = x y \r\n"] {
             assert_eq!(read(text).lines(), "password=x y\n");
-            assert_eq!(read(text).ambiguity(), None);
+            assert!(read(text).doubtful_lines().is_empty());
         }
-        for text in ["\nc2VjcmV0==", "\npassword= x", "\npassword='x'"] {
-            assert_eq!(read(text).ambiguity().unwrap().0, 2);
+        for value in ["x#y", "#x", "\"x # y\"", "http://x", "it's", "eA=="] {
+            let options = read(&format!("password={value}"));
+            assert!(options.doubtful_lines().is_empty(), "{value}");
+            assert_eq!(options.bare_password_line(), None, "{value}");
         }
+        for (value, reason) in [
+            ("x # rack 4", "comment"),
+            ("x\t#rack", "comment"),
+            ("x ; rack 4", "comment"),
+            ("\"x\" # rack \"4\"", "comment"),
+            (" x", "space"),
+            ("x ", "space"),
+            ("'x'", "quotes"),
+            ("\u{201c}x\u{201d}", "quotes"),
+        ] {
+            let line = format!("password={value}\n");
+            let options = read(&format!("\n{line}"));
+            assert!(options.doubtful_lines()[&2].contains(reason), "{value}");
+            assert_eq!(options.lines(), line);
+        }
+        assert_eq!(read("\nc2VjcmV0==").bare_password_line(), Some(2));
         let mut bare = read("hunter=22\nusername=ada");
         bare.hide_names(|name| name == "username");
         assert_eq!(bare.scrub("username: hunter=22"), "username: ***=***");

@@ -19,6 +19,7 @@ use cmand_config::Config;
 use cmand_config::Edit;
 use fence_device::describe;
 
+use super::secrets::are_equivalent;
 use crate::Host;
 use crate::Progress;
 use crate::Session;
@@ -176,9 +177,9 @@ fn copy_secrets(
     let (name, facts) = (machine.name(), machine.facts()?);
     let mut files = compare(session, machine, secrets.to_vec())?;
     if facts.file.is_some() {
-        let is_changed = |it: &File| {
-            it.path == Path::new(draft::SECRETS)
-                && it.replaces.as_ref().is_some_and(|old| *old != it.content)
+        let is_changed = |file: &File| {
+            let differs = |old: &NewKey| !are_equivalent(&old.0, &file.content.0);
+            file.path == Path::new(draft::SECRETS) && file.replaces.as_ref().is_some_and(differs)
         };
         ensure!(
             !files.iter().any(is_changed),

@@ -17,22 +17,41 @@ use crate::request::File;
 use crate::request::Request;
 use crate::verify::survey::Survey;
 
-/// Refuses a secrets file that an agent might not read as it is meant. No error quotes it.
-pub fn check(text: &str) -> Result<()> {
-    let mut options = Options::default();
-    options.add_secret_lines(text)?;
-    if let Some((line, reason)) = options.ambiguity() {
-        bail!("line {line} {reason}");
+/// Refuses a secrets file that cannot work, and warns of lines that may not mean what they seem to.
+/// No message quotes the file.
+pub fn check(session: Session<'_>, text: &str) -> Result<()> {
+    let options = parse(text.as_bytes())?;
+    if let Some(line) = options.bare_password_line() {
+        bail!("line {line} looks like a bare password; write password=VALUE");
     }
-    ensure!(
-        options.names().next().is_some(),
-        "there is no line such as password=VALUE"
-    );
+    for (line, reason) in options.doubtful_lines() {
+        session.warn(&format!("line {line} of the secrets file {reason}"));
+    }
+    if options.names().next().is_none() {
+        session.warn("the secrets file has no line such as password=VALUE");
+    }
     Ok(())
+}
+
+/// Whether two secrets files give an agent the same input, whatever their comments and layout.
+pub(super) fn are_equivalent(one: &[u8], other: &[u8]) -> bool {
+    match (parse(one), parse(other)) {
+        (Ok(one), Ok(other)) => one.lines() == other.lines(),
+        _ => one == other,
+    }
+}
+
+fn parse(file: &[u8]) -> Result<Options> {
+    let mut options = Options::default();
+    options.add_secret_lines(str::from_utf8(file)?)?;
+    Ok(options)
 }
 
 /// Replaces a device's `options_file`. The device may be omitted if there is only one such file.
 pub fn run(session: Session<'_>, device: Option<&str>, text: &str) -> Result<Progress> {
+    // A failed command before a pipe must not erase the passwords.
+    let has_secrets = parse(text.as_bytes())?.has_secrets();
+    ensure!(has_secrets, "there are no secrets to install");
     let (cluster, _locks) = Cluster::lock(session)?;
     cluster.check_latest()?;
     let devices = cluster

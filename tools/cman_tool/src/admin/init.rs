@@ -9,6 +9,7 @@ use cluster_admin::Session;
 use cluster_admin::draft::SECRETS;
 use cluster_admin::procedures::init;
 use cluster_admin::request::File;
+use cluster_rt::stand_in;
 use cmand_config as config;
 
 use crate::agent::files;
@@ -16,11 +17,12 @@ use crate::agent::files;
 pub(crate) fn run(session: Session<'_>, arguments: &init::Arguments) -> Result<Progress> {
     let mut secrets = files::fetch(&arguments.settings.named_files())?;
     if let Some(path) = &arguments.settings.secrets {
-        secrets.push(File::private(SECRETS, super::secrets::read(path)?));
+        secrets.push(File::private(SECRETS, super::secrets::read(session, path)?));
     }
     let Some(directory) = &arguments.output else {
         return init::run(session, arguments, &secrets);
     };
+    stand_in::protect(directory)?;
     let text = arguments.offline(session, cluster_rt::guest::is_this_machine())?;
     write_folder(session, directory, text, secrets)
 }

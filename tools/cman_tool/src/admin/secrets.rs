@@ -28,11 +28,11 @@ pub(crate) fn run(
     session: Session<'_>,
     Arguments { file, device }: &Arguments,
 ) -> Result<Progress> {
-    secrets::run(session, device.as_deref(), &read(file)?)
+    secrets::run(session, device.as_deref(), &read(session, file)?)
 }
 
 /// The errors omit the path, in case a password was typed in its place.
-pub(super) fn read(path: &Path) -> Result<String> {
+pub(super) fn read(session: Session<'_>, path: &Path) -> Result<String> {
     let mut bytes = Vec::new();
     let read = match path == "-" {
         true => std::io::stdin().take(BYTES_MAX + 1).read_to_end(&mut bytes),
@@ -49,6 +49,6 @@ pub(super) fn read(path: &Path) -> Result<String> {
         .ok()
         .filter(|it| !it.contains('\0'))
         .context("save the secrets file as UTF-8")?;
-    secrets::check(&text).context("in the secrets file")?;
+    secrets::check(session, &text).context("in the secrets file")?;
     Ok(text)
 }

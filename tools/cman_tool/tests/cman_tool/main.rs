@@ -8,5 +8,6 @@ mod candidates;
 mod check;
 mod json;
 mod report;
+mod secrets;
 mod silent;
 mod usage;

@@ -23,6 +23,9 @@ use crate::pushes::Step;
 /// Where the agent's secrets are on every node.
 pub const SECRETS: &str = "/etc/cluster/fence.options";
 
+/// The `config_version` of a new cluster.
+pub(crate) const FIRST_VERSION: u32 = 1;
+
 /// As corosync's default. It outlasts the failover of a bond, and most firmware stalls.
 const DETECTION_MS: u32 = 3000;
 
@@ -159,7 +162,7 @@ impl Settings {
         check_pairs(&self.each)?;
         let mut text = format!(
             "# See cluster.toml(5). Change this file with `cman_tool config edit`.\n\n\
-             [cluster]\nname = {}\nconfig_version = 1\n{}",
+             [cluster]\nname = {}\nconfig_version = {FIRST_VERSION}\n{}",
             quoted(name),
             self.detection(nodes)
         );

@@ -99,14 +99,6 @@ impl Edit {
         }
     }
 
-    /// Whether the text has a `config_version`.
-    #[must_use]
-    pub fn has_version(&self) -> bool {
-        self.document
-            .get("cluster")
-            .is_some_and(|it| it.get("config_version").is_some())
-    }
-
     /// Sets `config_version`. The text of an edit has the next one.
     pub fn follow_version(&mut self, version: u32) {
         if let Some(cluster) = self.section("cluster") {

@@ -13,6 +13,7 @@ use crate::Progress;
 use crate::Session;
 use crate::cluster::Cluster;
 use crate::cluster::Machine;
+use crate::draft::FIRST_VERSION;
 use crate::identity::check_host_name;
 use crate::live::check_links;
 use crate::plan::Plan;
@@ -42,16 +43,8 @@ pub fn run(session: Session<'_>, text: &str) -> Result<Progress> {
     if summary.is_empty() {
         summary += "comments";
     }
-    let (base, active) = (new.cluster.config_version, old.cluster.config_version);
-    if is_changed && base < active {
-        ensure!(
-            Edit::of(text).is_ok_and(|it| !it.has_version()),
-            "the file has config_version {base}, so it would undo the changes up to version \
-             {active}; edit the current file"
-        );
-        session.question(&format!(
-            "the file has no config_version, so it may undo other changes. It changes: {summary}"
-        ))?;
+    if is_changed {
+        check_version(session, old, &new, &summary)?;
     }
     let mut plan = Plan::new(session);
     plan.notes = notes(old, &new);
@@ -81,6 +74,30 @@ pub fn run(session: Session<'_>, text: &str) -> Result<Progress> {
         plan.send(format!("push the changes: {summary}"), &[member], request);
     }
     plan.apply()
+}
+
+/// Guards the changes that were made since the file's `config_version`.
+///
+/// A copy of a later version is a snapshot, and its script may rely on the refusal to notice
+/// another administrator's change. The file of `init`, or one without a version, is typically kept
+/// as the master copy and applied many times, so its version says nothing about its age.
+fn check_version(session: Session<'_>, old: &Config, new: &Config, summary: &str) -> Result<()> {
+    let base = new.cluster.config_version;
+    let active = old.cluster.config_version;
+    if base >= active {
+        return Ok(());
+    }
+    let is_master_copy = base <= FIRST_VERSION;
+    if is_master_copy {
+        return session.question(&format!(
+            "the file is not based on the current config_version {active}, so it may undo other \
+             changes. It changes: {summary}"
+        ));
+    }
+    session.refuse(&format!(
+        "the file has config_version {base}, so it would undo the changes up to version {active}. \
+         It changes: {summary}. Edit the current file, or remove that key from a file that you keep"
+    ))
 }
 
 /// Checks new names and addresses. In a stopped cluster, no daemon votes on them.

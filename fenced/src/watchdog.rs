@@ -128,7 +128,7 @@ impl Watchdog {
 
     async fn check(&self, cmand: &Path, node: NodeId, name: String) -> Result<(), String> {
         let (lease, claim) = query(cmand, node, None, false).await?;
-        if !armed(lease).is_some_and(|it| it.follows(self.config.armed(&name))) {
+        if !armed(lease).is_some_and(|armed| self.config.is_in_effect(&name, armed)) {
             return Err(format!(
                 "{name} is not known to have armed its watchdog with the configured settings; see \
                  `cman_tool status`"

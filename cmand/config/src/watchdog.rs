@@ -15,6 +15,7 @@ use super::Config;
 use super::reader::At;
 use super::reader::Mistakes;
 use super::reader::Section;
+use super::reader::within;
 
 const DEVICE: &str = "/dev/watchdog";
 
@@ -31,7 +32,7 @@ const DRIFT_PERCENT_MAX: u8 = 50;
 const SMALL_CLUSTER: usize = 8;
 
 /// The settings of section `[watchdog]`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 pub struct Watchdog {
     /// The watchdog device of every node.
     pub device: PathBuf,
@@ -45,6 +46,30 @@ pub struct Watchdog {
     pub disks: Vec<Disk>,
     /// How long the fencing node waits for the disks to take a pill, and to show it again.
     pub disk_timeout: Duration,
+    /// The shorter lease that releases before 0.4.0 arm, if the file leaves `lease_ms` to a default
+    /// in which the releases differ.
+    pub former_lease_ms: Option<u32>,
+}
+
+/// Compares the settings. `former_lease_ms` is not one: it can follow from a change of votes.
+impl PartialEq for Watchdog {
+    fn eq(&self, other: &Self) -> bool {
+        let Self {
+            device,
+            identity,
+            terms,
+            allow_guest,
+            disks,
+            disk_timeout,
+            former_lease_ms: _,
+        } = self;
+        *device == other.device
+            && *identity == other.identity
+            && *terms == other.terms
+            && *allow_guest == other.allow_guest
+            && *disks == other.disks
+            && *disk_timeout == other.disk_timeout
+    }
 }
 
 impl Watchdog {
@@ -80,6 +105,17 @@ impl Watchdog {
             terms: self.terms,
             disks: (!uuids.is_empty()).then_some(digest),
         }
+    }
+
+    /// Whether the node with this name has armed with these settings, as its release reads them.
+    /// Either default lease is safe, because fencing waits for the lease that a node announces.
+    #[must_use]
+    pub fn is_in_effect(&self, node: &str, announced: Armed) -> bool {
+        let mut expected = self.armed(node);
+        if self.former_lease_ms == Some(announced.terms.lease_ms) {
+            expected.terms.lease_ms = announced.terms.lease_ms;
+        }
+        announced.follows(expected)
     }
 
     /// Why a node that has armed with these settings cannot run under a configuration.
@@ -128,15 +164,22 @@ pub(super) fn read(
     }
     let allow_guest = section.optional::<bool>("allow_guest", mistakes);
     let disks = disks(&mut section, mistakes);
+    let default_lease_ms = |is_outranked| tie_ms(config, is_outranked).max(Terms::DEFAULT.lease_ms);
     // Any half can be outranked by a node with groupd. Disks extend the lease meanwhile.
-    let tie_ms = tie_ms(config, disks.is_empty() || config.has_priorities());
+    let default_ms = default_lease_ms(disks.is_empty() || config.has_priorities());
+    let former_default_ms = default_lease_ms(config.has_priorities());
+    let defaults_differ = former_default_ms != default_ms;
+    let lease = section.optional::<i64>("lease_ms", mistakes);
+    let leases = LEASE_MS_MIN..=TIME_MS_MAX;
+    let lease_ms = lease.and_then(|lease| within("lease_ms", &lease, leases, mistakes));
     let watchdog = Watchdog {
         device: device.map_or_else(|| DEVICE.into(), |it| absolute("device", it, mistakes)),
         identity: identity.map(|it| it.value),
-        terms: terms(&mut section, tie_ms, mistakes),
+        terms: terms(&mut section, lease_ms.unwrap_or(default_ms), mistakes),
         allow_guest: allow_guest.is_some_and(|it| it.value),
         disks,
         disk_timeout: disk_timeout(&mut section, mistakes),
+        former_lease_ms: (lease_ms.is_none() && defaults_differ).then_some(former_default_ms),
     };
     if let Some(message) = watchdog.conflict(config) {
         mistakes.add(&section.at, message);
@@ -145,19 +188,18 @@ pub(super) fn read(
     watchdog
 }
 
-fn terms(section: &mut Section<'_, '_>, tie_ms: u32, mistakes: &mut Mistakes<'_>) -> Terms {
+fn terms(section: &mut Section<'_, '_>, lease_ms: u32, mistakes: &mut Mistakes<'_>) -> Terms {
     let Terms {
-        lease_ms,
+        lease_ms: _,
         timeout_ms,
         reset_ms,
         drift_percent,
     } = Terms::DEFAULT;
     let mut number = |key, limits, default| section.number(key, limits, default, mistakes);
-    let leases = LEASE_MS_MIN..=TIME_MS_MAX;
     let drifts = u32::from(drift_percent)..=DRIFT_PERCENT_MAX.into();
     let drift_percent = number("drift_percent", drifts, drift_percent.into());
     Terms {
-        lease_ms: number("lease_ms", leases, lease_ms.max(tie_ms)),
+        lease_ms,
         timeout_ms: number("timeout_s", 1..=TIME_MS_MAX / 1000, timeout_ms / 1000) * 1000,
         reset_ms: number("reset_ms", reset_ms..=TIME_MS_MAX, reset_ms),
         drift_percent: u8::try_from(drift_percent).unwrap_or(DRIFT_PERCENT_MAX),
@@ -216,10 +258,14 @@ fn tie_ms(config: &Config, is_outranked: bool) -> u32 {
 mod tests {
     use super::*;
 
-    fn read(nodes: u32, rest: &str) -> Result<Watchdog, String> {
+    fn text(nodes: u32, rest: &str) -> String {
         let node = |id| format!("[[node]]\nid = {id}\nname = 'n{id}'\naddress = '10.0.0.{id}'\n");
         let nodes = String::from_iter((1..=nodes).map(node));
-        let text = format!("[cluster]\nname = 'a'\n{nodes}[watchdog]\n{rest}");
+        format!("[cluster]\nname = 'a'\n{nodes}[watchdog]\n{rest}")
+    }
+
+    fn read(nodes: u32, rest: &str) -> Result<Watchdog, String> {
+        let text = text(nodes, rest);
         let config = crate::parse(&text).map_err(|errors| errors[0].message.clone())?;
         Ok(config.watchdog.unwrap())
     }
@@ -239,6 +285,28 @@ mod tests {
         let wait_ms = |rest| read(3, rest).unwrap().terms.wait_ms();
         assert_eq!(wait_ms(""), 10_279);
         assert_eq!(wait_ms("lease_ms = 1000\ntimeout_s = 1"), 4_753);
+    }
+
+    #[test]
+    fn the_default_lease_of_either_release_is_in_effect() {
+        let with_witness = |rest: &str| {
+            let mut edit = crate::Edit::of(&text(3, rest)).unwrap();
+            edit.set_any_witness();
+            crate::parse(&edit.to_string()).unwrap().watchdog.unwrap()
+        };
+        let accepted = |watchdog: Watchdog| {
+            [3000, 4000, 4500, 5000].map(|lease_ms| {
+                let mut announced = watchdog.armed("n1");
+                announced.terms.lease_ms = lease_ms;
+                watchdog.is_in_effect("n1", announced)
+            })
+        };
+        let named = with_witness("lease_ms = 5000");
+        assert_eq!(with_witness(""), named);
+        assert_eq!(accepted(with_witness("")), [false, true, false, true]);
+        assert_eq!(accepted(named), [false, false, false, true]);
+        assert_eq!(with_witness(&disks("a")).former_lease_ms, None);
+        assert_eq!(read(3, "").unwrap().former_lease_ms, None);
     }
 
     #[test]

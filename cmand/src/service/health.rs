@@ -76,7 +76,7 @@ fn watchdog_warning(
             return false;
         };
         let is_current = match (known.armed, &config.watchdog) {
-            (Some(armed), Some(wanted)) => armed.follows(wanted.armed(&node.name)),
+            (Some(armed), Some(wanted)) => wanted.is_in_effect(&node.name, armed),
             (armed, wanted) => armed.is_none() && wanted.is_none(),
         };
         !is_current || id == me && is_own_stale

@@ -113,6 +113,23 @@ pub fn lockspace_problem(lockspace: &Lockspace) -> Option<(Check, &'static str)>
     })
 }
 
+/// Whether a message of the node `reporter` says that only other nodes have armed outdated watchdog
+/// settings.
+///
+/// Releases before 0.4.0 say that wrongly of every node with today's default lease. They give the
+/// warning no code of its own, but their texts can no longer change.
+#[must_use]
+pub fn blames_other_watchdogs(reporter: &str, message: &str) -> bool {
+    let Some((_, rest)) = message.split_once("a change of [watchdog] is not yet in effect on ")
+    else {
+        return false;
+    };
+    let Some((names, _)) = rest.split_once(", so fencing may fail") else {
+        return false;
+    };
+    names.split(", ").all(|name| name != reporter)
+}
+
 fn of_topic(topic: Topic, message: &str) -> Finding {
     let files = [
         Topic::ConfigFile,
@@ -258,6 +275,10 @@ impl Findings {
         for warning in &health.peers {
             let is_sender = |it: &&cmand_client::Node| it.node == warning.node && it.heard;
             if let Some(node) = cmand.nodes.iter().find(is_sender) {
+                // This node's cmand judges the watchdogs of all members itself.
+                if blames_other_watchdogs(&node.name, &warning.message) {
+                    continue;
+                }
                 let text = format!("{} reports: {}", node.name, warning.message);
                 self.0.push(Finding {
                     peer: Some(node.name.clone()),

@@ -66,6 +66,8 @@ pub(super) struct Machine {
     pub(super) lockspaces: Vec<String>,
     /// The machine that its fence device switches instead.
     pub(super) wired_to: Option<usize>,
+    /// Further errors that its checks find.
+    pub(super) errors: Vec<String>,
 }
 
 impl Machine {
@@ -308,6 +310,9 @@ impl World {
                         .about_node(&node.name),
                 );
             }
+        }
+        for error in &self.machines[at].errors {
+            problems.error(Check::OTHER_WARNING.fails(error));
         }
         Ok(Report {
             problems: problems.into_vec(),

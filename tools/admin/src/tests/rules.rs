@@ -156,12 +156,28 @@ fn a_stop_that_costs_quorum_asks_and_can_be_undone() {
 }
 
 #[test]
-fn a_stale_copy_of_the_first_file_is_refused() {
+fn the_first_file_can_be_kept_and_applied_again() {
     let mut lab = Lab::running(3, "");
-    let copy = lab.machine(1).text(PATH);
+    let kept = lab.machine(1).text(PATH);
+    lab.draft = kept;
+    lab.ok(1, "edit 3000 4000");
+    lab.answer = Some(false);
+    lab.refuses(1, "edit 3000 5000", "may undo other changes");
+    lab.answer = None;
+    let output = lab.ok(1, "edit 3000 5000");
+    assert!(output.contains("It changes: detection_ms"), "{output}");
+    assert!(lab.machine(2).text(PATH).unwrap().contains("_ms = 5000"));
+}
+
+#[test]
+fn a_stale_copy_of_a_later_file_needs_force() {
+    let mut lab = Lab::running(3, "");
     lab.ok(2, "edit 180 190");
+    let copy = lab.machine(1).text(PATH);
+    lab.ok(2, "edit 190 200");
     lab.draft = copy;
     lab.refuses(1, "edit 3000 4000", "would undo");
+    lab.ok(1, "edit 3000 4000 --force");
 }
 
 #[test]
@@ -208,6 +224,15 @@ fn secrets_are_tested_and_then_changed_on_busy_nodes() {
     lab.refuses(1, &init_line(3, ""), "config secrets");
     lab.ok(1, "secrets password=two");
     assert_eq!(lab.machine(2).text(SECRETS).unwrap(), "password=two");
+}
+
+#[test]
+fn init_can_be_repeated_with_the_same_secrets_in_another_layout() {
+    let lab = Lab::running(3, "");
+    lab.ok(1, "stop");
+    lab.world.borrow_mut().secrets = "# rack 4\r\npassword = one\r\n".into();
+    lab.ok(1, &init_line(3, "--dry-run"));
+    lab.refuses(1, "secrets #none", "no secrets");
 }
 
 #[test]
@@ -272,6 +297,30 @@ fn nodes_of_release_0_3_0_take_part() {
     }
     lab.refuses(1, "secrets password=one", "finish the upgrade");
     lab.refuses(1, "edit ring1 #", "between n3 and n4");
+}
+
+#[test]
+fn release_0_3_0_does_not_judge_the_default_lease_of_others() {
+    let outdated = |names: &str| {
+        format!(
+            "WATCHDOG_DEGRADED: a change of [watchdog] is not yet in effect on {names}, so \
+             fencing may fail: restart the daemons there, one node at a time"
+        )
+    };
+    let unarmed = "cannot fence n3 with device /dev/watchdog: n3 is not known to have armed its \
+                   watchdog with the configured settings; see `cman_tool status`";
+    let lab = Lab::running(3, "--watchdog --witness w=10.0.9.9");
+    lab.machine(1).version = 0;
+    lab.machine(1).errors = vec![outdated("n3"), unarmed.to_owned()];
+    lab.ok(3, "verify");
+
+    lab.machine(3).errors = vec![outdated("n3")];
+    lab.refuses(3, "verify", "n3: WATCHDOG_DEGRADED");
+
+    // Without a witness, the releases have the same default.
+    let lab = Lab::running(3, "--watchdog");
+    lab.machine(1).errors = vec![unarmed.to_owned()];
+    lab.refuses(3, "verify", "not known to have armed");
 }
 
 #[test]

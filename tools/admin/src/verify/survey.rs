@@ -8,6 +8,7 @@ use anyhow::ensure;
 use cluster_observe::health::Check;
 use cluster_observe::health::Finding;
 use cluster_observe::health::Subject;
+use cluster_observe::health::blames_other_watchdogs;
 use cluster_rt::daemons::Daemon;
 use cmand_config as config;
 use cmand_config::Wire;
@@ -19,6 +20,7 @@ use crate::cluster::Machine;
 use crate::facts::Facts;
 use crate::facts::fingerprint;
 use crate::report::Faults;
+use crate::report::Means;
 use crate::report::Problem;
 use crate::report::Problems;
 use crate::report::Report;
@@ -243,11 +245,40 @@ impl<'a> Survey<'a> {
         else {
             return Vec::new();
         };
+        self.excuse_default_leases(&mut report);
         let found = std::mem::take(&mut report.problems);
         self.broken_links.append(&mut report.broken_links);
         self.check_initiators(machine, &report);
         self.reports.insert(machine.id, report);
         found
+    }
+
+    /// Drops a node's complaints about the watchdog settings of others, if the releases differ in
+    /// the default lease.
+    ///
+    /// The daemons of 0.3.0 expect their own default, and so complain of each upgraded node. No
+    /// real problem is lost: in every release, a node with outdated settings also reports itself.
+    fn excuse_default_leases(&self, report: &mut Report) {
+        let config = &self.cluster.config;
+        let watchdog = config.watchdog.as_ref();
+        if watchdog.is_none_or(|watchdog| watchdog.former_lease_ms.is_none()) {
+            return;
+        }
+        let problems = &mut report.problems;
+        problems.retain(|problem| !blames_other_watchdogs(&problem.node, &problem.finding.message));
+        for target in &config.nodes {
+            let complaint = format!(": {} is not known to have armed its watchdog", target.name);
+            let count = problems.len();
+            problems.retain(|problem| !problem.finding.message.contains(&complaint));
+            if problems.len() == count {
+                continue;
+            }
+            for method in report.methods.get_mut(&target.id).into_iter().flatten() {
+                if method.means == Some(Means::Watchdog) {
+                    method.answers = Some(true);
+                }
+            }
+        }
     }
 
     /// A target takes two nodes with one initiator name for the same node.

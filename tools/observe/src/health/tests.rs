@@ -2,6 +2,7 @@
 //! Each case changes a healthy snapshot, and names the checks that must fail.
 
 use cmand_client::NodeId;
+use cmand_client::health::PeerWarning;
 use cmand_client::health::Silence;
 
 use super::*;
@@ -191,4 +192,23 @@ fn the_manual_has_a_section_for_each_check_and_no_other() {
         .iter()
         .map(|it| format!("{}\n\n{}", it.name.to_lowercase(), it.severity.name()));
     assert_eq!(Vec::from_iter(documented), Vec::from_iter(checks));
+}
+
+#[test]
+fn a_peer_is_believed_only_about_its_own_watchdog_settings() {
+    for (names, expected) in [("n8, n9", ""), ("n8, PEER", "WATCHDOG_DEGRADED")] {
+        fails(expected, |snapshot| {
+            let peer = cmand(snapshot).nodes[1].clone();
+            let names = names.replace("PEER", &peer.name);
+            let message = format!(
+                "a change of [watchdog] is not yet in effect on {names}, so fencing may fail: \
+                 restart the daemons there, one node at a time"
+            );
+            health(snapshot).peers.push(PeerWarning {
+                node: peer.node,
+                topic: Topic::Watchdog,
+                message,
+            });
+        });
+    }
 }

@@ -15,20 +15,21 @@ use cluster_observe::monitor::INTERVAL;
 use cluster_observe::monitor::Monitor;
 use cluster_observe::overview::Overview;
 use cluster_rt::exit;
+use crossterm::event;
+use crossterm::event::KeyCode;
+use crossterm::event::KeyEvent;
+use crossterm::event::KeyModifiers;
+use crossterm::style::Stylize;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SfdFlags;
 use nix::sys::signalfd::SignalFd;
-use ratatui::DefaultTerminal;
-use ratatui::Frame;
-use ratatui::crossterm::event;
-use ratatui::crossterm::event::KeyCode;
-use ratatui::crossterm::event::KeyEvent;
-use ratatui::crossterm::event::KeyModifiers;
-use ratatui::style::Stylize;
-use ratatui::text::Line;
+
+use self::terminal::Line;
+use self::terminal::Terminal;
 
 mod lines;
+mod terminal;
 
 /// The longest time until new data or a signal is noticed.
 const TICK: Duration = Duration::from_millis(250);
@@ -58,9 +59,8 @@ pub(crate) fn run(socket: &Path, timeout_s: u64, json: bool) -> anyhow::Result<u
             std::thread::sleep(INTERVAL);
         }
     });
-    let result = ratatui::try_init().and_then(|it| Screen::default().run(it, &updates, &signals));
-    result
-        .and(ratatui::try_restore())
+    Screen::default()
+        .run(&updates, &signals)
         .context("cannot use the terminal")?;
     Ok(exit::OK)
 }
@@ -77,16 +77,19 @@ struct Screen {
 impl Screen {
     fn run(
         &mut self,
-        mut terminal: DefaultTerminal,
         updates: &mpsc::Receiver<(Overview, Instant)>,
         signals: &SignalFd,
     ) -> std::io::Result<()> {
+        let mut terminal = Terminal::open()?;
         while signals.read_signal()?.is_none() {
             self.shown = updates.try_recv().ok().or(self.shown.take());
-            terminal.draw(|frame| self.draw(frame))?;
-            if event::poll(TICK)?
-                && let Some(key) = event::read()?.as_key_press_event()
-            {
+            let (width, height) = crossterm::terminal::size()?;
+            terminal.show(&self.layout(width.into(), height.into()), width.into())?;
+            if !event::poll(TICK)? {
+                continue;
+            }
+            terminal.invalidate();
+            if let Some(key) = event::read()?.as_key_press_event() {
                 let Some(offset) = self.scroll(key) else {
                     break;
                 };
@@ -112,24 +115,32 @@ impl Screen {
         })
     }
 
-    fn draw(&mut self, frame: &mut Frame) {
-        let area = frame.area();
-        let (lines, age) = match &self.shown {
-            Some((overview, at)) => (lines::render(overview, area.width.into()), at.elapsed()),
-            None => (vec!["Querying the daemons…".into()], Duration::ZERO),
+    /// The visible lines and the footer, one for each row of the terminal.
+    fn layout(&mut self, width: usize, height: usize) -> Vec<Line> {
+        let (mut lines, age) = match &self.shown {
+            Some((overview, at)) => (lines::render(overview, width), at.elapsed()),
+            None => {
+                let notice = lines::plain("Querying the daemons…");
+                (vec![vec![notice]], Duration::ZERO)
+            }
         };
         let all = lines.len();
-        self.height = area.height.saturating_sub(1).into();
+        self.height = height.saturating_sub(1);
         self.offset = self.offset.min(all.saturating_sub(self.height));
-        let (first, last) = (self.offset, all.min(self.offset + self.height));
-        for (line, row) in lines[first..last].iter().zip(area.rows()) {
-            frame.render_widget(line, row);
-        }
-        let keys = format!(" q quit  ↑↓ scroll  lines {}-{last} of {all}", first + 1);
+        let last = all.min(self.offset + self.height);
+        lines.drain(..self.offset);
+        lines.resize(self.height, Line::new());
+
+        let first = self.offset + 1;
+        let keys = format!(" q quit  ↑↓ scroll  lines {first}-{last} of {all}");
         let footer = match age < STALE {
-            true => Line::from(keys),
-            false => Line::from(format!(" STALE for {} s {keys}", age.as_secs())).red(),
+            true => format!("{keys:width$}").reverse(),
+            false => {
+                let warning = format!(" STALE for {} s {keys}", age.as_secs());
+                format!("{warning:width$}").dark_red().reverse()
+            }
         };
-        frame.render_widget(footer.reversed(), area.rows().next_back().unwrap_or(area));
+        lines.push(vec![footer]);
+        lines
     }
 }

@@ -102,14 +102,12 @@ fn pass_lock(programs: &Path) -> Result<()> {
     run::visible("the lock's handover", command.arg(programs))
 }
 
-/// The status page and `cman_tool top` are a third of the build, and only `--shell` leaves time to
-/// look at them.
-fn compile(layout: &Layout, has_displays: bool) -> Result<PathBuf> {
+/// The status page takes long to build, and only `--shell` leaves time to look at it.
+fn compile(layout: &Layout, has_exporter: bool) -> Result<PathBuf> {
     let names = PROGRAMS
         .into_iter()
-        .chain(has_displays.then_some(node::EXPORTER));
+        .chain(has_exporter.then_some(node::EXPORTER));
     let selection = names.flat_map(|name| ["--package", name, "--bin", name]);
-    let selection = selection.chain((!has_displays).then_some("--no-default-features"));
     build::targets(layout, Profile::Trial, "the daemons and tools", selection)
 }
 

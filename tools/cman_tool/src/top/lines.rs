@@ -4,44 +4,46 @@
 use cluster_observe::overview::Overview;
 use cluster_observe::overview::Section;
 use cluster_observe::overview::Tone;
-use ratatui::style::Stylize;
-use ratatui::text::Line;
-use ratatui::text::Span;
+use crossterm::style::Stylize;
+use unicode_width::UnicodeWidthStr;
+
+use super::terminal::Line;
+use super::terminal::Span;
 
 /// Wider cells do not widen their column.
 const COLUMN_MAX: usize = 22;
 
-pub(super) fn render(overview: &Overview, width: usize) -> Vec<Line<'static>> {
+pub(super) fn render(overview: &Overview, width: usize) -> Vec<Line> {
     let title = format!("{}  {}", &*overview.cluster, &*overview.origin);
-    let mut lines = vec![Line::from(title).bold()];
+    let mut lines = vec![vec![title.bold()]];
     for it in &overview.tiles {
         let text = format!("{:8} {:10} {}", it.label, &*it.value, &*it.detail);
         lines.extend(wrap(mark(it.tone), &text, width));
     }
     for section in &overview.sections {
         let title = format!("{} ", section.title).bold();
-        lines.extend([Line::default(), title + "─".repeat(width).dim()]);
-        lines.extend(wrap("  ".into(), &section.note, width));
+        lines.extend([Line::default(), vec![title, "─".repeat(width).dim()]]);
+        lines.extend(wrap(plain("  "), &section.note, width));
         lines.extend(table(section, width));
     }
     lines
 }
 
-fn mark(tone: Tone) -> Span<'static> {
+pub(super) fn plain(text: &str) -> Span {
+    text.to_owned().stylize()
+}
+
+fn mark(tone: Tone) -> Span {
     let symbol = format!("{} ", tone.symbol());
     match tone {
         Tone::Plain => symbol.dim(),
-        Tone::Good => symbol.green(),
-        Tone::Warn => symbol.yellow().bold(),
-        Tone::Bad => symbol.red().bold(),
+        Tone::Good => symbol.dark_green(),
+        Tone::Warn => symbol.dark_yellow().bold(),
+        Tone::Bad => symbol.dark_red().bold(),
     }
 }
 
-fn width_of(text: &str) -> usize {
-    Span::raw(text).width()
-}
-
-fn table(section: &Section, width: usize) -> Vec<Line<'static>> {
+fn table(section: &Section, width: usize) -> Vec<Line> {
     let Some(first) = section.rows.first() else {
         return Vec::new();
     };
@@ -49,18 +51,17 @@ fn table(section: &Section, width: usize) -> Vec<Line<'static>> {
         let cells = section.rows.iter().map(|row| &*row.cells[index]);
         let widths = cells
             .chain(section.columns.get(index).copied())
-            .map(width_of);
+            .map(str::width);
         widths.filter(|it| *it <= COLUMN_MAX).max().unwrap_or(0)
     }));
     let pad = |(cell, width): (&str, &usize)| {
-        cell.to_owned() + &" ".repeat(width.saturating_sub(width_of(cell)) + 2)
+        cell.to_owned() + &" ".repeat(width.saturating_sub(cell.width()) + 2)
     };
     let heading = String::from_iter(section.columns.iter().copied().zip(&widths).map(pad));
-    let mut lines = Vec::from_iter(
-        wrap("  ".into(), &heading, width)
-            .into_iter()
-            .map(Line::dim),
-    );
+    let mut lines = Vec::new();
+    for line in wrap(plain("  "), &heading, width) {
+        lines.push(line.into_iter().map(Stylize::dim).collect());
+    }
     for row in &section.rows {
         let prefix = match row.depth {
             0 => mark(row.tone),
@@ -72,18 +73,18 @@ fn table(section: &Section, width: usize) -> Vec<Line<'static>> {
     lines
 }
 
-/// Wraps with a hanging indent, which ratatui's paragraphs lack.
-fn wrap(mut prefix: Span<'static>, text: &str, width: usize) -> Vec<Line<'static>> {
-    let indent = Span::from(" ".repeat(prefix.width() + 2));
+/// Wraps with a hanging indent.
+fn wrap(mut prefix: Span, text: &str, width: usize) -> Vec<Line> {
+    let indent = plain(&" ".repeat(prefix.content().width() + 2));
     let (mut lines, mut rest) = (Vec::new(), text.trim());
     while !rest.is_empty() {
-        let mut used = prefix.width();
+        let mut used = prefix.content().width();
         let overflow = rest.char_indices().find(|(at, character)| {
-            used += width_of(character.encode_utf8(&mut [0; 4]));
+            used += character.encode_utf8(&mut [0; 4]).width();
             *at > 0 && used > width
         });
         let end = overflow.map_or(rest.len(), |(at, _)| rest[..at].rfind(' ').unwrap_or(at));
-        lines.push(prefix + Span::from(rest[..end].to_owned()));
+        lines.push(vec![prefix, plain(&rest[..end])]);
         (prefix, rest) = (indent.clone(), rest[end..].trim_start());
     }
     lines

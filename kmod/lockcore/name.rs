@@ -9,7 +9,6 @@ use core::fmt;
 use core::num::NonZeroU8;
 
 use super::hash::name_hash;
-use super::region::Place;
 use crate::platform::code::EINVAL;
 use crate::platform::{KBox, Result, GFP};
 
@@ -87,12 +86,6 @@ impl<'a> HashedName<'a> {
     /// Hash of the name, the same on all nodes.
     pub fn hash(&self) -> u32 {
         self.hash
-    }
-
-    /// The low bits select the name's shard. That is a local matter, and no part of the protocol.
-    #[inline(always)]
-    pub fn shard_key(&self) -> u32 {
-        Place::of(self.bytes).map_or(self.hash, |place| place.region.shard_key())
     }
 }
 

@@ -3,9 +3,8 @@
 //!
 //! All names of a region are in one shard, so that one message can be about many of them.
 
-use super::name::ResourceName;
+use super::name::{HashedName, ResourceName};
 use super::read_ahead::{FileSystem, Inode};
-use super::wire::message::{Message, MessageKind};
 use crate::platform::{KVec, Result, GFP};
 
 /// The blocks of a region.
@@ -14,31 +13,30 @@ pub const REGION_BLOCKS: u16 = 4096;
 /// The bytes of a set of names. Each block has two.
 pub const SET_BYTES: usize = 2 * REGION_BLOCKS as usize / 8;
 
+/// The low bits select the name's shard. That is a local matter, and no part of the protocol.
+#[inline(always)]
+pub fn shard_key(name: HashedName<'_>) -> u32 {
+    Place::of(name.as_bytes()).map_or(name.hash(), |place| place.region.shard_key())
+}
+
 /// The number of the region times two, plus one for OCFS2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Region(u64);
 
 impl Region {
-    /// The region that a message is about. `None` if no block has so high a number.
-    pub fn of_message(message: &Message<'_>) -> Option<Self> {
-        let number = u64::from(message.remid) << 32 | u64::from(message.lkid);
+    /// The inverse of [`Region::raw`]. `None` if no block has so high a number.
+    pub fn from_raw(number: u64) -> Option<Self> {
         (number / 2 <= u64::MAX / u64::from(REGION_BLOCKS)).then_some(Self(number))
+    }
+
+    /// The number that stands for the region in a message.
+    pub fn raw(self) -> u64 {
+        self.0
     }
 
     /// The low bits select the shard. Adjacent regions get different ones.
     pub fn shard_key(self) -> u32 {
         (self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 57) as u32
-    }
-
-    /// A message about a set of this region's names.
-    pub fn message(self, kind: MessageKind, names: NameSlice<'_>) -> Message<'_> {
-        Message {
-            lkid: self.0 as u32,
-            remid: (self.0 >> 32) as u32,
-            lvbseq: names.skipped as u32,
-            extra: names.bytes,
-            ..Message::new(kind)
-        }
     }
 }
 
@@ -142,14 +140,13 @@ impl NameSet {
 #[derive(Clone, Copy, Default)]
 pub struct NameSlice<'a> {
     /// The zero bytes before `bytes`.
-    skipped: usize,
-    bytes: &'a [u8],
+    pub(super) skipped: usize,
+    pub(super) bytes: &'a [u8],
 }
 
 impl<'a> NameSlice<'a> {
     /// `None` if the set reaches beyond its region.
-    pub fn of_message(message: &Message<'a>) -> Option<Self> {
-        let (skipped, bytes) = (message.lvbseq as usize, message.extra);
+    pub fn new(skipped: usize, bytes: &'a [u8]) -> Option<Self> {
         (skipped.checked_add(bytes.len())? <= SET_BYTES).then_some(Self { skipped, bytes })
     }
 
@@ -259,24 +256,5 @@ mod tests {
         for name in others {
             assert_eq!(Place::of(name.as_bytes()), None, "{name}");
         }
-    }
-
-    #[test]
-    fn a_set_crosses_the_wire_and_stays_inside_its_region() {
-        let (mut set, indices) = (NameSet::new().unwrap(), [17, 23, 24, 8191]);
-        indices.into_iter().for_each(|index| set.insert(index));
-        let region = Region(0x1234_5678_9abc);
-        let mut message = region.message(MessageKind::Claim, set.as_slice());
-        assert_eq!(
-            (Region::of_message(&message), message.lvbseq),
-            (Some(region), 2)
-        );
-        assert!(NameSlice::of_message(&message)
-            .unwrap()
-            .indices()
-            .eq(indices));
-        (message.lvbseq, message.remid) = (3, u32::MAX);
-        assert!(NameSlice::of_message(&message).is_none());
-        assert_eq!(Region::of_message(&message), None);
     }
 }

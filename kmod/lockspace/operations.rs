@@ -63,6 +63,7 @@ use crate::lockcore::members::NodeId;
 use crate::lockcore::name::HashedName;
 use crate::lockcore::peer::Backlog;
 use crate::lockcore::read_ahead::Inode;
+use crate::lockcore::region::shard_key;
 use crate::lockcore::shard::{
     may_end_at_once,
     Conversion,
@@ -225,7 +226,7 @@ impl Lockspace {
         flags: LockFlags,
         caller: Caller,
     ) -> Option<()> {
-        let mut visit = self.visit_quickly(self.shard_of(name.shard_key()))?;
+        let mut visit = self.visit_quickly(self.shard_of(shard_key(*name)))?;
         let plain = PlainRequest {
             mode,
             flags,
@@ -253,7 +254,7 @@ impl Lockspace {
     ) -> Result {
         let pid = task::pid();
         let ls = Arc::<Self>::from(self);
-        ls.run(ls.shard_of(name.shard_key()), Wait::Always, |shard, fx| {
+        ls.run(ls.shard_of(shard_key(name)), Wait::Always, |shard, fx| {
             fx.check_room()?;
             let args = Request {
                 mode,
@@ -435,7 +436,7 @@ impl Lockspace {
         let owner = ProgramOwner::new(file.clone(), params)?;
         let (mut note, pid) = (Some(file.new_note()?), task::pid());
         self.run_user(
-            self.shard_of(name.shard_key()),
+            self.shard_of(shard_key(name)),
             file,
             is_direct,
             |shard, fx| {
@@ -456,7 +457,7 @@ impl Lockspace {
         let owner = ProgramOwner::new(file.clone(), params)?;
         let (mut note, pid) = (Some(file.new_note()?), task::pid());
         self.run(
-            self.shard_of(name.shard_key()),
+            self.shard_of(shard_key(name)),
             Wait::Killable,
             |shard, _fx| {
                 let id = shard.adopt(name, user_request(&owner, params, pid))?;

@@ -27,6 +27,7 @@ use crate::lockcore::read_ahead::{
     Inode,
     Predictor, //
 };
+use crate::lockcore::region::shard_key;
 use crate::transport;
 
 /// The read-ahead of one lockspace.
@@ -96,11 +97,9 @@ impl ReadAhead {
         let (now_ms, mut has_queued, mut result) = (recent_ms(), false, Ok(()));
         for name in batch.flat_map(Inode::names) {
             let name = HashedName::from(&name);
-            has_queued |= ls.visit(
-                ls.shard_of(name.shard_key()),
-                Visitor::Inner,
-                |shard, fx| fx.in_background(|fx| result = shard.guess(now_ms, name, fx)),
-            );
+            has_queued |= ls.visit(ls.shard_of(shard_key(name)), Visitor::Inner, |shard, fx| {
+                fx.in_background(|fx| result = shard.guess(now_ms, name, fx))
+            });
             if result.is_err() {
                 self.predictor.lock().back_off();
                 break;

@@ -10,6 +10,7 @@ use dlm_core::lockcore::mode::{Change, Mode};
 use dlm_core::lockcore::name::HashedName;
 use dlm_core::lockcore::name::ResourceName;
 use dlm_core::lockcore::recovery::State;
+use dlm_core::lockcore::region::shard_key;
 use dlm_core::lockcore::shard::{Conversion, Refused, Request};
 use dlm_core::platform::fail;
 
@@ -185,7 +186,7 @@ impl Clients {
             lvb: has_lvb.then_some(&buffer[..]),
             owner: handle,
         };
-        let result = space.of_hash(HashedName::from(&name).shard_key(), |shard, fx| {
+        let result = space.of_hash(shard_key(HashedName::from(&name)), |shard, fx| {
             shard.request(now_ms, &name, args, fx)
         });
         fail::after(None);
@@ -296,7 +297,7 @@ fn guess(env: &mut Env, kernels: &mut Kernels, node: u32) -> Result<(), Violatio
         return Ok(());
     };
     env.press();
-    let result = space.of_hash(name.shard_key(), |shard, fx| {
+    let result = space.of_hash(shard_key(name), |shard, fx| {
         shard.guess(env.now_ms, name, fx)
     });
     trace!(env, "node {node} guesses resource {resource}: {result:?}");
@@ -320,7 +321,7 @@ fn clear_up(env: &mut Env, kernels: &mut Kernels, node: u32) -> Result<(), Viola
 
 fn is_blocked(env: &Env, kernels: &Kernels, node: u32, resource: u64) -> bool {
     let space = kernels.nodes[node].space.as_ref();
-    let hash = HashedName::new(&name_of(env, resource)).map_or(0, |name| name.shard_key());
+    let hash = HashedName::new(&name_of(env, resource)).map_or(0, shard_key);
     space.is_some_and(|space| space.of_hash(hash, |shard, _| shard.is_blocked()))
 }
 
@@ -392,7 +393,7 @@ fn try_as_leaver(env: &mut Env, kernels: &mut Kernels, node: u32) -> Result<(), 
             lvb: None,
             owner: 0,
         };
-        let asked = space.of_hash(HashedName::from(&name).shard_key(), |shard, fx| {
+        let asked = space.of_hash(shard_key(HashedName::from(&name)), |shard, fx| {
             let is_blocked = shard.is_blocked();
             is_blocked.then(|| shard.request(now_ms, &name, args, fx))
         });

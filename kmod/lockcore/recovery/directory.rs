@@ -15,6 +15,7 @@ use super::names::{Asked, Names};
 use super::phase::{Phase, Step};
 use super::Recovery;
 use crate::lockcore::name::HashedName;
+use crate::lockcore::region::shard_key;
 use crate::lockcore::shard::Config;
 use crate::lockcore::wire::rcom::BATCHES;
 use crate::lockcore::wire::rcom::STREAMS;
@@ -196,7 +197,7 @@ fn record<S: Shards>(
     shards: &S,
 ) -> Result {
     let bits = shards.count().trailing_zeros();
-    let shard_of = |name: HashedName<'_>| Config::shard_of_hash(name.shard_key(), bits) as usize;
+    let shard_of = |name: HashedName<'_>| Config::shard_of_hash(shard_key(name), bits) as usize;
     let mut next = names.next().transpose()?;
     while let Some(first) = &next {
         let index = shard_of(first.into());

@@ -31,6 +31,7 @@ use super::super::errno::{EPROTO, ETIMEDOUT};
 use super::super::fault::{fault, Fault};
 use super::super::members::sort_by_node;
 use super::super::name::{HashedName, ResourceName};
+use super::super::region::shard_key;
 use super::super::shard::{Config as ShardConfig, Drained, Shard, Sweep};
 use super::effects::{Done, RecoveryEffects, Shards};
 use super::lookups::Lookups;
@@ -416,7 +417,7 @@ impl Recovery {
 
     pub(super) fn shard_of_name<S: Shards>(&self, name: &ResourceName, shards: &S) -> usize {
         let bits = shards.count().trailing_zeros();
-        ShardConfig::shard_of_hash(HashedName::from(name).shard_key(), bits) as usize
+        ShardConfig::shard_of_hash(shard_key(HashedName::from(name)), bits) as usize
     }
 
     pub(super) fn shard_of_lock<S: Shards>(&self, id: u32, shards: &S) -> usize {

@@ -19,7 +19,7 @@ use crate::lockcore::counters::Guess;
 use crate::lockcore::fault::{fault, Fault};
 use crate::lockcore::members::Members;
 use crate::lockcore::peer::Backlog;
-use crate::lockcore::region::{NameSet, NameSlice, Place, Region, RegionMap, REGION_BLOCKS};
+use crate::lockcore::region::{NameSet, Place, Region, RegionMap, REGION_BLOCKS};
 use crate::lockcore::wire::message::{Message, MessageKind};
 
 /// The maximum number of regions that a node follows in one lockspace.
@@ -132,7 +132,7 @@ impl Claim {
             return false;
         }
         if let Some(names) = self.names.take() {
-            let release = region.message(MessageKind::Release, names.as_slice());
+            let release = Message::about_region(MessageKind::Release, region, names.as_slice());
             members
                 .other_directories()
                 .for_each(|to| fx.send(to, &release));
@@ -236,7 +236,7 @@ impl<O> Shard<O> {
         indices
             .filter(|it| !held.contains(*it))
             .for_each(|it| wanted.insert(it));
-        let message = place.region.message(MessageKind::Claim, wanted.as_slice());
+        let message = Message::about_region(MessageKind::Claim, place.region, wanted.as_slice());
         for directory in self.members.other_directories() {
             fx.send(directory, &message);
             claim.awaited = claim.awaited.saturating_add(1);
@@ -251,8 +251,8 @@ impl<O> Shard<O> {
     /// A directory node has recorded this node as the master of these names.
     pub(super) fn receive_claim_reply(&mut self, m: &Message<'_>) -> Received {
         let mut add = || {
-            let granted = NameSlice::of_message(m)?;
-            let claim = self.claims.regions.get_mut(Region::of_message(m)?).next()?;
+            let granted = m.region_names()?;
+            let claim = self.claims.regions.get_mut(m.region()?).next()?;
             claim.awaited = claim.awaited.checked_sub(1)?;
             claim.names.as_mut()?.extend(granted);
             Some(Received::Done)

@@ -66,12 +66,15 @@ impl<O> Shard<O> {
         m: &Message<'_>,
         fx: &mut F,
     ) -> Received {
-        let Some((region, wanted)) = Region::of_message(m).zip(NameSlice::of_message(m)) else {
+        let Some((region, wanted)) = m.region().zip(m.region_names()) else {
             return Received::Dropped;
         };
         let granted = self.lend(from, region, wanted);
         let names = granted.as_ref().map(NameSet::as_slice).unwrap_or_default();
-        fx.send(from, &region.message(MessageKind::ClaimReply, names));
+        fx.send(
+            from,
+            &Message::about_region(MessageKind::ClaimReply, region, names),
+        );
         Received::Done
     }
 
@@ -102,7 +105,7 @@ impl<O> Shard<O> {
 
     /// A borrower gives up the names that it has not used. The others become full records.
     pub(super) fn receive_release(&mut self, from: NodeId, m: &Message<'_>) -> Received {
-        match Region::of_message(m).zip(NameSlice::of_message(m)) {
+        match m.region().zip(m.region_names()) {
             None => Received::Dropped,
             Some((region, unused)) => match self.end_loan(from, region, unused) {
                 Ok(()) => Received::Done,

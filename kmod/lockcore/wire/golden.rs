@@ -86,7 +86,7 @@ fn messages_about_a_region() {
         (MessageKind::Release, "0c"),
         (MessageKind::ClaimReply, "0d"),
     ] {
-        let message = place.region.message(kind, names.as_slice());
+        let message = Message::about_region(kind, place.region, names.as_slice());
         let packet = message.encode(LOCKSPACE, NODE).parts().concat();
         // The type, no node or process, and the region.
         let begin = format!("{number}010000000000000000000012cf8a4602000000");

@@ -33,7 +33,7 @@ use crate::lockcore::lkb::Queue;
 use crate::lockcore::members::NodeId;
 use crate::lockcore::mode::Mode;
 use crate::lockcore::name::{HashedName, ResourceName};
-use crate::lockcore::region::Region;
+use crate::lockcore::region::{shard_key, NameSlice, Region};
 
 /// Bytes of a message without what is extra.
 pub const MESSAGE_LEN: usize = 88;
@@ -200,7 +200,7 @@ impl Message<'_> {
 /// The shard that a message is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// The shard with this [`HashedName::shard_key`].
+    /// The shard with this [`shard_key`].
     Name(u32),
     /// The shard of the lock with this number.
     Lock(u32),
@@ -244,6 +244,27 @@ impl<'a> Message<'a> {
             result: 0,
             extra: &[],
         }
+    }
+
+    /// A message about a set of a region's names.
+    pub fn about_region(kind: MessageKind, region: Region, names: NameSlice<'a>) -> Self {
+        Self {
+            lkid: region.raw() as u32,
+            remid: (region.raw() >> 32) as u32,
+            lvbseq: names.skipped as u32,
+            extra: names.bytes,
+            ..Self::new(kind)
+        }
+    }
+
+    /// The region of a message made by [`Message::about_region`]. `None` if it is invalid.
+    pub fn region(&self) -> Option<Region> {
+        Region::from_raw(u64::from(self.remid) << 32 | u64::from(self.lkid))
+    }
+
+    /// The names of a message made by [`Message::about_region`]. `None` if they are invalid.
+    pub fn region_names(&self) -> Option<NameSlice<'a>> {
+        NameSlice::new(self.lvbseq as usize, self.extra)
     }
 
     /// The bytes of the message in lockspace `lockspace`. `extra` is at most a packet's rest long.
@@ -338,11 +359,9 @@ impl<'a> Message<'a> {
             MessageKind::Request
             | MessageKind::Lookup
             | MessageKind::Forward
-            | MessageKind::Remove => {
-                Route::Name(HashedName::new(self.extra).map_or(0, |name| name.shard_key()))
-            }
+            | MessageKind::Remove => Route::Name(HashedName::new(self.extra).map_or(0, shard_key)),
             MessageKind::Claim | MessageKind::Release | MessageKind::ClaimReply => {
-                Route::Name(Region::of_message(self).map_or(0, Region::shard_key))
+                Route::Name(self.region().map_or(0, Region::shard_key))
             }
             MessageKind::LookupReply => Route::Lock(self.lkid),
             MessageKind::Purge => Route::All,
@@ -373,6 +392,20 @@ pub(super) fn queue_from_raw(raw: u32) -> Option<Queue> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lockcore::region::NameSet;
+
+    #[test]
+    fn a_set_crosses_the_wire_and_stays_inside_its_region() {
+        let (mut set, indices) = (NameSet::new().unwrap(), [17, 23, 24, 8191]);
+        indices.into_iter().for_each(|index| set.insert(index));
+        let region = Region::from_raw(0x1234_5678_9abc).unwrap();
+        let mut message = Message::about_region(MessageKind::Claim, region, set.as_slice());
+        assert_eq!((message.region(), message.lvbseq), (Some(region), 2));
+        assert!(message.region_names().unwrap().indices().eq(indices));
+        (message.lvbseq, message.remid) = (3, u32::MAX);
+        assert!(message.region_names().is_none());
+        assert_eq!(message.region(), None);
+    }
 
     #[test]
     fn only_a_conversion_that_waits_in_its_old_mode_is_answered_by_a_receipt() {
@@ -407,7 +440,7 @@ mod tests {
                 1 | 11 | 12 | 0x101 => Route::Name(0xe18f_6896),
                 13 => Route::Lock(5),
                 14 => Route::All,
-                0x10b..=0x10d => Route::Name(Region::of_message(&message).unwrap().shard_key()),
+                0x10b..=0x10d => Route::Name(message.region().unwrap().shard_key()),
                 _ => Route::Lock(6),
             };
             assert_eq!(message.route(), expected, "{kind:?}");

@@ -10,8 +10,6 @@ use std::collections::BTreeSet;
 /// The root of the module, which names everything.
 const MAIN: &str = "kmod/dlm_main.rs";
 
-/// The core's internal imports are not checked here: it is a crate of its own in user space.
-const CORE: &str = "kmod/lockcore/";
 /// A crate whose top-level modules are assigned to layers, or that has only one.
 struct Layered<'c> {
     directory: &'c str,
@@ -162,8 +160,7 @@ impl Layered<'_> {
                     found.push(self.runs_up(path, &import, own, target));
                 }
                 // A circle over several storeys has a way up.
-                let is_core = path.starts_with(CORE) || target.starts_with(CORE);
-                if self.storey(target) == Some(own) && !is_core {
+                if self.storey(target) == Some(own) {
                     graph.entry(path).or_default().insert(target);
                 }
             }
@@ -398,7 +395,7 @@ mod tests {
             "kmod/lockcore/mod.rs",
             "use crate::platform::Result;\nuse super::lockcore::mode;\n",
         ),
-        ("kmod/platform.rs", "use crate::lockcore::Fault;\n"),
+        ("kmod/platform.rs", ""),
     ];
 
     fn with(path: &'static str, text: &'static str) -> Vec<String> {
@@ -411,6 +408,14 @@ mod tests {
     #[test]
     fn a_house_in_order_passes() {
         assert_eq!(check(&HOUSE), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_cycle_in_the_lock_core_is_found() {
+        let name = ("kmod/lockcore/name.rs", "use super::region::Place;\n");
+        let region = ("kmod/lockcore/region.rs", "use super::name::Name;\n");
+        assert_eq!(check(&[name]), Vec::<String>::new());
+        assert_eq!(check(&[name, region]).len(), 1);
     }
 
     #[test]

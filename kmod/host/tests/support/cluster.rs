@@ -11,6 +11,7 @@ use dlm_core::lockcore::flags::*;
 use dlm_core::lockcore::lkb::LockId;
 use dlm_core::lockcore::members::NodeId;
 use dlm_core::lockcore::mode::{Change, Mode};
+use dlm_core::lockcore::region::shard_key;
 use dlm_core::lockcore::shard::{
     Completion, Config, Conversion, Drained, Effects, Received, Refused, Request, Shard, Status,
     Stop, Sweep,
@@ -387,7 +388,7 @@ impl Cluster {
             owner: lock,
         };
         let name = self.name(resource);
-        let shard = Config::shard_of_hash(HashedName::from(&name).shard_key(), SHARD_BITS);
+        let shard = Config::shard_of_hash(shard_key(HashedName::from(&name)), SHARD_BITS);
         let asked = self.call(node, shard, |shard, fx| {
             shard.request(now_ms, &name, args, fx)
         });
@@ -411,7 +412,7 @@ impl Cluster {
     pub(crate) fn guess(&mut self, node: u32, resource: usize) {
         self.tell(format!("{node} guesses {resource}"));
         let (name, now_ms) = (self.name(resource), self.now_ms);
-        let shard = Config::shard_of_hash(HashedName::from(&name).shard_key(), SHARD_BITS);
+        let shard = Config::shard_of_hash(shard_key(HashedName::from(&name)), SHARD_BITS);
         let _ = self.call(node, shard, |shard, fx| {
             shard.guess(now_ms, (&name).into(), fx)
         });

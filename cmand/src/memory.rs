@@ -234,6 +234,23 @@ mod tests {
     }
 
     #[test]
+    fn the_open_vote_that_release_0_4_0_stored_is_read() {
+        let path = std::env::temp_dir().join(format!("cmand-vote-{}", std::process::id()));
+        std::fs::write(&path, "41 00000000000000ab\n").unwrap();
+        let flags = rustix::fs::XattrFlags::empty();
+        let stored = rustix::fs::setxattr(&path, "user.conclave", b"41 39 40 1 3", flags);
+        let (.., open) = read(&path).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        let expected = OpenVote {
+            settled: 39,
+            since: 40,
+            nodes: vec![NodeId(1), NodeId(3)],
+        };
+        // Some file systems have no extended attributes.
+        assert_eq!(open, stored.is_ok().then_some(expected));
+    }
+
+    #[test]
     fn what_is_kept_comes_back_and_nonsense_founds_nothing() {
         let directory = std::env::temp_dir().join(format!("cmand-memory-{}", std::process::id()));
         let path = directory.join("cmand.view");

@@ -14,13 +14,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::HALVES;
 use crate::PAIRS;
 use crate::RELEASES;
 use crate::fixture;
 use crate::json;
 use crate::lines;
 use crate::unhex;
-use crate::v0_3_0::HALF;
 
 /// Reads a frame of a control socket, and returns the request if it is one.
 fn frame<Q, R, E>(frame: &Value) -> Option<Q>
@@ -84,7 +84,7 @@ fn group_messages_of_dlm_controld_are_read_whole() {
 
 #[test]
 fn packets_are_decrypted_decoded_and_encoded_to_the_same_bytes() {
-    for release in RELEASES.into_iter().chain(PAIRS).chain([HALF]) {
+    for release in RELEASES.into_iter().chain(PAIRS).chain(HALVES) {
         let secret = std::fs::read(fixture(release, "cluster.key")).unwrap();
         let keys = Keys::new("alpha", &secret);
         let mut types = BTreeMap::<u8, u32>::new();

@@ -46,6 +46,7 @@ COMMANDS = [
     "cman_tool timeline",
     "cman_tool groups", "cman_tool maintenance begin --for 60s", "cman_tool maintenance end",
     "cman_tool maintenance begin --for 16m",
+    "fence_tool storage status",
     "cman_tool init beta a=192.0.2.1 b=192.0.2.2 --agent fence_power --each plug=a,b --output beta",
 ]
 # Run on the stored files of the pair, without daemons.
@@ -338,13 +339,14 @@ def record_half(config, out):
     lines(out / "packets.txt", list(packets.values()))
 
 
-def record_corosync(config, out):
-    """A node reloads an edited corosync.conf, and then retires its key."""
-    install(["n1"], config)
+def record_corosync(inputs, out):
+    """A node reloads an edited corosync.conf, retires its key, and prepares to start on an edit."""
+    install(["n1"], (inputs / "corosync.toml").read_text())
     start("n1", has_fenced=False)
     tool("cman_tool wait -q -t 60")
     shutil.copy(N1 / "cluster.key", N1 / "retired.key")
     conf = "etc/corosync/corosync.conf"
+    shutil.copy(inputs / "corosync.conf", N1 / conf)
     tool(f"cman_tool corosync sync {conf}")
     (N1 / conf).write_text((N1 / conf).read_text().replace("token: 3000", "token: 4000"))
     tool(f"cman_tool corosync reload {conf}")
@@ -354,9 +356,15 @@ def record_corosync(config, out):
     keep(out, "cluster.toml", "cluster.key", "cmand.view", "retired.key")
     keep(out, conf, "etc/corosync/authkey", "etc/corosync/.conclave-applied")
 
+    (N1 / "etc/cluster").mkdir()
+    shutil.copy(N1 / "cluster.toml", N1 / "etc/cluster")
+    (N1 / conf).write_text((N1 / conf).read_text().replace("token: 4000", "token: 6000"))
+    subprocess.run("on-machine n1 cman_tool corosync prepare".split(), check=True)
+    shutil.copyfile(N1 / "etc/cluster/cluster.toml", out / "prepared.toml")
+
 
 def record_ssh(out):
-    """Creates, grows and shrinks a cluster. Keeps one request and reply of each structure."""
+    """Creates, grows, drills and shrinks a cluster. Keeps one request and reply of each structure."""
     (WORK / "ssh").mkdir()
     for number in 1, 2, 3:
         shutil.rmtree(WORK / f"n{number}")
@@ -364,25 +372,34 @@ def record_ssh(out):
         subprocess.run(f"ip address add 192.0.2.{number}/24 dev lo".split(), check=True)
     (N1 / "pills").write_bytes(bytes(4 << 20))
     (N1 / "other").write_text("This is no pill disk.\n")
-    init = "init alpha n1=192.0.2.1 n2=192.0.2.2 --agent fence_power --each plug=n1,n2"
+    init = "init alpha n1=192.0.2.1 n2=192.0.2.2 --agent fence_reset --each plug=n1,n2"
+    (N1 / "secrets").write_text("ip=pdu.example\n")
+    (N1 / "secrets").chmod(0o600)
     for status, line in [
         (1, f"{init} --watchdog=missing --disk /proc/self/cwd/other"),
         (1, f"{init} --watchdog=missing --disk /proc/self/cwd/pills"),
-        (0, f"{init} --detection-ms 3000"),
+        (0, f"{init} --detection-ms 3000 --secrets secrets"),
         (0, "node add n3=192.0.2.3 --each plug=n3"),
         (0, "restart n3"),
+        (0, "config secrets secrets"),
+        (0, "drill --yes n3"),
         (0, "node remove n3"),
         (0, "node remove n2"),
         (0, "stop"),
     ]:
-        # Under another host name, cman_tool uses ssh for n1 too.
-        command = ["on-machine", "n1", "sh", "-c", f"hostname admin; cman_tool {line}"]
+        command = ["on-machine", "n1", "cman_tool", *line.split()]
         done = subprocess.run(command, capture_output=True, text=True)
         if done.returncode != status:
             sys.exit(f"{line}: status {done.returncode}\n{done.stdout}{done.stderr}")
+        if line.startswith("drill"):
+            (out / "drill").mkdir()
+            shutil.copyfile(WORK / "n3/etc/cluster/cluster.toml", out / "drill/cluster.toml")
+            shutil.copyfile(WORK / "n3/lib/cluster/drill.json", out / "drill/drill.json")
     calls = {}
     for path in sorted(WORK.glob("ssh/*.request")):
-        request, reply = path.read_text(), path.with_suffix(".reply").read_text().strip()
+        request, reply = path.read_text().strip(), path.with_suffix(".reply").read_text().strip()
+        if not request:
+            continue  # cman_tool has only tested the login.
         shapes = [shape(json.loads(text)) for text in (request, reply.split(" ", 1)[1])]
         calls.setdefault((request.split(":")[0], *shapes), f"{request}\n{reply}")
     lines(out / "ssh.txt", calls.values())
@@ -471,7 +488,7 @@ def main():
         record_six_nodes(out)
         record_pair((out / "input/pair.toml").read_text(), out / "pair")
         record_half((out / "input/half.toml").read_text(), out / "half")
-        record_corosync((out / "input/corosync.toml").read_text(), out / "corosync")
+        record_corosync(out / "input", out / "corosync")
         lines(out / "control.txt", list(frames.values()))
         record_ssh(out)
         record_stand_in(out)

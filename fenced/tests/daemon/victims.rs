@@ -242,6 +242,23 @@ async fn a_method_that_this_node_has_twice_not_survived_is_suspended() {
 }
 
 #[tokio::test]
+async fn the_unfinished_attempts_that_release_0_4_0_stored_still_count() {
+    let dir = place();
+    let attempt = "0 2 00000000-0000-0000-0000-000000000002 \"power\"";
+    dir.write("fenced.unfinished", format!("{attempt}\n{attempt}"));
+    let mut lab = Lab::begin(&dir).await;
+    lab.cmand.say(Event::Quorum {
+        quorate: false,
+        reason: String::new(),
+    });
+    lab.cmand.say(Event::PeerExpelled {
+        node: NodeId(2),
+        boot_id: member(2).boot,
+    });
+    lab.until_status("method power: suspended").await;
+}
+
+#[tokio::test]
 async fn a_daemons_request_does_not_fence_the_peer_of_a_tie_out_of_turn() {
     let dir = place();
     reconfigure(&dir, "[fence]", "[fence]\npost_fail_delay_ms = 600000");

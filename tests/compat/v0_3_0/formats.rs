@@ -10,9 +10,9 @@ use conclave::group::Participant;
 use lab::LIMIT;
 
 use super::COROSYNC;
-use super::HALF;
 use super::PAIR;
 use super::RELEASE;
+use crate::HALVES;
 use crate::fixture;
 use crate::lines;
 use crate::node::Node;
@@ -23,8 +23,12 @@ const RECORD: &str = ".conclave-applied";
 
 #[test]
 fn a_half_regains_quorum_with_its_stored_mark() {
-    let mut n1 = Node::new(HALF);
-    let mut n2 = n1.peer(HALF, "n2");
+    HALVES.into_iter().for_each(regain_quorum);
+}
+
+fn regain_quorum(half: &str) {
+    let mut n1 = Node::new(half);
+    let mut n2 = n1.peer(half, "n2");
     n1.start("cmand");
     n2.start("cmand");
     lab::wait_until("quorum", || {

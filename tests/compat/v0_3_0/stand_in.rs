@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Today's `conclave-local` serves a program that was linked with the library of 0.3.0, and accepts
-//! the command lines of that release.
+//! Today's `conclave-local` serves a program that was linked with the library of 0.3.0 or later,
+//! and accepts the command lines of 0.3.0.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -15,7 +15,6 @@ use conclave::QuorumWatch;
 use lab::Process;
 use nix::sys::socket;
 
-use super::RELEASE;
 use crate::lines;
 use crate::unhex;
 
@@ -54,9 +53,13 @@ fn receive(stream: &mut UnixStream) -> Vec<u8> {
 /// stand-in numbers them differently one day, translate them here.
 #[test]
 fn the_packets_of_the_library_get_the_same_answers() {
+    ["0.3.0", "0.4.0"].into_iter().for_each(replay);
+}
+
+fn replay(release: &str) {
     let (_stand_in, directory) = start("run");
     let mut streams = BTreeMap::new();
-    for line in lines(RELEASE, "stand-in.txt") {
+    for line in lines(release, "stand-in.txt") {
         let (number, rest) = line.split_once(' ').unwrap();
         let stream = streams
             .entry(number.to_owned())

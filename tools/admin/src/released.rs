@@ -20,10 +20,16 @@ use crate::report::Problem;
 use crate::report::Report;
 
 /// For each release, the number of its kinds of request, and alternating requests and replies.
-const RECORDINGS: [(usize, &str); 1] = [(
-    13,
-    include_str!("../../../tests/compat/fixtures/0.3.0/ssh.txt"),
-)];
+const RECORDINGS: [(usize, &str); 2] = [
+    (
+        13,
+        include_str!("../../../tests/compat/fixtures/0.3.0/ssh.txt"),
+    ),
+    (
+        12,
+        include_str!("../../../tests/compat/fixtures/0.4.0/ssh.txt"),
+    ),
+];
 
 fn read_reply<R: Serialize + DeserializeOwned>(line: &str) {
     let reply = json::parse(line.strip_prefix(REPLY).unwrap());
@@ -42,13 +48,14 @@ fn the_requests_and_replies_of_every_release_are_read_whole() {
                 Request::Fetch(_) => read_reply::<Vec<File>>(reply),
                 Request::PillDisk { .. } => read_reply::<String>(reply),
                 Request::Check { .. } => read_reply::<Report>(reply),
-                Request::CheckStart { .. } => read_reply::<Vec<Problem>>(reply),
-                Request::Lock
-                | Request::Listen { .. }
-                | Request::TrySecrets { .. }
-                | Request::Fence { .. } => panic!("no release has it"),
+                Request::CheckStart { .. } | Request::TrySecrets { .. } => {
+                    read_reply::<Vec<Problem>>(reply);
+                }
+                Request::Lock => read_reply::<bool>(reply),
+                Request::Fence { .. } => read_reply::<String>(reply),
                 Request::Probe { .. } | Request::Knock { .. } => read_reply::<Faults>(reply),
                 Request::Install { .. }
+                | Request::Listen { .. }
                 | Request::Forget
                 | Request::Units { .. }
                 | Request::Wait { .. }

@@ -19,13 +19,19 @@ pub use programs::built_in_workspace;
 /// A wait that takes longer has hung, even on a loaded host.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
 /// Polls a condition for up to [`LIMIT`].
+///
+/// Most checks start a tool, so a long wait at a fixed short interval would occupy a processor. The
+/// pauses add at most a quarter to such a wait.
 #[track_caller]
 pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
         assert!(start.elapsed() < LIMIT, "timeout waiting for {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep((start.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }
 

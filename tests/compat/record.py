@@ -439,18 +439,22 @@ def record_stand_in(out):
     listener.listen()
     background(relay_packets, listener, real, transcript)
     env = {**os.environ, "CONCLAVE_LOCAL": str(directory)}
-    a, b = (spawn(["console", "apps"], home, env=env, **PIPES) for _ in range(2))
-    for program, line, answer in [
-        (a, "lock x EX+", "granted"),
-        (a, "set x hello", "done"),
-        (b, "try x PR", "error: in use"),
-        (b, "request x PR+", "done"),
-        (a, "contended x", "ProtectedRead"),
-        (a, "convert x PR", "done"),
-        (b, "wait x", "granted"),
-        (b, "convert x EX 500", "error"),
-        (a, "unlock x", "done"),
+    consoles = {}
+    for name, line, answer in [
+        ("a", "lock x EX+", "granted"),
+        ("a", "set x hello", "done"),
+        ("b", "try x PR", "error: in use"),
+        ("b", "request x PR+", "done"),
+        ("a", "contended x", "ProtectedRead"),
+        ("a", "convert x PR", "done"),
+        ("b", "wait x", "granted"),
+        ("b", "convert x EX 500", "error"),
+        ("a", "unlock x", "done"),
     ]:
+        # If both started at once, the order of their first packets could not be replayed.
+        if name not in consoles:
+            consoles[name] = spawn(["console", "apps"], home, env=env, **PIPES)
+        program = consoles[name]
         print(line, file=program.stdin)
         if answer not in (found := program.stdout.readline()):
             sys.exit(f"{line}: {found}")

@@ -246,7 +246,7 @@ async fn the_unfinished_attempts_that_release_0_4_0_stored_still_count() {
     let dir = place();
     let attempt = "0 2 00000000-0000-0000-0000-000000000002 \"power\"";
     dir.write("fenced.unfinished", format!("{attempt}\n{attempt}"));
-    let mut lab = Lab::begin(&dir).await;
+    let lab = Lab::begin(&dir).await;
     lab.cmand.say(Event::Quorum {
         quorate: false,
         reason: String::new(),

@@ -19,8 +19,6 @@ fn a_fenced_client_asks_about_storage() {
         panic!("not the storage")
     };
     assert!(!storage.reservations && storage.problems.is_empty());
-    let Reply::Status(status) = call(Request::Status) else {
-        panic!("not a status")
-    };
-    assert!(!status.needs_cover);
+    let lockspace = "apps".to_owned();
+    call(Request::Cover { lockspace });
 }

@@ -21,7 +21,7 @@ use crate::v0_2_0::config::parse;
 fn a_drill_still_proves_the_fencing_of_its_node() {
     let config = parse(DRILL, "cluster.toml");
     let file = fs::read(fixture(DRILL, "drill.json")).unwrap();
-    let proof_of = |id| Proof::of(&config, config.node(NodeId(id)).unwrap(), &file);
+    let proof_of = |id| Proof::of(&config, config.node(id).unwrap(), &file);
     assert!(proof_of(3).unwrap().has_passed);
     assert_eq!(proof_of(2), None);
 }

@@ -22,8 +22,8 @@ use cluster_cli::one_line;
 use cluster_cli::tell;
 use cluster_rt::exit;
 
-use crate::commands::show;
 use crate::options::Options;
+use crate::options::show;
 use crate::ssh::Ssh;
 
 #[derive(Debug, Default, Args)]

@@ -28,9 +28,11 @@ use crate::cmand;
 use crate::cmand::ask;
 use crate::cmand::execute;
 use crate::cmand::wrong_answer;
+use crate::corosync::with_write_back;
 use crate::expected;
 use crate::links;
 use crate::options::Options;
+use crate::options::show;
 use crate::push;
 use crate::render;
 use crate::report;
@@ -129,21 +131,6 @@ pub(crate) struct Pushed {
     config_version: u32,
 }
 
-/// Prints a result as JSON or with `render`.
-pub(crate) fn show<T: Serialize>(
-    options: &Options,
-    result: &T,
-    render: impl FnOnce(&mut Output, &T) -> std::io::Result<()>,
-) -> Result<u8> {
-    let out = &mut Output::lock();
-    if options.json {
-        cluster_cli::json(out, result)?;
-    } else {
-        render(out, result)?;
-    }
-    Ok(exit::OK)
-}
-
 fn ok_or(is_ok: bool, status: u8) -> u8 {
     if is_ok { exit::OK } else { status }
 }
@@ -212,14 +199,6 @@ pub(crate) fn leave(options: &Options, arguments: &Leave) -> Result<u8> {
 pub(crate) fn votes(options: &Options, node: Option<&str>, votes: u32) -> Result<u8> {
     with_write_back(options, || expected::give(options, node, votes))?;
     show_votes(options)
-}
-
-/// Runs a change, and writes it into corosync's files. Those never describe a stand-in.
-fn with_write_back(options: &Options, change: impl FnOnce() -> Result<()>) -> Result<()> {
-    if stand_in::directory().is_some() {
-        return change();
-    }
-    crate::corosync::with_write_back(options, change)
 }
 
 pub(crate) fn show_votes(options: &Options) -> Result<u8> {

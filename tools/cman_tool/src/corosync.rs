@@ -24,12 +24,13 @@ use anyhow::Result;
 use clap::Args;
 use clap::Subcommand;
 use cluster_rt::exit;
+use cluster_rt::stand_in;
 use cmand_config::corosync::PATH;
 
 use self::local::Local;
 pub(crate) use self::write_back::with_write_back;
-use crate::Options;
 use crate::expected;
+use crate::options::Options;
 use crate::push;
 
 #[derive(Debug, Subcommand)]
@@ -58,6 +59,12 @@ pub(crate) struct File {
 }
 
 pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
+    match command {
+        Command::Reload(file) | Command::Sync(file) => stand_in::protect(&file.path)?,
+        Command::Prepare { .. } | Command::Adopt | Command::Restore => {
+            stand_in::refuse("corosync's files")?;
+        }
+    }
     let result = match command {
         Command::Reload(file) => match reload::run(options, &Local::new(&file.path)) {
             Err(error) if reload::is_premature(&error) => {

@@ -15,8 +15,8 @@ use cmand_client::Driver;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::commands::show;
 use crate::options::Options;
+use crate::options::show;
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {

@@ -51,7 +51,6 @@ use cluster_admin::verify;
 use cluster_cli::Output;
 use cluster_cli::schema;
 use cluster_rt::exit;
-use cluster_rt::stand_in;
 use cmand_client::Node;
 use cmand_client::Status;
 use cmand_config as config;
@@ -59,10 +58,6 @@ use cmand_config as config;
 use self::admin::Force;
 use self::admin::Nodes;
 use self::admin::Procedure;
-use self::cmand::ask;
-use self::cmand::execute;
-use self::cmand::nodes;
-use self::cmand::status;
 use self::options::Options;
 
 /// Query and control cluster membership.
@@ -407,10 +402,7 @@ fn run(CommandLine { options, command }: &CommandLine) -> anyhow::Result<u8> {
         }
         Command::Import(arguments) => commands::import(options, arguments),
         Command::Migrate(arguments) => migrate::run(arguments, out).map(|()| exit::OK),
-        Command::Corosync(command) => {
-            stand_in::refuse("corosync's files")?;
-            corosync::run(options, command)
-        }
+        Command::Corosync(command) => corosync::run(options, command),
         Command::Report(arguments) => commands::report(options, arguments),
         Command::Dump => commands::dump(options),
         Command::Schema { command } => {

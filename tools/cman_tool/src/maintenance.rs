@@ -25,9 +25,9 @@ use serde::Serialize;
 
 use crate::admin::Force;
 use crate::cmand;
-use crate::commands::show;
 use crate::migrate::check_no_self_fencing;
 use crate::options::Options;
+use crate::options::show;
 
 const SECONDS_MAX: u32 = 15 * 60;
 const PAUSE: Duration = Duration::from_millis(50);

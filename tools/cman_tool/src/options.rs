@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The options that all commands share.
+//! The options that all commands share, and the output that they choose.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::PathBufValueParser;
 use clap::builder::TypedValueParser;
+use cluster_cli::Output;
+use cluster_rt::exit;
 use cluster_rt::stand_in;
+use serde::Serialize;
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -21,4 +24,19 @@ pub(crate) struct Options {
     /// Print JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
+}
+
+/// Prints a result as JSON or with `render`.
+pub(crate) fn show<T: Serialize>(
+    options: &Options,
+    result: &T,
+    render: impl FnOnce(&mut Output, &T) -> std::io::Result<()>,
+) -> anyhow::Result<u8> {
+    let out = &mut Output::lock();
+    if options.json {
+        cluster_cli::json(out, result)?;
+    } else {
+        render(out, result)?;
+    }
+    Ok(exit::OK)
 }

@@ -10,8 +10,8 @@ use cmand_client::Request;
 use cmand_client::timeline::Timeline;
 
 use crate::cmand;
-use crate::commands::show;
 use crate::options::Options;
+use crate::options::show;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<u8> {
     let Reply::Timeline(timeline) = cmand::ask(options, &Request::Timeline)? else {

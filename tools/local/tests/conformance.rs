@@ -170,6 +170,7 @@ fn no_tool_reaches_the_nodes_own_cluster() {
     for command in [
         "cman_tool import",
         "cman_tool config diff",
+        "cman_tool corosync sync",
         "cman_tool verify --no-hooks",
         "dlm_tool ls",
         "dlm_tool status",
@@ -195,6 +196,7 @@ fn commands_work_on_named_files_and_sockets() {
         "cman_tool config diff cluster.toml",
         "cman_tool --socket $CONCLAVE_LOCAL/cmand.sock events",
         "cman_tool --socket $CONCLAVE_LOCAL/cmand.sock health | grep ^CLUSTER",
+        "cman_tool corosync sync corosync.conf",
         "truncate -s 8M disk && fence_tool disk create disk n1 n2 && fence_tool disk list disk",
         "dlm_tool --socket $CONCLAVE_LOCAL/dlm_controld.sock dump_config",
         &format!("cman_tool import {tools}/import/fixtures/pcs-knet.conf | grep name"),

@@ -25,8 +25,8 @@ use cmand_config::corosync::is_unconfirmed;
 
 use super::record::Record;
 use super::render;
-use crate::Options;
 use crate::keygen::KEY_LEN;
+use crate::options::Options;
 
 /// A `corosync.conf` that was read and understood.
 pub(crate) struct Conf {
@@ -97,9 +97,11 @@ impl Local {
     pub(super) fn sync(&self, options: &Options, active: &Config) -> Result<Reading> {
         let (mut record, me) = (
             Record::load(&self.record_path()),
-            crate::status(options)?.node,
+            crate::cmand::status(options)?.node,
         );
-        let own = crate::nodes(options)?.into_iter().find(|it| it.node == me);
+        let own = crate::cmand::nodes(options)?
+            .into_iter()
+            .find(|it| it.node == me);
         let incarnation = own.and_then(|it| it.incarnation).map(|it| it.to_string());
         let (layout, follows) = (Layout::of(active), active.groupd.follows_corosync_conf);
         let is_outdated = match self.read() {

@@ -28,10 +28,10 @@ use super::local::Local;
 use super::local::Reading;
 use super::record::NEEDS_VOTE;
 use super::start::with_layout;
-use crate::Options;
-use crate::ask;
-use crate::execute;
+use crate::cmand::ask;
+use crate::cmand::execute;
 use crate::expected::present;
+use crate::options::Options;
 use crate::push::is_busy;
 
 /// How long a reload waits for another change to end, or for a node to leave. An eviction takes
@@ -115,8 +115,8 @@ fn await_first_view(options: &Options) -> Result<()> {
     let detection_ms = Step::new(present(options)?)?.config.cluster.detection_ms;
     let deadline = Instant::now() + Duration::from_millis(detection_ms.into());
     while Instant::now() < deadline
-        && crate::status(options)?.view == 0
-        && crate::nodes(options)?.iter().all(|it| it.heard)
+        && crate::cmand::status(options)?.view == 0
+        && crate::cmand::nodes(options)?.iter().all(|it| it.heard)
     {
         std::thread::sleep(PAUSE);
     }
@@ -125,8 +125,8 @@ fn await_first_view(options: &Options) -> Result<()> {
 
 impl<'a> Reload<'a> {
     fn new(options: &'a Options) -> Result<Self> {
-        let (status, text) = (crate::status(options)?, present(options)?);
-        let members = crate::nodes(options)?
+        let (status, text) = (crate::cmand::status(options)?, present(options)?);
+        let members = crate::cmand::nodes(options)?
             .into_iter()
             .filter(|it| it.member)
             .map(|it| it.node)

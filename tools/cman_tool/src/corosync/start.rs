@@ -36,7 +36,7 @@ use super::local::set_aside;
 use super::local::write;
 use super::record::NEEDS_VOTE;
 use super::record::Record;
-use crate::Options;
+use crate::options::Options;
 
 const HEAD: &str = "# Made from corosync.conf; see cluster.toml(5).\n";
 
@@ -67,7 +67,7 @@ const STEPS: &str = "With fenced, a start cannot apply that. If other nodes are 
 fn await_stop(options: &Options) -> bool {
     let began = Instant::now();
     loop {
-        let limit = match crate::status(options) {
+        let limit = match crate::cmand::status(options) {
             Err(error) if matches!(error.downcast_ref(), Some(CallError::NotRunning { .. })) => {
                 return true;
             }

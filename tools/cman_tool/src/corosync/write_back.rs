@@ -4,14 +4,15 @@
 
 use anyhow::Context;
 use anyhow::Result;
+use cluster_rt::stand_in;
 use cmand_config as config;
 use cmand_config::Config;
 use cmand_config::Layout;
 
 use super::local::Local;
 use super::render;
-use crate::Options;
 use crate::expected;
+use crate::options::Options;
 
 const PROXMOX: &str = "/etc/pve/corosync.conf";
 
@@ -31,6 +32,10 @@ pub(crate) fn with_write_back<T>(
     options: &Options,
     command: impl FnOnce() -> Result<T>,
 ) -> Result<T> {
+    // The node's files never describe a stand-in.
+    if stand_in::directory().is_some() {
+        return command();
+    }
     let (before, result) = (current(options), command());
     let Some(((old, _), (new, is_running))) = before.zip(current(options)) else {
         return result;

@@ -31,6 +31,13 @@ pub(super) const PCS: Scenario = Scenario {
     run: |ctx| Box::pin(run(ctx, PCS_SCRIPT, true)),
 };
 
+pub(super) const PCS_SETUP: Scenario = Scenario {
+    name: "pcs-setup",
+    about: "the start of administration: pcs creates a cluster, and adds nodes, a link and a key",
+    run: |ctx| Box::pin(run(ctx, PCS_SCRIPT.until("# Nodes stop and start."), true)),
+    ..PCS
+};
+
 pub(super) const PCS_STOCK: Scenario = Scenario {
     name: "administration-stock",
     about: "the same commands have the same results on corosync",
@@ -71,6 +78,14 @@ struct Script {
     functions: &'static str,
     has_pacemaker: bool,
     has_pcsd: bool,
+}
+
+impl Script {
+    /// The part of the script before this comment.
+    fn until(self, comment: &str) -> Script {
+        let (lines, _) = self.lines.split_once(comment).expect("the script has it");
+        Script { lines, ..self }
+    }
 }
 
 const PCS_SCRIPT: Script = Script {

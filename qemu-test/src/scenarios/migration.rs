@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Follows both ways of `docs/pacemaker.md` from corosync to Conclave and back, with systemd and
+//! Follows each way of `docs/pacemaker.md` from corosync to Conclave and back, with systemd and
 //! the packages. The web server keeps running. GFS2 on shared LVM is stopped for each switch, and
-//! returns with the same CIB and its data. Fencing works after the switch to fenced and back. In
-//! between, pcs changes the cluster.
+//! returns with the same CIB and its data. On the way with fenced, fencing works after each switch,
+//! and in between pcs changes the cluster.
 
 mod changes;
 
@@ -41,8 +41,22 @@ pub(super) const SCENARIO: Scenario = Scenario {
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(3000),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx)),
+    run: |ctx| Box::pin(run(ctx, Way::WithoutFenced)),
 };
+
+pub(super) const FENCED: Scenario = Scenario {
+    name: "migration-fenced",
+    about: "docs/pacemaker.md: from corosync to fenced and back, with changes by pcs in between",
+    run: |ctx| Box::pin(run(ctx, Way::ToFenced)),
+    ..SCENARIO
+};
+
+/// The two migrations of the page.
+#[derive(Clone, Copy, Debug)]
+enum Way {
+    WithoutFenced,
+    ToFenced,
+}
 
 const PAGE: &str = include_str!("../../../docs/pacemaker.md");
 
@@ -51,7 +65,7 @@ const SHARED: &str = "/srv/shared";
 /// The nodes have no package archive.
 const STOCK_PACKAGE: &str = "/opt/conclave/clients/dlm-controld.deb";
 
-async fn run(ctx: Ctx) -> Result<()> {
+async fn run(ctx: Ctx, way: Way) -> Result<()> {
     let mut spec = spec(ctx.kind(), 3).with_shared_disk(DISK_MIB);
     spec.memory_mib = MEMORY_MAX_MIB;
     spec.append = "node.init=systemd systemd.unit=multi-user.target".to_owned();
@@ -86,16 +100,37 @@ async fn run(ctx: Ctx) -> Result<()> {
     let changes = n1.spawn_argv("ip", &["ip", "-4", "monitor", "address"])?;
     let server = sh(n1, "pgrep -o busybox").await?;
 
-    let (keeping, rest) = PAGE
+    let (without_fenced, to_fenced) = PAGE
         .split_once("## Migrating to fenced")
         .expect("a heading");
-    let (there, back) = rest.split_once("### Going back").expect("a heading");
-    ctx.timed(
-        "one command",
-        follow(&cluster, &mut pacemaker, &mut files, keeping),
-    )
-    .await?;
-    let disk = ctx.timed("there", follow(&cluster, &mut pacemaker, &mut files, there));
+    match way {
+        Way::WithoutFenced => {
+            let followed = follow(&cluster, &mut pacemaker, &mut files, without_fenced);
+            ctx.timed("there and back", followed).await?;
+        }
+        Way::ToFenced => {
+            visit_fenced(&ctx, &cluster, &mut pacemaker, &mut files, to_fenced).await?;
+        }
+    }
+    sh(n1, "pidof corosync && ! pidof groupd cmand fenced").await?;
+    let is_same = sh(n1, "pgrep -o busybox").await? == server;
+    ensure!(is_same, "the web server was restarted");
+    let (end, lines) = (changes.end(), changes.lines());
+    ensure!(end.is_none() && lines.is_empty(), "ip monitor: {lines:?}");
+    Ok(())
+}
+
+/// Migrates to fenced, fences a node, changes the cluster, and goes back.
+async fn visit_fenced(
+    ctx: &Ctx,
+    cluster: &Cluster,
+    pacemaker: &mut Pacemaker,
+    files: &mut Files,
+    section: &str,
+) -> Result<()> {
+    let [n1, n3] = [1, 3].map(|id| cluster.node(id));
+    let (there, back) = section.split_once("### Going back").expect("a heading");
+    let disk = ctx.timed("there", follow(cluster, pacemaker, files, there));
     let disk = disk.await?.expect("the section tests fencing");
     wait_for_status(n1, "OFFLINE: [ n3 ]").await?;
     wait_until_idle(n1).await?;
@@ -103,22 +138,17 @@ async fn run(ctx: Ctx) -> Result<()> {
     n3.wait_until_up().await?;
     pacemaker.prepare(n3).await?;
     prepare_lvm(n3).await?;
-    disk.boot(&ctx, n3, "").await?;
+    disk.boot(ctx, n3, "").await?;
     follow_journal(n3).await?;
     ctx.timed("rejoin", pacemaker.settle()).await?;
-    walkthrough::run(&cluster, "all", "pidof groupd && ! pidof corosync").await?;
-    files.start(&cluster).await?;
-    ctx.timed("changes", changes::run(&cluster)).await?;
+    walkthrough::run(cluster, "all", "pidof groupd && ! pidof corosync").await?;
+    files.start(cluster).await?;
+    ctx.timed("changes", changes::run(cluster)).await?;
     pacemaker.settle().await?;
-    files.start(&cluster).await?;
+    files.start(cluster).await?;
 
-    ctx.timed("back", follow(&cluster, &mut pacemaker, &mut files, back))
+    ctx.timed("back", follow(cluster, pacemaker, files, back))
         .await?;
-    sh(n1, "pidof corosync && ! pidof groupd cmand fenced").await?;
-    let is_same = sh(n1, "pgrep -o busybox").await? == server;
-    ensure!(is_same, "the web server was restarted");
-    let (end, lines) = (changes.end(), changes.lines());
-    ensure!(end.is_none() && lines.is_empty(), "ip monitor: {lines:?}");
     Ok(())
 }
 

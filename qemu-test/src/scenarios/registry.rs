@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The list of scenarios, each with its tier, its load and the paths that it guards.
 //!
-//! `cargo xtask test --changed` runs a scenario when a guarded path or the scenario's own source
-//! has changed. The default tier has a time budget: adding a scenario means removing another.
+//! A scenario guards its own source and the listed paths. When one has changed,
+//! `cargo xtask test --changed` runs the scenario, or names it if `--full` does not have it. The
+//! default tier and `--full` have time budgets: adding a scenario means removing another.
 
 use clap::ValueEnum;
 use serde_json::Value;
@@ -188,7 +189,7 @@ registry! {
     Full 50 fence_levels::SCENARIO guards FENCED, AGENTS;
     Full 150 watchdog::SCENARIO guards WATCHDOG, CMAND, FENCED;
     Full 100 watchdog_node::SCENARIO guards WATCHDOG, UNITS, &["tools/fence_tool/src/watchdog"];
-    Full 150 watchdog_tco::SCENARIO guards WATCHDOG;
+    Long 150 watchdog_tco::SCENARIO guards WATCHDOG;
     Full 150 poison_pill::SCENARIO guards WATCHDOG, FENCED;
     Full 75 witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
     Full 100 consumers::SCENARIO guards LIBRARY_LOCKS, &[
@@ -199,7 +200,7 @@ registry! {
     Full 100 fence_ipmi::SCENARIO guards FENCED, AGENTS;
     Full 100 fence_scsi::SCENARIO guards FENCED, AGENTS;
     Full ALONE guest_images::SCSI guards FENCED, &["fenced/storage"];
-    Full 150 kvm_hosts::SCENARIO guards &["docs/kvm.md", "fenced/storage"];
+    Long 150 kvm_hosts::SCENARIO guards &["docs/kvm.md", "fenced/storage"];
     Full 100 guest_images::NVME guards &["fenced/storage"];
     Full ALONE fence_race::SHORT guards CMAND, FENCED;
     Full 100 module_load::SCENARIO guards MODULE, &["qemu-test/programs/src/bin/dlm-steer"];
@@ -215,7 +216,7 @@ registry! {
     Full 100 tracepoints::SCENARIO guards &["kmod/trace.c", "kmod/ffi/trace", "kmod/lockspace"];
     Full ALONE load::SCENARIO guards MODULE, &["tests/clients"];
     Full 100 short_memory::SCENARIO guards MODULE;
-    Default 150 main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
+    Full 150 main_job::OURS guards CMAND, FENCED, CONTROLD, MODULE;
     Full 100 quorum_lost::SCENARIO guards CMAND, FENCED, MODULE;
     Full 25 outage::SCENARIO guards WIRE, &["kmod/ffi"];
     Full 100 back_pressure::SCENARIO guards MODULE;
@@ -284,20 +285,20 @@ registry! {
         "tools/conclave/examples",
         "tools/conclave/src/group",
     ];
-    Full 150 pacemaker::SCENARIO guards GROUPD, PACEMAKER, &[
+    Long 150 pacemaker::SCENARIO guards GROUPD, PACEMAKER, &[
         "cmand/groupd/systemd",
         "dlm_controld/src/launcher",
         "docs/pacemaker.md",
     ];
     Full 75 pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
     Full 75 pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
-    Full 100 init::SCENARIO guards ADMIN;
+    Long 100 init::SCENARIO guards ADMIN;
     Full 100 drill::SCENARIO guards ADMIN;
     Full 100 init::WITNESS guards ADMIN;
-    Full 100 init::DISK_PILL guards ADMIN;
+    Long 100 init::DISK_PILL guards ADMIN;
     Full 50 maintenance::SCENARIO guards &["cmand/core/src/membership/window", "cmand/rt/src/pause"];
     Full 75 sbd::SCENARIO guards GROUPD, PACEMAKER;
-    Full 75 sbd::DISK guards GROUPD, PACEMAKER;
+    Long 75 sbd::DISK guards GROUPD, PACEMAKER;
     Full 150 file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;
     Full 150 file_system::OCFS2_GROUPD guards &["qemu-test/src/shared_fs"];
     Full 150 md_cluster::GROUPD guards &["kmod/capi"];
@@ -328,7 +329,11 @@ registry! {
     Long ALONE bpf::SCENARIO guards &["cmand/bpf", "tools/dlm_tool/src/trace"];
     Full 150 guide::SCENARIO guards UNITS, &["docs/guide.md", "tools/packaging"];
     Long 150 guide::OCFS2 guards &["docs/guide.md", "docs/ocfs2.md"];
-    Full 150 administration::PCS guards &[
+    Full 150 administration::PCS_SETUP guards &[
+        "cmand/groupd/src/files",
+        "tools/cman_tool/src/corosync",
+    ];
+    Long 150 administration::PCS guards &[
         "cmand/groupd/src/files",
         "cmand/groupd/core/src/overrides",
         "tools/cman_tool/src/corosync",
@@ -342,6 +347,11 @@ registry! {
         "tools/cman_tool/src/corosync",
         "tools/cman_tool/src/migrate",
         "cmand/groupd/systemd",
+        "docs/pacemaker.md",
+    ];
+    Long 150 migration::FENCED guards &[
+        "tools/cman_tool/src/corosync",
+        "tools/cman_tool/src/migrate",
         "docs/pacemaker.md",
         "tools/import/src/pacemaker",
     ];

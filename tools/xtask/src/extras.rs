@@ -17,7 +17,7 @@ use crate::stable;
 pub(crate) fn of(scenario: &str) -> Vec<String> {
     let names: &[&str] = match scenario {
         "arm64" | "consumers" | "next-protocol" => &[scenario],
-        "guide" | "linux-6.12" | "migration" | "ocfs2-6.12" => &["deb"],
+        "guide" | "linux-6.12" | "migration" | "migration-fenced" | "ocfs2-6.12" => &["deb"],
         "kvm-hosts" => &["libvirt"],
         "linux-6.1" => &["deb", scenario],
         _ => &[],

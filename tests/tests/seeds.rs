@@ -311,7 +311,7 @@ fn agents_lie_in_ties_and_are_found_out() {
 
 #[test]
 #[ignore = "very slow; `cargo xtask test --long` runs it"]
-fn sixty_four_nodes_lock_lose_nodes_and_recover() {
+fn very_slow_sixty_four_nodes_lock_lose_nodes_and_recover() {
     let options = Options {
         nodes: Some(64),
         only: true,

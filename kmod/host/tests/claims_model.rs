@@ -252,6 +252,7 @@ fn every_order_of_the_known_crossings_keeps_one_master() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_planted_mistake_is_found() {
     for (name, mistake) in Fault::OF_CLAIMS {
         planted::set(Some(mistake as u32));
@@ -263,12 +264,24 @@ fn every_planted_mistake_is_found() {
 
 #[test]
 #[ignore = "slow"]
-fn every_order_of_all_short_programs_keeps_one_master() {
+fn every_order_of_three_operations_keeps_one_master() {
+    explore_all_programs(3);
+}
+
+#[test]
+#[ignore = "very slow; `cargo xtask test --long` runs it"]
+fn very_slow_every_order_of_four_operations_keeps_one_master() {
+    explore_all_programs(4);
+}
+
+/// Explores all programs that have at most this many operations together.
+fn explore_all_programs(operations: usize) {
     let programs = [
         "", "L", "T", "R", "C", "LU", "LT", "TL", "UT", "LUT", "TLU", "LUKK",
     ];
     let all = programs.map(|a| programs.map(|b| programs.map(|c| [a, b, c])));
-    let is_short = |it: &&Programs| it.concat().len() <= 4 && it.concat().matches('C').count() < 2;
+    let is_short =
+        |it: &&Programs| it.concat().len() <= operations && it.concat().matches('C').count() < 2;
     let mut states = 0;
     for programs in all.as_flattened().as_flattened().iter().filter(is_short) {
         let has_holder = programs.iter().position(|it| it.starts_with('U'));

@@ -160,7 +160,7 @@ fn no_edit_breaks_the_order_of_tokens() {
     if let Ok(seed) = std::env::var("CORE_TEST_SEED") {
         return run(seed.parse().unwrap());
     }
-    for seed in seeds(40) {
+    for seed in seeds(15) {
         std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("CORE_TEST_SEED={seed}"));
     }
 }

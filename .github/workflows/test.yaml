@@ -21,7 +21,7 @@ jobs:
       matrix:
         command: >-
           ${{ fromJSON(github.event_name == 'schedule'
-          && '["test --full", "test --platforms"]' || '["check", "test"]') }}
+          && '["test --full", "test --platforms"]' || '["test"]') }}
     steps:
       - uses: actions/checkout@v4
         with:

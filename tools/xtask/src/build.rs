@@ -24,7 +24,13 @@ use crate::step::seconds;
 const TESTS: &str = "tests.jsonl";
 
 /// The packages with long simulations or model checks among their tests.
-pub(crate) const SIMULATIONS: [&str; 4] = ["sim", "cmand-core", "dlm_controld-core", "dlm-core"];
+pub(crate) const SIMULATIONS: [&str; 5] = [
+    "sim",
+    "cmand-core",
+    "dlm_controld-core",
+    "dlm-core",
+    "model-check",
+];
 
 /// Tells tests/lab not to run cargo.
 pub(crate) const PREBUILT: &str = "LAB_PREBUILT";

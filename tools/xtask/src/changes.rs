@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! The files that changed since a commit, for `cargo xtask test --changed`.
 //!
-//! This file lists what the package checks and the benches guard. What each scenario guards is in
+//! This file lists what the jobs without nodes guard. What each scenario guards is in
 //! `qemu-test/src/scenarios/registry.rs`.
 
 use std::process::Command;
@@ -9,18 +9,18 @@ use std::process::Command;
 use anyhow::Context;
 use anyhow::Result;
 
+use crate::kmod;
 use crate::paths::Layout;
 use crate::run;
 
-/// Prefixes of the paths that the package checks guard.
-const PACKAGES: [&str; 15] = [
+/// Prefixes of the paths that the test of the Debian packages guards.
+const PACKAGES: [&str; 13] = [
     "cmand/systemd/",
     "cmand/witness/systemd/",
     "dlm_controld/systemd/",
     "docs/guide.md",
     "fenced/systemd/",
     "fenced/watchdog/systemd/",
-    "kmod/choose.sh",
     "tools/exporter/systemd/",
     "tools/packaging/",
     "tools/xtask/packages/",
@@ -28,18 +28,23 @@ const PACKAGES: [&str; 15] = [
     "tools/xtask/src/install",
     "tools/xtask/src/licences.rs",
     "tools/xtask/src/root.rs",
-    "tools/xtask/src/rpm",
 ];
 
-/// Prefixes of the paths that the benches guard.
-const BENCHES: [&str; 6] = [
-    "qemu-test/bench/",
-    "qemu-test/programs/",
-    "qemu-test/src/bench",
-    "tests/clients/cpgload.c",
-    "tests/clients/fsload.c",
-    "tests/clients/treeload.c",
-];
+/// The id of the commit that a user has named.
+pub(crate) fn commit_id(layout: &Layout, name: &str) -> Result<String> {
+    let commit = format!("{name}^{{commit}}");
+    let id = git(
+        layout,
+        &["rev-parse", "--verify", "--end-of-options", &commit],
+    )
+    .with_context(|| format!("cannot compare with {name:?}; name a commit or a branch"))?;
+    Ok(id.trim().to_owned())
+}
+
+fn git(layout: &Layout, args: &[&str]) -> Result<String> {
+    let mut command = Command::new("git");
+    run::output("git", command.current_dir(layout.workspace()).args(args))
+}
 
 /// Changed paths, relative to the workspace.
 #[derive(Debug)]
@@ -51,14 +56,13 @@ impl Changes {
     /// Everything that differs from the commit `base`, including uncommitted and new files. A moved
     /// file counts in both places.
     pub(crate) fn since(layout: &Layout, base: &str) -> Result<Changes> {
-        let git = |args: &[&str]| {
-            let mut command = Command::new("git");
-            run::output("git", command.current_dir(layout.workspace()).args(args))
-        };
-        let diff = ["diff", "-z", "--name-only", "--no-renames"];
-        let changed = git(&[&diff[..], &["--end-of-options", base, "--"]].concat())
-            .with_context(|| format!("cannot compare with {base:?}; name a commit or a branch"))?;
-        let new = git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
+        let base = commit_id(layout, base)?;
+        let diff = ["diff", "-z", "--name-only", "--no-renames", &base, "--"];
+        let changed = git(layout, &diff)?;
+        let new = git(
+            layout,
+            &["ls-files", "-z", "--others", "--exclude-standard"],
+        )?;
         let paths = changed
             .split_terminator('\0')
             .chain(new.split_terminator('\0'));
@@ -81,14 +85,24 @@ impl Changes {
         ])
     }
 
-    /// Whether the package checks guard a changed path.
+    /// Whether the test of the Debian packages guards a changed path.
     pub(crate) fn touch_packages(&self) -> bool {
         self.touch(&PACKAGES)
     }
 
-    /// Whether the benches guard a changed path.
-    pub(crate) fn touch_benches(&self) -> bool {
-        self.touch(&BENCHES)
+    /// Whether the tests of the Python module guard a changed path.
+    pub(crate) fn touch_library(&self) -> bool {
+        self.touch(&[
+            "docs/python.md",
+            "tools/conclave/",
+            "tools/local/",
+            "tools/xtask/src/consumers",
+        ])
+    }
+
+    /// Whether a kernel module has changed.
+    pub(crate) fn touch_modules(&self) -> bool {
+        self.touch(&["kmod/", kmod::BENCH])
     }
 
     fn touch(&self, prefixes: &[&str]) -> bool {
@@ -105,7 +119,7 @@ mod tests {
 
     #[test]
     fn every_guarded_path_exists() {
-        for prefix in PACKAGES.iter().chain(&BENCHES) {
+        for prefix in PACKAGES {
             let path = Layout::find().workspace().join(prefix);
             assert!(
                 path.exists() || path.with_extension("rs").exists(),
@@ -136,7 +150,7 @@ mod tests {
         );
         assert!(changes.touch_packages());
         let changes = Changes::since(&layout, "HEAD").unwrap();
-        assert!(changes.touch_benches() && !changes.touch_packages());
+        assert!(changes.touch_modules() && !changes.touch_packages());
         let error = Changes::since(&layout, "nowhere").unwrap_err().to_string();
         assert!(error.contains("name a commit"), "{error}");
         fs::remove_dir_all(dir).unwrap();

@@ -35,8 +35,8 @@ pub(crate) struct Args {
     /// Only user space; needs no root, no Debian and no kernel tree.
     #[arg(long, group = "tier")]
     quick: bool,
-    /// Also the scenarios, package checks and benches that guard what changed since commit BASE.
-    #[arg(long, group = "tier", value_name = "BASE")]
+    /// Also the jobs of --full that guard what changed since commit BASE.
+    #[arg(long, group = "tier", value_name = "BASE", overrides_with = "changed")]
     changed: Option<String>,
     /// Most scenarios on the packaged programs, slow tests, long simulations, fuzzing, packages.
     #[arg(long, group = "tier")]
@@ -57,7 +57,7 @@ pub(crate) struct Args {
     /// Run no test, and list the jobs with their results for this source tree.
     #[arg(long)]
     list: bool,
-    /// Run --full, --platforms or --long here instead of in a copy; edit nothing meanwhile.
+    /// Run in this checkout instead of a copy, as --quick does; edit nothing meanwhile.
     #[arg(long)]
     in_place: bool,
     /// Start jobs as for this many processors; fast ones can take more than their number.
@@ -88,12 +88,12 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
     let tier = args.tier();
     let mut patterns = parts::patterns(&args.part)?;
     patterns.extend(args.job.iter().map(String::as_str));
-    if tier >= Tier::Full && !args.in_place {
-        return snapshot::run_again(layout);
+    let base = args.changed.as_deref();
+    if tier > Tier::Quick && !args.in_place {
+        return snapshot::run_again(layout, base);
     }
     // The builds of a second run would replace packages that this one is testing.
     let _turn = Turn::take_in(&layout.target(), "test")?;
-    let base = args.changed.as_deref();
     let changes = base.map(|base| Changes::since(layout, base)).transpose()?;
     // The quick tier must work without the setup, which may belong to root.
     let results = match tier == Tier::Quick {
@@ -111,7 +111,7 @@ pub(crate) fn run(layout: &Layout, args: &Args) -> Result<()> {
         let jobs = plan(tier)?;
         if args.list {
             jobs.iter().for_each(|job| run.show(job));
-        } else if tier >= Tier::Full {
+        } else if tier >= Tier::Full || changes.is_some() {
             run.missing(&jobs)?;
         } else {
             run.jobs(&jobs, |_| true)?;

@@ -68,23 +68,22 @@ impl Plan<'_> {
             tests: Vec::new(),
         };
         let is_full = matches!(tier, Tier::Full | Tier::Long);
-        let is_platforms = tier >= Tier::Platforms;
         if tier != Tier::Platforms {
             plan.checks();
             plan.workspace()?;
             plan.simulations()?;
         }
+        if is_full || changes.is_some_and(Changes::touch_modules) {
+            plan.rust_for_linux();
+        }
         if is_full || changes.is_some_and(Changes::touch_monitoring) {
             plan.monitoring();
         }
-        let has_packages = changes.is_some_and(Changes::touch_packages);
-        if is_full || has_packages {
+        if is_full || changes.is_some_and(Changes::touch_packages) {
             plan.deb();
         }
-        if is_platforms || has_packages {
+        if tier >= Tier::Platforms {
             plan.other_packages();
-        }
-        if is_platforms {
             plan.headers()?;
         }
         let scenarios = Scenarios::jobs(layout, sources, &mut plan.builds, tier, changes)?;
@@ -92,6 +91,8 @@ impl Plan<'_> {
         if is_full {
             plan.faults()?;
             plan.differential()?;
+        }
+        if is_full || changes.is_some_and(Changes::touch_library) {
             plan.python();
         }
         let compiler = run::output("rustc", Command::new("rustc").arg("--version"))?;
@@ -122,11 +123,8 @@ impl Plan<'_> {
         ]);
         if self.tier > Tier::Quick {
             let linters = sources.below("tools/xtask/src/checks tools/xtask/src/consumers");
-            let variant = Variant::of(self.layout);
-            let modules = Job::new("lint:modules", variant.command("task lint-modules"));
             let library = sources.below("tools/conclave/ cmand/groupd/services/ clippy rustfmt");
             self.tests.extend([
-                modules.reading((self.builds.module_inputs(variant), &linters)),
                 Job::new("lint:scripts", "task lint-scripts").reading(&code),
                 Job::new("lint:python", "task lint-python").reading((library, &linters)),
             ]);
@@ -138,9 +136,19 @@ impl Plan<'_> {
         ]);
     }
 
+    /// Builds and lints the modules as Rust for Linux. The other build lints itself.
+    fn rust_for_linux(&mut self) {
+        let variant = Variant::of(self.layout);
+        let linter = self.sources.below("tools/xtask/src/checks");
+        let job = Job::new("lint:modules", variant.command("task lint-modules"));
+        self.tests
+            .push(job.reading((self.builds.module_inputs(variant), linter)));
+    }
+
     fn python(&mut self) {
         let job = Job::new("test:python", "task test-python").with_load(50);
         let job = job.after(&self.builds.extra("consumers"));
+        let job = job.reading(self.sources.below("docs/python.md"));
         self.tests
             .push(job.reading(self.test_inputs("tools/conclave")));
     }
@@ -176,7 +184,7 @@ impl Plan<'_> {
             // The job `monitoring` runs its ignored tests.
             _ if name == "conclave-exporter" => (0, ""),
             Tier::Quick | Tier::Default | Tier::Platforms => (0, ""),
-            Tier::Full => (200, "--include-ignored --skip=sixty_four_nodes_lock"),
+            Tier::Full => (200, "--include-ignored --skip=very_slow"),
             Tier::Long => (20_000, "--include-ignored"),
         };
         let job = |args: String| Job::new(format!("test:{name}"), format!("task tests {args}"));
@@ -193,7 +201,7 @@ impl Plan<'_> {
                 .after(&self.builds.simulations())
                 .reading(self.sources.below(own));
         }
-        let job = match is_simulation || name.ends_with("-core") || name == "model-check" {
+        let job = match is_simulation || name.ends_with("-core") {
             true => job(format!("dev {dir} -- {slow}")),
             // The tests of daemons mostly wait.
             false => job(format!("dev {dir} -- {slow} --test-threads=8")).with_load(65),

@@ -1,21 +1,29 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Runs a tier in a copy of the checkout, so that work can continue in the original.
+//!
+//! The copy keeps its builds. Several checkouts can share it through a symbolic link, and each run
+//! then compiles only what differs from the last.
 
 use std::fs;
+use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 
+use anyhow::Context;
 use anyhow::Result;
 
 use crate::build::cargo;
+use crate::changes::commit_id;
 use crate::paths::Layout;
 use crate::run;
 use crate::step::Turn;
 
 /// Makes `$2` a clone of `$1`, with one more commit for uncommitted and new files, and links the
-/// setup `$3`. git rewrites only the files that differ, so builds stay incremental.
+/// setup `$3`. It also fetches the commit `$4`, if there is one. git rewrites only the files that
+/// differ, so builds stay incremental.
 const COPY: &str = r#"unset $(git rev-parse --local-env-vars)
     git init -q "$2"; cd "$2"
-    git fetch -q --update-shallow "$1" HEAD
+    git fetch -q --update-shallow "$1" HEAD ${4:-}
     commit=FETCH_HEAD date=$(git log -1 --format=%cI FETCH_HEAD)
     tree=$(export GIT_DIR="$PWD/.git" GIT_INDEX_FILE="$PWD/.git/next" GIT_WORK_TREE="$1"
         cd "$1" && git read-tree $commit && git add --all && git write-tree)
@@ -26,32 +34,42 @@ const COPY: &str = r#"unset $(git rev-parse --local-env-vars)
     mkdir -p target; ln -sfn "$3" target/setup
     echo $tree"#;
 
-/// Updates the copy, and runs this command line there.
-pub(super) fn run_again(layout: &Layout) -> Result<()> {
-    let _turn = Turn::take_in(&layout.target(), "tree")?;
-    let (tree, copy) = (update(layout)?, layout.snapshot());
+/// Updates the copy, and runs this command line there. `base` is the argument of `--changed`.
+pub(super) fn run_again(layout: &Layout, base: Option<&str>) -> Result<()> {
+    // In the copy, a name such as `main` or `HEAD~2` would mean another commit, or none.
+    let base = base.map(|name| commit_id(layout, name)).transpose()?;
+    let copy = real_directory(&layout.snapshot())?;
+    let _turn = Turn::take_in(&copy.join("target"), "tree")?;
+    let tree = update(layout, base.as_deref())?;
     println!("testing tree {} in {}", tree.trim(), copy.display());
     let mut command = cargo(&copy);
     command.env("CARGO_TARGET_DIR", copy.join("target"));
-    // Nobody debugs or edits here, so choose the least total work, as `.ci/run` does.
+    // Nobody debugs or edits here, so choose the least total work. A panic still names its line.
     command.envs([
         ("CARGO_INCREMENTAL", "0"),
         ("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1"),
         ("CARGO_PROFILE_DEV_DEBUG", "0"),
     ]);
     command.arg("xtask").args(std::env::args_os().skip(1));
+    command.args(base.map(|commit| format!("--changed={commit}")));
     run::visible("the tier", command.arg("--in-place"))
 }
 
+/// Creates a directory, and resolves the links to it. Build tools would take each spelling of the
+/// path for another directory.
+fn real_directory(path: &Path) -> Result<PathBuf> {
+    fs::create_dir_all(path)
+        .and_then(|()| path.canonicalize())
+        .with_context(|| format!("creating {}", path.display()))
+}
+
 /// Returns git's id of the copied tree.
-fn update(layout: &Layout) -> Result<String> {
-    fs::create_dir_all(layout.setup())?;
+fn update(layout: &Layout, base: Option<&str>) -> Result<String> {
     let mut command = Command::new("sh");
     command.args(["-euc", COPY, "sh"]).arg(layout.workspace());
-    run::output(
-        "copying the checkout",
-        command.args([layout.snapshot(), layout.setup()]),
-    )
+    command.arg(layout.snapshot());
+    command.arg(real_directory(&layout.setup())?);
+    run::output("copying the checkout", command.args(base))
 }
 
 #[cfg(test)]
@@ -74,16 +92,25 @@ mod tests {
             git add .; git -c user.name=t -c user.email=t@t.invalid commit -qm t",
         );
         let layout = Layout::below(&dir);
-        assert_eq!(update(&layout).unwrap(), shell("git rev-parse HEAD^{tree}"));
+        assert_eq!(
+            update(&layout, None).unwrap(),
+            shell("git rev-parse HEAD^{tree}")
+        );
         shell("echo 2 >edited; echo 3 >new; rm removed");
         let untouched = || shell("git status --short; stat -c %y target/tree/same");
         let before = untouched();
-        update(&layout).unwrap();
+        update(&layout, None).unwrap();
         assert_eq!(untouched(), before);
         assert_eq!(
             shell("cd target/tree; echo * $(cat edited new)"),
             "edited new same target 2 3\n"
         );
+
+        let base =
+            shell("git -c user.name=t -c user.email=t@t.invalid commit-tree HEAD^{tree} -m b");
+        update(&layout, Some(base.trim())).unwrap();
+        let changed = shell(&format!("cd target/tree; git diff --name-only {base}"));
+        assert_eq!(changed, "edited\nnew\nremoved\n");
         fs::remove_dir_all(&dir).unwrap();
     }
 }

@@ -155,9 +155,9 @@ impl<'a> Builds<'a> {
                     .reading(self.module_inputs(Variant::STOCK));
                 job.reading(sources.below("tools/xtask/arm64/ tools/xtask/src/arm64"))
             }
-            "consumers" => job.reading(
-                sources.below("tools/conclave/ docs/programming.md tools/xtask/src/consumers"),
-            ),
+            "consumers" => job
+                .reading(sources.below("tools/conclave/ docs/programming.md"))
+                .reading(tools(sources, "consumers released")),
             _ => job.reading(tools(sources, "released stable")),
         };
         self.add(job.reading(tools(sources, "extras")))

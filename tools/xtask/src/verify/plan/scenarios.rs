@@ -21,6 +21,9 @@ use crate::verify::sources::Sources;
 /// The load of a scenario that was made for User Mode Linux, on emulated nodes.
 const EMULATED: u32 = 150;
 
+/// The tiers of the registry whose scenarios `--full` runs.
+const IN_FULL: [&str; 2] = ["default", "full"];
+
 /// An entry of the runner's registry.
 #[derive(Debug, Clone)]
 struct Scenario {
@@ -90,11 +93,10 @@ impl Scenarios<'_, '_> {
         }
         let paths = Vec::from_iter(changes.into_iter().flat_map(Changes::paths));
         if !paths.is_empty() {
-            for scenario in Scenario::list(&runner, &[&["--guarding"], &paths[..]].concat())? {
-                plan.add(plan.usual, &scenario, &scenario.kinds[0], "");
-            }
+            let selection = [&["--guarding"], &paths[..]].concat();
+            plan.guarding(Scenario::list(&runner, &selection)?);
         }
-        if tier == Tier::Long || changes.is_some_and(Changes::touch_benches) {
+        if tier == Tier::Long {
             runner.benches()?.iter().for_each(|name| plan.bench(name));
         }
         // Small jobs then fill what the large ones leave, and none of those runs alone at the end.
@@ -112,8 +114,28 @@ impl Scenarios<'_, '_> {
         self.profile = "release";
     }
 
+    /// Adds those of these scenarios that `--full` has. The others could take hours, so it only
+    /// names them.
+    fn guarding(&mut self, scenarios: Vec<Scenario>) {
+        let mut left_out = Vec::new();
+        for scenario in scenarios {
+            if IN_FULL.contains(&scenario.tier.as_str()) {
+                self.add(self.usual, &scenario, &scenario.kinds[0], "");
+            } else {
+                left_out.push(scenario.name);
+            }
+        }
+        if !left_out.is_empty() {
+            println!(
+                "scenarios of --platforms and --long also guard this change; to run them:\n    \
+                 cargo xtask vm run {}",
+                left_out.join(" ")
+            );
+        }
+    }
+
     fn full(&mut self, oracle_seeds: u32) -> Result<()> {
-        for scenario in self.of_tiers(&["default", "full"]) {
+        for scenario in self.of_tiers(&IN_FULL) {
             self.add(self.usual, &scenario, &scenario.kinds[0], "");
         }
         self.oracle(self.usual, "uml", oracle_seeds);

@@ -12,7 +12,6 @@ use std::process::Command;
 use anyhow::Context;
 use anyhow::Result;
 
-use crate::build::cargo;
 use crate::changes::commit_id;
 use crate::paths::Layout;
 use crate::run;
@@ -42,7 +41,10 @@ pub(super) fn run_again(layout: &Layout, base: Option<&str>) -> Result<()> {
     let _turn = Turn::take_in(&copy.join("target"), "tree")?;
     let tree = update(layout, base.as_deref())?;
     println!("testing tree {} in {}", tree.trim(), copy.display());
-    let mut command = cargo(&copy);
+    // This program is built from the same sources, and finds its checkout by that variable.
+    let mut command = Command::new("/proc/self/exe");
+    command.env("CARGO_MANIFEST_DIR", copy.join("tools/xtask"));
+    command.current_dir(&copy);
     command.env("CARGO_TARGET_DIR", copy.join("target"));
     // Nobody debugs or edits here, so choose the least total work. A panic still names its line.
     command.envs([
@@ -50,7 +52,7 @@ pub(super) fn run_again(layout: &Layout, base: Option<&str>) -> Result<()> {
         ("CARGO_PROFILE_DEV_CODEGEN_UNITS", "1"),
         ("CARGO_PROFILE_DEV_DEBUG", "0"),
     ]);
-    command.arg("xtask").args(std::env::args_os().skip(1));
+    command.args(std::env::args_os().skip(1));
     command.args(base.map(|commit| format!("--changed={commit}")));
     run::visible("the tier", command.arg("--in-place"))
 }

@@ -167,9 +167,12 @@ impl Node {
         }
     }
 
+    fn whole_status(&self) -> serde_json::Value {
+        serde_json::from_str(&self.tool("status --json").unwrap()).unwrap()
+    }
+
     fn status(&self, field: &str) -> serde_json::Value {
-        let status = self.tool("status --json").unwrap();
-        serde_json::from_str::<serde_json::Value>(&status).unwrap()[field].take()
+        self.whole_status()[field].take()
     }
 
     fn token(&self) -> Option<u64> {
@@ -195,9 +198,10 @@ impl Node {
 fn settle(nodes: &[Node]) {
     for node in nodes {
         wait_until(&node.name, || {
-            node.status("members") == nodes.len()
-                && node.status("expected_votes") == nodes.len()
-                && node.status("quorate") == true
+            let status = node.whole_status();
+            status["members"] == nodes.len()
+                && status["expected_votes"] == nodes.len()
+                && status["quorate"] == true
                 && node.tool("corosync sync").is_ok()
                 && !node.health().contains("CONFIG_MISMATCH")
         });

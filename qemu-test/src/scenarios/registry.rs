@@ -293,7 +293,7 @@ registry! {
     Full 75 pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
     Full 75 pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
     Long 100 init::SCENARIO guards ADMIN;
-    Full 100 drill::SCENARIO guards ADMIN;
+    Long 100 drill::SCENARIO guards ADMIN;
     Full 100 init::WITNESS guards ADMIN;
     Long 100 init::DISK_PILL guards ADMIN;
     Full 50 maintenance::SCENARIO guards &["cmand/core/src/membership/window", "cmand/rt/src/pause"];

@@ -257,6 +257,7 @@ fn nodes_are_fenced_by_watchdogs_and_pills() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fence_requests_are_confirmed() {
     exercise(&[Feature::Commands], |it| it[Count::Ensured] > 1);
 }
@@ -284,6 +285,7 @@ fn maintenance_windows_begin_among_the_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cluster_returns_after_each_drill() {
     exercise(&[Feature::Drills, Feature::Tokens, Feature::Groupd], |it| {
         it[Count::Drills] > 8

@@ -192,7 +192,7 @@ registry! {
     Long 150 watchdog_tco::SCENARIO guards WATCHDOG;
     Full 150 poison_pill::SCENARIO guards WATCHDOG, FENCED;
     Full 75 witness::SCENARIO guards CMAND, FENCED, &["cmand/witness"];
-    Full 100 consumers::SCENARIO guards LIBRARY_LOCKS, &[
+    Long 100 consumers::SCENARIO guards LIBRARY_LOCKS, &[
         "docs/programming.md", "docs/python.md", "tools/local",
     ];
     Full 50 recipes::SCENARIO guards LIBRARY_LOCKS, &["docs/programming.md"];

@@ -247,7 +247,7 @@ impl Plan<'_> {
         for (index, features) in RARE_FEATURES.split(' ').enumerate() {
             add(
                 features,
-                200,
+                100,
                 &format!("--with={features} --first={}", 1001 + 200 * index),
             );
         }

@@ -296,7 +296,7 @@ registry! {
     Long 100 drill::SCENARIO guards ADMIN;
     Full 100 init::WITNESS guards ADMIN;
     Long 100 init::DISK_PILL guards ADMIN;
-    Full 50 maintenance::SCENARIO guards &["cmand/core/src/membership/window", "cmand/rt/src/pause"];
+    Full 50 maintenance::SCENARIO guards &["cmand/core/src/membership/window"];
     Full 75 sbd::SCENARIO guards GROUPD, PACEMAKER;
     Long 75 sbd::DISK guards GROUPD, PACEMAKER;
     Full 150 file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;

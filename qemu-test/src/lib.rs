@@ -15,6 +15,7 @@
 pub mod any_stack;
 pub mod assets;
 pub mod bench;
+mod bmc;
 mod cables;
 pub mod cli;
 pub mod clock;

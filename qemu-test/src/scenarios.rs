@@ -6,7 +6,6 @@ mod agents;
 mod back_pressure;
 mod bench_module;
 mod blockers;
-mod bmc;
 mod boot;
 mod bpf;
 mod configfs;

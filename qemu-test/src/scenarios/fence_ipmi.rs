@@ -11,7 +11,7 @@ use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
-use super::bmc;
+use crate::bmc;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::power::Action;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::bmc;
 use super::walkthrough;
 use super::walkthrough::Step;
 use super::walkthrough::SystemDisk;
 use super::walkthrough::named;
 use super::walkthrough::sh;
 use super::walkthrough::steps;
+use crate::bmc;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::scenario::Ctx;

@@ -44,7 +44,7 @@ esac
 "#;
 
 /// Runs the controller of `node` on `host`, at one of the host's addresses. Its user is `fence`.
-pub(super) async fn simulate(
+pub(crate) async fn simulate(
     host: &Node,
     node: &str,
     address: Ipv4Addr,

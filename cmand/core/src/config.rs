@@ -33,6 +33,9 @@ const CALM_BEATS: u64 = 3;
 const SHORT_INTERVAL_MS_MAX: u64 = 1250;
 const LONG_INTERVAL_MS_MAX: u64 = 2500;
 
+/// Heartbeats that an overdue peer gets in its last interval before the timeout.
+const REMINDERS: u64 = 16;
+
 /// A cluster with more nodes sends fewer heartbeats while none is lost: see `detector/schedule.rs`.
 const SMALL_CLUSTER: usize = 8;
 
@@ -278,6 +281,17 @@ impl Config {
     #[must_use]
     pub fn short_interval_ms(&self) -> u64 {
         short_interval_ms(self.detection_ms)
+    }
+
+    /// A peer that has been silent for this long is overdue: the next regular heartbeat could come
+    /// too late to prevent its timeout.
+    pub(crate) fn overdue_ms(&self) -> u64 {
+        self.detection_ms - self.short_interval_ms()
+    }
+
+    /// The time between two heartbeats to an overdue peer.
+    pub(crate) fn reminder_ms(&self) -> u64 {
+        (self.short_interval_ms() / REMINDERS).max(1)
     }
 
     /// A lost message is sent again after this time: a few times per heartbeat, long against the

@@ -6,6 +6,10 @@
 //! echo, the heartbeat is a *proof* that the sender runs and receives from this node. A peer is
 //! *reachable* for one detection time after each proof.
 //!
+//! In the last heartbeat interval before its timeout, a peer is *overdue*. It then gets frequent
+//! extra heartbeats, the *reminders*, and answers each one at once. An outage that ends just before
+//! the timeout is therefore survived, and an idle cluster sends nothing extra.
+//!
 //! After a local pause no peer can have a recent echo, so each gets a *grace* of half a detection
 //! time. It gets only one until its next proof; otherwise a node that pauses repeatedly would never
 //! detect a failure. It gets a few more if the kernel saw its packets arrive at the end of the
@@ -51,6 +55,12 @@ use schedule::Schedule;
 /// The most consecutive graces for a peer whose packets arrive.
 const GRACES_MAX: u8 = 8;
 
+/// Whether the sender of this proof has not heard this node for so long that it is overdue there.
+pub(crate) fn is_reminder(env: Env, proof: &Heartbeat) -> bool {
+    let (_, echoed_at) = proof.echo;
+    env.now.since(Instant(echoed_at)) >= env.config.overdue_ms()
+}
+
 #[derive(Debug)]
 pub(crate) struct Detector {
     records: BTreeMap<NodeId, Record>,
@@ -60,6 +70,8 @@ pub(crate) struct Detector {
     /// When the kernel last saw a packet from each peer, as of the last local pause.
     arrivals: BTreeMap<NodeId, Instant>,
     input_at: Instant,
+    /// When reminders were last sent.
+    reminded_at: Instant,
     /// When the last local pause ended.
     resumed_at: Option<Instant>,
     /// The longest delay of a local heartbeat.
@@ -75,6 +87,7 @@ impl Detector {
             fenced: FencedBoots::default(),
             arrivals: BTreeMap::new(),
             input_at: now,
+            reminded_at: Instant::default(),
             resumed_at: None,
             longest_pause_ms: 0,
         }
@@ -143,6 +156,20 @@ impl Detector {
     /// When the next heartbeat is due.
     pub(crate) fn heartbeat_at(&self, config: &Config) -> Instant {
         self.schedule.deadline(config, self.oldest_proof())
+    }
+
+    /// When the next reminders are due, unless a proof arrives first.
+    pub(crate) fn reminder_at(&self, config: &Config) -> Option<Instant> {
+        let overdue_at = self.oldest_proof()?.after(config.overdue_ms());
+        Some(overdue_at.max(self.reminded_at.after(config.reminder_ms())))
+    }
+
+    /// Returns the overdue peers, to which the caller must send a heartbeat.
+    pub(crate) fn remind(&mut self, env: Env) -> Vec<NodeId> {
+        self.reminded_at = env.now;
+        let records = self.records.iter();
+        let overdue = records.filter(|(_, record)| record.needs_reminder(env));
+        overdue.map(|(node, _)| *node).collect()
     }
 
     /// Makes the selected peers unreachable until their next proof.

@@ -163,9 +163,20 @@ impl Record {
     }
 
     /// Whether its heartbeats have a gap now, or had one recently.
-    pub(super) fn has_gaps(&self, Env { now, config }: Env) -> bool {
-        let is_recent = |at| now.since(at) < LOSS_MEMORY * config.detection_ms;
-        self.silent_ms(now) >= Some(config.gap_ms()) || self.gap_at.is_some_and(is_recent)
+    pub(super) fn has_gaps(&self, env: Env) -> bool {
+        self.silent_ms(env.now) >= Some(env.config.gap_ms()) || self.had_gap(env)
+    }
+
+    fn had_gap(&self, Env { now, config }: Env) -> bool {
+        let memory_ms = LOSS_MEMORY * config.detection_ms;
+        self.gap_at.is_some_and(|at| now.since(at) < memory_ms)
+    }
+
+    /// Whether the peer is about to time out, in its first outage of late. With reminders, a peer
+    /// that loses most packets all the time would stay a member, and slow everybody down.
+    pub(super) fn needs_reminder(&self, env: Env) -> bool {
+        let is_overdue = self.silent_ms(env.now) >= Some(env.config.overdue_ms());
+        is_overdue && self.reachable(env).is_some() && !self.had_gap(env)
     }
 
     pub(crate) fn silent_ms(&self, now: Instant) -> Option<u64> {

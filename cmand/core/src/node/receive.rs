@@ -9,6 +9,7 @@ use crate::Instant;
 use crate::NodeId;
 use crate::Sink;
 use crate::Ties;
+use crate::detector::is_reminder;
 use crate::effect::Effect;
 use crate::endpoint::Origin;
 use crate::env::Output;
@@ -212,7 +213,9 @@ impl Core {
         }
         let has_news = record.note_proof(env, from, beat, recency.is_ge(), out);
         let contact = self.peers(now).contact(node);
-        if self.transport.note_proof(env, from, beat, contact, out) {
+        let has_link_news = self.transport.note_proof(env, from, beat, contact, out);
+        // Each link delivers a copy of a reminder, and only the first is answered.
+        if has_link_news || recency.is_gt() && is_reminder(env, beat) {
             self.send_heartbeat(now, node, self.heartbeat(now), None, out);
         }
         if recency.is_gt() && self.peers(now).pacesetter() == Some(node) {

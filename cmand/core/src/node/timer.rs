@@ -22,6 +22,8 @@ enum Timer {
     Stable,
     /// The next heartbeat goes to all nodes.
     Heartbeat,
+    /// The overdue peers get an extra heartbeat.
+    Reminder,
     /// Unanswered messages and ballots are retransmitted.
     Resend,
     /// A reachable node has given no proof for the detection time.
@@ -29,10 +31,11 @@ enum Timer {
 }
 
 impl Timer {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Outbox,
         Self::Stable,
         Self::Heartbeat,
+        Self::Reminder,
         Self::Resend,
         Self::Silence,
     ];
@@ -67,6 +70,11 @@ impl Core {
                     order.tell_stable(&mut cx.messages);
                 }
             });
+        }
+        if self.is_due(Timer::Reminder, now) {
+            for node in self.detector.remind(self.config.at(now)) {
+                self.send_heartbeat(now, node, self.heartbeat(now), None, out);
+            }
         }
         self.transport.flush(out);
         if !Timer::ALL.into_iter().any(|timer| self.is_due(timer, now)) {
@@ -147,6 +155,7 @@ impl Core {
             Timer::Outbox => sender.needs_flush().then_some(detector.input_at()),
             Timer::Stable => self.state().order()?.tell_at(),
             Timer::Heartbeat => Some(detector.heartbeat_at(&self.config)),
+            Timer::Reminder => detector.reminder_at(&self.config),
             Timer::Resend => self.retransmit_at,
             Timer::Silence => Some(detector.oldest_proof()?.after(self.config.detection_ms)),
         }

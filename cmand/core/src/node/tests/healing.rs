@@ -32,6 +32,26 @@ fn a_half_with_a_read_only_disk_leaves_the_grant_to_the_other() {
 }
 
 #[test]
+fn an_outage_that_ends_just_before_the_timeout_evicts_nobody() {
+    let interval_ms = DETECTION_MS / 8;
+    for is_one_way in [false, true] {
+        for phase_ms in (0..interval_ms).step_by(10) {
+            let mut cluster = ties::whole(&[1, 1, 1], Ties::Nobody);
+            cluster.run(phase_ms);
+            cluster.cut.extend([1, 2].map(|to| (NodeId(3), NodeId(to))));
+            if !is_one_way {
+                cluster.isolate(3);
+            }
+            // The outage may have begun up to one interval after the last heartbeat.
+            cluster.run(DETECTION_MS - interval_ms - interval_ms / 4);
+            cluster.heal();
+            cluster.run(4 * DETECTION_MS);
+            assert_eq!(cluster.history.views(1).len(), 1, "{is_one_way} {phase_ms}");
+        }
+    }
+}
+
+#[test]
 fn a_failed_test_write_evicts_nobody() {
     let mut cluster = whole(&[1, 1]);
     cluster.nodes.get_mut(&NodeId(2)).unwrap().write_error = Some("read-only".into());

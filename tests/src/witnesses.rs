@@ -96,10 +96,19 @@ impl Witnesses {
         node: u32,
         petition: Option<Petition>,
     ) {
+        // As `Config::witness_return_ms`, for nodes that may have a watchdog.
+        let return_ms = match env.plan.fencing.has_watchdog {
+            true => 1000,
+            false => env.file_of(node).detection_ms.max(1000),
+        };
         let open = petition.map(|it| {
             let mut client = Client::new(EnrolmentId(it.witness), KEY, self.nonces());
             let (number, tag, nodes) = (it.view.number, it.view.tag, it.nodes.clone());
-            client.ask(Instant(env.now_ms), Some(Request { number, tag, nodes }));
+            client.ask(
+                Instant(env.now_ms),
+                Request { number, tag, nodes },
+                return_ms,
+            );
             (it, client)
         });
         if let Some(cmand) = &mut cmands.nodes[node] {

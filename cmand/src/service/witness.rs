@@ -60,7 +60,7 @@ impl Witness {
             return;
         };
         link.delayed = None;
-        link.client.ask(clock(), None);
+        link.client.ping(clock());
         let Some(petition) = self
             .petition
             .as_ref()
@@ -70,16 +70,17 @@ impl Witness {
         };
         let timeout = Duration::from_millis(config.heuristics_timeout_ms().into());
         let request = convert::witness_request(petition);
+        link.return_ms = config.witness_return_ms().into();
         match Heuristics::start(&settings.heuristics, timeout) {
             Some(heuristics) => link.delayed = Some((heuristics, request)),
-            None => link.client.ask(clock(), Some(request)),
+            None => link.client.ask(clock(), request, link.return_ms),
         }
     }
 
     /// Pings, so that the core learns at once if the witness would refuse the new view.
     pub(super) fn handle_view(&mut self) {
         if let (Some((_, Ok(link))), None) = (&mut self.active, &self.petition) {
-            link.client.ask(clock(), None);
+            link.client.ping(clock());
         }
     }
 
@@ -128,6 +129,8 @@ struct Link {
     socket: Option<UdpSocket>,
     /// A request that waits for the heuristics.
     delayed: Option<(Heuristics, Request)>,
+    /// [`Config::witness_return_ms`], as of the last petition.
+    return_ms: u64,
 }
 
 impl Link {
@@ -139,6 +142,7 @@ impl Link {
             client: Client::new(EnrolmentId(settings.id), key, nonces),
             socket: None,
             delayed: None,
+            return_ms: 0,
         })
     }
 
@@ -196,7 +200,7 @@ impl Link {
             Some(length) = received => {
                 return self.client.handle_datagram(clock(), &buffer[..length]);
             }
-            Some((_, request)) = passed => self.client.ask(clock(), Some(request)),
+            Some((_, request)) = passed => self.client.ask(clock(), request, self.return_ms),
             () = due => {
                 if let Err(error) = self.send() {
                     tracing::trace!(%error, "cannot send to the witness");

@@ -3,6 +3,9 @@
 //!
 //! A view has only one grant, so a request is sent only after a fresh ping has been answered. A
 //! node that cannot receive would otherwise take the grant from the healthy half.
+//!
+//! If the ping had to be repeated, the request waits. When a switch reboots, its ports return
+//! seconds apart, and the first half to reach the witness must not evict the other one.
 
 use std::fmt;
 
@@ -27,9 +30,8 @@ const PATIENCE_MS: u64 = 3000;
 /// The retransmission interval from then on.
 const SLOW_RETRY_MS: u64 = 1000;
 
-/// The longest wait between a retransmitted ping's reply and the request. If the whole network was
-/// down, the other half returns at about the same time as the witness.
-const RETURN_MS: u64 = 1000;
+/// A ping that is unanswered for this long shows an outage. Anything shorter may be packet loss.
+const OUTAGE_MS: u64 = 3 * RETRY_MS;
 
 /// Whether the witness could resolve a tie. No decision depends on this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +97,8 @@ pub struct Client {
     exchange: Option<Exchange>,
     /// The request that follows the outstanding ping.
     held: Option<Request>,
+    /// How long the held request waits after an outage.
+    return_ms: u64,
     send_at: Instant,
     health: Health,
 }
@@ -109,6 +113,7 @@ impl Client {
             nonces,
             exchange: None,
             held: None,
+            return_ms: 0,
             send_at: Instant(0),
             health: Health::Unknown,
         }
@@ -120,11 +125,18 @@ impl Client {
         self.health
     }
 
-    /// Replaces the outstanding query by a request or a ping. The witness may still receive the
-    /// old one.
-    pub fn ask(&mut self, now: Instant, request: Option<Request>) {
-        self.held = request;
+    /// Replaces the outstanding query by a ping. The witness may still receive the old one.
+    pub fn ping(&mut self, now: Instant) {
+        self.held = None;
         self.begin(now, None);
+    }
+
+    /// The same, and sends a request once the ping is answered. If the witness returns from an
+    /// outage, the other half first gets `return_ms` to return too.
+    pub fn ask(&mut self, now: Instant, request: Request, return_ms: u64) {
+        self.ping(now);
+        self.held = Some(request);
+        self.return_ms = return_ms;
     }
 
     fn begin(&mut self, now: Instant, request: Option<Request>) {
@@ -149,7 +161,7 @@ impl Client {
             return None;
         }
         if self.exchange.is_none() {
-            self.ask(now, None);
+            self.ping(now);
         }
         let exchange = self.exchange.as_ref()?;
         if now.since(exchange.silent_since) >= PATIENCE_MS {
@@ -172,11 +184,13 @@ impl Client {
         };
         let reply = response.ok().filter(|_| self.health == Health::Ready)?;
         if let Some(request) = self.held.take() {
-            let retries = now.since(exchange.began) / RETRY_MS;
-            self.begin(
-                now.after(RETURN_MS.min(2 * retries * RETRY_MS)),
-                Some(request),
-            );
+            let unanswered_ms = now.since(exchange.began) / RETRY_MS * RETRY_MS;
+            let wait_ms = if unanswered_ms >= OUTAGE_MS {
+                self.return_ms
+            } else {
+                self.return_ms.min(2 * unanswered_ms)
+            };
+            self.begin(now.after(wait_ms), Some(request));
             return None;
         }
         self.send_at = now.after(PING_MS);

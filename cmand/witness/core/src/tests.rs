@@ -156,9 +156,9 @@ fn next_query(client: &mut Client) -> (Instant, Query) {
 fn a_request_is_repeated_until_its_own_reply_decides_it() {
     for (answer, granted) in [(Answer::Granted, true), (Answer::Refused, false)] {
         let mut client = Client::new(ID, KEY, Nonces::new([1; 16]));
-        client.ask(Instant(0), Some(request(4, 9, &[1])));
+        client.ask(Instant(0), request(4, 9, &[1]), 1000);
         let (now, old) = next_request(&mut client);
-        client.ask(now, Some(request(5, 9, &[1])));
+        client.ask(now, request(5, 9, &[1]), 1000);
         let (now, query) = next_request(&mut client);
         for (datagram, health) in [
             (reply(&old, Some(Answer::Granted)), Health::Ready),
@@ -213,16 +213,30 @@ fn a_node_that_receives_nothing_sends_no_request() {
         Client::new(ID, KEY, Nonces::new([1; 16])),
         request(4, 9, &[1]),
     );
-    client.ask(Instant(0), Some(wanted.clone()));
+    client.ask(Instant(0), wanted.clone(), 1000);
     assert_eq!(
         next_request(&mut client).0,
         Instant(0),
         "a prompt reply costs no wait"
     );
-    client.ask(Instant(0), Some(wanted.clone()));
+    client.ask(Instant(0), wanted.clone(), 1000);
     for _ in 0..10 {
         assert_eq!(next_query(&mut client).1.open(&KEY), Ok(None));
     }
     let (sent, query) = next_request(&mut client);
     assert_eq!((sent, query.open(&KEY)), (Instant(3000), Ok(Some(wanted))));
+}
+
+#[test]
+fn only_an_outage_of_the_witness_costs_the_whole_wait() {
+    for (lost_pings, expected_wait_ms) in [(0, 0), (1, 400), (2, 800), (3, 8000), (30, 8000)] {
+        let mut client = Client::new(ID, KEY, Nonces::new([1; 16]));
+        client.ask(Instant(0), request(4, 9, &[1]), 8000);
+        for _ in 0..lost_pings {
+            next_query(&mut client);
+        }
+        let answered_at = client.next_timeout();
+        let (sent_at, _) = next_request(&mut client);
+        assert_eq!(sent_at.since(answered_at), expected_wait_ms, "{lost_pings}");
+    }
 }

@@ -23,7 +23,7 @@ pub(crate) fn idle(seconds: u32) -> Result<String> {
         let enrolment = Enrolment::from_token(&line?).context("not a token")?;
         for _ in 0..2 {
             let mut node = Client::new(enrolment.id, enrolment.key.clone(), Nonces::new(random()?));
-            node.ask(Instant(nodes.len() as u64 * STAGGER_MS), None);
+            node.ping(Instant(nodes.len() as u64 * STAGGER_MS));
             nodes.push(node);
         }
     }

@@ -65,7 +65,7 @@ impl Args {
 /// Use of the kernel's lock manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum KernelUse {
-    /// Whenever the module is loaded
+    /// Whenever the module is loaded, in a cluster with fenced
     Auto,
     /// Never; for clusters that do not use the DLM
     Off,

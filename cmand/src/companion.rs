@@ -8,6 +8,7 @@
 use std::io;
 use std::io::Write;
 use std::mem::ManuallyDrop;
+use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::process::Child;
 use std::process::ChildStdin;
@@ -32,6 +33,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(64);
 /// cmand's side of the process.
 pub(crate) struct Companion {
     command: fn() -> Command,
+    /// The receiving end of [`crate::hangs::channel`], which each process gets as its stdout.
+    keep_alives: Option<OwnedFd>,
     running: Option<Running>,
     /// All words, as they are written to the pipe.
     words: String,
@@ -94,13 +97,14 @@ impl Running {
 
 impl Companion {
     /// Starts the process, with nothing to say.
-    pub(crate) fn start() -> Self {
-        Self::start_as(command)
+    pub(crate) fn start(keep_alives: Option<OwnedFd>) -> Self {
+        Self::start_as(command, keep_alives)
     }
 
-    fn start_as(command: fn() -> Command) -> Self {
+    fn start_as(command: fn() -> Command, keep_alives: Option<OwnedFd>) -> Self {
         let mut companion = Self {
             command,
+            keep_alives,
             running: None,
             words: last_words::encode(&[]),
             is_behind: true,
@@ -111,10 +115,18 @@ impl Companion {
         companion
     }
 
+    fn spawn(&self) -> io::Result<Running> {
+        let mut command = (self.command)();
+        if let Some(keep_alives) = &self.keep_alives {
+            command.stdout(keep_alives.try_clone()?);
+        }
+        Running::start(command)
+    }
+
     fn start_process(&mut self) {
         self.started_at = Instant::now();
         self.is_behind = true;
-        match Running::start((self.command)()) {
+        match self.spawn() {
             Ok(running) => self.running = Some(running),
             Err(error) => tracing::warn!(
                 %error,
@@ -203,7 +215,7 @@ mod tests {
     #[test]
     fn a_process_that_does_not_read_stops_nobody_and_gets_whole_sets_and_the_newest() {
         let _alone = crate::alone_with_descriptors();
-        let mut companion = Companion::start_as(idle);
+        let mut companion = Companion::start_as(idle, None);
         // Several times what a pipe takes.
         for byte in 0..100 {
             companion.keep(&words(200, byte));
@@ -236,7 +248,7 @@ mod tests {
     #[test]
     fn a_process_that_cannot_last_is_started_less_and_less_often() {
         let _alone = crate::alone_with_descriptors();
-        let mut companion = Companion::start_as(|| Command::new("/no/such/program"));
+        let mut companion = Companion::start_as(|| Command::new("/no/such/program"), None);
         assert!(companion.running.is_none());
         for pause in [1, 2, 4, 8, 16, 32, 64, 64] {
             assert_eq!(companion.pause, Duration::from_secs(pause));

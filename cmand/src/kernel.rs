@@ -115,6 +115,7 @@ pub(crate) fn start(
     node: &Node,
     secret: &Secret,
     incarnation: u64,
+    mut companion: Companion,
 ) -> Started {
     let (reports, findings) = unbounded_channel();
     let (updates, queue) = mpsc::channel();
@@ -142,7 +143,6 @@ pub(crate) fn start(
         is_behind: false,
         complaint: String::new(),
     };
-    let mut companion = Companion::start();
     companion.keep(&keeper.known.last_words());
     let spawned = std::thread::Builder::new()
         .name("kernel".to_owned())

@@ -18,6 +18,8 @@
 //!   files. A thread that is stopped, traced, in a system call or in a core dump has not let go.
 //!
 //! An error of the pipe is no end of it, and then nothing is said.
+//!
+//! A second thread of this process kills a cmand that hangs; see [`crate::hangs`].
 
 use std::ffi::OsStr;
 use std::fmt::Write;
@@ -26,6 +28,7 @@ use std::io::BufRead;
 use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::net::UdpSocket;
+use std::os::fd::AsFd;
 use std::process::ExitCode;
 
 use cluster_rt::exit;
@@ -33,9 +36,14 @@ use cluster_rt::realtime;
 use cluster_rt::signals;
 use nix::sys::prctl;
 
+use crate::hangs;
+
 /// How the process is called, in lists of processes and by [`crate::companion`]. Not like cmand:
 /// who ends all processes of that name would end this one before it has said anything.
 pub(crate) const NAME: &str = "last-words";
+
+/// The supervising thread only waits, and this process locks its memory.
+const STACK_BYTES: usize = 64 * 1024;
 
 /// The line after the last word of a set.
 const END: &str = "end";
@@ -114,6 +122,14 @@ pub fn are_wanted() -> bool {
     std::env::args_os().next().as_deref() == Some(OsStr::new(NAME))
 }
 
+/// Starts the thread that supervises cmand, whose keep-alives arrive on stdout.
+fn start_supervision() -> io::Result<()> {
+    let keep_alives = io::stdout().as_fd().try_clone_to_owned()?;
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    thread.spawn(|| hangs::supervise_parent(keep_alives))?;
+    Ok(())
+}
+
 /// Waits for the end of the cmand that started this process, and says its last words.
 #[must_use]
 pub fn run() -> ExitCode {
@@ -126,6 +142,8 @@ pub fn run() -> ExitCode {
     let _ = prctl::set_name(c"last-words");
     // Needed when the node is short of time and memory. Where it is not possible cmand says so.
     let _ = realtime::enter();
+    // The death notices are still of use without it.
+    let _ = start_supervision();
     match hear(io::stdin().lock()) {
         Ok(words) => {
             say(&words);

@@ -10,7 +10,7 @@
 //! The core makes all membership decisions, and `engine` executes its effects. `service` serves the
 //! clients and runs [`cmand_core::changes`], whose file tasks `store` executes. `kernel` passes
 //! membership and quorum to the module. The `last-words` process sends death notices to the peers
-//! when cmand exits.
+//! when cmand exits, and kills a cmand that hangs.
 
 mod address;
 mod args;
@@ -21,6 +21,7 @@ mod convert;
 mod datagrams;
 mod engine;
 mod error;
+mod hangs;
 mod identity;
 mod kernel;
 mod known;
@@ -43,12 +44,14 @@ use cluster_rt::config::Config;
 use cluster_rt::key;
 use cluster_rt::log::Log;
 use cluster_rt::notify::Manager;
+use cluster_rt::notify::has_manager;
 use cluster_rt::signals::Blocked;
 use cmand_client::Request;
 use cmand_core::changes::Changes;
 use cmand_core::seal::Fingerprint;
 use cmand_core::seal::Secret;
 
+use companion::Companion;
 use store::config_file;
 use store::key_file;
 use watchdog::Watchdog;
@@ -65,7 +68,13 @@ fn serve(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
     let (config, text) = config::load_text(&args.config)?;
     let node = config.local_node(args.node.as_deref())?.clone();
     let key = Secret(key::read(&config.cluster.key_file)?);
-    if args.kernel == KernelUse::Auto {
+    // Without fenced, the distribution's dlm_controld controls the module through configfs.
+    let kernel_use = if config.fence.enabled {
+        args.kernel
+    } else {
+        KernelUse::Off
+    };
+    if kernel_use == KernelUse::Auto {
         kernel::refuse_leftover_lockspaces()?;
     }
     let memory = memory::Memory::open(&args.state).map_err(|source| Error::System {
@@ -91,8 +100,16 @@ fn serve(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         what: "cannot start a thread",
         source,
     })?;
+    let supervision = has_manager().then(hangs::channel).transpose();
+    let supervision = supervision.map_err(|source| Error::System {
+        what: "cannot create a socket",
+        source,
+    })?;
+    let (keep_alives, supervisor_end) = supervision.unzip();
+    let companion = Companion::start(supervisor_end);
+    let incarnation = identity.incarnation.0;
     let (kernel, findings) =
-        kernel::start(args.kernel, &config, &node, &key, identity.incarnation.0);
+        kernel::start(kernel_use, &config, &node, &key, incarnation, companion);
     let (condition, watchdog) = tokio::sync::watch::channel(watchdog::Condition::default());
     let setup = service::Setup {
         args,
@@ -100,6 +117,7 @@ fn serve(args: &Args, log: &Log, blocked: Blocked) -> Result<(), Error> {
         log,
         memory,
         manager,
+        keep_alives,
         findings,
         watchdog,
     };

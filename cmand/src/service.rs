@@ -19,6 +19,7 @@ mod ports;
 mod programs;
 mod status;
 mod subscribers;
+mod supervisor;
 mod timeline;
 mod token_socket;
 mod validator;
@@ -68,6 +69,7 @@ use crate::commands::Command;
 use crate::commands::Commands;
 use crate::convert;
 use crate::error::Error;
+use crate::hangs::KeepAlives;
 use crate::kernel::Finding;
 use crate::memory::Memory;
 use crate::notices::Notice;
@@ -80,6 +82,7 @@ use ports::Ports;
 use programs::Programs;
 use status::JoinTimes;
 use subscribers::Subscribers;
+use supervisor::Supervisor;
 use timeline::Timelines;
 use witness::Witness;
 
@@ -99,6 +102,8 @@ pub(crate) struct Setup<'a> {
     pub(crate) log: &'a Log,
     pub(crate) memory: Memory,
     pub(crate) manager: Manager,
+    /// `None` without a service manager.
+    pub(crate) keep_alives: Option<KeepAlives>,
     /// Closed when the kernel thread exits.
     pub(crate) findings: UnboundedReceiver<Finding>,
     pub(crate) watchdog: tokio::sync::watch::Receiver<crate::watchdog::Condition>,
@@ -109,6 +114,7 @@ struct Service<'a> {
     ports: Ports,
     subscribers: Subscribers,
     groups: Groups,
+    supervisor: Supervisor,
     programs: Programs,
     fencing: Fencing,
     join_times: JoinTimes,
@@ -134,7 +140,7 @@ struct Service<'a> {
 
 /// Serves until the node has left.
 pub(crate) async fn run(
-    setup: Setup<'_>,
+    mut setup: Setup<'_>,
     changes: Changes<Config>,
     blocked: Blocked,
     start: impl FnOnce(Notices) -> Result<Commands, Error>,
@@ -159,6 +165,7 @@ pub(crate) async fn run(
         file_check: FileCheck::new(setup.me, &setup.args.config),
         incidents: Incidents::default(),
         programs: Programs::new(setup.me, &setup.args.socket),
+        supervisor: Supervisor::new(setup.keep_alives.take()),
         setup,
         ports: Ports { server, core },
         subscribers: Subscribers::default(),
@@ -201,7 +208,6 @@ impl Service<'_> {
         signals: &mut Signals,
     ) -> Result<(), Error> {
         self.follow_config();
-        self.allow_pause(0);
         self.run_changes()?;
         let mut handled = 0;
         while !self.is_done {
@@ -240,10 +246,10 @@ impl Service<'_> {
         tokio::select! {
             // The keep-alive must not starve under load, and notices precede new requests.
             biased;
-            // A keep-alive makes a round trip, to show that both threads are responsive.
-            () = self.setup.manager.due(), if !self.is_turning => {
-                self.is_turning = true;
-                self.ports.core.put(Command::Turn);
+            () = self.setup.manager.due(), if !self.is_turning => self.start_turn(),
+            () = sleep_until(self.supervisor.check_at()) => {
+                self.supervisor.check(&self.ports, self.config().cluster.detection_ms);
+                self.start_turn();
             }
             notice = notices.recv() => self.handle_notice(notice.ok_or(Error::EngineGone)?)?,
             signal = signals.told_to_end() => self.handle_signal(signal)?,
@@ -272,6 +278,14 @@ impl Service<'_> {
             Some(it) = self.programs.next() => self.programs.handle_request(&self.ports.core, it),
         }
         self.run_changes()
+    }
+
+    /// A keep-alive first makes a round trip, to show that both threads are responsive.
+    fn start_turn(&mut self) {
+        if !self.is_turning {
+            self.is_turning = true;
+            self.ports.core.put(Command::Turn);
+        }
     }
 
     fn config(&self) -> &Config {
@@ -359,6 +373,7 @@ impl Service<'_> {
                 self.groups.handle_gone(&self.ports, client, name);
                 self.fencing.handle_gone(&self.ports, client);
                 self.executor.handle_gone(client);
+                self.supervisor.remove(client);
                 self.subscribers.remove(client);
             }
         }
@@ -395,10 +410,11 @@ impl Service<'_> {
             Request::Config => ports.reply(caller, Ok(Reply::Config(active.text.clone()))),
             Request::Subscribe { client, answers } => {
                 ports.done(caller);
-                self.subscribers.add(ports, caller.client, client);
                 if answers {
                     self.groups.enable_pings(caller.client);
+                    self.supervisor.add(caller.client, &client, peer);
                 }
+                self.subscribers.add(ports, caller.client, client);
             }
             Request::WatchRemnant => {
                 ports.done(caller);
@@ -407,6 +423,7 @@ impl Service<'_> {
             Request::Pong => {
                 ports.done(caller);
                 ports.core.put(Command::ClientAnswered(caller.client));
+                self.supervisor.note_answer(caller.client);
             }
             Request::Binary => {
                 ports.done(caller);
@@ -523,6 +540,7 @@ impl Service<'_> {
                 let detection_ms = self.config().cluster.detection_ms;
                 self.setup.manager.follow_detection(detection_ms.into());
                 self.setup.manager.turned();
+                self.supervisor.send_keep_alive(detection_ms);
             }
             Notice::Waiting(reason) => self.setup.manager.tell(State::Status(reason)),
             Notice::Failed(error) => return Err(error),
@@ -571,10 +589,6 @@ impl Service<'_> {
                 self.groups.disconnect(ports, &dropped);
                 self.subscribers.clear_view();
             }
-            Effect::Event(cmand_core::Event::WindowOpened { left_s, .. }) => {
-                self.allow_pause(left_s)
-            }
-            Effect::Event(cmand_core::Event::WindowClosed) => self.allow_pause(0),
             Effect::Refused { reason } => return Err(Error::Refused(reason)),
             Effect::Left => {
                 tracing::info!("left the cluster");
@@ -610,12 +624,6 @@ impl Service<'_> {
             _ => {}
         }
         Ok(())
-    }
-
-    fn allow_pause(&self, seconds: u64) {
-        if let Err(error) = cluster_rt::pause::allow(&self.setup.args.socket, seconds) {
-            tracing::warn!(%error, "cannot tell the daemons about the maintenance window");
-        }
     }
 
     fn handle_reply(&mut self, caller: Caller, result: Result<Reply, RequestError>) {

@@ -24,8 +24,6 @@ pub mod log;
 #[cfg(feature = "daemon")]
 pub mod notify;
 #[cfg(feature = "daemon")]
-pub mod pause;
-#[cfg(feature = "daemon")]
 pub mod realtime;
 #[cfg(feature = "daemon")]
 pub mod server;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Tells the service manager where a daemon stands, and that it still works (sd_notify).
+//! Reports a daemon's state to the service manager (sd_notify). Without `NOTIFY_SOCKET` nothing is
+//! sent.
 //!
-//! A [`Manager`] belongs to the loop that does the daemon's work, and nothing else may say
-//! [`Manager::turned`]: a loop that is stuck is then silent, and the manager ends the daemon after
-//! the `WatchdogSec=` of its unit. Without `NOTIFY_SOCKET` nothing is sent.
+//! The packages' units have no `WatchdogSec=`, because systemd cannot tell a hang from a pause of
+//! the whole machine. If a site's unit sets it, the loop that does the daemon's work sends the
+//! keep-alives through [`Manager::turned`].
 //!
 //! Sending waits when the manager does not read. So a thread of its own sends, and what comes
 //! while its short queue is full is dropped: a manager that hangs must not stop the cluster.
@@ -16,8 +17,6 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 use tokio::time::Instant;
 
-use crate::pause;
-
 /// The most notifications that may wait for a manager that does not read.
 const QUEUE: usize = 16;
 
@@ -26,6 +25,12 @@ const STACK_BYTES: usize = 128 * 1024;
 
 /// Keep-alives in the time within which one must come: two may be late.
 const KEEP_ALIVES: u32 = 3;
+
+/// Whether a service manager has started this process, and so can start it again.
+#[must_use]
+pub fn has_manager() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+}
 
 /// A state to report to the service manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,8 +45,6 @@ pub enum State {
     Alive,
     /// The manager is to wait this long for a keep-alive, in place of the unit's `WatchdogSec=`.
     Watchdog(Duration),
-    /// The machine may be paused for this long, so the manager is to wait longer by as much.
-    Pause(Duration),
 }
 
 /// The service manager, as the loop of a daemon sees it.
@@ -69,21 +72,13 @@ impl Manager {
     /// What the system says of a new thread.
     pub fn of_this_process() -> std::io::Result<Self> {
         let (queue, states) = sync_channel(QUEUE);
-        let limit = sd_notify::watchdog_enabled();
-        if std::env::var_os("NOTIFY_SOCKET").is_some() {
+        if has_manager() {
             std::thread::Builder::new()
                 .name("notify".to_owned())
                 .stack_size(STACK_BYTES)
-                .spawn(move || send_all(&states, limit.unwrap_or_default()))?;
+                .spawn(move || send_all(&states))?;
         }
-        if limit.is_some() {
-            let queue = queue.clone();
-            let report = move |length| drop(queue.send(State::Pause(length)));
-            if let Err(error) = pause::watch(pause::DIRECTORY.as_ref(), report) {
-                tracing::warn!(%error, "cannot extend systemd's watchdog for maintenance windows");
-            }
-        }
-        Ok(Self::new(queue, limit))
+        Ok(Self::new(queue, sd_notify::watchdog_enabled()))
     }
 
     /// A manager that takes states from a queue, and wants a keep-alive within `limit`.
@@ -136,14 +131,8 @@ impl Manager {
     }
 }
 
-fn send_all(states: &Receiver<State>, mut limit: Duration) {
-    let mut pause = Duration::ZERO;
-    for mut state in states {
-        match state {
-            State::Watchdog(new) => (limit, state) = (new, State::Watchdog(new + pause)),
-            State::Pause(new) => (pause, state) = (new, State::Watchdog(limit + new)),
-            State::Ready | State::Stopping | State::Status(_) | State::Alive => {}
-        }
+fn send_all(states: &Receiver<State>) {
+    for state in states {
         // A missing manager must not stop the cluster.
         if let Err(error) = send(&state) {
             tracing::warn!(%error, ?state, "cannot notify the service manager");
@@ -160,7 +149,7 @@ fn send(state: &State) -> std::io::Result<()> {
             sd_notify::notify(&[NotifyState::Status(&line)])
         }
         State::Alive => sd_notify::notify(&[NotifyState::Watchdog]),
-        State::Watchdog(limit) | State::Pause(limit) => {
+        State::Watchdog(limit) => {
             let micros = u32::try_from(limit.as_micros()).unwrap_or(u32::MAX);
             sd_notify::notify(&[NotifyState::WatchdogUsec(micros)])
         }

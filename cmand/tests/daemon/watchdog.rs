@@ -3,11 +3,13 @@
 //! turn.
 
 use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::time::Duration;
 use std::time::Instant;
 
 use nix::sys::ptrace;
+use nix::sys::signal::Signal;
 use nix::sys::wait::WaitPidFlag;
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
@@ -104,6 +106,17 @@ fn each_of_the_two_loops_that_is_stuck_stops_the_keep_alive() {
         drop(still);
     }
     manager.wait_for("WATCHDOG=1\n");
+}
+
+#[test]
+fn a_daemon_that_hangs_under_a_service_manager_is_killed() {
+    let place = Place::new();
+    let (manager, mut daemon) = Manager::start(&place, &place.three_config());
+    manager.wait_for("WATCHDOG=1\n");
+    manager.wait_for("WATCHDOG=1\n");
+    daemon.signal(Signal::SIGSTOP);
+    let (status, _) = daemon.wait();
+    assert_eq!(status.signal(), Some(Signal::SIGKILL as i32));
 }
 
 #[test]

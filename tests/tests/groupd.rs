@@ -564,6 +564,17 @@ fn a_forced_quorum_lasts_until_a_merge_and_excludes_dlm_controld() {
 }
 
 #[test]
+fn dlm_controld_joins_on_an_unblocked_node_of_a_pair() {
+    let mut rig = Rig::new(false, true);
+    rig.after(0);
+    assert_eq!(unblock(&mut rig), Some(1));
+    assert_eq!(rig.after(0), (1, true));
+    rig.request(1, Service::Cpg, &host::join(b"dlm:controld", 1));
+    assert_eq!(rig.status(1), Some(1));
+    assert_eq!(unblock(&mut rig), Some(1), "it can be repeated");
+}
+
+#[test]
 fn quorum_is_not_forced_beside_fenced_lockspaces_or_a_peer() {
     let mut rig = Rig::new(true, false);
     rig.after(0);
@@ -571,10 +582,7 @@ fn quorum_is_not_forced_beside_fenced_lockspaces_or_a_peer() {
     let mut rig = Rig::new(false, false);
     rig.after(0);
     rig.host.has_lockspaces = true;
-    assert_eq!(
-        [set_expected(&mut rig, 1), unblock(&mut rig)],
-        [Some(10); 2]
-    );
+    assert_eq!(set_expected(&mut rig, 1), Some(10));
     rig.host.has_lockspaces = false;
     rig.core.handle_mismatches(true, &mut rig.host);
     assert_eq!(set_expected(&mut rig, 1), Some(10));

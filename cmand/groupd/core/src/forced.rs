@@ -10,16 +10,40 @@ use crate::Instant;
 /// see no gap, in which Pacemaker would stop its resources.
 const MERGE_MS: u64 = 10_000;
 
+/// The command that has forced the quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// `corosync-quorumtool -e` with these expected votes. The other nodes may be running, and
+    /// nothing makes this node fence them, so the DLM must not start.
+    Expected(u32),
+    /// `pcs quorum unblock` on one node of a `two_node` pair. The DLM may start: as in any tie of
+    /// such a pair, it is protected by fencing and not by quorum.
+    Unblocked,
+}
+
+impl Cause {
+    pub(crate) fn expected_votes(self) -> u32 {
+        match self {
+            Self::Expected(votes) => votes,
+            Self::Unblocked => 1,
+        }
+    }
+
+    pub(crate) fn excludes_dlm(self) -> bool {
+        self != Self::Unblocked
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Forced {
-    pub(crate) expected_votes: u32,
+    pub(crate) cause: Cause,
     met_at: Option<Instant>,
 }
 
 impl Forced {
-    pub(crate) fn new(expected_votes: u32) -> Self {
+    pub(crate) fn new(cause: Cause) -> Self {
         Self {
-            expected_votes,
+            cause,
             met_at: None,
         }
     }

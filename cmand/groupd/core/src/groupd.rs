@@ -215,7 +215,7 @@ impl Groupd {
         let status = Status::new(self.local, cluster, &self.rings);
         match service {
             Service::Cpg => {
-                self.cpg.excludes_dlm = self.rings.forced_votes().is_some();
+                self.cpg.excludes_dlm = self.rings.excludes_dlm();
                 self.cpg.handle(client, request, outbox, host)?;
                 self.pass_confirmations(host);
                 Ok(())

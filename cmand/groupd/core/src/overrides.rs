@@ -9,6 +9,7 @@ use crate::NodeId;
 use crate::Rejected;
 use crate::Service;
 use crate::cmap;
+use crate::forced::Cause;
 use crate::ipc;
 use crate::ipc::DONE;
 use crate::ipc::Error;
@@ -72,7 +73,9 @@ impl Overrides {
             && !host.has_lockspaces();
         let outcome = match request {
             Override::Expect(_) if self.waiting.is_some() => return Err(Rejected::Throttled),
-            Override::Expect(votes) if !has_quorum && !can_lower => force(target, votes, host),
+            Override::Expect(votes) if !has_quorum && !can_lower => {
+                force(target, Cause::Expected(votes), host)
+            }
             Override::Expect(votes) if votes == cluster.expected_votes => DONE,
             Override::Expect(votes) => {
                 self.waiting = Some(client);
@@ -81,7 +84,9 @@ impl Overrides {
             }
             Override::Unblock if !target.rings.waits_for_all(cluster) => DONE,
             // With fenced, the confirmation that pcs has sent before lets one of two nodes start.
-            Override::Unblock if cluster.two_node && !cluster.has_fenced => force(target, 1, host),
+            Override::Unblock if cluster.two_node && !cluster.has_fenced => {
+                force(target, Cause::Unblocked, host)
+            }
             Override::Unblock => {
                 host.push(Effect::Unblock);
                 DONE
@@ -103,18 +108,19 @@ impl Overrides {
     }
 }
 
-fn force(target: Target<'_>, expected: u32, host: &mut dyn Host) -> Outcome {
+fn force(target: Target<'_>, cause: Cause, host: &mut dyn Host) -> Outcome {
     let (cluster, rings) = (target.cluster, target.rings);
+    let expected = cause.expected_votes();
     let (error, reason) = if cluster.has_fenced {
         (Error::NotSupported, "this cluster runs fenced")
-    } else if target.serves_dlm || host.has_lockspaces() {
+    } else if cause.excludes_dlm() && (target.serves_dlm || host.has_lockspaces()) {
         (Error::Busy, "this node runs dlm_controld or has lockspaces")
     } else if !rings.is_alone() {
         (Error::Busy, "this node is not known to be alone")
     } else if expected == 0 || cluster.votes(&[target.local]) < cmand_quorum::majority(expected) {
         (Error::InvalidParam, "this node has too few votes")
     } else {
-        rings.force(expected);
+        rings.force(cause);
         return DONE;
     };
     host.push(Effect::Warn(format!(

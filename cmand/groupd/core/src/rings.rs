@@ -25,6 +25,7 @@ use crate::Host;
 use crate::Instant;
 use crate::NodeId;
 use crate::Reachability;
+use crate::forced::Cause;
 use crate::forced::Forced;
 use crate::turnout::Turnout;
 use crate::wire::ABSENCE_PROTOCOL;
@@ -210,13 +211,20 @@ impl Rings {
             && votes < cmand_quorum::majority(cluster.expected_votes)
     }
 
-    pub(crate) fn force(&mut self, expected_votes: u32) {
-        self.forced = Some(Forced::new(expected_votes));
+    pub(crate) fn force(&mut self, cause: Cause) {
+        self.forced = Some(Forced::new(cause));
     }
 
     /// The expected votes of a forced quorum.
     pub(crate) fn forced_votes(&self) -> Option<u32> {
-        self.forced.as_ref().map(|it| it.expected_votes)
+        Some(self.forced.as_ref()?.cause.expected_votes())
+    }
+
+    /// Whether the quorum is forced in a way that the DLM must not rely on.
+    pub(crate) fn excludes_dlm(&self) -> bool {
+        self.forced
+            .as_ref()
+            .is_some_and(|forced| forced.cause.excludes_dlm())
     }
 
     /// The members of a quorate view for whose groupd the ring's quorum waits.

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! The stamp by which members check that a push comes from their own `corosync.conf`.
+//! The files of a cluster that follows `corosync.conf`, and the stamp by which members check that a
+//! push comes from their own file.
 //!
-//! Without it, a reload on a node with a stale file would undo later changes.
+//! Without the stamp, a reload on a node with a stale file would undo later changes.
 
 use sha2::Digest;
 use sha2::Sha256;
@@ -13,6 +14,31 @@ pub const PATH: &str = "/etc/corosync/corosync.conf";
 
 /// Where Pacemaker keeps its configuration.
 pub const CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
+
+/// Where Debian and Red Hat keep sbd's settings.
+pub const SBD_FILES: [&str; 2] = ["/etc/default/sbd", "/etc/sysconfig/sbd"];
+
+/// The agent through which the distribution's dlm_controld asks Pacemaker to fence.
+pub const DLM_STONITH: &str = "/usr/sbin/dlm_stonith";
+
+/// Exists while the distribution's dlm_controld runs.
+pub const DLM_CONTROLD_PID: &str = "/run/dlm_controld/dlm_controld.pid";
+
+/// Where distributions install Pacemaker's libraries.
+pub const LIBRARY_DIRECTORIES: [&str; 3] = [
+    "/usr/lib/x86_64-linux-gnu",
+    "/usr/lib/aarch64-linux-gnu",
+    "/usr/lib64",
+];
+
+/// The files of other software on which the health warnings of `cman_tool corosync sync` depend.
+pub fn foreign_files() -> impl Iterator<Item = &'static str> {
+    let single = [CIB, DLM_STONITH, DLM_CONTROLD_PID];
+    single
+        .into_iter()
+        .chain(SBD_FILES)
+        .chain(LIBRARY_DIRECTORIES)
+}
 
 /// The SHA-256 digest in hexadecimal.
 #[must_use]
@@ -59,12 +85,17 @@ pub fn stamp(version: u32, file: &[u8]) -> String {
     )
 }
 
-/// A stamp that also ignores the lines without effect, such as those of `logging`.
+/// The stamp for this configuration. It also ignores the lines without effect, such as those of
+/// `logging`.
 #[must_use]
-pub fn layout_stamp(version: u32, file: &[u8]) -> String {
+pub fn layout_stamp(config: &Config, file: &[u8]) -> String {
+    let mut keys = LAYOUT_KEYS.to_vec();
+    if config.groupd.includes_consensus {
+        keys.push("consensus");
+    }
     let mut lines = lines(file);
-    lines.retain(|line| LAYOUT_KEYS.iter().any(|key| line.starts_with(key)));
-    stamp(version, lines.join("\n").as_bytes())
+    lines.retain(|line| keys.iter().any(|key| line.starts_with(key)));
+    stamp(config.cluster.config_version, lines.join("\n").as_bytes())
 }
 
 /// The stamp of a version whose layout one node has taken from its own file, without a vote.
@@ -96,7 +127,7 @@ pub fn check_stamp(
         return Ok(());
     };
     let file = read().map_err(|error| format!("cannot read {PATH}: {error}"))?;
-    if stamp(version, &file) == wanted || layout_stamp(version, &file) == wanted {
+    if stamp(version, &file) == wanted || layout_stamp(new, &file) == wanted {
         return Ok(());
     }
     Err(format!(

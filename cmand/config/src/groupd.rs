@@ -2,6 +2,7 @@
 //! Section `[groupd]`: what corosync clients are shown when their node loses quorum, and who may
 //! use the group services.
 
+use super::Config;
 use super::Node;
 use super::Quorum;
 use super::reader::Mistakes;
@@ -20,10 +21,14 @@ pub struct Groupd {
     pub hold_ms: u32,
     /// Whether groupd reports quorum in a tie between two nodes, as corosync's `two_node` does.
     pub tie_is_quorate: bool,
+    /// Whether the file has that key at all.
+    pub has_tie_key: bool,
     /// The name or number of the Unix group whose members may use the group services.
     pub socket_group: Option<String>,
     /// Whether a reload of `corosync.conf` is pushed.
     pub follows_corosync_conf: bool,
+    /// Whether `detection_ms` follows corosync's `token` plus `consensus`, or `token` alone.
+    pub includes_consensus: bool,
     /// See [`crate::corosync`].
     pub stamp: Option<String>,
 }
@@ -33,10 +38,21 @@ impl Default for Groupd {
         Self {
             hold_ms: HOLD_MS,
             tie_is_quorate: false,
+            has_tie_key: false,
             socket_group: None,
             follows_corosync_conf: false,
+            includes_consensus: false,
             stamp: None,
         }
+    }
+}
+
+impl Config {
+    /// Whether `corosync.conf` has `two_node`, but the survivor of the pair would lose quorum,
+    /// although nobody has chosen that.
+    #[must_use]
+    pub fn lacks_tie_key(&self) -> bool {
+        self.is_permissive() && self.quorum.two_node && !self.groupd.has_tie_key
     }
 }
 
@@ -48,6 +64,7 @@ pub(super) fn read(
 ) -> Groupd {
     let hold_ms = section.number("hold_ms", 0..=HOLD_MS_MAX, HOLD_MS, mistakes);
     let tie = section.optional::<bool>("tie_is_quorate", mistakes);
+    let has_tie_key = tie.is_some();
     let tie = tie.filter(|tie| tie.value);
     // `Quorum::two_node` is false while one node is absent, and the file must stay valid then.
     let voters = nodes.iter().filter(|node| node.votes > 0).count() + quorum.absent.len();
@@ -63,13 +80,16 @@ pub(super) fn read(
         mistakes.add(&group.at, "socket_group must name a Unix group");
     }
     let follows = section.optional::<bool>("follow_corosync_conf", mistakes);
+    let consensus = section.optional::<bool>("include_consensus", mistakes);
     let stamp = section.optional::<String>("corosync_conf_stamp", mistakes);
     section.finish(mistakes);
     Groupd {
         hold_ms,
         tie_is_quorate: tie.is_some(),
+        has_tie_key,
         socket_group: group.map(|group| group.value),
         follows_corosync_conf: follows.is_some_and(|follows| follows.value),
+        includes_consensus: consensus.is_some_and(|consensus| consensus.value),
         stamp: stamp.map(|stamp| stamp.value),
     }
 }

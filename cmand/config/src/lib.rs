@@ -22,6 +22,7 @@ mod options;
 mod quorum;
 mod reader;
 pub mod stock_dlm;
+pub mod stock_timing;
 mod storage;
 mod watchdog;
 mod witness;

@@ -12,7 +12,7 @@ use std::process::Output;
 use std::time::Duration;
 use std::time::Instant;
 
-use cluster_rt::config::corosync::CIB;
+use cluster_rt::config::corosync::foreign_files;
 use cluster_rt::exit;
 use cluster_rt::files;
 use groupd_core::Cluster;
@@ -53,8 +53,8 @@ struct Failure {
     is_premature: bool,
 }
 
-/// The inode, size and time of change of `corosync.conf`, `authkey`, the cluster key and the CIB.
-type Versions = [Option<(u64, u64, i64, i64)>; 4];
+/// The inode, size and time of change of each file that `cman_tool corosync sync` reads.
+type Versions = Vec<Option<(u64, u64, i64, i64)>>;
 
 pub(crate) struct Files {
     cmand: PathBuf,
@@ -157,16 +157,16 @@ impl Files {
         let Some(conf) = &self.conf else {
             return Versions::default();
         };
-        [
-            conf,
-            &conf.with_file_name("authkey"),
-            &self.cluster.key_file,
-            &CIB.into(),
-        ]
-        .map(|path| {
-            let it = path.metadata().ok()?;
-            Some((it.ino(), it.size(), it.ctime(), it.ctime_nsec()))
-        })
+        let authkey = conf.with_file_name("authkey");
+        let own = [conf.as_path(), &authkey, &self.cluster.key_file];
+        let foreign = foreign_files().map(Path::new);
+        let version = |path: &Path| {
+            let data = path.metadata().ok()?;
+            Some((data.ino(), data.size(), data.ctime(), data.ctime_nsec()))
+        };
+        let mut versions = Versions::from_iter(own.map(version));
+        versions.extend(foreign.map(version));
+        versions
     }
 
     fn is_reload_due(&self) -> bool {
@@ -184,7 +184,8 @@ impl Files {
             return;
         };
         let versions = self.read_versions();
-        let is_unchanged = std::mem::replace(&mut self.versions, versions) == versions;
+        let is_unchanged = self.versions == versions;
+        self.versions = versions;
         let (hazards, result) = self.tool(&["corosync".as_ref(), "sync".as_ref(), &conf]);
         self.hazards = hazards;
         self.pending.note_file(&content(Some(&conf)));

@@ -47,7 +47,7 @@ impl Network {
     fn conf(&self, count: u8, quorum: &str) -> String {
         let mut text = format!(
             "totem {{\ncluster_name: a\ntoken: 2000\ninterface {{\nmcastport: {PORT}\n}}\n\
-             token_coefficient: 0\n}}\n\
+             token_coefficient: 0\nconsensus: 100\n}}\n\
              quorum {{\nprovider: corosync_votequorum\n{quorum}\n}}\n\
              logging {{\ndebug: off\n}}\nnodelist {{\n"
         );
@@ -149,7 +149,7 @@ impl Node {
     fn start(&mut self) {
         self.tool("corosync prepare --without-fenced").unwrap();
         let groupd = format!("groupd --buffers . --corosync-conf /{CONF}");
-        self.spawn("cmand --kernel off");
+        self.spawn("cmand --state /var/lib/cluster");
         self.spawn(&groupd).prints("ready");
     }
 
@@ -178,6 +178,18 @@ impl Node {
     fn token(&self) -> Option<u64> {
         let socket = UnixStream::connect(self.home.file("run/cluster/cmand.tokens")).unwrap();
         std::io::read_to_string(socket).unwrap().trim().parse().ok()
+    }
+
+    /// Pushes an edit of the active configuration.
+    fn push(&self, edit: impl FnOnce(String) -> String) {
+        let version = self.status("config_version").as_u64().unwrap();
+        let toml = edit(self.home.read(TOML)).replace(
+            &format!("config_version = {version}"),
+            &format!("config_version = {}", version + 1),
+        );
+        let path = self.home.write("new.toml", toml);
+        fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
+        self.tool("config push new.toml").unwrap();
     }
 
     fn health(&self) -> String {
@@ -341,7 +353,7 @@ fn bad_files_change_nothing_and_health_reports_them() {
         }
     });
     settle(&nodes);
-    assert!(nodes[2].home.read(TOML).contains("detection_ms = 3000"));
+    assert!(nodes[2].home.read(TOML).contains("detection_ms = 3100"));
 
     let renamed = new.replace("name: a", "name: b");
     for (file, parts) in [
@@ -349,12 +361,12 @@ fn bad_files_change_nothing_and_health_reports_them() {
             old.as_str(),
             ["line 3: ", "differs from that of the reloading"],
         ),
-        (&new[..new.len() - 9], ["line 27: ", "truncated"]),
+        (&new[..new.len() - 9], ["line 28: ", "truncated"]),
         (
             &network.conf(3, "expected_votes: 1"),
-            ["line 11: ", "two partitions"],
+            ["line 12: ", "two partitions"],
         ),
-        (&renamed, ["line 2: ", "restart corosync.service"]),
+        (&renamed, ["line 2: ", "stop corosync.service on all"]),
     ] {
         nodes[2].home.write(CONF, file);
         nodes[2].refuses(&parts);
@@ -369,11 +381,11 @@ fn bad_files_change_nothing_and_health_reports_them() {
     wait_until("health", || {
         [0, 2].map(|at| nodes[at].health().contains("differs from that of")) == [true; 2]
     });
-    assert!(nodes[0].home.read(TOML).contains("detection_ms = 3000"));
+    assert!(nodes[0].home.read(TOML).contains("detection_ms = 3100"));
     assert_eq!(nodes[2].home.read(CONF), old);
     distribute(&nodes[..2], CONF, &old);
     settle(&nodes);
-    assert!(nodes[0].home.read(TOML).contains("detection_ms = 2000"));
+    assert!(nodes[0].home.read(TOML).contains("detection_ms = 2100"));
 }
 
 #[test]
@@ -395,7 +407,7 @@ fn keys_and_pushes_flow_in_both_directions() {
 
     nodes[2].start();
     settle(&nodes);
-    let toml = nodes[0].home.read(TOML).replace("= 2000", "= 2500");
+    let toml = nodes[0].home.read(TOML).replace("= 2100", "= 2200");
     nodes[0]
         .home
         .write("new.toml", toml.replace("version = ", "version = 9"));
@@ -415,7 +427,9 @@ fn keys_and_pushes_flow_in_both_directions() {
         });
         let conf = node.home.read(CONF);
         assert!(
-            conf.contains("token: 2500") && conf.contains("debug: off"),
+            conf.contains("token: 1000")
+                && conf.contains("consensus: 1200")
+                && conf.contains("debug: off"),
             "{conf}"
         );
         assert!(
@@ -582,7 +596,7 @@ fn without_the_option_an_edit_is_refused_and_never_overwritten() {
     node.refuses(&["line 3: ", "no effect"]);
     assert_eq!(node.home.read(CONF), edited);
     fs::remove_file(node.home.file(CONF)).unwrap();
-    wait_until("the file", || node.home.read(CONF).contains("token: 2000"));
+    wait_until("the file", || node.home.read(CONF).contains("token: 954"));
 }
 
 #[test]
@@ -596,7 +610,7 @@ fn one_of_two_nodes_that_has_started_alone_reloads_its_timeout() {
     node.home
         .write(CONF, conf.replace("token: 2000", "token: 3000"));
     node.tool("corosync reload").unwrap();
-    assert!(node.home.read(TOML).contains("detection_ms = 3000"));
+    assert!(node.home.read(TOML).contains("detection_ms = 3100"));
 }
 
 #[test]
@@ -783,6 +797,125 @@ fn a_change_is_written_to_the_cluster_file_system_of_proxmox() {
 }
 
 #[test]
+fn a_rename_waits_until_all_nodes_have_stopped() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let conf = network.conf(3, "");
+    let mut nodes = cluster(3, &conf);
+    distribute(&nodes, CONF, conf.replace("name: a", "name: b"));
+    nodes[2].stop();
+    nodes[2].start();
+    wait_until("the return", || nodes[2].status("members") == 3);
+    wait_until("the warning", || {
+        nodes[2].health().contains("named a, not b")
+    });
+
+    nodes.iter_mut().for_each(Node::stop);
+    nodes.iter_mut().for_each(Node::start);
+    settle(&nodes);
+    assert_eq!(nodes[2].status("cluster"), "b");
+}
+
+#[test]
+fn a_pushed_two_node_lets_one_node_continue() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let nodes = cluster(2, &network.conf(2, ""));
+    nodes[0].push(|toml| toml + "\n[quorum]\ntwo_node = true\n");
+    settle(&nodes);
+    assert!(nodes[1].home.read(TOML).contains("tie_is_quorate = true"));
+
+    // As a push of release 0.4.0 has left it.
+    nodes[0].push(|toml| toml.replace("tie_is_quorate = true", ""));
+    wait_until("the warning", || {
+        nodes[1].health().contains("tie_is_quorate")
+    });
+    nodes[0].push(|toml| toml.replace("[groupd]", "[groupd]\ntie_is_quorate = false"));
+    settle(&nodes);
+}
+
+#[test]
+fn an_existing_cluster_keeps_its_timeout_until_it_includes_consensus() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut nodes = [1, 2].map(|id| Node::new(id, &network.conf(2, "")));
+    for node in &mut nodes {
+        node.tool("corosync prepare --without-fenced").unwrap();
+        let toml = node.home.read(TOML).replace("include_consensus = true", "");
+        node.home.write(TOML, toml);
+        node.start();
+    }
+    settle(&nodes);
+    assert!(nodes[1].home.read(TOML).contains("detection_ms = 2000"));
+    let health = nodes[1].health();
+    assert!(health.contains("include_consensus = true"), "{health}");
+
+    // A reinstalled node takes the cluster's timeout, and keeps it at its next start.
+    nodes[1].stop();
+    nodes[1] = Node::new(2, &network.conf(2, ""));
+    for _ in 0..2 {
+        nodes[1].stop();
+        nodes[1].start();
+        settle(&nodes);
+        assert!(nodes[1].home.read(TOML).contains("detection_ms = 2000"));
+    }
+
+    nodes[0].push(|toml| toml.replace("[groupd]", "[groupd]\ninclude_consensus = true"));
+    nodes[0].tool("corosync reload").unwrap();
+    settle(&nodes);
+    assert!(nodes[1].home.read(TOML).contains("detection_ms = 2100"));
+    assert!(!nodes[1].health().contains("include_consensus"));
+}
+
+#[test]
+fn health_reports_a_watchdog_timeout_that_is_too_short_for_sbd() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut node = Node::new(1, &network.conf(3, ""));
+    let cib = |timeout: &str| {
+        format!(
+            "<cib><configuration><crm_config><cluster_property_set id='a'>
+             <nvpair id='b' name='stonith-watchdog-timeout' value='{timeout}'/>
+             </cluster_property_set></crm_config></configuration></cib>"
+        )
+    };
+    node.home.write(CIB, cib("10s"));
+    let cure = "stonith-watchdog-timeout --update 15s";
+    node.start();
+    wait_until("the warning", || node.health().contains(cure));
+    node.home.write(CIB, cib("15s"));
+    wait_until("the cure", || !node.health().contains("PACEMAKER_FENCING"));
+}
+
+#[test]
+fn with_fenced_a_refused_edit_does_not_prevent_a_start() {
+    let Some(network) = Network::reserve() else {
+        return;
+    };
+    let mut node = Node::new(1, &network.conf(3, ""));
+    node.tool("corosync prepare").unwrap();
+    let toml = node.home.read(TOML);
+    node.spawn("cmand --kernel off");
+    wait_until("cmand", || {
+        node.tool("status --json")
+            .unwrap_or_else(|text| text)
+            .contains("quorate")
+    });
+    node.home.write(CONF, network.conf(2, TWO_NODE));
+    node.refuses(&["quorum"]);
+    node.stop();
+
+    node.tool("corosync prepare").unwrap();
+    assert_eq!(node.home.read(TOML), toml);
+    node.home.write(CONF, network.conf(4, ""));
+    assert!(node.tool("corosync prepare").is_err(), "a later edit");
+}
+
+#[test]
 fn with_fenced_a_start_takes_only_further_links_and_the_key() {
     let Some(network) = Network::reserve() else {
         return;
@@ -890,7 +1023,7 @@ fn a_node_that_has_missed_a_reload_drops_its_config_version() {
     start(&mut nodes[2]);
     settle(&nodes);
     let written = nodes[2].home.read(CONF);
-    assert!(written.contains("token: 3000") && !written.contains("config_version"));
+    assert!(written.contains("token: 1409") && !written.contains("config_version"));
     assert_eq!(nodes[0].home.read(CONF), conf(2, 3000));
 }
 

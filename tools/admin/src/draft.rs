@@ -15,6 +15,7 @@ use clap::Args;
 use cmand_config as config;
 use cmand_config::Edit;
 use cmand_config::Node;
+use cmand_config::stock_timing;
 use witness_core::Enrolment;
 use witness_core::escrow;
 
@@ -25,9 +26,6 @@ pub const SECRETS: &str = "/etc/cluster/fence.options";
 
 /// The `config_version` of a new cluster.
 pub(crate) const FIRST_VERSION: u32 = 1;
-
-/// As corosync's default. It outlasts the failover of a bond, and most firmware stalls.
-const DETECTION_MS: u32 = 3000;
 
 /// A host pauses its guests for seconds during snapshots and migrations.
 const GUEST_DETECTION_MS: u32 = 10_000;
@@ -73,7 +71,8 @@ pub struct Settings {
     /// Use the watchdog of virtual machines, which must then never be paused or migrated
     #[arg(long)]
     allow_guest: bool,
-    /// Silence after which a node has failed [default: 3000, and 10000 for virtual machines]
+    /// Silence after which a node has failed [default: as corosync, such as 8030 for three nodes;
+    /// at least 10000 for virtual machines]
     #[arg(long, value_name = "MS")]
     detection_ms: Option<u32>,
 }
@@ -170,6 +169,11 @@ impl Settings {
             text += "\n[quorum]\n# One node continues alone once it has fenced the other.\n\
                      two_node = true\n";
         }
+        text += &format!(
+            "\n[fence]\n# A starting cluster waits this long for a missing node, and then fences it.\n\
+             post_join_delay_ms = {}\n",
+            stock_timing::POST_JOIN_DELAY_MS
+        );
         text += &self.storage(&nodes[0]);
         for (place, node) in nodes.iter().enumerate() {
             text += &self.node(place, node, nodes.len())?;
@@ -209,9 +213,13 @@ impl Settings {
 
     fn detection(&self, nodes: &[NewNode]) -> String {
         let is_paused = nodes.iter().any(|it| it.is_guest) && !self.allow_guest;
+        let stock_ms = stock_timing::detection_ms(nodes.len());
         let (default, reason) = match is_paused {
-            true => (GUEST_DETECTION_MS, " Hosts pause their guests for seconds."),
-            false => (DETECTION_MS, ""),
+            true => (
+                stock_ms.max(GUEST_DETECTION_MS),
+                " Hosts pause their guests for seconds.",
+            ),
+            false => (stock_ms, ""),
         };
         let detection_ms = self.detection_ms.unwrap_or(default);
         format!(

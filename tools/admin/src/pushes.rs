@@ -39,6 +39,20 @@ impl Step {
         let config = config::parse(&text).map_err(|it| Obstacle::Invalid(it[0].message.clone()))?;
         Ok(Self { text, config })
     }
+
+    /// Adds the setting that belongs to a change from `active`. Where `corosync.conf` decides,
+    /// turning on `two_node` must let one node continue alone, as a reload of that file does.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn completed(self, active: &Config) -> Result<Self, Obstacle> {
+        if active.quorum.two_node || !self.config.lacks_tie_key() {
+            return Ok(self);
+        }
+        let mut edit = Edit::of(&self.text).map_err(Obstacle::Invalid)?;
+        edit.set_tie_is_quorate();
+        Self::new(edit.same_version())
+    }
 }
 
 impl std::fmt::Display for Obstacle {
@@ -76,7 +90,9 @@ pub fn plan(active: &Step, wanted: &Layout, members: &[NodeId]) -> Result<Vec<St
 /// The same for a whole configuration, whose `config_version` does not matter. If the witness keeps
 /// the votes from changing, it is left out until the last step.
 pub fn plan_text(active: &Step, text: &str, members: &[NodeId]) -> Result<Vec<Step>, Obstacle> {
-    let wanted = &Layout::of(&Step::new(text.to_owned())?.config);
+    let new = Step::new(text.to_owned())?.completed(&active.config)?;
+    let text = new.text.as_str();
+    let wanted = &Layout::of(&new.config);
     let direct = route(active, wanted, Some(text), members);
     let mut edit = Edit::of(text).map_err(Obstacle::Invalid)?;
     if !matches!(direct, Err(Obstacle::Running(_))) || !edit.remove_witness() {

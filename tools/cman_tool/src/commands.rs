@@ -9,6 +9,7 @@ use anyhow::Context;
 use anyhow::Result;
 use clap::Args;
 use cluster_admin::live::check_links;
+use cluster_admin::pushes::Step;
 use cluster_cli::Output;
 use cluster_cli::local_time;
 use cluster_rt::exit;
@@ -306,6 +307,8 @@ pub(crate) fn push(options: &Options, file: &Path, force: Force) -> Result<u8> {
             check_links(session, [&old, &new], &[(status.node.0, &view)], needs_all)
         })?;
     }
+    let active = push::parse(&expected::present(options)?)?;
+    let text = Step::new(text)?.completed(&active)?.text;
     with_write_back(options, || execute(options, &Request::PushConfig { text }))?;
     let config_version = cmand::status(options)?.config_version;
     show(options, &Pushed { config_version }, |out, _| {

@@ -1,16 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `cman_tool corosync`: keeps the daemons' configuration in step with corosync's files.
 //!
-//! - `start` derives it from the files before cmand starts. Start reading there.
+//! - `start` derives it from the files before cmand starts. Start reading there. `peers` tells it
+//!   whether a rename must wait.
 //! - `reload` applies the files to a running node.
 //! - `local` reads them, and writes the changes of Conclave's own tools into them. `record` tells
 //!   such a change from an edit, and `render` produces the text.
-//! - `hazards` finds the settings that are safe only on corosync.
+//! - `hazards` finds the settings that are safe only on corosync, and with `dlm_stonith` a fence
+//!   agent that cannot run.
 //!
 //! `docs/internals/corosync-conf.md` has the design.
 
+pub(crate) mod dlm_stonith;
 pub(crate) mod hazards;
 pub(crate) mod local;
+mod peers;
 mod record;
 mod reload;
 mod render;
@@ -79,8 +83,8 @@ pub(crate) fn run(options: &Options, command: &Command) -> Result<u8> {
             let active = push::parse(&expected::present(options)?)?;
             let reading = local.sync(options, &active)?;
             let mut out = cluster_cli::Output::lock();
-            for (check, text) in hazards::warnings(&reading.conf.proposal, &active) {
-                writeln!(out, "{} {text}", check.name)?;
+            for warning in hazards::warnings(&reading.conf.proposal, &active) {
+                writeln!(out, "{} {}", warning.check.name, warning.message)?;
             }
             local.check_applied(&reading, &active)
         }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! `cman_tool health`, with the output and exit status of a monitoring plug-in.
 
+mod timing;
+
 use std::io::Write;
 use std::time::Duration;
 
@@ -43,6 +45,7 @@ pub(crate) fn run(options: &Options, arguments: &Arguments) -> anyhow::Result<u8
     let mut checks = health::check(&snapshot);
     checks.retain(|it| !arguments.ignore.iter().any(|name| name == it.check.name));
     let status = health::severity(&checks);
+    let is_answering = snapshot.cmand.is_ok();
     let watchdog = snapshot.cmand.ok().and_then(|it| it.status.watchdog);
     show(
         options,
@@ -51,7 +54,13 @@ pub(crate) fn run(options: &Options, arguments: &Arguments) -> anyhow::Result<u8
             checks,
             watchdog,
         },
-        render,
+        |out, report| {
+            render(out, report)?;
+            if is_answering {
+                timing::advise(options, out)?;
+            }
+            Ok(())
+        },
     )?;
     Ok(status as u8)
 }

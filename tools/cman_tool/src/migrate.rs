@@ -10,13 +10,13 @@ use std::path::Path;
 
 use anyhow::Context;
 use anyhow::Result;
+use anyhow::bail;
 use anyhow::ensure;
 use clap::Args;
 use cluster_rt::files;
 use cluster_rt::stand_in;
 use cmand_config as config;
 use cmand_config::Config;
-use cmand_config::Layout;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 
@@ -25,6 +25,7 @@ use self::units::is_enabled;
 pub(crate) use self::units::is_switched;
 use self::units::output;
 use self::units::systemctl;
+use crate::corosync::dlm_stonith;
 use crate::corosync::hazards;
 use crate::corosync::local::Local;
 use crate::corosync::start;
@@ -67,7 +68,7 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     if !arguments.undo {
         units::unit("groupd.service")?;
         if let Some(config) = check_configuration(stored.as_ref(), arguments.without_fenced)? {
-            differences = check_differences(&config)?;
+            differences = check_differences(&config, stored.is_none())?;
         }
     }
     let is_switching = is_switched() == arguments.undo;
@@ -127,6 +128,12 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
             differences.join(".\n- ")
         )?;
     }
+    if !has_fenced
+        && !arguments.undo
+        && let Some(fault) = dlm_stonith::fault()
+    {
+        writeln!(out, "Warning: {fault}.")?;
+    }
     if running.contains(&"pacemaker") {
         writeln!(
             out,
@@ -136,16 +143,20 @@ pub(crate) fn run(arguments: &Arguments, out: &mut impl Write) -> Result<()> {
     Ok(())
 }
 
-/// Refuses the differences from corosync that can harm, and returns the others.
-fn check_differences(config: &Config) -> Result<Vec<String>> {
-    let policy = match is_active("pacemaker") {
-        true => Some(property("no-quorum-policy")?),
-        false => hazards::stored_policy(),
+/// Refuses the differences from corosync that can harm, and returns the others. `is_new` is false
+/// after `cman_tool import`, whose commands adapt the CIB after the migration.
+fn check_differences(config: &Config, is_new: bool) -> Result<Vec<String>> {
+    let cib = match is_active("pacemaker") {
+        true => hazards::read_cib(output("cibadmin", &["--query"])?.as_bytes()),
+        false => hazards::stored_cib(),
     };
     ensure!(
-        policy.as_deref() != Some("ignore") || !hazards::has_large_minority(&Layout::of(config)),
+        !hazards::ignores_quorum(&cib, config),
         hazards::IGNORED_QUORUM
     );
+    if is_new && let Some(fault) = hazards::short_watchdog_timeout(&cib, config) {
+        bail!("{fault} while the cluster runs on corosync");
+    }
     let conf = Local::standard().load(Some(config));
     Ok(conf
         .map(|it| differences::list(&it.proposal, config))
@@ -160,10 +171,6 @@ fn check_configuration(stored: Option<&Config>, without_fenced: bool) -> Result<
             without_fenced,
             "there is no {path}. If Pacemaker or other software keeps fencing the nodes, add \
              --without-fenced. Otherwise run `cman_tool import` first"
-        );
-        ensure!(
-            !is_enabled("sbd"),
-            "sbd is enabled, and its timeouts may have to change: run `cman_tool import` first"
         );
         let is_configured = Path::new(config::corosync::PATH).exists();
         return is_configured

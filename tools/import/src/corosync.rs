@@ -9,6 +9,7 @@ mod syntax;
 use std::collections::BTreeSet;
 
 use cmand_config as config;
+use cmand_config::stock_timing;
 
 pub(super) use self::syntax::parse;
 use super::document::Item;
@@ -19,12 +20,6 @@ use super::machine::Machine;
 use super::remarks::Remarks;
 use super::source::Place;
 use super::toml::text;
-
-/// The default of `token` since corosync 3.1.
-const TOKEN_MS: u32 = 3000;
-
-/// What corosync adds to `token` for each node beyond two, by default.
-const TOKEN_COEFFICIENT_MS: u32 = 650;
 
 const TIMERS: &str = "all timers follow from detection_ms";
 const TRANSPORT: &str =
@@ -103,7 +98,7 @@ pub(super) fn translate(
     {
         draft.cluster.push(("config_version", version.to_string()));
     }
-    draft.detection_ms = detection_ms(&totem, draft.nodes.len(), remarks);
+    draft.detection_ms = detection_ms(&totem, draft, remarks);
     links(&interfaces, draft, remarks);
     quorum::translate(root, draft, remarks);
     for (keys, reason) in TOTEM {
@@ -138,28 +133,51 @@ fn name(totem: &Settings<'_>, draft: &mut Draft, remarks: &mut Remarks) {
     draft.cluster.push(("name", text(&name)));
 }
 
-/// The token timeout that corosync would use.
-fn detection_ms(totem: &Settings<'_>, node_count: usize, remarks: &mut Remarks) -> Option<u32> {
-    let further = u64::try_from(node_count.saturating_sub(2)).unwrap_or(0);
-    let (token, coefficient) = (
-        totem.get("token"),
-        totem.get("token_coefficient").filter(|_| further > 0),
-    );
-    let mut number = |item: Option<&Item>| item.and_then(|it| remarks.number(it));
-    let base_ms = number(token).filter(|it| *it > 0).unwrap_or(TOKEN_MS);
-    let token_ms = u64::from(base_ms)
-        + further * u64::from(number(coefficient).unwrap_or(TOKEN_COEFFICIENT_MS));
-    let message = format!(
-        "detection_ms is corosync's timeout of {token_ms} ms: token, plus token_coefficient for \
-         each node beyond two"
-    );
-    remarks.note(token.map_or(Place::NONE, |it| it.place), message);
-    let limits = config::DETECTION_MS_MIN..=config::DETECTION_MS_MAX;
-    let detection_ms = match token.or(coefficient) {
-        Some(item) => remarks.limit(item, token_ms, limits, " ms"),
-        None => token_ms.try_into().ok()?,
-    };
+/// The time after which corosync would evict a silent node, unless it is the default here.
+fn detection_ms(totem: &Settings<'_>, draft: &Draft, remarks: &mut Remarks) -> Option<u32> {
+    let mut detection_ms = token_timeout_ms(totem, draft.nodes.len(), remarks);
+    if !draft.ignores_consensus {
+        detection_ms = add_consensus(totem, detection_ms, remarks);
+    }
     (detection_ms != config::DETECTION_MS).then_some(detection_ms)
+}
+
+fn token_timeout_ms(totem: &Settings<'_>, node_count: usize, remarks: &mut Remarks) -> u32 {
+    let token = totem.get("token");
+    let coefficient = totem.get("token_coefficient").filter(|_| node_count > 2);
+    let token_ms = token.and_then(|item| remarks.number(item));
+    let coefficient_ms = coefficient.and_then(|item| remarks.number(item));
+    let timeout_ms = stock_timing::token_timeout_ms(
+        token_ms
+            .filter(|ms| *ms > 0)
+            .unwrap_or(stock_timing::TOKEN_MS),
+        coefficient_ms.unwrap_or(stock_timing::TOKEN_COEFFICIENT_MS),
+        node_count,
+    );
+    let limits = config::DETECTION_MS_MIN..=config::DETECTION_MS_MAX;
+    match token.or(coefficient) {
+        Some(item) => remarks.limit(item, timeout_ms, limits, " ms"),
+        None => timeout_ms.try_into().unwrap_or(config::DETECTION_MS_MAX),
+    }
+}
+
+fn add_consensus(totem: &Settings<'_>, token_ms: u32, remarks: &mut Remarks) -> u32 {
+    let consensus = totem.get("consensus").and_then(|item| remarks.number(item));
+    let consensus_ms = match consensus {
+        Some(ms) if ms > 0 => u64::from(ms),
+        Some(_) | None => stock_timing::consensus_ms(token_ms.into()),
+    };
+    let total_ms = u64::from(token_ms) + consensus_ms;
+    let detection_ms = total_ms.min(config::DETECTION_MS_MAX.into()) as u32;
+    let message = format!(
+        "detection_ms is {detection_ms}, because corosync evicts a node after its token timeout of \
+         {token_ms} ms plus {consensus_ms} ms of consensus"
+    );
+    remarks.note(
+        totem.get("token").map_or(Place::NONE, |item| item.place),
+        message,
+    );
+    detection_ms
 }
 
 /// Corosync's first link may have any number; here it is link 0.

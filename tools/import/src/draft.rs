@@ -30,6 +30,8 @@ pub(super) struct Draft {
     pub(super) watchdog: Table,
     /// Whether the result gets a `[watchdog]` in place of sbd.
     pub(super) replaces_sbd: bool,
+    /// The cluster takes only corosync's token timeout, because it lacks `include_consensus`.
+    pub(super) ignores_consensus: bool,
     /// How Pacemaker used sbd. `None` without a CIB.
     pub(super) sbd: Option<SbdUse>,
     /// Whether a TO DO asks for a `[witness]` in place of a quorum device.
@@ -140,6 +142,15 @@ impl Draft {
     /// Leaves fencing to Pacemaker.
     pub(super) fn disable_fenced(&mut self) {
         self.fence.push(("enabled", "false".to_owned()));
+    }
+
+    /// Gives fenced the stock stack's wait at startup, unless dlm.conf has its own.
+    pub(super) fn wait_for_late_nodes(&mut self) {
+        const KEY: &str = "post_join_delay_ms";
+        if self.runs_fenced() && self.fence.iter().all(|(key, _)| *key != KEY) {
+            let delay_ms = cmand_config::stock_timing::POST_JOIN_DELAY_MS;
+            self.fence.push((KEY, delay_ms.to_string()));
+        }
     }
 
     pub(super) fn runs_fenced(&self) -> bool {

@@ -32,7 +32,8 @@ use serde::Serialize;
 use self::draft::Draft;
 use self::machine::Machine;
 use self::machine::ThisMachine;
-pub use self::pacemaker::quorum_policy;
+pub use self::pacemaker::CibFacts;
+pub use self::pacemaker::WatchdogTimeout;
 pub use self::proposal::Proposal;
 use self::remarks::Remark;
 use self::remarks::Remarks;
@@ -141,6 +142,8 @@ fn convert(inputs: Inputs<&[u8]>, machine: &dyn Machine) -> Result<Imported, Mal
     draft
         .groupd
         .push(("follow_corosync_conf", "true".to_owned()));
+    draft.groupd.push(("include_consensus", "true".to_owned()));
+    draft.wait_for_late_nodes();
     // The stock dlm_controld never returns EDEADLK, and threaded programs can depend on that.
     draft
         .dlm

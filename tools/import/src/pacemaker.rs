@@ -7,6 +7,7 @@
 
 mod call;
 mod device;
+mod facts;
 mod fencer;
 pub(super) mod handover;
 mod hosts;
@@ -25,6 +26,8 @@ pub(super) mod values;
 mod xml;
 
 use self::device::Devices;
+pub use self::facts::CibFacts;
+pub use self::facts::WatchdogTimeout;
 use self::fencer::Fencer;
 use self::properties::Properties;
 use self::sbd::Sbd;
@@ -57,20 +60,6 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Item, Malformed> {
     }
     references::expand(&mut root);
     Ok(root)
-}
-
-/// The `no-quorum-policy` of a CIB in lower case, if it is set.
-#[must_use]
-pub fn quorum_policy(cib: &[u8]) -> Option<String> {
-    let root = parse(cib).ok()?;
-    let pairs = properties::pairs(root.named("configuration").next()?, &mut Remarks::default());
-    Some(
-        pairs
-            .settings
-            .get("no-quorum-policy")?
-            .peek()
-            .to_ascii_lowercase(),
-    )
 }
 
 pub(super) fn translate(

@@ -36,7 +36,9 @@ pub struct Proposal {
     pub key_file: Option<PathBuf>,
     /// Whether it has a quorum device.
     pub has_device: bool,
-    /// What corosync would do differently with this file.
+    /// The settings that have no effect, although access, quorum or fencing may depend on them.
+    pub ineffective: Vec<&'static str>,
+    /// What else corosync would do differently with this file.
     pub caveats: Vec<&'static str>,
     /// The line of each node.
     node_lines: BTreeMap<u32, usize>,
@@ -45,7 +47,7 @@ pub struct Proposal {
 
 impl Proposal {
     /// Reads a file for a cluster with this configuration. A quorum device has no effect; a
-    /// witness takes its place.
+    /// witness takes its place. `None` stands for a new configuration.
     ///
     /// # Errors
     /// The first error, as `line N: REASON`.
@@ -81,6 +83,7 @@ impl Proposal {
             });
         }
         let (mut draft, mut remarks) = (Draft::default(), Remarks::default());
+        draft.ignores_consensus = active.is_some_and(|config| !config.groupd.includes_consensus);
         corosync::translate(&root, machine, &mut draft, &mut remarks);
         review::nodes(&draft, &mut remarks);
         if let Some(todo) = remarks.into_sorted().into_iter().find(|it| it.open) {
@@ -98,6 +101,7 @@ impl Proposal {
         Ok(Self {
             layout: Layout::of(&config),
             has_device,
+            ineffective: ineffective(&root),
             caveats: caveats(&root),
             key_file: setting(&root, "totem", "keyfile").map(|item| item.peek().into()),
             node_lines: draft
@@ -154,40 +158,40 @@ fn place(root: &Item, section: &str, name: &str) -> Place {
     item.or(root.named(section).next()).unwrap_or(root).place
 }
 
+fn has_value(root: &Item, section: &str, key: &str, value: &str) -> bool {
+    setting(root, section, key).is_some_and(|item| item.peek() == value)
+}
+
+fn ineffective(root: &Item) -> Vec<&'static str> {
+    let has_section = |name| root.named(name).next().is_some();
+    let mut all = Vec::new();
+    if has_section("uidgid") {
+        all.push("uidgid has no effect; move it to a file in /etc/corosync/uidgid.d");
+    }
+    if has_section("nozzle") {
+        all.push("nozzle has no effect; there is no virtual network device");
+    }
+    if has_section("resources") {
+        all.push("resources has no effect; nothing feeds its watchdog");
+    }
+    if has_value(root, "quorum", "allow_downscale", "1") {
+        all.push("allow_downscale has no effect");
+    }
+    if has_value(root, "quorum", "expected_votes_tracking", "1") {
+        all.push("expected_votes_tracking has no effect");
+    }
+    all
+}
+
 fn caveats(root: &Item) -> Vec<&'static str> {
-    let has = |section| root.named(section).next().is_some();
-    let is = |section, key, value| setting(root, section, key).is_some_and(|it| it.peek() == value);
-    let all = [
-        (
-            has("uidgid"),
-            "uidgid has no effect; move it to a file in /etc/corosync/uidgid.d",
-        ),
-        (
-            has("nozzle"),
-            "nozzle has no effect; there is no virtual network device",
-        ),
-        (
-            has("resources"),
-            "resources has no effect; nothing feeds its watchdog",
-        ),
-        (
-            is("logging", "to_logfile", "yes"),
-            "the daemons log to the journal, not to logfile",
-        ),
-        (
-            is("quorum", "allow_downscale", "1"),
-            "allow_downscale has no effect",
-        ),
-        (
-            is("quorum", "expected_votes_tracking", "1"),
-            "expected_votes_tracking has no effect",
-        ),
-        (
-            is("quorum", "last_man_standing", "1"),
-            "last_man_standing implies wait_for_all, and disables auto_tie_breaker",
-        ),
-    ];
-    all.into_iter().filter(|it| it.0).map(|it| it.1).collect()
+    let mut all = Vec::new();
+    if has_value(root, "logging", "to_logfile", "yes") {
+        all.push("the daemons log to the journal, not to logfile");
+    }
+    if has_value(root, "quorum", "last_man_standing", "1") {
+        all.push("last_man_standing implies wait_for_all, and disables auto_tie_breaker");
+    }
+    all
 }
 
 /// A file that is cut off between two sections has a valid syntax.

@@ -33,6 +33,11 @@ impl Edit {
         self.set_priorities(layout);
     }
 
+    /// Lets one of two nodes without fenced continue alone.
+    pub fn set_tie_is_quorate(&mut self) {
+        self.put("groupd", "tie_is_quorate", Some(true.into()));
+    }
+
     fn set_quorum(&mut self, layout: &Layout) {
         let flag = |is_set: bool| is_set.then(|| true.into());
         let is = |value, section, key| {
@@ -42,7 +47,7 @@ impl Edit {
         let window = layout.last_man_standing_s;
         // Without fenced, nothing else lets one of two nodes continue.
         if layout.two_node && !is(true, "quorum", "two_node") && is(false, "fence", "enabled") {
-            self.put("groupd", "tie_is_quorate", flag(true));
+            self.set_tie_is_quorate();
         } else if !(layout.is_pair() && (layout.two_node || window.is_some())) {
             self.put("groupd", "tie_is_quorate", None);
         }

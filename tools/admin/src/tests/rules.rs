@@ -160,11 +160,11 @@ fn the_first_file_can_be_kept_and_applied_again() {
     let mut lab = Lab::running(3, "");
     let kept = lab.machine(1).text(PATH);
     lab.draft = kept;
-    lab.ok(1, "edit 3000 4000");
+    lab.ok(1, "edit 8030 4000");
     lab.answer = Some(false);
-    lab.refuses(1, "edit 3000 5000", "may undo other changes");
+    lab.refuses(1, "edit 8030 5000", "may undo other changes");
     lab.answer = None;
-    let output = lab.ok(1, "edit 3000 5000");
+    let output = lab.ok(1, "edit 8030 5000");
     assert!(output.contains("It changes: detection_ms"), "{output}");
     assert!(lab.machine(2).text(PATH).unwrap().contains("_ms = 5000"));
 }
@@ -176,8 +176,8 @@ fn a_stale_copy_of_a_later_file_needs_force() {
     let copy = lab.machine(1).text(PATH);
     lab.ok(2, "edit 190 200");
     lab.draft = copy;
-    lab.refuses(1, "edit 3000 4000", "would undo");
-    lab.ok(1, "edit 3000 4000 --force");
+    lab.refuses(1, "edit 8030 4000", "would undo");
+    lab.ok(1, "edit 8030 4000 --force");
 }
 
 #[test]

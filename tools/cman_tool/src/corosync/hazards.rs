@@ -1,11 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Settings that work on corosync, and can harm a cluster on Conclave.
 
+use std::path::Path;
+
+use cluster_import::CibFacts;
 use cluster_import::Proposal;
 use cluster_observe::health::Check;
+use cluster_observe::health::Finding;
 use cmand_config::Config;
 use cmand_config::Layout;
 use cmand_config::corosync::CIB;
+use cmand_config::corosync::DLM_CONTROLD_PID;
+use cmand_config::corosync::SBD_FILES;
+
+use super::dlm_stonith;
 
 pub(crate) const DEVICE: &str = "the quorum device in corosync.conf has no effect, so half of the \
     nodes cannot continue alone. Disable corosync-qdevice on all nodes, and start witnessd on its \
@@ -16,6 +24,13 @@ pub(crate) const IGNORED_QUORUM: &str = "no-quorum-policy is ignore, but the nod
     do not see each other here, so they would fence each other or run resources twice; run \
     `crm_attribute --name no-quorum-policy --update stop`";
 
+pub(crate) const LAST_MAN_STANDING: &str = "last_man_standing lowers no votes without fenced; \
+    remove it from corosync.conf, and use `corosync-quorumtool -e` after a failure";
+
+const NO_FAILOVER: &str = "corosync.conf has two_node, but the survivor of a failure would lose \
+    quorum; run `cman_tool config edit`, and set tie_is_quorate in [groupd] to true, or to false \
+    if that is intended";
+
 /// Whether two nodes can reach each other and still lack a majority.
 pub(crate) fn has_large_minority(layout: &Layout) -> bool {
     let mut votes = Vec::from_iter(layout.nodes.values().map(|it| it.votes));
@@ -24,19 +39,71 @@ pub(crate) fn has_large_minority(layout: &Layout) -> bool {
     matches!(votes[..], [one, other, ..] if one + other < cmand_quorum::majority(expected))
 }
 
-/// The `no-quorum-policy` that Pacemaker has stored on this node.
-pub(crate) fn stored_policy() -> Option<String> {
-    cluster_import::quorum_policy(&std::fs::read(CIB).ok()?)
+/// The CIB that Pacemaker has stored on this node.
+pub(crate) fn stored_cib() -> CibFacts {
+    read_cib(&std::fs::read(CIB).unwrap_or_default())
+}
+
+pub(crate) fn read_cib(cib: &[u8]) -> CibFacts {
+    let sbd = SBD_FILES.iter().find_map(|path| std::fs::read(path).ok());
+    CibFacts::read(cib, &sbd.unwrap_or_default()).unwrap_or_default()
+}
+
+/// Whether the nodes of a minority would each run the resources.
+pub(crate) fn ignores_quorum(cib: &CibFacts, config: &Config) -> bool {
+    cib.quorum_policy.as_deref() == Some("ignore") && has_large_minority(&Layout::of(config))
+}
+
+/// Describes the fault, if Pacemaker could take over from a node that sbd has not reset yet.
+///
+/// A minority can notice a partition one detection time after the majority, and groupd then waits
+/// for `hold_ms` before it reports the loss of quorum. sbd feeds the watchdog for that much longer.
+pub(crate) fn short_watchdog_timeout(cib: &CibFacts, config: &Config) -> Option<String> {
+    let timeout = cib.watchdog_timeout.as_ref()?;
+    let extra_ms = u64::from(config.cluster.detection_ms + config.groupd.hold_ms);
+    let needed_ms = timeout.stock_wait_ms + extra_ms;
+    let property = &timeout.property;
+    (timeout.wait_ms < needed_ms).then(|| {
+        format!(
+            "{property} is too short, so Pacemaker could take over from a node that sbd has not \
+             reset yet; run `crm_attribute --name {property} --update {}s`",
+            needed_ms.div_ceil(1000)
+        )
+    })
 }
 
 /// The health warnings, which groupd publishes.
-pub(super) fn warnings(file: &Proposal, active: &Config) -> Vec<(Check, &'static str)> {
+pub(super) fn warnings(file: &Proposal, active: &Config) -> Vec<Finding> {
+    let cib = stored_cib();
     let mut all = Vec::new();
+    let mut warn = |check: Check, message: &str| all.push(check.fails(message));
     if file.has_device && active.quorum.witness.is_none() {
-        all.push((Check::WITNESS_UNAVAILABLE, DEVICE));
+        warn(Check::WITNESS_UNAVAILABLE, DEVICE);
     }
-    if has_large_minority(&Layout::of(active)) && stored_policy().as_deref() == Some("ignore") {
-        all.push((Check::QUORUM_POLICY, IGNORED_QUORUM));
+    if ignores_quorum(&cib, active) {
+        warn(Check::QUORUM_POLICY, IGNORED_QUORUM);
+    }
+    if active.fence.enabled {
+        return all;
+    }
+    if active.lacks_tie_key() {
+        warn(Check::CONFIG_MISMATCH, NO_FAILOVER);
+    }
+    if file.layout.last_man_standing_s.is_some() {
+        warn(Check::CONFIG_MISMATCH, LAST_MAN_STANDING);
+    }
+    for message in &file.ineffective {
+        warn(
+            Check::CONFIG_MISMATCH,
+            &format!("in corosync.conf, {message}"),
+        );
+    }
+    if let Some(message) = short_watchdog_timeout(&cib, active) {
+        warn(Check::PACEMAKER_FENCING, &message);
+    }
+    let uses_dlm = cib.has_controld || Path::new(DLM_CONTROLD_PID).exists();
+    if uses_dlm && let Some(message) = dlm_stonith::fault() {
+        warn(Check::PACEMAKER_FENCING, &message);
     }
     all
 }

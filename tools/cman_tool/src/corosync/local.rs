@@ -25,6 +25,7 @@ use cmand_config::corosync::is_unconfirmed;
 
 use super::record::Record;
 use super::render;
+use super::render::Timeout;
 use crate::keygen::KEY_LEN;
 use crate::options::Options;
 
@@ -118,6 +119,8 @@ impl Local {
         if conf.proposal.layout == layout {
             let incarnation = incarnation.filter(|_| !is_unconfirmed(active));
             record.set_conf(&self.path, &conf.bytes, &layout, incarnation.as_deref());
+        } else if !record.is_empty() {
+            record.set_unapplied_conf(&conf.bytes);
         }
         let key = if follows {
             sync_key(&self.key_path(&conf), active, &mut record)
@@ -136,16 +139,18 @@ impl Local {
     /// has missed a change does not know the `config_version` of the other nodes' files.
     pub(super) fn restore_conf(&self, config: &Config, knows_version: bool) -> Result<Conf> {
         let layout = Layout::of(config);
-        let base = match self.load(Some(config)) {
+        let old = match self.load(Some(config)) {
             Ok(conf) if conf.proposal.layout == layout => return Ok(conf),
-            conf => conf
-                .ok()
-                .map(|it| String::from_utf8_lossy(&it.bytes).into_owned()),
+            conf => conf.ok(),
         };
+        let base = old
+            .as_ref()
+            .map(|conf| String::from_utf8_lossy(&conf.bytes));
+        let timeout = Timeout::of(config, old.as_ref().map(|conf| &conf.proposal.layout));
         if self.read().is_ok_and(|it| !render::is_rendered(&it)) {
             keep_copy(&self.path)?;
         }
-        let text = match render::conf(&layout, base.as_deref()) {
+        let text = match render::conf(&layout, timeout, base.as_deref()) {
             text if knows_version => text,
             text => render::without_version(&text),
         };

@@ -38,7 +38,8 @@ pub(super) struct Record(Vec<(String, String)>);
 
 /// The stored format has the digest of this text, which lacks the default timeout.
 fn layout_digest(layout: &Layout) -> String {
-    let text = render::conf(layout, None).replace("\ttoken_coefficient: 0\n", "");
+    let text =
+        render::conf(layout, render::Timeout::Token, None).replace("\ttoken_coefficient: 0\n", "");
     digest(text.replace("\ttoken: 1000\n", "").as_bytes())
 }
 
@@ -140,10 +141,21 @@ impl Record {
         layout: &Layout,
         incarnation: Option<&str>,
     ) {
+        self.0.retain(|(name, _)| name != "unapplied");
         self.set("conf", digest(bytes));
         self.set("conf-time", change_time(path));
         self.set("layout", layout_digest(layout));
         self.set("incarnation", incarnation.unwrap_or("none").to_owned());
+    }
+
+    /// Records that the node has run with this `corosync.conf`, although it was not in effect.
+    pub(super) fn set_unapplied_conf(&mut self, bytes: &[u8]) {
+        self.set("unapplied", digest(bytes));
+    }
+
+    /// Whether the node has run with this `corosync.conf` while it was not in effect.
+    pub(super) fn has_run_without(&self, bytes: &[u8]) -> bool {
+        self.get("unapplied") == Some(&digest(bytes))
     }
 
     /// Makes any `corosync.conf` count as edited.

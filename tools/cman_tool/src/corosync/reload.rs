@@ -231,7 +231,7 @@ impl<'a> Reload<'a> {
         );
         ensure!(
             (&file.name, file.port) == (&config.cluster.name, config.cluster.port),
-            "restart corosync.service on each node to apply that"
+            "to apply that, stop corosync.service on all nodes, and then start it on each"
         );
         let mut nodes = Vec::new();
         for dropped in config.nodes.iter().filter(|it| !is_listed(it)) {
@@ -295,13 +295,13 @@ impl<'a> Reload<'a> {
             self.check_quorums_intersect(&steps[0])?;
         }
         let mut edit = Edit::of(&steps[0].text).map_err(anyhow::Error::msg)?;
+        let new = &steps[0].config;
         let stamp = if self.status.protocol >= COROSYNC_DEFAULTS {
-            layout_stamp
+            layout_stamp(new, &reading.conf.bytes)
         } else {
-            stamp
+            stamp(new.cluster.config_version, &reading.conf.bytes)
         };
-        let version = steps[0].config.cluster.config_version;
-        edit.set_stamp(&stamp(version, &reading.conf.bytes));
+        edit.set_stamp(&stamp);
         execute(
             self.options,
             &Request::PushConfig {

@@ -2,8 +2,10 @@
 //! Writes a layout as a `corosync.conf`, for the tools that read it and for a return to corosync.
 
 use cmand_config as config;
+use cmand_config::Config;
 use cmand_config::Layout;
 use cmand_config::TieBreaker;
+use cmand_config::stock_timing;
 
 const MARK: &str = "# Updated by groupd from cluster.toml.\n";
 
@@ -14,13 +16,60 @@ const EMPTY: &str = "totem {\n\tversion: 2\n\ttransport: knet\n\tcrypto_cipher: 
                      \tcrypto_hash: sha256\n}\n";
 
 /// The items that a layout replaces, by their paths.
-const REPLACED: [&str; 5] = [
-    "nodelist",
-    "totem.cluster_name",
-    "totem.interface",
-    "totem.token",
-    "totem.token_coefficient",
-];
+const REPLACED: [&str; 3] = ["nodelist", "totem.cluster_name", "totem.interface"];
+
+/// How the detection time is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Timeout {
+    /// The file's own lines stay.
+    Kept,
+    /// As `token`.
+    Token,
+    /// As `token` plus `consensus`.
+    TokenAndConsensus,
+}
+
+impl Timeout {
+    /// How a file must state the detection time of `config`. `file` is its present meaning.
+    pub(super) fn of(config: &Config, file: Option<&Layout>) -> Self {
+        // `token_coefficient` makes the timeout depend on the number of nodes.
+        let is_right = file.is_some_and(|file| {
+            file.detection_ms == config.cluster.detection_ms
+                && file.nodes.len() == config.nodes.len()
+        });
+        if is_right {
+            Self::Kept
+        } else if config.groupd.includes_consensus {
+            Self::TokenAndConsensus
+        } else {
+            Self::Token
+        }
+    }
+
+    fn replaces(self, path: &str) -> bool {
+        match path {
+            "totem.token" | "totem.token_coefficient" => self != Self::Kept,
+            "totem.consensus" => self == Self::TokenAndConsensus,
+            _ => false,
+        }
+    }
+
+    fn lines(self, detection_ms: u32) -> String {
+        let token = |token_ms: u32| format!("\ttoken: {token_ms}\n\ttoken_coefficient: 0\n");
+        match self {
+            Self::Kept => String::new(),
+            Self::Token => token(detection_ms),
+            Self::TokenAndConsensus => {
+                let token_ms = stock_timing::token_share_ms(detection_ms);
+                format!(
+                    "{}\tconsensus: {}\n",
+                    token(token_ms),
+                    detection_ms - token_ms
+                )
+            }
+        }
+    }
+}
 
 pub(super) fn is_rendered(file: &[u8]) -> bool {
     [MARK, OLD_MARK]
@@ -30,7 +79,7 @@ pub(super) fn is_rendered(file: &[u8]) -> bool {
 
 /// A file with this layout, and with all other lines of `base`, which must be valid. Its
 /// `config_version` stays: pmxcfs never replaces a local file that has a higher one than its own.
-pub(super) fn conf(layout: &Layout, base: Option<&str>) -> String {
+pub(super) fn conf(layout: &Layout, timeout: Timeout, base: Option<&str>) -> String {
     let base = base.unwrap_or(EMPTY).trim_start_matches('\u{feff}');
     let mut text = String::from(if is_rendered(base.as_bytes()) {
         ""
@@ -41,14 +90,17 @@ pub(super) fn conf(layout: &Layout, base: Option<&str>) -> String {
     let has_interfaces = base
         .lines()
         .any(|it| it.trim_start().starts_with("interface"));
-    let (mut path, mut totem) = (Vec::new(), Some(totem(layout, has_interfaces)));
+    let (mut path, mut totem) = (Vec::new(), Some(totem(layout, timeout, has_interfaces)));
     for line in base.lines() {
         let words = Some(line.trim())
             .filter(|it| !it.starts_with('#'))
             .unwrap_or("");
         let is_opening = !words.starts_with('}') && words.contains('{');
         path.push(words.split([':', '{']).next().unwrap_or_default().trim());
-        let is_replaced = |depth| REPLACED.contains(&path[..depth].join(".").as_str());
+        let is_replaced = |depth| {
+            let item = path[..depth].join(".");
+            REPLACED.contains(&item.as_str()) || timeout.replaces(&item)
+        };
         if path[0] == "quorum" {
             device.extend((path.get(1) == Some(&"device")).then(|| format!("{line}\n")));
         } else if !(1..=path.len()).any(is_replaced) {
@@ -91,12 +143,9 @@ pub(super) fn without_version(file: &str) -> String {
 }
 
 /// Proxmox VE rejects a file that has an `interface` section for only some of its links.
-fn totem(layout: &Layout, has_interfaces: bool) -> String {
-    let Layout {
-        name, detection_ms, ..
-    } = layout;
-    let mut text =
-        format!("\tcluster_name: {name}\n\ttoken: {detection_ms}\n\ttoken_coefficient: 0\n");
+fn totem(layout: &Layout, timeout: Timeout, has_interfaces: bool) -> String {
+    let mut text = format!("\tcluster_name: {}\n", layout.name);
+    text += &timeout.lines(layout.detection_ms);
     for link in (0..).take(config::LINK_LIMIT) {
         let port = (link == 0 && layout.port != config::PORT).then_some(layout.port);
         let port = port.map(|it| format!("\t\tmcastport: {it}\n"));
@@ -182,12 +231,17 @@ mod tests {
             "",
         ] {
             let toml = format!("[cluster]\nname = 'a'\n{settings}\n{}{}", node(1), node(2));
-            let layout = Layout::of(&config::parse(&toml).unwrap());
-            text = conf(&layout, Some(&text));
-            for text in [&text, &conf(&layout, None)] {
-                let meaning = Proposal::parse(text.as_bytes(), None).unwrap();
+            let active = config::parse(&toml).unwrap();
+            let layout = Layout::of(&active);
+            text = conf(&layout, Timeout::Token, Some(&text));
+            for text in [&text, &conf(&layout, Timeout::Token, None)] {
+                let meaning = Proposal::parse(text.as_bytes(), Some(&active)).unwrap();
                 assert_eq!(meaning.layout, layout, "{text}");
             }
+            let old = text.replace("totem {", "totem {\nconsensus: 77777");
+            let split = conf(&layout, Timeout::TokenAndConsensus, Some(&old));
+            let meaning = Proposal::parse(split.as_bytes(), None).unwrap();
+            assert_eq!(meaning.layout, layout, "{split}");
         }
         let head = "# ours\nlogging {\n debug: on\n}\ntotem {\n\tcluster_name: a\n\ttoken: 1000\n\
              \ttoken_coefficient: 0\n\tinterface {\n\t\tlinknumber: 0\n\t}\n\

@@ -2,8 +2,11 @@
 //! Configures a stopped node from corosync's files.
 //!
 //! Without fenced, every start takes them as they are. With fenced, it takes only what cannot give
-//! two partitions quorum, and fails otherwise. Neither takes a `corosync.conf` that is inherited
-//! from release 0.3.0, because that release kept running with a file that it had refused.
+//! two partitions quorum. For any other edit it fails, unless the node has already run without that
+//! edit: a power failure must not keep a running cluster down.
+//!
+//! Neither takes a `corosync.conf` that is inherited from release 0.3.0, because that release kept
+//! running with a file that it had refused.
 
 use std::path::Path;
 use std::time::Duration;
@@ -34,6 +37,7 @@ use super::local::Local;
 use super::local::read_authkey;
 use super::local::set_aside;
 use super::local::write;
+use super::peers;
 use super::record::NEEDS_VOTE;
 use super::record::Record;
 use crate::options::Options;
@@ -172,7 +176,16 @@ impl Start {
     }
 
     fn apply_permissively(self) -> Result<()> {
-        let mut edit = with_layout(&self.text, &self.stored, &self.conf.proposal.layout)?;
+        let mut wanted = self.conf.proposal.layout.clone();
+        let old_name = &self.stored.cluster.name;
+        // The name is part of every packet, so this node could not join under the new one.
+        if wanted.name != *old_name && peers::are_running(&self.stored) {
+            tell(&format!(
+                "other nodes still run as cluster {old_name}, so this one does too\n"
+            ));
+            wanted.name.clone_from(old_name);
+        }
+        let mut edit = with_layout(&self.text, &self.stored, &wanted)?;
         // As in corosync, lowered expected votes do not outlast the cluster.
         self.stored
             .quorum
@@ -205,7 +218,11 @@ impl Start {
         {
             wanted = old.clone();
         }
-        if without_further_links(&wanted) != without_further_links(&old) {
+        let is_refused = without_further_links(&wanted) != without_further_links(&old);
+        if is_refused && self.record.has_run_without(&self.conf.bytes) && !self.has_lost_cib() {
+            tell("corosync.conf has an edit that is not in effect; starting from cluster.toml\n");
+            wanted = old.clone();
+        } else if is_refused {
             let difference = self.conf.proposal.difference(&Layout {
                 detection_ms: new.detection_ms,
                 ..old
@@ -282,7 +299,8 @@ pub(crate) fn draft(without_fenced: bool) -> Result<(String, Vec<u8>)> {
     } else {
         "[dlm]\nplock_deadlock_detection = false"
     };
-    let base = format!("{HEAD}[cluster]\n\n{section}\n\n[groupd]\nfollow_corosync_conf = true\n");
+    let groupd = "[groupd]\nfollow_corosync_conf = true\ninclude_consensus = true";
+    let base = format!("{HEAD}[cluster]\n\n{section}\n\n{groupd}\n");
     let text = without_history(&base, &conf, !without_fenced)?.same_version();
     parse(&text)?.local_node(None)?;
     Ok((text, read_key(&local, &conf)?))

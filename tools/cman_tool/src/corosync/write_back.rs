@@ -4,6 +4,7 @@
 
 use anyhow::Context;
 use anyhow::Result;
+use cluster_import::Proposal;
 use cluster_rt::stand_in;
 use cmand_config as config;
 use cmand_config::Config;
@@ -11,6 +12,7 @@ use cmand_config::Layout;
 
 use super::local::Local;
 use super::render;
+use super::render::Timeout;
 use crate::expected;
 use crate::options::Options;
 
@@ -46,7 +48,9 @@ pub(crate) fn with_write_back<T>(
     let written = match std::fs::read_to_string(PROXMOX) {
         Ok(base) => {
             let next = format!("{PROXMOX}.conclave");
-            let text = render::conf(&Layout::of(&new), Some(&base));
+            let meaning = Proposal::parse(base.as_bytes(), Some(&new)).ok();
+            let timeout = Timeout::of(&new, meaning.as_ref().map(|file| &file.layout));
+            let text = render::conf(&Layout::of(&new), timeout, Some(&base));
             std::fs::write(&next, render::next_version(&text))
                 .and_then(|()| std::fs::rename(&next, PROXMOX))
                 .context(PROXMOX)

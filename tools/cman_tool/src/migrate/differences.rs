@@ -11,8 +11,8 @@ pub(super) fn list(file: &Proposal, config: &Config) -> Vec<String> {
     let (detection_ms, hold_ms) = (config.cluster.detection_ms, config.groupd.hold_ms);
     let mut all = vec![
         format!(
-            "A silent node is evicted after {detection_ms} ms, without a consensus timeout on \
-             top. It learns of its loss of quorum {hold_ms} ms later"
+            "A silent node is evicted after {detection_ms} ms, and learns of its loss of quorum \
+             {hold_ms} ms later"
         ),
         format!("All links use UDP port {port}, and are always encrypted"),
         "A reload takes effect once all members have the same corosync.conf".to_owned(),
@@ -28,7 +28,7 @@ pub(super) fn list(file: &Proposal, config: &Config) -> Vec<String> {
         ),
         (
             layout.last_man_standing_s.is_some() && !config.fence.enabled,
-            "last_man_standing lowers no votes without fenced; use `corosync-quorumtool -e`",
+            hazards::LAST_MAN_STANDING,
         ),
         (
             !config.groupd.follows_corosync_conf,
@@ -45,6 +45,7 @@ pub(super) fn list(file: &Proposal, config: &Config) -> Vec<String> {
             .filter(|it| it.0)
             .map(|it| it.1.to_owned()),
     );
-    all.extend(file.caveats.iter().map(|it| (*it).to_owned()));
+    let of_file = file.ineffective.iter().chain(&file.caveats);
+    all.extend(of_file.map(|text| (*text).to_owned()));
     all
 }

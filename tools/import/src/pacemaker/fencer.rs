@@ -56,7 +56,7 @@ impl<'a> Fencer<'a> {
             devices.partition(|it| survey::SBD.contains(&survey::attribute(it, "type")));
         let cause = self.disabled.or(self.watchdog).or(sbd.first().copied());
         match cause.filter(|_| others.is_empty() && draft.devices.is_empty()) {
-            Some(cause) => self.without_fenced(cause.place, &primitives, draft, remarks),
+            Some(cause) => self.without_fenced(cause.place, draft, remarks),
             None => self.with_fenced(remarks),
         }
         self.raise_watchdog_timeout(draft, remarks);
@@ -81,13 +81,7 @@ impl<'a> Fencer<'a> {
         }
     }
 
-    fn without_fenced(
-        &self,
-        place: Place,
-        primitives: &[&Item],
-        draft: &mut Draft,
-        remarks: &mut Remarks,
-    ) {
+    fn without_fenced(&self, place: Place, draft: &mut Draft, remarks: &mut Remarks) {
         draft.disable_fenced();
         let result = "[fence] has enabled = false: neither fenced nor Conclave's dlm_controld runs";
         if self.disabled.is_some() {
@@ -101,11 +95,6 @@ impl<'a> Fencer<'a> {
                 place,
                 format!("Pacemaker keeps fencing with SBD, so {result}. --sbd FILE replaces SBD"),
             );
-        }
-        for controld in primitives.iter().filter(|it| survey::is_controld(it)) {
-            let message = "without fenced, keep this resource and the distribution's dlm_controld, \
-                           and start cmand with --kernel off";
-            remarks.todo(controld.place, message);
         }
         if draft.has_quorum_option("last_man_standing") {
             remarks.todo(
@@ -161,8 +150,9 @@ impl<'a> Fencer<'a> {
                            fencing or add a resource that does not require it";
             return remarks.note(Place::NONE, message);
         };
+        draft.groupd.push(("tie_is_quorate", "false".to_owned()));
         let cause = format!(
-            "tie_is_quorate is not set: with this {}, a resource might start on both nodes. Unlike \
+            "tie_is_quorate is false: with this {}, a resource might start on both nodes. Unlike \
              under corosync, the survivor of two nodes loses quorum",
             obstacle.label()
         );

@@ -16,9 +16,11 @@ fn the_timeout_is_corosyncs_with_its_defaults() {
             None,
         )
     };
-    totem("").assert_has("detection_ms = 4300");
-    totem("token: 1000").assert_has("detection_ms = 2300");
-    totem("token: 3000\ntoken_coefficient: 100").assert_has("detection_ms = 3200");
+    totem("").assert_has("detection_ms = 9460");
+    totem("token: 1000").assert_has("detection_ms = 5060");
+    totem("token: 3000\ntoken_coefficient: 100").assert_has("detection_ms = 7040");
+    totem("token: 3000\nconsensus: 10000").assert_has("detection_ms = 14300");
+    totem("token: 30000").assert_has("detection_ms = 60000");
     totem("token: 90000")
         .assert_has("detection_ms = 60000")
         .assert_has("91300 ms");

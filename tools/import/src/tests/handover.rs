@@ -88,8 +88,8 @@ fn no_shell_syntax_gets_from_the_cib_into_a_command() {
 #[test]
 fn the_new_resource_can_run_and_outwaits_fenced() {
     cluster(3, "", "", "").assert_has("pcmk_reboot_timeout -v 120s");
-    cluster(3, "stonith-timeout=200", &pdu(), "").assert_has("pcmk_reboot_timeout -v 220s");
-    cluster(2, "stonith-timeout=200", &pdu(), "").assert_has("pcmk_off_timeout -v 433s");
+    cluster(3, "stonith-timeout=200", &pdu(), "").assert_has("pcmk_reboot_timeout -v 259s");
+    cluster(2, "stonith-timeout=200", &pdu(), "").assert_has("pcmk_off_timeout -v 474s");
     cluster(3, "", &pdu().replace("'pdu'", "'conclave'"), "").assert_has("id=\"conclave-2\"");
     cluster(3, "symmetric-cluster=no", &pdu(), "").assert_has("rsc=\"conclave\" node=\"n3\"");
     cluster(3, "", &device("disk", "fence_scsi", ""), "").assert_has("accept_fabric -v true");
@@ -134,7 +134,7 @@ fn fenced_is_disabled_only_where_it_has_no_device() {
     let config = imported.assert_complete().config();
     assert!(!config.fence.enabled && config.groupd.tie_is_quorate);
     assert!(imported.cib_commands.is_empty());
-    cluster(3, "", &(sbd.clone() + DLM), "").assert_todo("keep this resource");
+    cluster(3, "", &(sbd.clone() + DLM), "").assert_complete();
     let unfenced = cluster(2, "stonith-enabled=false", "", "");
     unfenced
         .assert_todo("did not fence")
@@ -159,12 +159,12 @@ fn the_watchdog_timeout_grows_by_the_detection_time_and_the_hold() {
         Some(&cib("stonith-watchdog-timeout=10s", "", "")),
         None,
     );
-    assert!(!imported.assert_todo("to 18s").config().fence.enabled);
+    assert!(!imported.assert_todo("to 24s").config().fence.enabled);
     assert_eq!(
         imported.cib_commands,
-        ["crm_attribute --type crm_config --name stonith-watchdog-timeout --update 18s"]
+        ["crm_attribute --type crm_config --name stonith-watchdog-timeout --update 24s"]
     );
-    cluster(3, "stonith-watchdog-timeout=-1", "", "").assert_todo("SBD_WATCHDOG_TIMEOUT plus 6 s");
+    cluster(3, "stonith-watchdog-timeout=-1", "", "").assert_todo("SBD_WATCHDOG_TIMEOUT plus 11 s");
 }
 
 #[test]

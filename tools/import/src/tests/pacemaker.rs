@@ -323,7 +323,7 @@ fn the_node_that_won_the_fence_race_still_wins() {
     ] {
         let config = race("", &resources).assert_complete().config();
         assert!(config.nodes[1].fence_priority > config.nodes[0].fence_priority);
-        assert_eq!(config.fence.tie_delay_ms, Some(23_000));
+        assert_eq!(config.fence.tie_delay_ms, Some(26_600));
     }
 }
 
@@ -333,13 +333,13 @@ fn long_timeouts_do_not_silently_become_the_tie_delay() {
     let config = race("priority-fencing-delay=30s", &cloud)
         .assert_complete()
         .config();
-    assert_eq!(config.fence.tie_delay_ms, Some(48_000));
+    assert_eq!(config.fence.tie_delay_ms, Some(51_600));
     race("", &cloud)
-        .assert_todo("about 903 s")
+        .assert_todo("about 907 s")
         .assert_todo("tie_delay_ms");
     race("", &strip("a", ""))
         .assert_complete()
-        .assert_has("about 63 s");
+        .assert_has("about 67 s");
 }
 
 #[test]

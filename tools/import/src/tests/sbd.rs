@@ -27,7 +27,8 @@ pub(super) fn disk(path: &str) -> Result<Table, pill_disk::Error> {
 }
 
 fn cluster(nodes: usize, sbd: &str, cib: Option<&str>) -> Imported {
-    let conf = corosync_conf(nodes, if nodes == 2 { "two_node: 1" } else { "" });
+    let conf = corosync_conf(nodes, if nodes == 2 { "two_node: 1" } else { "" })
+        + "totem {\ntoken: 1400\ntoken_coefficient: 0\nconsensus: 1600\n}";
     import_sbd(&conf, sbd, cib)
 }
 
@@ -68,7 +69,8 @@ fn the_lease_keeps_sbds_timeout() {
         ("SBD_WATCHDOG_TIMEOUT=9\nSBD_OPTS=-1 20", 20_000),
         ("SBD_WATCHDOG_TIMEOUT=9\nSBD_DEVICE=/dev/wait120", 60_000),
     ] {
-        let conf = corosync_conf(3, "") + "totem {\ntoken: 1000\ntoken_coefficient: 0\n}";
+        let conf =
+            corosync_conf(3, "") + "totem {\ntoken: 400\ntoken_coefficient: 0\nconsensus: 600\n}";
         let imported = import_sbd(&conf, sbd, None);
         assert_eq!(imported.assert_complete().terms().lease_ms, lease_ms);
         assert!(!imported.body().contains("timeout_s"), "{sbd}");
@@ -84,7 +86,7 @@ fn a_longer_io_timeout_is_kept() {
 
 #[test]
 fn a_stall_that_the_cluster_tolerates_resets_no_node() {
-    let conf = corosync_conf(3, "") + "totem {\ntoken: 30000\n}";
+    let conf = corosync_conf(3, "") + "totem {\ntoken: 13000\nconsensus: 17000\n}";
     let imported = import_sbd(&conf, "SBD_WATCHDOG_TIMEOUT=20", None);
     assert_eq!(imported.assert_complete().terms().timeout_ms, 20_000);
 }

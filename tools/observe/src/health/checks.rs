@@ -89,6 +89,7 @@ checks! {
     WITNESS_UNAVAILABLE: Warning, "check witnessd and the network to it";
     WATCHDOG_DEGRADED: Warning, "run `fence_tool watchdog status` on the affected node";
     FENCE_CONFIG: Warning, "run `cman_tool config check`, and push a corrected file";
+    PACEMAKER_FENCING: Warning, "run the command in the message";
     FENCE_UNPROVED: Warning, "run `cman_tool drill`";
     FENCE_DEVICE_FAILING: Warning, "repair the device, then run `fence_tool test NODE`";
     FENCE_DEVICE_UNTESTED: Warning, "set monitor_s, or run `fence_tool test NODE`";

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
-pub(crate) const MACHINES: [u8; 4] = [1, 2, 3, 4];
+use crate::rack::MACHINES;
+
 pub(crate) const RELOAD: &str = "corosync-cfgtool -R";
 const RESTART: &str = "systemctl restart corosync";
 const STOP: &str = "systemctl stop corosync";

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use crate::administrator::Action;
 use crate::administrator::Files;
-use crate::administrator::MACHINES;
+use crate::rack::MACHINES;
 use crate::rack::Rack;
 use crate::rack::Ring;
 use crate::rack::shell;
@@ -32,11 +32,17 @@ pub(crate) struct Comparison {
 impl Comparison {
     /// Conclave's nodes start with the programs in `release`, if there is one.
     pub(crate) fn new(root: &Path, release: Option<&Path>) -> Self {
-        shell("mount -t tmpfs none /run");
-        let [corosync, conclave] = ["corosync", "conclave"].map(|name| Rack::new(name, root));
-        MACHINES
-            .into_iter()
-            .for_each(|id| conclave.install(id, release));
+        let [corosync, conclave] = ["corosync", "conclave"].map(|name| {
+            let mut rack = Rack::new(name, root);
+            for id in MACHINES {
+                rack.enable(id, "corosync");
+                rack.power_on(id);
+            }
+            rack
+        });
+        for id in MACHINES {
+            install(&conclave, id, release);
+        }
         Self {
             corosync,
             conclave,
@@ -51,7 +57,7 @@ impl Comparison {
         match action {
             Action::Write(nodes, files) => {
                 for id in nodes {
-                    racks.iter().for_each(|it| it.write(*id, files));
+                    racks.iter().for_each(|it| write(it, *id, files));
                     let old = self.files.insert(*id, files.clone());
                     if files.is_two_node() && old.is_some_and(|it| !it.is_two_node()) {
                         self.waiting.insert(*id);
@@ -72,7 +78,7 @@ impl Comparison {
                 self.end_waits();
                 self.run(nodes, line)?;
             }
-            Action::Upgrade(node) => self.conclave.install(*node, None),
+            Action::Upgrade(node) => install(&self.conclave, *node, None),
             Action::Compare => return self.compare(),
         }
         Ok(String::new())
@@ -139,7 +145,7 @@ impl Comparison {
     }
 
     fn difference(&self, id: u8, theirs: &Rings, ours: &Rings) -> Option<&'static str> {
-        if !self.conclave.has(id, &self.files[&id]) {
+        if !has(&self.conclave, id, &self.files[&id]) {
             return Some("has other files");
         }
         let expected = theirs.get(&id)?;
@@ -177,6 +183,30 @@ impl Comparison {
             .flat_map(|id| lines.map(|it| self.conclave.run(*id, it).1))
             .collect()
     }
+}
+
+/// Installs the programs of a release, or else the current ones, behind `corosync.service`.
+fn install(rack: &Rack, id: u8, release: Option<&Path>) {
+    for program in ["cmand", "groupd", "cman_tool"] {
+        let from = release.map_or_else(|| lab::built(program), |it| it.join(program));
+        let to = rack.path(id, "/usr/sbin");
+        shell(&format!("install '{}' {}", from.display(), to.display()));
+    }
+    rack.must_run(id, "cman_tool migrate --without-fenced");
+}
+
+fn paths(id: u8) -> [String; 2] {
+    ["corosync.conf", "authkey"].map(|it| format!("disk/n{id}/corosync/{it}"))
+}
+
+fn write(rack: &Rack, id: u8, files: &Files) {
+    for (path, text) in paths(id).iter().zip([files.conf(), files.key()]) {
+        rack.home().write(path, text);
+    }
+}
+
+fn has(rack: &Rack, id: u8, files: &Files) -> bool {
+    paths(id).map(|it| rack.home().read(&it)) == [files.conf(), files.key()]
 }
 
 fn describe(rings: &Rings) -> String {

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
 //! Does what administrators do to two clusters, one on corosync and one on Conclave, and compares
-//! exit statuses, members, quorum and files after each step.
+//! exit statuses, members, quorum and files after each step. With `--outage`, it compares what an
+//! outage costs instead.
 //!
 //! Each node runs the real systemd in namespaces. A seed fixes the steps, but not their timing.
 
 mod administrator;
 mod comparison;
+mod outages;
 mod rack;
 
 use std::path::PathBuf;
@@ -16,6 +18,7 @@ use clap::Parser;
 use self::administrator::Action;
 use self::administrator::Administrator;
 use self::comparison::Comparison;
+use self::outages::Shape;
 
 /// Compare Conclave with corosync under random administration.
 #[derive(Debug, Parser)]
@@ -32,6 +35,12 @@ struct Arguments {
     /// Begin with the programs in this directory, and upgrade one node at a time.
     #[arg(long, value_name = "DIR")]
     upgrade_from: Option<PathBuf>,
+    /// Instead, run these outages of the catalogue, or "all".
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    outage: Vec<String>,
+    /// The clusters for the outages.
+    #[arg(long, value_delimiter = ',', default_value = "pair,witness,three")]
+    shape: Vec<Shape>,
     #[arg(long, hide = true)]
     inside: bool,
 }
@@ -49,6 +58,8 @@ fn main() -> std::io::Result<ExitCode> {
         procedures,
         root,
         upgrade_from,
+        outage,
+        shape,
         inside,
     } = Arguments::parse();
     if !inside {
@@ -59,7 +70,12 @@ fn main() -> std::io::Result<ExitCode> {
             .args(std::env::args_os().skip(1));
         return Ok(u8::from(!again.status()?.success()).into());
     }
-    let mut comparison = Comparison::new(&root.canonicalize()?, upgrade_from.as_deref());
+    rack::shell("mount -t tmpfs none /run");
+    let root = root.canonicalize()?;
+    if !outage.is_empty() {
+        return Ok(outages::run(&root, &outage, &shape));
+    }
+    let mut comparison = Comparison::new(&root, upgrade_from.as_deref());
     for action in Administrator::plan(seed, procedures, upgrade_from.is_some()) {
         if !matches!(action, Action::Compare) {
             println!("{action:?}");

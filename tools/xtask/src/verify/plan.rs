@@ -304,6 +304,14 @@ impl Plan<'_> {
             self.tests
                 .push(job.with_load(25).after(&programs).reading(&sources));
         }
+        let outages = match self.tier {
+            Tier::Full => "short-block,all-paused,switch-reboot,hung-client --shape=witness",
+            _ => "all",
+        };
+        let command = format!("task program release differential -- --outage={outages}");
+        let job = Job::new("differential:outages", command);
+        self.tests
+            .push(job.with_load(50).after(&programs).reading(&sources));
         Ok(())
     }
 

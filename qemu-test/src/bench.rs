@@ -35,6 +35,7 @@ mod sample;
 mod stacks;
 pub mod suite;
 pub mod table;
+mod tolerance;
 mod two_nodes;
 mod watchdog;
 mod witness;

@@ -2,8 +2,13 @@
 //! What a power cut keeps waiting: of three nodes that write to a shared GFS2 one is gone, and
 //! another one wants to write to the file that it had.
 //!
-//! All figures but the last one are parts of the wait, from the cut on: the silence is seen, the
-//! survivors have a new view, the dead node is fenced, its locks are free, its journal is replayed.
+//! The phases count from the cut: the silence is seen, the survivors have a new view, the dead node
+//! is fenced, its locks are free, its journal is replayed. A shorter timeout always fails over
+//! sooner, so `tolerance` also measures which outages each stack survives.
+
+use std::hash::BuildHasher;
+use std::hash::RandomState;
+use std::time::Duration;
 
 use anyhow::Context;
 use anyhow::Result;
@@ -21,49 +26,35 @@ use crate::shared_fs::GFS2_TOOLS;
 use crate::shared_fs::MOUNT;
 use crate::stack::STEP_LIMIT;
 
-/// The phases of the wait and its total: with each stack's default timeout, and with equal ones.
+pub(super) const FIRST_WRITE: &str = "first write";
+pub(super) const SURVIVED: &str = "longest survived outage";
+pub(super) const EXCESS: &str = "first write minus that outage";
+
 pub(super) const FIGURES: &[Figure] = &[
     Figure::cost("silence seen", "s"),
     Figure::cost("view", "s"),
     Figure::cost("fenced", "s"),
     Figure::cost("locks recovered", "s"),
     Figure::cost("journal replayed", "s"),
-    Figure::cost("first write", "s").with_bar(Of::Ratio, 0.4),
-    Figure::cost("silence seen, equal", "s"),
-    Figure::cost("view, equal", "s"),
-    Figure::cost("fenced, equal", "s"),
-    Figure::cost("locks recovered, equal", "s"),
-    Figure::cost("journal replayed, equal", "s"),
-    Figure::cost("first write, equal", "s"),
+    Figure::cost(FIRST_WRITE, "s").with_bar(Of::Ours, 6.0),
+    Figure::rate(SURVIVED, "s"),
+    Figure::cost(EXCESS, "s").with_bar(Of::Ratio, 0.1),
 ];
 
-/// corosync's token timeout on three nodes: 3000 ms, and 650 ms for each node beyond two.
-const COROSYNC_DETECTION: &str = "detection_ms = 3650";
+/// With this timeout, cmand survives about the same outages as corosync with its defaults. The
+/// figure [`SURVIVED`] shows how well that holds.
+const EQUAL_TOLERANCE: &str = "detection_ms = 5900";
 
 /// The stock dlm_controld fences nobody for 30 s after a node has joined. The bench cuts the power
 /// sooner than that, but stands for a cluster that has been running for a while.
 pub(super) const NO_JOIN_DELAY: &str = "post_join_delay=0";
 
-/// Which failure detection timeout our stack uses. corosync always has its default.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Timeout {
-    Default,
-    Equal,
-}
-
-impl Timeout {
-    /// The line for our `[cluster]`, and the end of the figures' names.
-    pub(super) fn setting_and_suffix(self) -> (&'static str, &'static str) {
-        match self {
-            Timeout::Default => ("", ""),
-            Timeout::Equal => (COROSYNC_DETECTION, ", equal"),
-        }
-    }
-}
-
 /// The node that dies, and one that goes on.
-const VICTIM: u32 = 3;
+pub(super) const VICTIM: u32 = 3;
 const SURVIVOR: u32 = 1;
+
+/// Several heartbeat intervals of either stack.
+const PHASE_SPREAD_MS: u64 = 3000;
 
 /// A line for the kernel's log.
 const MARK: &str = "the power goes";
@@ -73,16 +64,25 @@ pub(super) const LOAD: &str = "i=0; while i=$((i+1)); printf '%8d\\n' $i | \
                     dd of=/mnt/shared/load.$(hostname) conv=notrunc,fsync status=none; \
                     do echo wrote $i; done";
 
-/// Cuts the power of the victim and measures until a survivor has written to its file.
-pub(super) async fn measure(sample: &mut StackSample<'_>, timeout: Timeout) -> Result<()> {
-    let (detection, suffix) = timeout.setting_and_suffix();
-    let stack = sample.mount(detection, Some(["", NO_JOIN_DELAY])).await?;
-    let cluster = std::sync::Arc::clone(&sample.cluster);
-    for node in cluster.nodes() {
+/// Starts the stack, and a writer on every node. Returns at a random point between two heartbeats.
+pub(super) async fn start(sample: &StackSample<'_>) -> Result<AnyStack> {
+    let stack = sample
+        .mount(EQUAL_TOLERANCE, Some(["", NO_JOIN_DELAY]))
+        .await?;
+    for node in sample.cluster.nodes() {
         let load = node.spawn("load", program_of(&["sh", "-c", LOAD]))?;
         let is_under_way = |line: &str| line == "wrote 20";
         load.wait_for_line(STEP_LIMIT, is_under_way).await?;
     }
+    let random_ms = RandomState::new().hash_one(()) % PHASE_SPREAD_MS;
+    tokio::time::sleep(Duration::from_millis(random_ms)).await;
+    Ok(stack)
+}
+
+/// Cuts the power of the victim and measures until a survivor has written to its file.
+pub(super) async fn measure(sample: &mut StackSample<'_>) -> Result<()> {
+    let stack = start(sample).await?;
+    let cluster = std::sync::Arc::clone(&sample.cluster);
     let survivor = cluster.node(SURVIVOR);
     let kernels = [SURVIVOR, SURVIVOR + 1]
         .map(|id| cluster.node(id).spawn_argv("kmsg", &["cat", "/dev/kmsg"]));
@@ -160,7 +160,7 @@ pub(super) async fn measure(sample: &mut StackSample<'_>, timeout: Timeout) -> R
     );
     let times = [seen, view, fenced, recovered, replayed, written];
     for (figure, time) in FIGURES.iter().zip(times) {
-        sample.add(&format!("{}{suffix}", figure.name), time)?;
+        sample.add(figure.name, time)?;
     }
     Ok(())
 }

@@ -162,6 +162,15 @@ enum Side {
     Peer,
 }
 
+impl Side {
+    fn of(module: Module) -> Self {
+        match module {
+            Module::Ours => Side::Ours,
+            Module::InTree => Side::Peer,
+        }
+    }
+}
+
 impl fmt::Display for Side {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
@@ -194,13 +203,14 @@ impl Sheet {
             "{}: {name:?}: {value} is no figure",
             self.bench
         );
-        let side = match module {
-            Module::Ours => Side::Ours,
-            Module::InTree => Side::Peer,
-        };
-        let samples = self.samples.entry((figure.name, side)).or_default();
-        samples.push(value);
+        let key = (figure.name, Side::of(module));
+        self.samples.entry(key).or_default().push(value);
         Ok(())
+    }
+
+    /// The latest sample of a figure.
+    pub(super) fn last(&self, module: Module, name: &'static str) -> Option<f64> {
+        self.samples.get(&(name, Side::of(module)))?.last().copied()
     }
 
     /// The rows of all figures, in the order of their definition.

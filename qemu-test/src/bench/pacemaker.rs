@@ -8,7 +8,6 @@ use anyhow::Context;
 use anyhow::Result;
 use tokio::time::Instant;
 
-use super::failover::Timeout;
 use super::figure::Figure;
 use super::figure::Of;
 use super::stacks::StackSample;
@@ -19,6 +18,24 @@ use crate::pacemaker::Pacemaker;
 use crate::provider::Provider;
 use crate::stack::Module;
 use crate::stack::Stack;
+
+/// Which failure detection timeout our stack uses. corosync always has its default.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Timeout {
+    Default,
+    /// corosync's token timeout on three nodes, without its consensus.
+    Equal,
+}
+
+impl Timeout {
+    /// The line for our `[cluster]`, and the end of the figures' names.
+    fn setting_and_suffix(self) -> (&'static str, &'static str) {
+        match self {
+            Timeout::Default => ("", ""),
+            Timeout::Equal => ("detection_ms = 3650", ", equal"),
+        }
+    }
+}
 
 /// With each stack's default detection time, and with equal ones.
 pub(super) const FIGURES: &[Figure] = &[

@@ -25,7 +25,6 @@ use super::cpg;
 use super::drive::Driver;
 use super::drive::Wire;
 use super::failover;
-use super::failover::Timeout;
 use super::figure::Figure;
 use super::figure::Row;
 use super::figure::Sheet;
@@ -37,6 +36,7 @@ use super::load;
 use super::local;
 use super::memory;
 use super::pacemaker;
+use super::pacemaker::Timeout;
 use super::plock;
 use super::priorities;
 use super::programs;
@@ -49,6 +49,7 @@ use super::stacks;
 use super::stacks::StackSample;
 use super::table;
 use super::table::Conditions;
+use super::tolerance;
 use super::two_nodes;
 use super::watchdog;
 use super::witness;
@@ -255,10 +256,7 @@ pub const ALL: &[Suite] = &[
         name: "failover",
         about: "a GFS2 node loses its power; the peer is Debian's corosync and dlm_controld",
         figures: failover::FIGURES,
-        parts: &[
-            Part::Failover(Timeout::Default),
-            Part::Failover(Timeout::Equal),
-        ],
+        parts: &[Part::Failover, Part::Tolerance],
     },
     Suite {
         name: "failover-witness",
@@ -377,7 +375,8 @@ enum Part {
     Recovery(recovery::Case),
     Plock(plock::Case),
     Gfs2(Files),
-    Failover(Timeout),
+    Failover,
+    Tolerance,
     Pacemaker(Timeout),
     Watchdog(watchdog::Case),
     /// Without machines: so many namespaces.
@@ -412,9 +411,7 @@ impl Part {
             || matches!(self, Part::Recovery(case) if case.name().ends_with('m'))
             || matches!(
                 self,
-                Part::Failover(Timeout::Equal)
-                    | Part::Pacemaker(Timeout::Equal)
-                    | Part::Watchdog(watchdog::SHORTEST)
+                Part::Pacemaker(Timeout::Equal) | Part::Watchdog(watchdog::SHORTEST)
             )
     }
 
@@ -438,12 +435,9 @@ impl Part {
             Part::Gfs2(case) => format!("files ({:?})", case.variant).to_lowercase(),
             Part::TwoNodes(victim) => format!("n{victim} of two"),
             Part::Witness => "idle clusters".to_owned(),
-            Part::Failover(Timeout::Default) | Part::Pacemaker(Timeout::Default) => {
-                "power cut".to_owned()
-            }
-            Part::Failover(Timeout::Equal) | Part::Pacemaker(Timeout::Equal) => {
-                "power cut, equal timeouts".to_owned()
-            }
+            Part::Tolerance => "outages".to_owned(),
+            Part::Failover | Part::Pacemaker(Timeout::Default) => "power cut".to_owned(),
+            Part::Pacemaker(Timeout::Equal) => "power cut, equal timeouts".to_owned(),
             Part::Cluster(nodes) | Part::Cpg(nodes) => {
                 format!("{nodes} nodes")
             }
@@ -477,7 +471,9 @@ impl Part {
             }
             Part::Plock(_) => return Ok(stacks::spec(size, 2)),
             Part::Gfs2(case) => return Ok(case.spec(size)),
-            Part::Failover(_) | Part::TwoNodes(_) => return Ok(stacks::spec(size, 3)),
+            Part::Failover | Part::Tolerance | Part::TwoNodes(_) => {
+                return Ok(stacks::spec(size, 3));
+            }
             Part::Cluster(_) | Part::Cpg(_) | Part::Witness => bail!("it has no machines"),
             Part::Pacemaker(_) | Part::Watchdog(_) => {
                 return Ok(crate::pacemaker::spec(size.kind(), 3));
@@ -529,9 +525,10 @@ impl Part {
             Part::Reservations(luns) => Some(reservations::measure(sample, luns).await),
             Part::Images => Some(images::measure(sample).await),
             Part::Gfs2(case) => Some(case.measure(assets, sample).await),
-            Part::Failover(timeout) => Some(failover::measure(sample, timeout).await),
+            Part::Failover => Some(failover::measure(sample).await),
             Part::Pacemaker(timeout) => Some(pacemaker::measure(assets, sample, timeout).await),
             Part::Local
+            | Part::Tolerance
             | Part::TwoProcessors
             | Part::Instructions
             | Part::ProgramTimes
@@ -556,7 +553,8 @@ impl Part {
             Part::Plock(_)
             | Part::Gfs2(_)
             | Part::TwoNodes(_)
-            | Part::Failover(_)
+            | Part::Failover
+            | Part::Tolerance
             | Part::Pacemaker(_)
             | Part::Watchdog(_)
             | Part::Cluster(_)
@@ -684,6 +682,9 @@ async fn take(
     }
     if let Part::Witness = part {
         return witness::measure(&host.assets, size, sheet).await;
+    }
+    if let Part::Tolerance = part {
+        return tolerance::measure(host, module, size, sheet).await;
     }
     let spec = part.spec(&host.assets, size)?;
     let name = format!("{}-{}", suite.name, whose(module));

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: GPL-2.0-only
+//! The longest network outage of one node that the cluster of `failover` survives.
+//!
+//! A bisection finds it. Each trial has a new cluster, because both stacks remember an outage. Near
+//! the limit the result of a trial depends on when the last heartbeat was sent, so a sample is the
+//! length that is survived about every other time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use anyhow::Result;
+use tokio::time::Instant;
+
+use super::failover;
+use super::failover::VICTIM;
+use super::figure::Sheet;
+use super::sample::Size;
+use super::stacks;
+use super::stacks::StackSample;
+use super::suite::on_cluster;
+use crate::cluster::Host;
+use crate::power::Action;
+use crate::shared_fs::MOUNT;
+use crate::stack::Module;
+
+/// The range of the search: half and all of corosync's token plus consensus.
+const SHORTEST: Duration = Duration::from_secs(4);
+const LONGEST: Duration = Duration::from_secs(8);
+
+/// By this time after the start of an outage, both stacks have fenced a node that they evict.
+const FENCED_BY: Duration = Duration::from_secs(12);
+
+/// Adds one sample, which belongs to the last one of [`failover::measure`].
+pub(super) async fn measure(
+    host: &Host,
+    side: Module,
+    size: Size,
+    sheet: &mut Sheet,
+) -> Result<()> {
+    let mut survived = SHORTEST;
+    let mut fatal = LONGEST;
+    for _ in 0..size.pick(5, 1) {
+        let length = (survived + fatal) / 2;
+        let spec = stacks::spec(size, 3);
+        let trial = on_cluster(host, "failover-outage", &spec, async |cluster| {
+            let sample = StackSample {
+                side,
+                cluster: Arc::clone(&cluster),
+                size,
+                sheet,
+            };
+            survives(&sample, length).await
+        });
+        if trial.await? {
+            survived = length;
+        } else {
+            fatal = length;
+        }
+    }
+    let limit_s = ((survived + fatal) / 2).as_secs_f64();
+    let first_write_s = sheet
+        .last(side, failover::FIRST_WRITE)
+        .context("the power cut is measured first")?;
+    sheet.add(side, failover::SURVIVED, limit_s)?;
+    sheet.add(side, failover::EXCESS, first_write_s - limit_s)
+}
+
+/// Blocks the victim's switch port for this long, and returns whether no node is fenced.
+async fn survives(sample: &StackSample<'_>, length: Duration) -> Result<bool> {
+    let _stack = failover::start(sample).await?;
+    let cluster = &sample.cluster;
+    let began = Instant::now();
+    for peer in 1..VICTIM {
+        cluster.switch().cut(peer, VICTIM);
+    }
+    tokio::time::sleep(length).await;
+    cluster.switch().heal_all();
+    tokio::time::sleep_until(began + FENCED_BY).await;
+
+    let events = cluster.power_log().events();
+    let mut actions = events.iter().map(|event| event.request.action);
+    if actions.any(|action| action == Action::Reboot) {
+        return Ok(false);
+    }
+    let write = format!("echo alive | dd of={MOUNT}/load.n1 conv=notrunc,fsync");
+    cluster.node(VICTIM).sh(&write).await?.ok()?;
+    Ok(true)
+}

@@ -683,11 +683,24 @@ async fn take(
     if let Part::Witness = part {
         return witness::measure(&host.assets, size, sheet).await;
     }
-    if let Part::Tolerance = part {
-        return tolerance::measure(host, module, size, sheet).await;
-    }
     let spec = part.spec(&host.assets, size)?;
     let name = format!("{}-{}", suite.name, whose(module));
+    if let Part::Tolerance = part {
+        let trial = async |length| {
+            let block_port = async |cluster| {
+                let sample = StackSample {
+                    side: module,
+                    cluster,
+                    size,
+                    sheet,
+                };
+                tolerance::survives(&sample, length).await
+            };
+            on_cluster(host, &name, &spec, block_port).await
+        };
+        let limit = tolerance::search(size, trial).await?;
+        return tolerance::record(sheet, module, limit);
+    }
     on_cluster(host, &name, &spec, async |cluster| {
         let mut stack = StackSample {
             side: module,

@@ -5,7 +5,6 @@
 //! the limit the result of a trial depends on when the last heartbeat was sent, so a sample is the
 //! length that is survived about every other time.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -16,10 +15,7 @@ use super::failover;
 use super::failover::VICTIM;
 use super::figure::Sheet;
 use super::sample::Size;
-use super::stacks;
 use super::stacks::StackSample;
-use super::suite::on_cluster;
-use crate::cluster::Host;
 use crate::power::Action;
 use crate::shared_fs::MOUNT;
 use crate::stack::Module;
@@ -31,34 +27,27 @@ const LONGEST: Duration = Duration::from_secs(8);
 /// By this time after the start of an outage, both stacks have fenced a node that they evict.
 const FENCED_BY: Duration = Duration::from_secs(12);
 
-/// Adds one sample, which belongs to the last one of [`failover::measure`].
-pub(super) async fn measure(
-    host: &Host,
-    side: Module,
+/// Finds the limit. `trial` runs [`survives`] on a new cluster.
+pub(super) async fn search(
     size: Size,
-    sheet: &mut Sheet,
-) -> Result<()> {
+    mut trial: impl AsyncFnMut(Duration) -> Result<bool>,
+) -> Result<Duration> {
     let mut survived = SHORTEST;
     let mut fatal = LONGEST;
     for _ in 0..size.pick(5, 1) {
         let length = (survived + fatal) / 2;
-        let spec = stacks::spec(size, 3);
-        let trial = on_cluster(host, "failover-outage", &spec, async |cluster| {
-            let sample = StackSample {
-                side,
-                cluster: Arc::clone(&cluster),
-                size,
-                sheet,
-            };
-            survives(&sample, length).await
-        });
-        if trial.await? {
+        if trial(length).await? {
             survived = length;
         } else {
             fatal = length;
         }
     }
-    let limit_s = ((survived + fatal) / 2).as_secs_f64();
+    Ok((survived + fatal) / 2)
+}
+
+/// Adds the limit as a sample, which belongs to the last one of [`failover::measure`].
+pub(super) fn record(sheet: &mut Sheet, side: Module, limit: Duration) -> Result<()> {
+    let limit_s = limit.as_secs_f64();
     let first_write_s = sheet
         .last(side, failover::FIRST_WRITE)
         .context("the power cut is measured first")?;
@@ -67,7 +56,7 @@ pub(super) async fn measure(
 }
 
 /// Blocks the victim's switch port for this long, and returns whether no node is fenced.
-async fn survives(sample: &StackSample<'_>, length: Duration) -> Result<bool> {
+pub(super) async fn survives(sample: &StackSample<'_>, length: Duration) -> Result<bool> {
     let _stack = failover::start(sample).await?;
     let cluster = &sample.cluster;
     let began = Instant::now();

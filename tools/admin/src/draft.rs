@@ -170,7 +170,7 @@ impl Settings {
                      two_node = true\n";
         }
         text += &format!(
-            "\n[fence]\n# A starting cluster waits this long for a missing node, and then fences it.\n\
+            "\n[fence]\n# A starting cluster fences a node that is missing for this long.\n\
              post_join_delay_ms = {}\n",
             stock_timing::POST_JOIN_DELAY_MS
         );

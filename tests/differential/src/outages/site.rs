@@ -46,8 +46,8 @@ impl Site {
         if design.has_real_disk {
             let disk = site.disk().display().to_string();
             shell(&format!(
-                "truncate -s 64M {disk}.img; mkfs.ext4 -q {disk}.img; mount -o loop {disk}.img {disk}
-                 mkdir {disk}/files {disk}/corosync"
+                "truncate -s 64M {disk}.img; mkfs.ext4 -q {disk}.img
+                 mount -o loop {disk}.img {disk}; mkdir {disk}/files {disk}/corosync"
             ));
         }
         design.install(&mut site.rack);

@@ -63,7 +63,7 @@ impl Provider {
             Provider::Corosync(config) => start_corosync(node, config).await,
             Provider::Unfenced(config) => {
                 configure(node, config).await?;
-                daemon_with(node, "cmand", &["--kernel", "off"]).await?;
+                daemon_with(node, "cmand", &[]).await?;
                 daemon_with(node, "groupd", &[]).await
             }
             Provider::Fenced(stack) => {

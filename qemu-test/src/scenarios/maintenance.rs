@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! A maintenance window under GFS2, with power fencing and systemd's watchdogs.
+//! A maintenance window under GFS2, with power fencing and the units. No daemon may be killed for
+//! a pause of its node.
 
 use std::time::Duration;
 

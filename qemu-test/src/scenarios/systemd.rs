@@ -3,7 +3,7 @@
 //! stopped and started, with and without a lockspace.
 //!
 //! Rules: no node is reset but the one whose manual page says so, a stop ends in a clean leave or
-//! in a refusal that names what is in use, and a daemon that hangs is found by its unit's watchdog.
+//! in a refusal that names what is in use, and cmand kills a daemon that hangs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,6 +110,7 @@ async fn restart_expelled(ctx: Ctx) -> Result<()> {
 async fn run(ctx: Ctx) -> Result<()> {
     let (cluster, stack) = boot(&ctx).await?;
     ctx.timed("kill", kill_each(&cluster, &stack)).await?;
+    ctx.timed("replace", replace_hung(&cluster)).await?;
     ctx.timed("stop", stop(&cluster, &stack)).await?;
     ctx.timed("singleton", singleton(&cluster)).await?;
     ctx.timed("udev", admit_group(cluster.node(1))).await?;
@@ -344,6 +345,19 @@ async fn kill_each(cluster: &Cluster, stack: &Stack) -> Result<()> {
     Ok(())
 }
 
+/// Without a lockspace, a hung daemon costs no reset: cmand kills it, and systemd restarts it.
+async fn replace_hung(cluster: &Cluster) -> Result<()> {
+    let node = cluster.node(2);
+    let before = sh(node, "systemctl show -P MainPID dlm_controld").await?;
+    sh(node, &format!("kill -STOP {before}")).await?;
+    journal_has(node, "cmand", "killed dlm_controld, which had not answered").await?;
+    let is_replaced = format!("now=$(pidof dlm_controld) && test \"$now\" != {before}");
+    node.wait_for_sh(&is_replaced, STEP_LIMIT).await?;
+    are_active(node).await?;
+    ensure!(resets(cluster) == 0, "{:?}", cluster.power_log().events());
+    Ok(())
+}
+
 /// A lockspace in use on all nodes.
 async fn join_all(cluster: &Cluster) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
@@ -423,8 +437,7 @@ async fn stop(cluster: &Cluster, stack: &Stack) -> Result<()> {
     Ok(())
 }
 
-/// A daemon that hangs is killed by its watchdog, and with a lockspace its node is reset, once; the
-/// others go on.
+/// cmand kills a daemon that hangs, and with a lockspace its node is reset, once; the others go on.
 async fn hang(cluster: &Cluster, stack: &Stack) -> Result<()> {
     let node = cluster.node(VICTIM);
     sh(node, "systemctl kill -s STOP dlm_controld").await?;

@@ -276,8 +276,8 @@ async fn restart(cluster: &Cluster) -> Result<()> {
     expect(n2, edit, 0, "cluster.toml on n3").await?;
     expect(n1, "cman_tool start n1 n2", 1, "fenced would reset n3").await?;
     expect(n3, "cman_tool start", 0, "start dlm_controld on n1, n2, n3").await?;
-    // The other node's turn adds 30 s and a second detection time, which is 3 s or a guest's 10 s.
-    let pair = "cman_tool node remove n3; cman_tool verify | grep -E '(36|50).0 s'";
+    // The other node's turn adds 30 s and a second detection time, which is 8 s or a guest's 10 s.
+    let pair = "cman_tool node remove n3; cman_tool verify | grep -E '(46|50).[01] s'";
     expect(n1, pair, 0, "node n1  yes").await?;
     expect(n1, "cman_tool node add n3", 0, VERIFIED).await
 }

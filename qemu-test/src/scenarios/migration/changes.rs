@@ -3,12 +3,12 @@
 
 use anyhow::Result;
 
-use super::walkthrough;
-use super::walkthrough::sh;
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::pacemaker::poll;
 use crate::pacemaker::wait_for_status;
+use crate::scenarios::walkthrough;
+use crate::scenarios::walkthrough::sh;
 
 const TOML: &str = "/etc/cluster/cluster.toml";
 
@@ -24,8 +24,9 @@ pub(super) async fn run(cluster: &Cluster) -> Result<()> {
     let script = "pcs host auth n1 n2 n3 -u hacluster -p secret; pcs cluster authkey corosync
         pcs cluster config update totem token=4000 token_coefficient=0";
     sh(n1, script).await?;
+    // The token timeout, plus its default consensus of 1.2 times as much.
     let has_changed = format!(
-        "! cmp /etc/cluster/cluster.key /root/old.key && grep 'detection_ms = 4000' {TOML}"
+        "! cmp /etc/cluster/cluster.key /root/old.key && grep 'detection_ms = 8800' {TOML}"
     );
     for node in cluster.nodes() {
         poll(node, &has_changed).await?;

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use anyhow::Result;
 
+use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::stack::STEP_LIMIT;
 
@@ -42,6 +43,35 @@ case "$2 $3 $4" in
 "set power 1") press $1 on ;;
 esac
 "#;
+
+/// The password of the controllers on the management network.
+const PASSWORD: &str = "change-me";
+
+/// Connects a node to the management network until its next reset. Each node simulates all
+/// controllers on its own loopback, so they answer whichever node or link has failed.
+pub(crate) async fn connect(cluster: &Cluster, host: &Node) -> Result<()> {
+    for node in cluster.nodes() {
+        simulate(host, node.name(), address_of(node), PASSWORD).await?;
+    }
+    Ok(())
+}
+
+/// Leaves a node without the management network. An agent fails at once, instead of timing out.
+pub(crate) async fn disconnect(host: &Node) -> Result<()> {
+    let script = "ip route add unreachable 127.0.2.0/24 table local";
+    host.sh(script).await?.ok().map(drop)
+}
+
+/// The options with which `fence_ipmilan` reaches a node's controller on the management network.
+pub(crate) fn agent_options(node: &Node) -> String {
+    let address = address_of(node);
+    format!("ip={address} username=fence password={PASSWORD} lanplus=1")
+}
+
+fn address_of(node: &Node) -> Ipv4Addr {
+    let [.., host] = node.address().octets();
+    Ipv4Addr::new(127, 0, 2, host)
+}
 
 /// Runs the controller of `node` on `host`, at one of the host's addresses. Its user is `fence`.
 pub(crate) async fn simulate(

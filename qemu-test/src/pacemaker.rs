@@ -15,6 +15,7 @@ use anyhow::ensure;
 use self::address::Address;
 pub(crate) use self::cib::Fencing;
 pub(crate) use self::cib::storage;
+pub(crate) use self::cib::storage_without_lvm;
 use crate::assets::Assets;
 use crate::cluster::Cluster;
 use crate::node::Node;
@@ -52,6 +53,7 @@ pub(crate) fn spec(kind: Kind, nodes: u32) -> ClusterSpec {
 pub(crate) struct Pacemaker {
     cluster: Arc<Cluster>,
     cib: String,
+    fencing: Fencing,
     busybox: Vec<u8>,
     address: Address,
     expected_resets: Vec<String>,
@@ -70,6 +72,7 @@ impl Pacemaker {
         Ok(Pacemaker {
             cluster: Arc::clone(cluster),
             cib: cib::render(cluster.nodes(), address.ip, fencing, has_gfs2),
+            fencing,
             busybox: std::fs::read(assets.busybox()?).context("reading busybox")?,
             address,
             expected_resets: Vec::new(),
@@ -87,11 +90,13 @@ impl Pacemaker {
         node.write_file("/opt/busybox", &self.busybox, 0o755)
             .await?;
         node.write_file(cib, self.cib.as_bytes(), 0o600).await?;
-        let script = format!(
-            "set -e; chown hacluster:haclient {cib}; ln -sf {BIN}/fence_* /usr/sbin/
-             mkdir -p {MOUNT} /run/resource-agents"
-        );
+        let script =
+            format!("chown hacluster:haclient {cib} && mkdir -p {MOUNT} /run/resource-agents");
         step(node, &script).await?;
+        let has_our_agent = matches!(self.fencing, Fencing::Conclave | Fencing::Switch { .. });
+        if has_our_agent {
+            step(node, &format!("ln -sf {BIN}/fence_* /usr/sbin/")).await?;
+        }
         let log = "tail -n +1 -F /var/log/pacemaker/pacemaker.log | grep --line-buffered -v info:";
         node.spawn_argv("pacemaker", &["sh", "-c", log])?;
         self.address.watch(node)

@@ -3,6 +3,7 @@
 
 use std::net::Ipv4Addr;
 
+use crate::bmc;
 use crate::node::Node;
 use crate::shared_fs::DISK;
 use crate::shared_fs::MOUNT;
@@ -14,6 +15,8 @@ pub(crate) enum Fencing {
     Conclave,
     /// It operates the power switch, after this delay if the target is n1.
     Switch { delay_s: u32 },
+    /// It runs `fence_ipmilan`, after this delay if the target is n1. See [`bmc::connect`].
+    Ipmi { delay_s: u32 },
     /// It waits until diskless sbd must have reset the node.
     Watchdog { timeout_s: u32 },
     /// It writes sbd's poison pill to the shared disk.
@@ -42,6 +45,17 @@ pub(super) fn render(
         Fencing::Switch { delay_s } => {
             let delay = format!("pcmk_delay_base=n1:{delay_s}s");
             resources += &primitive("fence", "stonith:fence_vm", &delay);
+        }
+        Fencing::Ipmi { delay_s } => {
+            for node in nodes {
+                let name = node.name();
+                let options = format!(
+                    "{} pcmk_host_list={name} pcmk_delay_base=n1:{delay_s}s",
+                    bmc::agent_options(node)
+                );
+                let id = format!("fence-{name}");
+                resources += &primitive(&id, "stonith:fence_ipmilan", &options);
+            }
         }
         Fencing::Pill => {
             let device = format!("devices={DISK}");
@@ -83,6 +97,17 @@ pub(crate) fn storage(directory: &str) -> String {
             .replace("</primitive>", &format!("{monitor}</primitive>")),
         primitive("lockd", "ocf:heartbeat:lvmlockd", ""),
         primitive("volume", "ocf:heartbeat:LVM-activate", volume),
+        primitive("mount", "ocf:heartbeat:Filesystem", &mount),
+    ]
+    .concat();
+    format!("<clone id='mounts'><group id='storage'>{storage}</group></clone>")
+}
+
+/// The clone `mounts`, which mounts a GFS2 that lies on the shared disk itself.
+pub(crate) fn storage_without_lvm(directory: &str) -> String {
+    let mount = format!("device={DISK} directory={directory} fstype=gfs2");
+    let storage = [
+        primitive("dlm", "ocf:pacemaker:controld", ""),
         primitive("mount", "ocf:heartbeat:Filesystem", &mount),
     ]
     .concat();

@@ -115,16 +115,6 @@ pub(super) const GFS2_MIXED: Scenario = scenario!(
     }
 );
 
-pub(super) const GFS2_STOCK_CONTROL: Scenario = scenario!(
-    "gfs2-stock-control",
-    "the distribution's corosync and dlm_controld steer our dlm.ko under a stock GFS2",
-    Plan {
-        has_our_daemons: false,
-        withdraws: Some(2),
-        ..PLAIN
-    }
-);
-
 pub(super) const GFS2_MIXED_STOCK_CONTROL: Scenario = scenario!(
     "gfs2-mixed-stock-control",
     "the distribution's daemons steer either dlm.ko in one cluster; a node of each kind fails",
@@ -168,6 +158,7 @@ pub(super) const GFS2_STOCK_CONTROL_GROUPD: Scenario = scenario!(
     Plan {
         has_our_daemons: false,
         has_groupd: true,
+        withdraws: Some(2),
         ..PLAIN
     }
 );

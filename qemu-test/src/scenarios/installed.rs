@@ -55,6 +55,9 @@ const UNITS: [(&str, &str); 7] = [
 /// A busy host causes late heartbeats.
 pub(super) const HEALTH: &str = "cman_tool health --ignore HEARTBEAT_MARGIN";
 
+/// Succeeds if the loaded lock manager is Conclave's, which is built outside the kernel's tree.
+pub(super) const HAS_OUR_MODULE: &str = "grep O /sys/module/dlm/taint";
+
 pub(super) async fn boot(ctx: &Ctx, count: u32) -> Result<Arc<Cluster>> {
     boot_as(ctx, &spec(ctx, count)).await
 }
@@ -88,8 +91,7 @@ pub(super) async fn install(cluster: &Cluster, node: &Node) -> Result<()> {
     let load = Module::Ours.load(node.kind());
     let script = format!("ln -sf {BIN}/* /usr/sbin; {load}; modprobe gfs2; mkdir -p {MOUNT}");
     walkthrough::start_systemd(node, &script).await?;
-    walkthrough::wait_for_boot(node).await?;
-    node.spawn_argv("journal", &["journalctl", "-f", "-n", "all"])?;
+    walkthrough::follow_journal(node).await?;
     walkthrough::start_sshd(cluster, node).await
 }
 

@@ -1,275 +1,192 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Follows each way of `docs/pacemaker.md` from corosync to Conclave and back, with systemd and
-//! the packages. The web server keeps running. GFS2 on shared LVM is stopped for each switch, and
-//! returns with the same CIB and its data. On the way with fenced, fencing works after each switch,
-//! and in between pcs changes the cluster.
+//! Pacemaker without fenced, as it ships: follows `docs/pacemaker.md` from corosync to Conclave and
+//! back, while the web server keeps running.
+//!
+//! Debian's dlm_controld controls Conclave's module under a GFS2 on shared LVM. Between the two
+//! switches, a node goes into standby. Later it freezes, Pacemaker fences it with `fence_ipmilan`,
+//! and it returns by itself.
 
 mod changes;
+mod fenced;
+mod mounts;
+mod service;
 
 use std::time::Duration;
 
+use anyhow::Context;
 use anyhow::Result;
 use anyhow::ensure;
 
+pub(super) use self::fenced::FENCED;
+use self::mounts::Mounts;
+use self::service::UntouchedService;
+use super::installed;
+use super::installed::HAS_OUR_MODULE;
+use super::installed::HEALTH;
 use super::pacemaker::make_storage;
-use super::pacemaker::prepare_lvm;
+use super::pacemaker_site::Controllers;
+use super::pacemaker_site::PAGE;
+use super::pacemaker_site::Site;
+use super::pacemaker_site::cure_in;
+use super::shared_log::IS_MOUNTED;
 use super::walkthrough;
 use super::walkthrough::Step;
 use super::walkthrough::SystemDisk;
+use super::walkthrough::section;
 use super::walkthrough::sh;
-use crate::cluster::Cluster;
-use crate::node::Node;
-use crate::pacemaker::Fencing;
-use crate::pacemaker::Pacemaker;
 use crate::pacemaker::poll;
-use crate::pacemaker::spec;
-use crate::pacemaker::storage;
-use crate::pacemaker::wait_for_status;
-use crate::pacemaker::wait_until_idle;
 use crate::provider::corosync_conf;
 use crate::provider::wait_for_full_ring;
 use crate::scenario::Ctx;
 use crate::scenario::Expect;
 use crate::scenario::Scenario;
-use crate::shared_fs::DISK_MIB;
 use crate::spec::Kind;
-use crate::spec::MEMORY_MAX_MIB;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "migration",
-    about: "docs/pacemaker.md: from corosync to groupd and back, under a running service",
+    about: "docs/pacemaker.md: from corosync to groupd and back; GFS2, IPMI and a frozen node",
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(3000),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx, Way::WithoutFenced)),
+    run: |ctx| Box::pin(run(ctx)),
 };
 
-pub(super) const FENCED: Scenario = Scenario {
-    name: "migration-fenced",
-    about: "docs/pacemaker.md: from corosync to fenced and back, with changes by pcs in between",
-    run: |ctx| Box::pin(run(ctx, Way::ToFenced)),
-    ..SCENARIO
-};
+/// The library that Debian 13's `dlm_stonith` cannot load.
+const LIBRARY: &str = "libstonithd.so.26";
 
-/// The two migrations of the page.
-#[derive(Clone, Copy, Debug)]
-enum Way {
-    WithoutFenced,
-    ToFenced,
+/// The setting of `docs/lvm.md`.
+const USE_LVMLOCKD: &str = "echo 'global { use_lvmlockd = 1 }' >>/etc/lvm/lvmlocal.conf";
+
+struct Migration {
+    site: Site,
+    mounts: Mounts,
 }
 
-const PAGE: &str = include_str!("../../../docs/pacemaker.md");
-
-const SHARED: &str = "/srv/shared";
-
-/// The nodes have no package archive.
-const STOCK_PACKAGE: &str = "/opt/conclave/clients/dlm-controld.deb";
-
-async fn run(ctx: Ctx, way: Way) -> Result<()> {
-    let mut spec = spec(ctx.kind(), 3).with_shared_disk(DISK_MIB);
-    spec.memory_mib = MEMORY_MAX_MIB;
-    spec.append = "node.init=systemd systemd.unit=multi-user.target".to_owned();
-    let cluster = ctx.boot(&spec).await?;
-    let [n1, n2, n3] = [1, 2, 3].map(|id| cluster.node(id));
-    let fencing = Fencing::Switch { delay_s: 0 };
-    let mut pacemaker = Pacemaker::new(&ctx.host().assets, &cluster, fencing, false)?;
-    let boot = async |node: &Node| {
-        pacemaker.prepare(node).await?;
-        prepare_lvm(node).await?;
-        walkthrough::copy_packages(&ctx, node).await?;
-        let config = corosync_conf(&cluster, true);
-        node.write_file("/etc/corosync/authkey", &[7; 256], 0o400)
-            .await?;
-        let script = format!("echo '{config}' >/etc/corosync/corosync.conf");
-        walkthrough::start_systemd(node, &script).await?;
-        follow_journal(node).await?;
-        let script = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload corosync pacemaker
-            modprobe dlm; systemctl start corosync";
-        sh(node, script).await
+async fn run(ctx: Ctx) -> Result<()> {
+    let steps = section(PAGE, "Migrating without fenced")?;
+    let (there, back) = steps.split_once("To go back:").context("no way back")?;
+    let mut migration = Migration {
+        site: Site::power_on(&ctx, 3, 0).await?,
+        mounts: Mounts::of_clone("storage-clone"),
     };
-    tokio::try_join!(boot(n1), boot(n2), boot(n3))?;
-    wait_for_full_ring(&cluster).await?;
-    ctx.timed("storage", make_storage(n1)).await?;
-    walkthrough::run(&cluster, "all", "systemctl start pacemaker").await?;
-    ctx.timed("start", pacemaker.settle()).await?;
-    let create = format!("cibadmin -C -o resources -X \"{}\"", storage(SHARED));
-    sh(n1, &create).await?;
-    let mut files = Files::default();
-    ctx.timed("mount", files.start(&cluster)).await?;
-    pacemaker.move_to(n1).await?;
-    let changes = n1.spawn_argv("ip", &["ip", "-4", "monitor", "address"])?;
-    let server = sh(n1, "pgrep -o busybox").await?;
+    let n1 = migration.site.cluster.node(1).clone();
+    ctx.timed("corosync", migration.start_stock()).await?;
+    ctx.timed("mount", migration.create_mounts()).await?;
+    migration.site.pacemaker.move_to(&n1).await?;
+    let service = UntouchedService::watch(&n1).await?;
 
-    let (without_fenced, to_fenced) = PAGE
-        .split_once("## Migrating to fenced")
-        .expect("a heading");
-    match way {
-        Way::WithoutFenced => {
-            let followed = follow(&cluster, &mut pacemaker, &mut files, without_fenced);
-            ctx.timed("there and back", followed).await?;
-        }
-        Way::ToFenced => {
-            visit_fenced(&ctx, &cluster, &mut pacemaker, &mut files, to_fenced).await?;
-        }
-    }
-    sh(n1, "pidof corosync && ! pidof groupd cmand fenced").await?;
-    let is_same = sh(n1, "pgrep -o busybox").await? == server;
-    ensure!(is_same, "the web server was restarted");
-    let (end, lines) = (changes.end(), changes.lines());
-    ensure!(end.is_none() && lines.is_empty(), "ip monitor: {lines:?}");
-    Ok(())
-}
-
-/// Migrates to fenced, fences a node, changes the cluster, and goes back.
-async fn visit_fenced(
-    ctx: &Ctx,
-    cluster: &Cluster,
-    pacemaker: &mut Pacemaker,
-    files: &mut Files,
-    section: &str,
-) -> Result<()> {
-    let [n1, n3] = [1, 3].map(|id| cluster.node(id));
-    let (there, back) = section.split_once("### Going back").expect("a heading");
-    let disk = ctx.timed("there", follow(cluster, pacemaker, files, there));
-    let disk = disk.await?.expect("the section tests fencing");
-    wait_for_status(n1, "OFFLINE: [ n3 ]").await?;
-    wait_until_idle(n1).await?;
-    sh(n1, "fence_tool history | grep n3").await?;
-    n3.wait_until_up().await?;
-    pacemaker.prepare(n3).await?;
-    prepare_lvm(n3).await?;
-    disk.boot(ctx, n3, "").await?;
-    follow_journal(n3).await?;
-    ctx.timed("rejoin", pacemaker.settle()).await?;
-    walkthrough::run(cluster, "all", "pidof groupd && ! pidof corosync").await?;
-    files.start(cluster).await?;
-    ctx.timed("changes", changes::run(cluster)).await?;
-    pacemaker.settle().await?;
-    files.start(cluster).await?;
-
-    ctx.timed("back", follow(cluster, pacemaker, files, back))
+    let notes = ctx.timed("there", migration.follow(there)).await?;
+    migration.on_all("pidof groupd && ! pidof corosync").await?;
+    migration.on_all(HAS_OUR_MODULE).await?;
+    ctx.timed("cure", migration.cure_dlm_stonith(&notes))
         .await?;
-    Ok(())
+    ctx.timed("standby", migration.standby()).await?;
+    ctx.timed("failure", migration.fail_and_return()).await?;
+
+    ctx.timed("back", migration.follow(back)).await?;
+    migration
+        .on_all("pidof corosync && ! pidof groupd cmand fenced")
+        .await?;
+    migration.site.pacemaker.check().await?;
+    service.check().await
 }
 
-/// The GFS2 that Pacemaker mounts, and the number of lines that the nodes have appended to a file.
-#[derive(Default)]
-struct Files {
-    lines: usize,
-}
-
-impl Files {
-    async fn start(&mut self, cluster: &Cluster) -> Result<()> {
-        set_role(cluster, "Started").await?;
-        for node in cluster.nodes() {
-            poll(node, "grep gfs2 /proc/mounts").await?;
-            let append = format!("cd {SHARED}; echo >>log; sync log; wc -l <log");
-            self.lines += 1;
-            let lines = sh(node, &append).await?;
-            ensure!(lines == self.lines.to_string(), "GFS2 has {lines} lines");
-        }
-        wait_until_idle(cluster.node(1)).await
+impl Migration {
+    /// Starts corosync and Pacemaker, and makes the file system.
+    async fn start_stock(&self) -> Result<()> {
+        let cluster = &self.site.cluster;
+        let config = corosync_conf(cluster, true);
+        let [n1, n2, n3] = [1, 2, 3].map(|id| self.site.install(cluster.node(id), &config));
+        tokio::try_join!(n1, n2, n3)?;
+        self.on_all(USE_LVMLOCKD).await?;
+        self.on_all("systemctl start corosync").await?;
+        wait_for_full_ring(cluster).await?;
+        sh(cluster.node(1), "modprobe dlm").await?;
+        make_storage(cluster.node(1)).await?;
+        self.on_all("systemctl start pacemaker").await?;
+        self.site.pacemaker.settle().await.map(drop)
     }
 
-    async fn stop(&self, cluster: &Cluster) -> Result<()> {
-        set_role(cluster, "Stopped").await?;
-        for node in cluster.nodes() {
-            poll(node, "! pidof dlm_controld").await?;
-        }
-        wait_until_idle(cluster.node(1)).await
+    /// Runs the page's pcs commands, which are its indented lines.
+    async fn create_mounts(&mut self) -> Result<()> {
+        let lines = section(PAGE, "A file system as a resource")?.lines();
+        let commands = Vec::from_iter(lines.filter(|line| line.starts_with("    ")));
+        sh(self.site.cluster.node(1), &commands.join("\n")).await?;
+        self.mounts.start(&self.site.cluster).await
     }
-}
 
-async fn set_role(cluster: &Cluster, role: &str) -> Result<()> {
-    let command = format!("crm_resource -r mounts --meta -p target-role -v {role}");
-    sh(cluster.node(1), &command).await.map(drop)
-}
+    /// Runs the commands of one switch, and does what the prose asks for between them. Returns
+    /// the output of `cman_tool migrate`.
+    async fn follow(&mut self, text: &str) -> Result<String> {
+        let cluster = &self.site.cluster;
+        let mut notes = String::new();
+        for (who, step) in walkthrough::steps(text) {
+            let Step::Command(command) = step else {
+                continue;
+            };
+            if command.starts_with("cman_tool migrate") {
+                // One node after the other, so that the two stacks run side by side.
+                for node in cluster.nodes() {
+                    notes = sh(node, &format!("{command} 2>&1")).await?;
+                }
+                self.site.pacemaker.settle().await?;
+                continue;
+            }
+            if command.ends_with("maintenance-mode --update true") {
+                self.mounts.stop(cluster).await?;
+            }
+            let script = command.replace("apt install", "apt install -y");
+            walkthrough::run(cluster, who, &format!("cd /root; {script}")).await?;
+            if command.ends_with("maintenance-mode --delete") {
+                self.mounts.start(cluster).await?;
+            }
+        }
+        Ok(notes)
+    }
 
-async fn follow_journal(node: &Node) -> Result<()> {
-    walkthrough::wait_for_boot(node).await?;
-    node.spawn_argv("journal", &["journalctl", "-f", "-n", "all"])
-        .map(drop)
-}
+    /// `migrate` and `health` name the same cure. [`Self::fail_and_return`] shows that it works.
+    async fn cure_dlm_stonith(&self, notes: &str) -> Result<()> {
+        let node = self.site.cluster.node(1);
+        ensure!(notes.contains(LIBRARY), "migrate printed:\n{notes}");
+        let cure = cure_in(notes)?;
+        let (status, health) = installed::run(node, HEALTH).await?;
+        let warns = status != 0 && health.contains(LIBRARY) && health.contains(cure);
+        ensure!(warns, "health exited with {status}, and printed:\n{health}");
+        self.on_all(cure).await?;
+        // Each groupd withdraws its warning when it notices the link.
+        poll(node, &format!("/usr/sbin/{HEALTH} >&2")).await
+    }
 
-/// Runs the commands of a section, and does what its prose asks for between them. If it fences
-/// n3, that node's disk is returned.
-async fn follow(
-    cluster: &Cluster,
-    pacemaker: &mut Pacemaker,
-    files: &mut Files,
-    text: &str,
-) -> Result<Option<SystemDisk>> {
-    let (n1, n3) = (cluster.node(1), cluster.node(3));
-    let mut disk = None;
-    for (who, step) in walkthrough::steps(text) {
-        let Step::Command(command) = step else {
-            continue;
-        };
-        if command == "systemctl start pacemaker" {
-            wait_for_full_ring(cluster).await?;
-        } else if command.ends_with("maintenance-mode --update true") {
-            files.stop(cluster).await?;
-        } else if command.ends_with("maintenance-mode --delete") {
-            sh(
-                n1,
-                "test ! -e /root/import.out || sed 1d /root/import.out | sh -ex",
-            )
+    async fn standby(&mut self) -> Result<()> {
+        let node = self.site.cluster.node(3);
+        sh(node, "crm_standby --update on").await?;
+        poll(node, &format!("! {IS_MOUNTED} && ! pidof dlm_controld")).await?;
+        sh(node, "crm_standby --update off").await?;
+        self.mounts.log.append(node).await?;
+        self.site.pacemaker.settle().await.map(drop)
+    }
+
+    /// n3 has written last, so the others need its lock and its journal.
+    async fn fail_and_return(&mut self) -> Result<()> {
+        let cluster = &self.site.cluster;
+        let victim = cluster.node(3);
+        let disk = SystemDisk::save(victim).await?;
+        let reset = victim.next_boot();
+        victim.pause().await?;
+        self.site.pacemaker.expect_reset(victim);
+        self.mounts.log.append(cluster.node(1)).await?;
+        self.site.pacemaker.check().await?;
+
+        reset.await?;
+        self.site
+            .boot_again(victim, &disk, Controllers::Reachable)
             .await?;
-        } else if command.starts_with("cman_tool migrate") {
-            migrate(cluster, pacemaker, command).await?;
-            continue;
-        } else if command.starts_with("stonith_admin") {
-            pacemaker.settle().await?;
-            pacemaker.expect_reset(n3);
-            disk = Some(SystemDisk::save(n3).await?);
-        }
-        let script = command
-            .replace("install dlm-controld", &format!("install {STOCK_PACKAGE}"))
-            .replace("apt install", "apt install -y -o DPkg::Inhibit-Shutdown=0")
-            .replace("cman_tool import", "cman_tool import >import.out");
-        walkthrough::run(cluster, who.trim(), &format!("cd /root; {script}")).await?;
-        if command == "cman_tool keygen" {
-            distribute(cluster).await?;
-        } else if command == "systemctl start pacemaker" {
-            pacemaker.settle().await?;
-        } else if command.ends_with("--delete") || command.starts_with("cibadmin --replace") {
-            files.start(cluster).await?;
-        }
+        self.mounts.log.append_everywhere(cluster).await?;
+        sh(victim, &format!("pidof groupd; {HAS_OUR_MODULE}")).await?;
+        self.site.pacemaker.settle().await.map(drop)
     }
-    Ok(disk)
-}
 
-/// Switches one node after the other, so that the two stacks run side by side.
-async fn migrate(cluster: &Cluster, pacemaker: &Pacemaker, command: &str) -> Result<()> {
-    let is_running = sh(cluster.node(1), "pidof pacemakerd || true")
-        .await?
-        .trim()
-        != "";
-    for node in cluster.nodes() {
-        sh(node, command).await?;
+    async fn on_all(&self, script: &str) -> Result<()> {
+        walkthrough::run(&self.site.cluster, "all", script).await
     }
-    if is_running {
-        let server = if command.ends_with("--undo") {
-            "corosync"
-        } else {
-            "groupd"
-        };
-        walkthrough::run(cluster, "all", &format!("pidof {server}")).await?;
-        pacemaker.settle().await?;
-    }
-    Ok(())
-}
-
-/// Step 2 of the page, for nodes that keep the in-tree module.
-async fn distribute(cluster: &Cluster) -> Result<()> {
-    let edit = r#"sed -i '/^\[\[node]]/a wire = "in-tree"' /etc/cluster/cluster.toml
-        cman_tool config check"#;
-    sh(cluster.node(1), edit).await?;
-    for path in ["/etc/cluster/cluster.toml", "/etc/cluster/cluster.key"] {
-        let content = cluster.node(1).read_file(path).await?;
-        for node in &cluster.nodes()[1..] {
-            node.write_file(path, &content, 0o600).await?;
-        }
-    }
-    Ok(())
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
-//! Pacemaker on two nodes, of which n1 wins every fence race. It keeps its own service running,
-//! and takes over that of n2 only after the reset. A node that boots into a partition does nothing,
-//! unless the operator unblocks it.
+//! Pacemaker and fenced on two nodes, of which n1 wins every fence race. It keeps its own service
+//! running, and takes over that of n2 only after the reset. A node that boots into a partition does
+//! nothing, unless the operator unblocks it.
 
 use std::time::Duration;
 
@@ -25,35 +25,21 @@ use crate::spec::Kind;
 use crate::stack::Module;
 use crate::stack::Stack;
 
-pub(super) const FENCED: Scenario = Scenario {
+pub(super) const SCENARIO: Scenario = Scenario {
     name: "pacemaker-two-node",
     about: "Pacemaker on two nodes with fenced: partitions, and a cold start during one",
     rungs: &[Kind::Uml],
     limit: Duration::from_secs(600),
     expect: Expect::Success,
-    run: |ctx| Box::pin(run(ctx, Fencing::Conclave)),
-};
-
-pub(super) const UNFENCED: Scenario = Scenario {
-    name: "pacemaker-two-node-stonith",
-    about: "the same without fenced: a tie is quorate, and Pacemaker operates the power switch",
-    run: |ctx| Box::pin(run(ctx, Fencing::Switch { delay_s: 30 })),
-    ..FENCED
+    run: |ctx| Box::pin(run(ctx)),
 };
 
 const TWO_NODE: &str = "[quorum]\ntwo_node = true\n";
 
-async fn run(ctx: Ctx, fencing: Fencing) -> Result<()> {
+async fn run(ctx: Ctx) -> Result<()> {
     let cluster = ctx.boot(&spec(ctx.kind(), 2)).await?;
-    let provider = if fencing == Fencing::Conclave {
-        Provider::fenced(Stack::new(&cluster, |_| Module::Ours).with_sections(TWO_NODE))
-    } else {
-        Provider::unfenced(
-            &cluster,
-            &format!("{TWO_NODE}[groupd]\ntie_is_quorate = true"),
-        )
-    };
-    let mut pacemaker = Pacemaker::new(&ctx.host().assets, &cluster, fencing, false)?;
+    let provider = Provider::fenced(Stack::new(&cluster, |_| Module::Ours).with_sections(TWO_NODE));
+    let mut pacemaker = Pacemaker::new(&ctx.host().assets, &cluster, Fencing::Conclave, false)?;
     let (winner, loser) = (cluster.node(1), cluster.node(2));
     provider.start(&cluster).await?;
     ctx.timed("start", pacemaker.start()).await?;

@@ -242,7 +242,9 @@ registry! {
     Default 150 file_system::GFS2 guards CONTROLD, MODULE, GFS2;
     Full 100 file_system::GFS2_FAULTS guards CONTROLD, MODULE;
     Full 150 file_system::GFS2_INTREE guards CONTROLD, &["qemu-test/src/shared_fs"];
-    Full 150 file_system::GFS2_STOCK_CONTROL guards STOCK, GFS2;
+    Full 150 module_alone::SCENARIO guards STOCK, GFS2, &[
+        "tools/packaging/debian/conclave-dlm-module.postinst",
+    ];
     Full 150 file_system::MODULE_SWITCH guards WIRE, &["cmand/src/known", "cmand/core/src/services"];
     Platforms 150 file_system::UPGRADE guards CMAND, FENCED, CONTROLD, MODULE, RELEASES;
     Platforms 100 file_system::UPGRADE_PAIR guards CMAND, FENCED, CONTROLD, GROUPD, RELEASES,
@@ -290,8 +292,8 @@ registry! {
         "dlm_controld/src/launcher",
         "docs/pacemaker.md",
     ];
-    Full 75 pacemaker_two_node::FENCED guards GROUPD, PACEMAKER, FENCED;
-    Full 75 pacemaker_two_node::UNFENCED guards GROUPD, PACEMAKER;
+    Full 75 pacemaker_two_node::SCENARIO guards GROUPD, PACEMAKER, FENCED;
+    Full 100 pacemaker_pair::SCENARIO guards GROUPD, PACEMAKER, &["cmand/groupd/systemd"];
     Long 100 init::SCENARIO guards ADMIN;
     Long 100 drill::SCENARIO guards ADMIN;
     Full 100 init::WITNESS guards ADMIN;
@@ -299,7 +301,7 @@ registry! {
     Full 50 maintenance::SCENARIO guards &["cmand/core/src/membership/window"];
     Full 75 sbd::SCENARIO guards GROUPD, PACEMAKER;
     Long 75 sbd::DISK guards GROUPD, PACEMAKER;
-    Full 150 file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD;
+    Full 150 file_system::GFS2_STOCK_CONTROL_GROUPD guards GROUPD, STOCK, GFS2;
     Full 150 file_system::OCFS2_GROUPD guards &["qemu-test/src/shared_fs"];
     Full 150 md_cluster::GROUPD guards &["kmod/capi"];
 
@@ -347,7 +349,9 @@ registry! {
         "tools/cman_tool/src/corosync",
         "tools/cman_tool/src/migrate",
         "cmand/groupd/systemd",
+        "cmand/src/kernel",
         "docs/pacemaker.md",
+        "qemu-test/src/scenarios/pacemaker_site",
     ];
     Long 150 migration::FENCED guards &[
         "tools/cman_tool/src/corosync",

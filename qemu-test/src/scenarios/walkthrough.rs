@@ -14,6 +14,7 @@ use crate::node::program_of;
 use crate::scenario::Ctx;
 use crate::shared_fs::DISK_MIB;
 use crate::spec::ClusterSpec;
+use crate::spec::GuestFile;
 
 /// More time than one command or a boot takes on an emulated machine.
 pub(super) const LIMIT: Duration = Duration::from_secs(900);
@@ -28,10 +29,15 @@ const EARLY_BOOT: &str = "mkdir sysinit.target.wants multi-user.target.wants
     sed -i 's/trigger --type=all.*/trigger -c add -s block -s misc/' systemd-udev-trigger.service
     find ../system-generators -type f ! -name systemd-fstab-generator -delete";
 
-/// Packs the files that the pages and the package's scripts write.
+/// The image has the servers of all scenarios, and Debian enables each at its installation.
+const DISABLE_SERVERS: &str =
+    "rm -rf /etc/systemd/system/*.wants /etc/systemd/system/*.requires /etc/rc?.d";
+
+/// Packs the files that the pages, the daemons and the package's scripts write.
 const SAVE: &str = "cd /; tar cf run/disk.tar --one-file-system etc/cluster etc/fstab etc/lvm \
-    etc/systemd etc/modules-load.d etc/tmpfiles.d srv var/lib/cluster var/lib/dpkg/status \
-    etc/corosync $(find var/lib/dpkg/info -name 'conclave*')";
+    etc/systemd etc/modules-load.d etc/tmpfiles.d srv var/lib/dpkg/status etc/corosync \
+    var/lib/corosync var/lib/pacemaker/cib $(find var/lib/dpkg/info -name 'conclave*') \
+    $(ls -d etc/dlm var/lib/cluster usr/lib/*/libstonithd.so.26 2>/dev/null)";
 
 /// Unpacks saved files. They stand for a disk that has survived, which cmand must not take for a
 /// backup.
@@ -63,6 +69,13 @@ pub(super) fn steps(guide: &str) -> Vec<(&str, Step<'_>)> {
         }
     }
     steps
+}
+
+/// The text below a heading, up to the next heading of any level.
+pub(super) fn section<'a>(page: &'a str, heading: &str) -> Result<&'a str> {
+    let parts = page.split_once(&format!("# {heading}\n"));
+    let (_, rest) = parts.with_context(|| format!("the page has no heading {heading:?}"))?;
+    Ok(rest.split_once("\n#").map_or(rest, |(text, _)| text))
 }
 
 pub(super) fn named<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Node> {
@@ -106,25 +119,54 @@ pub(super) fn spec(ctx: &Ctx, series: Option<&'static str>) -> ClusterSpec {
     }
 }
 
-/// Copies the built Debian packages into `/root`.
-pub(super) async fn copy_packages(ctx: &Ctx, node: &Node) -> Result<()> {
+/// The built Debian packages whose file names begin with `prefix`, each with its place in `/root`.
+pub(super) fn packages(ctx: &Ctx, prefix: &str) -> Result<Vec<GuestFile>> {
     let directory = ctx.host().assets.target().join("deb/out");
+    let mut packages = Vec::new();
     for entry in std::fs::read_dir(directory).context("no packages: cargo xtask deb")? {
         let entry = entry?;
         let name = entry.file_name().display().to_string();
-        if name.ends_with(".deb") && !name.contains("dbgsym") {
-            let (path, bytes) = (format!("/root/{name}"), std::fs::read(entry.path())?);
-            node.write_file(&path, &bytes, 0o644).await?;
+        if name.starts_with(prefix) && name.ends_with(".deb") && !name.contains("dbgsym") {
+            packages.push(GuestFile {
+                from: entry.path(),
+                to: format!("/root/{name}"),
+            });
         }
+    }
+    Ok(packages)
+}
+
+/// Copies all built packages into `/root`.
+pub(super) async fn copy_packages(ctx: &Ctx, node: &Node) -> Result<()> {
+    copy_package(ctx, node, "conclave").await
+}
+
+/// Copies those whose file names begin with `prefix`.
+pub(super) async fn copy_package(ctx: &Ctx, node: &Node, prefix: &str) -> Result<()> {
+    for package in packages(ctx, prefix)? {
+        let bytes = std::fs::read(&package.from)?;
+        node.write_file(&package.to, &bytes, 0o644).await?;
     }
     Ok(())
 }
 
-/// Starts systemd after a script.
+/// Starts systemd after a script, with only the early units that mounts need.
 pub(super) async fn start_systemd(node: &Node, script: &str) -> Result<()> {
-    let (id, name, go) = (node.id(), node.name(), handover::GO);
-    let identity = format!("echo {id:032x} >/etc/machine-id; echo {name} >/etc/hostname");
-    let script = format!("{identity}\n{PRUNE}\n{EARLY_BOOT}\n{script}\ntouch {go}");
+    hand_over(node, &format!("{PRUNE}\n{EARLY_BOOT}\n{script}")).await
+}
+
+/// Starts systemd after a script, with Debian's complete boot. Too slow for emulated machines.
+pub(super) async fn start_whole_systemd(node: &Node, script: &str) -> Result<()> {
+    hand_over(node, &format!("{DISABLE_SERVERS}\n{script}")).await
+}
+
+async fn hand_over(node: &Node, script: &str) -> Result<()> {
+    let identity = format!(
+        "echo {:032x} >/etc/machine-id; echo {} >/etc/hostname",
+        node.id(),
+        node.name()
+    );
+    let script = format!("{identity}\n{script}\ntouch {}", handover::GO);
     sh(node, &script).await.map(drop)
 }
 
@@ -149,6 +191,13 @@ pub(super) async fn wait_for_boot(node: &Node) -> Result<()> {
     sh(node, script).await.map(drop)
 }
 
+/// Waits for the end of the boot, and keeps the journal beside the node's other logs.
+pub(super) async fn follow_journal(node: &Node) -> Result<()> {
+    wait_for_boot(node).await?;
+    node.spawn_argv("journal", &["journalctl", "-f", "-n", "all"])
+        .map(drop)
+}
+
 /// What a node's system disk would keep across a reboot. The root of a test node is in memory.
 pub(super) struct SystemDisk(Vec<u8>);
 
@@ -158,11 +207,16 @@ impl SystemDisk {
         node.read_file("/run/disk.tar").await.map(Self)
     }
 
+    /// Gives a node that was reset the archive that [`RESTORE`] unpacks.
+    pub(super) async fn insert(&self, node: &Node) -> Result<()> {
+        node.write_file("/run/disk.tar", &self.0, 0o600).await
+    }
+
     /// Restores a node that was reset, and starts systemd after a script.
     pub(super) async fn boot(&self, ctx: &Ctx, node: &Node, script: &str) -> Result<()> {
         node.wait_until_up().await?;
         copy_packages(ctx, node).await?;
-        node.write_file("/run/disk.tar", &self.0, 0o600).await?;
+        self.insert(node).await?;
         start_systemd(node, &format!("{UNPACK}\n{RESTORE}\n{script}")).await
     }
 }
